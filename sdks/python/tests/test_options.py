@@ -71,3 +71,17 @@ def test_who_reaches_nobody_is_told_what_may_be_wrong(caplog: pytest.LogCaptureF
     ):
         client.queue("orders").publish(b"")
     assert "DWELL_SERVER" in caplog.text
+
+
+@pytest.mark.usefixtures("environment")
+def test_a_renewed_token_goes_with_the_next_call_and_the_old_one_until_then(tmp_path: Path) -> None:
+    token = tmp_path / "token"
+    token.write_text("old")
+    login = dwell.aio.connect(token_file=token).session.cluster._connections._options.login
+    assert login
+    token.unlink()
+    assert login() == "Bearer old"
+    token.touch()
+    assert login() == "Bearer old"
+    token.write_text("new")
+    assert login() == "Bearer new"

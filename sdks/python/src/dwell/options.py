@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import base64
+import contextlib
 import os
 import ssl
-import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from ipaddress import ip_address
@@ -15,8 +15,6 @@ import grpc
 
 from dwell.errors import InvalidArgument
 from dwell.times import Duration, seconds
-
-_TOKEN_READ_INTERVAL_S = 5.0
 
 Login = Callable[[], str]
 """Says who calls, in the words of HTTP's `authorization`."""
@@ -122,20 +120,20 @@ def _login(user: str | None, password: str | None, token_file: str | os.PathLike
 
 
 class _TokenFile:
-    """Tokens expire, and something renews them: the file is read again every few seconds."""
+    """Tokens expire, and something renews them: the file is read for each call, which costs little beside the call."""
 
     def __init__(self, file: Path) -> None:
-        self._file = file
-        self._read()
+        self._file = file.absolute()
+        self._token = self._read()
 
-    def _read(self) -> None:
-        self._value = "Bearer " + self._file.read_text().strip()
-        self._read_at = time.monotonic()
+    def _read(self) -> str:
+        return self._file.read_bytes().decode().strip()
 
     def __call__(self) -> str:
-        if time.monotonic() - self._read_at > _TOKEN_READ_INTERVAL_S:
-            self._read()
-        return self._value
+        # While it is renewed, the file may be empty or missing for a moment.
+        with contextlib.suppress(FileNotFoundError):
+            self._token = self._read() or self._token
+        return f"Bearer {self._token}"
 
 
 def _credentials(
