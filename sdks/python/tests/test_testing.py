@@ -1,6 +1,7 @@
 from __future__ import annotations
 
 import asyncio
+import cProfile
 import os
 from datetime import datetime, timedelta
 from zoneinfo import ZoneInfo
@@ -121,3 +122,23 @@ def test_the_fake_says_what_it_does_not_know(fake_dwell_server: FakeServer) -> N
             client.user("ada").add()
         with pytest.raises(dwell.ServerError, match="aging"):
             client.queue("old").declare(aging="1m")
+
+
+@pytest.mark.parametrize("group", ["", "all in one"])
+def test_a_message_costs_the_fake_no_more_among_many_than_among_few(group: str) -> None:
+    async def work(server: FakeServer, many: int) -> None:
+        async with dwell.aio.connect() as client:
+            queue = await client.queue("many").declare(bytes_max=1_000_000)
+            await asyncio.gather(*(queue.publish(number, delay=number, group=group) for number in range(many)))
+            server.advance(many)
+            async with queue.consume() as consumer:
+                for number in range(many):
+                    async with await anext(consumer) as message:
+                        assert message.json() == number
+
+    def calls_for_each(many: int) -> float:
+        with FakeServer() as server, cProfile.Profile() as profile:
+            asyncio.run(work(server, many))
+        return sum(function.callcount for function in profile.getstats()) / many
+
+    assert calls_for_each(500) < 2 * calls_for_each(50)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, MutableMapping
+from heapq import heappop, heappush
 from itertools import takewhile
 from typing import Any, TypeAlias
 
@@ -33,6 +34,8 @@ class Broker:
         self.schedules: dict[str, Schedule] = {}
         self.last_sequence = 0
         self._last_token = 0
+        # A heap: when something is to happen to a message, unless its plans have changed since.
+        self._timers: list[tuple[int, int, Message]] = []
 
     def find(self, name: str) -> Queue:
         """Errors: `Refused`."""
@@ -47,8 +50,10 @@ class Broker:
         end_ms = self.now_ms + by_ms
         while (next_ms := self._next_change_ms()) and next_ms <= end_ms:
             self.now_ms = max(next_ms, self.now_ms)
-            for message in [message for queue in self.queues.values() for message in queue.messages.values()]:
-                if 0 < message.next_change_ms() <= self.now_ms:
+            while self._timers and self._timers[0][0] <= self.now_ms:
+                time_ms, sequence, message = heappop(self._timers)
+                is_there = sequence in message.queue.messages and self.queues.get(message.queue.name) is message.queue
+                if is_there and message.next_change_ms() == time_ms:
                     self._change(message)
             for schedule in list(self.schedules.values()):
                 if 0 < schedule.next_due_ms <= self.now_ms:
@@ -57,8 +62,7 @@ class Broker:
         self.now_ms = end_ms
 
     def _next_change_ms(self) -> int:
-        messages = (message for queue in self.queues.values() for message in queue.messages.values())
-        times_ms = [message.next_change_ms() for message in messages]
+        times_ms = [timer[0] for timer in self._timers[:1]]
         times_ms += [schedule.next_due_ms for schedule in self.schedules.values()]
         return min((time_ms for time_ms in times_ms if time_ms), default=0)
 
@@ -69,6 +73,16 @@ class Broker:
             self.die(message, EXPIRED)
         else:
             message.state = READY
+            self._changed(message)
+
+    def _changed(self, message: Message) -> None:
+        time_ms = message.next_change_ms()
+        if 0 < time_ms <= self.now_ms:
+            self._change(message)
+            return
+        if time_ms:
+            heappush(self._timers, (time_ms, message.sequence, message))
+        message.queue.changed(message)
 
     # What goes in
 
@@ -155,6 +169,8 @@ class Broker:
             content = message.published.message
             content.priority = min(content.priority, queue.settings.priority_max)
         queue.messages[message.sequence] = message
+        queue.ids[published.message.message_id].append(message.sequence)
+        queue.bytes += size_of(published)
         queue.totals.published += 1
         self.place(message, max(due_ms, self.now_ms))
         return message
@@ -163,8 +179,7 @@ class Broker:
         """Gives a message that nobody has its time."""
         message.state = SCHEDULED
         message.set_ready_at(due_ms)
-        if message.next_change_ms() <= self.now_ms:
-            self._change(message)
+        self._changed(message)
 
     # What comes out
 
@@ -190,6 +205,7 @@ class Broker:
             consumer.held.add(message)
         else:
             message.lease_ends_at_ms = self.now_ms + (message.queue.settings.lease_timeout_ms or _RECEIVE_MS)
+        self._changed(message)
         return message_pb2.Delivery(
             handle=message.handle(),
             token=message.token,
@@ -242,8 +258,7 @@ class Broker:
         message.state = SCHEDULED
         if delay_ms:
             message.ready_at_ms = self.now_ms + delay_ms
-        if message.next_change_ms() <= self.now_ms:
-            self._change(message)
+        self._changed(message)
 
     def release(self, message: Message) -> None:
         """Nobody has it any more."""
@@ -256,8 +271,10 @@ class Broker:
         self.release(message)
         queue = message.queue
         del queue.messages[message.sequence]
-        queue.endings[message.sequence] = message.published.message.message_id, ending
+        queue.endings[message.sequence] = ending
+        queue.bytes -= size_of(message.published)
         queue.give_up_turn(message)
+        queue.changed(message)
 
     # Dead letters
 
@@ -315,7 +332,7 @@ def is_full(queue: Queue, messages: int, size: int) -> bool:
     """True if so much more does not fit."""
     most, most_bytes = queue.settings.messages_max, queue.settings.bytes_max
     is_over = bool(most) and len(queue.messages) + messages > most
-    return is_over or (bool(most_bytes) and queue.counts().bytes + size > most_bytes)
+    return is_over or (bool(most_bytes) and queue.bytes + size > most_bytes)
 
 
 def _wait_ms(settings: queues_pb2.QueueSettings, tries: int) -> int:

@@ -55,7 +55,7 @@ def _revised(revise: Revise) -> Callable[[Broker, Any], Any]:
                 else:
                     revise(broker, message, request)
             elif sequence in queue.endings:
-                outcome = queue.endings[sequence][1]
+                outcome = queue.endings[sequence]
             elif sequence <= broker.last_sequence:
                 outcome = inventory_pb2.REVISION_OUTCOME_GONE
             else:
@@ -69,8 +69,8 @@ def _revised(revise: Revise) -> Callable[[Broker, Any], Any]:
 
 
 def _with_id(queue: Queue, message_id: str) -> list[int]:
-    here = [one.sequence for one in queue.messages.values() if one.published.message.message_id == message_id]
-    return here or [sequence for sequence, ending in queue.endings.items() if ending[0] == message_id]
+    ever = queue.ids.get(message_id, [])
+    return [sequence for sequence in ever if sequence in queue.messages] or list(ever)
 
 
 # Messages that match

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import copy
-from collections import deque
+from collections import defaultdict, deque
 from dataclasses import dataclass, field
-from typing import Any
+from heapq import heappop, heappush
+from typing import Any, TypeAlias
 
 import grpc
 
@@ -14,6 +15,9 @@ from dwell.v1 import inventory_pb2, message_pb2, messages_pb2, queues_pb2
 SCHEDULED = message_pb2.MESSAGE_STATE_SCHEDULED
 READY = message_pb2.MESSAGE_STATE_READY
 LEASED = message_pb2.MESSAGE_STATE_LEASED
+
+Place: TypeAlias = tuple[int, int, int]
+"""In the order of delivery: by priority, time, and sequence."""
 
 
 class Refused(Exception):
@@ -71,7 +75,7 @@ class Message:
             return self.expires_at_ms
         return min(self.ready_at_ms, self.expires_at_ms or self.ready_at_ms)
 
-    def place(self) -> tuple[int, int, int]:
+    def place(self) -> Place:
         """In the order of delivery."""
         return -self.published.message.priority, self.ready_at_ms, self.sequence
 
@@ -112,13 +116,19 @@ class Queue:
         self.created_at_ms = now_ms
         self.totals = queues_pb2.QueueTotals()
         self.messages: dict[int, Message] = {}
-        self.endings: dict[int, tuple[str, inventory_pb2.RevisionOutcome]] = {}
-        """How messages ended, by their sequences, with their own ids."""
+        self.bytes = 0
+        self.endings: dict[int, inventory_pb2.RevisionOutcome] = {}
+        """How messages ended, by their sequences."""
+        self.ids: dict[str, list[int]] = defaultdict(list)
+        """The sequences of all messages that it holds or held, by their own ids."""
         self.known: dict[str, tuple[Message, int]] = {}
         """Messages by their `dedupe_id`, and until when that counts; 0: for as long as they are here."""
         self.turns: dict[str, Message] = {}
         """The message of each ordering group that goes before the others."""
         self.consumers: deque[Consumer] = deque()
+        # Heaps: the ready messages of each group, and the first of each group. What is out of date goes when it is on top.
+        self._ready: dict[str, list[Place]] = defaultdict(list)
+        self._firsts: list[Place] = []
 
     def handle(self, sequence: int) -> message_pb2.Handle:
         """Of a message that it holds, or held."""
@@ -128,9 +138,34 @@ class Queue:
         """The message that is to be delivered next."""
         if self.settings.paused:
             return None
-        ready = (message for message in self.messages.values() if message.state == READY)
-        allowed = (one for one in ready if self.turns.get(one.published.group, one) is one)
-        return min(allowed, key=Message.place, default=None)
+        while self._firsts:
+            message = self._ready_at(self._firsts[0])
+            if message and message is self._first_of(message.published.group):
+                return message
+            heappop(self._firsts)
+        return None
+
+    def changed(self, message: Message) -> None:
+        """It has another state, or is gone."""
+        group = message.published.group
+        if self._ready_at(place := message.place()):
+            heappush(self._ready[group], place)
+        if first := self._first_of(group):
+            heappush(self._firsts, first.place())
+
+    def _first_of(self, group: str) -> Message | None:
+        if turn := self.turns.get(group):
+            return turn if turn.state == READY else None
+        ready = self._ready[group]
+        while ready:
+            if message := self._ready_at(ready[0]):
+                return message
+            heappop(ready)
+        return None
+
+    def _ready_at(self, place: Place) -> Message | None:
+        message = self.messages.get(place[-1])
+        return message if message and message.state == READY and message.place() == place else None
 
     def give_up_turn(self, message: Message) -> None:
         """Others of its ordering group may go before it."""
@@ -151,7 +186,7 @@ class Queue:
             scheduled=states.count(SCHEDULED),
             ready=states.count(READY),
             leased=states.count(LEASED),
-            bytes=sum(size_of(message.published) for message in self.messages.values()),
+            bytes=self.bytes,
         )
 
 
