@@ -31,7 +31,7 @@ def worker(
     *options: str, queues: str = "celery,notes", results: str = os.environ["RESULTS"]
 ) -> Iterator[subprocess.Popen[bytes]]:
     """Killed with all of its processes at the end, if it has not ended by then."""
-    command = [sys.executable, "-m", "celery", "-A", "tasks", "worker", "--loglevel", "INFO", *options]
+    command = [sys.executable, "-m", "celery", "-A", "tasks", "worker", "--loglevel", "INFO", "--without-mingle", *options]
     environment = os.environ | {"RESULTS": results}
     process = subprocess.Popen([*command, "--queues", queues], cwd=HERE, env=environment, start_new_session=True)
     try:
@@ -55,4 +55,7 @@ def client(dwell_server: DevServer) -> Iterator[dwell.Client]:
 def running(client: dwell.Client) -> Iterator[None]:
     """A worker for all tests that do not harm it."""
     with worker("--concurrency", "2", "--hostname", "shared@test", "--task-events"):
+        from tasks import add  # Not before `RESULTS` is set.
+
+        add.delay(0, 0).get(interval=0.05)
         yield

@@ -2,17 +2,20 @@
 
 from __future__ import annotations
 
+import functools
 import os
+import time
 from typing import Any
 
 from celery import Celery, Task
+from celery.worker.request import Request
 
 import dwell
 
 app = Celery("tests", broker="dwell://", backend=os.environ.get("RESULTS", "rpc://"))
 app.conf.update(
     task_routes={"tasks.note": {"queue": "notes"}},
-    broker_transport_options={"session_timeout": "1s"},
+    broker_transport_options={"session_timeout": os.environ.get("SESSION_TIMEOUT", "30s")},
     broker_connection_retry_on_startup=True,
     result_extended=True,
 )
@@ -29,10 +32,30 @@ def total(numbers: list[int]) -> int:
 
 
 @app.task
+def now() -> float:
+    return time.time()
+
+
+@functools.cache
+def noted() -> dwell.Queue:
+    return dwell.connect().queue("noted")
+
+
+@app.task
 def note(what: Any) -> Any:
-    with dwell.connect() as client:
-        client.queue("noted").publish([what])
+    noted().publish([what])
     return what
+
+
+class Due(Request):
+    """The worker does not look at its own clock, so a test can end a long wait in the broker."""
+
+    eta = None
+
+
+@app.task(Request=Due, ignore_result=True)
+def note_when_delivered(what: Any) -> None:
+    note(what)
 
 
 @app.task(bind=True)
@@ -50,8 +73,8 @@ def third_time_lucky(self: Task) -> int:
 
 @app.task(acks_late=True)
 def work_long(what: Any) -> Any:
-    """For longer than others would wait for a worker that is gone."""
-    with dwell.connect() as client:
-        client.queue("noted").publish([what])
-        client.queue("nothing").declare().receive(wait="3s")
+    """Until the test lets it go on."""
+    note(what)
+    with dwell.connect() as client, next(client.queue(f"go-on-{what}").declare().consume()):
+        pass
     return what

@@ -45,7 +45,7 @@ def test_tasks_go_out_though_no_beat_runs_until_their_entry_is_removed(client: d
 
 
 def test_a_crontab_is_due_when_celery_says_so(client: dwell.Client) -> None:
-    viennese = Celery("viennese", broker="dwell://")
+    viennese = Celery("viennese", broker="dwell://", set_as_current=False)
     viennese.conf.timezone = "Europe/Vienna"
     start_beat(
         viennese,
@@ -81,4 +81,4 @@ def test_what_the_broker_cannot_keep_is_named_and_nothing_is_changed(client: dwe
 @pytest.mark.usefixtures("client")
 def test_an_application_without_a_name_is_refused() -> None:
     with pytest.raises(ImproperlyConfigured, match="a name"):
-        start_beat(Celery(broker="dwell://"))
+        start_beat(Celery(broker="dwell://", set_as_current=False))

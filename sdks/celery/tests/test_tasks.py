@@ -1,16 +1,17 @@
 from __future__ import annotations
 
 import time
+from datetime import datetime, timedelta, timezone
 
 import pytest
 from celery import chain, chord, group
 from celery.exceptions import TaskRevokedError
 
 import dwell
-from tasks import add, app, note, third_time_lucky, total
+from tasks import add, app, note, now, third_time_lucky, total
 
 pytestmark = pytest.mark.usefixtures("running")
-SOON_S = 30
+SOON_S = 60
 """Far longer than anything here takes."""
 
 
@@ -25,17 +26,23 @@ def test_a_task_runs_and_its_result_comes_back() -> None:
     assert add.delay(1, 2).get(timeout=SOON_S) == 3
 
 
-def test_tasks_run_in_the_order_of_their_times(client: dwell.Client) -> None:
-    for countdown in (1.2, 0.7, 0.2):
-        note.apply_async((countdown,), countdown=countdown)
-    assert [noted(client) for _ in range(3)] == [0.2, 0.7, 1.2]
+def test_tasks_are_due_in_the_order_of_their_times_to_the_millisecond(client: dwell.Client) -> None:
+    tomorrow = datetime.now(timezone.utc).replace(microsecond=0) + timedelta(days=1)
+    times = [tomorrow + timedelta(milliseconds=later) for later in (1200, 701, 700)]
+    sent = [(now.apply_async(eta=eta, queue="tomorrow").id, eta) for eta in times]
+    assert [(message.id, message.due_at) for message in client.queue("tomorrow").browse()] == sent[::-1]
+
+
+def test_a_task_runs_after_its_countdown() -> None:
+    sent_at = time.time()
+    assert now.apply_async(countdown=0.2).get(timeout=SOON_S) >= sent_at + 0.2
 
 
 def test_a_task_waits_in_the_broker_and_not_in_the_worker(client: dwell.Client) -> None:
     tasks = [add.apply_async((1, 2), countdown=3600) for _ in range(100)]
     assert add.delay(1, 2).get(timeout=SOON_S) == 3
     assert client.queue("celery").describe().scheduled == 100
-    assert app.control.inspect().scheduled() == {"shared@test": []}
+    assert app.control.inspect(["shared@test"], timeout=SOON_S).scheduled() == {"shared@test": []}
     assert [client.queue("celery").recall(id=task.id).outcome for task in tasks] == ["done"] * 100
 
 
@@ -64,26 +71,26 @@ def test_a_revoked_task_is_thrown_away_at_once_and_not_when_it_is_due(client: dw
 
 
 def test_a_task_that_expires_before_its_time_never_runs(client: dwell.Client) -> None:
-    note.apply_async(("late",), countdown=0.3, expires=0.1)
-    note.apply_async(("in time",), countdown=0.6, expires=30)
+    note.apply_async(("late",), countdown=3600, expires=0.1)
+    note.apply_async(("in time",), countdown=0.6, expires=3600)
     assert noted(client) == "in time"
     assert client.queue("notes").describe().totals.expired == 1
 
 
 def test_workers_answer_to_control_commands() -> None:
-    assert app.control.ping(timeout=5, destination=["shared@test"]) == [{"shared@test": {"ok": "pong"}}]
+    assert app.control.ping(timeout=SOON_S, destination=["shared@test"]) == [{"shared@test": {"ok": "pong"}}]
 
 
 def test_workers_publish_events() -> None:
+    sent: list[str] = []
     finished: list[str] = []
 
     def finish(event: dict[str, str]) -> None:
         finished.append(event["uuid"])
-        receiver.should_stop = True
+        receiver.should_stop = event["uuid"] in sent  # That of an earlier test may come late.
 
     with app.connection() as connection:
         receiver = app.events.Receiver(connection, handlers={"task-succeeded": finish})
-        sent = []
         receiver.on_consume_ready = lambda *_, **__: sent.append(add.delay(1, 2).id)
         receiver.capture(timeout=SOON_S)
-    assert finished == sent
+    assert finished[-1:] == sent

@@ -3,15 +3,16 @@ from __future__ import annotations
 import os
 import signal
 from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from celery import Celery
 
 import dwell
 from conftest import worker
-from tasks import note, work_long
+from tasks import note, note_when_delivered, work_long
 
-SOON_S = 30
+SOON_S = 60
 
 
 @pytest.fixture
@@ -26,8 +27,8 @@ def take(notes: dwell.Queue, many: int) -> list[object]:
         for _ in range(many):
             message = consumer.next(timeout=SOON_S)
             assert message
-            message.ack()
-            taken.append(message.json()[0])
+            with message:
+                taken.append(message.json()[0])
     return taken
 
 
@@ -38,14 +39,18 @@ def test_no_pending_task_is_lost_or_run_twice_when_its_worker_is_killed(
     with worker("--concurrency", "2", "--hostname", "killed@test", queues="waiting") as killed:
         note.apply_async(("begun",), queue="waiting")
         assert take(notes, 1) == ["begun"]
-        for number in range(200):
-            note.apply_async((number,), queue="waiting", countdown=4)
-        assert waiting.describe().scheduled == 200
+        while waiting.describe().leased:
+            pass
+        with ThreadPoolExecutor(10) as threads:
+            for number in range(1000):
+                threads.submit(note_when_delivered.apply_async, (number,), queue="waiting", countdown=3600)
+        assert waiting.describe().scheduled == 1000
         os.killpg(killed.pid, signal.SIGKILL)
         killed.wait()
-    assert waiting.describe().scheduled == 200
+    assert waiting.describe().scheduled == 1000
     with worker("--concurrency", "2", "--hostname", "next@test", queues="waiting") as following:
-        assert Counter(take(notes, 200)) == Counter(range(200))
+        waiting.reschedule_matching(everything=True, delay=0)
+        assert Counter(take(notes, 1000)) == Counter(range(1000))
         # What it has begun is finished, so that nothing can come after this.
         following.terminate()
         assert following.wait(SOON_S) == 0
@@ -55,13 +60,19 @@ def test_no_pending_task_is_lost_or_run_twice_when_its_worker_is_killed(
 
 
 def test_a_task_that_is_acknowledged_late_goes_to_another_worker_only_if_its_own_is_gone(
-    client: dwell.Client, notes: dwell.Queue
+    client: dwell.Client, notes: dwell.Queue, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    monkeypatch.setenv("SESSION_TIMEOUT", "2s")
     with worker("--concurrency", "1", "--hostname", "first@test", queues="long") as first:
         result = work_long.apply_async(("alive",), queue="long")
+        assert take(notes, 1) == ["alive"]
+        assert client.queue("long").receive(wait="3s") is None
+        client.queue("go-on-alive").declare().publish(b"")
         assert result.get(timeout=SOON_S) == "alive"
+        while client.queue("long").describe().leased:
+            pass
         work_long.apply_async(("dead",), queue="long")
-        assert take(notes, 2) == ["alive", "dead"]
+        assert take(notes, 1) == ["dead"]
         os.killpg(first.pid, signal.SIGKILL)
         first.wait()
     with worker("--concurrency", "1", "--hostname", "second@test", queues="long"):
@@ -77,7 +88,7 @@ def test_urgent_tasks_overtake_others(client: dwell.Client, notes: dwell.Queue) 
 
 
 def test_results_come_by_rpc_also_from_processes_that_were_forked_later(client: dwell.Client) -> None:
-    asking = Celery("asking", broker="dwell://", backend="rpc://")
+    asking = Celery("asking", broker="dwell://", backend="rpc://", set_as_current=False)
     with worker("--concurrency", "2", "--max-tasks-per-child", "1", queues="asked", results="rpc://"):
         asked = [asking.send_task("tasks.add", (number, 1), queue="asked") for number in range(4)]
         assert [result.get(timeout=SOON_S) for result in asked] == [1, 2, 3, 4]

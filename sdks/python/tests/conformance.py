@@ -74,8 +74,9 @@ class Runner:
         @dwell.aio.worker(queue)
         async def work(message: dwell.aio.Message) -> None:
             match (verdicts or {}).get(message.text()):
-                case {"wait": seconds}:
-                    await asyncio.sleep(seconds)
+                case {"until_given_back": many}:
+                    while (await client._behind.queue(queue).describe()).totals.given_back < many:
+                        pass
                 case {"fail": reason}:
                     raise RuntimeError(reason)
                 case {"reject": reason}:

@@ -14,16 +14,16 @@ from dwell.testing import DevServer
 _MESSAGES = 2000
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def servers() -> Iterator[DevServer]:
     with DevServer(nodes=3) as servers:
         yield servers
 
 
-def leader(client: dwell.aio.Client, servers: DevServer) -> int:
+async def leader(client: dwell.aio.Client, servers: DevServer) -> int:
     """The process that the client takes for the leader."""
-    address = client.session.cluster.directory.leader
-    assert address
+    while not (address := client.session.cluster.directory.leader):
+        await anext(client.queues())
     return servers.processes[address]
 
 
@@ -48,7 +48,7 @@ async def publish_and_consume_while(servers: DevServer, name: str, fault: signal
                     timer = await queue.publish("nobody sees it", delay="1h")
                     assert await queue.recall(timer)
                 if number == _MESSAGES // 4:
-                    os.kill(leader(client, servers), fault)
+                    os.kill(await leader(client, servers), fault)
 
         await asyncio.gather(consume(), *(publish(worker) for worker in range(20)))
         # Nothing is lost, and nothing is stored twice: there are as many messages as were published, each gone by one ack, or

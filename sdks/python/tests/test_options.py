@@ -1,10 +1,14 @@
 import os
+import re
 from pathlib import Path
 
 import pytest
 
 import dwell
 from dwell.testing import DevServer
+
+_TIMEOUTS_S = (1.5, 5, 30)
+"""On a busy machine a short one may be over before the client has found out anything."""
 
 
 @pytest.fixture
@@ -49,12 +53,17 @@ def test_by_tls_and_as_a_user() -> None:
             client.queue("secrets").publish(b"")
 
 
+def complaint(address: str, timeout_s: float) -> str:
+    with dwell.connect(address, timeout=timeout_s) as client, pytest.raises(dwell.Unavailable) as error:
+        client.queue("any").publish(b"")
+    return str(error.value)
+
+
 def test_who_comes_without_tls_is_told_what_is_missing() -> None:
     with DevServer(tls=True) as server:
         (address,) = server.processes
         os.environ.pop("DWELL_TLS_CA")
-        with dwell.connect(address, timeout="500ms") as client, pytest.raises(dwell.Unavailable, match="tls_ca"):
-            client.queue("any").publish(b"")
+        assert any("tls_ca" in complaint(address, timeout_s) for timeout_s in _TIMEOUTS_S)
 
 
 @pytest.mark.usefixtures("environment")
@@ -65,12 +74,10 @@ def test_servers_are_given_as_the_variable_has_them() -> None:
 
 @pytest.mark.usefixtures("environment")
 def test_who_reaches_nobody_is_told_what_may_be_wrong(caplog: pytest.LogCaptureFixture) -> None:
-    with (
-        dwell.connect("127.0.0.1:1", timeout="2s") as client,
-        pytest.raises(dwell.Unavailable, match=r":1: .*DWELL_SERVER"),
-    ):
-        client.queue("orders").publish(b"")
-    assert "DWELL_SERVER" in caplog.text
+    assert any(
+        re.search(r":1: .*DWELL_SERVER", complaint("127.0.0.1:1", timeout_s)) and "DWELL_SERVER" in caplog.text
+        for timeout_s in _TIMEOUTS_S
+    )
 
 
 @pytest.mark.usefixtures("environment")

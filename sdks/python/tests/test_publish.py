@@ -35,11 +35,12 @@ def test_what_is_said_about_a_message_comes_with_it(queue: dwell.Queue) -> None:
 
 
 def test_a_delayed_message_lets_others_pass(queue: dwell.Queue) -> None:
-    queue.publish(b"late", delay="700ms")
+    queue.publish(b"late", delay="1h")
     queue.publish(b"soon")
     assert received(queue).body == b"soon"
+    queue.publish(b"in a moment", delay="70ms")
     message = received(queue)
-    assert message.due_at - message.published_at == timedelta(milliseconds=700)
+    assert message.due_at - message.published_at == timedelta(milliseconds=70)
 
 
 def test_a_second_message_with_its_dedupe_id_is_told_and_not_stored(queue: dwell.Queue) -> None:

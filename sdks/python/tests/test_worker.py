@@ -4,6 +4,7 @@ import signal
 import subprocess
 import sys
 import threading
+from collections.abc import Callable
 from typing import Any
 
 import pytest
@@ -22,6 +23,11 @@ def run_until(worker: dwell.Worker[Any], client: dwell.Client, done: threading.E
     telling.start()
     dwell.run(worker, client=client)
     telling.join()
+
+
+async def until(queue: dwell.Queue, holds: Callable[[dwell.QueueInfo], bool]) -> None:
+    while not holds(await asyncio.to_thread(queue.describe)):
+        pass
 
 
 def test_what_a_handler_does_decides_what_becomes_of_its_message(client: dwell.Client) -> None:
@@ -57,10 +63,12 @@ def test_at_the_end_what_is_begun_is_finished_and_the_rest_goes_back_untried(
 
     @dwell.worker(queue, concurrency=2, prefetch=10)
     def handle(message: dwell.Message) -> None:
+        while (info := queue.describe()).leased < 10 and not info.totals.given_back:
+            pass
         begun.set()
-        # Long enough for the signal to come meanwhile, whatever else this machine does.
-        while signal.getsignal(signal.SIGTERM) is not signal.SIG_DFL:
-            threading.Event().wait(0.01)
+        # The worker has heard of the signal when it gives back what waits.
+        while not queue.describe().totals.given_back:
+            pass
 
     run_until(handle, client, begun)
     info = queue.describe()
@@ -149,6 +157,7 @@ def test_a_handler_that_exits_or_runs_out_of_an_iterator_has_failed(queue: dwell
 def test_a_coroutine_that_ends_as_if_it_was_told_to_does_not_spin(
     queue: dwell.Queue, raised: type[BaseException]
 ) -> None:
+    queue.update(backoff=dwell.fixed("1h"))
     queue.publish(b"")
     attempts, begun = [], asyncio.Event()
 
@@ -161,12 +170,12 @@ def test_a_coroutine_that_ends_as_if_it_was_told_to_does_not_spin(
 
         running = asyncio.create_task(dwell.aio.run(handle, signals=False))
         await begun.wait()
-        await asyncio.sleep(0.5)
         running.cancel()
         await asyncio.wait([running])
 
     asyncio.run(work())
     assert attempts == [1]
+    assert [(message.state, message.attempts) for message in queue.browse()] == [("scheduled", 1)]
 
 
 def test_a_worker_that_is_cancelled_finishes_what_is_begun_and_takes_nothing_more(queue: dwell.Queue) -> None:
@@ -176,7 +185,7 @@ def test_a_worker_that_is_cancelled_finishes_what_is_begun_and_takes_nothing_mor
     @dwell.aio.worker(queue)
     async def handle(message: dwell.aio.Message) -> None:
         begun.set()
-        await asyncio.sleep(0.2)
+        await until(queue, lambda info: info.totals.given_back == 1)
         seen.append(message.text())
 
     async def serve() -> None:
@@ -184,6 +193,7 @@ def test_a_worker_that_is_cancelled_finishes_what_is_begun_and_takes_nothing_mor
         async with dwell.aio.connect() as client:
             working = asyncio.create_task(dwell.aio.run(handle, client=client, signals=False))
             await begun.wait()
+            await until(queue, lambda info: info.leased == 2)
             assert signal.getsignal(signal.SIGTERM) is before
             working.cancel()
             with pytest.raises(asyncio.CancelledError):
@@ -197,7 +207,7 @@ def test_a_worker_that_is_cancelled_finishes_what_is_begun_and_takes_nothing_mor
 
 
 def test_a_worker_that_is_cancelled_twice_ends_at_once(queue: dwell.Queue) -> None:
-    queue.publish(b"")
+    queue.publish_all(["begun", "waits"])
     begun = asyncio.Event()
 
     @dwell.aio.worker(queue)
@@ -208,14 +218,15 @@ def test_a_worker_that_is_cancelled_twice_ends_at_once(queue: dwell.Queue) -> No
     async def serve() -> None:
         working = asyncio.create_task(dwell.aio.run(handle, signals=False))
         await begun.wait()
-        for _ in range(2):
-            working.cancel()
-            await asyncio.sleep(0.1)
+        await until(queue, lambda info: info.leased == 2)
+        working.cancel()
+        await until(queue, lambda info: info.totals.given_back == 1)
+        working.cancel()
         await asyncio.wait([working], timeout=30)
         assert working.cancelled()
 
     asyncio.run(serve())
-    assert [message.attempts for message in queue.browse()] == [0]
+    assert [message.attempts for message in queue.browse()] == [0, 0]
 
 
 def test_what_is_no_worker_is_refused_before_messages_are_lost(queue: dwell.Queue, client: dwell.Client) -> None:

@@ -15,6 +15,7 @@ import socket
 import subprocess
 import tempfile
 from collections.abc import Iterator
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from types import TracebackType
 
@@ -52,20 +53,16 @@ class DevServer:
         """The process id of each node, by its address for clients."""
 
     def __enter__(self) -> Self:
-        self._folder = tempfile.TemporaryDirectory(prefix="dwell-test-")
-        self._data = Path(self._folder.name) / "data"
-        try:
-            self._start()
-        except BaseException:
-            self._folder.cleanup()
-            raise
+        with ExitStack() as held:
+            self._data = Path(held.enter_context(tempfile.TemporaryDirectory(prefix="dwell-test-"))) / "data"
+            self._start(str(_claim_ports(self._nodes, held)))
+            self._held = held.pop_all()
         return self
 
-    def _start(self) -> None:
+    def _start(self, port: str) -> None:
         program = os.environ.get("DWELL_BINARY") or shutil.which("dwell")
         if not program:
             raise DwellError("there is no `dwell` on the PATH, and DWELL_BINARY names none")
-        port = str(_free_port(self._nodes))
         command = [program, "dev", "--nodes", str(self._nodes), "--port", port, "--data-dir", str(self._data)]
         # What is set for the cluster that somebody works with is not meant for this one.
         others = [name for name in os.environ if name.startswith("DWELL_") and name != "DWELL_BINARY"]
@@ -104,7 +101,7 @@ class DevServer:
         self._process.terminate()
         # It waits for its nodes.
         self._process.communicate()
-        self._folder.cleanup()
+        self._held.close()
 
 
 async def _advance(cluster: Cluster, by_ms: int) -> None:
@@ -116,16 +113,18 @@ async def _advance(cluster: Cluster, by_ms: int) -> None:
     await cluster.call(SET_TIME, request, Effect.ONCE)
 
 
-def _free_port(nodes: int) -> int:
-    """The first of those that the nodes will take: each has four, and the next one's are ten higher."""
+def _claim_ports(nodes: int, held: ExitStack) -> int:
+    """The first of those that the nodes will take: each has four, and the next one's are ten higher. The last of each ten
+    is held, so that tests which run side by side choose others."""
     while True:
         first = random.randrange(_PORTS.start, _PORTS.stop, 10)
-        try:
-            for port in (first + 10 * node + offset for node in range(nodes) for offset in range(4)):
-                socket.create_server(("127.0.0.1", port)).close()
-        except OSError:
-            continue
-        return first
+        with suppress(OSError), ExitStack() as claims:
+            for ten in range(first, first + 10 * nodes, 10):
+                claims.enter_context(socket.create_server(("127.0.0.1", ten + 9)))
+                for port in range(ten, ten + 4):
+                    socket.create_server(("127.0.0.1", port)).close()
+            held.push(claims.pop_all())
+            return first
 
 
 @pytest.fixture(scope="session")
