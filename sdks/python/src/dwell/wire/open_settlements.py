@@ -54,17 +54,19 @@ class OpenSettlements:
         """To be sent with the next requests."""
         self._waiting.append(one)
 
-    def requests(self) -> Iterable[messages_pb2.ConsumeRequest]:
-        """For all that waits: one for all that end alike."""
+    def requests(self) -> list[messages_pb2.ConsumeRequest]:
+        """For all that waits: one for all that end alike. All count as sent from now on."""
         alike: dict[Settlement, list[OpenSettlement]] = defaultdict(list)
         for one in self._waiting:
             alike[one.settlement].append(one)
         self._waiting.clear()
+        requests = []
         for settlement, batch in alike.items():
             for start in range(0, len(batch), _LEASES_MAX):
                 self._last_request_id += 1
                 part = self._sent[self._last_request_id] = batch[start : start + _LEASES_MAX]
-                yield _request(self._last_request_id, settlement, [one.lease for one in part])
+                requests.append(_request(self._last_request_id, settlement, [one.lease for one in part]))
+        return requests
 
     def settled(self, answer: messages_pb2.Settled) -> str | None:
         """Takes an answer. If it returns a reason, the stream is of no use, and all is to be sent again on another one."""
