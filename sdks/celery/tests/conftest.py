@@ -31,7 +31,18 @@ def worker(
     *options: str, queues: str = "celery,notes", results: str = os.environ["RESULTS"]
 ) -> Iterator[subprocess.Popen[bytes]]:
     """Killed with all of its processes at the end, if it has not ended by then."""
-    command = [sys.executable, "-m", "celery", "-A", "tasks", "worker", "--loglevel", "INFO", "--without-mingle", *options]
+    command = [
+        sys.executable,
+        "-m",
+        "celery",
+        "-A",
+        "tasks",
+        "worker",
+        "--loglevel",
+        "INFO",
+        "--without-mingle",
+        *options,
+    ]
     environment = os.environ | {"RESULTS": results}
     process = subprocess.Popen([*command, "--queues", queues], cwd=HERE, env=environment, start_new_session=True)
     try:

@@ -92,3 +92,10 @@ def test_results_come_by_rpc_also_from_processes_that_were_forked_later(client: 
     with worker("--concurrency", "2", "--max-tasks-per-child", "1", queues="asked", results="rpc://"):
         asked = [asking.send_task("tasks.add", (number, 1), queue="asked") for number in range(4)]
         assert [result.get(timeout=SOON_S) for result in asked] == [1, 2, 3, 4]
+
+
+def test_tasks_call_dwell_also_in_processes_that_were_forked_later(notes: dwell.Queue) -> None:
+    with worker("--concurrency", "1", "--max-tasks-per-child", "1", "--hostname", "forks@test", queues="forks"):
+        for number in range(2):
+            note.apply_async((number,), queue="forks")
+        assert take(notes, 2) == [0, 1]

@@ -6,13 +6,16 @@ import sys
 import pytest
 
 import dwell
+from dwell.testing import DevServer
 
 
 def run(program: str) -> str:
     """What it says, which has to be all that Python says, too."""
+    # Warnings in the log tell of a slow machine.
+    program = f"import logging; logging.disable(logging.WARNING)\n{program}"
     # Newer versions of Python warn of each fork.
     command = [sys.executable, "-X", "dev", "-W", "ignore::DeprecationWarning", "-c", program]
-    return subprocess.run(command, text=True, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, timeout=60).stdout
+    return subprocess.run(command, text=True, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, timeout=120).stdout
 
 
 @pytest.mark.usefixtures("dwell_server")
@@ -35,23 +38,56 @@ for thread in threads: thread.join()
 
 
 @pytest.mark.real
-def test_a_forked_process_is_told_what_to_do(queue: dwell.Queue) -> None:
+def test_a_client_goes_on_in_both_processes_after_a_fork_and_its_consumers_in_the_parent(queue: dwell.Queue) -> None:
     said = run(f"""
 import os, sys
 import dwell
-client = dwell.connect()
-client.queue({queue.name!r}).publish("of the parent")
-if os.fork():
-    os.wait()
-else:
-    try:
-        dwell.connect().queue({queue.name!r}).publish("of the child")
-    except dwell.DwellError as error:
-        sys.exit(str(error))
+queue = dwell.connect().queue({queue.name!r})
+queue.publish_all(["the same", "the same"])
+with queue.consume(prefetch=2) as consumer:
+    first = next(consumer)
+    if not os.fork():
+        for inherited in (consumer.next, first.ack):
+            try:
+                inherited()
+            except dwell.FailedPrecondition:
+                print("refused")
+        queue.publish("the same")
+        with next(queue.consume()) as message:
+            print(message.text())
+        sys.exit()
+    print(os.wait()[1])
+    first.ack()
+    next(consumer).ack()
+queue.publish("the same")
 """)
-    assert said.startswith("this process was forked"), said
-    assert "spawn" in said
-    assert said.count("\n") == 1
+    assert said == "refused\nrefused\nthe same\n0\n"
+    totals = queue.describe().totals
+    assert (totals.published, totals.delivered, totals.acknowledged) == (4, 3, 3)
+
+
+def test_a_forked_process_outlives_its_parent_and_its_helper() -> None:
+    with DevServer(tls=True, users=True):
+        said = run("""
+import os, signal
+import dwell
+helpers, spawn = [], os.posix_spawn
+os.posix_spawn = lambda *arguments, **named: helpers.append(spawn(*arguments, **named)) or helpers[-1]
+queue = dwell.connect().queue("orphans").declare()
+if not os.fork():
+    queue.publish(bytes(5_000_000))
+    with queue.consume() as consumer:
+        message = next(consumer)
+        os.kill(helpers[0], signal.SIGKILL)
+        queue.publish("later", delay="1h")
+        message.ack()
+    print(len(message.body), queue.recall_matching(everything=True).revised, queue.delete(), len(helpers))
+    try:
+        queue.describe()
+    except dwell.NotFound:
+        print("gone")
+""")
+    assert said == "5000000 1 0 2\ngone\n"
 
 
 @pytest.mark.real

@@ -1,7 +1,7 @@
 """The broker that a process uses: its own, or that of the process which it was forked from.
 
-gRPC does not survive a fork: it ends the new process at its first call. Celery forks when a worker is connected already, to
-put a process in place of another one. What such a process publishes goes through its parent, therefore.
+Celery forks when a worker is connected already, to put a process in place of another one, perhaps for each task. Dwell's client
+would start a helper for each of them: it costs less to publish through the parent.
 """
 
 from __future__ import annotations
@@ -11,8 +11,9 @@ import threading
 from multiprocessing.managers import BaseManager
 from typing import Any, NamedTuple, cast
 
-from dwell.blocking.loop import LOOP
-from dwell.errors import DwellError
+from billiard.process import current_process
+
+from dwell.wire.channels import can_open
 from dwell_celery.address import Address
 from dwell_celery.broker import Broker
 
@@ -48,17 +49,11 @@ def broker_at(address: Address) -> Broker:
 
 
 def _connect(address: Address) -> Broker:
-    try:
-        LOOP.loop()
-    except DwellError:
-        # Forked from a process that is connected.
-        if _offer is None:
-            raise
+    # Only the processes of a pool: another one may outlive its parent, as a daemon does.
+    if _offer and not can_open() and current_process().name != "MainProcess":
         manager = _Manager(_offer.address, _offer.key)
         manager.connect()
         return cast(Broker, manager.broker(address))  # type: ignore[attr-defined]
-    # Otherwise gRPC starts threads in processes that are forked later, and those end them.
-    os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
     return Broker(address)
 
 

@@ -11,13 +11,20 @@ from dataclasses import dataclass, field
 from ipaddress import ip_address
 from pathlib import Path
 
-import grpc
-
 from dwell.errors import InvalidArgument
 from dwell.times import Duration, seconds
 
 Login = Callable[[], str]
 """Says who calls, in the words of HTTP's `authorization`."""
+
+
+@dataclass(frozen=True, repr=False)
+class Tls:
+    """Whom a client trusts, and what it shows, in PEM."""
+
+    authorities: bytes | None
+    key: bytes | None
+    certificate: bytes | None
 
 
 @dataclass(frozen=True)
@@ -30,8 +37,7 @@ class Options:
     """For how long a call is tried."""
     follow_leader: bool
     login: Login | None = field(repr=False)
-    credentials: grpc.ChannelCredentials | None = field(repr=False)
-    """For TLS; None: without."""
+    tls: Tls | None
     login_stays_here: bool
     """It would be sent in plain text: not to other machines."""
 
@@ -74,7 +80,7 @@ def options(
         timeout_s=seconds(timeout),
         follow_leader=follow_leader,
         login=login,
-        credentials=_credentials(ca, certificate, key, is_secure),
+        tls=_tls(ca, certificate, key, is_secure),
         login_stays_here=login is not None and not is_secure and not login_without_tls,
     )
     for address in addresses:
@@ -136,18 +142,18 @@ class _TokenFile:
         return f"Bearer {self._token}"
 
 
-def _credentials(
+def _tls(
     ca: str | os.PathLike[str] | None,
     certificate: str | os.PathLike[str] | None,
     key: str | os.PathLike[str] | None,
     is_secure: bool,
-) -> grpc.ChannelCredentials | None:
+) -> Tls | None:
     if not is_secure:
         return None
     # grpcio brings authorities of its own; those of this machine are what its administrator means.
     authorities = ca or ssl.get_default_verify_paths().cafile
-    return grpc.ssl_channel_credentials(
-        root_certificates=Path(authorities).read_bytes() if authorities else None,
-        private_key=Path(key).read_bytes() if key else None,
-        certificate_chain=Path(certificate).read_bytes() if certificate else None,
+    return Tls(
+        authorities=Path(authorities).read_bytes() if authorities else None,
+        key=Path(key).read_bytes() if key else None,
+        certificate=Path(certificate).read_bytes() if certificate else None,
     )

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import atexit
-import contextlib
 import functools
 import weakref
 from collections.abc import Callable
@@ -19,7 +18,6 @@ from dwell.blocking.queue import Queue
 from dwell.blocking.schedule import Schedule
 from dwell.blocking.transaction import Transaction
 from dwell.blocking.user import User
-from dwell.errors import DwellError
 
 Parameters = ParamSpec("Parameters")
 
@@ -29,7 +27,8 @@ _BEHIND: weakref.WeakSet[aio.Client] = weakref.WeakSet()
 @atexit.register
 def _close_all() -> None:
     """What a program leaves open when it ends: others would wait for its messages, and get those again that are done."""
-    with contextlib.suppress(DwellError):  # In a process that was forked there is nothing to close.
+    # Without a call nothing is open, and Python starts no thread by now.
+    if LOOP.is_running:
         for client in list(_BEHIND):
             LOOP.run(client.close())
 

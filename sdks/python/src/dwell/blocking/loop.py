@@ -6,12 +6,12 @@ import asyncio
 import concurrent.futures
 import functools
 import inspect
-import os
 import threading
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 from typing import Any, Concatenate, ParamSpec, TypeVar
 
 from dwell.errors import DwellError
+from dwell.forks import after_fork, leave_alone
 
 Parameters = ParamSpec("Parameters")
 Result = TypeVar("Result")
@@ -29,19 +29,24 @@ class _LoopThread:
         self._starting = threading.Lock()
         self._loop: asyncio.AbstractEventLoop | None = None
         self._thread: threading.Thread | None = None
-        self._process = 0
+
+    @property
+    def is_running(self) -> bool:
+        """It was needed in this process."""
+        return self._loop is not None
+
+    def forked(self) -> None:
+        """The new process starts a thread of its own."""
+        if self._loop:
+            leave_alone(*vars(self).values())
+        _LoopThread.__init__(self)
 
     def run(self, work: Coroutine[Any, Any, Result]) -> Result:
         """Waits for the work. It is given up if the waiting is interrupted, for instance by Ctrl-C."""
         if threading.current_thread() is self._thread:
             work.close()
             raise DwellError("this would wait for itself: a coroutine uses `dwell.aio`")
-        try:
-            loop = self.loop()
-        except DwellError:
-            work.close()
-            raise
-        future = asyncio.run_coroutine_threadsafe(work, loop)
+        future = asyncio.run_coroutine_threadsafe(work, self.loop())
         try:
             while True:
                 try:
@@ -54,25 +59,20 @@ class _LoopThread:
             raise
 
     def loop(self) -> asyncio.AbstractEventLoop:
-        """Errors: `DwellError` after a fork, which takes no threads along."""
+        """It runs."""
         if self._loop is None:
             with self._starting:
                 if self._loop is None:
                     loop = asyncio.new_event_loop()
                     self._thread = threading.Thread(target=loop.run_forever, name="dwell", daemon=True)
                     self._thread.start()
-                    self._process = os.getpid()
                     # Last: other threads take it for a sign that all is there.
                     self._loop = loop
-        if self._process != os.getpid():
-            raise DwellError(
-                "this process was forked from one that had made calls already, and cannot make any: fork before the first "
-                "call, or start processes by multiprocessing's 'spawn'"
-            )
         return self._loop
 
 
 LOOP = _LoopThread()
+after_fork(LOOP.forked)
 
 
 def _documented_as(

@@ -109,6 +109,11 @@ class Cluster:
         self._connections = Connections(options)
         self._told_at = -_TELL_EACH_S
 
+    @property
+    def closed(self) -> bool:
+        """No call is made any more."""
+        return self._connections.closed
+
     async def close(self) -> None:
         """Ends all calls."""
         await self._connections.close()

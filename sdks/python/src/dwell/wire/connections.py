@@ -3,39 +3,14 @@
 from __future__ import annotations
 
 import asyncio
-import os
 from collections.abc import Callable
 from typing import Any
 
-import grpc
-import grpc.aio
-
 from dwell.errors import DwellError, Unavailable
 from dwell.options import Options
+from dwell.relay.channel import RelayedChannel
+from dwell.wire.channels import can_open, open_channel
 from dwell.wire.methods import Method, Request, Response
-
-# grpcio writes a line to the terminal for each connection that does not come about, unless it is told otherwise. What matters
-# of that is in the errors and the log.
-os.environ.setdefault("GRPC_VERBOSITY", "ERROR")
-
-_MESSAGE_BYTES_MAX = 64 * 1024 * 1024
-"""grpcio takes 4 MiB otherwise, and bodies may be larger."""
-
-_CHANNEL_OPTIONS = [
-    ("grpc.max_receive_message_length", _MESSAGE_BYTES_MAX),
-    ("grpc.max_send_message_length", _MESSAGE_BYTES_MAX),
-    # A node that is frozen, or cut off, breaks no connection: unanswered pings do, after two to three seconds.
-    ("grpc.keepalive_time_ms", 1000),
-    ("grpc.keepalive_timeout_ms", 1500),
-    ("grpc.http2.ping_timeout_ms", 1500),
-    ("grpc.http2.max_pings_without_data", 0),
-    # An election takes less than a second. grpcio would wait for up to two minutes before it connects again, and for 20
-    # seconds for a connection.
-    ("grpc.initial_reconnect_backoff_ms", 100),
-    ("grpc.min_reconnect_backoff_ms", 1000),
-    ("grpc.max_reconnect_backoff_ms", 1000),
-]
-
 
 CHANNELS: dict[str, Callable[[], Any]] = {}
 """Addresses where no node is, but a fake in this process, and what to use there in place of gRPC's channels."""
@@ -50,10 +25,10 @@ class Connection:
         self._calls: dict[str, Any] = {}
         if address in CHANNELS:
             self._channel = CHANNELS[address]()
-        elif options.credentials is None:
-            self._channel = grpc.aio.insecure_channel(address, _CHANNEL_OPTIONS)
+        elif can_open():
+            self._channel = open_channel(address, options.tls)
         else:
-            self._channel = grpc.aio.secure_channel(address, options.credentials, _CHANNEL_OPTIONS)
+            self._channel = RelayedChannel(address, options.tls)
 
     def call(self, method: Method[Request, Response], request: Request, timeout_s: float) -> Any:
         """One request, one answer."""

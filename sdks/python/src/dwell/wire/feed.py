@@ -1,4 +1,4 @@
-"""The stream behind a consumer, which is settling again when it breaks, with all that the consumer holds."""
+"""The stream behind a consumer, which is opened again when it breaks, with all that the consumer holds."""
 
 from __future__ import annotations
 
@@ -14,7 +14,8 @@ from typing import Any
 import grpc
 import grpc.aio
 
-from dwell.errors import ABORTED, Displaced, LeaseLost, Unavailable, code_of
+from dwell.errors import ABORTED, Displaced, FailedPrecondition, LeaseLost, Unavailable, code_of
+from dwell.forks import leave_alone
 from dwell.v1 import message_pb2, messages_pb2
 from dwell.wire.cluster import Cluster, Failure, Pauses, gave_up
 from dwell.wire.connections import Connection
@@ -146,6 +147,8 @@ class Feed:
         self.stop()
         self._closing = True
         self._to_send.set()
+        if self._error:
+            return
         try:
             await asyncio.wait([self._task], timeout=self._cluster.timeout_s)
         finally:
@@ -155,6 +158,14 @@ class Feed:
         """Does the same, and nobody waits for it."""
         self.stop()
         self._closing = True
+
+    def forked(self) -> None:
+        """In the new process: the messages are the parent's, and so are those who wait for them."""
+        self._error = FailedPrecondition(f"this consumer of {self.queue} stays with the process that has forked")
+        self._held.clear()
+        leave_alone(self._arrived, self._to_send, self._attached)
+        self._arrived, self._to_send, self._attached = asyncio.Event(), asyncio.Event(), asyncio.Event()
+        self._attached.set()
 
     def _give_back(self, delivery: message_pb2.Delivery) -> None:
         self.settle_unheard(message_pb2.Lease(sequence=delivery.handle.sequence, token=delivery.token), GIVE_BACK)

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import weakref
 
+from dwell.forks import after_fork, leave_alone
 from dwell.options import Options
 from dwell.wire.cluster import Cluster
 from dwell.wire.feed import Feed
@@ -17,7 +19,19 @@ class Session:
     """The cluster, and what is under way there."""
 
     def __init__(self, options: Options) -> None:
-        self.cluster = Cluster(options)
+        self._options = options
+        self._begin()
+        _SESSIONS.add(self)
+
+    def forked(self) -> None:
+        """The new process has connections, numbers and replies of its own. Consumers stay with the parent."""
+        leave_alone(*vars(self).values())
+        for feed in self._feeds:
+            feed.forked()
+        self._begin()
+
+    def _begin(self) -> None:
+        self.cluster = Cluster(self._options)
         self.producers = Producers()
         self.publisher = Publisher(self.cluster, self.producers)
         self.replies = Replies(self.cluster, self.publisher)
@@ -41,3 +55,17 @@ class Session:
         if self._settling:
             await asyncio.wait(self._settling)
         await self.cluster.close()
+
+
+_SESSIONS: weakref.WeakSet[Session] = weakref.WeakSet()
+
+
+def _forked() -> None:
+    for session in _SESSIONS:
+        if session.cluster.closed:
+            leave_alone(session)
+        else:
+            session.forked()
+
+
+after_fork(_forked)

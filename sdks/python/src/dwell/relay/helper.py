@@ -1,0 +1,65 @@
+"""The helper's program. It gets a socket for each channel by its standard input, and ends when that is closed."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import socket
+import threading
+from typing import Any
+
+import grpc.aio
+
+from dwell.relay.frames import received, send
+from dwell.wire.channels import open_channel
+
+
+def main() -> None:
+    """Does not return."""
+    # What it has inherited, such as a web server's port, is not to stay open for its sake.
+    os.closerange(3, max(map(int, os.listdir("/dev/fd"))) + 1)
+    control, loop = socket.socket(fileno=0), asyncio.new_event_loop()
+    threading.Thread(target=loop.run_forever, daemon=True).start()
+    serving = set()
+    while descriptors := socket.recv_fds(control, 1, 1)[1]:
+        serving.add(one := asyncio.run_coroutine_threadsafe(_serve(socket.socket(fileno=descriptors[0])), loop))
+        one.add_done_callback(serving.discard)
+    os._exit(0)
+
+
+async def _serve(line: socket.socket) -> None:
+    reader, writer = await asyncio.open_connection(sock=line)
+    frames = received(reader)
+    calls: dict[int, Any] = {}
+    answering: set[asyncio.Task[None]] = set()
+    try:
+        async with open_channel(*await anext(frames)) as channel:
+            async for frame in frames:
+                match frame:
+                    case "begin", call, kind, path, requests, options:
+                        calls[call] = getattr(channel, kind)(path)(*requests, **options)
+                    case "end", call:
+                        calls.pop(call).cancel()
+                    case verb, call, question, request:
+                        answering.add(
+                            task := asyncio.create_task(_answer(writer, question, calls[call], verb, request))
+                        )
+                        task.add_done_callback(answering.discard)
+    finally:
+        for call in calls.values():
+            call.cancel()
+        writer.close()
+
+
+async def _answer(writer: asyncio.StreamWriter, question: int, call: Any, verb: str, request: bytes) -> None:
+    answer: object = None
+    try:
+        if verb == "result":
+            answer = await call, tuple(await call.initial_metadata())
+        elif verb == "write":
+            await call.write(request)
+        elif (response := await call.read()) is not grpc.aio.EOF:
+            answer = response
+    except Exception as error:
+        answer = error
+    send(writer, question, answer)
