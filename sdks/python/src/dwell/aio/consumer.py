@@ -11,10 +11,9 @@ from typing_extensions import Self
 
 from dwell.aio.message import Message
 from dwell.times import Duration, seconds
-from dwell.v1 import message_pb2
 from dwell.wire.feed import Feed
 from dwell.wire.session import Session
-from dwell.wire.settlement import Settlement
+from dwell.wire.settlement import Lease, Settlement, Told
 
 
 class Consumer:
@@ -79,15 +78,15 @@ class _Tether:
         self._feed = feed
         self._loop = asyncio.get_running_loop()
 
-    def settle(self, lease: message_pb2.Lease, settlement: Settlement) -> asyncio.Future[None]:
+    def settle(self, lease: Lease, settlement: Settlement, told: Told) -> None:
         """See `Settler`."""
-        return self._feed.settle(lease, settlement)
+        self._feed.settle(lease, settlement, told)
 
-    def settled_elsewhere(self, lease: message_pb2.Lease) -> None:
+    def settled_elsewhere(self, lease: Lease) -> None:
         """See `Settler`."""
         self._feed.settled_elsewhere(lease)
 
-    def dropped(self, lease: message_pb2.Lease) -> None:
+    def dropped(self, lease: Lease) -> None:
         """See `Settler`."""
         self.tell(lambda: self._feed.dropped(lease))
 

@@ -18,7 +18,7 @@ from dwell.times import Duration, milliseconds
 from dwell.v1 import message_pb2
 from dwell.verdicts import Reject, Retry
 from dwell.wire.session import Session
-from dwell.wire.settlement import ACK, GIVE_BACK, Settlement
+from dwell.wire.settlement import ACK, GIVE_BACK, Lease, Settlement, Told, lease_of
 
 _log = logging.getLogger("dwell")
 
@@ -26,13 +26,13 @@ _log = logging.getLogger("dwell")
 class Settler(Protocol):
     """Where a message came from: a consumer's stream, or a single call."""
 
-    def settle(self, lease: message_pb2.Lease, settlement: Settlement) -> asyncio.Future[None]:
-        """Done when the server has confirmed it, whether somebody awaits that or not."""
+    def settle(self, lease: Lease, settlement: Settlement, told: Told) -> None:
+        """Does not wait: `told` hears how it went."""
 
-    def settled_elsewhere(self, lease: message_pb2.Lease) -> None:
+    def settled_elsewhere(self, lease: Lease) -> None:
         """A transaction has acknowledged it."""
 
-    def dropped(self, lease: message_pb2.Lease) -> None:
+    def dropped(self, lease: Lease) -> None:
         """The program has lost the message without settling it. Called from any thread."""
 
 
@@ -78,8 +78,16 @@ class Message(Received):
 
     async def _settle(self, settlement: Settlement) -> None:
         self.settled = True
-        # Who gives up waiting has done the work even so.
-        await asyncio.shield(self._settler.settle(self.lease, settlement))
+        answer: asyncio.Future[Exception | None] = asyncio.get_running_loop().create_future()
+
+        def told(error: Exception | None) -> None:
+            # Who gives up waiting has done the work even so.
+            if not answer.cancelled():
+                answer.set_result(error)
+
+        self._settler.settle(lease_of(self._delivery), settlement, told)
+        if error := await answer:
+            raise error
 
     @property
     def lease(self) -> message_pb2.Lease:
@@ -89,7 +97,7 @@ class Message(Received):
     def settled_elsewhere(self) -> None:
         """A transaction has acknowledged it."""
         self.settled = True
-        self._settler.settled_elsewhere(self.lease)
+        self._settler.settled_elsewhere(lease_of(self._delivery))
 
     def conclude(self, error: BaseException | None, backoff: Callable[[int], Duration] | None = None) -> None:
         """Settles it by how the work on it ended, without waiting, unless that has been done. `backoff` says how long to
@@ -97,20 +105,19 @@ class Message(Received):
         if self.settled:
             return
         self.settled = True
-        settling = self._settler.settle(self.lease, _verdict(error, self.attempt, backoff))
-        settling.add_done_callback(self._concluded)
+        settlement = ACK if error is None else _verdict(error, self.attempt, backoff)
+        self._settler.settle(lease_of(self._delivery), settlement, self._concluded)
 
-    def _concluded(self, settling: asyncio.Future[None]) -> None:
-        if settling.cancelled() or isinstance(error := settling.exception(), NotFound):
-            return  # The queue is gone, and the message with it.
-        if error:
+    def _concluded(self, error: Exception | None) -> None:
+        # If the queue is gone, so is the message.
+        if error and not isinstance(error, NotFound):
             # After a failover that is likely to be its own doing.
             level = logging.INFO if isinstance(error, OutcomeUnknown) else logging.WARNING
             _log.log(level, "message %d of %s may be delivered again: %s", self.sequence, self.queue, error)
 
     def __del__(self) -> None:
         if not self.settled:
-            self._settler.dropped(self.lease)
+            self._settler.dropped(lease_of(self._delivery))
 
     async def __aenter__(self) -> Self:
         return self
@@ -119,13 +126,11 @@ class Message(Received):
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> bool:
         self.conclude(error)
-        return isinstance(error, Reject | Retry)
+        return error is not None and isinstance(error, Reject | Retry)
 
 
-def _verdict(error: BaseException | None, attempt: int, backoff: Callable[[int], Duration] | None) -> Settlement:
+def _verdict(error: BaseException, attempt: int, backoff: Callable[[int], Duration] | None) -> Settlement:
     match error:
-        case None:
-            return ACK
         case Reject():
             return rejection(error.reason)
         case Retry():

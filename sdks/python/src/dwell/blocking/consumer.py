@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+import math
+import time
 from types import TracebackType
 
 from typing_extensions import Self
 
 from dwell import aio
-from dwell.blocking.loop import LOOP, blocking, plain
+from dwell.blocking.loop import LOOP, SIGNALS_S, blocking, plain
 from dwell.blocking.message import Message
-from dwell.times import Duration
+from dwell.times import Duration, seconds
 
 
 class Consumer:
@@ -27,8 +29,16 @@ class Consumer:
         """The next message; None if there is none within `timeout`, or after `stop` or `close`. Errors: what ended the
         consumer."""
         # To ask the loop's thread takes longer than most work does.
-        message = self._behind.next_now() or LOOP.run(self._behind.next(timeout=timeout))
+        message = self._behind.next_now() or self._wait(math.inf if timeout is None else seconds(timeout))
         return Message(message) if message else None
+
+    def _wait(self, timeout_s: float) -> aio.Message | None:
+        feed, deadline = self._behind._feed, time.monotonic() + timeout_s
+        while not (feed.is_over or LOOP.is_here):
+            feed.wait_here(min(deadline - time.monotonic(), SIGNALS_S))
+            if (message := self._behind.next_now()) or time.monotonic() >= deadline:
+                return message
+        return LOOP.run(self._behind.next())
 
     stop = plain(aio.Consumer.stop)
     close = blocking(aio.Consumer.close)

@@ -7,6 +7,7 @@ import concurrent.futures
 import functools
 import inspect
 import threading
+from collections import deque
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 from typing import Any, Concatenate, ParamSpec, TypeVar
 
@@ -17,7 +18,7 @@ Parameters = ParamSpec("Parameters")
 Result = TypeVar("Result")
 Itself = TypeVar("Itself")
 
-_SIGNALS_S = 0.5
+SIGNALS_S = 0.5
 """Python handles signals in the main thread, between two steps. One that another thread gets, or that comes when this one
 begins to wait, would be handled when the waiting is over: after so long, therefore, it looks up."""
 
@@ -29,6 +30,9 @@ class _LoopThread:
         self._starting = threading.Lock()
         self._loop: asyncio.AbstractEventLoop | None = None
         self._thread: threading.Thread | None = None
+        self._told: deque[tuple[Callable[[Any], None], Any]] = deque()
+        # Not empty while the loop is woken for what it was told, and has not begun with it.
+        self._woken: list[bool] = []
 
     @property
     def is_running(self) -> bool:
@@ -41,16 +45,36 @@ class _LoopThread:
             leave_alone(*vars(self).values())
         _LoopThread.__init__(self)
 
+    @property
+    def is_here(self) -> bool:
+        """This is its thread, where nothing may wait."""
+        return threading.current_thread() is self._thread
+
+    def tell(self, call: Callable[[Result], None], argument: Result) -> None:
+        """Has it called there, before any work that is run after this. Many calls wake the loop once."""
+        self._told.append((call, argument))
+        if not self._woken:
+            # Noted only afterwards: another thread or Ctrl-C in between can wake it twice, but never leave it asleep.
+            woken = [True]
+            self.loop().call_soon_threadsafe(self._hear, woken)
+            self._woken = woken
+
+    def _hear(self, woken: list[bool]) -> None:
+        woken.clear()
+        while self._told:
+            call, argument = self._told.popleft()
+            call(argument)
+
     def run(self, work: Coroutine[Any, Any, Result]) -> Result:
         """Waits for the work. It is given up if the waiting is interrupted, for instance by Ctrl-C."""
-        if threading.current_thread() is self._thread:
+        if self.is_here:
             work.close()
             raise DwellError("this would wait for itself: a coroutine uses `dwell.aio`")
         future = asyncio.run_coroutine_threadsafe(work, self.loop())
         try:
             while True:
                 try:
-                    return future.result(_SIGNALS_S)
+                    return future.result(SIGNALS_S)
                 except (TimeoutError, concurrent.futures.TimeoutError):
                     if future.done():
                         return future.result()
@@ -75,9 +99,11 @@ LOOP = _LoopThread()
 after_fork(LOOP.forked)
 
 
-def _documented_as(
+def documented_as(
     method: Callable[..., Any],
 ) -> Callable[[Callable[Parameters, Result]], Callable[Parameters, Result]]:
+    """Gives a method the documentation and the signature of its namesake."""
+
     def document(waiting: Callable[Parameters, Result]) -> Callable[Parameters, Result]:
         functools.update_wrapper(waiting, method)
         # Who looks at the method behind it would take this one for a coroutine function.
@@ -93,7 +119,7 @@ def blocking(
 ) -> Callable[Concatenate[Any, Parameters], Result]:
     """The same method, for those who wait for it: with the same arguments and the same documentation."""
 
-    @_documented_as(method)
+    @documented_as(method)
     def waiting(self: Any, /, *arguments: Parameters.args, **named: Parameters.kwargs) -> Result:
         return LOOP.run(method(self._behind, *arguments, **named))
 
@@ -105,7 +131,7 @@ def blocking_chain(
 ) -> Callable[Concatenate[Itself, Parameters], Itself]:
     """The same for a method that returns its own object."""
 
-    @_documented_as(method)
+    @documented_as(method)
     def waiting(self: Itself, /, *arguments: Parameters.args, **named: Parameters.kwargs) -> Itself:
         LOOP.run(method(self._behind, *arguments, **named))  # type: ignore[attr-defined]
         return self
@@ -118,7 +144,7 @@ def blocking_iterator(
 ) -> Callable[Concatenate[Any, Parameters], Iterator[Result]]:
     """The same for a method that yields."""
 
-    @_documented_as(method)
+    @documented_as(method)
     def yielding(self: Any, /, *arguments: Parameters.args, **named: Parameters.kwargs) -> Iterator[Result]:
         items = method(self._behind, *arguments, **named)
 
@@ -139,7 +165,7 @@ def plain(
 ) -> Callable[Concatenate[Any, Parameters], Result]:
     """The same for a method that does not wait, but belongs to the loop's thread."""
 
-    @_documented_as(method)
+    @documented_as(method)
     def calling(self: Any, /, *arguments: Parameters.args, **named: Parameters.kwargs) -> Result:
         async def call() -> Result:
             return method(self._behind, *arguments, **named)

@@ -37,5 +37,5 @@ class Message(Received):
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> bool:
-        LOOP.loop().call_soon_threadsafe(self._behind.conclude, error)
-        return isinstance(error, Reject | Retry)
+        LOOP.tell(self._behind.conclude, error)
+        return error is not None and isinstance(error, Reject | Retry)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+import threading
 import time
 import uuid
 from collections import deque
@@ -21,7 +22,7 @@ from dwell.wire.cluster import Cluster, Failure, Pauses, gave_up
 from dwell.wire.connections import Connection
 from dwell.wire.methods import CONSUME
 from dwell.wire.open_settlements import OpenSettlement, OpenSettlements
-from dwell.wire.settlement import GIVE_BACK, Settlement
+from dwell.wire.settlement import GIVE_BACK, Lease, Settlement, Told, lease_of
 
 _log = logging.getLogger("dwell")
 
@@ -55,8 +56,9 @@ class Feed:
         # The token of each message that is here and not settled, waiting or taken.
         self._held: dict[int, int] = {}
         self._begun = 0
-        self._open_settlements = OpenSettlements()
+        self._open_settlements = OpenSettlements(self._forget)
         self._arrived = asyncio.Event()
+        self._arrived_for_threads = threading.Condition()
         self._to_send = asyncio.Event()
         self._attached = asyncio.Event()
         self._stopping = False
@@ -80,7 +82,7 @@ class Feed:
         while (delivery := self.next_now()) is None:
             if self._error:
                 raise self._error
-            if self._stopping or self._task.done():
+            if self.is_over:
                 return None
             self._arrived.clear()
             # Only the waiting is given up: no message is lost by it.
@@ -89,6 +91,22 @@ class Feed:
             except asyncio.TimeoutError:
                 return self.next_now()
         return delivery
+
+    @property
+    def is_over(self) -> bool:
+        """Nothing more comes."""
+        return self._stopping or self._error is not None or self._task.done()
+
+    def wait_here(self, timeout_s: float) -> None:
+        """For other threads than the loop's: until a message is here, or nothing more comes."""
+        with self._arrived_for_threads:
+            if not (self._waiting or self.is_over):
+                self._arrived_for_threads.wait(timeout_s)
+
+    def _wake(self) -> None:
+        self._arrived.set()
+        with self._arrived_for_threads:
+            self._arrived_for_threads.notify_all()
 
     def next_now(self) -> message_pb2.Delivery | None:
         """The next message, if one is here. Any thread may ask."""
@@ -103,33 +121,31 @@ class Feed:
                 return delivery
         return None
 
-    def settle(self, lease: message_pb2.Lease, settlement: Settlement) -> asyncio.Future[None]:
-        """Done when the server has confirmed it. Errors: `LeaseLost`, `OutcomeUnknown`."""
-        done: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        settling = OpenSettlement(lease, settlement, done)
-        if self._held.get(lease.sequence) != lease.token or self._task.done():
-            settling.finish(self._error or LeaseLost(f"message {lease.sequence} is not held any more"))
-            return done
-        self._open_settlements.add(settling)
-        done.add_done_callback(lambda _: self._forget(lease))
-        self._to_send.set()
-        return done
+    def settle(self, lease: Lease, settlement: Settlement, told: Told) -> None:
+        """See `Settler`."""
+        sequence, token = lease
+        if self._held.get(sequence) != token or self._task.done():
+            told(self._error or LeaseLost(f"message {sequence} is not held any more"))
+        else:
+            self._open_settlements.add(OpenSettlement(lease, settlement, told))
+            self._to_send.set()
 
-    def settle_unheard(self, lease: message_pb2.Lease, settlement: Settlement) -> None:
+    def settle_unheard(self, lease: Lease, settlement: Settlement) -> None:
         """The same for those who can do nothing if the lease is lost."""
-        self.settle(lease, settlement).add_done_callback(lambda done: done.cancelled() or done.exception())
+        self.settle(lease, settlement, lambda _: None)
 
-    def settled_elsewhere(self, lease: message_pb2.Lease) -> None:
+    def settled_elsewhere(self, lease: Lease) -> None:
         """A transaction has acknowledged it."""
         self._forget(lease)
 
-    def dropped(self, lease: message_pb2.Lease) -> None:
+    def dropped(self, lease: Lease) -> None:
         """The program has lost a message without settling it. It would wait for ever, and in the end no other would come."""
-        if self._held.get(lease.sequence) == lease.token and not self._closing:
+        sequence, token = lease
+        if self._held.get(sequence) == token and not self._closing:
             _log.warning(
                 "message %d of %s was neither acknowledged nor returned: it is tried again. Work on it within "
                 "`with message:`, or call one of its methods",
-                lease.sequence,
+                sequence,
                 self.queue,
             )
             self.settle_unheard(lease, _DROPPED)
@@ -139,7 +155,7 @@ class Feed:
         self._stopping = True
         while delivery := self.next_now():
             self._give_back(delivery)
-        self._arrived.set()
+        self._wake()
         self._to_send.set()
 
     async def close(self) -> None:
@@ -163,16 +179,18 @@ class Feed:
         """In the new process: the messages are the parent's, and so are those who wait for them."""
         self._error = FailedPrecondition(f"this consumer of {self.queue} stays with the process that has forked")
         self._held.clear()
+        self._arrived_for_threads = threading.Condition()
         leave_alone(self._arrived, self._to_send, self._attached)
         self._arrived, self._to_send, self._attached = asyncio.Event(), asyncio.Event(), asyncio.Event()
         self._attached.set()
 
     def _give_back(self, delivery: message_pb2.Delivery) -> None:
-        self.settle_unheard(message_pb2.Lease(sequence=delivery.handle.sequence, token=delivery.token), GIVE_BACK)
+        self.settle_unheard(lease_of(delivery), GIVE_BACK)
 
-    def _forget(self, lease: message_pb2.Lease) -> None:
-        if self._held.get(lease.sequence) == lease.token:
-            del self._held[lease.sequence]
+    def _forget(self, lease: Lease) -> None:
+        sequence, token = lease
+        if self._held.get(sequence) == token:
+            del self._held[sequence]
 
     async def _run(self) -> None:
         try:
@@ -185,8 +203,9 @@ class Feed:
             self._open_settlements.fail(Unavailable("the consumer was ended before it had an answer"))
             raise
         finally:
+            self._stopping = True
             self._attached.set()
-            self._arrived.set()
+            self._wake()
 
     async def _stay_attached(self) -> None:
         pauses, silent_since = Pauses(), time.monotonic()
@@ -321,10 +340,9 @@ class Feed:
                 self._give_back(delivery)
             else:
                 self._waiting.append(delivery)
-        self._arrived.set()
+        self._wake()
 
     def _lost(self, leases: Any) -> None:
         for lease in leases:
-            if self._held.get(lease.sequence) == lease.token:
-                del self._held[lease.sequence]
+            self._forget((lease.sequence, lease.token))
         self._open_settlements.lost(leases)

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections import defaultdict
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 
 from dwell.errors import RESOURCE_EXHAUSTED, from_failure, is_transient
 from dwell.v1 import message_pb2, messages_pb2
-from dwell.wire.settlement import Settlement, lease_lost
+from dwell.wire.settlement import Lease, Settlement, Told, lease_lost
 
 _LEASES_MAX = 10_000
 """In one request, by the API."""
@@ -19,30 +18,18 @@ _LEASES_MAX = 10_000
 class OpenSettlement:
     """A lease that is to end, and who waits for that."""
 
-    lease: message_pb2.Lease
+    lease: Lease
     settlement: Settlement
-    done: asyncio.Future[None]
+    told: Told
     perhaps_done: bool = False
     """It was sent on a stream that broke before the answer."""
-
-    def finish(self, error: Exception | None = None) -> None:
-        """Tells who waits."""
-        if self.done.done():
-            return
-        if error is None:
-            self.done.set_result(None)
-        else:
-            self.done.set_exception(error)
-
-    def lost(self) -> None:
-        """The lease is not held any more."""
-        self.finish(lease_lost(self.lease, self.perhaps_done))
 
 
 class OpenSettlements:
     """All settlements of a consumer that have no answer. They are as many as it holds messages."""
 
-    def __init__(self) -> None:
+    def __init__(self, ended: Callable[[Lease], None]) -> None:
+        self._ended = ended
         self._waiting: list[OpenSettlement] = []
         self._sent: dict[int, list[OpenSettlement]] = {}
         self._last_request_id = 0
@@ -76,14 +63,14 @@ class OpenSettlements:
             if is_transient(refused.code, refused.message) or refused.code == RESOURCE_EXHAUSTED:
                 return refused.message
             for one in batch:
-                one.finish(from_failure(refused))
+                self._finish(one, from_failure(refused))
         else:
             lost = {(lease.sequence, lease.token) for lease in answer.lost}
             for one in batch:
-                if lost and (one.lease.sequence, one.lease.token) in lost:
-                    one.lost()
+                if lost and one.lease in lost:
+                    self._lose(one)
                 else:
-                    one.finish()
+                    self._finish(one, None)
         self._sent.pop(answer.request_id, None)
         return None
 
@@ -100,8 +87,8 @@ class OpenSettlements:
         lost = {(lease.sequence, lease.token) for lease in leases}
         kept: list[OpenSettlement] = []
         for one in self._waiting:
-            if (one.lease.sequence, one.lease.token) in lost:
-                one.lost()
+            if one.lease in lost:
+                self._lose(one)
             else:
                 kept.append(one)
         self._waiting = kept
@@ -109,20 +96,32 @@ class OpenSettlements:
     def fail(self, error: Exception) -> None:
         """The consumer has ended: nothing more is sent."""
         for one in [one for batch in self._sent.values() for one in batch] + self._waiting:
-            one.finish(error)
+            self._finish(one, error)
         self._sent.clear()
         self._waiting.clear()
 
+    def _finish(self, one: OpenSettlement, error: Exception | None) -> None:
+        self._ended(one.lease)
+        one.told(error)
 
-def _request(request_id: int, settlement: Settlement, leases: list[message_pb2.Lease]) -> messages_pb2.ConsumeRequest:
+    def _lose(self, one: OpenSettlement) -> None:
+        sequence, _ = one.lease
+        self._finish(one, lease_lost(sequence, one.perhaps_done))
+
+
+def _request(request_id: int, settlement: Settlement, leases: list[Lease]) -> messages_pb2.ConsumeRequest:
     if settlement.ack:
-        return messages_pb2.ConsumeRequest(ack=messages_pb2.SettleAck(request_id=request_id, leases=leases))
-    nack = messages_pb2.SettleNack(
-        request_id=request_id,
-        leases=leases,
-        delay_ms=settlement.delay_ms,
-        reject=settlement.reject,
-        reason=settlement.reason,
-        untried=settlement.untried,
-    )
-    return messages_pb2.ConsumeRequest(nack=nack)
+        request = messages_pb2.ConsumeRequest(ack=messages_pb2.SettleAck(request_id=request_id))
+    else:
+        nack = messages_pb2.SettleNack(
+            request_id=request_id,
+            delay_ms=settlement.delay_ms,
+            reject=settlement.reject,
+            reason=settlement.reason,
+            untried=settlement.untried,
+        )
+        request = messages_pb2.ConsumeRequest(nack=nack)
+    add = (request.ack if settlement.ack else request.nack).leases.add
+    for sequence, token in leases:
+        add(sequence=sequence, token=token)
+    return request

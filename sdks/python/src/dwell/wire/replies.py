@@ -14,7 +14,7 @@ from dwell.wire.cluster import Cluster, Effect
 from dwell.wire.feed import Feed
 from dwell.wire.methods import DECLARE_QUEUE
 from dwell.wire.publisher import Publisher
-from dwell.wire.settlement import ACK
+from dwell.wire.settlement import ACK, lease_of
 
 _AT_ONCE = 1000
 _ABANDONED_MS = 60 * 60 * 1000
@@ -64,8 +64,7 @@ class Replies:
                 await feed.attached()
                 opened.set_result(queue)
                 while delivery := await feed.next():
-                    lease = message_pb2.Lease(sequence=delivery.handle.sequence, token=delivery.token)
-                    feed.settle_unheard(lease, ACK)
+                    feed.settle_unheard(lease_of(delivery), ACK)
                     reply = self._waiting.get(delivery.message.correlation_id)
                     # Who asked may have given up.
                     if reply and not reply.done():

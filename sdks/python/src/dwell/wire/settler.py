@@ -8,7 +8,7 @@ from typing import Any
 from dwell.v1 import message_pb2, messages_pb2
 from dwell.wire.cluster import Cluster, Effect
 from dwell.wire.methods import ACK, NACK
-from dwell.wire.settlement import Settlement, lease_lost
+from dwell.wire.settlement import Lease, Settlement, Told, lease_lost
 
 
 class CallSettler:
@@ -19,17 +19,26 @@ class CallSettler:
         self._queue = queue
         self._under_way = under_way
 
-    def settle(self, lease: message_pb2.Lease, settlement: Settlement) -> asyncio.Future[None]:
+    def settle(self, lease: Lease, settlement: Settlement, told: Told) -> None:
         """See `Settler`."""
-        settling = asyncio.ensure_future(self._settle(lease, settlement))
+        sequence, token = lease
+
+        async def settle() -> None:
+            try:
+                await self._settle(message_pb2.Lease(sequence=sequence, token=token), settlement)
+            except Exception as error:
+                told(error)
+            else:
+                told(None)
+
+        settling = asyncio.create_task(settle())
         self._under_way.add(settling)
         settling.add_done_callback(self._under_way.discard)
-        return settling
 
-    def settled_elsewhere(self, lease: message_pb2.Lease) -> None:
+    def settled_elsewhere(self, lease: Lease) -> None:
         """Nobody keeps count of them here."""
 
-    def dropped(self, lease: message_pb2.Lease) -> None:
+    def dropped(self, lease: Lease) -> None:
         """It comes back by itself, when its time is over."""
 
     async def _settle(self, lease: message_pb2.Lease, settlement: Settlement) -> None:
@@ -48,4 +57,4 @@ class CallSettler:
             )
             answer = await self._cluster.call(NACK, nack, Effect.SAME)
         if answer.response.lost:
-            raise lease_lost(lease, answer.repeated)
+            raise lease_lost(lease.sequence, answer.repeated)
