@@ -44,7 +44,9 @@ def published(result: messages_pb2.PublishResult, *, mandatory: bool = True) -> 
         if mandatory:
             raise Unroutable("no queue wanted the message: it is not stored")
         return Published(())
-    handles = (_handle(result.handle), *(_handle(copy.handle) for copy in result.further))
+    handles: tuple[Handle, ...] = (_handle(result.handle),)
+    if further := result.further:
+        handles += tuple(_handle(copy.handle) for copy in further)
     if result.outcome == messages_pb2.PUBLISH_OUTCOME_DUPLICATE:
         return Published(handles, duplicate=True, first_state=word(messages_pb2.FirstState, result.first_state))
     return Published(handles)

@@ -9,7 +9,7 @@ from typing import Any, Protocol, TypeAlias, TypedDict
 
 from dwell.errors import InvalidArgument
 from dwell.times import Duration, epoch_milliseconds, milliseconds
-from dwell.v1 import message_pb2, messages_pb2
+from dwell.v1 import messages_pb2
 
 Body: TypeAlias = Any
 """`bytes` go as they are, a `str` as UTF-8, and anything else as JSON."""
@@ -60,7 +60,7 @@ class MessageOptions(TypedDict, total=False):
 
 def encode(body: Body) -> tuple[bytes, str]:
     """The body's bytes and their MIME type. Errors: `TypeError` for what is no JSON either."""
-    if isinstance(body, bytes | bytearray | memoryview):
+    if isinstance(body, (bytes, bytearray, memoryview)):
         return bytes(body), ""
     if isinstance(body, str):
         return body.encode(), "text/plain; charset=utf-8"
@@ -76,7 +76,7 @@ def parts(bodies: Iterable[Body]) -> Iterator[list[Body]]:
     size = 0
     for body in bodies:
         part.append(body)
-        size += len(body) if isinstance(body, bytes | bytearray | str) else 0
+        size += len(body) if isinstance(body, (bytes, bytearray, str)) else 0
         if len(part) == _PART_MESSAGES_MAX or size >= _PART_BYTES:
             yield part
             part, size = [], 0
@@ -108,35 +108,39 @@ def outgoing(
     content, kind = encode(body)
     if delay is not None and at is not None:
         raise InvalidArgument("a message has a `delay` or a time `at` which it is ready, not both")
-    texts = {"id": id, "group": group, "dedupe_id": dedupe_id, "correlation_id": correlation_id, "reply_to": reply_to}
-    for name, text in texts.items():
-        require_text(name, text)
-    timing = None
-    if not (delay is None and at is None and ttl is None and expire_at is None):
-        timing = message_pb2.Timing(
-            delay_ms=None if delay is None else milliseconds(delay),
-            deliver_at_ms=None if at is None else epoch_milliseconds(at),
-            ttl_ms=None if ttl is None else milliseconds(ttl),
-            expire_at_ms=None if expire_at is None else epoch_milliseconds(expire_at),
-        )
-    return messages_pb2.PublishMessage(
-        exchange=exchange,
-        routing_key=key,
-        message=message_pb2.Message(
-            body=content,
-            headers=checked(headers),
-            content_type=content_type or kind,
-            correlation_id=correlation_id,
-            reply_to=reply_to,
-            message_id=id,
-            priority=priority,
-        ),
-        timing=timing,
-        mandatory=mandatory,
-        dedupe_id=dedupe_id,
-        unique=unique,
-        group=group,
-    )
+    # Only what is said is set, and in place: each field costs, and so does each copy.
+    made = messages_pb2.PublishMessage(routing_key=key)
+    message = made.message
+    message.body = content
+    if exchange:
+        made.exchange = exchange
+    if mandatory or unique:
+        made.mandatory, made.unique = mandatory, unique
+    if group != "":
+        made.group = require_text("group", group)
+    if dedupe_id != "":
+        made.dedupe_id = require_text("dedupe_id", dedupe_id)
+    if id != "":
+        message.message_id = require_text("id", id)
+    if correlation_id != "":
+        message.correlation_id = require_text("correlation_id", correlation_id)
+    if reply_to != "":
+        message.reply_to = require_text("reply_to", reply_to)
+    if content_type or kind:
+        message.content_type = content_type or kind
+    if priority:
+        message.priority = priority
+    if headers := checked(headers):
+        message.headers.update(headers)
+    if delay is not None:
+        made.timing.delay_ms = milliseconds(delay)
+    if at is not None:
+        made.timing.deliver_at_ms = epoch_milliseconds(at)
+    if ttl is not None:
+        made.timing.ttl_ms = milliseconds(ttl)
+    if expire_at is not None:
+        made.timing.expire_at_ms = epoch_milliseconds(expire_at)
+    return made
 
 
 def checked(headers: Mapping[str, str] | None) -> Mapping[str, str] | None:
@@ -147,10 +151,11 @@ def checked(headers: Mapping[str, str] | None) -> Mapping[str, str] | None:
     return headers
 
 
-def require_text(name: str, value: object) -> None:
+def require_text(name: str, value: object) -> str:
     """Errors: `InvalidArgument` says what is no text. Protobuf would only say that something is none."""
     if not isinstance(value, str):
         raise InvalidArgument(f"{name} must be a str, not {value!r}")
+    return value
 
 
 def name_of(place: str | Named) -> str:

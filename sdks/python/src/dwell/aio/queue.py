@@ -100,11 +100,8 @@ class Queue:
         stored, and some of the last one may be: `Client.transaction` is all or nothing."""
         stored: list[Published] = []
         for some in parts(bodies):
-            results = await asyncio.gather(*(self.publish(body, **options) for body in some), return_exceptions=True)
-            for result in results:
-                if isinstance(result, BaseException):
-                    raise result
-                stored.append(result)
+            messages = [outgoing("", self.name, body, **options) for body in some]
+            stored += map(published, await self._session.publisher.publish_all(messages))
         return stored
 
     async def call(self, body: Body, *, timeout: Duration = 10, **options: Unpack[MessageOptions]) -> Received:

@@ -2,8 +2,13 @@
 
 from __future__ import annotations
 
+from typing_extensions import Unpack
+
 from dwell import aio
-from dwell.blocking.loop import blocking, blocking_chain
+from dwell.blocking.loop import blocking, blocking_chain, documented_as
+from dwell.blocking.publishing import publish
+from dwell.outcomes import Published, published
+from dwell.outgoing import Body, MessageOptions, outgoing
 
 
 class Exchange:
@@ -22,4 +27,10 @@ class Exchange:
     delete = blocking(aio.Exchange.delete)
     bind = blocking(aio.Exchange.bind)
     unbind = blocking(aio.Exchange.unbind)
-    publish = blocking(aio.Exchange.publish)
+
+    @documented_as(aio.Exchange.publish)
+    def publish(
+        self, body: Body, key: str = "", *, mandatory: bool = True, **options: Unpack[MessageOptions]
+    ) -> Published:
+        """Stores a message in all queues that it is routed to. See `dwell.aio.Exchange.publish`."""
+        return published(publish(self._behind._session, outgoing(self.name, key, body, **options)), mandatory=mandatory)

@@ -173,3 +173,15 @@ def plain(
         return LOOP.run(call())
 
     return calling
+
+
+def here(
+    method: Callable[Concatenate[Any, Parameters], Result],
+) -> Callable[Concatenate[Any, Parameters], Result]:
+    """The same for a method that any thread may call."""
+
+    @documented_as(method)
+    def calling(self: Any, /, *arguments: Parameters.args, **named: Parameters.kwargs) -> Result:
+        return method(self._behind, *arguments, **named)
+
+    return calling

@@ -9,10 +9,11 @@ from typing_extensions import Unpack
 
 from dwell import aio
 from dwell.blocking.consumer import Consumer
-from dwell.blocking.loop import LOOP, blocking, blocking_chain, blocking_iterator
+from dwell.blocking.loop import LOOP, blocking, blocking_chain, blocking_iterator, documented_as
 from dwell.blocking.message import Message
-from dwell.outcomes import Published
-from dwell.outgoing import Body, MessageOptions, parts
+from dwell.blocking.publishing import publish
+from dwell.outcomes import Published, published
+from dwell.outgoing import Body, MessageOptions, outgoing, parts
 from dwell.times import Duration
 
 
@@ -35,7 +36,10 @@ class Queue:
     delete = blocking(aio.Queue.delete)
     describe = blocking(aio.Queue.describe)
 
-    publish = blocking(aio.Queue.publish)
+    @documented_as(aio.Queue.publish)
+    def publish(self, body: Body, **options: Unpack[MessageOptions]) -> Published:
+        """Stores a message, once. See `dwell.aio.Queue.publish`."""
+        return published(publish(self._behind._session, outgoing("", self.name, body, **options)))
 
     def publish_all(self, bodies: Iterable[Body], **options: Unpack[MessageOptions]) -> list[Published]:
         """Stores a message for each body, up to a thousand at a time, in their order. After an error the earlier thousands are

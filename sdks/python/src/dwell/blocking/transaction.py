@@ -7,7 +7,7 @@ from types import TracebackType
 from typing_extensions import Self
 
 from dwell import aio
-from dwell.blocking.loop import LOOP, plain
+from dwell.blocking.loop import LOOP, here
 from dwell.blocking.message import Message
 from dwell.outcomes import Published
 
@@ -31,7 +31,7 @@ class Transaction:
         """To be acknowledged: up to 10000 messages of 100 queues."""
         self._behind.ack(message._behind)
 
-    publish = plain(aio.Transaction.publish)
+    publish = here(aio.Transaction.publish)
 
     def __enter__(self) -> Self:
         return self

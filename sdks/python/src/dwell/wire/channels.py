@@ -44,11 +44,12 @@ def can_open() -> bool:
     return _opened_by in (None, os.getpid())
 
 
-def open_channel(address: str, tls: Tls | None) -> Any:
-    """It connects when it is used."""
+def open_channel(address: str, tls: Tls | None, *, blocking: bool = False) -> Any:
+    """It connects when it is used. Those to the same address share their connection."""
     global _opened_by
     _opened_by = os.getpid()
+    kind = grpc if blocking else grpc.aio
     if tls is None:
-        return grpc.aio.insecure_channel(address, _CHANNEL_OPTIONS)
+        return kind.insecure_channel(address, _CHANNEL_OPTIONS)
     credentials = grpc.ssl_channel_credentials(tls.authorities, tls.key, tls.certificate)
-    return grpc.aio.secure_channel(address, credentials, _CHANNEL_OPTIONS)
+    return kind.secure_channel(address, credentials, _CHANNEL_OPTIONS)

@@ -34,7 +34,7 @@ from dwell.wire.methods import CLUSTER_STATUS, Method, Request, Response
 
 _log = logging.getLogger("dwell")
 
-_ATTEMPT_S = 5.0
+ATTEMPT_S = 5.0
 """So long one node may take over an answer before another one is asked."""
 _ATTEMPT_MIN_S = 0.1
 """The last attempt before a call's time is over gets no less."""
@@ -126,20 +126,29 @@ class Cluster:
         *,
         patience_s: float = 0.0,
         deadline: float | None = None,
+        first: tuple[Connection, grpc.RpcError] | None = None,
     ) -> Answer[Response]:
         """Repeats a call until it has an answer, or its time is over.
 
         `patience_s` is how long the server may rightly stay silent beyond the usual; `deadline` is by `time.monotonic`.
+        `first` is an attempt that the caller has made itself, and how it failed.
         Errors: what the server refuses; `Unavailable`, if nothing was done; `OutcomeUnknown`.
         """
-        begun = time.monotonic()
+        begun = deadline - self.timeout_s if first and deadline else time.monotonic()
         deadline = deadline or begun + self.timeout_s + patience_s
         pauses, repeated = Pauses(), False
         while True:
             left_s = max(deadline - time.monotonic(), _ATTEMPT_MIN_S)
             try:
-                attempt_s = min(_ATTEMPT_S + patience_s, left_s)
+                if first:
+                    tried, first = first, None
+                    raise self.failed(*tried, waits_for_room=effect is not Effect.LIMITED)
+                attempt_s = min(ATTEMPT_S + patience_s, left_s)
                 return Answer(await self._attempt(method, request, effect, attempt_s), repeated)
+            except Unavailable:
+                if repeated:
+                    raise OutcomeUnknown("the client was closed before the answer came") from None
+                raise
             except NotFound as error:
                 if repeated and effect is Effect.REMOVAL:
                     raise OutcomeUnknown(f"{error} now: an earlier attempt of this call may have deleted it") from None
@@ -169,8 +178,12 @@ class Cluster:
             if self._connections.closed:
                 raise OutcomeUnknown("the client was closed before the answer came") from None
             raise
-        self._observe(await call.initial_metadata())
+        self.observe(await call.initial_metadata())
         return response
+
+    def connection_now(self) -> Connection | None:
+        """The one for the next call, if it is known and open. Any thread may ask."""
+        return None if self.directory.asks_for_leader else self._connections.open_to(self.directory.choose())
 
     async def connection(self) -> Connection:
         """To the leader, if anybody knows who that is. Errors: `Failure`, with nothing sent."""
@@ -200,12 +213,13 @@ class Cluster:
             return from_status(code, text)
         self.directory.failed(connection.address)
         metadata = error.trailing_metadata() or ()
-        self._observe(metadata)
+        self.observe(metadata)
         hint_s = next((float(value) / 1000 for key, value in metadata if key == "dwell-retry-after-ms"), 0.0)
         sent = not exhausted and "failed to connect" not in text
         return Failure(_describe(connection, error), sent=sent, hint_s=hint_s, exhausted=exhausted)
 
-    def _observe(self, metadata: object) -> None:
+    def observe(self, metadata: object) -> None:
+        """Heeds what an answer says about the leader. From any thread."""
         for key, value in metadata or ():  # type: ignore[attr-defined]
             if key == "dwell-leader" and value:
                 self.directory.learn_leader(value)

@@ -9,8 +9,9 @@ from typing import Any
 from dwell.errors import DwellError, Unavailable
 from dwell.options import Options
 from dwell.relay.channel import RelayedChannel
+from dwell.v1.messages_pb2 import PublishRequest, PublishResponse
 from dwell.wire.channels import can_open, open_channel
-from dwell.wire.methods import Method, Request, Response
+from dwell.wire.methods import PUBLISH, Method, Request, Response
 
 CHANNELS: dict[str, Callable[[], Any]] = {}
 """Addresses where no node is, but a fake in this process, and what to use there in place of gRPC's channels."""
@@ -23,16 +24,34 @@ class Connection:
         self.address = address
         self._login = options.login
         self._calls: dict[str, Any] = {}
+        self._blocking: Any = None
+        self._publish_here: Any = None
         if address in CHANNELS:
             self._channel = CHANNELS[address]()
         elif can_open():
             self._channel = open_channel(address, options.tls)
+            self._blocking = open_channel(address, options.tls, blocking=True)
+            self._publish_here = _bound(self._blocking.unary_unary, PUBLISH)
         else:
             self._channel = RelayedChannel(address, options.tls)
 
     def call(self, method: Method[Request, Response], request: Request, timeout_s: float) -> Any:
         """One request, one answer."""
         return self._made(self._channel.unary_unary, method)(request, timeout=timeout_s, metadata=self._metadata())
+
+    @property
+    def serves_threads(self) -> bool:
+        """It has `publish_here`."""
+        return self._blocking is not None
+
+    def publish_here(self, request: PublishRequest, timeout_s: float) -> tuple[PublishResponse, Any]:
+        """The answer and its metadata, for a thread that waits. Errors: `grpc.RpcError`; `Unavailable` once closed."""
+        metadata = self._metadata()
+        try:
+            response, call = self._publish_here.with_call(request, timeout_s, metadata)
+        except ValueError as error:
+            raise Unavailable(f"the call was not begun: {error}") from None
+        return response, call.initial_metadata()
 
     def read(self, method: Method[Request, Response], request: Request) -> Any:
         """One request, a stream of answers."""
@@ -44,19 +63,25 @@ class Connection:
 
     async def close(self) -> None:
         """Ends the calls that are under way."""
+        if self._blocking:
+            self._blocking.close()
         await self._channel.close()
 
     def _made(self, kind: Any, method: Method[Request, Response]) -> Any:
         if (made := self._calls.get(method.path)) is None:
-            made = self._calls[method.path] = kind(
-                method.path,
-                request_serializer=method.request.SerializeToString,
-                response_deserializer=method.response.FromString,
-            )
+            made = self._calls[method.path] = _bound(kind, method)
         return made
 
     def _metadata(self) -> tuple[tuple[str, str], ...]:
         return (("authorization", self._login()),) if self._login else ()
+
+
+def _bound(kind: Any, method: Method[Request, Response]) -> Any:
+    return kind(
+        method.path,
+        request_serializer=method.request.SerializeToString,
+        response_deserializer=method.response.FromString,
+    )
 
 
 class Connections:
@@ -67,6 +92,10 @@ class Connections:
         self._open: dict[str, Connection] = {}
         self._loop: asyncio.AbstractEventLoop | None = None
         self.closed = False
+
+    def open_to(self, address: str) -> Connection | None:
+        """Any thread may ask."""
+        return self._open.get(address)
 
     def to(self, address: str) -> Connection:
         """The connection to an address. Whether anybody is there shows when it is used. Errors: `Unavailable` once closed;

@@ -33,8 +33,8 @@ class Directory:
 
     def choose(self) -> str:
         """The address for the next attempt: the leader's, or else one that has not just failed."""
-        if self.leader:
-            return self.leader
+        if leader := self.leader:
+            return leader
         addresses = self._given + self._learned
         turns = [addresses[(self._next + step) % len(addresses)] for step in range(len(addresses))]
         return next((address for address in turns if not self._has_failed(address)), turns[0])

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import time
 import uuid
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager
 from typing import TypeVar
 
 from dwell.v1 import messages_pb2
@@ -24,13 +25,18 @@ class Producers:
 
     async def number(self, call: Callable[[messages_pb2.ProducerSequence], Awaitable[T]]) -> T:
         """Makes a call under the next number of a producer that nobody else uses."""
+        with self.next() as producer:
+            return await call(producer)
+
+    @contextmanager
+    def next(self) -> Iterator[messages_pb2.ProducerSequence]:
+        """The same for the call in a block."""
         producer = self._take()
         producer.sequence += 1
         # After anything but an answer nobody knows whether the number is used: such a producer is left behind.
-        answer = await call(producer)
+        yield producer
         if len(self._idle) < _KEPT_MAX:
             self._idle.append((producer, time.monotonic()))
-        return answer
 
     def _take(self) -> messages_pb2.ProducerSequence:
         if self._idle:

@@ -49,11 +49,17 @@ class Publisher:
         self._lanes: dict[tuple[str, str], deque[_Waiting]] = {}
         self._tasks: set[asyncio.Task[None]] = set()
 
-    async def publish(self, message: messages_pb2.PublishMessage) -> messages_pb2.PublishResult:
+    @property
+    def is_idle(self) -> bool:
+        """Nothing is under way."""
+        return not self._lanes
+
+    def publish(self, message: messages_pb2.PublishMessage) -> asyncio.Future[messages_pb2.PublishResult]:
         """Answers when a majority of nodes has the message on disk, or says why it is not stored."""
         trace(message.message.headers)
         # An exchange takes all its keys together, the default one is as many destinations as there are queues.
-        destination = (message.exchange, "" if message.exchange else message.routing_key)
+        exchange = message.exchange
+        destination = (exchange, "" if exchange else message.routing_key)
         stored: asyncio.Future[messages_pb2.PublishResult] = asyncio.get_running_loop().create_future()
         deadline = time.monotonic() + self._cluster.timeout_s
         waiting = _Waiting(message, message.ByteSize(), deadline, stored)
@@ -64,7 +70,19 @@ class Publisher:
             task = asyncio.create_task(self._serve(destination))
             self._tasks.add(task)
             task.add_done_callback(self._tasks.discard)
-        return await stored
+        return stored
+
+    async def publish_all(self, messages: list[messages_pb2.PublishMessage]) -> list[messages_pb2.PublishResult]:
+        """For one destination. Errors: the first, when all have their answers."""
+        answers = [self.publish(message) for message in messages]
+        try:
+            # They are answered in their order.
+            await asyncio.wait(answers[-1:])
+            return [answer.result() for answer in answers]
+        finally:
+            # Withdraws what still waits, and keeps Python from complaining of errors that nobody has looked at.
+            for answer in answers:
+                answer.cancel()
 
     async def _serve(self, destination: tuple[str, str]) -> None:
         lane = self._lanes[destination]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import threading
 import weakref
 
 from dwell.forks import after_fork, leave_alone
@@ -33,6 +34,9 @@ class Session:
     def _begin(self) -> None:
         self.cluster = Cluster(self._options)
         self.producers = Producers()
+        self.alone = threading.Lock()
+        """Held by the one thread that publishes without the loop, under the numbers of `producers_alone`."""
+        self.producers_alone = Producers()
         self.publisher = Publisher(self.cluster, self.producers)
         self.replies = Replies(self.cluster, self.publisher)
         self._settling: set[asyncio.Future[None]] = set()
