@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import sys
 from collections.abc import Callable
 from types import TracebackType
 
@@ -92,6 +93,8 @@ class _Tether:
 
     def tell(self, what: Callable[[], None]) -> None:
         """From any thread: Python forgets objects where it likes."""
+        if sys.is_finalizing():
+            return
         with contextlib.suppress(RuntimeError):  # The loop is closed, and all is over.
             self._loop.call_soon_threadsafe(what)
 

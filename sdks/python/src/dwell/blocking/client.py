@@ -18,10 +18,12 @@ from dwell.blocking.queue import Queue
 from dwell.blocking.schedule import Schedule
 from dwell.blocking.transaction import Transaction
 from dwell.blocking.user import User
+from dwell.wire.session import Session
 
 Parameters = ParamSpec("Parameters")
 
-_BEHIND: weakref.WeakSet[aio.Client] = weakref.WeakSet()
+_BEHIND: weakref.WeakSet[Session] = weakref.WeakSet()
+"""Not the clients: a program may keep a queue, and forget its client."""
 
 
 @atexit.register
@@ -29,8 +31,8 @@ def _close_all() -> None:
     """What a program leaves open when it ends: others would wait for its messages, and get those again that are done."""
     # Without a call nothing is open, and Python starts no thread by now.
     if LOOP.is_running:
-        for client in list(_BEHIND):
-            LOOP.run(client.close())
+        for session in list(_BEHIND):
+            LOOP.run(session.close())
 
 
 class Client:
@@ -78,7 +80,7 @@ def _with_its_arguments(connect: Callable[Parameters, aio.Client]) -> Callable[P
     @functools.wraps(connect)
     def connecting(*arguments: Parameters.args, **named: Parameters.kwargs) -> Client:
         behind = connect(*arguments, **named)
-        _BEHIND.add(behind)
+        _BEHIND.add(behind.session)
         return Client(behind)
 
     return connecting
