@@ -105,3 +105,18 @@ queue.publish("of the parent")
         == ""
     )
     assert queue.describe().ready == 4
+
+
+@pytest.mark.parametrize("patch", ["gevent.monkey.patch_all", "eventlet.monkey_patch"])
+def test_a_program_whose_threads_are_greenlets_is_told_at_once(patch: str) -> None:
+    said = run(f"""
+import dwell, {patch.rpartition(".")[0]}
+before = dwell.connect("127.0.0.1:1").queue("any")
+{patch}()
+for attempt in (dwell.connect, before.describe):
+    try:
+        attempt()
+    except RuntimeError as error:
+        print(error)
+""")
+    assert said.count(f"{patch.partition('.')[0]} has patched threads") == 2

@@ -15,6 +15,7 @@ from dwell.aio.schedule import Schedule
 from dwell.aio.transaction import Transaction
 from dwell.aio.user import User
 from dwell.exchanges import ExchangeInfo, exchange_info
+from dwell.greenlets import refuse_greenlets
 from dwell.options import Options, options
 from dwell.schedules import ScheduleInfo, schedule_info
 from dwell.settings import QueueInfo, queue_info
@@ -130,8 +131,10 @@ def connect(
       reached.
     - `timeout`: for how long a call is tried, and a consumer comes back, while no node serves.
 
-    Errors: `InvalidArgument` names what is missing or wrong; `OSError` for a file that cannot be read.
+    Errors: `InvalidArgument` names what is missing or wrong; `OSError` for a file that cannot be read; `RuntimeError` under
+    gevent or eventlet.
     """
+    refuse_greenlets()
     return Client(
         options(
             servers,

@@ -13,6 +13,7 @@ from typing import Any, Concatenate, ParamSpec, TypeVar
 
 from dwell.errors import DwellError
 from dwell.forks import after_fork, leave_alone
+from dwell.greenlets import refuse_greenlets
 
 Parameters = ParamSpec("Parameters")
 Result = TypeVar("Result")
@@ -70,7 +71,12 @@ class _LoopThread:
         if self.is_here:
             work.close()
             raise DwellError("this would wait for itself: a coroutine uses `dwell.aio`")
-        future = asyncio.run_coroutine_threadsafe(work, self.loop())
+        try:
+            loop = self.loop()
+        except RuntimeError:
+            work.close()
+            raise
+        future = asyncio.run_coroutine_threadsafe(work, loop)
         try:
             while True:
                 try:
@@ -83,8 +89,9 @@ class _LoopThread:
             raise
 
     def loop(self) -> asyncio.AbstractEventLoop:
-        """It runs."""
+        """Errors: `RuntimeError` under gevent or eventlet."""
         if self._loop is None:
+            refuse_greenlets()
             with self._starting:
                 if self._loop is None:
                     loop = asyncio.new_event_loop()
