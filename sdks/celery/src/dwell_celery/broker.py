@@ -9,6 +9,7 @@ from collections.abc import Mapping
 from typing import Any, Literal, TypeAlias
 
 import dwell
+from dwell.blocking.loop import LOOP
 from dwell_celery.address import Address
 from dwell_celery.envelope import Delivery, Letter, Plan, delivery, options
 
@@ -18,6 +19,10 @@ Ending: TypeAlias = Literal["done", "again", "never", "untried"]
 
 _DECLARED_S = 1.0
 """With `rpc://` Celery declares the queue of its results again for each task: for so long that is taken as known."""
+
+_BACKLOG, _GATHER_S = 16, 0.005
+"""A request costs more than a small task. So while so many messages are here, acknowledgements gather for so long: no longer
+than Python may let the thread wait that sends them."""
 
 
 class Broker:
@@ -157,7 +162,7 @@ class Broker:
             return
         match ending:
             case "done":
-                message.__exit__(None, None, None)
+                LOOP.tell(message._behind.conclude, None, _GATHER_S if len(self._held) >= _BACKLOG else 0)
             case "again":
                 message.__exit__(dwell.Retry, dwell.Retry(), None)
             case "never":

@@ -32,8 +32,8 @@ class _LoopThread:
         self._loop: asyncio.AbstractEventLoop | None = None
         self._thread: threading.Thread | None = None
         self._told: deque[tuple[Callable[[Any], None], Any]] = deque()
-        # Not empty while the loop is woken for what it was told, and has not begun with it.
-        self._woken: list[bool] = []
+        # By `within_s`: not empty while the loop is woken for what it was told, and has not begun with it.
+        self._woken: dict[float, list[bool]] = {}
 
     @property
     def is_running(self) -> bool:
@@ -51,14 +51,18 @@ class _LoopThread:
         """This is its thread, where nothing may wait."""
         return threading.current_thread() is self._thread
 
-    def tell(self, call: Callable[[Result], None], argument: Result) -> None:
-        """Has it called there, before any work that is run after this. Many calls wake the loop once."""
+    def tell(self, call: Callable[[Result], None], argument: Result, within_s: float = 0) -> None:
+        """Has it called there, before any work that is run after this. Many calls wake the loop once; `within_s` lets
+        more of them gather."""
         self._told.append((call, argument))
-        if not self._woken:
+        if not self._woken.get(within_s):
             # Noted only afterwards: another thread or Ctrl-C in between can wake it twice, but never leave it asleep.
-            woken = [True]
-            self.loop().call_soon_threadsafe(self._hear, woken)
-            self._woken = woken
+            loop, woken = self.loop(), [True]
+            if within_s:
+                loop.call_soon_threadsafe(loop.call_at, loop.time() + within_s, self._hear, woken)
+            else:
+                loop.call_soon_threadsafe(self._hear, woken)
+            self._woken[within_s] = woken
 
     def _hear(self, woken: list[bool]) -> None:
         woken.clear()
@@ -76,6 +80,8 @@ class _LoopThread:
         except RuntimeError:
             work.close()
             raise
+        if self._told:
+            loop.call_soon_threadsafe(self._hear, [])
         future = asyncio.run_coroutine_threadsafe(work, loop)
         try:
             while True:
