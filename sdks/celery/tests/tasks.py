@@ -54,8 +54,9 @@ class Due(Request):
 
 
 @app.task(Request=Due, ignore_result=True)
-def note_when_delivered(what: Any) -> None:
-    note(what)
+def write_when_delivered(what: int, path: str) -> None:
+    with open(path, "a") as file:
+        file.write(f"{what}\n")
 
 
 @app.task(bind=True)

@@ -23,7 +23,9 @@ def test_a_task_is_delivered_at_its_eta_which_is_utc_if_it_names_no_zone(eta: da
     assert options(task(eta=eta.isoformat()))["at"] == NOW + HOUR
 
 
-@pytest.mark.parametrize("eta", [None, (NOW - HOUR).isoformat(), (NOW - 99999 * HOUR).isoformat()], ids=["none", "lately", "long ago"])
+@pytest.mark.parametrize(
+    "eta", [None, (NOW - HOUR).isoformat(), (NOW - 99999 * HOUR).isoformat()], ids=["none", "lately", "long ago"]
+)
 def test_a_task_whose_eta_has_passed_is_delivered_at_once(eta: str | None) -> None:
     assert "at" not in options(task(eta=eta))
 

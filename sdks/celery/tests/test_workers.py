@@ -4,13 +4,14 @@ import os
 import signal
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 import pytest
 from celery import Celery
 
 import dwell
 from conftest import worker
-from tasks import note, note_when_delivered, work_long
+from tasks import note, work_long, write_when_delivered
 
 SOON_S = 60
 
@@ -33,9 +34,9 @@ def take(notes: dwell.Queue, many: int) -> list[object]:
 
 
 def test_no_pending_task_is_lost_or_run_twice_when_its_worker_is_killed(
-    client: dwell.Client, notes: dwell.Queue
+    client: dwell.Client, notes: dwell.Queue, tmp_path: Path
 ) -> None:
-    waiting = client.queue("waiting").declare()
+    waiting, written = client.queue("waiting").declare(), tmp_path / "written"
     with worker("--concurrency", "2", "--hostname", "killed@test", queues="waiting") as killed:
         note.apply_async(("begun",), queue="waiting")
         assert take(notes, 1) == ["begun"]
@@ -43,17 +44,24 @@ def test_no_pending_task_is_lost_or_run_twice_when_its_worker_is_killed(
             pass
         with ThreadPoolExecutor(10) as threads:
             for number in range(1000):
-                threads.submit(note_when_delivered.apply_async, (number,), queue="waiting", countdown=3600)
+                threads.submit(
+                    write_when_delivered.apply_async, (number, str(written)), queue="waiting", countdown=3600
+                )
         assert waiting.describe().scheduled == 1000
         os.killpg(killed.pid, signal.SIGKILL)
         killed.wait()
     assert waiting.describe().scheduled == 1000
-    with worker("--concurrency", "2", "--hostname", "next@test", queues="waiting") as following:
+    with worker(
+        "--concurrency", "2", "--prefetch-multiplier", "50", "--hostname", "next@test", queues="waiting"
+    ) as following:
         waiting.reschedule_matching(everything=True, delay=0)
-        assert Counter(take(notes, 1000)) == Counter(range(1000))
+        while waiting.describe().totals.acknowledged < 1001:
+            # Nothing is to come here again.
+            assert notes.receive(wait="100ms") is None
         # What it has begun is finished, so that nothing can come after this.
         following.terminate()
         assert following.wait(SOON_S) == 0
+    assert Counter(map(int, written.read_text().split())) == Counter(range(1000))
     assert notes.describe().ready == 0
     info = waiting.describe()
     assert (info.scheduled, info.ready, info.leased) == (0, 0, 0)
@@ -99,3 +107,16 @@ def test_tasks_call_dwell_also_in_processes_that_were_forked_later(notes: dwell.
         for number in range(2):
             note.apply_async((number,), queue="forks")
         assert take(notes, 2) == [0, 1]
+
+
+def test_a_task_that_is_revoked_while_no_worker_is_there_is_recalled(client: dwell.Client) -> None:
+    *revoked, kept = (note.apply_async((0,), queue="deserted", countdown=wait) for wait in (None, 3600, 3600))
+    for task in revoked:
+        task.revoke()
+    assert [message.id for message in client.queue("deserted").browse()] == [kept.id]
+
+
+def test_a_worker_with_greenlets_ends_and_says_why(client: dwell.Client, capfd: pytest.CaptureFixture[str]) -> None:
+    with worker("--pool", "gevent", queues="green") as green:
+        assert green.wait(SOON_S) != 0
+    assert "--pool threads" in capfd.readouterr().err

@@ -126,6 +126,14 @@ class Broker:
         with contextlib.suppress(dwell.NotFound):
             self._client.queue(queue).reschedule(id=id, delay=0)
 
+    def recall_unheard(self, queue: str, ids: list[str]) -> None:
+        """Withdraws messages of a queue that has no consumer, if this user may."""
+        with contextlib.suppress(dwell.NotFound, dwell.PermissionDenied):
+            info = self._client.queue(queue).describe()
+            if not info.consumers and (info.scheduled or info.ready):
+                for task in ids:
+                    self._client.queue(queue).recall(id=task)
+
     def fetch(self, queue: str) -> Delivery | None:
         """One message, if one is ready."""
         message = self._client.queue(queue).receive()

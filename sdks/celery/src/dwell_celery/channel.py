@@ -13,6 +13,7 @@ from kombu.transport import base
 
 from dwell_celery import arguments as queue_arguments
 from dwell_celery.envelope import Delivery, Letter
+from dwell_celery.recalling import recall_revoked
 
 if TYPE_CHECKING:
     from dwell_celery.connection import Connection
@@ -132,6 +133,7 @@ class Channel(base.StdChannel):
     ) -> None:
         """Returns when it is stored."""
         self._broker.publish(exchange or "", routing_key or "", message, mandatory)
+        recall_revoked(self._broker, exchange or "", message)
 
     # What comes in
 
