@@ -70,3 +70,15 @@ def test_a_frozen_leader_loses_nothing_and_doubles_nothing(servers: DevServer) -
 
 def test_a_killed_leader_loses_nothing_and_doubles_nothing(servers: DevServer) -> None:
     asyncio.run(publish_and_consume_while(servers, "killed", signal.SIGKILL))
+
+
+def test_time_passes_also_right_after_the_leader_is_killed(servers: DevServer) -> None:
+    async def wait() -> None:
+        async with dwell.aio.connect() as client:
+            queue = await client.queue("timers").declare()
+            await queue.publish(b"", delay="1h")
+            os.kill(await leader(client, servers), signal.SIGKILL)
+            await asyncio.to_thread(servers.advance, "1h")
+            assert await queue.receive(wait="30s")
+
+    asyncio.run(wait())

@@ -92,6 +92,8 @@ class DevServer:
         """Lets time pass for the servers, and for them alone: what is due by then comes at once, so that a test of a delay of
         an hour takes no longer than others. Not for a server that tests share: its clock stays ahead of theirs."""
         with connect() as client:
+            # Waits for a leader, which the call that sets the time cannot.
+            next(client.queues(), None)
             LOOP.run(_advance(client._behind.session.cluster, milliseconds(by)))
 
     def __exit__(
