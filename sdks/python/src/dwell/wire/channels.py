@@ -13,8 +13,7 @@ from dwell.options import Tls
 # grpcio writes a line to the terminal for each connection that does not come about, unless it is told otherwise. What matters
 # of that is in the errors and the log.
 os.environ.setdefault("GRPC_VERBOSITY", "ERROR")
-# Otherwise it starts threads in forked processes, which can crash them.
-os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
+
 
 _MESSAGE_BYTES_MAX = 64 * 1024 * 1024
 """grpcio takes 4 MiB otherwise, and bodies may be larger."""
@@ -47,6 +46,8 @@ def can_open() -> bool:
 def open_channel(address: str, tls: Tls | None, *, blocking: bool = False) -> Any:
     """It connects when it is used. Those to the same address share their connection."""
     global _opened_by
+    # Otherwise grpcio starts threads in forked processes, which can crash them.
+    os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
     _opened_by = os.getpid()
     kind = grpc if blocking else grpc.aio
     if tls is None:
