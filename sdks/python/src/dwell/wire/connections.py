@@ -50,7 +50,9 @@ class Connection:
         try:
             response, call = self._publish_here.with_call(request, timeout_s, metadata)
         except ValueError as error:
-            raise Unavailable(f"the call was not begun: {error}") from None
+            if "Channel closed" in str(error) or "closed channel" in str(error):
+                raise Unavailable("the client is closed") from None
+            raise
         return response, call.initial_metadata()
 
     def read(self, method: Method[Request, Response], request: Request) -> Any:

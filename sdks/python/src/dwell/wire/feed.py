@@ -5,11 +5,11 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-import threading
 import time
 import uuid
 from collections import deque
 from collections.abc import Callable
+from queue import Empty, SimpleQueue
 from typing import Any
 
 import grpc
@@ -58,7 +58,8 @@ class Feed:
         self._begun = 0
         self._open_settlements = OpenSettlements(self._forget)
         self._arrived = asyncio.Event()
-        self._arrived_for_threads = threading.Condition()
+        # One for each thread that waits. No lock: the handler of a signal may stop the consumer at any moment.
+        self._bells: set[SimpleQueue[None]] = set()
         self._to_send = asyncio.Event()
         self._attached = asyncio.Event()
         self._stopping = False
@@ -99,14 +100,19 @@ class Feed:
 
     def wait_here(self, timeout_s: float) -> None:
         """For other threads than the loop's: until a message is here, or nothing more comes."""
-        with self._arrived_for_threads:
-            if not (self._waiting or self.is_over):
-                self._arrived_for_threads.wait(timeout_s)
+        bell: SimpleQueue[None] = SimpleQueue()
+        self._bells.add(bell)
+        try:
+            if timeout_s > 0 and not (self._waiting or self.is_over):
+                with contextlib.suppress(Empty):
+                    bell.get(timeout=timeout_s)
+        finally:
+            self._bells.discard(bell)
 
     def _wake(self) -> None:
         self._arrived.set()
-        with self._arrived_for_threads:
-            self._arrived_for_threads.notify_all()
+        for bell in self._bells.copy():
+            bell.put(None)
 
     def next_now(self) -> message_pb2.Delivery | None:
         """The next message, if one is here. Any thread may ask."""
@@ -179,7 +185,7 @@ class Feed:
         """In the new process: the messages are the parent's, and so are those who wait for them."""
         self._error = FailedPrecondition(f"this consumer of {self.queue} stays with the process that has forked")
         self._held.clear()
-        self._arrived_for_threads = threading.Condition()
+        self._bells.clear()
         leave_alone(self._arrived, self._to_send, self._attached)
         self._arrived, self._to_send, self._attached = asyncio.Event(), asyncio.Event(), asyncio.Event()
         self._attached.set()
