@@ -1,138 +1,208 @@
 #!/usr/bin/env python3
-"""Dwell's Python client and those of RabbitMQ, with messages of 1 KiB: published with confirms, received and acknowledged.
+"""Dwell's Python client and Celery on it, beside RabbitMQ's clients with quorum queues: one node each, started here.
 
-    pip install sdks/python pika aio-pika
-    DWELL_SERVER=HOST:PORT AMQP_URL=amqp://... bench/python_clients.py [ROUNDS]      three rounds, if nothing is said
+    apt-get install rabbitmq-server          its service need not run
+    pip install sdks/python sdks/celery pytest pika==1.5.2 aio-pika==10.2.1
+    DWELL_BINARY=target/release/dwell bench/python_clients.py [--rounds 3] [WORDS OF A ROW ...]
 
-With asyncio a producer and a consumer, each a process, have 256 messages under way. Without, one thread publishes 2000 messages one
-after the other, and then receives them. RabbitMQ's queues are quorum queues. Prints messages a second, the median of the rounds.
+Producer and consumer are a process each. The time runs from when both are connected until the consumer has had all messages and is
+closed. Prints the medians of the rounds: messages a second, and the processor time that the two take for a message.
 """
 
 from __future__ import annotations
 
-import asyncio
+import argparse
 import os
+import signal
+import socket
 import subprocess
 import sys
+import tempfile
 import time
-from collections.abc import Awaitable, Callable
+import uuid
+import warnings
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
 from statistics import median
+from typing import NamedTuple
 
-BODY = b"x" * 1024
-MESSAGES, ONE_BY_ONE = 20_000, 2_000
-UNDER_WAY = 256
-QUORUM = {"x-queue-type": "quorum"}
+import dwell
+import pika
+from dwell.testing import DevServer
 
-
-async def publish_all(publish: Callable[[], Awaitable[object]]) -> None:
-    room = asyncio.Semaphore(UNDER_WAY)
-
-    async def one() -> None:
-        await publish()
-        room.release()
-
-    async with asyncio.TaskGroup() as tasks:
-        for _ in range(MESSAGES):
-            await room.acquire()
-            tasks.create_task(one())
+BROKERS = ("dwell", "rabbitmq")
+MEMORY, ETA_TASKS = "Celery, memory of ETA tasks", 10_000
+LATENESS = "Celery, worker killed"
 
 
-async def dwell_producer() -> None:
-    import dwell
+class Row(NamedTuple):
+    """Producer and consumer are functions of `python_programs.py`."""
 
-    async with dwell.aio.connect() as client:
-        queue = client.queue("bench")
-        await publish_all(lambda: queue.publish(BODY))
-
-
-async def dwell_consumer() -> None:
-    import dwell
-
-    async with dwell.aio.connect() as client, asyncio.TaskGroup() as acks:
-        async with client.queue("bench").consume(prefetch=UNDER_WAY) as messages:
-            for _ in range(MESSAGES):
-                acks.create_task((await anext(messages)).ack())
+    name: str
+    producer: str
+    consumer: str
+    messages: int
+    backlog: bool = False
+    """The producer has ended when the time begins."""
 
 
-async def rabbitmq_producer() -> None:
-    import aio_pika
-
-    async with await aio_pika.connect(os.environ["AMQP_URL"]) as connection:
-        exchange = (await connection.channel()).default_exchange
-        message = aio_pika.Message(BODY, delivery_mode=2)
-        await publish_all(lambda: exchange.publish(message, "bench"))
-
-
-async def rabbitmq_consumer() -> None:
-    import aio_pika
-
-    async with await aio_pika.connect(os.environ["AMQP_URL"]) as connection:
-        channel = await connection.channel()
-        await channel.set_qos(UNDER_WAY)
-        async with (await channel.get_queue("bench")).iterator() as messages:
-            for _ in range(MESSAGES):
-                await (await anext(messages)).ack()
+ROWS = [
+    Row("asyncio, 256 under way", "{}_publish_aio", "{}_consume_aio", 6000),
+    Row("sync, 256 under way", "{}_publish_many", "{}_consume", 12_800),
+    Row("sync, one publish at a time", "{}_publish", "{}_consume", 600),
+    Row("sync, a backlog", "{}_publish_many", "{}_consume", 12_800, backlog=True),
+    Row("Celery, one thread sends", "celery_send", "celery_work", 500),
+    Row("Celery, 16 threads send", "celery_send_many", "celery_work", 1600),
+    Row("Celery, a backlog", "celery_send_many", "celery_work", 1600, backlog=True),
+]
 
 
-def dwell_one_by_one() -> tuple[float, float]:
-    import dwell
+@contextmanager
+def running(command: list[str], **variables: str) -> Iterator[subprocess.Popen[str]]:
+    pipe, environment = subprocess.PIPE, os.environ | variables
+    with subprocess.Popen(command, env=environment, stdin=pipe, stdout=pipe, text=True, start_new_session=True) as one:
+        try:
+            yield one
+        finally:
+            os.killpg(one.pid, signal.SIGKILL)
 
-    with dwell.connect() as client:
-        client.queue("bench").declare()
-        queue = client.queue("bench-one-by-one").declare()
+
+def hear(process: subprocess.Popen[str], word: str) -> str:
+    """Waits until it says the word, and returns the rest of that line."""
+    for line in process.stdout:
+        if word in line:
+            return line.partition(word)[2]
+    raise SystemExit(f"{process.args} has failed")
+
+
+@contextmanager
+def rabbitmq() -> Iterator[None]:
+    with ExitStack() as taken:
+        sockets = [taken.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(3)]
+        port, peers, names = (str(one.getsockname()[1]) for one in sockets)
+    with (
+        tempfile.TemporaryDirectory() as home,
+        running(["epmd", "-address", "127.0.0.1", "-port", names]),
+        running(
+            ["/usr/lib/rabbitmq/bin/rabbitmq-server"],
+            HOME=home,
+            ERL_EPMD_PORT=names,
+            RABBITMQ_NODENAME="bench@localhost",
+            RABBITMQ_NODE_IP_ADDRESS="127.0.0.1",
+            RABBITMQ_NODE_PORT=port,
+            RABBITMQ_DIST_PORT=peers,
+            RABBITMQ_MNESIA_BASE=home,
+            RABBITMQ_LOG_BASE=home,
+            RABBITMQ_ENABLED_PLUGINS_FILE=f"{home}/plugins",
+        ) as server,
+    ):
+        hear(server, "completed with")
+        os.environ["AMQP_URL"] = f"amqp://127.0.0.1:{port}"
+        yield
+
+
+def new_queue(broker: str, kind: str = "quorum") -> str:
+    name = f"{kind}-{uuid.uuid4().hex}"
+    if broker == "dwell":
+        with dwell.connect() as client:
+            client.queue(name).declare()
+    else:
+        with pika.BlockingConnection(pika.URLParameters(os.environ["AMQP_URL"])) as connection:
+            connection.channel().queue_declare(name, durable=True, arguments={"x-queue-type": kind})
+    return name
+
+
+@contextmanager
+def programs(broker: str, queue: str, messages: int, *names: str) -> Iterator[list[subprocess.Popen[str]]]:
+    """They are connected, and wait for `finish`."""
+    command = [
+        sys.executable,
+        "-Wignore",
+        str(Path(__file__).with_name("python_programs.py")),
+        broker,
+        queue,
+        str(messages),
+    ]
+    with ExitStack() as stack:
+        started = [stack.enter_context(running([*command, name.format(broker)])) for name in names]
+        for one in started:
+            hear(one, "READY")
+        yield started
+
+
+def finish(*processes: subprocess.Popen[str]) -> float:
+    """Lets them work, and returns the processor time that it took them, in seconds."""
+    for process in processes:
+        print(file=process.stdin, flush=True)
+    return sum(float(hear(process, "DONE")) for process in processes)
+
+
+def speed(row: Row, broker: str) -> tuple[float, float]:
+    with programs(broker, new_queue(broker), row.messages, row.producer, row.consumer) as both:
+        if row.backlog:
+            finish(both.pop(0))
         begun = time.perf_counter()
-        for _ in range(ONE_BY_ONE):
-            queue.publish(BODY)
-        published = time.perf_counter()
-        with queue.consume(prefetch=UNDER_WAY) as messages:
-            for _ in range(ONE_BY_ONE):
-                next(messages).ack()
-        return ONE_BY_ONE / (published - begun), ONE_BY_ONE / (time.perf_counter() - published)
+        processor_s = finish(*both)
+        return row.messages / (time.perf_counter() - begun), processor_s / row.messages * 1e6
 
 
-def rabbitmq_one_by_one() -> tuple[float, float]:
-    import pika
-
-    connection = pika.BlockingConnection(pika.URLParameters(os.environ["AMQP_URL"]))
-    channel = connection.channel()
-    for queue in ("bench", "bench-one-by-one"):
-        channel.queue_declare(queue, durable=True, arguments=QUORUM)
-    channel.confirm_delivery()
-    channel.basic_qos(prefetch_count=UNDER_WAY)
-    begun = time.perf_counter()
-    for _ in range(ONE_BY_ONE):
-        channel.basic_publish("", "bench-one-by-one", BODY, pika.BasicProperties(delivery_mode=2))
-    published = time.perf_counter()
-    messages = channel.consume("bench-one-by-one")
-    for _ in range(ONE_BY_ONE):
-        channel.basic_ack(next(messages)[0].delivery_tag)
-    ended = time.perf_counter()
-    connection.close()
-    return ONE_BY_ONE / (published - begun), ONE_BY_ONE / (ended - published)
+def resident_kib(process: subprocess.Popen[str]) -> int:
+    return int(Path(f"/proc/{process.pid}/smaps_rollup").read_text().partition("Anonymous:")[2].split()[0])
 
 
-def side_by_side(broker: str) -> float:
-    begun = time.perf_counter()
-    roles = [subprocess.Popen([sys.executable, __file__, f"{broker}_{role}"]) for role in ("consumer", "producer")]
-    if any([role.wait() for role in roles]):
-        raise SystemExit(f"{broker} failed")
-    return MESSAGES / (time.perf_counter() - begun)
+def memory_kib(broker: str) -> int:
+    """What a worker grows by. A classic queue: from a quorum queue it takes no more than its prefetch, and then stands still."""
+    queue = new_queue(broker, "classic")
+    with programs(broker, queue, 100, "celery_work", "celery_send", "celery_send") as (worker, first, last):
+        finish(worker, first)
+        before = resident_kib(worker)
+        with programs(broker, queue, ETA_TASKS, "celery_send_for_later") as (sender,):
+            finish(sender)
+        # When these are done, the worker has seen all that came before them.
+        finish(worker, last)
+        return resident_kib(worker) - before
+
+
+def lateness() -> str:
+    """A worker is killed while a thousand tasks wait for their time, and another one does them."""
+    queue = new_queue("dwell")
+    with programs("dwell", queue, 1000, "celery_work", "celery_work", "celery_send_for_soon") as (
+        killed,
+        other,
+        sender,
+    ):
+        for worker in (killed, other):
+            print(file=worker.stdin, flush=True)
+        finish(sender)
+        os.killpg(killed.pid, signal.SIGKILL)
+        ran = [hear(other, "RAN").split() for _ in range(1000)]
+    late_ms = [float(late_s) * 1000 for _, late_s in ran]
+    return f"{len(dict(ran))} different tasks in 1000 runs, {min(late_ms):.0f} to {max(late_ms):.0f} ms late"
 
 
 def main() -> None:
-    if len(sys.argv) > 1 and not sys.argv[1].isdigit():
-        asyncio.run(globals()[sys.argv[1]]())
-        return
-    rounds = int(sys.argv[1]) if len(sys.argv) > 1 else 3
-    rates: dict[str, list[tuple[float, ...]]] = {"dwell": [], "rabbitmq": []}
-    for _ in range(rounds):
-        for broker, measured in rates.items():
-            one_by_one = globals()[f"{broker}_one_by_one"]()
-            measured.append((side_by_side(broker), *one_by_one))
-    print("          asyncio  publish one by one  receive one by one")
-    for broker, measured in rates.items():
-        both, publish, receive = (median(column) for column in zip(*measured))
-        print(f"{broker:9} {both:7.0f} {publish:19.0f} {receive:19.0f}")
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
+    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("rows", nargs="*", default=[""])
+    arguments = parser.parse_args()
+    warnings.filterwarnings("ignore", "BlockingConnection")
+    print(f"load before: {os.getloadavg()[0]:.1f}")
+    with DevServer(), rabbitmq():
+        print(f"{'':30} {'Dwell':>18} {'RabbitMQ':>18}  ratio (of each round)")
+        for row in ROWS:
+            if any(words in row.name for words in arguments.rows):
+                rounds = [(*speed(row, "dwell"), *speed(row, "rabbitmq")) for _ in range(arguments.rounds)]
+                ours, our_us, theirs, their_us = map(median, zip(*rounds, strict=True))
+                figures = f"{ours:8.0f}/s {our_us:4.0f} us {theirs:8.0f}/s {their_us:4.0f} us {ours / theirs:6.2f}"
+                each = " ".join(f"{one[0] / one[2]:.2f}" for one in rounds)
+                print(f"{row.name:30} {figures} ({each})", flush=True)
+        if any(words in MEMORY for words in arguments.rows):
+            ours, theirs = map(memory_kib, BROKERS)
+            print(f"{MEMORY:30} {ours:14} KiB {theirs:14} KiB {ours / theirs:6.2%}")
+        if any(words in LATENESS for words in arguments.rows):
+            print(f"{LATENESS:30} {lateness()}")
 
 
-main()
+if __name__ == "__main__":
+    main()
