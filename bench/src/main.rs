@@ -16,14 +16,12 @@ mod workloads;
 
 use std::process::ExitCode;
 
+// The allocator of the `dwell` binary, so that counted instructions are those of the server.
 use clap::Parser as _;
+use dwell_allocator as _;
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::arguments::{Arguments, Command};
-
-/// The allocator of the `dwell` binary, so that counted instructions are those of the server.
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
     let filter = tracing_subscriber::EnvFilter::try_from_default_env().unwrap_or_else(|_| "warn".into());

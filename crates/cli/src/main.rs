@@ -20,13 +20,11 @@ mod times;
 use std::process::ExitCode;
 
 use clap::FromArgMatches as _;
+use dwell_allocator as _;
 use rustix::fs::Mode;
 use rustix::process::umask;
 
 use crate::arguments::Arguments;
-
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
     // Whatever is written holds messages, hashes of passwords, or keys: it is for this user alone.

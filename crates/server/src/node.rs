@@ -263,7 +263,12 @@ async fn run_here(config: Config) -> Result<(), ServerError> {
 
 impl Node {
     /// Opens the stores, starts Raft, and listens.
-    pub async fn start(config: Config, environment: Environment) -> Result<Node, ServerError> {
+    pub fn start(config: Config, environment: Environment) -> BoxFuture<'static, Result<Node, ServerError>> {
+        // Boxed for the same reason as `run`, and so is `serve`.
+        Box::pin(Node::start_here(config, environment))
+    }
+
+    async fn start_here(config: Config, environment: Environment) -> Result<Node, ServerError> {
         let client_incoming = listen(&environment.client_transport, config.client_address, "clients").await?;
         let peer_incoming = listen(&environment.peer_transport, config.peer_address, "peers").await?;
         let first_user = FirstUser::read(&config)?;
@@ -366,7 +371,11 @@ impl Node {
     }
 
     /// Serves clients and peers, until something fails, or the node is told to stop and its clients' calls have ended.
-    pub async fn serve(self) -> Result<(), ServerError> {
+    pub fn serve(self) -> BoxFuture<'static, Result<(), ServerError>> {
+        Box::pin(self.serve_here())
+    }
+
+    async fn serve_here(self) -> Result<(), ServerError> {
         let Node {
             config,
             environment,

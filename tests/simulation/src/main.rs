@@ -8,12 +8,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use anyhow::Context as _;
 use clap::Parser;
+use dwell_allocator as _;
 use dwell_simulation::trial::{Outcome, Sabotage, Trial};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
-
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// Panics of whatever task: none may be.
 static PANICS: AtomicUsize = AtomicUsize::new(0);
