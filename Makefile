@@ -5,7 +5,7 @@ CARGO ?= cargo
 # Always for the whole workspace, whatever is made of it: so all packages decide together which features their dependencies
 # have, and each of those is compiled once.
 BUILD = $(CARGO) build --release --workspace
-TEST = $(CARGO) test --release --workspace
+TEST = RUSTC_WRAPPER="$(CURDIR)/tools/rustc-for-tests" $(CARGO) test --release --workspace
 E2E = $(TEST) --features dwell-tests/servers --test e2e --
 # Where cargo puts programs.
 BUILT = $${CARGO_TARGET_DIR:-target}/release
@@ -83,7 +83,7 @@ jepsen-long: setup jepsen-setup ## the same for MINUTES (60)
 	$(JEPSEN_BUILD)
 	$(call JEPSEN,suite) --minutes $(or $(MINUTES),60)
 
-jepsen-short: setup jepsen-setup ## the same in six to seven minutes, each fault once, for CI
+jepsen-short: setup jepsen-setup ## the same in some eight minutes, each fault once, for CI
 	$(JEPSEN_BUILD)
 	$(call JEPSEN,suite) --short
 
@@ -177,7 +177,7 @@ build: ## the `dwell` binary
 	$(BUILD) --bin dwell
 
 # A backtrace finds the line tables by the link in the binary, if they stand beside it. It reads zlib.
-install: setup build ## the binary, a quarter of what is built, and its line tables beside it, into PREFIX/bin (/usr/local)
+install: setup build ## the binary, a third of what is built, and its line tables beside it, into PREFIX/bin (/usr/local)
 	objcopy --only-keep-debug --compress-debug-sections=zlib $(BUILT)/dwell $(BUILT)/dwell.debug
 	strip -o $(BUILT)/dwell.stripped $(BUILT)/dwell
 	cd $(BUILT) && objcopy --add-gnu-debuglink=dwell.debug dwell.stripped
