@@ -7,9 +7,9 @@ use std::sync::Arc;
 use dwell_machine::{Effect, Machine, Released};
 use dwell_storage::log::GroupLogs;
 use dwell_storage::state::{StateReader, StateStore};
-use openraft::ReadPolicy;
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::storage::RaftLogStorage as _;
+use openraft::storage::{RaftLogStorage as _, RaftStateMachine as _};
+use openraft::{RaftLogReader as _, ReadPolicy};
 use prometheus::Registry;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -77,6 +77,17 @@ pub enum GroupError {
     /// A store did not open.
     #[error("opening the group's stores failed: {0}")]
     Storage(#[from] io::Error),
+    /// The node might vote twice in a term, or lead in one that is over.
+    #[error(
+        "the state is of term {applied}, and the last vote of term {voted}: this node has lost its votes, or its state is another's. \
+         Remove it from the cluster and add a new one, with an id that was never used, and an empty data directory"
+    )]
+    VotesLost {
+        /// Of the last entry that is applied.
+        applied: u64,
+        /// 0 if there is none.
+        voted: u64,
+    },
     /// The options contradict each other.
     #[error("the Raft options are invalid: {0}")]
     Options(String),
@@ -171,6 +182,12 @@ impl Group {
         let reader = options.state.reader();
         let mut log_store = LogStore::open(options.logs.clone(), options.group_id)?;
         let mut state_machine = StateMachine::open(options.state, observer, registry)?;
+        // A vote is on disk before anything of its term is applied. openraft relies on that, and does not look.
+        let applied = state_machine.applied_state().await?.0.map_or(0, |applied| applied.leader_id.term);
+        let voted = log_store.read_vote().await?.map_or(0, |vote| vote.leader_id.term);
+        if voted < applied {
+            return Err(GroupError::VotesLost { applied, voted });
+        }
         // After a crash the flushed state may be ahead of this node's own log. openraft then drops that log, and
         // other nodes can be brought to where it ended by a snapshot only.
         let last_log_id = log_store.get_log_state().await?.last_log_id;

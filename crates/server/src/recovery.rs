@@ -228,13 +228,25 @@ fn begin_anew(config: &Config, directory: &DataDirectory, damage: Damage) -> Res
     if !config.join && config.members.len() < 2 {
         return Err(RecoveryError::Alone { damage, directory: config.data_dir.display().to_string() });
     }
-    let votes = read_votes(&directory.votes(), DEFAULT_GROUP);
-    if !votes.is_ok_and(|votes| !votes.is_empty()) {
+    if !has_voted(directory) {
         return Err(RecoveryError::NoVote { damage, directory: directory.votes().display().to_string() });
     }
     let recovery = directory.begin_recovery(&damage)?;
     tracing::warn!(aside = %recovery.aside.display(), "set the damaged files aside");
     Ok(())
+}
+
+fn has_voted(directory: &DataDirectory) -> bool {
+    read_votes(&directory.votes(), DEFAULT_GROUP).is_ok_and(|votes| !votes.is_empty())
+}
+
+/// Who has voted has had a log. With a new one in its place the node would have forgotten what it acknowledged, and vote all the same.
+fn has_lost_log(directory: &DataDirectory) -> bool {
+    let is_gone = match std::fs::read_dir(directory.log()) {
+        Ok(mut files) => files.next().is_none(),
+        Err(error) => error.kind() == std::io::ErrorKind::NotFound,
+    };
+    is_gone && has_voted(directory) && matches!(directory.recovery(), Ok(None))
 }
 
 enum OpenError {
@@ -258,6 +270,10 @@ fn open_log(
     damage: &DamageSignal,
 ) -> Result<Arc<dyn GroupLogs>, OpenError> {
     let path = directory.log();
+    if has_lost_log(directory) {
+        let reason = format!("all files of {} are gone", path.display());
+        return Err(OpenError::Damaged(Damage { part: DamagedPart::Log, reason }));
+    }
     let options = LogOptions {
         registry: registry.clone(),
         votes_directory: Some(directory.votes()),

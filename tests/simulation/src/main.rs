@@ -95,6 +95,10 @@ fn main() -> anyhow::Result<ExitCode> {
 fn run(arguments: &Arguments) -> anyhow::Result<Outcome> {
     // A name by lot would be the same one for everybody who runs a seed now.
     let directory = arguments.scratch.join(format!("dwell-simulation-{}", std::process::id()));
+    // A run that was killed has left its nodes' states behind, and numbers of processes come again.
+    if directory.exists() {
+        fs::remove_dir_all(&directory)?;
+    }
     let trial = Trial { seed: arguments.seed, faults: !arguments.without_faults, sabotage: arguments.sabotage };
     let outcome = trial.run(&directory);
     fs::remove_dir_all(&directory)?;

@@ -42,3 +42,14 @@ fn a_wrong_majority_that_nobody_knows_of_moves_machine_time_and_that_is_noticed(
     let report = first_report("hidden-clocks");
     assert!(report.contains("machine time is what a majority of the clocks agree on"), "{report}");
 }
+
+#[test]
+fn a_run_finds_nothing_of_an_earlier_process_with_its_number() {
+    // The shell's number stays with the program that takes its place.
+    let script = r#"mkdir -p "$1/dwell-simulation-$$" && touch "$1/dwell-simulation-$$/node-1" && exec "$0" --seed 1 --scratch "$1""#;
+    let run = Command::new("sh")
+        .args(["-c", script, env!("CARGO_BIN_EXE_simulate"), env!("CARGO_TARGET_TMPDIR")])
+        .output()
+        .unwrap();
+    assert!(run.status.success(), "{}", String::from_utf8_lossy(&run.stderr));
+}

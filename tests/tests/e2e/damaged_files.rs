@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use dwell_client::{Client, QueueSettings};
 use dwell_local_cluster::LocalNode;
-use dwell_tests::environment::{READY_TIMEOUT, TestCluster};
+use dwell_tests::environment::{READY_TIMEOUT, TestCluster, until};
 use dwell_tests::raw::{RawClient, message};
 use dwell_tests::workload::{body, id_of};
 use tokio::time::Instant;
@@ -236,6 +236,7 @@ async fn a_node_with_damaged_files_recovers_and_nothing_confirmed_is_lost_or_cor
     test.round("tables of the state", true, flip_state).await;
     test.round("the state's pointer", true, |data| fs::remove_file(data.join("groups/1/CURRENT")).unwrap()).await;
     test.round("the log's identity", true, |data| fs::remove_file(data.join("log/IDENTITY")).unwrap()).await;
+    test.round("the whole log", true, |data| fs::remove_dir_all(data.join("log")).unwrap()).await;
 
     // And under a leader that runs: it finds out when it reads.
     let leader = test.leader().await;
@@ -266,4 +267,19 @@ async fn a_node_alone_refuses_to_start_over_damaged_files() {
         node.stop().await.unwrap();
     }
     assert!(node.data_directory().join("log").exists() && !has_set_aside(&node.data_directory()));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_has_its_state_and_not_its_votes_does_not_start() {
+    let cluster = TestCluster::start_nodes(1, &[]).await.unwrap();
+    let (client, node) = (Client::connect(cluster.client_addresses()).unwrap(), cluster.node(1).unwrap());
+    client.declare_queue(QUEUE, QueueSettings::default()).await.unwrap();
+    client.make_snapshot(&node.client_address()).await.unwrap();
+    node.stop().await.unwrap();
+    for part in ["log", "votes"] {
+        fs::remove_dir_all(node.data_directory().join(part)).unwrap();
+    }
+    node.start().unwrap();
+    until("it ends", async || !node.is_running()).await;
+    assert!(node.log_tail().contains("has lost its votes"), "{}", node.log_tail());
 }
