@@ -192,6 +192,11 @@ pub enum Call {
         /// See [`Publication::batch`].
         batch: u64,
     },
+    /// Give one time to all messages of a queue that nobody else touches.
+    RescheduleAll {
+        /// How many stand there.
+        messages: u64,
+    },
     /// Acknowledge and publish in one step.
     Transact {
         /// What to acknowledge.
@@ -237,7 +242,7 @@ impl Call {
             Call::Receive { .. } => Function::Receive,
             Call::Settle { .. } => Function::Settle,
             Call::Revise { .. } => Function::Revise,
-            Call::ReviseMatching { .. } => Function::ReviseMatching,
+            Call::ReviseMatching { .. } | Call::RescheduleAll { .. } => Function::ReviseMatching,
             Call::Transact { .. } => Function::Transact,
             Call::OpenConsumer { .. } => Function::OpenConsumer,
             Call::CloseConsumer { .. } => Function::CloseConsumer,
@@ -357,6 +362,13 @@ pub enum Answer {
     Recalled {
         /// Messages.
         messages: u64,
+    },
+    /// What a rescheduling by filter says that it met.
+    Rescheduled {
+        /// Messages that got the new time.
+        revised: u64,
+        /// Messages that had it.
+        unchanged: u64,
     },
     /// A schedule that was stopped.
     Schedule {

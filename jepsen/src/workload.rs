@@ -4,6 +4,7 @@
 mod actor;
 mod consuming;
 mod finishing;
+mod parked;
 mod producing;
 mod topology;
 
@@ -44,11 +45,13 @@ impl Workload {
 
     /// Declares queues, exchanges and schedules, before any fault. Errors: the first call that failed.
     pub async fn prepare(&self, client: &Client, recorder: &Recorder) -> Result<(), Error> {
+        parked::declare(client).await?;
         topology::declare(self, client, recorder).await
     }
 
     /// Deletes all that [`Workload::prepare`] declared, with what it holds.
     pub async fn remove(&self, client: &Client) -> Result<(), Error> {
+        client.delete_queue(parked::PARKED, false, false).await?;
         topology::remove(self, client).await
     }
 

@@ -16,7 +16,22 @@ pub(super) fn check(_: &History, facts: &Facts<'_>) -> Vec<Violation> {
             }
         }
     }
+    violations.extend(facts.calls.iter().filter_map(left_out));
     violations
+}
+
+/// A rescheduling by filter accounts for every message, also when it was repeated after a failover.
+fn left_out(call: &CallFacts<'_>) -> Option<Violation> {
+    let (Call::RescheduleAll { messages }, Answer::Rescheduled { revised, unchanged }) = (call.call, call.answer?)
+    else {
+        return None;
+    };
+    (revised + unchanged != *messages).then(|| Violation {
+        invariant: Invariant::Recall,
+        messages: Vec::new(),
+        events: vec![call.index],
+        reason: format!("of {messages} messages, {revised} were rescheduled and {unchanged} unchanged"),
+    })
 }
 
 fn violation(name: CopyName<'_>, copy: &CopyFacts<'_>, call: &CallFacts<'_>, event: u64, reason: &str) -> Violation {

@@ -5,11 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Serialize;
 
 use crate::facts::{Ending, Facts};
-use crate::history::{Answer, Deed, Function, History, Kind, Value};
+use crate::history::{Answer, Deed, Event, Function, History, Kind, Value};
 
 const NANOSECONDS_MS: f64 = 1e6;
 /// From here on, the time between two confirmed writes is an outage.
 const OUTAGE_NS: u64 = 1_000_000_000;
+/// From here on, the wait for a confirm is a pause.
+const PAUSE_NS: u64 = 250_000_000;
 
 /// What happened how often, and how long it took.
 #[derive(Debug, Clone, Default, Serialize)]
@@ -38,6 +40,8 @@ pub struct Summary {
     pub longest_gap_ms: f64,
     /// All such times of a second or more.
     pub outages: Vec<Outage>,
+    /// How long publishes waited for their confirm, of those that did for a quarter of a second or more; by the faults meanwhile.
+    pub pauses_ms: BTreeMap<String, Distribution>,
     /// After each healing, when the next write was confirmed.
     pub recoveries: Vec<Recovery>,
 }
@@ -110,7 +114,9 @@ impl Summary {
         }
         summary.latency_ms = latency.into_iter().map(|(name, values)| (name, Distribution::of(values))).collect();
         summary.count_copies(facts);
-        summary.measure_gaps(history, facts);
+        let deeds: Vec<&Event> = history.events.iter().filter(|event| matches!(event.value, Value::Deed(_))).collect();
+        summary.measure_gaps(&deeds, facts);
+        summary.measure_pauses(&deeds, facts);
         summary
     }
 
@@ -140,7 +146,22 @@ impl Summary {
         self.lateness_ms = Distribution::of(lateness);
     }
 
-    fn measure_gaps(&mut self, history: &History, facts: &Facts<'_>) {
+    fn measure_pauses(&mut self, deeds: &[&Event], facts: &Facts<'_>) {
+        let mut pauses: BTreeMap<String, Vec<f64>> = BTreeMap::new();
+        // Those that were given up have waited, too.
+        for call in
+            facts.calls.iter().filter(|call| call.call.function() == Function::Publish && call.ended_ns != u64::MAX)
+        {
+            let took_ns = call.ended_ns.saturating_sub(call.invoked_ns);
+            if took_ns >= PAUSE_NS {
+                let faults = faults_within(deeds, call.invoked_ns, call.ended_ns).join(", ");
+                pauses.entry(faults).or_default().push(took_ns as f64 / NANOSECONDS_MS);
+            }
+        }
+        self.pauses_ms = pauses.into_iter().map(|(faults, values)| (faults, Distribution::of(values))).collect();
+    }
+
+    fn measure_gaps(&mut self, deeds: &[&Event], facts: &Facts<'_>) {
         let writes = facts.calls.iter().filter(|call| {
             let function = call.call.function();
             call.is_ok() && matches!(function, Function::Publish | Function::Revise | Function::Transact)
@@ -157,10 +178,10 @@ impl Summary {
         self.longest_gap_ms = gap_ns as f64 / NANOSECONDS_MS;
         let long = ends.windows(2).filter(|pair| pair[1] - pair[0] >= OUTAGE_NS);
         self.outages = long
-            .map(|pair| Outage { from_ns: pair[0], to_ns: pair[1], faults: faults_within(history, pair[0], pair[1]) })
+            .map(|pair| Outage { from_ns: pair[0], to_ns: pair[1], faults: faults_within(deeds, pair[0], pair[1]) })
             .collect();
         writes.sort_unstable();
-        for event in &history.events {
+        for event in deeds {
             let Value::Deed(Deed::StopFault { fault, .. }) = &event.value else { continue };
             let later = &writes[writes.partition_point(|write| write.0 < event.time_ns)..];
             let first = later.iter().map(|write| write.1).min();
@@ -183,10 +204,10 @@ fn duplicates(history: &History) -> u64 {
 }
 
 /// The faults that were under way at some time of a span.
-fn faults_within(history: &History, from_ns: u64, to_ns: u64) -> Vec<String> {
+fn faults_within(deeds: &[&Event], from_ns: u64, to_ns: u64) -> Vec<String> {
     let mut faults = BTreeSet::new();
     let mut open = BTreeSet::new();
-    for event in history.events.iter().take_while(|event| event.time_ns <= to_ns) {
+    for event in deeds.iter().take_while(|event| event.time_ns <= to_ns) {
         match &event.value {
             Value::Deed(Deed::StartFault { fault, .. }) => drop(open.insert(fault.clone())),
             Value::Deed(Deed::StopFault { fault, .. }) => {

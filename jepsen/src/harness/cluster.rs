@@ -211,6 +211,11 @@ impl Cluster {
         self.members().into_iter().filter_map(|id| self.node(id).ok()).map(Node::client_address).collect()
     }
 
+    /// The harness's own: no history tells of its calls.
+    pub(crate) fn client(&self) -> &Client {
+        &self.client
+    }
+
     pub(crate) fn events(&self) -> &Events {
         &self.events
     }

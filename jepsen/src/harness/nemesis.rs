@@ -1,10 +1,13 @@
 //! The faults.
 
+mod backlog;
 mod clocks;
+mod errands;
 mod membership;
 mod network;
 mod process;
 mod storage;
+mod unsent;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -28,6 +31,10 @@ pub enum Fault {
     KillAll,
     /// SIGSTOP of the leader, or of a minority; then SIGCONT.
     Pause,
+    /// SIGSTOP of a majority; then SIGCONT.
+    PauseMajority,
+    /// SIGSTOP of a leader that has deliveries to send, which are recalled before SIGCONT.
+    PauseDelivering,
     /// SIGTERM of one node after the other, each waited for.
     RollingRestart,
     /// The leader is cut off from the other nodes, and not from the clients.
@@ -70,6 +77,12 @@ pub enum Fault {
     EmptyDisks,
     /// A node is added, and another one removed.
     Membership,
+    /// The leadership is handed over, again and again.
+    HandOver,
+    /// One node after the other makes a snapshot.
+    Snapshots,
+    /// Messages fill the disks up to their watermark, and are consumed at the end.
+    Backlog,
 }
 
 /// What a fault has to do with: two faults of one area are not put together.
@@ -83,8 +96,10 @@ pub(crate) enum Area {
     Quality,
     /// What time it is.
     Clock,
-    /// Who belongs to the cluster.
+    /// Who belongs to the cluster, and who leads it.
     Members,
+    /// How much of the log is kept.
+    Log,
 }
 
 impl Fault {
@@ -111,7 +126,8 @@ impl Fault {
             | Fault::ClockMinority
             | Fault::ClockMinorityJump
             | Fault::ClockStep => Area::Clock,
-            Fault::Membership => Area::Members,
+            Fault::Membership | Fault::HandOver => Area::Members,
+            Fault::Snapshots => Area::Log,
             _ => Area::Node,
         }
     }
@@ -134,12 +150,14 @@ impl Fault {
     /// Whether it can be tried here, and why not.
     pub fn possible(self, abilities: &Abilities, binary: &std::path::Path) -> Result<(), String> {
         match self {
-            Fault::PowerOne | Fault::PowerMinority | Fault::PowerAll | Fault::DiskFull => abilities.disks.clone(),
+            Fault::PowerOne | Fault::PowerMinority | Fault::PowerAll | Fault::DiskFull | Fault::Backlog => {
+                abilities.disks.clone()
+            }
             Fault::Membership => membership::possible(binary),
             _ => match self.area() {
                 Area::Partition | Area::Quality => abilities.network.clone(),
                 Area::Clock => abilities.clocks.clone().map(drop),
-                Area::Node | Area::Members => Ok(()),
+                Area::Node | Area::Members | Area::Log => Ok(()),
             },
         }
     }
@@ -150,7 +168,12 @@ impl Fault {
             Fault::KillOne => Box::new(process::Kill::new(Reach::One)),
             Fault::KillMinority => Box::new(process::Kill::new(Reach::Minority)),
             Fault::KillAll => Box::new(process::Kill::new(Reach::All)),
-            Fault::Pause => Box::new(process::Pause::default()),
+            Fault::Pause => Box::new(process::Pause::new(&[Reach::One, Reach::Minority])),
+            Fault::PauseMajority => Box::new(process::Pause::new(&[Reach::Majority])),
+            Fault::PauseDelivering => Box::new(unsent::Unsent::default()),
+            Fault::HandOver => Box::new(errands::Errands::new(errands::Errand::HandOver)),
+            Fault::Snapshots => Box::new(errands::Errands::new(errands::Errand::Snapshot)),
+            Fault::Backlog => Box::new(backlog::Backlog::default()),
             Fault::RollingRestart => Box::new(process::RollingRestart::default()),
             Fault::PartitionLeader => Box::new(network::Partition::new(Shape::Leader)),
             Fault::PartitionHalves => Box::new(network::Partition::new(Shape::Halves)),
@@ -181,6 +204,7 @@ impl Fault {
 pub(crate) enum Reach {
     One,
     Minority,
+    Majority,
     All,
 }
 
@@ -232,6 +256,11 @@ impl Situation {
                 healthy.sort_unstable();
                 healthy
             }
+            Reach::Majority => {
+                let mut nodes: Vec<NodeId> = self.members.sample(random, self.members.len() / 2 + 1).copied().collect();
+                nodes.sort_unstable();
+                nodes
+            }
             Reach::All => self.members.clone(),
         }
     }
@@ -259,11 +288,13 @@ pub struct Evidence {
     pub seen: bool,
     /// What was seen, or what was not.
     pub text: String,
+    /// What the nemesis itself saw that must not be.
+    pub violation: Option<String>,
 }
 
 impl Evidence {
     fn new(seen: bool, text: impl Into<String>) -> Evidence {
-        Evidence { seen, text: text.into() }
+        Evidence { seen, text: text.into(), violation: None }
     }
 }
 
@@ -351,6 +382,6 @@ mod tests {
     #[test]
     fn names_are_those_of_the_command_line() {
         assert_eq!(Fault::PartitionOneWay.name(), "partition-one-way");
-        assert_eq!(Fault::all().len(), 25);
+        assert_eq!(Fault::all().len(), 30);
     }
 }

@@ -12,7 +12,7 @@ use crate::harness::nemesis::Area;
 use crate::harness::{Cluster, EventKind, Fault, HarnessError, Injected, Recovery};
 
 /// How long the cluster may take to recover from what was done to it, before the next thing is done.
-const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a node whose files have rotted is waited for.
 const PATIENCE: Duration = Duration::from_secs(10);
 
@@ -105,7 +105,9 @@ fn combine(possible: &[Fault], random: &mut StdRng) -> Vec<Fault> {
 /// Whether a fault may come together with others. Those with steps that wait for the cluster could wait for ever, and while a
 /// majority has empty disks there is none.
 fn goes_along(fault: Fault) -> bool {
-    !fault.is_corruption() && !fault.has_own_length() && fault != Fault::EmptyDisks
+    !fault.is_corruption()
+        && !fault.has_own_length()
+        && !matches!(fault, Fault::EmptyDisks | Fault::Backlog | Fault::PauseDelivering)
 }
 
 /// What a plan did.
@@ -115,13 +117,15 @@ pub struct Outcome {
     pub injected: Vec<(Fault, bool)>,
     /// How it went to recover after each episode.
     pub recoveries: Vec<Recovery>,
+    /// What nemeses saw themselves that must not be.
+    pub violations: Vec<String>,
 }
 
 impl Plan {
-    /// How often members are exchanged.
-    pub fn exchanges(&self) -> u64 {
+    /// How often this fault comes.
+    pub fn count(&self, wanted: Fault) -> u64 {
         let faults = self.episodes.iter().flat_map(|episode| &episode.faults);
-        faults.filter(|fault| **fault == Fault::Membership).count() as u64
+        faults.filter(|fault| **fault == wanted).count() as u64
     }
 
     /// Carries it out, until it is done or `deadline` has come: what goes wrong then is healed a little later, so that
@@ -148,6 +152,7 @@ impl Plan {
                 let fault = injected.fault();
                 let evidence = injected.stop(cluster).await?;
                 outcome.injected.push((fault, evidence.seen));
+                outcome.violations.extend(evidence.violation);
             }
             let recovery = cluster.wait_recovered(RECOVERY_TIMEOUT, PATIENCE).await;
             let text = format!("{:.1?}; missing: {:?}", recovery.took, recovery.missing);

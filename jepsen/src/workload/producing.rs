@@ -8,6 +8,7 @@ use rand::RngExt;
 use tokio::time::{Instant, MissedTickBehavior, sleep};
 
 use super::actor::{Actor, BATCH_HEADER};
+use super::parked;
 use super::topology::{EXPIRING, FAN, GROUPS, INCOMING, RETRY, WORK};
 use crate::history::{Answer, Call, Publication, Revision, Stored};
 
@@ -55,7 +56,8 @@ pub(super) async fn run(mut actor: Actor, interval: Duration, end: Instant) {
 impl Producing {
     async fn step(&mut self) {
         match self.actor.random.random_range(0..100) {
-            0..36 => self.publish_one().await,
+            0..34 => self.publish_one().await,
+            34..36 => parked::reschedule(&mut self.actor).await,
             36..44 => self.publish_batch().await,
             44..50 => self.publish_without_waiting().await,
             50..56 => self.publish_twice().await,

@@ -82,6 +82,10 @@ pub struct RunArguments {
     /// Which faults, separated by commas and in turn; or `mixed`, `none`
     #[arg(long, default_value = "mixed", value_delimiter = ',')]
     pub nemesis: Vec<String>,
+
+    /// Not in turn, but up to three of them at a time, and with little rest in between
+    #[arg(long)]
+    pub together: bool,
 }
 
 #[derive(Debug, Clone, Args)]
@@ -89,7 +93,7 @@ pub struct SuiteArguments {
     #[command(flatten)]
     pub common: CommonArguments,
 
-    /// Each fault once, and some seconds of several at a time: five to six minutes
+    /// Each fault once, and some seconds of several at a time: some eight minutes
     #[arg(long, conflicts_with = "minutes")]
     pub short: bool,
 

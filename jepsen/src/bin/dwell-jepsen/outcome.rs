@@ -31,14 +31,15 @@ pub struct RunOutcome {
 impl RunOutcome {
     /// Whether nothing is wrong with what clients saw.
     pub fn passed(&self) -> bool {
-        self.report.is_valid() && self.emptied && self.not_back.is_empty() && self.not_recovered().next().is_none()
+        self.report.is_valid() && self.emptied && self.not_back.is_empty() && self.seen_by_nemeses().next().is_none()
     }
 
-    /// What was still missing long after a fault was healed, before the next one came.
-    fn not_recovered(&self) -> impl Iterator<Item = String> {
-        self.faults.recoveries.iter().flat_map(|recovery| {
+    /// What was still missing long after a fault was healed, before the next one came; and what else the history does not tell.
+    fn seen_by_nemeses(&self) -> impl Iterator<Item = String> {
+        let missing = self.faults.recoveries.iter().flat_map(|recovery| {
             recovery.missing.iter().map(|missing| format!("{:.0?} after a fault was healed, {missing}", recovery.took))
-        })
+        });
+        missing.chain(self.faults.violations.iter().cloned())
     }
 
     /// Everything that the table does not tell, one a line.
@@ -55,7 +56,7 @@ impl RunOutcome {
         lines.extend(
             self.not_back.iter().map(|missing| format!("VIOLATION: after the last fault was healed, {missing}")),
         );
-        lines.extend(self.not_recovered().map(|missing| format!("VIOLATION: {missing}")));
+        lines.extend(self.seen_by_nemeses().map(|missing| format!("VIOLATION: {missing}")));
         if !self.emptied {
             lines.push("VIOLATION: not all queues became empty after the last fault was healed".to_owned());
         }
@@ -96,7 +97,7 @@ impl RunOutcome {
             (self.report.violations.len()
                 + usize::from(!self.emptied)
                 + self.not_back.len()
-                + self.not_recovered().count())
+                + self.seen_by_nemeses().count())
             .to_string(),
         ]
     }

@@ -35,8 +35,8 @@ const CLIENTS: usize = 4;
 pub async fn run(arguments: &RunArguments, sandbox: &Sandbox) -> anyhow::Result<bool> {
     let planned = PlannedRun {
         name: arguments.nemesis.join(","),
-        selection: select(&arguments.nemesis)?,
-        pace: Pace::USUAL,
+        selection: select(&arguments.nemesis, arguments.together)?,
+        pace: if arguments.together { Pace::FAST } else { Pace::USUAL },
         seed: arguments.common.seed.unwrap_or_else(rand::random),
         time_limit: arguments.time_limit,
         directory: arguments.common.directory.clone(),
@@ -48,7 +48,7 @@ pub async fn run(arguments: &RunArguments, sandbox: &Sandbox) -> anyhow::Result<
 }
 
 /// The faults of a `--nemesis`.
-fn select(names: &[String]) -> anyhow::Result<Selection> {
+fn select(names: &[String], together: bool) -> anyhow::Result<Selection> {
     match names {
         [name] if name == "mixed" => Ok(Selection::Mixed(Fault::all().to_vec())),
         [name] if name == "none" => Ok(Selection::Alone(Vec::new())),
@@ -57,7 +57,8 @@ fn select(names: &[String]) -> anyhow::Result<Selection> {
                 let known = || Fault::all().iter().map(|fault| fault.name()).collect::<Vec<_>>().join(", ");
                 Fault::from_str(name, false).map_err(|_| anyhow::anyhow!("there is no fault {name}, but {}", known()))
             };
-            Ok(Selection::Alone(names.iter().map(fault).collect::<Result<_, _>>()?))
+            let faults = names.iter().map(fault).collect::<Result<_, _>>()?;
+            Ok(if together { Selection::Mixed(faults) } else { Selection::Alone(faults) })
         }
     }
 }
@@ -80,9 +81,10 @@ pub async fn once(common: &CommonArguments, planned: &PlannedRun, sandbox: &Sand
     let act = Act::plan(common, planned, sandbox);
     let recorder = Recorder::new(tokio::time::Instant::now());
     // One node may be removed before another one is added.
-    begin(&recorder, common.nodes - u64::from(act.plan.exchanges() > 0));
-    let spares = act.plan.exchanges().min(NEW_NODES_MAX);
-    let cluster = start(common, &planned.directory, planned.seed, (spares, None), &recorder, sandbox).await?;
+    begin(&recorder, common.nodes - u64::from(act.plan.count(Fault::Membership) > 0));
+    let spares = act.plan.count(Fault::Membership).min(NEW_NODES_MAX);
+    let cast = Cast { spares, spared: None, has_watermark: act.plan.count(Fault::Backlog) > 0 };
+    let cluster = start(common, &planned.directory, planned.seed, cast, &recorder, sandbox).await?;
     act.perform(common, planned, &cluster, &recorder).await
 }
 
@@ -94,12 +96,23 @@ pub fn begin(recorder: &Recorder, members: u64) {
     recorder.members(members);
 }
 
-/// Starts a cluster, with so many nodes that may be added later, and one that is spared faults or none.
+/// What the faults of a run need of its cluster.
+#[derive(Default)]
+pub struct Cast {
+    /// Nodes that may be added later.
+    pub spares: u64,
+    /// One that is spared faults.
+    pub spared: Option<NodeId>,
+    /// Publishes are refused when half of a disk is taken. Otherwise disks are to become full, and not only nearly so.
+    pub has_watermark: bool,
+}
+
+/// Starts a cluster.
 pub async fn start(
     common: &CommonArguments,
     directory: &Path,
     seed: u64,
-    (spares, spared): (u64, Option<NodeId>),
+    Cast { spares, spared, has_watermark }: Cast,
     recorder: &Recorder,
     sandbox: &Sandbox,
 ) -> anyhow::Result<Arc<Cluster>> {
@@ -109,6 +122,8 @@ pub async fn start(
     std::fs::create_dir_all(directory).with_context(|| format!("cannot create {}", directory.display()))?;
     announce(sandbox);
     let events = listen(recorder, directory)?;
+    let disk_bytes = common.disk_mib << 20;
+    let watermark_bytes = if has_watermark { disk_bytes / 2 } else { 0 };
     let options = ClusterOptions {
         binary: common.binary.clone(),
         nodes: common.nodes,
@@ -116,13 +131,12 @@ pub async fn start(
         spared,
         directory: directory.to_owned(),
         seed,
-        disk_bytes: common.disk_mib << 20,
+        disk_bytes,
         // Snapshots and purges within a minute, and not in an hour.
         environment: vec![
             ("DWELL_SNAPSHOT_LOG_ENTRIES".into(), "2000".into()),
             ("DWELL_SNAPSHOT_LOG_ENTRIES_KEPT".into(), "500".into()),
-            // The disks are small, and are to become full, and not only nearly so.
-            ("DWELL_DISK_FREE_WATERMARK_BYTES".into(), "0".into()),
+            ("DWELL_DISK_FREE_WATERMARK_BYTES".into(), watermark_bytes.to_string().into()),
         ],
     };
     let cluster = Cluster::start(options, sandbox, events).await?;

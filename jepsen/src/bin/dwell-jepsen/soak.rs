@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 
 use crate::arguments::SoakArguments;
 use crate::outcome::{RunOutcome, table};
-use crate::run::{Act, PlannedRun, begin, clients, start};
+use crate::run::{Act, Cast, PlannedRun, begin, clients, start};
 
 /// In turn, also from one round to the next.
 const FAULTS: [Fault; 4] = [Fault::KillOne, Fault::DiskFull, Fault::RollingRestart, Fault::Pause];
@@ -34,7 +34,9 @@ pub async fn soak(arguments: &SoakArguments, sandbox: &Sandbox) -> anyhow::Resul
     let spared = common.nodes;
     let recorder = Recorder::new(tokio::time::Instant::now());
     begin(&recorder, common.nodes);
-    let cluster = start(common, &common.directory, seed, (0, Some(spared)), &recorder, sandbox).await?;
+    let cluster =
+        start(common, &common.directory, seed, Cast { spared: Some(spared), ..Cast::default() }, &recorder, sandbox)
+            .await?;
     let samples = Mutex::default();
     let outcomes = async {
         let (began, length) = (Instant::now(), Duration::from_secs(arguments.minutes * 60));

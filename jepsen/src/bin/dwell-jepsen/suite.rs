@@ -21,7 +21,7 @@ const OVERHEAD: Duration = Duration::from_secs(15);
 
 /// Faults that share a run, in turn. Those that destroy what was stored come in one of their own: they may leave nodes
 /// behind that do not come back.
-const GROUPS: [(&str, &[Fault]); 6] = [
+const GROUPS: [(&str, &[Fault]); 7] = [
     (
         "processes",
         &[Fault::KillOne, Fault::KillMinority, Fault::KillAll, Fault::Pause, Fault::RollingRestart, Fault::Membership],
@@ -40,6 +40,7 @@ const GROUPS: [(&str, &[Fault]); 6] = [
     // In a run of their own, in which nothing is allowed for.
     ("clocks-minority", &[Fault::ClockMinority, Fault::ClockMinorityJump]),
     ("power-disks", &[Fault::PowerOne, Fault::PowerMinority, Fault::PowerAll, Fault::DiskFull, Fault::EmptyDisks]),
+    ("operations", &[Fault::HandOver, Fault::Snapshots, Fault::PauseMajority, Fault::PauseDelivering, Fault::Backlog]),
     ("corruption", &[Fault::CorruptLog, Fault::CorruptState]),
 ];
 
@@ -87,11 +88,13 @@ fn round_of_runs(short: bool) -> Vec<(String, Selection, Duration)> {
         ((*name).to_owned(), Selection::Alone(faults.to_vec()), time_limit)
     });
     let mixed = |name: &str, faults, time_limit| (name.to_owned(), Selection::Mixed(faults), time_limit);
+    // A backlog comes alone anyway, and brings a watermark along, at which disks would not become full.
+    let all: Vec<Fault> = Fault::all().iter().copied().filter(|fault| *fault != Fault::Backlog).collect();
     // With a wrong majority only the pace of machine time can be judged; so there are runs without.
-    let right: Vec<Fault> = Fault::all().iter().copied().filter(|fault| !fault.misleads_majority()).collect();
+    let right: Vec<Fault> = all.iter().copied().filter(|fault| !fault.misleads_majority()).collect();
     let several = match short {
         true => vec![mixed("mixed", right, MIXED_SHORT)],
-        false => vec![mixed("mixed", right, MIXED), mixed("mixed-all", Fault::all().to_vec(), MIXED)],
+        false => vec![mixed("mixed", right, MIXED), mixed("mixed-all", all, MIXED)],
     };
     alone.chain(several).collect()
 }

@@ -19,6 +19,7 @@ pub(super) const ALL: &[(&str, Invariant, Mutation)] = &[
     ("a queue could not be read", Invariant::Late, unreadable),
     ("a recalled message was delivered", Invariant::Recall, recalled_and_delivered),
     ("a message that was gone was delivered", Invariant::Recall, gone_and_delivered),
+    ("a rescheduling by filter left one out", Invariant::Recall, one_left_out),
     ("a stored message was unknown", Invariant::Recall, unknown),
     ("an acknowledged message is still there", Invariant::Endings, acknowledged_and_there),
     ("a message was acknowledged twice", Invariant::Endings, acknowledged_twice),
@@ -105,6 +106,11 @@ fn unacknowledged(history: &mut History, random: &mut StdRng) -> bool {
     let alone = |index: u64| matches!(&history.events[index as usize].value, Value::Call(Call::Settle { .. }));
     let chosen = choose(random, acks.into_iter().filter(|(_, index)| alone(*index)).collect());
     chosen.inspect(|(_, index)| complete(history, *index, Kind::Fail, None)).is_some()
+}
+
+fn one_left_out(history: &mut History, _: &mut StdRng) -> bool {
+    insert(history, 1, Call::RescheduleAll { messages: 400 }, Answer::Rescheduled { revised: 399, unchanged: 0 });
+    true
 }
 
 fn unrecalled(history: &mut History, random: &mut StdRng) -> bool {

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use rand::RngExt as _;
 use rand::rngs::StdRng;
+use rand::seq::IndexedRandom as _;
 
 use super::{Choice, Evidence, Nemesis, Reach, Situation, list};
 use crate::harness::{Cluster, HarnessError, NodeId};
@@ -65,14 +65,21 @@ fn none_runs(cluster: &Cluster, nodes: &[NodeId]) -> Result<bool, HarnessError> 
 }
 
 /// Halts processes, and lets them go on at the end.
-#[derive(Default)]
 pub(super) struct Pause {
+    /// One of them, by lot.
+    reaches: &'static [Reach],
     nodes: Vec<NodeId>,
+}
+
+impl Pause {
+    pub(super) fn new(reaches: &'static [Reach]) -> Pause {
+        Pause { reaches, nodes: Vec::new() }
+    }
 }
 
 impl Nemesis for Pause {
     fn choose(&mut self, situation: &Situation, random: &mut StdRng) -> Choice {
-        let reach = if random.random_bool(0.5) { Reach::One } else { Reach::Minority };
+        let reach = self.reaches.choose(random).copied().unwrap_or(Reach::One);
         self.nodes = situation.victims(reach, random);
         Choice::new(format!("SIGSTOP of {}", list(&self.nodes)), self.nodes.clone())
     }

@@ -185,9 +185,7 @@ pub(super) struct EmptyDisks {
 impl Nemesis for EmptyDisks {
     fn choose(&mut self, situation: &Situation, random: &mut StdRng) -> Choice {
         self.members = situation.members.clone();
-        let majority = self.members.len() / 2 + 1;
-        self.nodes = self.members.sample(random, majority).copied().collect();
-        self.nodes.sort_unstable();
+        self.nodes = situation.victims(Reach::Majority, random);
         self.with_others = random.random_bool(0.5);
         let others = if self.with_others { "run" } else { "are down" };
         Choice::new(format!("{} have empty disks, and the others {others}", list(&self.nodes)), self.members.clone())
