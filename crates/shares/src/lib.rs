@@ -21,6 +21,20 @@ struct Good<H> {
     held: Mutex<Held<H>>,
     /// Told of each share that is given back.
     given_back: Notify,
+    /// Of each holder who waits. Only the first in a line looks at what is given back: thousands may stand behind it.
+    lines: Mutex<HashMap<H, Line>>,
+}
+
+#[derive(Default)]
+struct Line {
+    waiting: usize,
+    first: Arc<tokio::sync::Mutex<()>>,
+}
+
+/// A place in a holder's line, until it is dropped.
+struct InLine<'a, H: Hash + Eq> {
+    good: &'a Good<H>,
+    holder: &'a H,
 }
 
 struct Held<H> {
@@ -40,7 +54,7 @@ impl<H: Hash + Eq + Clone> Shares<H> {
     /// So much, of which nobody holds anything.
     pub fn new(whole: usize) -> Shares<H> {
         let held = Mutex::new(Held { all: 0, by_holder: HashMap::new() });
-        Shares(Arc::new(Good { whole, held, given_back: Notify::new() }))
+        Shares(Arc::new(Good { whole, held, given_back: Notify::new(), lines: Mutex::default() }))
     }
 
     /// Takes so much more for this holder, if it then holds no more than is left.
@@ -58,8 +72,22 @@ impl<H: Hash + Eq + Clone> Shares<H> {
         Some(Share { good: good.clone(), holder, amount })
     }
 
-    /// The same, as soon as there is so much for this holder. One that wants more than there is waits for ever.
+    /// The same, as soon as there is so much for this holder, and those of its waits that began before are over. One that wants more
+    /// than there is waits for ever.
     pub async fn wait_for(&self, holder: H, amount: usize) -> Share<H> {
+        let first = {
+            let mut lines = self.0.lines.lock();
+            if !lines.contains_key(&holder)
+                && let Some(share) = self.take(holder.clone(), amount)
+            {
+                return share;
+            }
+            let line = lines.entry(holder.clone()).or_default();
+            line.waiting += 1;
+            line.first.clone()
+        };
+        let _in_line = InLine { good: &self.0, holder: &holder };
+        let _first = first.lock().await;
         loop {
             // Before it is looked: what is given back in between is not missed.
             let given_back = self.0.given_back.notified();
@@ -93,6 +121,18 @@ impl<H: Hash + Eq> Drop for Share<H> {
         }
         drop(held);
         self.good.given_back.notify_waiters();
+    }
+}
+
+impl<H: Hash + Eq> Drop for InLine<'_, H> {
+    fn drop(&mut self) {
+        let mut lines = self.good.lines.lock();
+        if let Some(line) = lines.get_mut(self.holder) {
+            line.waiting -= 1;
+            if line.waiting == 0 {
+                lines.remove(self.holder);
+            }
+        }
     }
 }
 
@@ -152,5 +192,16 @@ mod tests {
         assert!(shares.wait_for("b", 1).now_or_never().is_some(), "others do not wait behind him");
         drop(first);
         assert_eq!(second.await.amount, 1);
+    }
+
+    #[tokio::test]
+    async fn what_is_small_does_not_overtake_what_its_holder_has_waited_for() {
+        let shares = Shares::new(10);
+        let _held = shares.wait_for("a", 2).await;
+        let (mut large, mut small) = (Box::pin(shares.wait_for("a", 8)), Box::pin(shares.wait_for("a", 1)));
+        assert!((&mut large).now_or_never().is_none() && (&mut small).now_or_never().is_none());
+        drop(large);
+        assert_eq!(small.await.amount, 1);
+        assert!(shares.0.lines.lock().is_empty(), "nothing is remembered of who waits no more");
     }
 }
