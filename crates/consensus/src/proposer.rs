@@ -7,6 +7,8 @@
 //! of its own.
 
 mod batch;
+mod pending;
+mod turns;
 
 use std::collections::VecDeque;
 
@@ -18,46 +20,19 @@ use openraft::raft::ClientWriteResult;
 use prometheus::{Histogram, HistogramOpts, IntGauge, Registry, exponential_buckets};
 use tokio::sync::oneshot;
 
-use self::batch::{Batches, Queues};
+use self::batch::{Batches, Queues, Taken};
+pub use self::pending::{Hurry, Party, ProposeError};
+use self::pending::{Pending, ReplySender};
+use self::turns::Turn;
 use crate::announcements::{Announcements, NotUnderstood, members};
 use crate::clock::ClusterClock;
-use crate::types::{Proposal, Raft, TypeConfig};
+use crate::types::{Proposal, Raft, Replies, TypeConfig};
 
-/// Commands that may wait for a batch, in each of two queues.
+/// Commands that may wait for a batch: see [`Queues::new`].
 const QUEUE_COMMANDS_MAX: usize = 4096;
 /// Log entries under way at a time. Two let one be written while the one before is being replicated; more
 /// only make the batches smaller.
 const ENTRIES_IN_FLIGHT_MAX: usize = 3;
-
-/// Why a command has no reply.
-#[derive(Debug, Clone, thiserror::Error)]
-pub enum ProposeError {
-    /// This node is not the leader. The command was not applied, and will not be.
-    #[error("this node is not the leader")]
-    NotLeader,
-    /// Leadership was lost, or storage failed, while the command was under way: it may be applied or not.
-    #[error("the outcome is unknown: {0}")]
-    Unknown(String),
-    /// A member would stop at the command. It was not proposed.
-    #[error(transparent)]
-    NotUnderstood(#[from] NotUnderstood),
-}
-
-struct Pending {
-    command: Command,
-    hurry: Hurry,
-    reply: oneshot::Sender<Result<Reply, ProposeError>>,
-}
-
-/// Whether a command may wait for others.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Hurry {
-    /// It becomes part of the next log entry.
-    Now,
-    /// It may wait up to two milliseconds for another to share a log entry with, and is applied before those that are
-    /// handed over later.
-    None,
-}
 
 /// Where commands go in; cheap to clone.
 #[derive(Clone)]
@@ -101,16 +76,20 @@ impl Proposer {
         Ok(Proposer { queues, raft, announcements })
     }
 
-    /// Hands a command over, waiting for room. What a caller publishes is applied in the order of its calls, and so is what it
-    /// does as a consumer; but the latter goes before the former where both wait.
+    /// Hands a command over as the node's own, waiting for room.
     pub async fn submit(&self, command: Command, hurry: Hurry) -> PendingReply {
+        self.submit_for(Party::default(), command, hurry).await
+    }
+
+    /// Hands a command over, waiting for room. What a party publishes is applied in the order of its calls, and so is what it
+    /// does as a consumer; but the latter goes before the former where both wait.
+    pub async fn submit_for(&self, party: Party, command: Command, hurry: Hurry) -> PendingReply {
         let (reply, receiver) = oneshot::channel();
         if let Err(error) = self.check_understood(&command) {
             let _ = reply.send(Err(error.into()));
             return PendingReply(receiver);
         }
-        // A closed queue drops the sender, which the receiver reports.
-        let _ = self.queues.of(&command).send(Pending { command, hurry, reply }).await;
+        self.queues.send(party, Pending::new(command, hurry, reply)).await;
         PendingReply(receiver)
     }
 
@@ -139,6 +118,7 @@ impl Proposer {
 }
 
 type WriteOutcome = Result<ClientWriteResult<TypeConfig>, String>;
+type Caller = (ReplySender, Option<Turn>);
 type LeaderId = openraft::impls::leader_id_adv::LeaderId<u64, u64>;
 
 struct Worker {
@@ -156,7 +136,7 @@ struct Worker {
 
 /// Who waits for an entry under way, and the leadership that it introduces, if it does.
 struct Waiting {
-    replies: Vec<oneshot::Sender<Result<Reply, ProposeError>>>,
+    callers: Vec<Caller>,
     introduces: Option<LeaderId>,
 }
 
@@ -165,6 +145,7 @@ impl Worker {
         let mut in_flight: FuturesOrdered<_> = FuturesOrdered::new();
         let mut waiting: VecDeque<Waiting> = VecDeque::new();
         loop {
+            self.metrics.looks.set(self.batches.turns.looks_under_way() as i64);
             let may_propose = in_flight.len() < ENTRIES_IN_FLIGHT_MAX && !self.introducing;
             tokio::select! {
                 Some(outcome) = in_flight.next(), if !in_flight.is_empty() => {
@@ -173,7 +154,8 @@ impl Worker {
                             self.introducing = false;
                             self.introduced = entry.introduces.filter(|_| matches!(outcome, Ok(Ok(_))));
                         }
-                        settle(entry.replies, outcome);
+                        let replies = replies_of(outcome, entry.callers.len());
+                        self.answer(entry.callers, replies);
                     }
                 }
                 batch = self.batches.next(), if may_propose => {
@@ -188,15 +170,30 @@ impl Worker {
         }
     }
 
-    async fn propose(&mut self, batch: Vec<Pending>) -> Option<(impl Future<Output = WriteOutcome> + use<>, Waiting)> {
-        let leader = match self.raft.as_leader() {
-            Ok(leader) => leader,
-            Err(_) => {
-                for pending in batch {
-                    let _ = pending.reply.send(Err(ProposeError::NotLeader));
-                }
-                return None;
+    /// Turns end here, and not with their callers: who gives a call up has had its work done all the same.
+    fn answer(&mut self, callers: Vec<Caller>, replies: Result<Replies, ProposeError>) {
+        let mut answer = |(sender, turn): Caller, reply, cost| {
+            if let Some(turn) = turn {
+                self.batches.turns.end(turn, cost);
             }
+            // Whoever does not wait any more has no use for the reply.
+            let _ = sender.send(reply);
+        };
+        match replies {
+            Ok(replies) => callers
+                .into_iter()
+                .zip(replies)
+                .for_each(|(caller, (reply, cost))| answer(caller, Ok(reply), Some(cost))),
+            Err(error) => callers.into_iter().for_each(|caller| answer(caller, Err(error.clone()), None)),
+        }
+    }
+
+    async fn propose(&mut self, batch: Vec<Taken>) -> Option<(impl Future<Output = WriteOutcome> + use<>, Waiting)> {
+        let (commands, callers): (Vec<_>, Vec<_>) =
+            batch.into_iter().map(|(pending, turn)| (pending.command, (pending.reply, turn))).unzip();
+        let Ok(leader) = self.raft.as_leader() else {
+            self.answer(callers, Err(ProposeError::NotLeader));
+            return None;
         };
         let leader_id = *leader.leader_id();
         // A new leader has no streams: whoever was attached to the one before is not any more, and whoever
@@ -206,8 +203,6 @@ impl Worker {
         let introduction = introduces.map(|_| Command::DetachAll(DetachAll {}));
         let skipped = usize::from(introduction.is_some());
 
-        let (commands, replies): (Vec<_>, Vec<_>) =
-            batch.into_iter().map(|pending| (pending.command, pending.reply)).unzip();
         self.metrics.commands.observe(commands.len() as f64);
         let (stamp, commands) = (self.clock.stamp().await, introduction.into_iter().chain(commands));
         let payload = match self.announcements.has_applied(FORMAT_OF_RUNS) {
@@ -228,28 +223,20 @@ impl Worker {
             }
             Ok(result)
         };
-        Some((outcome, Waiting { replies, introduces }))
+        Some((outcome, Waiting { callers, introduces }))
     }
 }
 
-fn settle(waiting: Vec<oneshot::Sender<Result<Reply, ProposeError>>>, outcome: WriteOutcome) {
-    let error = match outcome {
-        Ok(Ok(response)) if response.data.len() == waiting.len() => {
-            for (sender, reply) in waiting.into_iter().zip(response.data) {
-                // Whoever does not wait any more has no use for the reply.
-                let _ = sender.send(Ok(reply));
-            }
-            return;
-        }
+/// One for each of so many commands.
+fn replies_of(outcome: WriteOutcome, commands: usize) -> Result<Replies, ProposeError> {
+    match outcome {
+        Ok(Ok(response)) if response.data.len() == commands => Ok(response.data),
         Ok(Ok(response)) => {
-            ProposeError::Unknown(format!("{} replies to {} commands", response.data.len(), waiting.len()))
+            Err(ProposeError::Unknown(format!("{} replies to {commands} commands", response.data.len())))
         }
-        Ok(Err(openraft::errors::ClientWriteError::ForwardToLeader(_))) => ProposeError::NotLeader,
-        Ok(Err(error)) => ProposeError::Unknown(error.to_string()),
-        Err(reason) => ProposeError::Unknown(reason),
-    };
-    for sender in waiting {
-        let _ = sender.send(Err(error.clone()));
+        Ok(Err(openraft::errors::ClientWriteError::ForwardToLeader(_))) => Err(ProposeError::NotLeader),
+        Ok(Err(error)) => Err(ProposeError::Unknown(error.to_string())),
+        Err(reason) => Err(ProposeError::Unknown(reason)),
     }
 }
 
@@ -257,6 +244,7 @@ struct Metrics {
     commands: Histogram,
     bytes: Histogram,
     waiting: IntGauge,
+    looks: IntGauge,
 }
 
 impl Metrics {
@@ -270,9 +258,14 @@ impl Metrics {
                 .buckets(exponential_buckets(64.0, 4.0, 10)?),
         )?;
         let waiting = IntGauge::new("dwell_proposal_queue", "Commands waiting to become part of a log entry.")?;
+        let looks = IntGauge::new(
+            "dwell_routing_work_under_way",
+            "What commands under way may cost that exchanges or filters decide, in looks at bindings.",
+        )?;
+        registry.register(Box::new(looks.clone()))?;
         registry.register(Box::new(commands.clone()))?;
         registry.register(Box::new(bytes.clone()))?;
         registry.register(Box::new(waiting.clone()))?;
-        Ok(Metrics { commands, bytes, waiting })
+        Ok(Metrics { commands, bytes, waiting, looks })
     }
 }

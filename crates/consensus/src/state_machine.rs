@@ -196,7 +196,7 @@ impl StateMachine {
                     let applied = self.apply_proposal(proposal)?;
                     outcome.effects.extend(applied.effects);
                     outcome.released.extend(applied.released);
-                    applied.replies
+                    applied.replies.into_iter().zip(applied.costs).collect()
                 }
             };
             last_applied = Some(entry.log_id);

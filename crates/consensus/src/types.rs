@@ -40,8 +40,9 @@ impl fmt::Display for Proposal {
     }
 }
 
-/// The machine's answers to the commands of one proposal, in order. Empty for entries without commands.
-pub type Replies = Vec<Reply>;
+/// The machine's answers to the commands of one proposal, in order, each with its [cost](dwell_machine::Applied::costs). Empty for
+/// entries without commands.
+pub type Replies = Vec<(Reply, usize)>;
 
 openraft::declare_raft_types!(
     /// Dwell's instantiation of openraft.

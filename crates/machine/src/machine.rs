@@ -31,6 +31,8 @@ use crate::zones::ZoneDatabase;
 
 /// How many rows are read at once when a machine is opened.
 const OPEN_PAGE: usize = 1000;
+/// A copy that shares its body takes some 2 us to store.
+const LOOKS_PER_FURTHER_COPY: usize = 20;
 
 /// The queue semantics of one namespace.
 ///
@@ -248,6 +250,7 @@ impl Machine {
             explanation: String::new(),
             letters_displaced: 0,
             routed: 0,
+            copied: 0,
             spent: 0,
             unsettled: BTreeSet::new(),
             in_transaction: false,
@@ -255,10 +258,13 @@ impl Machine {
         };
         step.migrate()?;
         step.applied.replies.reserve(commands.len());
+        step.applied.costs.reserve(commands.len());
         for command in commands {
+            let before = step.cost();
             let reply = step.command(command)?;
             step.settle()?;
             step.applied.replies.push(reply);
+            step.applied.costs.push(step.cost() - before);
         }
         let applied = step.applied;
         self.write_changed(store)?;
@@ -389,6 +395,8 @@ pub(crate) struct Step<'a, S> {
     pub explanation: String,
     /// Looks that it took in this entry to find the queues of published messages.
     pub routed: usize,
+    /// Copies of them beyond the first of each.
+    pub copied: usize,
     /// What dead letters and firings have cost this entry, in looks.
     pub spent: usize,
     /// How many others dead letters have pushed out in this entry that became dead letters.
@@ -444,6 +452,11 @@ impl<S: Store> Step<'_, S> {
 
     pub fn now_ms(&self) -> u64 {
         self.machine.meta.now_ms
+    }
+
+    /// See [`Applied::costs`]: of all commands so far.
+    fn cost(&self) -> usize {
+        self.routed.saturating_add(self.copied * LOOKS_PER_FURTHER_COPY)
     }
 
     /// Notes what a dead letter or a firing has cost.

@@ -89,7 +89,7 @@ pub(crate) fn outcome_of(row: OutcomeRecord) -> Reply {
     } else {
         row.results.into_iter().map(result_of).collect()
     };
-    Reply::Published { results, duplicate: true, looks: 0 }
+    Reply::Published { results, duplicate: true }
 }
 
 fn result_of(row: ResultRecord) -> PublishResult {

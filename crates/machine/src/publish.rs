@@ -18,6 +18,11 @@ use crate::store::{Store, StoreError, Table};
 /// What a publishing command comes to.
 pub(crate) type Outcome = Result<Vec<PublishResult>, Refusal>;
 
+/// The reply to a command that was not applied before.
+pub(crate) fn published(outcome: Outcome) -> Reply {
+    outcome.map_or_else(Reply::Refused, |results| Reply::Published { results, duplicate: false })
+}
+
 /// Where a message goes.
 #[derive(Debug)]
 pub(crate) enum Route {
@@ -96,19 +101,7 @@ pub(crate) fn earlier(one: u64, other: u64) -> u64 {
 impl<S: Store> Step<'_, S> {
     pub fn publish(&mut self, command: Publish) -> Result<Reply, StoreError> {
         let Publish { messages, producer } = command;
-        self.once(producer, Numbered::Publish, |step| step.published(|step| step.publish_messages(messages)))
-    }
-
-    /// The reply to a command that was not applied before.
-    pub fn published(
-        &mut self,
-        work: impl FnOnce(&mut Self) -> Result<Outcome, StoreError>,
-    ) -> Result<Reply, StoreError> {
-        let routed = self.routed;
-        Ok(match work(self)? {
-            Ok(results) => Reply::Published { results, duplicate: false, looks: self.routed - routed },
-            Err(refusal) => Reply::Refused(refusal),
-        })
+        self.once(producer, Numbered::Publish, |step| step.publish_messages(messages).map(published))
     }
 
     /// Stores all messages that can be routed, or none if one is not to be accepted.
@@ -135,6 +128,7 @@ impl<S: Store> Step<'_, S> {
         if copies > COPIES_MAX {
             return Err(Refusal::TooManyCopies { copies, limit: COPIES_MAX });
         }
+        self.copied += routes.iter().map(|route| route.len().saturating_sub(1)).sum::<usize>();
         Ok(routes)
     }
 

@@ -13,6 +13,9 @@ use crate::schedule::FiringOutcome;
 pub struct Applied {
     /// One for each command, in order.
     pub replies: Vec<Reply>,
+    /// For each command, refused or not, what it took to find the queues of its messages and to store further copies of them, in
+    /// [looks](crate::limits::LOOKS_MAX). No row depends on it.
+    pub costs: Vec<usize>,
     /// For the leader to carry out, in order; followers drop them.
     pub effects: Vec<Effect>,
     /// The scheduled messages that this entry released, for metrics of lateness.
@@ -47,8 +50,6 @@ pub enum Reply {
         results: Vec<PublishResult>,
         /// The command was applied before, and this is its first outcome.
         duplicate: bool,
-        /// How many looks it took to find the messages' queues.
-        looks: usize,
     },
     /// To an attach.
     Attached {

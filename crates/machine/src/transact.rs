@@ -6,7 +6,7 @@ use crate::capacity::Load;
 use crate::command::{Ack, Overflow, PublishMessage, Transact};
 use crate::machine::Step;
 use crate::producer::Numbered;
-use crate::publish::{Outcome, Route};
+use crate::publish::{Outcome, Route, published};
 use crate::reply::{Refusal, Reply};
 use crate::store::{Store, StoreError};
 
@@ -14,7 +14,7 @@ impl<S: Store> Step<'_, S> {
     pub fn transact(&mut self, command: Transact) -> Result<Reply, StoreError> {
         let Transact { acks, publish } = command;
         self.once(publish.producer, Numbered::Publish, |step| {
-            step.published(|step| step.ack_and_publish(acks, publish.messages))
+            step.ack_and_publish(acks, publish.messages).map(published)
         })
     }
 

@@ -248,3 +248,21 @@ fn schedules_that_fire_at_once_into_many_queues_do_so_little_by_little_and_each_
     assert!(most * 100 <= (limits::ERRANDS_MAX / limits::LOOKS_PER_COPY) as u64 + 100, "{most}");
     assert_eq!((bench.ready("all-0"), bench.ready("all-99")), (SCHEDULES, SCHEDULES));
 }
+
+#[test]
+fn what_a_command_has_cost_is_told_also_if_it_is_refused() {
+    let mut bench = Bench::new();
+    bench.fanout("all", 3);
+    bench.run(Command::DeclareQueue(DeclareQueue { queue: "one".into(), ..Default::default() }));
+    let to = |exchange: &str, key: &str| PublishMessage {
+        exchange: exchange.into(),
+        routing_key: key.into(),
+        ..Default::default()
+    };
+    let requests = [vec![to("", "one")], vec![to("all", ""), to("", "missing")], vec![to("all", "")]];
+    let commands = requests.map(|messages| Command::Publish(Publish { messages, producer: None }));
+    let applied = bench.machine.apply(&mut bench.store, 1, commands.into()).unwrap();
+    assert!(matches!(applied.replies[1], Reply::Refused(_)));
+    let [named, refused, copied] = applied.costs[..] else { panic!("{applied:?}") };
+    assert!(named == 0 && 0 < refused && refused < copied, "{:?}", applied.costs);
+}

@@ -2,6 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
+use dwell_consensus::proposer::Party;
 use dwell_proto::metadata;
 use dwell_transport::{Remote, source_of};
 use http::Request;
@@ -31,6 +32,20 @@ impl Asker {
     pub fn at(remote: Option<&Remote>) -> Asker {
         Asker::Address(address_of(remote))
     }
+}
+
+tokio::task_local! {
+    static PARTY: Party;
+}
+
+/// Does the work of a call: whatever it proposes takes the turns of this party. A task that it spawns has to say so again.
+pub fn on_behalf_of<F: Future>(party: Party, work: F) -> impl Future<Output = F::Output> {
+    PARTY.scope(party, work)
+}
+
+/// On whose behalf this task works; outside of calls, the node's own.
+pub fn party() -> Party {
+    PARTY.try_with(|party| *party).unwrap_or_default()
 }
 
 /// By which address somebody counts as one, as far as it is known.

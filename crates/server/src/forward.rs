@@ -16,6 +16,7 @@ use axum::middleware::Next;
 use dwell_consensus::group::Consistency;
 use dwell_consensus::identity::{ClusterId, ClusterIdentity};
 use dwell_consensus::leadership::{Leadership, Tenure};
+use dwell_consensus::proposer::Party;
 use dwell_consensus::types::{NodeAddress, NodeId};
 use dwell_proto::{metadata, v1};
 use dwell_shares::{Share, Shares};
@@ -33,7 +34,7 @@ use tonic::transport::{Channel, Endpoint};
 use tower::{Layer, Service, ServiceExt};
 
 use self::requests::PassedRequests;
-use crate::asker::Asker;
+use crate::asker::{Asker, on_behalf_of};
 use crate::deadline::Deadline;
 use crate::services::{Services, consistency};
 use crate::standstill::Standstills;
@@ -150,7 +151,7 @@ where
             let mut response = if leadership.is_local || !needs_leader(&request) {
                 let (asker, is_stream) = (Asker::of(&request), is_stream(request.uri().path()));
                 let request = layer.under_way.receive(asker.clone(), request);
-                let response = inner.call(request.map(Body::new)).await?;
+                let response = on_behalf_of(Party::named(&asker), inner.call(request.map(Body::new))).await?;
                 if is_stream { response } else { layer.under_way.answer(asker, response) }
             } else {
                 match &leadership.leader {
@@ -231,7 +232,7 @@ pub fn only_passed_on(
             }
             if is_answered {
                 let answering = async {
-                    let response = next.run(request).await;
+                    let response = on_behalf_of(Party::named(&asker), next.run(request)).await;
                     if is_stream {
                         response
                     } else {

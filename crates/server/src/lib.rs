@@ -18,7 +18,6 @@ mod node;
 mod process;
 mod recovery;
 mod requests_end;
-mod routing_turns;
 pub mod salvage;
 mod services;
 mod standstill;

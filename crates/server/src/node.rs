@@ -49,7 +49,6 @@ use crate::known_hosts::ClusterHosts;
 use crate::metrics::{self, HubMetrics, PublishMetrics};
 use crate::process::ProcessCollector;
 use crate::recovery::{Recovery, RecoveryError, Stores};
-use crate::routing_turns::RoutingTurns;
 use crate::services::{Backups, SCALER_REQUEST_BYTES_MAX, Scaler, Services};
 use crate::stop::{Signals, Stopping};
 use crate::tls::TlsPorts;
@@ -317,7 +316,6 @@ impl Node {
         };
         let watermarks = Watermarks::new(config.watermark_limits(), &registry)?;
         let under_way = UnderWay::new(config.bytes_under_way(), &registry)?;
-        let routing_turns = RoutingTurns::new(&registry)?;
         let stopping = Stopping::default();
         let (amqp, client_incoming) =
             AmqpDoor::open(&config, &environment.amqp_transport, client_incoming, &stopping, &registry).await?;
@@ -332,7 +330,6 @@ impl Node {
             announcer,
             watermarks,
             access,
-            routing_turns,
             under_way,
             traces,
         };

@@ -5,6 +5,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
+use dwell_consensus::proposer::Party;
 use dwell_shares::{Share, Shares};
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -21,6 +22,8 @@ use crate::asker::Asker;
 const SMALL_BYTES: usize = 16 * 1024;
 /// An answer is handed to its connection in such pieces: what the connection has does not count here any more.
 const PIECE_BYTES: usize = 64 * 1024;
+/// A page of messages is smaller, unless one of them is huge.
+const PAGE_BYTES: usize = 4 * 1024 * 1024;
 /// Looks at what queues hold that wait for the state machine, which applies nothing meanwhile: each takes it some milliseconds.
 const LOOKS_MAX: usize = 4;
 /// What a gRPC message begins with: whether it is compressed, and its length.
@@ -31,7 +34,7 @@ const PREFIX_BYTES: usize = 5;
 pub struct UnderWay {
     requests: Shares<Asker>,
     answers: Shares<Asker>,
-    looks: Shares<Asker>,
+    looks: Shares<Party>,
     refused: IntCounter,
 }
 
@@ -65,8 +68,24 @@ impl UnderWay {
     }
 
     /// Waits for a turn at looking at what queues hold.
-    pub async fn look(&self, asker: &Asker) -> Share<Asker> {
-        self.looks.wait_for(asker.clone(), 1).await
+    pub async fn look(&self, party: Party) -> Share<Party> {
+        self.looks.wait_for(party, 1).await
+    }
+
+    /// Refuses a call for messages before any is read or leased, if there would be no room for a page of them.
+    pub fn check_room(&self, asker: Asker) -> Result<(), Status> {
+        self.room(asker, PAGE_BYTES.min(self.answers.whole() / 4)).map(drop)
+    }
+
+    fn room(&self, asker: Asker, bytes: usize) -> Result<Share<Asker>, Status> {
+        self.answers.take(asker, bytes).ok_or_else(|| {
+            self.refused.inc();
+            Status::resource_exhausted(format!(
+                "the answer needs room for {bytes} bytes, and too many others wait to be read: a node keeps {} for all, and for \
+                 nobody more than are left",
+                self.answers.whole()
+            ))
+        })
     }
 
     /// Requests as they come. Whoever has as many bytes of them under way as are left for others waits with the next ones.
@@ -87,20 +106,10 @@ impl UnderWay {
             Some(Err(status)) => return status.into_http(),
             None => return Response::from_parts(parts, Body::empty()),
         };
-        let mut share = None;
-        if data.len() > SMALL_BYTES {
-            let bytes = data.len();
-            share = self.answers.take(asker, bytes);
-            if share.is_none() {
-                self.refused.inc();
-                return Status::resource_exhausted(format!(
-                    "the answer has {bytes} bytes, and too many others wait to be read: a node keeps {} for all, and for \
-                     nobody more than are left",
-                    self.answers.whole()
-                ))
-                .into_http();
-            }
-        }
+        let share = match (data.len() > SMALL_BYTES).then(|| self.room(asker, data.len())).transpose() {
+            Ok(share) => share,
+            Err(status) => return status.into_http(),
+        };
         Response::from_parts(parts, Body::new(Answer { data, last: None, rest: body, _share: share }))
     }
 }
@@ -136,6 +145,11 @@ impl<B: http_body::Body<Data = Bytes> + Unpin> http_body::Body for Received<B> {
             let Some(bytes) = begun.filter(|bytes| (SMALL_BYTES..=this.requests.whole()).contains(bytes)) else {
                 return Poll::Ready(Some(Ok(frame)));
             };
+            // Not behind those that wait: a stream that is not read any more may be the first of them.
+            this.share = this.requests.take(this.asker.clone(), bytes);
+            if this.share.is_some() {
+                return Poll::Ready(Some(Ok(frame)));
+            }
             let (requests, asker) = (this.requests.clone(), this.asker.clone());
             this.held_back = Some((frame, async move { requests.wait_for(asker, bytes).await }.boxed()));
         }
@@ -281,12 +295,12 @@ mod tests {
     #[tokio::test]
     async fn who_looks_at_many_pages_waits_for_himself() {
         let under_way = UnderWay::new(1, &Registry::new()).unwrap();
-        let (ada, bob) = (asker("ada"), asker("bob"));
-        let looks = [under_way.look(&ada).await, under_way.look(&ada).await];
-        assert!(under_way.look(&ada).now_or_never().is_none());
-        assert!(under_way.look(&bob).now_or_never().is_some());
+        let (ada, bob) = (Party::named("ada"), Party::named("bob"));
+        let looks = [under_way.look(ada).await, under_way.look(ada).await];
+        assert!(under_way.look(ada).now_or_never().is_none());
+        assert!(under_way.look(bob).now_or_never().is_some());
         drop(looks);
-        assert!(under_way.look(&ada).now_or_never().is_some());
+        assert!(under_way.look(ada).now_or_never().is_some());
     }
 
     #[tokio::test]
@@ -296,6 +310,7 @@ mod tests {
         let answer = |name| under_way.answer(asker(name), Response::new(Body::new(pieces(vec![vec![7; BYTES]]))));
         let unread = answer("ada");
         assert_eq!(under_way.answers.taken(), BYTES);
+        assert!(under_way.check_room(asker("ada")).is_err() && under_way.check_room(asker("bob")).is_ok());
         let refused = answer("ada");
         assert_eq!(Status::from_header_map(refused.headers()).unwrap().code(), tonic::Code::ResourceExhausted);
         assert_eq!(answer("bob").into_body().collect().await.unwrap().to_bytes().len(), BYTES);

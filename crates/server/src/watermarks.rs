@@ -10,11 +10,13 @@ mod room;
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use dwell_consensus::announcements::{Announcements, Announcer};
+use dwell_consensus::proposer::Party;
 use dwell_consensus::types::NodeId;
+use dwell_shares::{Share, Shares};
 use parking_lot::Mutex;
 use prometheus::Registry;
 
@@ -70,7 +72,9 @@ pub enum Exhausted {
         reason: String,
     },
     /// Too many bytes wait.
-    #[error("publishes are refused: `publish_bytes_in_flight_max` is {limit}, and {waiting} wait to be committed")]
+    #[error(
+        "publishes are refused: `publish_bytes_in_flight_max` is {limit}, {waiting} wait to be committed, and nobody may have more than are left"
+    )]
     BytesInFlight {
         /// Bytes that wait.
         waiting: u64,
@@ -78,7 +82,9 @@ pub enum Exhausted {
         limit: u64,
     },
     /// Too many calls wait.
-    #[error("publishes are refused: `publishes_in_flight_max` is {limit}, and as many wait to be committed")]
+    #[error(
+        "publishes are refused: `publishes_in_flight_max` is {limit}, and nobody may have more waiting to be committed than are left"
+    )]
     InFlight {
         /// The limit.
         limit: u64,
@@ -100,8 +106,8 @@ pub struct Watermarks {
 
 struct Inner {
     limits: WatermarkLimits,
-    in_flight_bytes: AtomicU64,
-    in_flight: AtomicU64,
+    in_flight_bytes: Shares<Party>,
+    in_flight: Shares<Party>,
     /// What [`Self::reached`] holds something, without the lock.
     is_reached: AtomicBool,
     reached: Mutex<Option<Exhausted>>,
@@ -113,40 +119,39 @@ struct Inner {
 /// A publish that waits to be committed. To be kept until it is.
 #[must_use]
 pub struct InFlight {
-    inner: Arc<Inner>,
-    bytes: u64,
+    _call: Share<Party>,
+    _bytes: Share<Party>,
 }
 
 impl Watermarks {
     /// Nothing is reached and nothing in flight.
     pub fn new(limits: WatermarkLimits, registry: &Registry) -> Result<Watermarks, prometheus::Error> {
         let metrics = WatermarkMetrics::register(&limits, registry)?;
-        let (in_flight_bytes, in_flight, is_reached, reached, disk) = Default::default();
+        let shares = |limit| Shares::new(usize::try_from(limit).ok().filter(|limit| *limit > 0).unwrap_or(usize::MAX));
+        let (in_flight_bytes, in_flight) = (shares(limits.in_flight_bytes), shares(limits.in_flight));
+        let (is_reached, reached, disk) = Default::default();
         let inner = Inner { limits, in_flight_bytes, in_flight, is_reached, reached, disk, metrics };
         Ok(Watermarks { inner: Arc::new(inner) })
     }
 
-    /// Admits a publish with so many bytes of bodies and headers. One that is alone is admitted whatever its size.
-    pub fn admit(&self, bytes: usize) -> Result<InFlight, Exhausted> {
+    /// Admits a publish with so many bytes of bodies and headers, if its party has no more in flight than is left for others. One that
+    /// is alone is admitted whatever its size.
+    pub fn admit(&self, party: Party, bytes: usize) -> Result<InFlight, Exhausted> {
         let inner = &self.inner;
         if inner.is_reached.load(Ordering::Relaxed)
             && let Some(reached) = inner.reached.lock().clone()
         {
             return Err(inner.refuse(reached));
         }
-        let bytes = bytes as u64;
-        let waiting = inner.in_flight_bytes.fetch_add(bytes, Ordering::Relaxed);
-        let others = inner.in_flight.fetch_add(1, Ordering::Relaxed);
-        // Dropped, it is taken back.
-        let in_flight = InFlight { inner: inner.clone(), bytes };
-        let WatermarkLimits { in_flight_bytes, in_flight: in_flight_max, .. } = inner.limits;
-        if in_flight_bytes != 0 && others > 0 && waiting + bytes > in_flight_bytes {
-            return Err(inner.refuse(Exhausted::BytesInFlight { waiting, limit: in_flight_bytes }));
-        }
-        if in_flight_max != 0 && others >= in_flight_max {
-            return Err(inner.refuse(Exhausted::InFlight { limit: in_flight_max }));
-        }
-        Ok(in_flight)
+        let _bytes = inner.in_flight_bytes.take(party, bytes.min(inner.in_flight_bytes.whole())).ok_or_else(|| {
+            let waiting = inner.in_flight_bytes.taken() as u64;
+            inner.refuse(Exhausted::BytesInFlight { waiting, limit: inner.limits.in_flight_bytes })
+        })?;
+        let _call = inner
+            .in_flight
+            .take(party, 1)
+            .ok_or_else(|| inner.refuse(Exhausted::InFlight { limit: inner.limits.in_flight }))?;
+        Ok(InFlight { _call, _bytes })
     }
 
     /// Looks at memory and disk again and again, announces what it finds, and takes what other members announce.
@@ -173,10 +178,9 @@ impl Watermarks {
                 Some(Exhausted::Member { node_id, reason })
             };
             self.inner.set_reached(own.clone().or_else(member));
-            self.inner.metrics.set_in_flight(
-                self.inner.in_flight.load(Ordering::Relaxed),
-                self.inner.in_flight_bytes.load(Ordering::Relaxed),
-            );
+            self.inner
+                .metrics
+                .set_in_flight(self.inner.in_flight.taken() as u64, self.inner.in_flight_bytes.taken() as u64);
             tokio::time::sleep(INTERVAL).await;
         }
     }
@@ -192,13 +196,6 @@ impl Inner {
         self.metrics.set_reached(reached.as_ref());
         self.is_reached.store(reached.is_some(), Ordering::Relaxed);
         *self.reached.lock() = reached;
-    }
-}
-
-impl Drop for InFlight {
-    fn drop(&mut self) {
-        self.inner.in_flight_bytes.fetch_sub(self.bytes, Ordering::Relaxed);
-        self.inner.in_flight.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
@@ -254,16 +251,17 @@ mod tests {
 
     #[test]
     fn work_in_flight_is_bounded_by_bytes_and_by_count_and_one_alone_always_passes() {
-        let limits = WatermarkLimits { in_flight_bytes: 100, in_flight: 2, ..WatermarkLimits::default() };
+        let limits = WatermarkLimits { in_flight_bytes: 100, in_flight: 4, ..WatermarkLimits::default() };
         let watermarks = Watermarks::new(limits, &Registry::new()).unwrap();
-        let large = watermarks.admit(1000).unwrap();
-        let refused = watermarks.admit(1).err().unwrap();
+        let large = watermarks.admit(Party::default(), 1000).unwrap();
+        let refused = watermarks.admit(Party::default(), 1).err().unwrap();
         assert_eq!(refused, Exhausted::BytesInFlight { waiting: 1000, limit: 100 });
         drop(large);
-        let two = [watermarks.admit(1).unwrap(), watermarks.admit(1).unwrap()];
-        assert_eq!(watermarks.admit(1).err(), Some(Exhausted::InFlight { limit: 2 }));
+        let two = [watermarks.admit(Party::default(), 1).unwrap(), watermarks.admit(Party::default(), 1).unwrap()];
+        assert_eq!(watermarks.admit(Party::default(), 1).err(), Some(Exhausted::InFlight { limit: 4 }));
+        assert!(watermarks.admit(Party::named("another"), 1).is_ok(), "nobody is refused for somebody else's flood");
         drop(two);
-        assert!(watermarks.admit(100).is_ok());
+        assert!(watermarks.admit(Party::default(), 100).is_ok());
     }
 
     #[test]
@@ -271,8 +269,8 @@ mod tests {
         let watermarks = Watermarks::new(WatermarkLimits::default(), &Registry::new()).unwrap();
         let member = Exhausted::Member { node_id: 3, reason: "full".into() };
         watermarks.inner.set_reached(Some(member.clone()));
-        assert_eq!(watermarks.admit(1).err(), Some(member));
+        assert_eq!(watermarks.admit(Party::default(), 1).err(), Some(member));
         watermarks.inner.set_reached(None);
-        assert!(watermarks.admit(1).is_ok());
+        assert!(watermarks.admit(Party::default(), 1).is_ok());
     }
 }

@@ -2,20 +2,18 @@
 
 use std::time::Duration;
 
-use dwell_machine::limits::{REVISE_HANDLES_MAX, REVISE_STEP_MAX};
-use dwell_machine::{Ack, Command, Extend, Nack, PublishMessage, Receive, Revise};
+use dwell_machine::Command;
+use dwell_shares::Shares;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use super::{Hurry, Pending};
+use super::pending::{Hurry, ITEM_WEIGHT, Party, Pending};
+use super::turns::{Queued, Turn, Turns};
 
 /// Most commands of one log entry.
 const BATCH_COMMANDS_MAX: usize = 1024;
-/// A batch takes no further command once its commands weigh this much: see [`weight`].
+/// A batch takes no further command once its commands weigh this much.
 const BATCH_WEIGHT_MAX: usize = 1024 * 1024;
-/// What a message or a lease weighs besides its body, so that a batch holds no more than some thousand: applying
-/// them takes ten milliseconds or so, for which the commands of others wait.
-const ITEM_WEIGHT: usize = 512;
 
 /// How long a command that is in no hurry waits for another to share a log entry with. Long enough for a client that was
 /// sent a message to publish the next one as well; too short for anybody to notice.
@@ -23,25 +21,34 @@ const PATIENCE: Duration = Duration::from_millis(2);
 /// So much is worth an entry of its own: then nothing waits.
 const PATIENT_WEIGHT_MAX: usize = 64 * ITEM_WEIGHT;
 
+/// What a command takes at least of the room for those that wait, so that one figure bounds their number and their bytes.
+const PLACE_WEIGHT: usize = 64 * 1024;
+
+/// A command of a batch, with the turn that is to be ended after it.
+pub(super) type Taken = (Pending, Option<Turn>);
+
 /// Who consumes goes first, and the timer: what is published waits for consumers, and would wait in vain while what they have
-/// done stands behind further publishes. So commands wait in two queues, each in its order.
+/// done stands behind further publishes. So their commands wait in a queue of their own; all others take [`Turns`].
 #[derive(Clone)]
 pub(super) struct Queues {
     first: mpsc::Sender<Pending>,
-    others: mpsc::Sender<Pending>,
+    /// Bounded by `room`.
+    others: mpsc::UnboundedSender<Queued>,
+    room: Shares<Party>,
 }
 
 impl Queues {
-    /// For so many commands each.
+    /// For so many commands of those who consume, and as many others of a party that is alone.
     pub(super) fn new(commands_max: usize) -> (Queues, Batches) {
         let ((first, first_waiting), (others, others_waiting)) =
-            (mpsc::channel(commands_max), mpsc::channel(commands_max));
-        (Queues { first, others }, Batches::new(first_waiting, others_waiting))
+            (mpsc::channel(commands_max), mpsc::unbounded_channel());
+        let room = Shares::new(2 * commands_max * PLACE_WEIGHT);
+        (Queues { first, others, room }, Batches::new(first_waiting, others_waiting))
     }
 
-    /// The queue that a command waits in.
-    pub(super) fn of(&self, command: &Command) -> &mpsc::Sender<Pending> {
-        match command {
+    /// Waits for room. A closed queue drops the command, which whoever waits for its reply is told.
+    pub(super) async fn send(&self, party: Party, pending: Pending) {
+        match pending.command {
             Command::Attach(_)
             | Command::Detach(_)
             | Command::SetCredit(_)
@@ -49,17 +56,21 @@ impl Queues {
             | Command::Ack(_)
             | Command::Nack(_)
             | Command::Extend(_)
-            | Command::Release(_) => &self.first,
-            _ => &self.others,
+            | Command::Release(_) => drop(self.first.send(pending).await),
+            _ => {
+                let _place = self.room.wait_for(party, pending.weight.clamp(PLACE_WEIGHT, self.room.whole() / 2)).await;
+                drop(self.others.send(Queued { party, pending, _place }));
+            }
         }
     }
 }
 
-/// Takes commands from the queues, each in its order, and makes batches of them.
+/// Takes commands from the queues, and makes batches of them.
 pub(super) struct Batches {
     first: mpsc::Receiver<Pending>,
-    others: mpsc::Receiver<Pending>,
-    growing: Vec<Pending>,
+    others: mpsc::UnboundedReceiver<Queued>,
+    pub(super) turns: Turns,
+    growing: Vec<Taken>,
     /// Of those in `growing`.
     weight: usize,
     /// One in `growing` is in a hurry.
@@ -67,48 +78,54 @@ pub(super) struct Batches {
     /// When those in `growing` have waited long enough. Of no meaning while there are none.
     patient_until: Instant,
     /// Taken from a queue, and over the limit of `growing`.
-    carried: Option<Pending>,
+    carried: Option<Taken>,
 }
 
 impl Batches {
-    fn new(first: mpsc::Receiver<Pending>, others: mpsc::Receiver<Pending>) -> Batches {
+    fn new(first: mpsc::Receiver<Pending>, others: mpsc::UnboundedReceiver<Queued>) -> Batches {
         let patient_until = Instant::now();
-        Batches { first, others, growing: Vec::new(), weight: 0, hurried: false, patient_until, carried: None }
+        Batches {
+            first,
+            others,
+            turns: Turns::default(),
+            growing: Vec::new(),
+            weight: 0,
+            hurried: false,
+            patient_until,
+            carried: None,
+        }
     }
 
     /// Commands that are still in the queues.
     pub(super) fn waiting(&self) -> usize {
-        self.first.len() + self.others.len()
+        self.first.len() + self.others.len() + self.turns.waiting()
     }
 
     /// All that waits, up to the limits of one entry; waits if there is nothing, or nothing that is in a hurry. None when
     /// there will be no more. Cancel safe.
-    pub(super) async fn next(&mut self) -> Option<Vec<Pending>> {
+    pub(super) async fn next(&mut self) -> Option<Vec<Taken>> {
         loop {
             self.take_what_waits();
             if self.hurried || self.weight >= PATIENT_WEIGHT_MAX {
                 return Some(self.finish());
             }
             if self.growing.is_empty() {
-                let next = self.receive().await?;
-                self.add(next);
-                continue;
-            }
-            match tokio::time::timeout_at(self.patient_until, self.receive()).await {
-                Ok(Some(next)) => self.add(next),
-                Ok(None) | Err(_) => return Some(self.finish()),
+                self.receive().await?;
+            } else if !matches!(tokio::time::timeout_at(self.patient_until, self.receive()).await, Ok(Some(()))) {
+                return Some(self.finish());
             }
         }
     }
 
-    /// The next command of either queue. None when there will be no more. Cancel safe.
-    async fn receive(&mut self) -> Option<Pending> {
+    /// Takes in the next command of either queue. None when there will be no more. Cancel safe.
+    async fn receive(&mut self) -> Option<()> {
         tokio::select! {
             biased;
-            Some(next) = self.first.recv() => Some(next),
-            Some(next) = self.others.recv() => Some(next),
-            else => None,
+            Some(next) = self.first.recv() => self.add((next, None)),
+            Some(next) = self.others.recv() => self.turns.push(next),
+            else => return None,
         }
+        Some(())
     }
 
     /// Half of a batch is left for those who come second, so that nobody keeps them out by consuming and giving back.
@@ -116,12 +133,16 @@ impl Batches {
         let half =
             |batches: &Batches| batches.growing.len() < BATCH_COMMANDS_MAX / 2 && batches.weight < BATCH_WEIGHT_MAX / 2;
         let all = |batches: &Batches| batches.growing.len() < BATCH_COMMANDS_MAX && batches.weight < BATCH_WEIGHT_MAX;
-        self.take_while(half, |batches| batches.first.try_recv().ok());
-        self.take_while(all, |batches| batches.others.try_recv().ok());
-        self.take_while(all, |batches| batches.first.try_recv().ok());
+        let first = |batches: &mut Batches| Some((batches.first.try_recv().ok()?, None));
+        while let Ok(queued) = self.others.try_recv() {
+            self.turns.push(queued);
+        }
+        self.take_while(half, first);
+        self.take_while(all, |batches| batches.turns.pop());
+        self.take_while(all, first);
     }
 
-    fn take_while(&mut self, has_room: impl Fn(&Batches) -> bool, next: impl Fn(&mut Batches) -> Option<Pending>) {
+    fn take_while(&mut self, has_room: impl Fn(&Batches) -> bool, next: impl Fn(&mut Batches) -> Option<Taken>) {
         while self.carried.is_none()
             && has_room(self)
             && let Some(next) = next(self)
@@ -130,22 +151,22 @@ impl Batches {
         }
     }
 
-    fn add(&mut self, pending: Pending) {
-        let weight = weight(&pending.command);
+    fn add(&mut self, taken: Taken) {
+        let Pending { weight, hurry, .. } = taken.0;
         if self.growing.is_empty() {
             self.patient_until = Instant::now() + PATIENCE;
         } else if self.weight + weight > BATCH_WEIGHT_MAX {
-            self.carried = Some(pending);
+            self.carried = Some(taken);
             // What does not fit any more fills the batch.
             self.hurried = true;
             return;
         }
         self.weight += weight;
-        self.hurried |= pending.hurry == Hurry::Now;
-        self.growing.push(pending);
+        self.hurried |= hurry == Hurry::Now;
+        self.growing.push(taken);
     }
 
-    fn finish(&mut self) -> Vec<Pending> {
+    fn finish(&mut self) -> Vec<Taken> {
         let batch = std::mem::take(&mut self.growing);
         (self.weight, self.hurried) = (0, false);
         if let Some(carried) = self.carried.take() {
@@ -155,41 +176,16 @@ impl Batches {
     }
 }
 
-/// How much a command adds to a batch: its bodies and headers, and the work of its messages and leases.
-fn weight(command: &Command) -> usize {
-    match command {
-        Command::Publish(publish) => weight_of_messages(&publish.messages),
-        Command::Transact(transact) => {
-            let leases: usize = transact.acks.iter().map(|ack| ack.leases.len()).sum();
-            leases * ITEM_WEIGHT + weight_of_messages(&transact.publish.messages)
-        }
-        Command::Ack(Ack { leases, .. })
-        | Command::Nack(Nack { leases, .. })
-        | Command::Extend(Extend { leases, .. }) => leases.len() * ITEM_WEIGHT,
-        Command::Receive(Receive { messages_max, .. }) => *messages_max as usize * ITEM_WEIGHT,
-        Command::Revise(Revise { sequences, .. }) => sequences.len() * ITEM_WEIGHT,
-        // How many messages these find is known when they are applied: they count as if they found the most.
-        Command::ReviseById(_) => REVISE_HANDLES_MAX * ITEM_WEIGHT,
-        Command::ReviseMatching(_) | Command::RedriveMatching(_) => REVISE_STEP_MAX * ITEM_WEIGHT,
-        Command::DeclareSchedule(declare) => weight_of_messages(std::slice::from_ref(&declare.definition.message)),
-        _ => ITEM_WEIGHT,
-    }
-}
-
-fn weight_of_messages(messages: &[PublishMessage]) -> usize {
-    messages.iter().map(|message| message.content.size() + ITEM_WEIGHT).sum()
-}
-
 #[cfg(test)]
 mod tests {
-    use dwell_machine::{Publish, Release};
+    use dwell_machine::{Ack, Publish, Release};
     use futures::FutureExt as _;
     use tokio::sync::oneshot;
 
     use super::*;
 
     fn pending(command: Command, hurry: Hurry) -> Pending {
-        Pending { command, hurry, reply: oneshot::channel().0 }
+        Pending::new(command, hurry, oneshot::channel().0)
     }
 
     fn release() -> Pending {
@@ -206,7 +202,8 @@ mod tests {
 
     impl Queues {
         fn hand_over(&self, pending: Pending) {
-            assert!(self.of(&pending.command).try_send(pending).is_ok(), "there is room");
+            let sent = tokio::task::unconstrained(self.send(Party::default(), pending)).now_or_never();
+            assert!(sent.is_some(), "there is room");
         }
     }
 
@@ -220,9 +217,19 @@ mod tests {
         }
         for _ in 0..2 {
             let batch = batches.next().await.unwrap();
-            let acks = batch.iter().take_while(|pending| matches!(pending.command, Command::Ack(_))).count();
+            let acks = batch.iter().take_while(|(pending, _)| matches!(pending.command, Command::Ack(_))).count();
             assert_eq!((acks, batch.len()), (BATCH_COMMANDS_MAX / 2, BATCH_COMMANDS_MAX));
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_party_without_room_leaves_room_for_others() {
+        let (queue, _batches) = Queues::new(8);
+        let send = |name| {
+            queue.send(Party::named(name), pending(Command::Publish(Publish::default()), Hurry::Now)).now_or_never()
+        };
+        assert_eq!(std::iter::from_fn(|| send("eve")).count(), 8);
+        assert!(send("ann").is_some());
     }
 
     #[tokio::test(start_paused = true)]
@@ -232,7 +239,7 @@ mod tests {
         assert!(batches.next().now_or_never().is_none());
         queue.hand_over(release());
         let batch = batches.next().now_or_never().unwrap().unwrap();
-        assert!(matches!(batch[..], [Pending { command: Command::Ack(_), .. }, _]), "the order is kept");
+        assert!(matches!(batch[..], [(Pending { command: Command::Ack(_), .. }, _), _]), "the order is kept");
     }
 
     #[tokio::test(start_paused = true)]

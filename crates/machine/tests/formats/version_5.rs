@@ -179,12 +179,9 @@ fn outcomes_of_version_5_are_read_and_lead_to_the_rows_of_version_5() {
     let ended = [(1, Recalled), (2, Done), (4, Acknowledged), (5, Expired), (6, Discarded)];
     assert_eq!(replies[2], revised(&ended, false));
     let stored = [7, 8].map(|sequence| PublishResult::Stored { sequence }).to_vec();
-    assert_eq!(replies[3], Reply::Published { results: stored, duplicate: false, looks: 0 });
+    assert_eq!(replies[3], Reply::Published { results: stored, duplicate: false });
     let copy = RoutedCopy { queue: orders(), sequence: 3, first: Some(FirstState::Scheduled) };
-    assert_eq!(
-        replies[4],
-        Reply::Published { results: vec![PublishResult::Routed(vec![copy])], duplicate: true, looks: 0 }
-    );
+    assert_eq!(replies[4], Reply::Published { results: vec![PublishResult::Routed(vec![copy])], duplicate: true });
 }
 
 #[test]

@@ -312,15 +312,12 @@ fn if_there_is_room(reply: &Reply) -> Reply {
     Reply::RevisedMatching { examined, revised, leased, unchanged, stayed, next }
 }
 
-/// Replies without the messages, and without what it took to route them.
+/// Replies without the messages.
 fn without_messages(replies: &[Reply], pair: &Pair) -> Result<Vec<Reply>, TestCaseError> {
     let strip = |reply: &Reply| match reply {
         Reply::Received { queue, deliveries } => {
             let deliveries = deliveries.iter().map(|delivery| pair.without_message(delivery)).collect::<Result<_, _>>();
             Ok(Reply::Received { queue: *queue, deliveries: deliveries? })
-        }
-        Reply::Published { results, duplicate, .. } => {
-            Ok(Reply::Published { results: results.clone(), duplicate: *duplicate, looks: 0 })
         }
         reply => Ok(reply.clone()),
     };

@@ -71,7 +71,7 @@ impl Reference {
             return match outcome {
                 Reply::Published { results, .. } => {
                     let results = results.into_iter().map(|result| self.looked_at_anew(result)).collect();
-                    Ok(Reply::Published { results, duplicate: true, looks: 0 })
+                    Ok(Reply::Published { results, duplicate: true })
                 }
                 Reply::Revised { outcomes, has_more, .. } => Ok(Reply::Revised { outcomes, has_more, duplicate: true }),
                 refused => Ok(refused),
@@ -108,7 +108,7 @@ impl Reference {
 
     fn store_all(&mut self, messages: &[PublishMessage], routes: &[BTreeSet<u64>], admission: Admission) -> Reply {
         let stored = messages.iter().zip(routes).map(|(message, targets)| self.store(message, targets, admission));
-        Reply::Published { results: stored.collect(), duplicate: false, looks: 0 }
+        Reply::Published { results: stored.collect(), duplicate: false }
     }
 
     /// Publishes a message of the machine's own.

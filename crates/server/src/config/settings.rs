@@ -167,12 +167,12 @@ pub(super) const SETTINGS: &[Setting] = &[
     number(
         "publishes_in_flight_max",
         0..=100_000_000,
-        "Publish calls that may wait to be committed; more are refused. 0: any.",
+        "Publish calls that may wait to be committed, half of them of one user; more are refused. 0: any.",
     ),
     number(
         "publish_bytes_in_flight_max",
         0..=TIB,
-        "Bytes of their bodies and headers; beyond, more are refused. 0: any.",
+        "Bytes of their bodies and headers, likewise; beyond, more are refused. 0: any.",
     ),
     number(
         "connections_max",

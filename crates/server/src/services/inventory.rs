@@ -10,6 +10,7 @@ use super::deliveries::stored_message_of;
 use super::messages::asker_of;
 use super::queues::counts_of;
 use super::{Services, consistency, signed};
+use crate::asker::party;
 use crate::status::RequestError;
 use crate::validate::{self, Wanted};
 
@@ -102,7 +103,8 @@ impl v1::inventory_server::Inventory for Services {
         request: Request<v1::GetMessageRequest>,
     ) -> Result<Response<v1::GetMessageResponse>, Status> {
         let consistency = consistency(request.metadata());
-        let _turn = self.under_way.look(&asker_of(&request)).await;
+        let _turn = self.under_way.look(party()).await;
+        self.under_way.check_room(asker_of(&request))?;
         Ok(Response::new(self.stored_messages(consistency, request.into_inner()).await?))
     }
 
@@ -112,14 +114,15 @@ impl v1::inventory_server::Inventory for Services {
         request: Request<v1::BrowseMessagesRequest>,
     ) -> Result<Response<v1::BrowseMessagesResponse>, Status> {
         let consistency = consistency(request.metadata());
-        let _turn = self.under_way.look(&asker_of(&request)).await;
+        let _turn = self.under_way.look(party()).await;
+        self.under_way.check_room(asker_of(&request))?;
         Ok(Response::new(self.page_of_messages(consistency, request.into_inner()).await?))
     }
 
     #[tracing::instrument(skip_all, fields(queue = %request.get_ref().queue))]
     async fn forecast(&self, request: Request<v1::ForecastRequest>) -> Result<Response<v1::ForecastResponse>, Status> {
         let consistency = consistency(request.metadata());
-        let _turn = self.under_way.look(&asker_of(&request)).await;
+        let _turn = self.under_way.look(party()).await;
         Ok(Response::new(self.forecast_of(consistency, request.into_inner()).await?))
     }
 }

@@ -11,10 +11,9 @@ use super::deliveries::{handle_of, leases_of};
 use super::queues::counts_of;
 use super::{Services, accepted, consistency, signed};
 use crate::access::Caller;
-use crate::asker::Asker;
+use crate::asker::{Asker, party};
 use crate::metrics::PublishMetrics;
 use crate::requests_end::RequestsEnd;
-use crate::routing_turns::Turn;
 use crate::status::RequestError;
 use crate::validate;
 use crate::watermarks::InFlight;
@@ -60,6 +59,7 @@ impl v1::messages_server::Messages for Services {
 
     #[tracing::instrument(skip_all, fields(queue = %request.get_ref().queue))]
     async fn receive(&self, request: Request<v1::ReceiveRequest>) -> Result<Response<v1::ReceiveResponse>, Status> {
+        self.under_way.check_room(asker_of(&request))?;
         let deliveries = self.receive_messages(request.into_inner()).await?;
         Ok(Response::new(v1::ReceiveResponse { deliveries }))
     }
@@ -131,12 +131,6 @@ impl v1::messages_server::Messages for Services {
     }
 }
 
-/// What a publish request has taken until it is committed.
-pub(super) struct Publishing {
-    pub(super) turn: Turn,
-    _in_flight: InFlight,
-}
-
 /// As the node has noted that took the call in.
 pub(super) fn asker_of<T>(request: &Request<T>) -> Asker {
     request.extensions().get::<Asker>().cloned().unwrap_or_else(|| Asker::at(None))
@@ -148,9 +142,8 @@ impl Services {
         asker: &Asker,
         request: v1::PublishRequest,
     ) -> Result<Vec<v1::PublishResult>, RequestError> {
-        let (command, routing_keys, publishing) = self.publish_command(asker, request).await?;
+        let (command, routing_keys, _in_flight) = self.publish_command(asker, request)?;
         let reply = self.commit(command).await?;
-        publishing.turn.end(&reply);
         publish_results(&routing_keys, reply, &self.published)
     }
 
@@ -160,16 +153,12 @@ impl Services {
         request: v1::TransactRequest,
     ) -> Result<Vec<v1::PublishResult>, Status> {
         let command = validate::transact(request, &self.limits, self.clock.now_ms()).map_err(RequestError::from)?;
-        let admitted = self.watermarks.admit(size_of(&command.publish.messages));
+        let admitted = self.watermarks.admit(party(), size_of(&command.publish.messages));
         let in_flight = admitted.map_err(RequestError::from)?;
-        let turn = self.routing_turns.turn(asker, &command.publish.messages).await;
         let routing_keys = routing_keys(&command.publish.messages);
         let command = self.of_asker(asker, self.with_digest(Command::Transact(command)));
         let settling = self.traces.settling(&command);
         let reply = self.commit(command).await;
-        if let Ok(reply) = &reply {
-            turn.end(reply);
-        }
         drop(in_flight);
         let results = reply.and_then(|reply| publish_results(&routing_keys, reply, &self.published));
         let results = results.map_err(Status::from);
@@ -181,18 +170,17 @@ impl Services {
     }
 
     /// The command of a publish request, the routing key of each of its messages, for the handles, and what is to be kept
-    /// until it is committed. It may have to wait for its turn.
-    pub(super) async fn publish_command(
+    /// until it is committed.
+    pub(super) fn publish_command(
         &self,
         asker: &Asker,
         request: v1::PublishRequest,
-    ) -> Result<(Command, Vec<String>, Publishing), RequestError> {
+    ) -> Result<(Command, Vec<String>, InFlight), RequestError> {
         let command = validate::publish(request, &self.limits, self.clock.now_ms())?;
-        let in_flight = self.watermarks.admit(size_of(&command.messages))?;
-        let turn = self.routing_turns.turn(asker, &command.messages).await;
+        let in_flight = self.watermarks.admit(party(), size_of(&command.messages))?;
         let routing_keys = routing_keys(&command.messages);
         let command = self.of_asker(asker, self.with_digest(Command::Publish(command)));
-        Ok((command, routing_keys, Publishing { turn, _in_flight: in_flight }))
+        Ok((command, routing_keys, in_flight))
     }
 
     async fn producer(
@@ -251,7 +239,7 @@ pub(super) fn publish_results(
     reply: Reply,
     metrics: &PublishMetrics,
 ) -> Result<Vec<v1::PublishResult>, RequestError> {
-    let Reply::Published { results, duplicate, .. } = accepted(reply)? else {
+    let Reply::Published { results, duplicate } = accepted(reply)? else {
         return Err(RequestError::UnexpectedReply);
     };
     let results = routing_keys.iter().zip(results).map(|(routing_key, result)| {

@@ -31,17 +31,16 @@ use dwell_consensus::announcements::Announcer;
 use dwell_consensus::clock::ClusterClock;
 use dwell_consensus::group::{Consistency, Group};
 use dwell_consensus::leadership::Tenure;
-use dwell_consensus::proposer::ProposeError;
+use dwell_consensus::proposer::{Hurry, ProposeError};
 use dwell_machine::{Command, FORMAT_OF_BUDGETS, FORMAT_OF_OUTCOMES, FORMAT_OF_RUNS, Nack, Reply};
 use dwell_proto::metadata;
 use tonic::metadata::MetadataMap;
 use tonic::{Code, Status};
 
 use crate::access::Access;
-use crate::asker::Asker;
+use crate::asker::{Asker, party};
 use crate::hub::Hub;
 use crate::metrics::PublishMetrics;
-use crate::routing_turns::RoutingTurns;
 use crate::status::{RequestError, redirected};
 use crate::stop::Stopping;
 use crate::traces::Traces;
@@ -75,8 +74,6 @@ pub struct Services {
     pub watermarks: Watermarks,
     /// Who may do what.
     pub access: Access,
-    /// Turns at storing many copies.
-    pub routing_turns: RoutingTurns,
     /// Room for requests and answers.
     pub under_way: UnderWay,
     /// Where traced messages are told of.
@@ -151,7 +148,7 @@ impl Services {
 
     /// Commits a command. Gives up as [`Self::in_tenure`] does.
     async fn commit(&self, command: Command) -> Result<Reply, RequestError> {
-        self.in_tenure(self.group.proposer.propose(command)).await
+        self.in_tenure(async { self.group.proposer.submit_for(party(), command, Hurry::Now).await.wait().await }).await
     }
 
     /// Waits for a proposal's reply. Gives up when the node's tenure ends, or after [`COMMIT_TIMEOUT`]: a leader that is

@@ -8,7 +8,7 @@ use dwell_machine::Reply;
 use dwell_proto::v1;
 use dwell_proto::v1::publish_stream_response::Outcome;
 use futures::StreamExt;
-use futures::future::{Either, OptionFuture};
+use futures::future::Either;
 use futures::stream::FuturesOrdered;
 use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::TrySendError;
@@ -18,7 +18,7 @@ use tonic::{Status, Streaming};
 use super::Services;
 use super::messages::publish_results;
 use crate::access::Caller;
-use crate::asker::Asker;
+use crate::asker::{Asker, on_behalf_of, party};
 use crate::status::{RequestError, unavailable};
 
 /// Requests of a stream that may be unconfirmed. The server reads no further until then, and HTTP/2's flow
@@ -40,7 +40,7 @@ impl Services {
     ) -> ReceiverStream<Result<v1::PublishStreamResponse, Status>> {
         let (responses, receiver) = mpsc::channel(RESPONSES_MAX);
         let services = self.clone();
-        tokio::spawn(async move {
+        tokio::spawn(on_behalf_of(party(), async move {
             let tenure = Tenure::current(&services.group.leadership);
             if let Err(status) =
                 services.serve_publish_stream((&caller, &asker), requests, &responses, tenure.clone()).await
@@ -49,7 +49,7 @@ impl Services {
                 // A client that went away has no use for the reason.
                 let _ = responses.send(Err(status)).await;
             }
-        });
+        }));
         ReceiverStream::new(receiver)
     }
 
@@ -61,11 +61,9 @@ impl Services {
         mut tenure: Tenure,
     ) -> Result<(), Status> {
         let mut unconfirmed = FuturesOrdered::new();
-        // One request may wait for its turn, and those behind it with it.
-        let mut beginning = None;
         let mut open = true;
         let mut stopping = false;
-        while open || beginning.is_some() || !unconfirmed.is_empty() {
+        while open || !unconfirmed.is_empty() {
             tokio::select! {
                 // Confirms first: they make room.
                 biased;
@@ -74,16 +72,8 @@ impl Services {
                         return Ok(());
                     }
                 }
-                begun = async { OptionFuture::from(beginning.as_mut()).await }, if beginning.is_some() => {
-                    beginning = None;
-                    unconfirmed.extend(begun);
-                }
-                request = requests.message(), if open && beginning.is_none() && unconfirmed.len() < UNCONFIRMED_MAX => {
+                request = requests.message(), if open && unconfirmed.len() < UNCONFIRMED_MAX => {
                     match request? {
-                        // Its turn may come when those before it are confirmed.
-                        Some(request) if is_routed(&request) => {
-                            beginning = Some(Box::pin(self.begin_publish(of, request)));
-                        }
                         Some(request) => unconfirmed.push_back(self.begin_publish(of, request).await),
                         None => open = false,
                     }
@@ -111,7 +101,7 @@ impl Services {
         }
         let publish = request.publish.unwrap_or_default();
         let publishing = self.traces.publishing(&publish.messages);
-        let (command, routing_keys, begun) = match self.publish_command(asker, publish).await {
+        let (command, routing_keys, in_flight) = match self.publish_command(asker, publish) {
             Ok(command) => command,
             Err(error) => {
                 let status = error.into();
@@ -121,13 +111,11 @@ impl Services {
                 return Either::Left(std::future::ready(Ok(refused(request_id, status))));
             }
         };
-        let pending = self.group.proposer.submit(command, Hurry::Now).await;
+        let pending = self.group.proposer.submit_for(party(), command, Hurry::Now).await;
         let metrics = self.published.clone();
         Either::Right(async move {
             let reply: Result<Reply, ProposeError> = pending.wait().await;
-            if let Ok(reply) = &reply {
-                begun.turn.end(reply);
-            }
+            drop(in_flight);
             let results = publish_results(&routing_keys, reply.map_err(RequestError::from)?, &metrics);
             let results = results.map_err(Status::from);
             if let Some(publishing) = publishing {
@@ -156,12 +144,6 @@ async fn send(responses: &Responses, confirm: v1::PublishStreamResponse) -> Resu
         // What it sends meanwhile waits on the way, and is in the way of others.
         Err(_) => Err(Status::resource_exhausted("the client does not read its confirms")),
     }
-}
-
-/// Whether an exchange says where the messages go: then they may have to wait for their turn.
-fn is_routed(request: &v1::PublishStreamRequest) -> bool {
-    let messages = request.publish.iter().flat_map(|publish| &publish.messages);
-    messages.into_iter().any(|message| !message.exchange.is_empty())
 }
 
 fn refused(request_id: u64, error: impl Into<Status>) -> v1::PublishStreamResponse {

@@ -14,7 +14,7 @@ use tonic::Status;
 
 use super::deliveries::handle_of;
 use super::{Services, accepted};
-use crate::asker::Asker;
+use crate::asker::{Asker, on_behalf_of, party};
 use crate::status::RequestError;
 use crate::validate::{self, Named, Selected};
 
@@ -80,12 +80,12 @@ impl Services {
     fn report(&self, run: Run, count_only: bool) -> ReceiverStream<Result<v1::ReviseProgress, Status>> {
         let (responses, receiver) = mpsc::channel(RESPONSES_MAX);
         let services = self.clone();
-        tokio::spawn(async move {
+        tokio::spawn(on_behalf_of(party(), async move {
             if let Err(error) = services.take_steps(run, count_only, &responses).await {
                 // A client that went away has no use for the reason.
                 let _ = responses.send(Err(error.into())).await;
             }
-        });
+        }));
         ReceiverStream::new(receiver)
     }
 
@@ -119,6 +119,7 @@ impl Services {
 
     /// What a step would be answered, if it were committed now.
     async fn count_step(&self, step: Run) -> Result<Reply, RequestError> {
+        let _turn = self.under_way.look(party()).await;
         let clock_ms = self.clock.now_ms();
         let counted = self.group.read_rows(Consistency::Linearizable, move |machine, store| {
             // Machine time stands still while nothing happens, and may be ahead of this node's clock.

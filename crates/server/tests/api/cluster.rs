@@ -93,6 +93,12 @@ fn free_addresses() -> [SocketAddr; 3] {
 
 /// The address of a node that does not lead, once all know the same leader.
 pub async fn follower(addresses: &[SocketAddr], authorization: Option<&str>) -> SocketAddr {
+    let leader = leader(addresses, authorization).await;
+    *addresses.iter().cycle().skip_while(|address| **address != leader).nth(1).unwrap()
+}
+
+/// The address of the leader, once all know the same one.
+pub async fn leader(addresses: &[SocketAddr], authorization: Option<&str>) -> SocketAddr {
     let deadline = Instant::now() + START_TIMEOUT;
     while Instant::now() < deadline {
         let mut leaders = BTreeSet::new();
@@ -105,7 +111,7 @@ pub async fn follower(addresses: &[SocketAddr], authorization: Option<&str>) -> 
             leaders.insert(status.ok().and_then(|status| status.into_inner().leader_id));
         }
         if let (1, Some(Some(leader))) = (leaders.len(), leaders.first()) {
-            return addresses[*leader as usize % addresses.len()];
+            return addresses[*leader as usize - 1];
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
     }

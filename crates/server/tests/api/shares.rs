@@ -16,7 +16,7 @@ use tonic::Code;
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_client::HealthClient;
 
-use crate::cluster::{channel_from, client_of_a_follower, connect, follower, message, start};
+use crate::cluster::{channel_from, client_of_a_follower, connect, follower, leader, message, start};
 
 /// Nothing here takes longer, unless it hangs.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -120,4 +120,46 @@ async fn who_logs_in_does_not_wait_behind_a_flood_of_wrong_passwords() {
     };
     assert_eq!(answer.unwrap_err(), Code::Unauthenticated);
     assert!(flood.len() > FLOOD / 2, "{} of {FLOOD} were before him", FLOOD - flood.len());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stream_of_messages_with_further_keys_does_not_wait_for_itself() {
+    const REQUESTS: u64 = 1000;
+    let (_cluster, mut client) = client_of_a_follower().await;
+    for queue in ["one", "two"] {
+        client.declare(queue, v1::QueueSettings::default()).await;
+    }
+    client.remembers_outcomes("one").await;
+    let requests = (1..=REQUESTS).map(|request_id| {
+        let messages = vec![v1::PublishMessage { further_routing_keys: vec!["two".into()], ..message("one", "both") }];
+        v1::PublishStreamRequest { request_id, publish: Some(v1::PublishRequest { messages, ..Default::default() }) }
+    });
+    let confirms = client.messages.publish_stream(futures::stream::iter(requests)).await.unwrap().into_inner();
+    tokio::time::timeout(PATIENCE, confirms.count()).await.expect("all are answered");
+    assert_eq!(client.describe("two").await.counts.unwrap().ready, REQUESTS);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn who_publishes_does_not_wait_behind_all_that_another_one_has_sent() {
+    const REQUESTS: u64 = 200;
+    const MESSAGES: u64 = 1000;
+    let (_cluster, addresses) = start(|config| config);
+    // Without users, it is the leader that tells addresses apart.
+    let leader = leader(&addresses, None).await;
+    let mut client = connect(leader);
+    client.declare("jobs", v1::QueueSettings::default()).await;
+    let requests = (1..=REQUESTS).map(|request_id| {
+        let messages = vec![message("jobs", ""); MESSAGES as usize];
+        v1::PublishStreamRequest { request_id, publish: Some(v1::PublishRequest { messages, ..Default::default() }) }
+    });
+    let requests = futures::stream::iter(requests.collect::<Vec<_>>());
+    let mut flood = v1::messages_client::MessagesClient::new(channel_from(loopback(2), leader));
+    let mut confirms = flood.publish_stream(requests).await.unwrap().into_inner();
+    confirms.message().await.unwrap();
+    tokio::spawn(confirms.count());
+    // One after the other, and each behind all that waits, two or three would come in between.
+    for in_between in 0..7 {
+        let stored = client.publish(vec![message("jobs", "mine")]).await.unwrap().remove(0);
+        assert!(stored.handle.unwrap().sequence < REQUESTS * MESSAGES, "{in_between} came in between");
+    }
 }
