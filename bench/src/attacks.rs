@@ -19,6 +19,8 @@ use self::bystander::{Bystander, Waits};
 use self::kinds::Kind;
 
 const PASSWORD: &str = "a password of everybody";
+/// What each node is told that it may take.
+const MEMORY_WATERMARK_BYTES: u64 = 1 << 30;
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long the publishes are looked at, before the attack and during it.
 const CALM: Duration = Duration::from_secs(4);
@@ -71,7 +73,6 @@ async fn attack(kind: Kind, binary: &Path, times: usize) -> anyhow::Result<Strin
     let scene = Scene::set(binary, directory.path()).await?;
     let bystander = Bystander::connect(&scene.follower, "ann", PASSWORD).await?;
     kind.prepare(&scene).await.context("the attack was not prepared")?;
-    let memory = scene.memory();
     let before = bystander.publish(CALM).await;
     let harm = kind.begin(&scene, times).await?;
     let meanwhile = bystander.publish(TROUBLED).await;
@@ -79,10 +80,10 @@ async fn attack(kind: Kind, binary: &Path, times: usize) -> anyhow::Result<Strin
     drop(harm);
     let Waits { p99, longest, failed, .. } = meanwhile;
     let standing = scene.cluster.nodes().iter().filter(|node| node.is_running()).count();
-    let grown = scene.memory().saturating_sub(memory) >> 20;
+    let memory = scene.memory() >> 20;
     let receives = if matches!(received, Ok(Ok(_))) { "yes" } else { "no" };
     Ok(format!(
-        "{:.1?} | {p99:.1?} | {longest:.1?} | {failed} of {} | {receives} | +{grown} MiB | {standing} of 3",
+        "{:.1?} | {p99:.1?} | {longest:.1?} | {failed} of {} | {receives} | {memory} MiB | {standing} of 3",
         before.p99, meanwhile.all
     ))
 }
@@ -92,6 +93,7 @@ impl Scene {
         let file = directory.join("password");
         std::fs::write(&file, PASSWORD)?;
         let options = LocalClusterOptions::new(binary, 3, directory.join("cluster"))
+            .with_environment("DWELL_MEMORY_WATERMARK_BYTES", MEMORY_WATERMARK_BYTES.to_string())
             .with_environment("DWELL_AUTHENTICATION", "true")
             .with_environment("DWELL_INITIAL_PASSWORD_FILE", &file);
         let cluster = LocalCluster::start(options).await?;

@@ -1,6 +1,7 @@
 //! Calls as no client library makes them: unfinished, or with answers that nobody reads.
 
 use std::convert::Infallible;
+use std::net::{IpAddr, Ipv4Addr};
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
@@ -13,6 +14,8 @@ use tonic::body::Body;
 use tonic::transport::{Channel, Endpoint};
 use tower::ServiceExt as _;
 
+/// Where the harm comes from: another address than everybody else's.
+pub const SOURCE: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 2));
 /// What an answer may hold that is not read, of a call and of all together: the rest waits at the node.
 const WINDOW_BYTES: u32 = 64 * 1024;
 
@@ -33,26 +36,15 @@ impl Caller {
     /// Connects.
     pub async fn connect(address: &str, login: Option<String>) -> anyhow::Result<Caller> {
         let endpoint = Endpoint::from_shared(format!("http://{address}"))?
+            .local_address(Some(SOURCE))
             .initial_stream_window_size(WINDOW_BYTES)
             .initial_connection_window_size(WINDOW_BYTES);
         Ok(Caller { channel: endpoint.connect().await?, login })
     }
 
-    /// Sends a message, whose answer is there to be read. `lacking` is how many bytes of it never come.
-    pub async fn call(&self, method: &str, message: &[u8], lacking: usize) -> anyhow::Result<Response<Body>> {
-        let mut bytes = framed(message);
-        bytes.truncate(bytes.len() - lacking);
-        self.send(method, bytes, lacking > 0).await
-    }
-
-    /// Sends messages, after which more could come.
-    pub async fn stream(&self, method: &str, messages: &[Vec<u8>]) -> anyhow::Result<Response<Body>> {
-        let bytes = messages.iter().flat_map(|message| framed(message)).collect();
-        self.send(method, bytes, true).await
-    }
-
-    async fn send(&self, method: &str, bytes: BytesMut, goes_on: bool) -> anyhow::Result<Response<Body>> {
-        let first = stream::iter([Ok::<_, Infallible>(http_body::Frame::<Bytes>::data(bytes.freeze()))]);
+    /// Sends [`framed`] messages, or a part of one, after which more could come or not. The answer is there to be read.
+    pub async fn send(&self, method: &str, bytes: Bytes, goes_on: bool) -> anyhow::Result<Response<Body>> {
+        let first = stream::iter([Ok::<_, Infallible>(http_body::Frame::data(bytes))]);
         let body = if goes_on {
             Body::new(StreamBody::new(first.chain(stream::pending())))
         } else {
@@ -69,10 +61,11 @@ impl Caller {
 }
 
 /// A message as gRPC sends it: not compressed, and after its length.
-fn framed(message: &[u8]) -> BytesMut {
+pub fn framed(message: &impl prost::Message) -> Bytes {
+    let message = message.encode_to_vec();
     let mut bytes = BytesMut::with_capacity(5 + message.len());
     bytes.put_u8(0);
     bytes.put_u32(message.len() as u32);
-    bytes.put_slice(message);
-    bytes
+    bytes.put_slice(&message);
+    bytes.freeze()
 }

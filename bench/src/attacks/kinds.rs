@@ -4,19 +4,22 @@ use std::fmt;
 use std::time::Duration;
 
 use clap::ValueEnum;
-use dwell_client::{Binding, ExchangeSettings, PublishMessage, QueueSettings};
+use dwell_client::{Binding, ExchangeSettings, PublishMessage, QueueSettings, ScheduleDefinition};
 use dwell_proto::v1;
-use futures::StreamExt as _;
-use futures::stream;
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use http_body_util::BodyExt as _;
 use prost::Message;
+use tokio::net::{TcpSocket, TcpStream};
 use tokio::task::JoinSet;
 
-use super::caller::{Caller, login};
+use super::caller::{Caller, SOURCE, framed, login};
 use super::{PASSWORD, Scene};
 
 const MIB: usize = 1024 * 1024;
 /// Queues that get all that comes to one exchange.
 const WIDTH: usize = 1000;
+/// What is refused at once is not asked for again at once: the processors are the nodes', too.
+const REPEAT_INTERVAL_MIN: Duration = Duration::from_millis(20);
 
 /// What is done to the others.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -35,6 +38,22 @@ pub enum Kind {
     Unfinished,
     /// Messages to a thousand queues each
     FanOut,
+    /// Connections to the ports for clients and for HTTP on which nothing is said
+    Silence,
+    /// Wrong passwords
+    Passwords,
+    /// Calls for a thousand large messages each, whose answers nobody reads
+    LargeReceives,
+    /// Declarations with names of 30 MB
+    LongNames,
+    /// Messages that are all headers, for a consumer who reads nothing
+    Headers,
+    /// Schedules that fire ten times a second
+    Schedules,
+    /// Ordinary publishes, as many as can be
+    Flood,
+    /// Recalls by a filter that nothing in a long queue matches
+    Filters,
 }
 
 impl fmt::Display for Kind {
@@ -71,11 +90,14 @@ impl Kind {
                 }
             }
             Kind::SlowConsumers | Kind::UnreadPages => {
-                for _ in 0..100 {
-                    eve.publish_one(PublishMessage::new("eve-jobs", vec![0; 200_000])).await?;
-                }
+                fill(scene, 100, vec![PublishMessage::new("eve-jobs", vec![0; 200_000])]).await?
             }
-            Kind::Health | Kind::Credit | Kind::Unfinished => {}
+            Kind::LargeReceives => fill(scene, 16, vec![PublishMessage::new("eve-jobs", vec![0; 8 * MIB])]).await?,
+            Kind::Headers => {
+                fill(scene, 200, vec![PublishMessage::new("eve-jobs", "").header("h", "x".repeat(62_000)); 10]).await?
+            }
+            Kind::Filters => fill(scene, 50, vec![PublishMessage::new("eve-jobs", ""); 1000]).await?,
+            _ => {}
         }
         Ok(())
     }
@@ -132,6 +154,44 @@ impl Kind {
                     consume(&mut harm, &eve, 1, 100, 30_000);
                 }
             }
+            Kind::Silence => {
+                let ports = scene.cluster.nodes().iter().flat_map(|node| [node.client_address(), node.http_address()]);
+                ports.cycle().take(1100 * times).for_each(|address| keep(&mut harm, silent(address)));
+            }
+            Kind::Passwords => {
+                for number in 0..40 * times {
+                    let guesser =
+                        Caller::connect(&scene.follower, Some(login(&format!("user-{number}"), "a guess"))).await?;
+                    repeat(&mut harm, &guesser, 1, "/dwell.v1.Queues/ListQueues", &v1::ListQueuesRequest::default());
+                }
+            }
+            Kind::LargeReceives => {
+                let request =
+                    v1::ReceiveRequest { queue: "eve-jobs".to_owned(), messages_max: 1000, ..Default::default() };
+                hold(&mut harm, &eve, times, "/dwell.v1.Messages/Receive", &request, 0);
+            }
+            Kind::LongNames => {
+                let request = v1::DeclareScheduleRequest { schedule: "x".repeat(30_000_000), ..Default::default() };
+                hold(&mut harm, &eve, 12 * times, "/dwell.v1.Schedules/DeclareSchedule", &request, 0);
+            }
+            Kind::Headers => (0..times).for_each(|_| consume(&mut harm, &eve, 1, 10_000, 30_000)),
+            Kind::Schedules => {
+                let definition =
+                    ScheduleDefinition::every(Duration::from_millis(100)).message(PublishMessage::new("eve-jobs", ""));
+                let declare = |number| scene.eve.declare_schedule(format!("eve-{number}"), definition.clone());
+                stream::iter(0..3000 * times).map(declare).buffer_unordered(1000).try_collect::<Vec<_>>().await?;
+            }
+            Kind::Flood => {
+                let message = v1::PublishMessage { routing_key: "eve-jobs".to_owned(), ..Default::default() };
+                publish_on(&mut harm, &eve, 64 * times, vec![message; 1000]);
+            }
+            Kind::Filters => {
+                let filter = v1::Filter { headers: [("no".into(), "such".into())].into(), ..Default::default() };
+                let selection =
+                    v1::Selection { queue: "eve-jobs".to_owned(), filter: Some(filter), ..Default::default() };
+                let request = v1::RecallMatchingRequest { selection: Some(selection), ..Default::default() };
+                repeat(&mut harm, &eve, 64 * times, "/dwell.v1.Inventory/RecallMatching", &request);
+            }
             Kind::Credit => {
                 for _ in 0..10 * times {
                     consume(&mut harm, &eve, 10, 10_000, 24 * 60 * 60 * 1000);
@@ -143,31 +203,65 @@ impl Kind {
     }
 }
 
+/// Publishes these so many times.
+async fn fill(scene: &Scene, times: usize, messages: Vec<PublishMessage>) -> anyhow::Result<()> {
+    for _ in 0..times {
+        scene.eve.publish(messages.clone()).await?;
+    }
+    Ok(())
+}
+
 /// So many publishes at a time, again and again.
 fn publish_on(harm: &mut JoinSet<()>, caller: &Caller, at_once: usize, messages: Vec<v1::PublishMessage>) {
     let request = v1::PublishRequest { messages, ..Default::default() };
+    repeat(harm, caller, at_once, "/dwell.v1.Messages/Publish", &request);
+}
+
+/// So many calls at a time, again and again.
+fn repeat(harm: &mut JoinSet<()>, caller: &Caller, at_once: usize, method: &'static str, request: &impl Message) {
+    let request = framed(request);
     for _ in 0..at_once {
-        let (caller, request) = (caller.clone(), request.encode_to_vec());
+        let (caller, request) = (caller.clone(), request.clone());
         harm.spawn(async move {
             loop {
-                let Ok(answer) = caller.call("/dwell.v1.Messages/Publish", &request, 0).await else { return };
-                let _ = http_body_util::BodyExt::collect(answer.into_body()).await;
+                let call =
+                    async { caller.send(method, request.clone(), false).await.ok()?.into_body().collect().await.ok() };
+                tokio::join!(call, tokio::time::sleep(REPEAT_INTERVAL_MIN));
             }
         });
     }
 }
 
-/// So many calls whose answers are not read, or that are not finished.
-fn hold(harm: &mut JoinSet<()>, caller: &Caller, calls: usize, method: &str, message: &impl Message, lacking: usize) {
-    let message = message.encode_to_vec();
+/// So many calls whose answers are not read, or of which so many bytes never come.
+fn hold(
+    harm: &mut JoinSet<()>,
+    caller: &Caller,
+    calls: usize,
+    method: &'static str,
+    message: &impl Message,
+    lacking: usize,
+) {
+    let mut bytes = framed(message);
+    bytes.truncate(bytes.len() - lacking);
     for _ in 0..calls {
-        let (caller, method, message) = (caller.clone(), method.to_owned(), message.clone());
-        harm.spawn(async move {
-            let answer = caller.call(&method, &message, lacking).await;
-            std::future::pending::<()>().await;
-            drop(answer);
-        });
+        let (caller, bytes) = (caller.clone(), bytes.clone());
+        keep(harm, async move { caller.send(method, bytes, lacking > 0).await });
     }
+}
+
+/// Keeps what comes of it until the end.
+fn keep(harm: &mut JoinSet<()>, opening: impl Future<Output: Send> + Send + 'static) {
+    harm.spawn(async move {
+        let _opened = opening.await;
+        std::future::pending::<()>().await;
+    });
+}
+
+/// A connection on which nothing is said.
+async fn silent(address: String) -> anyhow::Result<TcpStream> {
+    let socket = TcpSocket::new_v4()?;
+    socket.bind((SOURCE, 0).into())?;
+    Ok(socket.connect(address.parse()?).await?)
 }
 
 /// A stream of so many consumers, which is not read.
@@ -178,10 +272,6 @@ fn consume(harm: &mut JoinSet<()>, caller: &Caller, consumers: u32, credit: u32,
         request: Some(v1::consume_request::Request::Attach(attach.clone())),
         begun: None,
     });
-    let (caller, requests) = (caller.clone(), requests.map(|request| request.encode_to_vec()).collect::<Vec<_>>());
-    harm.spawn(async move {
-        let answer = caller.stream("/dwell.v1.Messages/Consume", &requests).await;
-        std::future::pending::<()>().await;
-        drop(answer);
-    });
+    let (caller, requests) = (caller.clone(), requests.flat_map(|request| framed(&request)).collect());
+    keep(harm, async move { caller.send("/dwell.v1.Messages/Consume", requests, true).await });
 }
