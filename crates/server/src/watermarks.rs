@@ -73,10 +73,10 @@ pub enum Exhausted {
     },
     /// Too many bytes wait.
     #[error(
-        "publishes are refused: `publish_bytes_in_flight_max` is {limit}, {waiting} wait to be committed, and nobody may have more than are left"
+        "publishes are refused: `publish_bytes_in_flight_max` is {limit}, at least {waiting} wait to be committed, and nobody may have more than are left"
     )]
     BytesInFlight {
-        /// Bytes that wait.
+        /// Bytes that wait. A request above the limit counts for the limit.
         waiting: u64,
         /// The limit.
         limit: u64,
@@ -255,7 +255,7 @@ mod tests {
         let watermarks = Watermarks::new(limits, &Registry::new()).unwrap();
         let large = watermarks.admit(Party::default(), 1000).unwrap();
         let refused = watermarks.admit(Party::default(), 1).err().unwrap();
-        assert_eq!(refused, Exhausted::BytesInFlight { waiting: 1000, limit: 100 });
+        assert_eq!(refused, Exhausted::BytesInFlight { waiting: 100, limit: 100 });
         drop(large);
         let two = [watermarks.admit(Party::default(), 1).unwrap(), watermarks.admit(Party::default(), 1).unwrap()];
         assert_eq!(watermarks.admit(Party::default(), 1).err(), Some(Exhausted::InFlight { limit: 4 }));
