@@ -200,7 +200,10 @@ impl Chart {
     pub fn provide(&self, path: &str, content: &str) {
         let path = self.config_directory().join(path);
         std::fs::create_dir_all(path.parent().unwrap()).unwrap();
-        std::fs::write(path, content).unwrap();
+        // As a whole, as a kubelet does: another pod may be reading it.
+        let new = tempfile::NamedTempFile::new_in(path.parent().unwrap()).unwrap();
+        std::fs::write(&new, content).unwrap();
+        new.persist(path).unwrap();
     }
 
     /// Loses a pod's claim.
