@@ -167,7 +167,11 @@ impl Core {
             let address = self.directory.choose();
             let connection = self.connect(&address).await?;
             match self.status(&connection).await {
-                Ok(status) => self.learn(&status),
+                Ok(status) => {
+                    // Another one is asked the next time: this one may be cut off, together with the leader that it names.
+                    self.directory.not_ready(&address);
+                    self.learn(&status);
+                }
                 Err(status) if is_broken_connection(&status) => {
                     self.failed(&connection, &status);
                     return Err(describe(&address, &status));

@@ -2,20 +2,29 @@
 
 use std::time::Duration;
 
+use openraft::async_runtime::watch::WatchReceiver;
+use openraft::{Instant as _, RaftMetrics};
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use crate::identity::ClusterIdentity;
-use crate::types::{NodeAddress, NodeId, Raft};
+use crate::types::{NodeAddress, NodeId, Raft, TypeConfig};
+
+/// How often a leader looks whether a majority answers it.
+const QUORUM_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Who leads a group.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Leadership {
     /// The current term.
     pub term: u64,
-    /// The leader and where it is reached; `None` while there is none.
+    /// The leader and where it is reached; `None` while there is none, or it is cut off.
     pub leader: Option<(NodeId, NodeAddress)>,
     /// True if it is this node.
     pub is_local: bool,
+    /// It is this node, and no majority has answered it for long. Raft lets it lead until it hears of a later term, but its clients are
+    /// to look for the others' leader (Ongaro, *Consensus: bridging theory and practice*, 6.2).
+    pub is_cut_off: bool,
 }
 
 /// Follows openraft's metrics; the receiver holds the current state. A node of another cluster is not the leader here, even if it
@@ -25,10 +34,14 @@ pub(crate) fn watch(raft: &Raft, identity: &ClusterIdentity) -> watch::Receiver<
     let mut foreign = identity.foreign();
     let own_id = *raft.node_id();
     let (sender, receiver) = watch::channel(Leadership::default());
+    let (progress, patience) = (raft.metrics(), silence_max(raft));
     tokio::spawn(async move {
+        // Of which term it leads, and since when.
+        let mut elected = None;
         loop {
+            let silence = silence_of_majority(&progress.borrow_watched());
             let leadership = {
-                let metrics = openraft::async_runtime::watch::WatchReceiver::borrow_watched(&metrics);
+                let metrics = WatchReceiver::borrow_watched(&metrics);
                 let foreign = foreign.borrow_and_update();
                 let leader = metrics.current_leader.filter(|leader_id| !foreign.contains(leader_id));
                 let leader = leader.and_then(|leader_id| {
@@ -36,19 +49,25 @@ pub(crate) fn watch(raft: &Raft, identity: &ClusterIdentity) -> watch::Receiver<
                     Some((leader_id, address.clone()))
                 });
                 let is_local = metrics.state == openraft::ServerState::Leader && metrics.current_leader == Some(own_id);
-                Leadership { term: metrics.vote.leader_id.term, leader, is_local }
+                let term = metrics.vote.leader_id.term;
+                elected =
+                    is_local.then(|| elected.filter(|(of, _)| *of == term).unwrap_or_else(|| (term, Instant::now())));
+                let is_cut_off = elected.is_some_and(|(_, at)| at.elapsed() >= patience)
+                    && silence.is_none_or(|silence| silence >= patience);
+                Leadership { term, leader: leader.filter(|_| !is_cut_off), is_local, is_cut_off }
             };
             sender.send_if_modified(|current| {
                 let changed = *current != leadership;
                 if changed {
-                    tracing::info!(term = leadership.term, leader = ?leadership.leader, "leadership changed");
+                    tracing::info!(term = leadership.term, leader = ?leadership.leader, cut_off = leadership.is_cut_off, "leadership changed");
                     *current = leadership;
                 }
                 changed
             });
             let is_over = tokio::select! {
-                changed = openraft::async_runtime::watch::WatchReceiver::changed(&mut metrics) => changed.is_err(),
+                changed = WatchReceiver::changed(&mut metrics) => changed.is_err(),
                 changed = foreign.changed() => changed.is_err(),
+                () = tokio::time::sleep(QUORUM_INTERVAL), if elected.is_some() => false,
             };
             if is_over || sender.is_closed() {
                 return;
@@ -56,6 +75,21 @@ pub(crate) fn watch(raft: &Raft, identity: &ClusterIdentity) -> watch::Receiver<
         }
     });
     receiver
+}
+
+/// Who hears no leader for so long would have asked for votes by then.
+pub(crate) fn silence_max(raft: &Raft) -> Duration {
+    Duration::from_millis(raft.config().election_timeout_max) * 3
+}
+
+/// How long ago a majority has answered this leader last; none if it has not yet.
+pub(crate) fn silence_of_majority(metrics: &RaftMetrics<TypeConfig>) -> Option<Duration> {
+    let mut voters = metrics.membership_config.voter_ids();
+    if voters.next().is_some() && voters.next().is_none() {
+        // Nobody else is there to answer, or to lead.
+        return Some(Duration::ZERO);
+    }
+    metrics.last_quorum_acked.map(|acked| acked.elapsed())
 }
 
 /// A time during which one node led, or none did. What was begun in a tenure ends with it, even if the same
@@ -82,7 +116,9 @@ impl Tenure {
     /// Waits until it is over.
     pub async fn ended(&mut self) {
         let began = &self.began;
-        let is_over = |now: &Leadership| now.term != began.term || now.is_local != began.is_local;
+        let is_over = |now: &Leadership| {
+            now.term != began.term || now.is_local != began.is_local || now.is_cut_off != began.is_cut_off
+        };
         // An error means that the group has stopped.
         let _ = self.leadership.wait_for(is_over).await;
     }

@@ -7,12 +7,13 @@
 use std::time::Duration;
 
 use openraft::Instant as _;
+use openraft::ReadPolicy;
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::{RaftMetrics, ReadPolicy};
 use tokio::time::Instant;
 
 use crate::group::{Group, ReadError};
-use crate::types::{NodeId, Raft, TypeConfig};
+use crate::leadership::{silence_max, silence_of_majority};
+use crate::types::{NodeId, Raft};
 
 impl Group {
     /// How long ago this leader has heard of another member last; none if it does not lead, or has not heard of it yet.
@@ -27,11 +28,9 @@ impl Group {
     /// gone, or be cut off, for long where no majority is left to elect another; and a node that starts knows who led before. Raft
     /// that does not answer here is given the benefit of the doubt.
     pub async fn hears_leader(&self) -> bool {
-        // Who hears no leader would have asked for votes by then.
-        let patience = Duration::from_millis(self.raft.config().election_timeout_max) * 3;
+        let patience = silence_max(&self.raft);
         if self.leadership.borrow().is_local {
-            let silence = silence_of_majority(&self.raft.metrics().borrow_watched());
-            return silence.is_none_or(|silence| silence < patience);
+            return !self.leadership.borrow().is_cut_off;
         }
         // What it has read at its start it has not heard.
         let patience = patience.min(self.started.elapsed());
@@ -93,14 +92,4 @@ impl Standing {
         let left = silence_of_majority(&metrics).and_then(|silence| self.lease.checked_sub(silence));
         Ok(left.map(|left| Instant::now() + left))
     }
-}
-
-/// How long ago a majority has answered this leader last; none if it has not yet.
-fn silence_of_majority(metrics: &RaftMetrics<TypeConfig>) -> Option<Duration> {
-    let mut voters = metrics.membership_config.voter_ids();
-    if voters.next().is_some() && voters.next().is_none() {
-        // Nobody else is there to answer, or to lead.
-        return Some(Duration::ZERO);
-    }
-    metrics.last_quorum_acked.map(|acked| acked.elapsed())
 }

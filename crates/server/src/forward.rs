@@ -479,7 +479,7 @@ mod tests {
         sender.send(Leadership { term: 2, ..Leadership::default() }).unwrap();
         tokio::task::yield_now().await;
         let address = NodeAddress { peer: "b:1".into(), client: "b:2".into() };
-        sender.send(Leadership { term: 2, leader: Some((2, address)), is_local: false }).unwrap();
+        sender.send(Leadership { term: 2, leader: Some((2, address)), ..Leadership::default() }).unwrap();
         let trailers = ended.await.unwrap().unwrap().trailers().cloned().unwrap();
         assert_eq!(
             (&trailers["grpc-status"], &trailers[metadata::LEADER]),
