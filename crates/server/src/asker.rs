@@ -1,6 +1,6 @@
 //! Who asks for something of which there is only so much.
 
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use dwell_consensus::proposer::Party;
 use dwell_proto::metadata;
@@ -21,9 +21,12 @@ pub enum Asker {
 impl Asker {
     /// Of a call, by what the node that was called has put into its metadata.
     pub fn of<B>(request: &Request<B>) -> Asker {
-        let user = request.headers().get(metadata::CALLER).and_then(|user| user.to_str().ok());
-        match user {
-            Some(user) => Asker::User(user.into()),
+        let said = |key| request.headers().get(key).and_then(|value| value.to_str().ok());
+        if let Some(user) = said(metadata::CALLER) {
+            return Asker::User(user.into());
+        }
+        match said(metadata::CALLER_ADDRESS).and_then(|address| address.parse::<SocketAddr>().ok()) {
+            Some(address) => Asker::Address(source_of(address.ip())),
             None => Asker::at(request.extensions().get::<Remote>()),
         }
     }

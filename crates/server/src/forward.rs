@@ -4,6 +4,7 @@
 //! the leader's peer port, where the same services stand without this layer: a call is forwarded at most once. There it is
 //! told by its mark from that of a client who was given the wrong port, and refused if it is meant for another cluster.
 
+mod lines;
 mod requests;
 
 use std::collections::HashMap;
@@ -20,7 +21,7 @@ use dwell_consensus::proposer::Party;
 use dwell_consensus::types::{NodeAddress, NodeId};
 use dwell_proto::{metadata, v1};
 use dwell_shares::{Share, Shares};
-use dwell_transport::{Transport, connect_lazily};
+use dwell_transport::{Remote, Transport, connect_lazily};
 use futures::future::BoxFuture;
 use http::{HeaderMap, HeaderValue, Request, Response};
 use parking_lot::Mutex;
@@ -33,6 +34,7 @@ use tonic::service::Routes;
 use tonic::transport::{Channel, Endpoint};
 use tower::{Layer, Service, ServiceExt};
 
+use self::lines::{Lines, Seat};
 use self::requests::PassedRequests;
 use crate::asker::{Asker, on_behalf_of};
 use crate::deadline::Deadline;
@@ -67,7 +69,8 @@ pub struct ForwardLayer {
     transport: Arc<dyn Transport>,
     stopping: Stopping,
     standstills: Standstills,
-    channels: Arc<Mutex<HashMap<String, Channel>>>,
+    /// By the leader's address.
+    lines: Arc<Mutex<HashMap<String, Lines<Channel>>>>,
     under_way: UnderWay,
     calls: Shares<Asker>,
 }
@@ -89,15 +92,15 @@ impl ForwardLayer {
         stopping: Stopping,
         under_way: UnderWay,
     ) -> ForwardLayer {
-        let (standstills, channels, calls) = (Standstills::watch(), Arc::default(), Shares::new(CALLS_MAX));
-        ForwardLayer { node_id, identity, leadership, transport, stopping, standstills, channels, under_way, calls }
+        let (standstills, lines, calls) = (Standstills::watch(), Arc::default(), Shares::new(CALLS_MAX));
+        ForwardLayer { node_id, identity, leadership, transport, stopping, standstills, lines, under_way, calls }
     }
 
-    /// The connection to the leader; made when first used, and made again by itself after it broke.
-    fn channel(&self, address: &NodeAddress) -> Result<Channel, Status> {
-        let mut channels = self.channels.lock();
-        if let Some(channel) = channels.get(&address.peer) {
-            return Ok(channel.clone());
+    /// A place on a connection to the leader, which is made when first used, and made again by itself after it broke.
+    fn seat(&self, address: &NodeAddress, asker: &Asker) -> Result<Arc<Seat<Channel>>, Status> {
+        let mut known = self.lines.lock();
+        if let Some(lines) = known.get_mut(&address.peer) {
+            return Ok(lines.seat(asker));
         }
         let endpoint = Endpoint::from_shared(format!("http://{}", address.peer))
             .map_err(|error| Status::internal(format!("the leader's address `{}`: {error}", address.peer)))?;
@@ -110,11 +113,10 @@ impl ForwardLayer {
             .http2_max_local_error_reset_streams(None)
             .initial_stream_window_size(STREAM_WINDOW_BYTES)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES);
-        let channel = connect_lazily(&endpoint, &self.transport);
+        let lines = Lines::new(|| connect_lazily(&endpoint, &self.transport));
         // One leader at a time: the others' connections are let go.
-        channels.clear();
-        channels.insert(address.peer.clone(), channel.clone());
-        Ok(channel)
+        known.clear();
+        Ok(known.entry(address.peer.clone()).or_insert(lines).seat(asker))
     }
 }
 
@@ -150,7 +152,7 @@ where
             let leadership = tenure.leadership().clone();
             let mut response = if leadership.is_local || !needs_leader(&request) {
                 let (asker, is_stream) = (Asker::of(&request), is_stream(request.uri().path()));
-                let request = layer.under_way.receive(asker.clone(), request);
+                let request = layer.under_way.receive(asker.clone(), is_stream, request);
                 let response = on_behalf_of(Party::named(&asker), inner.call(request.map(Body::new))).await?;
                 if is_stream { response } else { layer.under_way.answer(asker, response) }
             } else {
@@ -174,16 +176,23 @@ impl ForwardLayer {
     /// A leader that is deposed while it is frozen or cut off would keep its callers waiting: whatever was
     /// forwarded ends with the tenure.
     async fn forward(&self, address: &NodeAddress, mut request: Request<Body>, mut tenure: Tenure) -> Response<Body> {
-        let Some(place) = self.calls.take(Asker::of(&request), 1) else {
+        let asker = Asker::of(&request);
+        let Some(place) = self.calls.take(asker.clone(), 1) else {
+            self.under_way.count_refusal("calls");
             let told =
                 format!("this node passes on {CALLS_MAX} calls at a time, and of nobody more than are left for others");
             return Status::resource_exhausted(told).into_http();
         };
-        let channel = match self.channel(address) {
-            Ok(channel) => channel,
+        let seat = match self.seat(address, &asker) {
+            Ok(seat) => seat,
             Err(status) => return status.into_http(),
         };
         request.headers_mut().insert(metadata::PASSED_ON_BY, self.node_id.into());
+        // Without users, shares are those of the client's address at the leader too, and not of this node's.
+        let from = request.extensions().get::<Remote>().and_then(|remote| remote.address);
+        if let Some(from) = from.and_then(|from| HeaderValue::try_from(from.to_string()).ok()) {
+            request.headers_mut().insert(metadata::CALLER_ADDRESS, from);
+        }
         match named(self.identity.id()) {
             Some(cluster) => drop(request.headers_mut().insert(metadata::CLUSTER, cluster)),
             None => drop(request.headers_mut().remove(metadata::CLUSTER)),
@@ -198,11 +207,13 @@ impl ForwardLayer {
             request = request.map(|body| Body::new(PassedRequests::new(body, self.stopping.clone())));
         }
         let response = tokio::select! {
-            response = channel.oneshot(request) => response,
+            response = seat.line().clone().oneshot(request) => response,
             () = tenure.ended() => return unavailable("the leader changed meanwhile").into_http(),
         };
         match response {
-            Ok(response) => response.map(|body| Body::new(EndingBody::new(body, tenure, parting, fresh).at(place))),
+            Ok(response) => {
+                response.map(|body| Body::new(EndingBody::new(body, tenure, parting, fresh).at(place, seat)))
+            }
             Err(error) => unavailable(format!("the leader at {} did not answer: {error}", address.peer)).into_http(),
         }
     }
@@ -225,7 +236,7 @@ pub fn only_passed_on(
         let is_foreign = request.headers().get(metadata::CLUSTER).is_some_and(|meant| Some(meant) != own.as_ref());
         let deadline = Deadline::of(request.headers());
         let (asker, is_stream, under_way) = (Asker::of(&request), is_stream(request.uri().path()), under_way.clone());
-        let request = under_way.receive(asker.clone(), request).map(axum::body::Body::new);
+        let request = under_way.receive(asker.clone(), is_stream, request.map(Body::new)).map(axum::body::Body::new);
         async move {
             if is_foreign {
                 return meant_for_another(own);
@@ -329,8 +340,8 @@ struct EndingBody {
     body: Option<Body>,
     end: BoxFuture<'static, Status>,
     fresh: Option<Fresh>,
-    /// Among the calls that are passed on.
-    _place: Option<Share<Asker>>,
+    /// Among the calls that are passed on, and on their connections.
+    _place: Option<(Share<Asker>, Arc<Seat<Channel>>)>,
 }
 
 impl EndingBody {
@@ -340,8 +351,8 @@ impl EndingBody {
     }
 
     /// Takes a place until it has been read.
-    fn at(self, place: Share<Asker>) -> EndingBody {
-        EndingBody { _place: Some(place), ..self }
+    fn at(self, place: Share<Asker>, seat: Arc<Seat<Channel>>) -> EndingBody {
+        EndingBody { _place: Some((place, seat)), ..self }
     }
 
     fn end(&mut self, status: Status) -> Poll<Option<Result<http_body::Frame<bytes::Bytes>, Status>>> {

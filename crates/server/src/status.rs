@@ -252,10 +252,18 @@ pub fn unavailable(message: impl Into<String>) -> Status {
     to_be_repeated(Status::unavailable(message))
 }
 
-/// RESOURCE_EXHAUSTED, with a hint when to try again.
+/// RESOURCE_EXHAUSTED for a moment: nothing was done, and clients soon try again.
+pub fn crowded(message: String) -> Status {
+    exhausted_for(message, RETRY_AFTER_MS)
+}
+
 fn exhausted(reached: &Exhausted) -> Status {
-    let mut status = Status::resource_exhausted(reached.to_string());
-    let after = if reached.is_momentary() { RETRY_AFTER_MS } else { RETRY_EXHAUSTED_MS };
+    exhausted_for(reached.to_string(), if reached.is_momentary() { RETRY_AFTER_MS } else { RETRY_EXHAUSTED_MS })
+}
+
+/// RESOURCE_EXHAUSTED, with a hint when to try again.
+fn exhausted_for(message: String, after: &'static str) -> Status {
+    let mut status = Status::resource_exhausted(message);
     status.metadata_mut().insert(metadata::RETRY_AFTER_MS, tonic::metadata::MetadataValue::from_static(after));
     status
 }

@@ -8,15 +8,15 @@ use bytes::Bytes;
 use dwell_consensus::proposer::Party;
 use dwell_shares::{Share, Shares};
 use futures::FutureExt;
-use futures::future::BoxFuture;
 use http::{Request, Response};
 use http_body::Frame;
 use http_body_util::BodyExt;
-use prometheus::{IntCounter, PullingGauge, Registry};
+use prometheus::{IntCounter, IntCounterVec, Opts, PullingGauge, Registry};
 use tonic::Status;
 use tonic::body::Body;
 
 use crate::asker::Asker;
+use crate::status::{crowded, unavailable};
 
 /// What is no larger needs no share: the connections that it could come by are counted.
 const SMALL_BYTES: usize = 16 * 1024;
@@ -35,22 +35,34 @@ pub struct UnderWay {
     requests: Shares<Asker>,
     answers: Shares<Asker>,
     looks: Shares<Party>,
-    refused: IntCounter,
+    refused: IntCounterVec,
+    refused_requests: IntCounter,
+    refused_answers: IntCounter,
 }
 
 impl UnderWay {
     /// Room for so many bytes of requests, and as many of answers.
     pub fn new(bytes: usize, registry: &Registry) -> Result<UnderWay, prometheus::Error> {
-        let refused = IntCounter::new(
+        let refused = IntCounterVec::new(
+            Opts::new(
+                "dwell_shares_refused_total",
+                "Requests that were refused because their user had as much as is left for others.",
+            ),
+            &["of"],
+        )?;
+        let refused_answers = IntCounter::new(
             "dwell_answers_refused_total",
             "Answers that were dropped because too many others of their user wait to be read.",
         )?;
         registry.register(Box::new(refused.clone()))?;
+        registry.register(Box::new(refused_answers.clone()))?;
         let under_way = UnderWay {
             requests: Shares::new(bytes),
             answers: Shares::new(bytes),
             looks: Shares::new(LOOKS_MAX),
+            refused_requests: refused.with_label_values(&["requests"]),
             refused,
+            refused_answers,
         };
         for (name, help, shares) in [
             ("dwell_request_bytes_under_way", "Bytes of requests of which a part has come.", &under_way.requests),
@@ -60,6 +72,11 @@ impl UnderWay {
             registry.register(Box::new(PullingGauge::new(name, help, Box::new(move || shares.taken() as f64))?))?;
         }
         Ok(under_way)
+    }
+
+    /// Counts that somebody has no more of something that is shared out elsewhere.
+    pub fn count_refusal(&self, of: &str) {
+        self.refused.with_label_values(&[of]).inc();
     }
 
     /// Room for answers.
@@ -79,7 +96,7 @@ impl UnderWay {
 
     fn room(&self, asker: Asker, bytes: usize) -> Result<Share<Asker>, Status> {
         self.answers.take(asker, bytes).ok_or_else(|| {
-            self.refused.inc();
+            self.refused_answers.inc();
             Status::resource_exhausted(format!(
                 "the answer needs room for {bytes} bytes, and too many others wait to be read: a node keeps {} for all, and for \
                  nobody more than are left",
@@ -88,12 +105,22 @@ impl UnderWay {
         })
     }
 
-    /// Requests as they come. Whoever has as many bytes of them under way as are left for others waits with the next ones.
-    /// Its service finds who asks among the request's extensions.
-    pub fn receive<B>(&self, asker: Asker, mut request: Request<B>) -> Request<Received<B>> {
+    /// Requests as they come. Its service finds who asks among the request's extensions.
+    ///
+    /// Whoever has as many bytes of them under way as are left for others is refused the next ones. They cannot wait: unread, they would
+    /// fill the window of their connection, and those that they wait for would never come to their end.
+    pub fn receive(&self, asker: Asker, is_stream: bool, mut request: Request<Body>) -> Request<Received> {
         request.extensions_mut().insert(asker.clone());
-        let (messages, requests) = (Messages::default(), self.requests.clone());
-        request.map(|body| Received { body, messages, requests, asker, share: None, held_back: None })
+        let (requests, refused) = (self.requests.clone(), self.refused_requests.clone());
+        request.map(|body| Received {
+            body,
+            messages: Messages::default(),
+            requests,
+            refused,
+            asker,
+            is_stream,
+            share: None,
+        })
     }
 
     /// An answer, with the room that it takes until it is read. Those of a stream that is silent yet pass as they are.
@@ -115,52 +142,53 @@ impl UnderWay {
 }
 
 /// See [`UnderWay::receive`].
-pub struct Received<B> {
-    body: B,
+pub struct Received {
+    body: Body,
     messages: Messages,
     requests: Shares<Asker>,
+    refused: IntCounter,
     asker: Asker,
+    is_stream: bool,
     /// Of the message that has begun.
     share: Option<Share<Asker>>,
-    /// What has come of the next message, until there is room for all of it.
-    held_back: Option<(Frame<Bytes>, BoxFuture<'static, Share<Asker>>)>,
 }
 
-impl<B: http_body::Body<Data = Bytes> + Unpin> http_body::Body for Received<B> {
-    type Data = Bytes;
-    type Error = B::Error;
+impl Received {
+    fn refuse(&self, bytes: usize) -> Status {
+        self.refused.inc();
+        let told = format!(
+            "the request needs room for {bytes} bytes, and too many others have come in part: a node keeps {} for all, and for nobody \
+             more than are left",
+            self.requests.whole()
+        );
+        // What a stream has brought before may be stored or not, as when it breaks.
+        if self.is_stream { unavailable(told) } else { crowded(told) }
+    }
+}
 
-    fn poll_frame(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, B::Error>>> {
+impl http_body::Body for Received {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         let this = self.get_mut();
-        if this.held_back.is_none() {
-            let frame = match ready!(Pin::new(&mut this.body).poll_frame(context)) {
-                Some(Ok(frame)) => frame,
-                end => return Poll::Ready(end),
-            };
-            let begun = frame.data_ref().and_then(|data| this.messages.follow(data));
-            if begun.is_some() || this.messages.missing == 0 {
-                this.share = None;
-            }
-            // What is larger than all of it is refused by its length.
-            let Some(bytes) = begun.filter(|bytes| (SMALL_BYTES..=this.requests.whole()).contains(bytes)) else {
-                return Poll::Ready(Some(Ok(frame)));
-            };
-            // Not behind those that wait: a stream that is not read any more may be the first of them.
-            this.share = this.requests.take(this.asker.clone(), bytes);
-            if this.share.is_some() {
-                return Poll::Ready(Some(Ok(frame)));
-            }
-            let (requests, asker) = (this.requests.clone(), this.asker.clone());
-            this.held_back = Some((frame, async move { requests.wait_for(asker, bytes).await }.boxed()));
+        let frame = match ready!(Pin::new(&mut this.body).poll_frame(context)) {
+            Some(Ok(frame)) => frame,
+            end => return Poll::Ready(end),
+        };
+        let begun = frame.data_ref().and_then(|data| this.messages.follow(data));
+        if begun.is_some() || this.messages.missing == 0 {
+            this.share = None;
         }
-        if let Some((_, room)) = &mut this.held_back {
-            this.share = Some(ready!(room.poll_unpin(context)));
+        // What is larger than all of it is refused by its length.
+        if let Some(bytes) = begun.filter(|bytes| (SMALL_BYTES..=this.requests.whole()).contains(bytes)) {
+            this.share = Some(this.requests.take(this.asker.clone(), bytes).ok_or_else(|| this.refuse(bytes))?);
         }
-        Poll::Ready(this.held_back.take().map(|(frame, _)| Ok(frame)))
+        Poll::Ready(Some(Ok(frame)))
     }
 
     fn is_end_stream(&self) -> bool {
-        self.held_back.is_none() && self.body.is_end_stream()
+        self.body.is_end_stream()
     }
 
     fn size_hint(&self) -> http_body::SizeHint {
@@ -271,23 +299,21 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_request_that_does_not_end_keeps_its_users_next_ones_waiting_and_nobody_elses() {
+    async fn a_request_that_does_not_end_takes_its_users_room_and_nobody_elses() {
         const BYTES: usize = 60_000;
         let under_way = UnderWay::new(2 * BYTES, &Registry::new()).unwrap();
-        let begin = |name| {
-            let begun = Request::new(pieces(vec![message(BYTES)[..100].to_vec()]));
-            under_way.receive(asker(name), begun).into_body()
+        let begin = async |name, is_stream| {
+            let request = Request::new(Body::new(pieces(vec![message(BYTES)[..100].to_vec()])));
+            let mut begun = under_way.receive(asker(name), is_stream, request).into_body();
+            begun.frame().await.unwrap().map(|_| begun).map_err(|status| status.code())
         };
-        let mut first = begin("ada");
-        assert!(first.frame().now_or_never().is_some());
-        let mut second = begin("ada");
-        assert!(second.frame().now_or_never().is_none());
-        assert!(begin("bob").frame().now_or_never().is_some());
+        let first = begin("ada", false).await.unwrap();
+        assert_eq!(begin("ada", false).await.err(), Some(tonic::Code::ResourceExhausted));
+        assert_eq!(begin("ada", true).await.err(), Some(tonic::Code::Unavailable));
+        assert!(begin("bob", false).await.is_ok());
         drop(first);
-        assert!(second.frame().now_or_never().is_some());
-        let whole = Request::new(pieces(message(BYTES).chunks(10_000).map(<[u8]>::to_vec).collect()));
-        let whole = under_way.receive(asker("ada"), whole).into_body();
-        drop(second);
+        let whole = Request::new(Body::new(pieces(message(BYTES).chunks(10_000).map(<[u8]>::to_vec).collect())));
+        let whole = under_way.receive(asker("ada"), false, whole).into_body();
         assert_eq!(whole.collect().await.unwrap().to_bytes(), message(BYTES));
         assert_eq!(under_way.requests.taken(), 0);
     }

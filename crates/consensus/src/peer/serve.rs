@@ -14,13 +14,13 @@ use super::{Groups, PeerService};
 const PING_INTERVAL: Duration = Duration::from_secs(5);
 const PING_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What all calls of a connection may have sent unread, together. A follower passes on those of all its clients over one: with less, a
+/// What all calls of a connection may have sent unread, together. A follower passes on those of many clients over one: with less, a
 /// few that are not read, because their clients do not read what they are answered, would be in the way of the others.
 const CONNECTION_WINDOW_BYTES: u32 = 64 * STREAM_WINDOW_BYTES;
 
 /// Calls of one connection that were cancelled before this node has looked at them: with more, the connection ends. h2's own
 /// limit is 20, which a client meets that gives up on a few dozen calls at a time; so does a peer, which passes on the
-/// calls of all its clients over one connection. Each takes up some hundred bytes until it is looked at.
+/// calls of many clients over one connection. Each takes up some hundred bytes until it is looked at.
 pub const CANCELLED_CALLS_MAX: usize = 4096;
 
 /// Serves the node's peers, and `routes` besides: calls of clients that a peer passes on. Until `shutdown` is ready,

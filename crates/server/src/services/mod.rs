@@ -32,7 +32,7 @@ use dwell_consensus::clock::ClusterClock;
 use dwell_consensus::group::{Consistency, Group};
 use dwell_consensus::leadership::Tenure;
 use dwell_consensus::proposer::{Hurry, ProposeError};
-use dwell_machine::{Command, FORMAT_OF_BUDGETS, FORMAT_OF_OUTCOMES, FORMAT_OF_RUNS, Nack, Reply};
+use dwell_machine::{Command, FORMAT_OF_BUDGETS, FORMAT_OF_OUTCOMES, FORMAT_OF_RUNS, Nack, Refusal, Reply};
 use dwell_proto::metadata;
 use tonic::metadata::MetadataMap;
 use tonic::{Code, Status};
@@ -164,6 +164,10 @@ impl Services {
             () = tenure.ended() => Err(ProposeError::Unknown("the leadership ended meanwhile".into())),
             () = tokio::time::sleep(COMMIT_TIMEOUT) => Err(ProposeError::Unknown("no majority answered".into())),
         };
+        if let Ok(Reply::Refused(Refusal::ShareUsedUp { good, .. })) = &reply {
+            // Without what explains it to people.
+            self.under_way.count_refusal(good.split(',').next().unwrap_or(good));
+        }
         Ok(reply?)
     }
 

@@ -10,13 +10,15 @@ use dwell_proto::v1::consume_request::Request;
 use dwell_proto::v1::consume_response::Response;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
+use http_body_util::StreamBody;
 use tokio::io::AsyncReadExt as _;
 use tokio::net::TcpSocket;
 use tonic::Code;
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_client::HealthClient;
+use tower::ServiceExt as _;
 
-use crate::cluster::{channel_from, client_of_a_follower, connect, follower, leader, message, start};
+use crate::cluster::{channel_from, client_of_a_follower, connect, follower, message, start};
 
 /// Nothing here takes longer, unless it hangs.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -54,6 +56,28 @@ async fn clients_that_read_nothing_hold_up_nobody_who_calls_the_same_follower() 
     };
     tokio::time::timeout(PATIENCE, is_leased).await.expect("others are answered");
     drop((unread, cluster));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn requests_without_room_are_refused_and_stand_in_nobodys_way() {
+    const CALLS: usize = 20;
+    // Then there is room for four of the largest, and for two of one user.
+    let (_cluster, addresses) = start(|config| dwell_server::Config { memory_watermark_bytes: 256 << 20, ..config });
+    let beginning = bytes::Bytes::from([&[0][..], &(30_u32 << 20).to_be_bytes(), &vec![0; 1 << 20]].concat());
+    let mut client = connect(follower(&addresses, None).await);
+    let unfinished = |_| {
+        let frames = futures::stream::iter([Ok::<_, tonic::Status>(http_body::Frame::data(beginning.clone()))]);
+        let body = tonic::body::Body::new(StreamBody::new(frames.chain(futures::stream::pending())));
+        let request = http::Request::post("/dwell.v1.Messages/Publish").header("content-type", "application/grpc");
+        client.channel.clone().oneshot(request.body(body).unwrap())
+    };
+    let mut calls: FuturesUnordered<_> = (0..CALLS).map(unfinished).collect();
+    for _ in 2..CALLS {
+        let answer = tokio::time::timeout(PATIENCE, calls.next()).await.expect("it is answered").unwrap().unwrap();
+        let status = tonic::Status::from_header_map(answer.headers()).unwrap();
+        assert_eq!(status.code(), Code::ResourceExhausted, "{status}");
+    }
+    client.declare("jobs", v1::QueueSettings::default()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -144,16 +168,15 @@ async fn who_publishes_does_not_wait_behind_all_that_another_one_has_sent() {
     const REQUESTS: u64 = 200;
     const MESSAGES: u64 = 1000;
     let (_cluster, addresses) = start(|config| config);
-    // Without users, it is the leader that tells addresses apart.
-    let leader = leader(&addresses, None).await;
-    let mut client = connect(leader);
+    let address = follower(&addresses, None).await;
+    let mut client = connect(address);
     client.declare("jobs", v1::QueueSettings::default()).await;
     let requests = (1..=REQUESTS).map(|request_id| {
         let messages = vec![message("jobs", ""); MESSAGES as usize];
         v1::PublishStreamRequest { request_id, publish: Some(v1::PublishRequest { messages, ..Default::default() }) }
     });
     let requests = futures::stream::iter(requests.collect::<Vec<_>>());
-    let mut flood = v1::messages_client::MessagesClient::new(channel_from(loopback(2), leader));
+    let mut flood = v1::messages_client::MessagesClient::new(channel_from(loopback(2), address));
     let mut confirms = flood.publish_stream(requests).await.unwrap().into_inner();
     confirms.message().await.unwrap();
     tokio::spawn(confirms.count());
