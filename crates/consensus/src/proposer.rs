@@ -13,8 +13,9 @@ mod turns;
 use std::collections::VecDeque;
 
 use dwell_machine::{Batch, Command, DetachAll, FORMAT_OF_RUNS, Reply};
-use futures::StreamExt;
-use futures::stream::FuturesOrdered;
+use futures::future::BoxFuture;
+use futures::stream::{FuturesOrdered, FuturesUnordered};
+use futures::{FutureExt, StreamExt};
 use openraft::impls::ProgressResponder;
 use openraft::raft::ClientWriteResult;
 use prometheus::{Histogram, HistogramOpts, IntGauge, Registry, exponential_buckets};
@@ -69,6 +70,7 @@ impl Proposer {
             announcements: announcements.clone(),
             metrics,
             batches,
+            resting: FuturesUnordered::new(),
             introduced: None,
             introducing: false,
         };
@@ -127,6 +129,8 @@ struct Worker {
     announcements: Announcements,
     metrics: Metrics,
     batches: Batches,
+    /// Turns that end when their party has rested, with their costs.
+    resting: FuturesUnordered<BoxFuture<'static, (Turn, Option<usize>)>>,
     /// The leadership whose first entry was committed: it began with [`DetachAll`].
     introduced: Option<LeaderId>,
     /// Such an entry is under way. It may be refused, as a new leader does until a majority has answered it, and
@@ -158,6 +162,7 @@ impl Worker {
                         self.answer(entry.callers, replies);
                     }
                 }
+                Some((turn, cost)) = self.resting.next(), if !self.resting.is_empty() => self.batches.turns.end(turn, cost),
                 batch = self.batches.next(), if may_propose => {
                     let Some(batch) = batch else { return };
                     self.metrics.waiting.set(self.batches.waiting() as i64);
@@ -172,9 +177,12 @@ impl Worker {
 
     /// Turns end here, and not with their callers: who gives a call up has had its work done all the same.
     fn answer(&mut self, callers: Vec<Caller>, replies: Result<Replies, ProposeError>) {
-        let mut answer = |(sender, turn): Caller, reply, cost| {
+        let mut answer = |(sender, turn): Caller, reply, cost: Option<usize>| {
             if let Some(turn) = turn {
-                self.batches.turns.end(turn, cost);
+                match cost.and_then(|cost| self.batches.turns.rest_after(&turn, cost)) {
+                    Some(rest) => self.resting.push(tokio::time::sleep(rest).map(move |()| (turn, cost)).boxed()),
+                    None => self.batches.turns.end(turn, cost),
+                }
             }
             // Whoever does not wait any more has no use for the reply.
             let _ = sender.send(reply);

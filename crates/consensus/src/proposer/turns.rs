@@ -5,6 +5,8 @@
 //!
 //! What an exchange makes of a message is known when it is applied, and not before: one copy, or a thousand. So each such message
 //! counts for the most that those of its party have cost lately, and a party has only some milliseconds of such work under way.
+//!
+//! All wait while such work is applied. So a party rests after it, if others are there: it has half of the time at most.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -24,6 +26,10 @@ const CHEAPEST: usize = UNDER_WAY_FULL.div_ceil(64);
 const WEIGHT_PER_LOOK: usize = 20;
 /// After so long a message that was dear counts half.
 const HALF_LIFE: Duration = Duration::from_secs(10);
+/// From so many looks on, a command is followed by a rest.
+const DEAR: usize = UNDER_WAY_FULL / 2;
+/// What took longer has waited for a disk, or for a majority.
+const REST_MAX: Duration = Duration::from_millis(500);
 /// Beyond so many parties, those are forgotten that do nothing.
 const REMEMBERED_MAX: usize = 10_000;
 
@@ -41,6 +47,9 @@ pub(super) struct Turn {
     work: Work,
     /// What it counts for until then.
     looks: usize,
+    begun: Instant,
+    /// How many commands of other parties had gone by then.
+    others_gone: u64,
 }
 
 #[derive(Clone, Copy)]
@@ -59,6 +68,8 @@ pub(super) struct Turns {
     ready: BTreeSet<(u64, Party)>,
     /// What the party had had whose turn it was last. Who comes begins there: nobody saves turns up.
     served: u64,
+    /// How many commands have gone.
+    gone: u64,
     waiting: usize,
     looks_under_way: usize,
 }
@@ -68,6 +79,8 @@ struct Lane {
     waiting: VecDeque<Queued>,
     /// The weight of what it has had.
     served: u64,
+    /// How many of its commands have gone.
+    gone: u64,
     looks_under_way: usize,
     /// What a routed message has cost, in looks, and when.
     dearest: Option<(usize, Instant)>,
@@ -115,17 +128,28 @@ impl Turns {
             };
             lane.looks_under_way += looks;
             self.looks_under_way += looks;
-            Turn { party, work, looks }
+            Turn { party, work, looks, begun: Instant::now(), others_gone: self.gone - lane.gone }
         });
         lane.served += pending.weight as u64;
         if lane.waiting.is_empty() {
             // A lane outlives its flood.
             lane.waiting.shrink_to(4);
         }
+        lane.gone += 1;
+        self.gone += 1;
         self.served = served;
         self.waiting -= 1;
         self.line_up(party);
         Some((pending, turn))
+    }
+
+    /// How long to wait before a turn is ended whose command has cost so many looks: as long as it took, if it was dear and others
+    /// came meanwhile.
+    pub fn rest_after(&self, turn: &Turn, cost: usize) -> Option<Duration> {
+        let lane = self.lanes.get(&turn.party)?;
+        let has_company = self.gone - lane.gone > turn.others_gone || self.waiting > lane.waiting.len();
+        let is_dear = cost >= DEAR || matches!(turn.work, Work::Step);
+        (has_company && is_dear).then(|| turn.begun.elapsed().min(REST_MAX))
     }
 
     /// With what the command has cost, in looks, if it was applied.
@@ -248,6 +272,19 @@ mod tests {
         assert_eq!(turns.round(Some(0)), 1);
         turns.end(first.unwrap(), None);
         assert_eq!((turns.among_next(1, &step), turns.round(None), turns.waiting()), (1, 1, 0));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_party_rests_after_dear_work_unless_it_is_alone() {
+        let (mut turns, took) = (Turns::default(), Duration::from_millis(20));
+        turns.hand_over("eve", 2, &publish("wide", 1));
+        let turn = turns.pop().unwrap().1.unwrap();
+        tokio::time::advance(took).await;
+        assert_eq!(turns.rest_after(&turn, LOOKS_MAX), None);
+        turns.hand_over("ann", 1, &publish("", 1));
+        assert_eq!(turns.rest_after(&turn, LOOKS_MAX), Some(took));
+        assert_eq!(turns.round(None), 1);
+        assert_eq!([turns.rest_after(&turn, LOOKS_MAX), turns.rest_after(&turn, 100)], [Some(took), None]);
     }
 
     #[test]
