@@ -4,9 +4,12 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
-use dwell_client::{Client, ClientOptions, Error, Permission, PublishMessage, QueueSettings};
+use dwell_client::{
+    Client, ClientOptions, Consistency, Error, ExchangeSettings, Permission, PublishMessage, QueueSettings,
+    ScheduleDefinition,
+};
 use dwell_tests::certificates::{Authority, environment};
-use dwell_tests::environment::{READY_TIMEOUT, TestCluster, now_ms};
+use dwell_tests::environment::{READY_TIMEOUT, TestCluster, binary, now_ms, until};
 use dwell_tests::history::Recorder;
 use dwell_tests::workload::{Consumption, Production, wait_until_drained};
 use rcgen::{PublicKeyData as _, SigningKey as _};
@@ -143,6 +146,79 @@ async fn a_cluster_that_has_messages_gets_tls_and_users_by_a_restart_of_all_and_
     let received = admin.receive("jobs", 1, DEADLINE).await.unwrap().into_iter().next().unwrap();
     assert_eq!(received.message.body, "kept");
     received.ack().await.unwrap();
+}
+
+/// The administrator, and a user who may do anything with queues.
+async fn admin_and_shop(cluster: &TestCluster) -> (Client, Client) {
+    let (admin, shop) = (client(cluster, "admin", PASSWORD), client(cluster, "shop", PASSWORD));
+    known(&admin).await;
+    let permission = Permission { configure: ".*".into(), write: ".*".into(), read: ".*".into(), recall: None };
+    admin.add_user("shop", Some(PASSWORD.into()), false, permission, None).await.unwrap();
+    known(&shop).await;
+    (admin, shop)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn what_a_removed_user_has_declared_is_purged_and_nothing_else() {
+    let (cluster, _secret) = start().await;
+    let (admin, shop) = admin_and_shop(&cluster).await;
+    for (user, name) in [(&admin, "kept"), (&shop, "left")] {
+        user.declare_queue(name, QueueSettings::default()).await.unwrap();
+        user.declare_exchange(name, ExchangeSettings::fanout()).await.unwrap();
+        let schedule = ScheduleDefinition::every(DEADLINE).message(PublishMessage::new(name, "tick"));
+        user.declare_schedule(name, schedule).await.unwrap();
+    }
+    admin.remove_user("shop").await.unwrap();
+    let mut purge = tokio::process::Command::new(binary().unwrap());
+    purge.args(["user", "remove", "shop", "--purge", "--user", "admin"]);
+    purge.env("DWELL_SERVER", cluster.client_addresses().join(",")).env("DWELL_PASSWORD", PASSWORD);
+    let said = purge.output().await.unwrap();
+    assert!(said.status.success(), "{said:?}");
+    for (name, count) in [("kept", 1), ("left", 0)] {
+        assert_eq!(admin.list_queues(name).await.unwrap().len(), count, "{name}");
+        assert_eq!(admin.list_exchanges(name).await.unwrap().len(), count, "{name}");
+        assert_eq!(admin.list_schedules(name).await.unwrap().len(), count, "{name}");
+    }
+    assert!(!purge.output().await.unwrap().status.success(), "a name of which nothing is known may be mistyped");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_schedule_fires_no_longer_than_its_user_may_write_and_not_for_another_of_his_name() {
+    let (cluster, _secret) = start().await;
+    let (admin, shop) = admin_and_shop(&cluster).await;
+    for name in ["mine", "taken"] {
+        let schedule = ScheduleDefinition::every(DEADLINE).message(PublishMessage::new(name, "tick"));
+        shop.declare_schedule(name, schedule).await.unwrap();
+    }
+    let paused =
+        async || admin.list_schedules("").await.unwrap().iter().map(|schedule| schedule.paused).collect::<Vec<_>>();
+    let less = Permission { configure: ".*".into(), write: "mine".into(), ..Permission::default() };
+    admin.set_permission("shop", less.clone()).await.unwrap();
+    assert_eq!(paused().await, [false, true]);
+    assert!(matches!(shop.resume_schedule("taken").await, Err(Error::PermissionDenied(_))));
+    assert!(matches!(admin.trigger_schedule("taken").await, Err(Error::PermissionDenied(_))));
+
+    admin.remove_user("shop").await.unwrap();
+    admin.add_user("shop", None, false, less, None).await.unwrap();
+    assert_eq!(paused().await, [true, true]);
+    admin.resume_schedule("mine").await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_hears_no_leader_lets_only_administrators_read() {
+    let (cluster, _secret) = start().await;
+    admin_and_shop(&cluster).await;
+    let read = async |user| {
+        let options = ClientOptions::default().login(user, PASSWORD).retry_deadline(Duration::from_secs(1));
+        let client = Client::connect_with([cluster.nodes()[0].client_address()], options).unwrap();
+        client.with_consistency(Consistency::Stale).list_queues("").await.map_err(|error| error.to_string())
+    };
+    until("the user reads", async || read("shop").await.is_ok()).await;
+    for node in &cluster.nodes()[1..] {
+        node.kill().await.unwrap();
+    }
+    until("he is refused", async || read("shop").await.is_err_and(|error| error.contains("only administrators"))).await;
+    until("the administrator reads", async || read("admin").await.is_ok()).await;
 }
 
 /// The issuer of tokens: its public keys as a JWKS, and tokens signed with its key.

@@ -2,8 +2,9 @@
 
 use std::path::PathBuf;
 
+use anyhow::Context as _;
 use clap::{Args, Subcommand, ValueEnum};
-use dwell_client::{Permission, Proofs, User, UserRemoved};
+use dwell_client::{Client, Error, Permission, Proofs, User, UserRemoved};
 use serde_json::{Value, json};
 
 use crate::arguments::{GlobalArguments, Output};
@@ -42,6 +43,10 @@ enum UserCommand {
     Remove {
         /// Its name
         name: String,
+        /// Delete what it declared as well: schedules, exchanges, and queues with their messages. Needs the permission to configure
+        /// those. Also for a user that was removed before
+        #[arg(long)]
+        purge: bool,
     },
     /// Give a user another password, and end its streams
     SetPassword {
@@ -115,7 +120,8 @@ pub async fn run(global: &GlobalArguments, arguments: UserArguments) -> anyhow::
             output::say(global.output, format!("user {name}: made"), json!({ "user": name, "created": true }))
         }
         UserCommand::List => print_list(global.output, &client.list_users().await?),
-        UserCommand::Remove { name } => {
+        UserCommand::Remove { name, purge: true } => purge(&client, &name, global.output).await,
+        UserCommand::Remove { name, purge: false } => {
             let UserRemoved { queues, exchanges, schedules } = client.remove_user(&name).await?;
             let value = json!({
                 "user": name, "removed": true, "queues": queues, "exchanges": exchanges, "schedules": schedules
@@ -124,7 +130,7 @@ pub async fn run(global: &GlobalArguments, arguments: UserArguments) -> anyhow::
                 (0, 0, 0) => String::new(),
                 _ => format!(
                     "; {queues} queues, {exchanges} exchanges and {schedules} schedules that it declared are left, and the \
-                     schedules do not fire until somebody else declares them"
+                     schedules do not fire until somebody else declares them; --purge deletes them"
                 ),
             };
             output::say(global.output, format!("user {name}: removed{left}"), value)
@@ -143,6 +149,44 @@ pub async fn run(global: &GlobalArguments, arguments: UserArguments) -> anyhow::
             output::say(global.output, format!("user {name}: has another password"), value)
         }
     }
+}
+
+/// Removes a user, first, so that it declares nothing more; and then what is its.
+async fn purge(client: &Client, name: &str, format: Output) -> anyhow::Result<()> {
+    let unknown = match client.remove_user(name).await {
+        Ok(_) => None,
+        Err(error @ Error::NotFound(_)) => Some(error),
+        Err(error) => return Err(error.into()),
+    };
+    let [queues, exchanges, schedules] = delete_declared(client, name).await.with_context(|| {
+        format!("user {name} is removed, but not all that it declared: the same command goes on with it")
+    })?;
+    if let Some(error) = unknown.filter(|_| queues + exchanges + schedules == 0) {
+        return Err(error.into());
+    }
+    let text = format!("user {name}: removed, with {queues} queues, {exchanges} exchanges and {schedules} schedules");
+    let purged = json!({ "queues": queues, "exchanges": exchanges, "schedules": schedules });
+    output::say(format, text, json!({ "user": name, "removed": true, "purged": purged }))
+}
+
+/// How many queues, exchanges and schedules they were.
+async fn delete_declared(client: &Client, owner: &str) -> Result<[usize; 3], Error> {
+    // Some go by themselves, with their last binding or consumer.
+    let count = |deleted| match deleted {
+        Ok(()) | Err(Error::NotFound(_)) => Ok(1),
+        Err(error) => Err(error),
+    };
+    let [mut queues, mut exchanges, mut schedules] = [0; 3];
+    for schedule in client.list_schedules("").await?.into_iter().filter(|schedule| schedule.owner == owner) {
+        schedules += count(client.delete_schedule(schedule.name).await)?;
+    }
+    for exchange in client.list_exchanges("").await?.into_iter().filter(|exchange| exchange.owner == owner) {
+        exchanges += count(client.delete_exchange(exchange.name, false).await)?;
+    }
+    for queue in client.list_queues("").await?.into_iter().filter(|queue| queue.owner == owner) {
+        queues += count(client.delete_queue(queue.name, false, false).await.map(drop))?;
+    }
+    Ok([queues, exchanges, schedules])
 }
 
 /// Prints users, and what they may do.

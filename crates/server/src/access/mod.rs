@@ -22,6 +22,7 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime};
 
 use dwell_consensus::group::Group;
+use dwell_proto::metadata;
 use dwell_transport::{CertificateName, Remote};
 use http::HeaderMap;
 use http::header::AUTHORIZATION;
@@ -37,7 +38,7 @@ pub use self::password::{PasswordError, RabbitMqHash, Secret, hash};
 pub use self::token::{KeysError, TokenSettings, Tokens};
 
 use self::directory::{Directory, User};
-use self::needs::shown;
+use self::needs::{Need, shown};
 use self::password::{Passwords, Proof};
 use self::refusals::Refusals;
 use crate::asker::{Asker, address_of};
@@ -84,6 +85,11 @@ impl Access {
             tokio::spawn(reload_keys(Arc::downgrade(&guard)));
         }
         Access(Some(guard))
+    }
+
+    /// True if there is such a user and he may write there, or if nobody is told apart.
+    pub fn may_write(&self, user: &str, name: &str) -> bool {
+        self.0.as_ref().is_none_or(|guard| guard.directory.find(user).is_some_and(|user| user.may(&Need::Write(name))))
     }
 
     /// Takes in at once what has just been applied here, so that who changed it sees it.
@@ -145,7 +151,20 @@ impl Guard {
             Err(_) => "not_decided",
         };
         self.metrics.authentications.with_label_values(&[label]).inc();
-        outcome
+        let identified = outcome?;
+        self.check_current(headers, &identified.user).await?;
+        Ok(identified)
+    }
+
+    /// A node that hears no leader does not know who was removed, and answers stale reads by itself. Administrators need those just then.
+    async fn check_current(&self, headers: &HeaderMap, user: &User) -> Result<(), Status> {
+        let is_stale = headers.get(metadata::CONSISTENCY).is_some_and(|value| value == metadata::CONSISTENCY_STALE);
+        if is_stale && !user.record.administrator && !self.group.hears_leader().await {
+            return Err(crate::status::unavailable(
+                "this node hears no leader: only administrators may read what it has",
+            ));
+        }
+        Ok(())
     }
 
     /// What a call says itself counts before the certificate of its connection, which may be that of a proxy.

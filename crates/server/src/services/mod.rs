@@ -15,6 +15,7 @@ mod queues;
 mod receive;
 mod revise;
 mod scaler;
+mod schedule_rights;
 mod schedules;
 mod settings;
 mod time;

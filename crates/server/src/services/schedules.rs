@@ -74,6 +74,7 @@ impl v1::schedules_server::Schedules for Services {
     ) -> Result<Response<v1::ResumeScheduleResponse>, Status> {
         let request = request.into_inner();
         check(&request.namespace, &request.schedule)?;
+        self.check_may_fire(&request.schedule).await?;
         self.done(control(request.schedule, ScheduleControl::Resume)).await?;
         Ok(Response::new(v1::ResumeScheduleResponse {}))
     }
@@ -85,6 +86,7 @@ impl v1::schedules_server::Schedules for Services {
     ) -> Result<Response<v1::TriggerScheduleResponse>, Status> {
         let request = request.into_inner();
         check(&request.namespace, &request.schedule)?;
+        self.check_may_fire(&request.schedule).await?;
         match self.propose(control(request.schedule, ScheduleControl::Trigger)).await? {
             Reply::Triggered { firing } => {
                 Ok(Response::new(v1::TriggerScheduleResponse { firing: Some(firing_of(firing)) }))

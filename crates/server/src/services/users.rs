@@ -14,6 +14,8 @@ impl v1::users_server::Users for Services {
     #[tracing::instrument(skip_all, fields(user = %request.get_ref().user))]
     async fn add_user(&self, request: Request<v1::AddUserRequest>) -> Result<Response<v1::AddUserResponse>, Status> {
         let (put, secret) = validate::add_user(request.into_inner()).map_err(RequestError::from)?;
+        // What an earlier user of this name has left is not to fire again.
+        self.pause_forbidden(&put.user).await?;
         self.put_user(put, secret).await?;
         Ok(Response::new(v1::AddUserResponse {}))
     }
@@ -51,7 +53,9 @@ impl v1::users_server::Users for Services {
         request: Request<v1::SetPermissionRequest>,
     ) -> Result<Response<v1::SetPermissionResponse>, Status> {
         let put = validate::set_permission(request.into_inner()).map_err(RequestError::from)?;
+        let user = put.user.clone();
         self.put_user(put, None).await?;
+        self.pause_forbidden(&user).await?;
         Ok(Response::new(v1::SetPermissionResponse {}))
     }
 
