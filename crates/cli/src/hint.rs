@@ -20,7 +20,8 @@ pub fn next_step(error: &anyhow::Error) -> Option<&'static str> {
              --overflow)."
         }
         Error::Unavailable { .. } => {
-            "Is a node running there? `dwell dev` starts a cluster on this machine; --server or DWELL_SERVER says \
+            "Is a node running there? It takes clients at one port (7600, unless configured otherwise), and not at that of metrics \
+             and health. `dwell dev` starts a cluster on this machine; --server or DWELL_SERVER says \
              where to look; `dwell cluster status` asks every node."
         }
         Error::Timeout { .. } => {

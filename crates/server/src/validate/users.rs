@@ -111,14 +111,17 @@ fn permission(permission: Option<v1::Permission>) -> Checked<Permission> {
     let patterns =
         [("configure", Some(&configure)), ("write", Some(&write)), ("read", Some(&read)), ("recall", recall.as_ref())];
     for (field, pattern) in patterns.into_iter().filter_map(|(field, pattern)| Some((field, pattern?))) {
-        under("permission", compile(pattern).map(drop).or_else(|error| invalid(field, error.to_string())))?;
         under("permission", not_of_a_shell(field, pattern))?;
+        under("permission", compile(pattern).map(drop).or_else(|error| invalid(field, error.to_string())))?;
     }
     Ok(Permission { configure, write, read, recall })
 }
 
 /// Refuses what a shell would read otherwise: `orders-*` matches `orders`, `orders-` and `orders--`, and not what is meant, most likely.
 fn not_of_a_shell(field: &str, pattern: &str) -> Checked<()> {
+    if pattern.starts_with('*') {
+        return invalid(field, format!("is `{pattern}`, which is no regular expression: write `.{pattern}`"));
+    }
     let characters: Vec<char> = pattern.chars().collect();
     let repeats_one = |at: usize| {
         let is_literal = characters[at].is_alphanumeric() || "-_/@: ".contains(characters[at]);
@@ -126,12 +129,13 @@ fn not_of_a_shell(field: &str, pattern: &str) -> Checked<()> {
     };
     let Some(at) = (0..characters.len().saturating_sub(1)).find(|at| repeats_one(*at)) else { return Ok(()) };
     let before: String = characters[..at].iter().collect();
+    let after: String = characters[at + 2..].iter().collect();
     let repeated = characters[at];
     invalid(
         field,
         format!(
-            "is `{pattern}`, where `*` repeats the `{repeated}` before it: write `{before}{repeated}.*` for all names that begin \
-             so, or `{before}({repeated})*` if you mean the repetition"
+            "is `{pattern}`, where `*` repeats the `{repeated}` before it: write `{before}{repeated}.*{after}` for anything in that \
+             place, or `{before}({repeated})*{after}` if you mean the repetition"
         ),
     )
 }
@@ -176,6 +180,11 @@ mod tests {
         let check = |pattern: &str| not_of_a_shell("write", pattern).map_err(|error| error.problem);
         let problem = check("orders-*").unwrap_err();
         assert!(problem.contains("`orders-.*`") && problem.contains("`orders(-)*`"), "{problem}");
+        assert!(
+            check("orders-*-eu").unwrap_err().contains("`orders-.*-eu`"),
+            "what is offered permits no more than was meant"
+        );
+        assert!(check("*").unwrap_err().contains("`.*`"));
         assert!(check("a|b*").is_err() && check("x*y").is_err());
         for meant in ["", ".*", "orders-.*", "(a|b)*", "[a-z]*", r"team-\d*", "orders", "a.*b"] {
             assert_eq!(check(meant), Ok(()), "{meant}");

@@ -24,7 +24,9 @@ pub async fn run(global: &GlobalArguments, arguments: SalvageArguments) -> anyho
     let (file, overrides) = node.into_overrides();
     let config = Config::load(file.as_deref(), overrides).context("nothing was changed")?;
     let directory = config.data_dir.display().to_string();
-    let remains = salvage::look(&config).await.with_context(|| format!("nothing was changed in {directory}"))?;
+    let remains = salvage::look(&config)
+        .await
+        .with_context(|| format!("nothing was changed in {directory}, whose node must be stopped"))?;
     let (last_index, last_term) = (remains.last_index(), remains.last_term());
     let (committed_index, term) = (remains.committed_index, remains.term);
     let members: Vec<u64> = remains.members.keys().copied().collect();
