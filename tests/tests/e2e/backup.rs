@@ -507,3 +507,21 @@ async fn a_backup_of_a_cluster_whose_time_was_400_days_ahead_is_cured_by_setting
     // Machine time is known to half a round trip.
     assert!(now_ms() + 50 >= due_ms, "{} ms early", due_ms - now_ms());
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backup_that_was_signed_with_another_key_is_not_restored() {
+    let directory = TempDir::with_prefix("dwell-backup-").unwrap();
+    let [to, data, right, wrong] =
+        ["backup", "data", "right", "wrong"].map(|name| directory.path().join(name).display().to_string());
+    std::fs::write(&right, "r".repeat(32)).unwrap();
+    std::fs::write(&wrong, "w".repeat(32)).unwrap();
+    let cluster = TestCluster::start_nodes(1, &[]).await.unwrap();
+    let client = Client::connect(cluster.client_addresses()).unwrap();
+    client.declare_queue(KEPT, QueueSettings::default()).await.unwrap();
+    backup(&["create", "--to", &to, "--key-file", &right, "--server", &cluster.client_addresses()[0]]).await.unwrap();
+    for command in [&["verify", &to][..], &["restore", &to, "--data-dir", &data]] {
+        let refused = backup(&[command, &["--key-file", &wrong]].concat()).await.unwrap_err();
+        assert!(refused.contains("signed with another key") && !Path::new(&data).exists(), "{refused}");
+        backup(&[command, &["--key-file", &right]].concat()).await.unwrap();
+    }
+}

@@ -1,5 +1,7 @@
 //! `dwell backup`: keeps all that a cluster has stored in a folder, and begins a new cluster with it.
 
+mod signature;
+
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
@@ -11,6 +13,7 @@ use dwell_storage::backup::{Backup, BackupDescription, BackupMember, BackupWrite
 use serde_json::{Value, json};
 use tokio::task::block_in_place;
 
+use self::signature::Key;
 use crate::arguments::{GlobalArguments, NodeArguments, Output};
 use crate::output;
 use crate::times::show_ms;
@@ -19,6 +22,10 @@ use crate::times::show_ms;
 pub struct BackupArguments {
     #[command(subcommand)]
     command: BackupCommand,
+    /// A file with a secret of 32 bytes or more: `create` signs the backup with it; `verify` and `restore` refuse one that is not
+    /// signed with it, or was changed since
+    #[arg(long, global = true, value_name = "FILE")]
+    key_file: Option<PathBuf>,
 }
 
 #[derive(Debug, Subcommand)]
@@ -54,16 +61,25 @@ struct RestoreArguments {
 }
 
 pub async fn run(global: &GlobalArguments, arguments: BackupArguments) -> anyhow::Result<()> {
+    let key = arguments.key_file.as_deref().map(Key::read).transpose()?;
+    let check_signed = |directory: &Path| key.as_ref().map_or(Ok(()), |key| key.verify(directory));
     match arguments.command {
         BackupCommand::Create { to, node } => {
             let backup = create(global, &to, node).await.with_context(|| format!("no backup in {}", to.display()))?;
+            if let Some(key) = &key {
+                key.sign(&to).with_context(|| format!("the backup in {} is not signed", to.display()))?;
+            }
             show(global, &to, &backup, "written", None)
         }
         BackupCommand::Verify { directory } => {
+            check_signed(&directory)?;
             let backup = backup::verify(&directory).with_context(|| format!("{} is not whole", directory.display()))?;
             show(global, &directory, &backup, "whole", None)
         }
-        BackupCommand::Restore(arguments) => restore(global, arguments),
+        BackupCommand::Restore(arguments) => {
+            check_signed(&arguments.directory).context("nothing is restored")?;
+            restore(global, arguments)
+        }
     }
 }
 

@@ -1,0 +1,106 @@
+//! Proof that a backup is as its maker left it. Checksums find damage, but whoever changes a file can compute them anew.
+//!
+//! The file `SIGNATURE` holds an HMAC-SHA256 (RFC 2104) of a list: `BACKUP` and then the files of `snapshot/` in the order of their names,
+//! each by its path within the backup, a zero byte, and the SHA-256 of what it holds.
+
+use std::fs::{self, File};
+use std::io::{self, Read as _, Write as _};
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, anyhow, ensure};
+use ring::{digest, hmac};
+
+const SIGNATURE: &str = "SIGNATURE";
+const KEY_BYTES_MIN: usize = 32;
+/// Keeps these signatures apart from whatever else the key is used for, and from those of later versions.
+const PURPOSE: &[u8] = b"dwell backup 1\0";
+
+/// The operator's secret.
+pub(super) struct Key(hmac::Key);
+
+impl Key {
+    /// What a file holds, without white space at its end.
+    pub fn read(file: &Path) -> anyhow::Result<Key> {
+        let secret = fs::read(file).with_context(|| format!("--key-file {}", file.display()))?;
+        let secret = secret.trim_ascii_end();
+        ensure!(
+            secret.len() >= KEY_BYTES_MIN,
+            "--key-file must hold {KEY_BYTES_MIN} bytes at least, not {}",
+            secret.len()
+        );
+        Ok(Key(hmac::Key::new(hmac::HMAC_SHA256, secret)))
+    }
+
+    /// Signs a backup that is complete.
+    pub fn sign(&self, backup: &Path) -> anyhow::Result<()> {
+        let signature = hmac::sign(&self.0, &list(backup)?);
+        let mut file = File::create_new(backup.join(SIGNATURE))?;
+        file.write_all(signature.as_ref())?;
+        file.sync_all()?;
+        Ok(File::open(backup)?.sync_all()?)
+    }
+
+    /// Reads all of a backup, and fails unless it was signed as it is, with this key.
+    pub fn verify(&self, backup: &Path) -> anyhow::Result<()> {
+        let signature =
+            fs::read(backup.join(SIGNATURE)).with_context(|| format!("{} has no {SIGNATURE}", backup.display()))?;
+        hmac::verify(&self.0, &list(backup)?, &signature).map_err(|_| {
+            anyhow!("{} was changed since it was signed, or was signed with another key", backup.display())
+        })
+    }
+}
+
+fn list(backup: &Path) -> anyhow::Result<Vec<u8>> {
+    let mut paths = vec![PathBuf::from("BACKUP")];
+    for entry in fs::read_dir(backup.join("snapshot")).context("snapshot")? {
+        paths.push(Path::new("snapshot").join(entry?.file_name()));
+    }
+    paths.sort();
+    let mut list = PURPOSE.to_vec();
+    for path in paths {
+        let digest = digest_of(&backup.join(&path)).with_context(|| path.display().to_string())?;
+        list.extend([path.as_os_str().as_encoded_bytes(), &[0], digest.as_ref()].concat());
+    }
+    Ok(list)
+}
+
+fn digest_of(path: &Path) -> io::Result<digest::Digest> {
+    let (mut file, mut digest, mut buffer) =
+        (File::open(path)?, digest::Context::new(&digest::SHA256), vec![0; 1 << 20]);
+    loop {
+        match file.read(&mut buffer)? {
+            0 => return Ok(digest.finish()),
+            bytes => digest.update(&buffer[..bytes]),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_change_of_a_signed_backup_is_noticed() {
+        let changes: [fn(&Path) -> io::Result<()>; 6] = [
+            |backup| fs::write(backup.join("BACKUP"), "other"),
+            |backup| fs::write(backup.join("snapshot/1.sst"), "other"),
+            |backup| fs::write(backup.join("snapshot/2.sst"), ""),
+            |backup| fs::rename(backup.join("snapshot/1.sst"), backup.join("snapshot/2.sst")),
+            |backup| fs::remove_file(backup.join("snapshot/1.sst")),
+            |backup| fs::remove_file(backup.join(SIGNATURE)),
+        ];
+        let key = Key(hmac::Key::new(hmac::HMAC_SHA256, b"a key"));
+        for (number, change) in changes.into_iter().enumerate() {
+            let directory = tempfile::tempdir().unwrap();
+            let backup = directory.path();
+            fs::create_dir(backup.join("snapshot")).unwrap();
+            for name in ["BACKUP", "snapshot/1.sst"] {
+                fs::write(backup.join(name), "first").unwrap();
+            }
+            key.sign(backup).unwrap();
+            key.verify(backup).unwrap();
+            change(backup).unwrap();
+            assert!(key.verify(backup).is_err(), "change {number}");
+        }
+    }
+}
