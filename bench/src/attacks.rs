@@ -8,12 +8,16 @@ mod caller;
 mod kinds;
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
 use clap::{Args, ValueEnum as _};
 use dwell_client::{Client, ClientOptions, Permission, QueueSettings};
 use dwell_local_cluster::{LocalCluster, LocalClusterOptions};
+use dwell_tests::certificates::{Authority, environment};
+use dwell_transport::{Tcp, Tls, Transport};
+use tokio::runtime::{Builder, Handle};
 
 use self::bystander::{Bystander, Waits};
 use self::kinds::Kind;
@@ -22,6 +26,8 @@ const PASSWORD: &str = "a password of everybody";
 /// What each node is told that it may take.
 const MEMORY_WATERMARK_BYTES: u64 = 1 << 30;
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
+/// A first login is slow, and the nodes write what was prepared: that would make any attack look harmless.
+const WARM_UP: Duration = Duration::from_secs(2);
 /// How long the publishes are looked at, before the attack and during it.
 const CALM: Duration = Duration::from_secs(4);
 const TROUBLED: Duration = Duration::from_secs(8);
@@ -47,36 +53,45 @@ struct Scene {
     follower: String,
     /// Has everything that begins with `eve-`, and nothing else.
     eve: Client,
-    ann: Client,
+    /// Has not connected yet.
+    newcomer: Client,
+    transport: Arc<dyn Transport>,
 }
 
 /// Attacks, and prints a line of a table for each.
 pub async fn run(arguments: &AttackArguments, dwell: &Path) -> anyhow::Result<()> {
     println!(
-        "| attack | build | confirms before, p99 | meanwhile, p99 | longest | failed | others receive | memory | nodes |"
+        "| attack | build | confirms before, p99 | meanwhile, p99 | longest | failed | a newcomer receives | memory | nodes |"
     );
     println!("|---|---|---|---|---|---|---|---|---|");
     let kinds = if arguments.only.is_empty() { Kind::value_variants() } else { &arguments.only };
     let builds = arguments.before.iter().map(|before| ("before", before.as_path())).chain([("now", dwell)]);
+    // The bystander is to wait for the nodes, and not for the attack's tasks.
+    let apart = Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
     for kind in kinds {
         for (label, binary) in builds.clone() {
-            let line = attack(*kind, binary, arguments.times).await;
+            let line = attack(*kind, binary, arguments.times, apart.handle()).await;
             let line = line.unwrap_or_else(|error| format!("it failed: {error:#}"));
             println!("| {kind} x{} | {label} | {line} |", arguments.times);
         }
     }
+    apart.shutdown_background();
     Ok(())
 }
 
-async fn attack(kind: Kind, binary: &Path, times: usize) -> anyhow::Result<String> {
+async fn attack(kind: Kind, binary: &Path, times: usize, apart: &Handle) -> anyhow::Result<String> {
     let directory = tempfile::tempdir()?;
-    let scene = Scene::set(binary, directory.path()).await?;
-    let bystander = Bystander::connect(&scene.follower, "ann", PASSWORD).await?;
+    let scene = Scene::set(binary, directory.path(), kind == Kind::Handshakes).await?;
+    let bystander =
+        apart.spawn(Bystander::connect(scene.follower.clone(), scene.transport.clone(), "ann", PASSWORD)).await??;
+    let publish = |period| apart.spawn(bystander.clone().publish(period));
     kind.prepare(&scene).await.context("the attack was not prepared")?;
-    let before = bystander.publish(CALM).await;
+    publish(WARM_UP).await?;
+    let before = publish(CALM).await?;
     let harm = kind.begin(&scene, times).await?;
-    let meanwhile = bystander.publish(TROUBLED).await;
-    let received = tokio::time::timeout(Duration::from_secs(2), scene.ann.receive("ann-jobs", 1, Duration::ZERO)).await;
+    let meanwhile = publish(TROUBLED).await?;
+    let received =
+        tokio::time::timeout(Duration::from_secs(2), scene.newcomer.receive("ann-jobs", 1, Duration::ZERO)).await;
     drop(harm);
     let Waits { p99, longest, failed, .. } = meanwhile;
     let standing = scene.cluster.nodes().iter().filter(|node| node.is_running()).count();
@@ -89,17 +104,26 @@ async fn attack(kind: Kind, binary: &Path, times: usize) -> anyhow::Result<Strin
 }
 
 impl Scene {
-    async fn set(binary: &Path, directory: &Path) -> anyhow::Result<Scene> {
+    async fn set(binary: &Path, directory: &Path, has_tls: bool) -> anyhow::Result<Scene> {
         let file = directory.join("password");
         std::fs::write(&file, PASSWORD)?;
-        let options = LocalClusterOptions::new(binary, 3, directory.join("cluster"))
+        let mut options = LocalClusterOptions::new(binary, 3, directory.join("cluster"))
             .with_environment("DWELL_MEMORY_WATERMARK_BYTES", MEMORY_WATERMARK_BYTES.to_string())
             .with_environment("DWELL_AUTHENTICATION", "true")
             .with_environment("DWELL_INITIAL_PASSWORD_FILE", &file);
+        let mut of_clients = ClientOptions::default();
+        let mut transport: Arc<dyn Transport> = Arc::new(Tcp::default());
+        if has_tls {
+            let authority = Authority::new()?;
+            let files = authority.sign(&[&authority], 2090, directory)?;
+            for (name, value) in environment(&files, &["CLIENT", "PEER"]) {
+                options = options.with_environment(name, value);
+            }
+            (of_clients, transport) = (of_clients.tls(files.clone())?, Arc::new(Tls::open(files)?));
+        }
         let cluster = LocalCluster::start(options).await?;
-        let client = |user: &str| {
-            Client::connect_with(cluster.client_addresses(), ClientOptions::default().login(user, PASSWORD))
-        };
+        let client =
+            |user: &str| Client::connect_with(cluster.client_addresses(), of_clients.clone().login(user, PASSWORD));
         let admin = client("admin")?;
         known(&admin).await?;
         for user in ["eve", "ann"] {
@@ -114,7 +138,8 @@ impl Scene {
         let leader = ann.leader_status().await?.node_id;
         let follower = cluster.nodes().iter().find(|node| node.id() != leader).context("there is no follower")?;
         let follower = follower.client_address();
-        Ok(Scene { cluster, follower, eve, ann })
+        let newcomer = client("ann")?;
+        Ok(Scene { cluster, follower, eve, newcomer, transport })
     }
 
     /// The most that a node has had, in bytes.

@@ -1,9 +1,11 @@
 //! A user who does his work, and notices when others do not let him.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use dwell_proto::v1::messages_client::MessagesClient;
 use dwell_proto::v1::{Message, PublishMessage, PublishRequest};
+use dwell_transport::{Transport, connect};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tonic::metadata::{Ascii, MetadataValue};
@@ -17,6 +19,7 @@ const PACE: Duration = Duration::from_millis(2);
 const PATIENCE: Duration = Duration::from_secs(10);
 
 /// Publishes by way of one node, over one connection.
+#[derive(Clone)]
 pub struct Bystander {
     client: MessagesClient<Channel>,
     login: MetadataValue<Ascii>,
@@ -32,13 +35,18 @@ pub struct Waits {
 }
 
 impl Bystander {
-    pub async fn connect(address: &str, user: &str, password: &str) -> anyhow::Result<Bystander> {
-        let channel = Endpoint::from_shared(format!("http://{address}"))?.connect().await?;
+    pub async fn connect(
+        address: String,
+        transport: Arc<dyn Transport>,
+        user: &str,
+        password: &str,
+    ) -> anyhow::Result<Bystander> {
+        let channel = connect(&Endpoint::from_shared(format!("http://{address}"))?, &transport).await?;
         Ok(Bystander { client: MessagesClient::new(channel), login: login(user, password).parse()? })
     }
 
     /// Publishes for so long, and waits for the last confirm.
-    pub async fn publish(&self, period: Duration) -> Waits {
+    pub async fn publish(self, period: Duration) -> Waits {
         let (begun, mut under_way) = (Instant::now(), JoinSet::new());
         let mut pace = tokio::time::interval(PACE);
         while begun.elapsed() < period {

@@ -9,6 +9,7 @@ use dwell_proto::v1;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use http_body_util::BodyExt as _;
 use prost::Message;
+use tokio::io::AsyncReadExt as _;
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::task::JoinSet;
 
@@ -20,6 +21,8 @@ const MIB: usize = 1024 * 1024;
 const WIDTH: usize = 1000;
 /// What is refused at once is not asked for again at once: the processors are the nodes', too.
 const REPEAT_INTERVAL_MIN: Duration = Duration::from_millis(20);
+/// Between two guesses of a password, or two tries to connect.
+const KNOCK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// What is done to the others.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -40,7 +43,11 @@ pub enum Kind {
     FanOut,
     /// Connections to the ports for clients and for HTTP on which nothing is said
     Silence,
-    /// Wrong passwords
+    /// Connections to the ports for clients and for peers on which TLS never begins, made anew when they are closed
+    Handshakes,
+    /// Streams of publishes at a follower whose confirms are not read
+    UnreadConfirms,
+    /// Wrong passwords, 160 a second
     Passwords,
     /// Calls for a thousand large messages each, whose answers nobody reads
     LargeReceives,
@@ -158,11 +165,34 @@ impl Kind {
                 let ports = scene.cluster.nodes().iter().flat_map(|node| [node.client_address(), node.http_address()]);
                 ports.cycle().take(1100 * times).for_each(|address| keep(&mut harm, silent(address)));
             }
+            Kind::Handshakes => {
+                let ports = scene.cluster.nodes().iter().flat_map(|node| [node.client_address(), node.peer_address()]);
+                ports.cycle().take(600 * times).for_each(|address| keep(&mut harm, stay_silent(address)));
+            }
+            Kind::UnreadConfirms => {
+                // Each is refused, and the leader reads no more once some thousand of its answers wait.
+                let publish = v1::PublishRequest { namespace: "x".repeat(200), ..Default::default() };
+                let request = v1::PublishStreamRequest { request_id: 1, publish: Some(publish) };
+                let requests = bytes::Bytes::from(framed(&request).repeat(40_000));
+                for _ in 0..10 * times {
+                    let (eve, requests) =
+                        (Caller::connect(&scene.follower, Some(login("eve", PASSWORD))).await?, requests.clone());
+                    keep(&mut harm, async move {
+                        (eve.send("/dwell.v1.Messages/PublishStream", requests, true).await, eve)
+                    });
+                }
+            }
             Kind::Passwords => {
                 for number in 0..40 * times {
                     let guesser =
                         Caller::connect(&scene.follower, Some(login(&format!("user-{number}"), "a guess"))).await?;
-                    repeat(&mut harm, &guesser, 1, "/dwell.v1.Queues/ListQueues", &v1::ListQueuesRequest::default());
+                    repeat(
+                        &mut harm,
+                        &guesser,
+                        (1, KNOCK_INTERVAL),
+                        "/dwell.v1.Queues/ListQueues",
+                        &v1::ListQueuesRequest::default(),
+                    );
                 }
             }
             Kind::LargeReceives => {
@@ -190,7 +220,13 @@ impl Kind {
                 let selection =
                     v1::Selection { queue: "eve-jobs".to_owned(), filter: Some(filter), ..Default::default() };
                 let request = v1::RecallMatchingRequest { selection: Some(selection), ..Default::default() };
-                repeat(&mut harm, &eve, 64 * times, "/dwell.v1.Inventory/RecallMatching", &request);
+                repeat(
+                    &mut harm,
+                    &eve,
+                    (64 * times, REPEAT_INTERVAL_MIN),
+                    "/dwell.v1.Inventory/RecallMatching",
+                    &request,
+                );
             }
             Kind::Credit => {
                 for _ in 0..10 * times {
@@ -214,11 +250,17 @@ async fn fill(scene: &Scene, times: usize, messages: Vec<PublishMessage>) -> any
 /// So many publishes at a time, again and again.
 fn publish_on(harm: &mut JoinSet<()>, caller: &Caller, at_once: usize, messages: Vec<v1::PublishMessage>) {
     let request = v1::PublishRequest { messages, ..Default::default() };
-    repeat(harm, caller, at_once, "/dwell.v1.Messages/Publish", &request);
+    repeat(harm, caller, (at_once, REPEAT_INTERVAL_MIN), "/dwell.v1.Messages/Publish", &request);
 }
 
-/// So many calls at a time, again and again.
-fn repeat(harm: &mut JoinSet<()>, caller: &Caller, at_once: usize, method: &'static str, request: &impl Message) {
+/// So many calls at a time, again and again, and each no more often than once in the interval.
+fn repeat(
+    harm: &mut JoinSet<()>,
+    caller: &Caller,
+    (at_once, interval): (usize, Duration),
+    method: &'static str,
+    request: &impl Message,
+) {
     let request = framed(request);
     for _ in 0..at_once {
         let (caller, request) = (caller.clone(), request.clone());
@@ -226,7 +268,7 @@ fn repeat(harm: &mut JoinSet<()>, caller: &Caller, at_once: usize, method: &'sta
             loop {
                 let call =
                     async { caller.send(method, request.clone(), false).await.ok()?.into_body().collect().await.ok() };
-                tokio::join!(call, tokio::time::sleep(REPEAT_INTERVAL_MIN));
+                tokio::join!(call, tokio::time::sleep(interval));
             }
         });
     }
@@ -262,6 +304,16 @@ async fn silent(address: String) -> anyhow::Result<TcpStream> {
     let socket = TcpSocket::new_v4()?;
     socket.bind((SOURCE, 0).into())?;
     Ok(socket.connect(address.parse()?).await?)
+}
+
+/// The same, and another one whenever it is closed.
+async fn stay_silent(address: String) {
+    loop {
+        if let Ok(mut connection) = silent(address.clone()).await {
+            let _ = connection.read_to_end(&mut Vec::new()).await;
+        }
+        tokio::time::sleep(KNOCK_INTERVAL).await;
+    }
 }
 
 /// A stream of so many consumers, which is not read.
