@@ -13,6 +13,9 @@ use serde::{Deserialize, Serialize};
 
 pub use self::recorder::{Invocation, Recorder};
 
+/// The queue whose consumer is always there: by its messages the broker's own lateness is told.
+pub const PUNCTUAL: &str = "punctual";
+
 /// Why a history cannot be written or read.
 #[derive(Debug, thiserror::Error)]
 pub enum HistoryError {

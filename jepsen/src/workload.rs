@@ -2,11 +2,14 @@
 //! drawn from a seed, with every call and its answer in the history.
 
 mod actor;
+pub mod backlog;
 mod consuming;
 mod finishing;
 mod parked;
 mod producing;
+mod punctual;
 mod topology;
+pub mod unsent;
 
 use std::time::Duration;
 
@@ -27,7 +30,7 @@ pub struct Workload {
     pub seed: u64,
     /// For how long [`Workload::run`] begins new calls.
     pub duration: Duration,
-    /// Processes that publish and revise. As many again consume by streams, and as many by single calls.
+    /// Processes that publish and revise. As many again consume by streams, and as many by single calls; one more measures lateness.
     pub processes: u32,
     /// Calls a second of those that publish and revise, all together.
     pub rate: f64,
@@ -64,12 +67,13 @@ impl Workload {
             return;
         }
         let interval = Duration::from_secs_f64(f64::from(self.processes.max(1)) / self.rate.max(0.001));
-        for (process, client) in (0..self.processes * 3).zip(clients.iter().cycle()) {
+        for (process, client) in (0..=self.processes * 3).zip(clients.iter().cycle()) {
             let actor = self.actor(process, client.clone(), recorder);
-            match process / self.processes {
+            match process / self.processes.max(1) {
                 0 => tasks.spawn(producing::run(actor, interval, end)),
                 1 => tasks.spawn(consuming::run_streams(actor, end)),
-                _ => tasks.spawn(consuming::run_calls(actor, end)),
+                2 => tasks.spawn(consuming::run_calls(actor, end)),
+                _ => tasks.spawn(punctual::run(actor, end)),
             };
         }
         // A panic of one ends the run: the history would miss what it did.

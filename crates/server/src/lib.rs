@@ -35,3 +35,4 @@ pub use dwell_machine::build_edition;
 pub use config::{Config, ConfigError, ConfigOverrides, Effective, Member, MemberError, Problem, example};
 pub use http::{ENROLMENT_PATH, ENROLMENT_STARTED};
 pub use node::{Environment, Node, ServerError, run};
+pub use watermarks::{Figures, Meter};

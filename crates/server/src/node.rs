@@ -55,7 +55,7 @@ use crate::tls::TlsPorts;
 use crate::traces::{ExportError, Traces};
 use crate::under_way::UnderWay;
 use crate::validate::Limits;
-use crate::watermarks::{Watermarks, disk_bytes};
+use crate::watermarks::{Meter, Watermarks, disk_bytes};
 
 /// Unread data of one call that a client may send, and of all calls of one connection.
 const STREAM_WINDOW_BYTES: u32 = 2 * 1024 * 1024;
@@ -236,9 +236,7 @@ async fn run_here(config: Config) -> Result<(), ServerError> {
     node.registry.register(Box::new(ProcessCollector::new()?))?;
     node.registry.register(Box::new(doors.clone()))?;
     metrics::register_build(&node.registry)?;
-    let Services { watermarks, announcer, .. } = node.services.clone();
-    tokio::spawn(watermarks.clone().keep_room(data_directory.clone(), group.clone()));
-    tokio::spawn(watermarks.watch(data_directory, group.node_id, announcer, group.announcements.clone()));
+    node.keep_watermarks(Meter::of_system(data_directory));
     let routes = http::router(http::Node {
         group: group.clone(),
         registry: node.registry.clone(),
@@ -365,6 +363,13 @@ impl Node {
     /// The group that the node takes part in.
     pub fn group(&self) -> &Group {
         &self.services.group
+    }
+
+    /// From now on refuses publishes while memory or disk is short by this meter, and gives back what it can of the disk.
+    pub fn keep_watermarks(&self, meter: Meter) {
+        let Services { watermarks, announcer, group, .. } = self.services.clone();
+        tokio::spawn(watermarks.clone().keep_room(meter.clone(), self.config.data_dir.clone(), group.clone()));
+        tokio::spawn(watermarks.watch(meter, group.node_id, announcer, group.announcements.clone()));
     }
 
     /// Serves clients and peers, until something fails, or the node is told to stop and its clients' calls have ended.

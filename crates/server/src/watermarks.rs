@@ -8,7 +8,6 @@ mod figures;
 mod metrics;
 mod room;
 
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -20,7 +19,7 @@ use dwell_shares::{Share, Shares};
 use parking_lot::Mutex;
 use prometheus::Registry;
 
-pub use self::figures::{disk_bytes, memory_available_bytes};
+pub use self::figures::{Figures, Meter, disk_bytes, memory_available_bytes};
 use self::metrics::WatermarkMetrics;
 pub use self::room::DiskSpace;
 
@@ -155,24 +154,20 @@ impl Watermarks {
     }
 
     /// Looks at memory and disk again and again, announces what it finds, and takes what other members announce.
-    pub async fn watch(self, data_directory: PathBuf, own_id: NodeId, announcer: Announcer, members: Announcements) {
+    pub async fn watch(self, meter: Meter, own_id: NodeId, announcer: Announcer, members: Announcements) {
         let mut own: Option<Exhausted> = None;
         loop {
-            let directory = data_directory.clone();
-            // A disk that hangs must not hold up the node.
-            let read = tokio::task::spawn_blocking(move || figures::read(&directory)).await;
-            if let Ok(figures) = read {
-                self.inner.metrics.set(&figures);
-                let now = own_reached(&figures, &self.inner.limits, own.as_ref());
-                if now.as_ref().map(std::mem::discriminant) != own.as_ref().map(std::mem::discriminant) {
-                    match &now {
-                        Some(reached) => tracing::warn!(%reached, "watermark reached"),
-                        None => tracing::info!("no watermark is reached any more"),
-                    }
+            let figures = meter.read().await;
+            self.inner.metrics.set(&figures);
+            let now = own_reached(&figures, &self.inner.limits, own.as_ref());
+            if now.as_ref().map(std::mem::discriminant) != own.as_ref().map(std::mem::discriminant) {
+                match &now {
+                    Some(reached) => tracing::warn!(%reached, "watermark reached"),
+                    None => tracing::info!("no watermark is reached any more"),
                 }
-                announcer.set_exhausted(now.as_ref().map(ToString::to_string));
-                own = now;
             }
+            announcer.set_exhausted(now.as_ref().map(ToString::to_string));
+            own = now;
             let member = || {
                 let (node_id, reason) = members.exhausted_besides(own_id)?;
                 Some(Exhausted::Member { node_id, reason })
@@ -201,7 +196,7 @@ impl Inner {
 
 /// What this node's own figures reach. What was reached before ends a little later than it began, lest publishes be
 /// admitted and refused in turn.
-fn own_reached(figures: &figures::Figures, limits: &WatermarkLimits, before: Option<&Exhausted>) -> Option<Exhausted> {
+fn own_reached(figures: &Figures, limits: &WatermarkLimits, before: Option<&Exhausted>) -> Option<Exhausted> {
     let WatermarkLimits { memory_bytes, disk_free_bytes, .. } = *limits;
     let memory_limit = match before {
         Some(Exhausted::Memory { .. }) => memory_bytes - memory_bytes / 20,

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Serialize;
 
 use crate::facts::{Ending, Facts};
-use crate::history::{Answer, Deed, Event, Function, History, Kind, Value};
+use crate::history::{Answer, Deed, Event, Function, History, Kind, PUNCTUAL, Value};
 
 const NANOSECONDS_MS: f64 = 1e6;
 /// From here on, the time between two confirmed writes is an outage.
@@ -42,6 +42,8 @@ pub struct Summary {
     pub outages: Vec<Outage>,
     /// How long publishes waited for their confirm, of those that did for a quarter of a second or more; by the faults meanwhile.
     pub pauses_ms: BTreeMap<String, Distribution>,
+    /// From due, reckoned from the confirm, until a consumer who is always there was shown the message; by the faults meanwhile.
+    pub punctuality_ms: BTreeMap<String, Distribution>,
     /// After each healing, when the next write was confirmed.
     pub recoveries: Vec<Recovery>,
 }
@@ -116,7 +118,8 @@ impl Summary {
         summary.count_copies(facts);
         let deeds: Vec<&Event> = history.events.iter().filter(|event| matches!(event.value, Value::Deed(_))).collect();
         summary.measure_gaps(&deeds, facts);
-        summary.measure_pauses(&deeds, facts);
+        summary.pauses_ms = by_faults(&deeds, pauses(facts));
+        summary.punctuality_ms = by_faults(&deeds, waits(facts));
         summary
     }
 
@@ -144,21 +147,6 @@ impl Summary {
             }
         }
         self.lateness_ms = Distribution::of(lateness);
-    }
-
-    fn measure_pauses(&mut self, deeds: &[&Event], facts: &Facts<'_>) {
-        let mut pauses: BTreeMap<String, Vec<f64>> = BTreeMap::new();
-        // Those that were given up have waited, too.
-        for call in
-            facts.calls.iter().filter(|call| call.call.function() == Function::Publish && call.ended_ns != u64::MAX)
-        {
-            let took_ns = call.ended_ns.saturating_sub(call.invoked_ns);
-            if took_ns >= PAUSE_NS {
-                let faults = faults_within(deeds, call.invoked_ns, call.ended_ns).join(", ");
-                pauses.entry(faults).or_default().push(took_ns as f64 / NANOSECONDS_MS);
-            }
-        }
-        self.pauses_ms = pauses.into_iter().map(|(faults, values)| (faults, Distribution::of(values))).collect();
     }
 
     fn measure_gaps(&mut self, deeds: &[&Event], facts: &Facts<'_>) {
@@ -192,6 +180,32 @@ impl Summary {
             });
         }
     }
+}
+
+/// From when to when publishes waited long. Those that were given up have waited, too.
+fn pauses(facts: &Facts<'_>) -> impl Iterator<Item = (u64, u64)> {
+    let ended =
+        facts.calls.iter().filter(|call| call.call.function() == Function::Publish && call.ended_ns != u64::MAX);
+    ended.map(|call| (call.invoked_ns, call.ended_ns)).filter(|(from_ns, to_ns)| from_ns + PAUSE_NS <= *to_ns)
+}
+
+/// When the messages of [`PUNCTUAL`] were due, and when they came. Not those that were left for the end of the run.
+fn waits(facts: &Facts<'_>) -> impl Iterator<Item = (u64, u64)> {
+    facts.copies.iter().filter(|(name, _)| name.0 == PUNCTUAL).filter_map(|(_, copy)| {
+        let due_ns = copy.confirmed_ns? + facts.publication(copy)?.publication.delay_ms? * NANOSECONDS_MS as u64;
+        let first = copy.leases.values().min_by_key(|lease| lease.received_ns)?;
+        first.consumer.map(|_| (due_ns.min(first.received_ns), first.received_ns))
+    })
+}
+
+/// How long spans were, by the faults within them.
+fn by_faults(deeds: &[&Event], spans: impl Iterator<Item = (u64, u64)>) -> BTreeMap<String, Distribution> {
+    let mut lengths: BTreeMap<String, Vec<f64>> = BTreeMap::new();
+    for (from_ns, to_ns) in spans {
+        let faults = faults_within(deeds, from_ns, to_ns).join(", ");
+        lengths.entry(faults).or_default().push((to_ns - from_ns) as f64 / NANOSECONDS_MS);
+    }
+    lengths.into_iter().map(|(faults, values)| (faults, Distribution::of(values))).collect()
 }
 
 fn duplicates(history: &History) -> u64 {

@@ -39,9 +39,13 @@ fn write_text(report: &Report, out: &mut String) -> std::fmt::Result {
     writeln!(out, "due to leased, ms    p50 {p50}, p90 {p90}, p99 {p99}, max {max} of {count}")?;
     writeln!(out, "published again      {} found stored already", summary.duplicates)?;
     writeln!(out, "longest write gap    {:.0} ms", summary.longest_gap_ms)?;
-    for (faults, Distribution { count, p50, p90, max, .. }) in &summary.pauses_ms {
-        let faults = if faults.is_empty() { "no fault" } else { faults };
-        writeln!(out, "publishes paused, ms p50 {p50:.0}, p90 {p90:.0}, max {max:.0} of {count}: {faults}")?;
+    for (title, by_faults) in
+        [("publishes paused, ms", &summary.pauses_ms), ("due to shown, ms", &summary.punctuality_ms)]
+    {
+        for (faults, Distribution { count, p50, p99, max, .. }) in by_faults {
+            let faults = if faults.is_empty() { "no fault" } else { faults };
+            writeln!(out, "{title:<20} p50 {p50:.0}, p99 {p99:.0}, max {max:.0} of {count}: {faults}")?;
+        }
     }
     for outage in &summary.outages {
         let (from, to) = (outage.from_ns as f64 / 1e9, outage.to_ns as f64 / 1e9);

@@ -16,7 +16,7 @@ use crate::history::{
 /// By it, messages are recalled together.
 pub(super) const BATCH_HEADER: &str = "batch";
 /// The client gives up before it.
-const PATIENCE: Duration = Duration::from_secs(40);
+pub(super) const PATIENCE: Duration = Duration::from_secs(40);
 
 /// A process of the workload.
 #[derive(Debug)]

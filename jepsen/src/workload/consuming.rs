@@ -35,34 +35,42 @@ pub(super) async fn run_streams(mut actor: Actor, end: Instant) {
 
 async fn consume(actor: &mut Actor, queue: &str, consumer_id: &str, end: Instant, handling: &mut JoinSet<()>) {
     let session_timeout_ms = actor.random.random_range(500..=2000);
-    let options = ConsumeOptions::default()
-        .consumer_id(consumer_id)
-        .credit(actor.random.random_range(1..=30))
-        .session_timeout(Duration::from_millis(session_timeout_ms));
-    let (name, consumer) = (queue.to_owned(), consumer_id.to_owned());
-    let call = Call::OpenConsumer { queue: name.clone(), consumer: consumer.clone(), session_timeout_ms };
-    let client = actor.client.clone();
-    let opening = client.consume(queue, options);
-    let Some(mut stream) = actor.perform(call, OPEN_PATIENCE, opening, |_| Answer::Done).await else {
-        // Not as fast as possible while nothing answers.
-        return sleep(Duration::from_millis(50)).await;
-    };
+    let options = ConsumeOptions::default().credit(actor.random.random_range(1..=30));
+    let Some(mut stream) = open(actor, queue, consumer_id, session_timeout_ms, options).await else { return };
     let until = end.min(Instant::now() + actor.milliseconds(300, 4000));
     while Instant::now() < until {
-        let Some(delivery) = take(actor, &name, consumer_id, &mut stream, until).await else { break };
+        let Some(delivery) = take(actor, queue, consumer_id, &mut stream, until).await else { break };
         if let Some(delivery) = delivery {
             handle(actor, delivery, handling).await;
         }
     }
     // The others leave their leases to the session timeout.
     if !actor.one_in(3) {
-        let call = Call::CloseConsumer { queue: name, consumer };
+        let call = Call::CloseConsumer { queue: queue.into(), consumer: consumer_id.into() };
         actor.perform(call, OPEN_PATIENCE, stream.close(), |()| Answer::Done).await;
     }
 }
 
+/// A consumer, if a node answers in time.
+pub(super) async fn open(
+    actor: &Actor,
+    queue: &str,
+    consumer_id: &str,
+    session_timeout_ms: u64,
+    options: ConsumeOptions,
+) -> Option<Consumer> {
+    let options = options.consumer_id(consumer_id).session_timeout(Duration::from_millis(session_timeout_ms));
+    let call = Call::OpenConsumer { queue: queue.into(), consumer: consumer_id.into(), session_timeout_ms };
+    let opened = actor.perform(call, OPEN_PATIENCE, actor.client.consume(queue, options), |_| Answer::Done).await;
+    if opened.is_none() {
+        // Not as fast as possible while nothing answers.
+        sleep(Duration::from_millis(50)).await;
+    }
+    opened
+}
+
 /// The next delivery; none within the time; none if the stream has ended.
-async fn take(
+pub(super) async fn take(
     actor: &Actor,
     queue: &str,
     consumer_id: &str,

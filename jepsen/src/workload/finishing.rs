@@ -34,7 +34,7 @@ pub(super) async fn run(
     }
     let deadline = Instant::now() + workload.quiescence_timeout;
     // Behind those of the run.
-    let first = workload.processes * 3;
+    let first = workload.processes * 3 + 1;
     let actors = (first..).zip(clients.iter().cycle());
     let mut actors = actors.map(|(process, client)| workload.actor(process, client.clone(), recorder));
     let Some(mut actor) = actors.next() else { return false };

@@ -8,7 +8,7 @@ use dwell_client::{
 
 use super::Workload;
 use super::actor::body;
-use crate::history::{Answer, Call, ExchangeFacts, QueueFacts, Recorder, ScheduleFacts, Topology};
+use crate::history::{Answer, Call, ExchangeFacts, PUNCTUAL, QueueFacts, Recorder, ScheduleFacts, Topology};
 
 /// Everything of all kinds.
 pub(super) const WORK: &str = "work";
@@ -55,6 +55,7 @@ pub(super) fn queues() -> Vec<QueueFacts> {
         queue(INCOMING, 1500),
         queue(OUTGOING, 2000),
         queue(FIRED, 2000),
+        queue(PUNCTUAL, 2000),
         queue(PRIORITIES, 5000),
         QueueFacts { dead_letters: None, kept: true, ..queue(GRAVE, 30_000) },
     ];

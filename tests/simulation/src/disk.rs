@@ -247,11 +247,12 @@ impl GroupLogs for SimulatedLogs {
     }
 
     fn used_bytes(&self) -> u64 {
-        0
+        let view = self.shared.view.lock();
+        view.current.values().flat_map(|log| log.entries.values()).map(|entry| entry.payload().len() as u64).sum()
     }
 
     fn idle_bytes(&self) -> u64 {
-        0
+        1 << 20
     }
 
     fn extent(&self, group: u64) -> Result<Extent, LogError> {

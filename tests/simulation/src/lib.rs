@@ -8,6 +8,7 @@
 pub mod changes;
 pub mod clock;
 pub mod disk;
+pub mod epilogue;
 pub mod faults;
 pub mod network;
 pub mod node;

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use anyhow::Context as _;
 use clap::Parser;
 use dwell_allocator as _;
+use dwell_simulation::epilogue::Epilogue;
 use dwell_simulation::trial::{Outcome, Sabotage, Trial};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
@@ -31,6 +32,10 @@ struct Arguments {
     /// Break something on purpose, to see it noticed
     #[arg(long)]
     sabotage: Option<Sabotage>,
+
+    /// End with this fault, whatever the seed says
+    #[arg(long)]
+    epilogue: Option<Epilogue>,
 
     /// Write the history here, as EDN and as JSON lines
     #[arg(long, value_name = "DIRECTORY")]
@@ -99,7 +104,12 @@ fn run(arguments: &Arguments) -> anyhow::Result<Outcome> {
     if directory.exists() {
         fs::remove_dir_all(&directory)?;
     }
-    let trial = Trial { seed: arguments.seed, faults: !arguments.without_faults, sabotage: arguments.sabotage };
+    let trial = Trial {
+        seed: arguments.seed,
+        faults: !arguments.without_faults,
+        sabotage: arguments.sabotage,
+        epilogue: arguments.epilogue,
+    };
     let outcome = trial.run(&directory);
     fs::remove_dir_all(&directory)?;
     outcome

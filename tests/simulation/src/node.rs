@@ -7,8 +7,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use dwell_client::{Client, ClientOptions};
 use dwell_consensus::group::Group;
-use dwell_server::{Config, Environment, Member, Node};
+use dwell_server::{Config, Environment, Figures, Member, Meter, Node};
 use parking_lot::Mutex;
 
 use crate::clock::SimulatedClock;
@@ -16,7 +17,7 @@ use crate::disk::Disk;
 use crate::network::SimulatedNetwork;
 
 /// Port for clients, on every node's own address.
-pub const CLIENT_PORT: u16 = 7600;
+const CLIENT_PORT: u16 = 7600;
 const PEER_PORT: u16 = 7601;
 
 /// Small, so that snapshots are made, the log is purged, and followers that were away need a snapshot.
@@ -24,6 +25,9 @@ const SNAPSHOT_LOG_ENTRIES: u64 = 150;
 const SNAPSHOT_LOG_ENTRIES_KEPT: u64 = 30;
 /// So much that the database never writes anything by itself, at a moment that no seed decides: only snapshots do.
 const STATE_MEMORY_BYTES: usize = 256 << 20;
+/// The room for the log, and what of it is to stay free. The state does not count: when it is compacted no seed decides.
+const DISK_BYTES: u64 = 32 << 20;
+const DISK_FREE_BYTES: u64 = 8 << 20;
 
 /// A node of the simulated cluster; cheap to clone.
 #[derive(Clone)]
@@ -61,6 +65,11 @@ pub fn member(id: u64) -> Member {
     }
 }
 
+/// A client of these nodes.
+pub fn connect(ids: &[u64], options: ClientOptions) -> Result<Client, dwell_client::Error> {
+    Client::connect_with(ids.iter().map(|id| member(*id).client_address), options.transport(SimulatedNetwork))
+}
+
 impl SimulatedNode {
     /// Node `id`, with its state below `directory`. Of the first `count` the cluster is made; others wait to be added.
     pub fn new(id: u64, count: u64, directory: &Path, seed: u64) -> SimulatedNode {
@@ -93,16 +102,22 @@ impl SimulatedNode {
     /// to start it again then.
     pub async fn run(self) {
         self.process.ended.store(false, Ordering::Relaxed);
+        let logs = self.disk.open();
         let environment = Environment {
             clock: self.clock.clone(),
             client_transport: Arc::new(SimulatedNetwork),
             amqp_transport: Arc::new(SimulatedNetwork),
             peer_transport: Arc::new(SimulatedNetwork),
-            logs: Some(self.disk.open()),
+            logs: Some(logs.clone()),
             state_compacts: false,
         };
         match Node::start(self.config(), environment).await {
             Ok(node) => {
+                let free = move || DISK_BYTES.saturating_sub(logs.used_bytes());
+                node.keep_watermarks(Meter::new(move || Figures {
+                    disk_free_bytes: Some(free()),
+                    resident_bytes: None,
+                }));
                 *self.process.group.lock() = Some(node.group().clone());
                 if let Err(error) = node.serve().await {
                     tracing::warn!(node = self.id, %error, "node ended");
@@ -181,6 +196,7 @@ impl SimulatedNode {
             state_memory_bytes: STATE_MEMORY_BYTES,
             snapshot_log_entries: SNAPSHOT_LOG_ENTRIES,
             snapshot_log_entries_kept: SNAPSHOT_LOG_ENTRIES_KEPT,
+            disk_free_watermark_bytes: DISK_FREE_BYTES,
             ..Config::default()
         }
     }

@@ -23,9 +23,9 @@ use tokio::time::sleep;
 use crate::changes::Changes;
 use crate::clock::true_time_of_day_ms;
 use crate::disk::Behaviour;
+use crate::epilogue::Epilogue;
 use crate::faults::{Planned, plan};
-use crate::network::SimulatedNetwork;
-use crate::node::{CLIENT_PORT, host_name};
+use crate::node::{connect, host_name};
 use crate::world::World;
 
 /// For how long faults may come.
@@ -59,6 +59,8 @@ pub struct Trial {
     pub faults: bool,
     /// What is broken on purpose.
     pub sabotage: Option<Sabotage>,
+    /// What it ends with, instead of what is drawn.
+    pub epilogue: Option<Epilogue>,
 }
 
 /// What came of it.
@@ -145,7 +147,9 @@ impl Trial {
         let (begun, has_begun) = watch::channel(false);
         let (healed, is_healed) = watch::channel(false);
         let workload = Workload::new(random.random(), LOAD, PROCESSES, RATE);
-        let clients = Clients { workload, recorder: recorder.clone(), changes: changes.clone(), begun, is_healed };
+        let epilogue = self.epilogue.or(Epilogue::draw(&mut random).filter(|_| self.faults));
+        let clients =
+            Clients { workload, epilogue, recorder: recorder.clone(), changes: changes.clone(), begun, is_healed };
         let hosts = (1..=nodes + changes.added()).collect();
         let failure = Arc::new(Mutex::new(None));
         let ended = failure.clone();
@@ -183,6 +187,7 @@ impl Trial {
 /// What runs on the clients' host.
 struct Clients {
     workload: Workload,
+    epilogue: Option<Epilogue>,
     recorder: Recorder,
     changes: Changes,
     /// Told when everything is prepared.
@@ -193,10 +198,7 @@ struct Clients {
 
 impl Clients {
     async fn run(self, nodes: Vec<u64>) -> anyhow::Result<()> {
-        let connect = || {
-            let addresses = nodes.iter().map(|id| format!("{}:{CLIENT_PORT}", host_name(*id)));
-            Client::connect_with(addresses, ClientOptions::default().transport(SimulatedNetwork))
-        };
+        let connect = || connect(&nodes, ClientOptions::default());
         let clients = (0..PROCESSES).map(|_| connect()).collect::<Result<Vec<_>, _>>()?;
         let administrator = connect()?;
         let prepared = tokio::time::timeout(PATIENCE, self.workload.prepare(&administrator, &self.recorder)).await;
@@ -223,7 +225,9 @@ impl Clients {
         if !finished {
             anyhow::bail!("the queues did not become empty: {}", standing(&administrator).await?);
         }
-        self.compare(&administrator).await
+        self.compare(&administrator).await?;
+        let Some(epilogue) = self.epilogue else { return Ok(()) };
+        epilogue.play(&administrator).await.with_context(|| format!("{epilogue:?}"))
     }
 
     /// Records the digests of all members.

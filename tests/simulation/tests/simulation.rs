@@ -53,3 +53,11 @@ fn a_run_finds_nothing_of_an_earlier_process_with_its_number() {
         .unwrap();
     assert!(run.status.success(), "{}", String::from_utf8_lossy(&run.stderr));
 }
+
+#[test]
+fn clients_leave_a_leader_that_is_cut_off_alone_or_with_a_follower() {
+    for (seed, nodes) in [(26, "nodes 3"), (16, "nodes 5")] {
+        let run = simulate(seed, &["--without-faults", "--epilogue", "cut-off"]);
+        assert!(run.status.success() && String::from_utf8_lossy(&run.stdout).contains(nodes), "{run:?}");
+    }
+}

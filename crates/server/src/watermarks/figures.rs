@@ -1,18 +1,43 @@
 //! What the process and its disk have.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use dwell_consensus::blocking;
 
 /// Memory and disk, as far as they could be read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(super) struct Figures {
+pub struct Figures {
     /// Of this process.
     pub resident_bytes: Option<u64>,
     /// For this process, where the data is.
     pub disk_free_bytes: Option<u64>,
 }
 
-pub(super) fn read(data_directory: &Path) -> Figures {
+/// Where a node reads its [`Figures`]; cheap to clone. A simulation brings its own.
+#[derive(Clone)]
+pub struct Meter(Arc<dyn Fn() -> Figures + Send + Sync>);
+
+impl Meter {
+    /// `read` may block.
+    pub fn new(read: impl Fn() -> Figures + Send + Sync + 'static) -> Meter {
+        Meter(Arc::new(read))
+    }
+
+    /// The operating system's.
+    pub(crate) fn of_system(data_directory: PathBuf) -> Meter {
+        Meter::new(move || read(&data_directory))
+    }
+
+    /// On a thread of its own: a disk that hangs must not hold up the node.
+    pub(super) async fn read(&self) -> Figures {
+        let read = self.0.clone();
+        blocking::apart(move || read()).await.unwrap_or_default()
+    }
+}
+
+fn read(data_directory: &Path) -> Figures {
     let disk = rustix::fs::statvfs(data_directory).ok();
     Figures {
         resident_bytes: fs::read_to_string("/proc/self/status").ok().and_then(|text| kibibytes(&text, "VmRSS:")),

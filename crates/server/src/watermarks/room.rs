@@ -3,10 +3,11 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use dwell_consensus::blocking;
 use dwell_consensus::group::Group;
 use dwell_storage::recovery::{DataDirectory, Space};
 
-use super::{Watermarks, figures};
+use super::{Meter, Watermarks};
 
 /// How often it is looked what takes the disk.
 const LOOK_INTERVAL: Duration = Duration::from_secs(5);
@@ -29,18 +30,16 @@ impl Watermarks {
     }
 
     /// Looks again and again what takes the disk, and gives back what nobody needs any more while it runs short.
-    pub async fn keep_room(self, data_directory: PathBuf, group: Group) {
-        tokio::join!(self.look_at_disk(&data_directory), self.reclaim(&data_directory, &group));
+    pub async fn keep_room(self, meter: Meter, data_directory: PathBuf, group: Group) {
+        tokio::join!(self.look_at_disk(&meter, &data_directory), self.reclaim(&meter, &group));
     }
 
-    async fn look_at_disk(&self, data_directory: &Path) {
+    async fn look_at_disk(&self, meter: &Meter, data_directory: &Path) {
         loop {
             let directory = data_directory.to_owned();
-            let look = move || {
-                let free_bytes = figures::read(&directory).disk_free_bytes.unwrap_or(0);
-                DiskSpace { free_bytes, taken: DataDirectory::new(&directory).space() }
-            };
-            if let Ok(disk) = tokio::task::spawn_blocking(look).await {
+            let free_bytes = meter.read().await.disk_free_bytes.unwrap_or(0);
+            let look = move || DiskSpace { free_bytes, taken: DataDirectory::new(&directory).space() };
+            if let Ok(disk) = blocking::apart(look).await {
                 self.inner.metrics.set_taken(&disk.taken);
                 *self.inner.disk.lock() = disk;
             }
@@ -48,11 +47,10 @@ impl Watermarks {
         }
     }
 
-    async fn reclaim(&self, data_directory: &Path, group: &Group) {
+    async fn reclaim(&self, meter: &Meter, group: &Group) {
         loop {
-            let directory = data_directory.to_owned();
-            let free = tokio::task::spawn_blocking(move || figures::read(&directory).disk_free_bytes).await;
-            if free.is_ok_and(|free| free.is_some_and(|free| is_short(free, self.inner.limits.disk_free_bytes)))
+            let free = meter.read().await.disk_free_bytes;
+            if free.is_some_and(|free| is_short(free, self.inner.limits.disk_free_bytes))
                 && let Err(error) = group.reclaim().await
             {
                 tracing::warn!(%error, "the disk runs short, and not all was given back that could be");
