@@ -19,7 +19,9 @@ BENCH_APT_PACKAGES := iproute2 nats-server rabbitmq-server
 AMQP_CLIENTS_APT_PACKAGES := default-jdk-headless maven nodejs npm
 DEPLOY_APT_PACKAGES := prometheus
 # Each of them starts three servers, and waits half of its time.
-E2E_AT_ONCE := 2
+E2E_AT_ONCE := 3
+# Those that take long wait for timeouts.
+UNIT_AT_ONCE := 4
 PREFIX := /usr/local
 SUDO := $(shell [ "$$(id -u)" = 0 ] || echo sudo)
 
@@ -37,7 +39,7 @@ test: setup check unit e2e sdks ## check, all unit tests, the end-to-end tests w
 test-deep: setup faults fuzz-short instructions deploy-check amqp-suites-short ## what takes longer: simulated and real clusters with faults, fuzzing, counted instructions, what is in deploy/, RabbitMQ's clients
 
 unit: setup jepsen-setup ## the tests of all crates, without servers
-	$(TEST) --no-fail-fast
+	$(TEST) --no-fail-fast -- --test-threads=$(UNIT_AT_ONCE)
 
 e2e: setup jepsen-setup build kube-render ## the end-to-end tests, with real server processes
 	$(E2E) --test-threads=$(E2E_AT_ONCE) --nocapture

@@ -28,7 +28,7 @@ async fn nothing_confirmed_is_lost_when_all_nodes_are_killed_and_what_fell_due_c
     }
     let mut producers = start_load(&client, &recorder);
 
-    tokio::time::sleep(Duration::from_secs(2)).await;
+    until("the nodes are under load", async || recorder.progress().0 > 1_000).await;
     let outage_from_ms = now_ms() + 2_000;
     publish_due_in_outage(&client, outage_from_ms).await;
     tokio::time::sleep(Duration::from_millis(outage_from_ms.saturating_sub(now_ms() + 100))).await;
@@ -53,7 +53,6 @@ async fn nothing_confirmed_is_lost_when_all_nodes_are_killed_and_what_fell_due_c
     let verdict = recorder.history().check(&[]);
     println!("{confirmed_before} were confirmed before the kill\n{verdict}");
     drained.unwrap();
-    assert!(confirmed_before > 1_000, "the nodes were killed under load");
     assert_eq!(verdict.violations, []);
     assert_eq!(verdict.confirmed, verdict.sent);
     for consumer in consumers {

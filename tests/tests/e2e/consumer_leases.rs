@@ -53,8 +53,10 @@ async fn a_queue_bounds_the_work_of_its_consumers_if_it_is_told_to() {
     let held = slow.next().await.unwrap().unwrap();
     let mut heir = consume(&client, 1).await;
     let inherited = heir.next().await.unwrap().unwrap();
-    assert_eq!((inherited.handle.sequence, inherited.delivery_count), (held.handle.sequence, 1));
-    inherited.ack().await.unwrap();
+    assert_eq!(inherited.handle.sequence, held.handle.sequence);
+    // The slow one may have had it again before there was an heir.
+    assert!(inherited.delivery_count > held.delivery_count);
+    assert!(held.ack().await.is_err(), "it is not the slow one's any more");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -150,7 +150,12 @@ async fn a_disk_that_runs_short_refuses_publishes_and_nothing_else() {
         let watermark = if short == leader { "disk" } else { "member" };
         let line = format!("dwell_watermark_reached{{watermark=\"{watermark}\"}} 1");
         until("the leader knows of it", async || metric(cluster.node(leader), &line).await).await;
-        let refused = publish_once(&cluster).await.unwrap_err().to_string();
+        let mut refused = String::new();
+        until("a node answers", async || {
+            refused = publish_once(&cluster).await.unwrap_err().to_string();
+            refused.contains("publishes are refused")
+        })
+        .await;
         println!("node {short} is short of disk: {refused}");
         assert!(
             refused.contains("disk_free_watermark_bytes") && refused.contains(&WATERMARK_BYTES.to_string()),
