@@ -136,6 +136,6 @@ async fn a_node_of_another_cluster_is_refused_and_changes_no_vote() {
         Code::FailedPrecondition
     );
     assert_eq!(cluster.metric(2, "dwell_peer_identity_refusals_total"), 3.0);
-    let term = cluster.wait(2, "it is there", |_| true).await.current_term;
+    let term = cluster.wait(2, "it has voted", |metrics| metrics.current_term > 0).await.current_term;
     assert_eq!(term, 1, "the vote of another cluster's node changes nothing");
 }
