@@ -145,8 +145,14 @@ impl Surroundings {
     }
 
     async fn set_clock(&self, to_ms: impl Fn(i64) -> Option<i64>) {
-        let seen = self.leader_status().await.clock.unwrap();
-        self.client.set_machine_time(to_ms(seen.machine_time_us() / 1000), &seen).await.unwrap();
+        let clock = async || self.leader_status().await.clock.unwrap();
+        let to_ms = to_ms(clock().await.machine_time_us() / 1000);
+        // The client sends it once, and the scenario before may have left an election behind. The same time can be set twice.
+        until("the time is set", async || match self.client.set_machine_time(to_ms, &clock().await).await {
+            Err(Error::Unknown(_)) => false,
+            outcome => outcome.map(|_| true).unwrap(),
+        })
+        .await;
     }
 
     /// Writes a token for a user, which nodes take for so long from now on.
