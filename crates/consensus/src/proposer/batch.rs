@@ -152,6 +152,12 @@ impl Batches {
     }
 
     fn add(&mut self, taken: Taken) {
+        if taken.0.is_abandoned() {
+            if let Some(turn) = taken.1 {
+                self.turns.end(turn, None);
+            }
+            return;
+        }
         let Pending { weight, hurry, .. } = taken.0;
         if self.growing.is_empty() {
             self.patient_until = Instant::now() + PATIENCE;
@@ -178,7 +184,7 @@ impl Batches {
 
 #[cfg(test)]
 mod tests {
-    use dwell_machine::{Ack, Publish, Release};
+    use dwell_machine::{Ack, Publish, PublishMessage, Release};
     use futures::FutureExt as _;
     use tokio::sync::oneshot;
 
@@ -220,6 +226,17 @@ mod tests {
             let acks = batch.iter().take_while(|(pending, _)| matches!(pending.command, Command::Ack(_))).count();
             assert_eq!((acks, batch.len()), (BATCH_COMMANDS_MAX / 2, BATCH_COMMANDS_MAX));
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn what_a_producer_sends_again_does_not_wait_behind_what_it_gave_up() {
+        let (queue, mut batches) = batches();
+        let messages = vec![PublishMessage { exchange: "events".into(), ..PublishMessage::default() }];
+        let numbered = Command::Publish(Publish { messages, producer: Some(Default::default()) });
+        (0..100).for_each(|_| queue.hand_over(pending(numbered.clone(), Hurry::Now)));
+        let (reply, _waiting) = oneshot::channel();
+        queue.hand_over(Pending::new(numbered, Hurry::Now, reply));
+        assert_eq!((batches.next().await.unwrap().len(), batches.waiting()), (1, 0));
     }
 
     #[tokio::test(start_paused = true)]

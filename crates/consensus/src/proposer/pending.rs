@@ -62,6 +62,12 @@ impl Pending {
     pub fn new(command: Command, hurry: Hurry, reply: ReplySender) -> Pending {
         Pending { weight: weight(&command), command, hurry, reply }
     }
+
+    /// True for a numbered publish whose caller has gone. A producer that has lost its patience sends all its requests again: were they
+    /// to wait behind the first ones, it would lose it again, and leave still more behind.
+    pub fn is_abandoned(&self) -> bool {
+        matches!(&self.command, Command::Publish(publish) if publish.producer.is_some()) && self.reply.is_closed()
+    }
 }
 
 /// How much a command adds to a batch: its bodies and headers, and the work of its messages and leases.
