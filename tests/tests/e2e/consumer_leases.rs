@@ -48,15 +48,21 @@ async fn a_healthy_consumer_works_off_what_it_prefetched_however_long_that_takes
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_queue_bounds_the_work_of_its_consumers_if_it_is_told_to() {
     let settings = QueueSettings::default().work_timeout(Duration::from_millis(300));
-    let (_cluster, client) = cluster_with(settings, 1).await;
-    let mut slow = consume(&client, 1).await;
-    let held = slow.next().await.unwrap().unwrap();
-    let mut heir = consume(&client, 1).await;
-    let inherited = heir.next().await.unwrap().unwrap();
-    assert_eq!(inherited.handle.sequence, held.handle.sequence);
-    // The slow one may have had it again before there was an heir.
-    assert!(inherited.delivery_count > held.delivery_count);
+    let (_cluster, client) = cluster_with(settings, 0).await;
+    // Both are there before the message, so that it passes from one to the other however slow the machine is.
+    let (mut one, mut other) = (consume(&client, 1).await, consume(&client, 1).await);
+    let sequence = client.publish_one(PublishMessage::new(QUEUE, "long work")).await.unwrap().handle.sequence;
+    let mut both = <[_; 2]>::from(tokio::join!(one.next(), other.next())).map(|next| next.unwrap().unwrap());
+    both.sort_by_key(|delivery| delivery.delivery_count);
+    assert_eq!(both.each_ref().map(|it| (it.handle.sequence, it.delivery_count)), [(sequence, 0), (sequence, 1)]);
+    let [held, mut inherited] = both;
     assert!(held.ack().await.is_err(), "it is not the slow one's any more");
+    // The heir may be too slow as well: the next one has time.
+    client.update_queue(QUEUE, QueueSettings::default().work_timeout(READY_TIMEOUT)).await.unwrap();
+    while let Err(error) = inherited.ack().await {
+        assert!(matches!(error, dwell_client::Error::LeaseLost), "{error}");
+        inherited = tokio::select! { next = one.next() => next, next = other.next() => next }.unwrap().unwrap();
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
