@@ -3,10 +3,12 @@
 //! They are taken from outside the range that the kernel gives to outgoing connections: otherwise some client's
 //! connection may sit on a server's port while that server is down, and the server cannot come back.
 
-use std::net::{Ipv4Addr, TcpListener};
+use std::net::Ipv4Addr;
 use std::ops::Range;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU16, Ordering};
-use std::sync::{Mutex, OnceLock, PoisonError};
+
+use tokio::net::TcpSocket;
 
 use crate::error::LocalClusterError;
 
@@ -45,10 +47,11 @@ pub fn free_ports(wanted: usize) -> Result<Vec<u16>, LocalClusterError> {
 
 /// True if a server could listen on this port of 127.0.0.1 now.
 pub(crate) fn is_free(port: u16) -> bool {
-    // Two who look at a port at the same time would each find it taken by the other.
-    static LOOKING: Mutex<()> = Mutex::new(());
-    let _alone = LOOKING.lock().unwrap_or_else(PoisonError::into_inner);
-    TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok()
+    // Without listening, which would take the port: from another who looks at it, and for longer if a process is started meanwhile,
+    // since that has all our sockets for a moment.
+    let bind =
+        |socket: TcpSocket| socket.set_reuseaddr(true).and_then(|()| socket.bind((Ipv4Addr::LOCALHOST, port).into()));
+    TcpSocket::new_v4().and_then(bind).is_ok()
 }
 
 /// Empty when the system does not say, or gives so much to outgoing connections that it cannot be avoided.
@@ -69,6 +72,8 @@ fn parse_range(text: &str) -> Option<Range<u16>> {
 
 #[cfg(test)]
 mod tests {
+    use std::net::TcpListener;
+
     use super::*;
 
     #[test]
