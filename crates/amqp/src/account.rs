@@ -6,6 +6,7 @@
 use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
@@ -13,6 +14,9 @@ use dwell_client::{Client, ClientOptions, Error, Publisher, PublisherOptions, To
 use parking_lot::Mutex;
 
 use crate::connection::Proof;
+
+/// How long the cluster may take to say whether somebody is a user. His connection holds its place meanwhile, and is not read.
+const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How the API is reached: with the address that the login is to count for, where there is one.
 pub type Way = Arc<dyn Fn(Option<SocketAddr>) -> ClientOptions + Send + Sync>;
@@ -52,7 +56,15 @@ impl Accounts {
         let token = subject.is_some().then(|| Token::new(&password)).transpose()?;
         let user = subject.unwrap_or(user);
         // Each time anew, whoever else is logged in: it may be another password by now.
-        self.client(from, &user, &password, token.as_ref())?.discover().await?;
+        check(&self.client(from, &user, &password, token.as_ref())?).await?;
+        let account = self.account(user, password, token)?;
+        // Its calls come from no address, and are verified apart: many first ones at once would be refused meanwhile.
+        check(&account.client).await?;
+        Ok(account)
+    }
+
+    /// The one that is open, or a new one.
+    fn account(&self, user: String, password: String, token: Option<Token>) -> Result<Arc<Account>, Error> {
         let mut open = self.open.lock();
         open.retain(|_, account| account.strong_count() > 0);
         let key = (user.clone(), password.clone());
@@ -76,7 +88,7 @@ impl Accounts {
         if subject(secret).as_ref() != Some(&account.user) {
             return Err(Error::Unauthenticated(format!("this is no token of `{}`", account.user)));
         }
-        self.client(from, &account.user, secret, Some(&Token::new(secret)?))?.discover().await?;
+        check(&self.client(from, &account.user, secret, Some(&Token::new(secret)?))?).await?;
         token.renew(secret)
     }
 
@@ -94,6 +106,12 @@ impl Accounts {
         };
         Client::connect_with(&self.addresses, options)
     }
+}
+
+/// Whether the cluster lets this client in.
+async fn check(client: &Client) -> Result<(), Error> {
+    let late = |_| Error::Unavailable { deadline: LOGIN_TIMEOUT, reason: "the login was not verified".to_owned() };
+    tokio::time::timeout(LOGIN_TIMEOUT, client.check_login()).await.map_err(late)?
 }
 
 /// Whom a token (JWT) names. It is the cluster that looks whether that is true. `None` of what is none.

@@ -15,7 +15,11 @@ use crate::connections::{Channel, Connection, Connections};
 use crate::consumer::SharedStreams;
 use crate::directory::Directory;
 use crate::error::{Error, about_tls, innermost, is_broken_connection, is_refused_without_tls, is_transient};
+use crate::login::Login;
 use crate::options::ClientOptions;
+
+/// How long a node may let a password wait after wrong ones.
+const PASSWORD_WAIT: Duration = Duration::from_secs(5);
 
 /// What all handles and tasks of one client share.
 #[derive(Debug)]
@@ -214,33 +218,24 @@ impl Core {
         }
     }
 
+    /// With little patience: it is asked on the way to something else, which is repeated.
     async fn status(&self, connection: &Connection) -> Result<v1::GetClusterStatusResponse, Status> {
         let mut cluster = ClusterClient::new(connection.channel.clone());
         let answer = cluster.get_cluster_status(v1::GetClusterStatusRequest {});
-        match tokio::time::timeout(self.options.connect_timeout, answer).await {
+        let patience = self.options.connect_timeout + self.login_wait();
+        match tokio::time::timeout(patience, answer).await {
             Ok(response) => response.map(Response::into_inner),
             Err(_) => {
-                let reason = format!("no status within {:?}", self.options.connect_timeout);
+                let reason = format!("no status within {patience:?}");
                 // Built from an error, as a broken connection is: the node hangs.
                 Err(Status::from_error(reason.into()))
             }
         }
     }
 
-    /// Asks the node at `address`, and no other, for its view of the cluster.
-    pub(crate) async fn status_of(&self, address: &str) -> Result<v1::GetClusterStatusResponse, Error> {
-        let unavailable = |reason| Error::Unavailable { deadline: self.options.connect_timeout, reason };
-        let connection = self.connections.get(address).await.map_err(unavailable)?;
-        match self.status(&connection).await {
-            Ok(status) => Ok(status),
-            Err(status) if is_transient(&status) => {
-                if is_broken_connection(&status) {
-                    self.connections.forget(&connection);
-                }
-                Err(unavailable(describe(address, &status)))
-            }
-            Err(status) => Err(Error::from_status(&status)),
-        }
+    /// How much longer a node may rightly take for the first call of this client. One that hangs is found by pings.
+    pub(crate) fn login_wait(&self) -> Duration {
+        if matches!(self.options.login, Some(Login::Password { .. })) { PASSWORD_WAIT } else { Duration::ZERO }
     }
 
     /// Takes over what a node says about the cluster.

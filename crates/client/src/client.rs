@@ -236,28 +236,6 @@ impl Client {
         Ok(response.deliveries.into_iter().map(|delivery| Delivery::received(delivery, settler.clone())).collect())
     }
 
-    /// The cluster as the node at `address` sees it. Asks that node once and no other. Errors:
-    /// [`Error::Unavailable`] if it does not answer within the connect timeout.
-    pub async fn cluster_status(&self, address: &str) -> Result<v1::GetClusterStatusResponse, Error> {
-        self.core.status_of(address).await
-    }
-
-    /// Asks the nodes that are known for their view of the cluster, until one answers; its members are known
-    /// to this client from then on. Errors: [`Error::Unavailable`].
-    pub async fn discover(&self) -> Result<v1::GetClusterStatusResponse, Error> {
-        let mut last = None;
-        for address in self.core.directory.addresses() {
-            match self.core.status_of(&address).await {
-                Ok(status) => {
-                    self.core.learn(&status);
-                    return Ok(status);
-                }
-                Err(error) => last = Some(error),
-            }
-        }
-        Err(last.unwrap_or(Error::Closed))
-    }
-
     /// The addresses that this client knows: the given ones, then those it learned.
     pub fn addresses(&self) -> Vec<String> {
         self.core.directory.addresses()

@@ -146,15 +146,48 @@ impl Client {
         }))
     }
 
+    /// The cluster as the node at `address` sees it. Asks that node once and no other. Errors:
+    /// [`Error::Unavailable`] if it does not answer within the attempt timeout, and five seconds more for a password.
+    pub async fn cluster_status(&self, address: &str) -> Result<v1::GetClusterStatusResponse, Error> {
+        let ask = |channel| async { get_cluster_status(channel).await.map(tonic::Response::into_inner) };
+        self.ask_node(address, self.core.options.attempt_timeout + self.core.login_wait(), ask).await
+    }
+
+    /// Asks the nodes that are known for their view of the cluster, until one answers; its members are known
+    /// to this client from then on. Errors: [`Error::Unavailable`].
+    pub async fn discover(&self) -> Result<v1::GetClusterStatusResponse, Error> {
+        let mut last = None;
+        for address in self.core.directory.addresses() {
+            match self.cluster_status(&address).await {
+                Ok(status) => {
+                    self.core.learn(&status);
+                    return Ok(status);
+                }
+                Err(error) => last = Some(error),
+            }
+        }
+        Err(last.unwrap_or(Error::Closed))
+    }
+
+    /// Finds out whether the cluster lets this client in, and does nothing else. Repeated as any call is. Errors:
+    /// [`Error::Unauthenticated`]; [`Error::Unavailable`].
+    pub async fn check_login(&self) -> Result<(), Error> {
+        self.core
+            .call(Policy { server_wait: self.core.login_wait(), ..Policy::READ }, get_cluster_status)
+            .await
+            .result
+            .map(drop)
+    }
+
     async fn follow_to_leader(&self, address: &str) -> Result<Option<v1::GetClusterStatusResponse>, Error> {
-        let mut status = self.core.status_of(address).await?;
+        let mut status = self.cluster_status(address).await?;
         for _ in 0..LEADER_HOPS_MAX {
             if status.leader_id == Some(status.node_id) {
                 return Ok(Some(status));
             }
             let leader = status.members.iter().find(|member| Some(member.node_id) == status.leader_id);
             let Some(leader) = leader else { return Ok(None) };
-            status = self.core.status_of(&leader.client_address).await?;
+            status = self.cluster_status(&leader.client_address).await?;
         }
         Ok(None)
     }
@@ -190,8 +223,12 @@ impl Client {
                 self.core.connections.forget(&connection);
                 Err(unavailable(describe(address, &status)))
             }
+            Ok(Err(status)) if status.code() == Code::Unavailable => Err(unavailable(describe(address, &status))),
             Ok(Err(status)) => Err(Error::from_status(&status)),
-            Err(_) => Err(unavailable(format!("{address}: no answer within {patience:?}"))),
+            Err(_) => Err(Error::Unavailable {
+                deadline: patience,
+                reason: format!("{address}: no answer within {patience:?}"),
+            }),
         }
     }
 
@@ -223,6 +260,10 @@ impl Client {
 
 async fn make_snapshot(channel: Channel) -> Result<v1::MakeSnapshotResponse, Status> {
     Ok(ClusterClient::new(channel).make_snapshot(v1::MakeSnapshotRequest {}).await?.into_inner())
+}
+
+async fn get_cluster_status(channel: Channel) -> Result<tonic::Response<v1::GetClusterStatusResponse>, Status> {
+    ClusterClient::new(channel).get_cluster_status(v1::GetClusterStatusRequest {}).await
 }
 
 async fn get_state_digest(channel: Channel, at_index: Option<u64>) -> Result<v1::GetStateDigestResponse, Status> {

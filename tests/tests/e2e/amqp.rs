@@ -154,9 +154,12 @@ async fn only_users_get_in_where_there_are_some_by_password_or_token() {
     let address = cluster.nodes()[0].amqp_address();
     // The first user is made when there is a leader.
     until("the first user gets in", async || connect(&address, "admin:the%20first%20password").await.is_ok()).await;
-    let refused = tokio::time::timeout(Duration::from_secs(30), connect(&address, "admin:another")).await.unwrap();
-    let reason = refused.err().unwrap().to_string();
-    assert!(reason.contains("ACCESS_REFUSED"), "{reason}");
+    // The last of them is made to wait for a second, as on a busy node any may have to.
+    for _ in 0..5 {
+        let refused = tokio::time::timeout(Duration::from_secs(30), connect(&address, "admin:another")).await.unwrap();
+        let reason = refused.err().unwrap().to_string();
+        assert!(reason.contains("ACCESS_REFUSED"), "{reason}");
+    }
 
     let options = ClientOptions::default().login("admin", "the first password");
     let admin = Client::connect_with(cluster.client_addresses(), options).unwrap();
