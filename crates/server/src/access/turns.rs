@@ -53,11 +53,35 @@ impl Turn {
 
     /// Does slow work on a thread where nobody waits for it.
     pub async fn work<T: Send + 'static>(self, slow: impl FnOnce() -> T + Send + 'static) -> Result<T, PasswordError> {
-        tokio::task::spawn_blocking(slow).await.map_err(|error| PasswordError::Hash(error.to_string()))
+        let working = tokio::task::spawn_blocking(move || {
+            // The work goes on when its call is given up, and so must the turn.
+            let _turn = self;
+            slow()
+        });
+        working.await.map_err(|error| PasswordError::Hash(error.to_string()))
     }
 }
 
 /// Calls that wait until a password can be hashed.
 pub fn waiting() -> usize {
     HASHING.waiting.taken()
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt as _;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_turn_lasts_as_long_as_its_work_also_when_the_call_is_given_up() {
+        static WORKERS: Semaphore = Semaphore::const_new(1);
+        let _place = Shares::new(LINE_PER_WORKER).wait_for(Asker::Administrator, 1).await;
+        let turn = Turn { _place, _worker: WORKERS.acquire().await.unwrap() };
+        let (finish, finished) = std::sync::mpsc::channel::<()>();
+        assert!(turn.work(move || finished.recv()).now_or_never().is_none());
+        assert_eq!(WORKERS.available_permits(), 0);
+        drop(finish);
+        drop(WORKERS.acquire().await.unwrap());
+    }
 }

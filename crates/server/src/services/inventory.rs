@@ -1,16 +1,15 @@
 //! `dwell.v1.Inventory`; revising stands in a file of its own.
 
-use dwell_consensus::group::Consistency;
 use dwell_machine::{ExpireNow, Recall, Refusal, Revision};
 use dwell_proto::v1;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
 use super::deliveries::stored_message_of;
+use super::look::Look;
 use super::messages::asker_of;
 use super::queues::counts_of;
 use super::{Services, consistency, signed};
-use crate::asker::party;
 use crate::status::RequestError;
 use crate::validate::{self, Wanted};
 
@@ -102,10 +101,9 @@ impl v1::inventory_server::Inventory for Services {
         &self,
         request: Request<v1::GetMessageRequest>,
     ) -> Result<Response<v1::GetMessageResponse>, Status> {
-        let consistency = consistency(request.metadata());
-        let _turn = self.under_way.look(party()).await;
+        let look = self.look(consistency(request.metadata())).await;
         self.under_way.check_room(asker_of(&request))?;
-        Ok(Response::new(self.stored_messages(consistency, request.into_inner()).await?))
+        Ok(Response::new(self.stored_messages(look, request.into_inner()).await?))
     }
 
     #[tracing::instrument(skip_all, fields(queue = %request.get_ref().queue))]
@@ -113,46 +111,41 @@ impl v1::inventory_server::Inventory for Services {
         &self,
         request: Request<v1::BrowseMessagesRequest>,
     ) -> Result<Response<v1::BrowseMessagesResponse>, Status> {
-        let consistency = consistency(request.metadata());
-        let _turn = self.under_way.look(party()).await;
+        let look = self.look(consistency(request.metadata())).await;
         self.under_way.check_room(asker_of(&request))?;
-        Ok(Response::new(self.page_of_messages(consistency, request.into_inner()).await?))
+        Ok(Response::new(self.page_of_messages(look, request.into_inner()).await?))
     }
 
     #[tracing::instrument(skip_all, fields(queue = %request.get_ref().queue))]
     async fn forecast(&self, request: Request<v1::ForecastRequest>) -> Result<Response<v1::ForecastResponse>, Status> {
-        let consistency = consistency(request.metadata());
-        let _turn = self.under_way.look(party()).await;
-        Ok(Response::new(self.forecast_of(consistency, request.into_inner()).await?))
+        let look = self.look(consistency(request.metadata())).await;
+        Ok(Response::new(self.forecast_of(look, request.into_inner()).await?))
     }
 }
 
 impl Services {
     async fn stored_messages(
         &self,
-        consistency: Consistency,
+        look: Look<'_>,
         request: v1::GetMessageRequest,
     ) -> Result<v1::GetMessageResponse, RequestError> {
         match validate::wanted(&request)? {
-            Wanted::Sequence(sequence) => self.message_by_sequence(consistency, request.queue, sequence).await,
+            Wanted::Sequence(sequence) => self.message_by_sequence(look, request.queue, sequence).await,
             Wanted::MessageId { message_id, after } => {
-                self.messages_by_id(consistency, request.queue, message_id, after).await
+                self.messages_by_id(look, request.queue, message_id, after).await
             }
         }
     }
 
     async fn message_by_sequence(
         &self,
-        consistency: Consistency,
+        look: Look<'_>,
         queue: String,
         sequence: u64,
     ) -> Result<v1::GetMessageResponse, RequestError> {
         let name = queue.clone();
-        let (exists, message) = self
-            .group
-            .read_rows(consistency, move |machine, store| {
-                (machine.queue(&name).is_some(), machine.message(store, &name, sequence))
-            })
+        let (exists, message) = look
+            .at(move |machine, store| (machine.queue(&name).is_some(), machine.message(store, &name, sequence)))
             .await?;
         if !exists {
             return Err(Refusal::QueueNotFound { queue }.into());
@@ -167,16 +160,13 @@ impl Services {
 
     async fn messages_by_id(
         &self,
-        consistency: Consistency,
+        look: Look<'_>,
         queue: String,
         message_id: String,
         after: u64,
     ) -> Result<v1::GetMessageResponse, RequestError> {
         let (name, id) = (queue.clone(), message_id.clone());
-        let found = self
-            .group
-            .read_rows(consistency, move |machine, store| machine.messages_by_id(store, &name, &id, after))
-            .await?;
+        let found = look.at(move |machine, store| machine.messages_by_id(store, &name, &id, after)).await?;
         let Some(found) = found? else { return Err(Refusal::QueueNotFound { queue }.into()) };
         let mut messages = found.messages.into_iter().map(|view| stored_message_of(&queue, view));
         match messages.next() {
@@ -190,12 +180,12 @@ impl Services {
 
     async fn page_of_messages(
         &self,
-        consistency: Consistency,
+        look: Look<'_>,
         request: v1::BrowseMessagesRequest,
     ) -> Result<v1::BrowseMessagesResponse, RequestError> {
         let browse = validate::browse(request, self.clock.now_ms())?;
         let queue = browse.queue.clone();
-        let page = self.group.read_rows(consistency, move |machine, store| machine.browse(store, &browse)).await???;
+        let page = look.at(move |machine, store| machine.browse(store, &browse)).await???;
         Ok(v1::BrowseMessagesResponse {
             messages: page.messages.into_iter().map(|view| stored_message_of(&queue, view)).collect(),
             next_page_token: page.next.unwrap_or_default(),
@@ -204,15 +194,14 @@ impl Services {
 
     async fn forecast_of(
         &self,
-        consistency: Consistency,
+        look: Look<'_>,
         request: v1::ForecastRequest,
     ) -> Result<v1::ForecastResponse, RequestError> {
         let horizons_ms = validate::forecast(&request)?;
         let clock_ms = self.clock.now_ms();
         let queue = request.queue.clone();
-        let (now_ms, forecast) = self
-            .group
-            .read_rows(consistency, move |machine, store| {
+        let (now_ms, forecast) = look
+            .at(move |machine, store| {
                 // Machine time stands still while nothing happens, and may be ahead of this node's clock.
                 let now_ms = machine.now_ms().max(clock_ms);
                 (now_ms, machine.forecast(store, &queue, now_ms, &horizons_ms))

@@ -7,6 +7,7 @@ mod definitions;
 mod deliveries;
 mod exchanges;
 mod inventory;
+mod look;
 mod membership;
 mod messages;
 mod problems;

@@ -119,9 +119,9 @@ impl Services {
 
     /// What a step would be answered, if it were committed now.
     async fn count_step(&self, step: Run) -> Result<Reply, RequestError> {
-        let _turn = self.under_way.look(party()).await;
+        let look = self.look(Consistency::Linearizable).await;
         let clock_ms = self.clock.now_ms();
-        let counted = self.group.read_rows(Consistency::Linearizable, move |machine, store| {
+        let counted = look.at(move |machine, store| {
             // Machine time stands still while nothing happens, and may be ahead of this node's clock.
             let now_ms = machine.now_ms().max(clock_ms);
             match &step {
