@@ -49,7 +49,7 @@ pub struct User {
 }
 
 impl User {
-    fn new(record: UserRecord) -> User {
+    pub(super) fn new(record: UserRecord) -> User {
         // They were compiled before they were stored. What a later version stored may not compile: it permits nothing.
         let pattern = |text: &str| compile(text).ok().flatten();
         let permission = &record.permission;

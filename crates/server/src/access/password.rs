@@ -2,7 +2,7 @@
 //! for a while, by a digest that only this process can make.
 
 use std::collections::HashMap;
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
 use argon2::password_hash::SaltString;
@@ -129,10 +129,15 @@ fn is_hashed(hash: &str, password: &[u8]) -> bool {
     hash.is_ok_and(|hash| Argon2::default().verify_password(password, &hash).is_ok())
 }
 
-/// The logins that were verified.
+/// A password's digest, and who has shown it. It is remembered for nobody else: a guesser would tell the right one by its quick answer,
+/// and wait for none of the wrong ones.
+type Login = ([u8; 32], Asker);
+
+/// The logins that were verified. Clones are the same.
+#[derive(Clone)]
 pub struct Passwords {
     secret: [u8; 32],
-    verified: Mutex<HashMap<[u8; 32], Verified>>,
+    verified: Arc<Mutex<HashMap<Login, Verified>>>,
     /// How many.
     count: IntGauge,
 }
@@ -152,7 +157,7 @@ impl Verified {
 impl Passwords {
     /// Tells how many logins it remembers by the gauge.
     pub fn new(count: IntGauge) -> Passwords {
-        Passwords { secret: rand::random(), verified: Mutex::default(), count }
+        Passwords { secret: rand::random(), verified: Arc::default(), count }
     }
 
     /// True if it is the user's password. A user that does not exist has none, and takes as long. Whoever asks waits for `pause`,
@@ -168,21 +173,25 @@ impl Passwords {
             let turn = Turn::wait_for(asker, pause).await?;
             return turn.work(move || is_password_of(&NOBODY, &password)).await.map(|_| false);
         };
-        let digest = self.digest(user, &password);
-        if self.is_verified(&digest) {
+        let login = (self.digest(user, &password), asker.clone());
+        if self.is_verified(&login) {
             return Ok(true);
         }
         let turn = Turn::wait_for(asker, pause).await?;
         // Another call of the same user may have been before this one.
-        if self.is_verified(&digest) {
+        if self.is_verified(&login) {
             return Ok(true);
         }
-        let hash = user.record.password_hash.clone();
-        let is_right = turn.work(move || is_password_of(&hash, &password)).await?;
-        if is_right {
-            self.remember(digest);
-        }
-        Ok(is_right)
+        let (hash, passwords) = (user.record.password_hash.clone(), self.clone());
+        turn.work(move || {
+            let is_right = is_password_of(&hash, &password);
+            // Here, so that the work is not in vain for a caller who has given up, and calls again.
+            if is_right {
+                passwords.remember(login);
+            }
+            is_right
+        })
+        .await
     }
 
     /// Of this password of this user, as it is now: another password, or another user of that name, has another digest.
@@ -198,14 +207,14 @@ impl Passwords {
         digest.finalize().into()
     }
 
-    fn is_verified(&self, digest: &[u8; 32]) -> bool {
+    fn is_verified(&self, login: &Login) -> bool {
         let mut verified = self.verified.lock();
-        let Some(known) = verified.get_mut(digest).filter(|known| known.holds()) else { return false };
+        let Some(known) = verified.get_mut(login).filter(|known| known.holds()) else { return false };
         known.used_at = Instant::now();
         true
     }
 
-    fn remember(&self, digest: [u8; 32]) {
+    fn remember(&self, login: Login) {
         let mut verified = self.verified.lock();
         if verified.len() >= VERIFIED_MAX {
             verified.retain(|_, known| known.holds());
@@ -214,14 +223,30 @@ impl Passwords {
             verified.clear();
         }
         let now = Instant::now();
-        verified.insert(digest, Verified { at: now, used_at: now });
+        verified.insert(login, Verified { at: now, used_at: now });
         self.count.set(i64::try_from(verified.len()).unwrap_or(i64::MAX));
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use dwell_machine::UserRecord;
+    use futures::FutureExt as _;
+
     use super::*;
+
+    #[tokio::test]
+    async fn a_password_is_answered_at_once_only_at_an_address_that_has_shown_it() {
+        let password_hash = hash_now(b"correct horse").unwrap();
+        let user = User::new(UserRecord { password_hash, ..UserRecord::default() });
+        let passwords = Passwords::new(IntGauge::new("verified", "How many").unwrap());
+        let verify = |host, pause| {
+            passwords.verify(Some(&user), "correct horse".into(), Asker::Address([10, 0, 0, host].into()), pause)
+        };
+        assert!(verify(1, Duration::ZERO).await.unwrap());
+        assert!(verify(1, VERIFIED_FOR).now_or_never().unwrap().unwrap());
+        assert!(verify(2, VERIFIED_FOR).now_or_never().is_none());
+    }
 
     #[test]
     fn a_hash_is_of_one_password_and_says_nothing_of_it() {
