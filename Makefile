@@ -25,7 +25,7 @@ UNIT_AT_ONCE := 4
 PREFIX := /usr/local
 SUDO := $(shell [ "$$(id -u)" = 0 ] || echo sudo)
 
-.PHONY: help run install test test-deep unit e2e faults sim jepsen jepsen-long jepsen-short soak jepsen-setup fuzz fuzz-short amqp-suites amqp-suites-short amqp-clients amqp-clients-setup go-setup sdks check advisories deny-setup fix setup build bench bench-peers compare attacks failover bench-setup instructions instructions-setup deploy-check deploy-setup kube-check kube-render kube-manifests kube-setup python-setup
+.PHONY: help run install test test-deep unit e2e faults sim jepsen jepsen-long jepsen-short soak jepsen-setup fuzz amqp-suites amqp-suites-short amqp-clients amqp-clients-setup go-setup sdks check advisories deny-setup fix setup build bench bench-peers compare attacks failover bench-setup instructions instructions-setup deploy-check deploy-setup kube-check kube-render kube-manifests kube-setup python-setup
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "make %-18s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -36,7 +36,7 @@ run: setup ## the main job: three servers, delayed messages, the leader killed i
 
 test: setup check unit e2e sdks ## check, all unit tests, the end-to-end tests with real server processes, and the clients of sdks/
 
-test-deep: setup faults fuzz-short instructions deploy-check amqp-suites-short ## what takes longer: simulated and real clusters with faults, fuzzing, counted instructions, what is in deploy/, RabbitMQ's clients
+test-deep: setup faults fuzz instructions deploy-check amqp-suites-short ## what takes longer: simulated and real clusters with faults, fuzzing, counted instructions, what is in deploy/, RabbitMQ's clients
 
 unit: setup jepsen-setup ## the tests of all crates, without servers
 	$(TEST) --no-fail-fast -- --test-threads=$(UNIT_AT_ONCE)
@@ -110,10 +110,6 @@ FUZZ = tests/fuzz/run $(BUILT)/dwell-fuzz
 fuzz: setup ## what reads bytes of strangers gets such as reach more and more of it: SECONDS (60) for each of SUBJECTS (all)
 	$(FUZZ_BUILD)
 	$(FUZZ) $(or $(SECONDS),60) $(SUBJECTS)
-
-fuzz-short: setup ## the same for ten seconds each, for CI
-	$(FUZZ_BUILD)
-	$(FUZZ) 10
 
 amqp-suites: setup python-setup $(if $(filter amqp091-go,$(or $(SUITES),amqp091-go)),go-setup) ## the own tests of RabbitMQ's clients in Python and Go, from their source packages, against a node: SUITES (all)
 	$(BUILD) --bin dwell
