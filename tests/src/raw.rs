@@ -72,7 +72,13 @@ impl Connection {
 impl RawClient {
     /// Connects to one node (host:port), and to no other later.
     pub async fn connect(address: &str) -> anyhow::Result<Self> {
+        Self::connect_with_window(address, None).await
+    }
+
+    /// The same for a client that takes so many bytes of an answer before it reads them. None: as many as usual.
+    pub async fn connect_with_window(address: &str, window_bytes: Option<u32>) -> anyhow::Result<Self> {
         let endpoint = Endpoint::from_shared(format!("http://{address}"))?.connect_timeout(TIMEOUT);
+        let endpoint = endpoint.initial_stream_window_size(window_bytes);
         // However many calls a test cancels, the connection is for the server to end.
         let endpoint = endpoint.http2_max_local_error_reset_streams(None);
         let connection = Connection::default();

@@ -37,7 +37,7 @@ impl Transport for Within {
         let Within { arrivals, from } = self.clone();
         Box::pin(async move {
             let (near, far) = tokio::io::duplex(PIPE_BYTES);
-            let far = Connection::new(far).with(Remote { address: from, certificate: None });
+            let far = Connection::new(far).with(Remote { address: from, ..Remote::default() });
             arrivals.send(far).await.map_err(|_| io::Error::from(io::ErrorKind::ConnectionRefused))?;
             Ok(Connection::new(near))
         })

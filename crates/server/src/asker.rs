@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use dwell_consensus::proposer::Party;
 use dwell_proto::metadata;
 use dwell_transport::{Remote, source_of};
-use http::Request;
+use http::{HeaderValue, Request};
 
 /// Whom a share belongs to.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -34,6 +34,14 @@ impl Asker {
     /// Whoever is there.
     pub fn at(remote: Option<&Remote>) -> Asker {
         Asker::Address(address_of(remote))
+    }
+}
+
+/// Says where a client's call comes from, to whoever answers it.
+pub fn name_address<B>(request: &mut Request<B>) {
+    let address = request.extensions().get::<Remote>().and_then(|remote| remote.address);
+    if let Some(address) = address.and_then(|address| HeaderValue::try_from(address.to_string()).ok()) {
+        request.headers_mut().insert(metadata::CALLER_ADDRESS, address);
     }
 }
 

@@ -36,10 +36,10 @@ use tower::{Layer, Service, ServiceExt};
 
 use self::lines::{Lines, Seat};
 use self::requests::PassedRequests;
-use crate::asker::{Asker, on_behalf_of};
+use crate::asker::{Asker, name_address, on_behalf_of};
 use crate::deadline::Deadline;
+use crate::fence::Fences;
 use crate::services::{Services, consistency};
-use crate::standstill::Standstills;
 use crate::status::{redirected, unavailable};
 use crate::stop::Stopping;
 use crate::under_way::UnderWay;
@@ -68,7 +68,7 @@ pub struct ForwardLayer {
     leadership: watch::Receiver<Leadership>,
     transport: Arc<dyn Transport>,
     stopping: Stopping,
-    standstills: Standstills,
+    fences: Arc<Fences>,
     /// By the leader's address.
     lines: Arc<Mutex<HashMap<String, Lines<Channel>>>>,
     under_way: UnderWay,
@@ -83,7 +83,7 @@ pub struct Forward<S> {
 }
 
 impl ForwardLayer {
-    /// Follows the group's leader. Must be called on a runtime.
+    /// Follows the group's leader.
     pub fn new(
         node_id: NodeId,
         identity: ClusterIdentity,
@@ -91,9 +91,10 @@ impl ForwardLayer {
         transport: Arc<dyn Transport>,
         stopping: Stopping,
         under_way: UnderWay,
+        fences: Arc<Fences>,
     ) -> ForwardLayer {
-        let (standstills, lines, calls) = (Standstills::watch(), Arc::default(), Shares::new(CALLS_MAX));
-        ForwardLayer { node_id, identity, leadership, transport, stopping, standstills, lines, under_way, calls }
+        let (lines, calls) = (Arc::default(), Shares::new(CALLS_MAX));
+        ForwardLayer { node_id, identity, leadership, transport, stopping, fences, lines, under_way, calls }
     }
 
     /// A place on a connection to the leader, which is made when first used, and made again by itself after it broke.
@@ -146,6 +147,11 @@ where
         let ready = self.inner.clone();
         let mut inner = std::mem::replace(&mut self.inner, ready);
         let layer = self.layer.clone();
+        if shows_leases(request.uri().path())
+            && let Some(remote) = request.extensions().get::<Remote>()
+        {
+            remote.censorship.appoint(|| layer.fences.fence());
+        }
         let deadline = Deadline::of(request.headers());
         let answering = async move {
             let tenure = Tenure::current(&layer.leadership);
@@ -189,16 +195,12 @@ impl ForwardLayer {
         };
         request.headers_mut().insert(metadata::PASSED_ON_BY, self.node_id.into());
         // Without users, shares are those of the client's address at the leader too, and not of this node's.
-        let from = request.extensions().get::<Remote>().and_then(|remote| remote.address);
-        if let Some(from) = from.and_then(|from| HeaderValue::try_from(from.to_string()).ok()) {
-            request.headers_mut().insert(metadata::CALLER_ADDRESS, from);
-        }
+        name_address(&mut request);
         match named(self.identity.id()) {
             Some(cluster) => drop(request.headers_mut().insert(metadata::CLUSTER, cluster)),
             None => drop(request.headers_mut().remove(metadata::CLUSTER)),
         }
         let (is_stream, shows_leases) = (is_stream(request.uri().path()), shows_leases(request.uri().path()));
-        let fresh = shows_leases.then(|| Fresh::now(&self.standstills));
         // Other calls are let come to their end.
         let mut parting = is_stream.then(|| Parting { stopping: self.stopping.clone(), time: Duration::ZERO });
         if let Some(parting) = parting.as_mut().filter(|_| shows_leases) {
@@ -211,9 +213,9 @@ impl ForwardLayer {
             () = tenure.ended() => return unavailable("the leader changed meanwhile").into_http(),
         };
         match response {
-            Ok(response) => {
-                response.map(|body| Body::new(EndingBody::new(body, tenure, parting, fresh).at(place, seat)))
-            }
+            Ok(response) => response.map(|body| {
+                Body::new(EndingBody { shows_leases, ..EndingBody::new(body, tenure, parting).at(place, seat) })
+            }),
             Err(error) => unavailable(format!("the leader at {} did not answer: {error}", address.peer)).into_http(),
         }
     }
@@ -299,23 +301,6 @@ fn shows_leases(path: &str) -> bool {
     matches!(path.rsplit('/').next().unwrap_or_default(), "Consume" | "Receive")
 }
 
-/// Whether this node has been awake since a moment.
-struct Fresh {
-    standstills: Standstills,
-    /// How many there had been.
-    count: u64,
-}
-
-impl Fresh {
-    fn now(standstills: &Standstills) -> Fresh {
-        Fresh { standstills: standstills.clone(), count: standstills.count() }
-    }
-
-    fn is_fresh(&self) -> bool {
-        self.standstills.count() == self.count
-    }
-}
-
 fn name_leader(leadership: &Leadership, headers: &mut HeaderMap) {
     if let Some((_, address)) = &leadership.leader
         && let Ok(value) = HeaderValue::from_str(&address.client)
@@ -333,21 +318,21 @@ struct Parting {
 
 /// A forwarded response. When the leader's connection breaks, or another node leads, it ends with UNAVAILABLE, as
 /// a call does that was never forwarded, and not with a reset stream, which says nothing. So does a stream whose node is
-/// told to stop, and one with deliveries whose node stood still: the leader has given it up, and leased to others what still
-/// waits in its connection.
+/// told to stop.
 struct EndingBody {
     /// `None` once it has ended.
     body: Option<Body>,
     end: BoxFuture<'static, Status>,
-    fresh: Option<Fresh>,
+    /// What waits of it is not passed on after the end: a leader that was replaced may have sent it.
+    shows_leases: bool,
     /// Among the calls that are passed on, and on their connections.
     _place: Option<(Share<Asker>, Arc<Seat<Channel>>)>,
 }
 
 impl EndingBody {
-    /// With `parting`, it ends also when this node stops; with `fresh`, when the node has not been awake since.
-    fn new(body: Body, tenure: Tenure, parting: Option<Parting>, fresh: Option<Fresh>) -> EndingBody {
-        EndingBody { body: Some(body), end: Box::pin(end_of(tenure, parting)), fresh, _place: None }
+    /// With `parting`, it ends also when this node stops.
+    fn new(body: Body, tenure: Tenure, parting: Option<Parting>) -> EndingBody {
+        EndingBody { body: Some(body), end: Box::pin(end_of(tenure, parting)), shows_leases: false, _place: None }
     }
 
     /// Takes a place until it has been read.
@@ -386,9 +371,11 @@ impl http_body::Body for EndingBody {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<http_body::Frame<Self::Data>, Status>>> {
-        // Before what waits is looked at.
-        if self.body.is_some() && self.fresh.as_ref().is_some_and(|fresh| !fresh.is_fresh()) {
-            return self.end(unavailable("this node stood still, and what it was to pass on may not hold any more"));
+        if self.shows_leases
+            && self.body.is_some()
+            && let Poll::Ready(status) = self.end.as_mut().poll(context)
+        {
+            return self.end(status);
         }
         let Some(body) = &mut self.body else { return Poll::Ready(None) };
         match Pin::new(body).poll_frame(context) {
@@ -448,26 +435,20 @@ mod tests {
         let broken = futures::stream::iter([Err::<http_body::Frame<bytes::Bytes>, _>(Status::internal("reset"))]);
         let (_sender, leadership) = watch::channel(Leadership::default());
         let body = Body::new(http_body_util::StreamBody::new(broken));
-        let body = EndingBody::new(body, Tenure::current(&leadership), None, None);
+        let body = EndingBody::new(body, Tenure::current(&leadership), None);
         let trailers = body.collect().await.unwrap().trailers().cloned().unwrap();
         assert_eq!(trailers["grpc-status"], "14");
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn what_waited_while_the_node_stood_still_is_not_passed_on() {
-        let (_sender, leadership) = watch::channel(Leadership::default());
-        let standstills = Standstills::watch();
-        let body = || {
-            let frame = http_body::Frame::data(bytes::Bytes::from_static(b"a delivery"));
-            let waiting = Body::new(http_body_util::StreamBody::new(futures::stream::iter([Ok::<_, Status>(frame)])));
-            EndingBody::new(waiting, Tenure::current(&leadership), None, Some(Fresh::now(&standstills)))
-        };
-        assert_eq!(body().collect().await.unwrap().to_bytes(), "a delivery");
-        let overtaken = body();
-        tokio::time::advance(Duration::from_secs(2)).await;
-        let ended = overtaken.collect().await.unwrap();
-        assert_eq!(ended.trailers().unwrap()["grpc-status"], "14");
-        assert!(ended.to_bytes().is_empty());
+    #[tokio::test]
+    async fn of_a_leader_that_was_replaced_answers_are_passed_on_and_deliveries_are_not() {
+        for (shows_leases, expected) in [(false, "it waited"), (true, "")] {
+            let (sender, leadership) = watch::channel(Leadership::default());
+            let body = EndingBody::new(Body::new("it waited".to_owned()), Tenure::current(&leadership), None);
+            let address = NodeAddress { peer: "b:1".into(), client: "b:2".into() };
+            sender.send(Leadership { term: 2, leader: Some((2, address)), ..Leadership::default() }).unwrap();
+            assert_eq!(EndingBody { shows_leases, ..body }.collect().await.unwrap().to_bytes(), expected);
+        }
     }
 
     #[tokio::test]
@@ -475,7 +456,7 @@ mod tests {
         let (sender, leadership) = watch::channel(Leadership::default());
         let silent = futures::stream::pending::<Result<http_body::Frame<bytes::Bytes>, Status>>();
         let body = Body::new(http_body_util::StreamBody::new(silent));
-        let body = EndingBody::new(body, Tenure::current(&leadership), None, None);
+        let body = EndingBody::new(body, Tenure::current(&leadership), None);
         let ended = tokio::spawn(body.collect());
         sender.send(Leadership { term: 2, ..Leadership::default() }).unwrap();
         assert_eq!(ended.await.unwrap().unwrap().trailers().unwrap()["grpc-status"], "14");
@@ -486,7 +467,7 @@ mod tests {
         let (sender, leadership) = watch::channel(Leadership::default());
         let silent = futures::stream::pending::<Result<http_body::Frame<bytes::Bytes>, Status>>();
         let body = Body::new(http_body_util::StreamBody::new(silent));
-        let ended = tokio::spawn(EndingBody::new(body, Tenure::current(&leadership), None, None).collect());
+        let ended = tokio::spawn(EndingBody::new(body, Tenure::current(&leadership), None).collect());
         sender.send(Leadership { term: 2, ..Leadership::default() }).unwrap();
         tokio::task::yield_now().await;
         let address = NodeAddress { peer: "b:1".into(), client: "b:2".into() };

@@ -7,6 +7,7 @@ pub mod backup;
 mod config;
 mod deadline;
 mod doors;
+mod fence;
 mod forward;
 #[cfg(feature = "fuzz")]
 pub mod fuzz;

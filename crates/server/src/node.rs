@@ -42,6 +42,7 @@ use crate::access::{Access, AccessMetrics, Authenticate, FirstUser, Gated, KeysE
 use crate::amqp::AmqpDoor;
 use crate::config::Config;
 use crate::doors::Doors;
+use crate::fence::Fences;
 use crate::forward::{ForwardLayer, only_passed_on};
 use crate::http;
 use crate::hub::Hub;
@@ -194,6 +195,7 @@ pub struct Node {
     scaler: Scaler,
     backups: Backups,
     amqp: AmqpDoor,
+    fences: Arc<Fences>,
     client_incoming: Incoming,
     peer_incoming: Incoming,
 }
@@ -335,6 +337,7 @@ impl Node {
         if let Some(first_user) = first_user {
             tokio::spawn(first_user.make(services.clone()));
         }
+        let fences = Arc::new(Fences::new(services.group.clone(), &registry)?);
         let backups = Backups::new(services.clone(), &registry)?;
         tracing::info!(
             node_id = config.node_id,
@@ -355,6 +358,7 @@ impl Node {
             scaler,
             backups,
             amqp,
+            fences,
             client_incoming,
             peer_incoming,
         })
@@ -388,6 +392,7 @@ impl Node {
             scaler,
             backups,
             amqp,
+            fences,
             client_incoming,
             peer_incoming,
             ..
@@ -437,6 +442,7 @@ impl Node {
                 environment.peer_transport,
                 stopping.clone(),
                 services.under_way.clone(),
+                fences,
             ))
             .add_routes(for_clients)
             .serve_with_incoming_shutdown(client_incoming, stopping.drain_token().cancelled_owned());

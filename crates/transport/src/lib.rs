@@ -1,5 +1,6 @@
 //! How bytes get from client to node and from node to node: TCP, with TLS or without, or what a simulation puts in its place.
 
+mod censor;
 mod door;
 mod seldom;
 mod tcp;
@@ -23,6 +24,7 @@ use tonic::transport::server::Connected;
 use tonic::transport::{Channel, Endpoint, Error};
 use tower::service_fn;
 
+pub use censor::{Censor, Censorship};
 pub use door::{Door, Place, Refusals, source_of};
 pub use seldom::Seldom;
 pub use tcp::Tcp;
@@ -57,12 +59,14 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Duplex for T {}
 
 /// Who is at the other end of a connection that came in, as far as the transport knows. gRPC services find it among the
 /// extensions of a request.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default)]
 pub struct Remote {
     /// Where it comes from.
     pub address: Option<SocketAddr>,
     /// Whom the certificate names that it showed, and proved to have the key of. Always that of a trusted authority.
     pub certificate: Option<CertificateName>,
+    /// Of what is written to it.
+    pub censorship: Censorship,
 }
 
 /// Whom a certificate names.
@@ -151,14 +155,17 @@ impl AsyncRead for Connection {
 
 impl AsyncWrite for Connection {
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, from: &[u8]) -> Poll<io::Result<usize>> {
+        ready!(self.remote.censorship.poll_allow(context))?;
         Pin::new(&mut self.stream).poll_write(context, from)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        ready!(self.remote.censorship.poll_allow(context))?;
         Pin::new(&mut self.stream).poll_flush(context)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        ready!(self.remote.censorship.poll_allow(context))?;
         Pin::new(&mut self.stream).poll_shutdown(context)
     }
 
@@ -167,6 +174,7 @@ impl AsyncWrite for Connection {
         context: &mut Context<'_>,
         from: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
+        ready!(self.remote.censorship.poll_allow(context))?;
         Pin::new(&mut self.stream).poll_write_vectored(context, from)
     }
 

@@ -33,7 +33,7 @@ impl Tcp {
     /// Those of any protocol: whoever serves them is to end what says nothing.
     pub fn connections(&self, listener: TcpListener) -> impl Stream<Item = Connection> + Send + use<> {
         accepted(listener, self.door.clone()).map(|(stream, place)| {
-            let remote = Remote { address: stream.peer_addr().ok(), certificate: None };
+            let remote = Remote { address: stream.peer_addr().ok(), ..Remote::default() };
             Connection::new(stream).with(remote).at(place)
         })
     }

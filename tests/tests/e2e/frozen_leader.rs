@@ -12,8 +12,10 @@ const QUEUE: &str = "work";
 /// More than a connection takes on the way for a client that does not read.
 const MESSAGES: usize = 300;
 const BODY_BYTES: usize = 64 * 1024;
-/// So long nothing comes from a process that stands still, once its connection is empty.
-const SILENCE: Duration = Duration::from_secs(1);
+/// Less than a message: whichever arrives whole was sent after the consumer began to read.
+const WINDOW_BYTES: u32 = 16 * 1024;
+/// So long a process is kept standing at least: it takes a second for a standstill.
+const SILENCE: Duration = Duration::from_millis(1200);
 
 /// A leader that stands still and has been replaced, with deliveries that it has not sent.
 struct Scene {
@@ -29,7 +31,8 @@ struct Scene {
 async fn freeze() -> Scene {
     let cluster = TestCluster::start(&[]).await.unwrap();
     let frozen = cluster.leader(READY_TIMEOUT).await.unwrap();
-    let mut raw = RawClient::connect(&cluster.node(frozen).unwrap().client_address()).await.unwrap();
+    let address = cluster.node(frozen).unwrap().client_address();
+    let mut raw = RawClient::connect_with_window(&address, Some(WINDOW_BYTES)).await.unwrap();
     raw.declare(QUEUE, QueueSettings::default()).await.unwrap();
     for _ in 0..MESSAGES / 10 {
         raw.publish(vec![message(QUEUE, vec![7; BODY_BYTES], None); 10]).await.unwrap();
@@ -64,27 +67,29 @@ async fn nothing_that_was_recalled_while_a_leader_stood_still_is_sent_by_it_afte
     assert!(recalled.revised.iter().all(|revised| revised.outcome == RevisionOutcome::Done), "{recalled:?}");
     assert!(!recalled.revised.is_empty());
 
-    // What has left the process cannot be taken back: it is read before.
-    let mut sent = 0;
-    while let Some(deliveries) = consumer.deliveries_within(SILENCE).await {
-        sent += deliveries.len();
-    }
+    assert!(consumer.deliveries_within(SILENCE).await.is_none(), "no message fits into the window");
     cluster.node(frozen).unwrap().resume().unwrap();
-    let (mut responses, mut stale) = (0, 0);
-    let ended = loop {
-        match consumer.next().await {
-            Ok(Response::Deliveries(deliveries)) => {
-                responses += 1;
-                stale += deliveries.deliveries.len();
-            }
-            Ok(_) => {}
-            Err(status) => break status,
+    while let Ok(response) = consumer.next().await {
+        if let Response::Deliveries(stale) = response {
+            panic!("{} messages were sent", stale.deliveries.len());
         }
-    };
-    println!("{sent} were sent, then {stale} in {responses} responses, then {ended}");
-    // One may have been half written, and one handed to the connection.
-    assert!(responses <= 2, "{stale} messages in {responses} responses");
-    assert!(sent + stale < MESSAGES, "nothing was left to be held back");
+    }
+    let (_, metrics) = cluster.node(frozen).unwrap().http_get("/metrics").await.unwrap();
+    assert!(metrics.contains("dwell_connections_fenced_total 1"), "the stream has ended for another reason");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_that_stood_still_and_was_not_replaced_keeps_its_consumers() {
+    let cluster = TestCluster::start_nodes(1, &[]).await.unwrap();
+    let node = &cluster.nodes()[0];
+    let mut raw = RawClient::connect(&node.client_address()).await.unwrap();
+    raw.declare(QUEUE, QueueSettings::default()).await.unwrap();
+    let mut consumer = raw.attach(Attach { queue: QUEUE.into(), credit: 1, ..Default::default() }).await.unwrap();
+    node.pause().unwrap();
+    assert!(consumer.is_silent(SILENCE).await);
+    node.resume().unwrap();
+    raw.publish(vec![message(QUEUE, "afterwards", None)]).await.unwrap();
+    consumer.take(1).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -18,6 +18,7 @@ use tower::{Layer, Service};
 
 use super::directory::Changed;
 use super::{Access, Identified};
+use crate::asker::name_address;
 use crate::services::Services;
 use crate::status::unavailable;
 
@@ -77,7 +78,7 @@ where
                 Ok(identified) => identified,
                 Err(status) => return Ok(status.into_http()),
             };
-            if let Err(status) = name_caller(request.headers_mut(), &user.record.name, &remote) {
+            if let Err(status) = name_caller(&mut request, &user.record.name) {
                 return Ok(status.into_http());
             }
             // The one service that changes what is looked at: who changes himself is to get his answer.
@@ -99,15 +100,12 @@ where
 }
 
 /// Says whose call it is, to whoever answers it. No password goes further than this.
-fn name_caller(headers: &mut HeaderMap, user: &str, remote: &Remote) -> Result<(), Status> {
-    headers.remove(AUTHORIZATION);
-    let value = |text: &str| {
-        HeaderValue::from_str(text).map_err(|_| Status::unauthenticated("the user's name cannot be passed on"))
-    };
-    headers.insert(metadata::CALLER, value(user)?);
-    if let Some(address) = remote.address {
-        headers.insert(metadata::CALLER_ADDRESS, value(&address.to_string())?);
-    }
+fn name_caller(request: &mut Request<Body>, user: &str) -> Result<(), Status> {
+    request.headers_mut().remove(AUTHORIZATION);
+    let user =
+        HeaderValue::from_str(user).map_err(|_| Status::unauthenticated("the user's name cannot be passed on"))?;
+    request.headers_mut().insert(metadata::CALLER, user);
+    name_address(request);
     Ok(())
 }
 

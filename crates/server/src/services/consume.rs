@@ -48,7 +48,7 @@ const BATCHES_MAX: usize = 4;
 /// When nothing is sent for so long, a heartbeat is.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
 /// A member that passes a stream on and is not heard of for so long is given up, and its consumers are detached: it may stand
-/// still, or be cut off. By then it passes nothing on any more: see [`crate::forward`].
+/// still, or be cut off. By then it passes nothing on any more: see [`crate::fence`].
 const SILENCE_MAX: Duration = Duration::from_secs(3);
 /// Of a response that is for the stream as a whole.
 const NO_CONSUMER: u32 = 0;

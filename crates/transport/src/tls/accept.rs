@@ -95,7 +95,7 @@ async fn agree(mut stream: TcpStream, tls: &Tls) -> io::Result<Connection> {
         let problem = "its certificate names none of the hosts that are known here";
         return Err(io::Error::new(io::ErrorKind::PermissionDenied, problem));
     }
-    let remote = Remote { address, certificate: certificate.and_then(|own| named_in(own)) };
+    let remote = Remote { address, certificate: certificate.and_then(|own| named_in(own)), ..Remote::default() };
     let chain: Option<Vec<_>> = chain.map(|chain| chain.iter().map(|one| one.clone().into_owned()).collect());
     let connection = Connection::new(stream).with(remote);
     Ok(match chain {

@@ -1,0 +1,93 @@
+//! Keeps deliveries in this process that waited in a connection while it stood still.
+//!
+//! They may be another consumer's by now, or recalled. Only a node that has led all the time knows that they are not: any other one breaks
+//! the connection, as its death would have.
+
+use std::io;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+use dwell_consensus::group::Group;
+use dwell_consensus::standing::Standing;
+use dwell_transport::Censor;
+use futures::future::{BoxFuture, FutureExt};
+use prometheus::{IntCounter, Registry};
+
+use crate::standstill::Standstills;
+
+/// Makes the fences of a node's connections.
+pub struct Fences {
+    group: Group,
+    standstills: Standstills,
+    broken: IntCounter,
+}
+
+/// That of one connection.
+pub struct Fence {
+    node: Arc<Fences>,
+    /// How many standstills the connection has come through.
+    standstills: u64,
+    /// As of the last writing.
+    term: u64,
+    state: State,
+}
+
+enum State {
+    Open,
+    /// Whether this node has led all the time.
+    Asking(BoxFuture<'static, bool>),
+    Shut,
+}
+
+impl Fences {
+    /// Must be called on a runtime.
+    pub fn new(group: Group, registry: &Registry) -> Result<Fences, prometheus::Error> {
+        let help = "Connections of consumers that this node has broken because it stood still";
+        let broken = IntCounter::new("dwell_connections_fenced_total", help)?;
+        registry.register(Box::new(broken.clone()))?;
+        Ok(Fences { group, standstills: Standstills::watch(), broken })
+    }
+
+    /// For a connection that has carried no deliveries so far.
+    pub fn fence(self: &Arc<Self>) -> Fence {
+        Fence { node: self.clone(), standstills: self.standstills.count(), term: self.term(), state: State::Open }
+    }
+
+    fn term(&self) -> u64 {
+        self.group.leadership.borrow().term
+    }
+
+    fn leads_still(&self, term: u64) -> BoxFuture<'static, bool> {
+        let mut standing = Standing::of(&self.group);
+        let is_same_term = self.term() == term;
+        async move { is_same_term && standing.confirm().await.is_ok() }.boxed()
+    }
+}
+
+impl Censor for Fence {
+    fn poll_allow(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        loop {
+            self.state = match &mut self.state {
+                State::Open => {
+                    // In this order: a term that began during a standstill must not pass for the one before it.
+                    let (term, standstills) = (self.node.term(), self.node.standstills.count());
+                    if standstills == self.standstills {
+                        self.term = term;
+                        return Poll::Ready(Ok(()));
+                    }
+                    self.standstills = standstills;
+                    State::Asking(self.node.leads_still(self.term))
+                }
+                State::Asking(leads_still) => {
+                    if ready!(leads_still.poll_unpin(context)) {
+                        State::Open
+                    } else {
+                        self.node.broken.inc();
+                        State::Shut
+                    }
+                }
+                State::Shut => return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into())),
+            }
+        }
+    }
+}
