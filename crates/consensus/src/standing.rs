@@ -30,7 +30,9 @@ impl Group {
     pub async fn hears_leader(&self) -> bool {
         let patience = silence_max(&self.raft);
         if self.leadership.borrow().is_local {
-            return !self.leadership.borrow().is_cut_off;
+            // Votes are not enough: openraft refuses writes until a majority has answered the one whom it has elected.
+            let was_answered = silence_of_majority(&self.raft.metrics().borrow_watched()).is_some();
+            return was_answered && !self.leadership.borrow().is_cut_off;
         }
         // What it has read at its start it has not heard.
         let patience = patience.min(self.started.elapsed());
