@@ -7,6 +7,7 @@ use std::sync::Arc;
 use dwell_machine::{Effect, Machine, Released};
 use dwell_storage::log::GroupLogs;
 use dwell_storage::state::{StateReader, StateStore};
+use futures::future::BoxFuture;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::storage::{RaftLogStorage as _, RaftStateMachine as _};
 use openraft::{RaftLogReader as _, ReadPolicy};
@@ -175,7 +176,12 @@ pub enum Consistency {
 
 impl Group {
     /// Opens the stores, starts Raft and, on the leader, the timer service.
-    pub async fn start(options: GroupOptions, registry: &Registry) -> Result<Group, GroupError> {
+    pub fn start(options: GroupOptions, registry: &Registry) -> BoxFuture<'_, Result<Group, GroupError>> {
+        // Boxed, openraft's core is compiled with this crate, beside the server's, and not with each crate that awaits this.
+        Box::pin(Group::start_here(options, registry))
+    }
+
+    async fn start_here(options: GroupOptions, registry: &Registry) -> Result<Group, GroupError> {
         let (next_wake, next_wake_ms) = watch::channel(None);
         let clock = options.clock;
         let observer = Arc::new(Observer { next_wake, effects: options.effects, clock: clock.clone() });
