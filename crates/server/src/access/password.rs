@@ -171,7 +171,11 @@ impl Passwords {
     ) -> Result<bool, PasswordError> {
         let Some(user) = user.filter(|user| !user.record.password_hash.is_empty()) else {
             let turn = Turn::wait_for(asker, pause).await?;
-            return turn.work(move || is_password_of(&NOBODY, &password)).await.map(|_| false);
+            let is_right = move || {
+                std::hint::black_box(is_password_of(&NOBODY, &password));
+                false
+            };
+            return turn.verify(is_right).await;
         };
         let login = (self.digest(user, &password), asker.clone());
         if self.is_verified(&login) {
@@ -183,7 +187,7 @@ impl Passwords {
             return Ok(true);
         }
         let (hash, passwords) = (user.record.password_hash.clone(), self.clone());
-        turn.work(move || {
+        turn.verify(move || {
             let is_right = is_password_of(&hash, &password);
             // Here, so that the work is not in vain for a caller who has given up, and calls again.
             if is_right {

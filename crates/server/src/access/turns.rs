@@ -1,65 +1,103 @@
 //! Turns at hashing passwords: slow work that anybody may ask for who can connect.
 //!
-//! Turns are shared out between the addresses that ask, so that whoever floods a node waits behind himself; and administrators, who set
-//! passwords, have a share of their own.
+//! Each address has one hash computed at a time, so that whoever floods a node waits behind himself; administrators, who set passwords, count as one
+//! more. After a wrong password its address rests: who guesses has a small part of a processor, whatever names he tries.
 
-use std::sync::LazyLock;
-use std::time::Duration;
+use std::collections::HashMap;
+use std::sync::{Arc, LazyLock, Weak};
+use std::time::{Duration, Instant};
 
-use dwell_shares::{Share, Shares};
-use tokio::sync::{Semaphore, SemaphorePermit};
+use dwell_shares::Shares;
+use futures::FutureExt as _;
+use parking_lot::Mutex;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::password::PasswordError;
 use crate::asker::Asker;
 
 /// Of so many processors one may compute hashes: each takes 19 MiB and some 20 ms of it, for whoever asks.
 const PROCESSORS_PER_WORKER: usize = 4;
-/// Those who stand in line for each worker. The more, the longer somebody waits who comes when others have come first.
-const LINE_PER_WORKER: usize = 4;
-/// Calls that may wait, in line or for a place in it. More are refused, to be repeated.
+/// A rest is so many times as long as the hash took, and no longer than that.
+const REST_TIMES: u32 = 9;
+const REST_MAX: Duration = Duration::from_millis(500);
+/// Calls that may wait. More are refused, to be repeated.
 pub const WAITING_MAX: usize = 256;
 
 static HASHING: LazyLock<Hashing> = LazyLock::new(|| {
     let processors = std::thread::available_parallelism().map_or(1, usize::from);
-    let workers = (processors / PROCESSORS_PER_WORKER).max(1);
-    Hashing {
-        waiting: Shares::new(WAITING_MAX),
-        line: Shares::new(workers * LINE_PER_WORKER),
-        workers: Semaphore::new(workers),
-    }
+    Hashing::new((processors / PROCESSORS_PER_WORKER).max(1))
 });
 
 struct Hashing {
     waiting: Shares<Asker>,
-    line: Shares<Asker>,
-    workers: Semaphore,
+    /// One permit for each who waits, works or rests.
+    own: Mutex<HashMap<Asker, Weak<Semaphore>>>,
+    workers: Arc<Semaphore>,
 }
 
 /// The right to compute a hash.
 pub struct Turn {
-    _place: Share<Asker>,
-    _worker: SemaphorePermit<'static>,
+    own: OwnedSemaphorePermit,
+    worker: OwnedSemaphorePermit,
+}
+
+impl Hashing {
+    fn new(workers: usize) -> Hashing {
+        Hashing { waiting: Shares::new(WAITING_MAX), own: Mutex::default(), workers: Arc::new(Semaphore::new(workers)) }
+    }
+
+    async fn turn(&self, asker: Asker, pause: Duration) -> Result<Turn, PasswordError> {
+        let _waiting = self.waiting.take(asker.clone(), 1).ok_or(PasswordError::Busy)?;
+        tokio::time::sleep(pause).await;
+        let own = self.permits_of(asker).acquire_owned().await.map_err(|_| PasswordError::Busy)?;
+        Ok(Turn { own, worker: self.workers.clone().acquire_owned().await.map_err(|_| PasswordError::Busy)? })
+    }
+
+    fn permits_of(&self, asker: Asker) -> Arc<Semaphore> {
+        let mut all = self.own.lock();
+        all.retain(|_, permits| permits.strong_count() > 0);
+        all.get(&asker).and_then(Weak::upgrade).unwrap_or_else(|| {
+            let permits = Arc::new(Semaphore::new(1));
+            all.insert(asker, Arc::downgrade(&permits));
+            permits
+        })
+    }
 }
 
 impl Turn {
     /// Waits for it, not before `pause` is over.
     pub async fn wait_for(asker: Asker, pause: Duration) -> Result<Turn, PasswordError> {
-        let Hashing { waiting, line, workers } = &*HASHING;
-        let _waiting = waiting.take(asker.clone(), 1).ok_or(PasswordError::Busy)?;
-        tokio::time::sleep(pause).await;
-        let place = line.wait_for(asker, 1).await;
-        Ok(Turn { _place: place, _worker: workers.acquire().await.map_err(|_| PasswordError::Busy)? })
+        HASHING.turn(asker, pause).await
     }
 
     /// Does slow work on a thread where nobody waits for it.
     pub async fn work<T: Send + 'static>(self, slow: impl FnOnce() -> T + Send + 'static) -> Result<T, PasswordError> {
-        let working = tokio::task::spawn_blocking(move || {
-            // The work goes on when its call is given up, and so must the turn.
+        apart(move || {
             let _turn = self;
             slow()
-        });
-        working.await.map_err(|error| PasswordError::Hash(error.to_string()))
+        })
+        .await
     }
+
+    /// The same for work that says whether a password is right.
+    pub async fn verify(self, is_right: impl FnOnce() -> bool + Send + 'static) -> Result<bool, PasswordError> {
+        apart(move || {
+            let (Turn { own, worker }, begun) = (self, Instant::now());
+            let is_right = is_right();
+            drop(worker);
+            if !is_right {
+                let rest = tokio::time::sleep((begun.elapsed() * REST_TIMES).min(REST_MAX));
+                tokio::spawn(rest.map(move |()| drop(own)));
+            }
+            is_right
+        })
+        .await
+    }
+}
+
+/// The work goes on when its call is given up, so its turn has to go with it.
+async fn apart<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, PasswordError> {
+    tokio::task::spawn_blocking(work).await.map_err(|error| PasswordError::Hash(error.to_string()))
 }
 
 /// Calls that wait until a password can be hashed.
@@ -69,19 +107,37 @@ pub fn waiting() -> usize {
 
 #[cfg(test)]
 mod tests {
-    use futures::FutureExt as _;
-
     use super::*;
+
+    fn address(host: u8) -> Asker {
+        Asker::Address([10, 0, 0, host].into())
+    }
 
     #[tokio::test]
     async fn a_turn_lasts_as_long_as_its_work_also_when_the_call_is_given_up() {
-        static WORKERS: Semaphore = Semaphore::const_new(1);
-        let _place = Shares::new(LINE_PER_WORKER).wait_for(Asker::Administrator, 1).await;
-        let turn = Turn { _place, _worker: WORKERS.acquire().await.unwrap() };
+        let hashing = Hashing::new(1);
+        let turn = hashing.turn(address(1), Duration::ZERO).await.unwrap();
         let (finish, finished) = std::sync::mpsc::channel::<()>();
         assert!(turn.work(move || finished.recv()).now_or_never().is_none());
-        assert_eq!(WORKERS.available_permits(), 0);
+        assert_eq!(hashing.workers.available_permits(), 0);
         drop(finish);
-        drop(WORKERS.acquire().await.unwrap());
+        hashing.turn(address(2), Duration::ZERO).await.unwrap();
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn after_a_wrong_password_its_address_rests_and_nobody_else_does() {
+        let hashing = Hashing::new(1);
+        let is_free = |asker| hashing.permits_of(asker).available_permits() == 1;
+        for is_right in [true, false] {
+            let turn = hashing.turn(address(1), Duration::ZERO).await.unwrap();
+            let slow = move || {
+                std::thread::sleep(Duration::from_millis(1));
+                is_right
+            };
+            assert_eq!(turn.verify(slow).await.unwrap(), is_right);
+            assert_eq!((is_free(address(1)), hashing.workers.available_permits()), (is_right, 1));
+        }
+        assert!(is_free(address(2)) && is_free(Asker::Administrator));
+        hashing.turn(address(1), Duration::ZERO).await.unwrap();
     }
 }
