@@ -10,12 +10,12 @@ use dwell_proto::request::checked;
 use futures::future::BoxFuture;
 use http::{HeaderMap, Request, Response};
 use parking_lot::Mutex;
-use serde_json::json;
 use tonic::body::Body;
 use tonic::server::NamedService;
 use tonic::{Code, Extensions, Status};
 use tower::Service;
 
+use super::audit::Deed;
 use super::needs::{Need, needs_of, shown};
 use super::{Access, Guard};
 use crate::forward::is_stream;
@@ -151,13 +151,12 @@ fn administered(needs: &[Need<'_>]) -> Option<Vec<String>> {
     (!names.is_empty()).then_some(names)
 }
 
-/// One line of JSON, whatever the log's own format is.
 fn write_down(caller: &Caller, method: &str, on: &[String], response: &Response<Body>) {
     // A call that fails is answered with headers alone.
     let outcome = Status::from_header_map(response.headers()).map_or(Code::Ok, |status| status.code());
-    let outcome = format!("{outcome:?}");
-    let line = json!({ "user": *caller.user, "from": *caller.address, "method": method, "on": on, "outcome": outcome });
-    tracing::info!(target: "dwell::audit", "{line}");
+    if let Some(guard) = &caller.guard {
+        guard.audit.write_down(&Deed { user: &caller.user, from: &caller.address, method, on, outcome });
+    }
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@
 //!   their clients. It checks every request, those that come later in a stream too, against the table of [`needs`].
 //! - [`Directory`] holds the users as this node has applied them, with their patterns compiled.
 
+mod audit;
 mod authenticate;
 mod directory;
 mod first;
@@ -37,6 +38,7 @@ pub use self::metrics::AccessMetrics;
 pub use self::password::{PasswordError, RabbitMqHash, Secret, hash};
 pub use self::token::{KeysError, TokenSettings, Tokens};
 
+use self::audit::Audit;
 use self::directory::{Directory, User};
 use self::needs::{Need, shown};
 use self::password::{Passwords, Proof};
@@ -55,6 +57,7 @@ struct Guard {
     directory: Directory,
     passwords: Passwords,
     refusals: Refusals,
+    audit: Audit,
     /// `None`: no tokens are taken.
     tokens: Option<Tokens>,
     metrics: AccessMetrics,
@@ -77,8 +80,8 @@ impl Access {
     /// Users must prove who they are. `changed` is notified when there may be other users than before.
     pub async fn on(tokens: Option<Tokens>, metrics: AccessMetrics, group: Group, changed: Arc<Notify>) -> Access {
         let (directory, passwords) = (Directory::default(), Passwords::new(metrics.verified.clone()));
-        let refusals = Refusals::default();
-        let guard = Arc::new(Guard { directory, passwords, refusals, tokens, metrics, group });
+        let (refusals, audit) = (Refusals::default(), Audit::default());
+        let guard = Arc::new(Guard { directory, passwords, refusals, audit, tokens, metrics, group });
         guard.directory.refresh(&guard.group).await;
         tokio::spawn(follow(Arc::downgrade(&guard), changed));
         if guard.tokens.is_some() {
