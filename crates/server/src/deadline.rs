@@ -30,8 +30,13 @@ impl Deadline {
         tokio::select! {
             biased;
             answer = answer => Ok(answer),
-            () = over => Err(Status::deadline_exceeded("the time that the client has set for the call is over")),
+            () = over => Err(Deadline::over()),
         }
+    }
+
+    /// What the client is told then.
+    pub fn over() -> Status {
+        Status::deadline_exceeded("the time that the client has set for the call is over")
     }
 }
 

@@ -8,6 +8,7 @@ mod lines;
 mod requests;
 
 use std::collections::HashMap;
+use std::error::Error;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -24,14 +25,15 @@ use dwell_shares::{Share, Shares};
 use dwell_transport::{Remote, Transport, connect_lazily};
 use futures::future::BoxFuture;
 use http::{HeaderMap, HeaderValue, Request, Response};
+use http_body_util::BodyExt as _;
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use tonic::Status;
 use tonic::body::Body;
 use tonic::metadata::MetadataMap;
 use tonic::server::NamedService;
 use tonic::service::Routes;
 use tonic::transport::{Channel, Endpoint};
+use tonic::{Status, TimeoutExpired};
 use tower::{Layer, Service, ServiceExt};
 
 use self::lines::{Lines, Seat};
@@ -154,16 +156,21 @@ where
         }
         let deadline = Deadline::of(request.headers());
         let answering = async move {
+            let asker = Asker::of(&request);
+            let open = match layer.under_way.open_call(asker.clone(), is_for_everybody(&request)) {
+                Ok(open) => open,
+                Err(status) => return Ok(status.into_http()),
+            };
             let tenure = Tenure::current(&layer.leadership);
             let leadership = tenure.leadership().clone();
             let mut response = if leadership.is_local || !needs_leader(&request) {
-                let (asker, is_stream) = (Asker::of(&request), is_stream(request.uri().path()));
+                let is_stream = is_stream(request.uri().path());
                 let request = layer.under_way.receive(asker.clone(), is_stream, request);
                 let response = on_behalf_of(Party::named(&asker), inner.call(request.map(Body::new))).await?;
                 if is_stream { response } else { layer.under_way.answer(asker, response) }
             } else {
                 match &leadership.leader {
-                    Some((_, address)) => layer.forward(address, request, tenure).await,
+                    Some((_, address)) => layer.forward(address, asker, request, tenure).await,
                     None => unavailable("there is no leader at the moment").into_http(),
                 }
             };
@@ -172,7 +179,7 @@ where
             if response.headers_mut().remove(metadata::CLUSTER).is_none() {
                 name_leader(&layer.leadership.borrow(), response.headers_mut());
             }
-            Ok(response)
+            Ok(response.map(|body| keeping(open, body)))
         };
         Box::pin(async move { deadline.wait_for(answering).await.unwrap_or_else(|status| Ok(status.into_http())) })
     }
@@ -181,8 +188,13 @@ where
 impl ForwardLayer {
     /// A leader that is deposed while it is frozen or cut off would keep its callers waiting: whatever was
     /// forwarded ends with the tenure.
-    async fn forward(&self, address: &NodeAddress, mut request: Request<Body>, mut tenure: Tenure) -> Response<Body> {
-        let asker = Asker::of(&request);
+    async fn forward(
+        &self,
+        address: &NodeAddress,
+        asker: Asker,
+        mut request: Request<Body>,
+        mut tenure: Tenure,
+    ) -> Response<Body> {
         let Some(place) = self.calls.take(asker.clone(), 1) else {
             self.under_way.count_refusal("calls");
             let told =
@@ -216,7 +228,7 @@ impl ForwardLayer {
             Ok(response) => response.map(|body| {
                 Body::new(EndingBody { shows_leases, ..EndingBody::new(body, tenure, parting).at(place, seat) })
             }),
-            Err(error) => unavailable(format!("the leader at {} did not answer: {error}", address.peer)).into_http(),
+            Err(error) => unanswered(&address.peer, &error).into_http(),
         }
     }
 }
@@ -261,6 +273,32 @@ pub fn only_passed_on(
     routes.into_axum_router().layer(axum::middleware::from_fn(judge)).into()
 }
 
+/// Why a call that was passed on has no answer. The connection heeds the client's deadline, too, and may be the first to.
+fn unanswered(leader: &str, error: &(dyn Error + 'static)) -> Status {
+    if std::iter::successors(Some(error), |error| (*error).source()).any(|cause| cause.is::<TimeoutExpired>()) {
+        return Deadline::over();
+    }
+    unavailable(format!("the leader at {leader} did not answer: {error}"))
+}
+
+/// An answer that holds a share until it is dropped.
+fn keeping(share: Share<Asker>, body: Body) -> Body {
+    Body::new(body.map_frame(move |frame| {
+        let _kept = &share;
+        frame
+    }))
+}
+
+/// Health is asked for by machines that are no users.
+pub(crate) fn is_for_everybody(request: &Request<Body>) -> bool {
+    type Health = tonic_health::pb::health_server::HealthServer<tonic_health::server::HealthService>;
+    service_of(request) == <Health as NamedService>::NAME
+}
+
+pub(crate) fn service_of(request: &Request<Body>) -> &str {
+    request.uri().path().split('/').nth(1).unwrap_or_default()
+}
+
 /// How a cluster is named in headers.
 fn named(cluster_id: Option<u64>) -> Option<HeaderValue> {
     HeaderValue::from_str(&ClusterId(cluster_id?).to_string()).ok()
@@ -275,7 +313,6 @@ fn meant_for_another(own: Option<HeaderValue>) -> axum::response::Response {
 
 /// False for what each node answers itself: its status, health, reflection, scalers, and reads that may be stale.
 fn needs_leader(request: &Request<Body>) -> bool {
-    let service = request.uri().path().split('/').nth(1).unwrap_or_default();
     let led = [
         <v1::messages_server::MessagesServer<Services> as NamedService>::NAME,
         <v1::queues_server::QueuesServer<Services> as NamedService>::NAME,
@@ -288,7 +325,7 @@ fn needs_leader(request: &Request<Body>) -> bool {
         <v1::zones_server::ZonesServer<Services> as NamedService>::NAME,
     ];
     let metadata = MetadataMap::from_headers(request.headers().clone());
-    led.contains(&service) && consistency(&metadata) == Consistency::Linearizable
+    led.contains(&service_of(request)) && consistency(&metadata) == Consistency::Linearizable
 }
 
 /// True for the path of calls that last as long as the client likes, with a request after the other.
@@ -401,8 +438,6 @@ impl http_body::Body for EndingBody {
 
 #[cfg(test)]
 mod tests {
-    use http_body_util::BodyExt;
-
     use super::*;
 
     fn request(path: &str) -> Request<Body> {
@@ -428,6 +463,20 @@ mod tests {
         let mut stale = request("/dwell.v1.Queues/DescribeQueue");
         stale.headers_mut().insert(metadata::CONSISTENCY, HeaderValue::from_static(metadata::CONSISTENCY_STALE));
         assert!(!needs_leader(&stale));
+    }
+
+    #[tokio::test]
+    async fn a_call_whose_time_is_over_on_its_way_to_the_leader_is_not_told_that_the_leader_is_away() {
+        let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let leader = Endpoint::from_shared(format!("http://{}", silent.local_addr().unwrap())).unwrap();
+        let code = async |time: &'static str| {
+            let mut call = request("/dwell.v1.Messages/Receive");
+            call.headers_mut().insert("grpc-timeout", HeaderValue::from_static(time));
+            unanswered("leader", &leader.connect_lazy().oneshot(call).await.unwrap_err()).code()
+        };
+        assert_eq!(code("1m").await, tonic::Code::DeadlineExceeded);
+        drop(silent);
+        assert_eq!(code("1H").await, tonic::Code::Unavailable);
     }
 
     #[tokio::test]

@@ -26,6 +26,10 @@ const PIECE_BYTES: usize = 64 * 1024;
 const PAGE_BYTES: usize = 4 * 1024 * 1024;
 /// Looks at what queues hold that wait for the state machine, which applies nothing meanwhile: each takes it some milliseconds.
 const LOOKS_MAX: usize = 4;
+/// What an open call counts for in the room for them, in bytes. It takes some 10 KiB, and one user has half of the room.
+const CALL_BYTES: usize = 4 * 1024;
+/// Open calls that need no login. They have room of their own, so that no number of strangers takes that of users.
+const PUBLIC_CALLS_MAX: usize = 1024;
 /// What a gRPC message begins with: whether it is compressed, and its length.
 const PREFIX_BYTES: usize = 5;
 
@@ -34,6 +38,8 @@ const PREFIX_BYTES: usize = 5;
 pub struct UnderWay {
     requests: Shares<Asker>,
     answers: Shares<Asker>,
+    calls: Shares<Asker>,
+    public_calls: Shares<Asker>,
     looks: Shares<Party>,
     refused: IntCounterVec,
     refused_requests: IntCounter,
@@ -59,6 +65,8 @@ impl UnderWay {
         let under_way = UnderWay {
             requests: Shares::new(bytes),
             answers: Shares::new(bytes),
+            calls: Shares::new(bytes / CALL_BYTES),
+            public_calls: Shares::new(PUBLIC_CALLS_MAX),
             looks: Shares::new(LOOKS_MAX),
             refused_requests: refused.with_label_values(&["requests"]),
             refused,
@@ -77,6 +85,18 @@ impl UnderWay {
     /// Counts that somebody has no more of something that is shared out elsewhere.
     pub fn count_refusal(&self, of: &str) {
         self.refused.with_label_values(&[of]).inc();
+    }
+
+    /// A place among the calls that clients have open here, to be kept until the end of its answer.
+    pub fn open_call(&self, asker: Asker, is_public: bool) -> Result<Share<Asker>, Status> {
+        let calls = if is_public { &self.public_calls } else { &self.calls };
+        calls.take(asker, 1).ok_or_else(|| {
+            self.count_refusal("calls");
+            let whole = calls.whole();
+            crowded(format!(
+                "a node has {whole} such calls open at a time, and of nobody more than are left for others"
+            ))
+        })
     }
 
     /// Room for answers.

@@ -19,6 +19,7 @@ use tower::{Layer, Service};
 use super::directory::Changed;
 use super::{Access, Identified};
 use crate::asker::name_address;
+use crate::forward::{is_for_everybody, service_of};
 use crate::services::Services;
 use crate::status::unavailable;
 
@@ -107,16 +108,6 @@ fn name_caller(request: &mut Request<Body>, user: &str) -> Result<(), Status> {
     request.headers_mut().insert(metadata::CALLER, user);
     name_address(request);
     Ok(())
-}
-
-/// Health is asked for by machines that are no users.
-fn is_for_everybody(request: &Request<Body>) -> bool {
-    type Health = tonic_health::pb::health_server::HealthServer<tonic_health::server::HealthService>;
-    service_of(request) == <Health as NamedService>::NAME
-}
-
-fn service_of(request: &Request<Body>) -> &str {
-    request.uri().path().split('/').nth(1).unwrap_or_default()
 }
 
 fn status_of(changed: Changed) -> Status {

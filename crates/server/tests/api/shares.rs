@@ -93,6 +93,23 @@ async fn what_needs_no_body_may_not_be_long() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn calls_that_need_no_login_are_bounded_for_each_address_and_take_no_room_of_other_calls() {
+    let (_cluster, addresses) = start(|config| config);
+    let address = follower(&addresses, None).await;
+    let mut stranger = HealthClient::new(channel_from(loopback(1), address));
+    let mut watching = Vec::new();
+    for _ in 0..512 {
+        watching.push(stranger.watch(HealthCheckRequest::default()).await.unwrap());
+    }
+    assert_eq!(stranger.watch(HealthCheckRequest::default()).await.unwrap_err().code(), Code::ResourceExhausted);
+    HealthClient::new(channel_from(loopback(2), address)).check(HealthCheckRequest::default()).await.unwrap();
+    connect(address).declare("jobs", v1::QueueSettings::default()).await;
+    drop(watching);
+    let has_room = async { while stranger.check(HealthCheckRequest::default()).await.is_err() {} };
+    tokio::time::timeout(PATIENCE, has_room).await.expect("calls that have ended take none");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn connections_of_one_address_leave_places_for_others() {
     const PLACES: usize = 12;
     let (_cluster, addresses) = start(|config| dwell_server::Config { connections_max: PLACES, ..config });
