@@ -77,7 +77,9 @@ pub enum RequestError {
         reason: String,
     },
     /// Scalers watch as many queues as a node looks at for them.
-    #[error("scalers watch {max} queues of this node already; ask again and again in place of watching")]
+    #[error(
+        "scalers may watch {max} queues of this node, and nobody more than are left for others: ask again and again in place of watching"
+    )]
     TooManyWatched {
         /// How many that are.
         max: usize,

@@ -96,8 +96,9 @@ impl Services {
         let page_size = validate::page_size(request.page_size)?;
         let after = after(request.page_token);
         let exchanges = self
-            .group
-            .read(consistency, move |machine| {
+            .look(consistency)
+            .await
+            .at(move |machine, _| {
                 let mut inspector = Inspector::new(machine);
                 let exchanges = machine.exchanges(&request.prefix, after.as_deref(), page_size + 1);
                 inspected(exchanges, |exchange| inspector.exchange(exchange))
@@ -123,8 +124,9 @@ impl Services {
         }
         let name = exchange.clone();
         let bindings = self
-            .group
-            .read(consistency, move |machine| machine.bindings(name.as_deref(), request.page_token, page_size + 1))
+            .look(consistency)
+            .await
+            .at(move |machine, _| machine.bindings(name.as_deref(), request.page_token, page_size + 1))
             .await?;
         let not_found = || Refusal::ExchangeNotFound { exchange: exchange.unwrap_or_default() };
         let page = Page::of_large(bindings.ok_or_else(not_found)?, page_size, |(_, binding)| binding.encoded_len());

@@ -12,8 +12,8 @@ impl Services {
         &self,
         look: impl FnOnce(&Machine, &mut Inspector<'_>) -> Option<Vec<Problem>> + Send + 'static,
     ) -> Result<Vec<String>, RequestError> {
-        let look = move |machine: &Machine| look(machine, &mut Inspector::new(machine));
-        Ok(texts(self.group.read(Consistency::Stale, look).await?.unwrap_or_default()))
+        let problems = self.look(Consistency::Stale).await.at(|machine, _| look(machine, &mut Inspector::new(machine)));
+        Ok(texts(problems.await?.unwrap_or_default()))
     }
 }
 

@@ -108,8 +108,9 @@ impl Services {
         let page_size = validate::page_size(request.page_size)?;
         let after = after(request.page_token);
         let queues = self
-            .group
-            .read(consistency, move |machine| {
+            .look(consistency)
+            .await
+            .at(move |machine, _| {
                 let mut inspector = Inspector::new(machine);
                 let queues = machine.queues(&request.prefix, after.as_deref(), page_size + 1);
                 inspected(queues, |queue| inspector.queue(queue))

@@ -5,10 +5,10 @@
 
 mod demand;
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use dwell_consensus::group::Consistency;
+use dwell_consensus::proposer::Party;
 use dwell_consensus::recovery::RecoveryGate;
 use dwell_machine::Refusal;
 use dwell_proto::externalscaler::external_scaler_server::ExternalScaler;
@@ -16,15 +16,16 @@ use dwell_proto::externalscaler::{
     GetMetricSpecResponse, GetMetricsRequest, GetMetricsResponse, IsActiveResponse, MetricSpec, MetricValue,
     ScaledObjectRef,
 };
+use dwell_shares::{Share, Shares};
 use futures::StreamExt;
 use futures::stream::{self, BoxStream};
 use prometheus::Registry;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Interval, MissedTickBehavior, interval};
 use tonic::{Code, Request, Response, Status};
 
 use self::demand::Demand;
 use super::{Services, signed};
+use crate::asker::{on_behalf_of, party};
 use crate::http::LAG_MAX;
 use crate::metrics::ScalerMetrics;
 use crate::status::{Invalid, RequestError};
@@ -36,8 +37,8 @@ const METRIC_NAME: &str = "dwell-messages";
 pub const SCALER_REQUEST_BYTES_MAX: usize = 64 * 1024;
 /// How often a stream looks whether something has changed. Time alone changes it, without anything being applied.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
-/// Most queues that all streams of a node look at together, a queue that two of them look at twice.
-const WATCHED_QUEUES_MAX: usize = 100;
+/// Most queues that all streams of a node look at together, a queue that two of them look at twice. One user has half of them at most.
+const WATCHED_QUEUES_MAX: usize = 200;
 
 /// The service; cheap to clone.
 #[derive(Clone)]
@@ -45,8 +46,8 @@ pub struct Scaler {
     services: Services,
     gate: RecoveryGate,
     metrics: ScalerMetrics,
-    /// One permit for each queue that a stream may look at.
-    watched: Arc<Semaphore>,
+    /// The queues that streams look at.
+    watched: Shares<Party>,
 }
 
 /// A stream of [`ExternalScaler::stream_is_active`].
@@ -56,7 +57,9 @@ struct Watch {
     looks: Interval,
     /// What the other end knows.
     told: Option<bool>,
-    _watched: OwnedSemaphorePermit,
+    /// Whose it is.
+    party: Party,
+    _watched: Share<Party>,
 }
 
 #[tonic::async_trait]
@@ -94,7 +97,7 @@ impl Scaler {
     /// Registers its metrics. While the gate is closed to elections this node has lost its state, and answers nothing.
     pub fn new(services: Services, gate: RecoveryGate, registry: &Registry) -> Result<Scaler, prometheus::Error> {
         let metrics = ScalerMetrics::register(registry)?;
-        Ok(Scaler { services, gate, metrics, watched: Arc::new(Semaphore::new(WATCHED_QUEUES_MAX)) })
+        Ok(Scaler { services, gate, metrics, watched: Shares::new(WATCHED_QUEUES_MAX) })
     }
 
     async fn answer_is_active(&self, object: ScaledObjectRef) -> Result<IsActiveResponse, RequestError> {
@@ -126,7 +129,7 @@ impl Scaler {
         let mut total = Demand::default();
         for queue in &scaling.queues {
             let name = queue.clone();
-            let demand = self.services.group.read_rows(Consistency::Stale, move |machine, store| {
+            let demand = self.services.look(Consistency::Stale).await.at(move |machine, store| {
                 // Machine time stands still while nothing happens, and may be ahead of this node's clock.
                 Demand::soon(machine, store, &name, machine.now_ms().max(clock_ms), lead_time_ms)
             });
@@ -162,13 +165,15 @@ impl Scaler {
 
     fn watch(&self, object: ScaledObjectRef) -> Result<Watch, RequestError> {
         let scaling = validate::scaling(object)?;
-        let permits = u32::try_from(scaling.queues.len()).unwrap_or(u32::MAX);
-        let watched = self.watched.clone().try_acquire_many_owned(permits);
-        let watched = watched.map_err(|_| RequestError::TooManyWatched { max: WATCHED_QUEUES_MAX })?;
+        let party = party();
+        let Some(watched) = self.watched.take(party, scaling.queues.len()) else {
+            self.services.under_way.count_refusal("watches");
+            return Err(RequestError::TooManyWatched { max: WATCHED_QUEUES_MAX });
+        };
         let mut looks = interval(LOOK_INTERVAL);
         looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         self.metrics.streams.inc();
-        Ok(Watch { scaler: self.clone(), scaling, looks, told: None, _watched: watched })
+        Ok(Watch { scaler: self.clone(), scaling, looks, told: None, party, _watched: watched })
     }
 
     fn counted<T>(&self, answer: Result<T, RequestError>) -> Result<Response<T>, Status> {
@@ -204,7 +209,7 @@ impl Watch {
                 () = self.scaler.services.stopping.draining() => return Ok(None),
                 _ = self.looks.tick() => {}
             }
-            let is_active = self.scaler.needs_any(&self.scaling).await?;
+            let is_active = on_behalf_of(self.party, self.scaler.needs_any(&self.scaling)).await?;
             if self.told.replace(is_active) != Some(is_active) {
                 return Ok(Some(is_active));
             }

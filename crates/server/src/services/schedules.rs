@@ -17,7 +17,7 @@ use super::definitions::{firing_of, schedule_of};
 use super::messages::asker_of;
 use super::problems::inspected;
 use super::{Page, Services, after, consistency, signed};
-use crate::asker::Asker;
+use crate::asker::{Asker, party};
 use crate::status::RequestError;
 use crate::validate;
 
@@ -87,6 +87,8 @@ impl v1::schedules_server::Schedules for Services {
         let request = request.into_inner();
         check(&request.namespace, &request.schedule)?;
         self.check_may_fire(&request.schedule).await?;
+        // It publishes.
+        let _in_flight = self.watermarks.admit(party(), 0).map_err(RequestError::from)?;
         match self.propose(control(request.schedule, ScheduleControl::Trigger)).await? {
             Reply::Triggered { firing } => {
                 Ok(Response::new(v1::TriggerScheduleResponse { firing: Some(firing_of(firing)) }))
@@ -109,7 +111,7 @@ impl v1::schedules_server::Schedules for Services {
             .await?
             .ok_or_else(|| RequestError::from(Refusal::ScheduleNotFound { schedule: request.schedule }))?;
         let zones = self.zones().await?;
-        let next_due_ms = next_due_of(&view, Arc::clone(&zones), next_max).await?;
+        let next_due_ms = self.next_due_of(&view, Arc::clone(&zones), next_max).await?;
         let time_zone = match &view.definition.recurrence.pattern {
             Some(Pattern::Cron(cron)) => &cron.time_zone,
             _ => "",
@@ -148,7 +150,7 @@ impl v1::schedules_server::Schedules for Services {
             Some(Pattern::Cron(cron)) => cron.clone(),
             _ => Cron::default(),
         };
-        let next_due_ms = due_after(definition, Arc::clone(&zones), now_ms, next_max).await?;
+        let next_due_ms = self.due_after(definition, Arc::clone(&zones), now_ms, next_max).await?;
         let next_due = next_due_ms.iter().map(|at_ms| on_the_wall(&zones, &cron.time_zone, *at_ms)).collect();
         Ok(Response::new(v1::PreviewScheduleResponse { next_due_ms, next_due, expression: cron.expression }))
     }
@@ -186,6 +188,44 @@ impl Services {
         Ok(existing.and_then(|view| anchor_of(&view.definition, every_ms)).unwrap_or(now_ms))
     }
 
+    /// The due times of a schedule from the one on that it waits for. They are computed here, so that the machine can
+    /// go on meanwhile.
+    async fn next_due_of(
+        &self,
+        view: &ScheduleView,
+        zones: Arc<ZoneDatabase>,
+        next_max: usize,
+    ) -> Result<Vec<i64>, RequestError> {
+        let mut due_ms = view.held_due_ms.clone();
+        due_ms.sort_unstable();
+        due_ms.truncate(next_max);
+        let mut due_ms: Vec<i64> = due_ms.into_iter().map(signed).collect();
+        if view.next_due_ms == 0 || due_ms.len() == next_max {
+            return Ok(due_ms);
+        }
+        due_ms.push(signed(view.next_due_ms));
+        due_ms.extend(self.due_after(view.definition.clone(), zones, view.next_due_ms, next_max - due_ms.len()).await?);
+        Ok(due_ms)
+    }
+
+    /// A thousand due times that lie far apart take a while to find: not on a thread that serves others, and in turns.
+    async fn due_after(
+        &self,
+        definition: ScheduleDefinition,
+        zones: Arc<ZoneDatabase>,
+        after_ms: u64,
+        limit: usize,
+    ) -> Result<Vec<i64>, RequestError> {
+        let turn = self.under_way.look(party()).await;
+        let due = dwell_consensus::blocking::apart(move || {
+            // The work goes on when its call is given up, and so must the turn.
+            let _turn = turn;
+            dwell_machine::preview(&definition, &zones, after_ms, limit)
+        });
+        let due = due.await.map_err(|_| RequestError::UnexpectedReply)??;
+        Ok(due.into_iter().map(signed).collect())
+    }
+
     async fn page_of_schedules(
         &self,
         consistency: Consistency,
@@ -195,8 +235,9 @@ impl Services {
         let page_size = validate::page_size(request.page_size)?;
         let after = after(request.page_token);
         let schedules = self
-            .group
-            .read(consistency, move |machine| {
+            .look(consistency)
+            .await
+            .at(move |machine, _| {
                 let mut inspector = Inspector::new(machine);
                 let schedules = machine.schedules(&request.prefix, after.as_deref(), page_size + 1);
                 inspected(schedules, |schedule| inspector.schedule(schedule))
@@ -219,37 +260,10 @@ fn control(schedule: String, control: ScheduleControl) -> Command {
     Command::ControlSchedule(ControlSchedule { schedule, control: control.into() })
 }
 
-/// The due times of a schedule from the one on that it waits for. They are computed here, so that the machine can
-/// go on meanwhile.
-async fn next_due_of(view: &ScheduleView, zones: Arc<ZoneDatabase>, next_max: usize) -> Result<Vec<i64>, RequestError> {
-    let mut due_ms = view.held_due_ms.clone();
-    due_ms.sort_unstable();
-    due_ms.truncate(next_max);
-    let mut due_ms: Vec<i64> = due_ms.into_iter().map(signed).collect();
-    if view.next_due_ms == 0 || due_ms.len() == next_max {
-        return Ok(due_ms);
-    }
-    due_ms.push(signed(view.next_due_ms));
-    due_ms.extend(due_after(view.definition.clone(), zones, view.next_due_ms, next_max - due_ms.len()).await?);
-    Ok(due_ms)
-}
-
 /// A due time with what the clock on the wall of its zone shows; no zone: UTC.
 fn on_the_wall(zones: &ZoneDatabase, time_zone: &str, at_ms: i64) -> v1::DueTime {
     let offset = u64::try_from(at_ms).ok().and_then(|at_ms| zones.offset_s(time_zone, at_ms));
     v1::DueTime { at_ms, utc_offset_s: offset.and_then(|offset| i32::try_from(offset).ok()).unwrap_or(0) }
-}
-
-/// A thousand due times that lie far apart take a while to find: not on a thread that serves others.
-async fn due_after(
-    definition: ScheduleDefinition,
-    zones: Arc<ZoneDatabase>,
-    after_ms: u64,
-    limit: usize,
-) -> Result<Vec<i64>, RequestError> {
-    let due = dwell_consensus::blocking::apart(move || dwell_machine::preview(&definition, &zones, after_ms, limit));
-    let due = due.await.map_err(|_| RequestError::UnexpectedReply)??;
-    Ok(due.into_iter().map(signed).collect())
 }
 
 /// The interval of a definition that says nothing of what it counts from.

@@ -59,9 +59,7 @@ fn recurring(message: machine::PublishMessage) -> Checked<machine::PublishMessag
         let field = if aim.queue.is_empty() { "further_routing_keys" } else { "queue" };
         return invalid(field, "must not be set in a schedule: bind its exchange to the queues that it is for");
     }
-    let headers = &message.content.headers;
-    let headers_bytes: usize = headers.iter().map(|(name, value)| name.len() + value.len()).sum();
-    let bytes = message.content.body.len() + headers_bytes;
+    let bytes = message.content.size();
     if bytes > SCHEDULE_MESSAGE_BYTES_MAX {
         let problem = format!("must have at most {SCHEDULE_MESSAGE_BYTES_MAX} bytes with its headers, not {bytes}");
         return invalid("message.body", problem);

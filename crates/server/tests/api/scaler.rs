@@ -16,7 +16,7 @@ use tonic_reflection::pb::v1::server_reflection_request::MessageRequest;
 use tonic_reflection::pb::v1::server_reflection_response::MessageResponse;
 use tonic_reflection::pb::v1alpha;
 
-use crate::cluster::{client_of_a_follower, delayed, lease_of, message};
+use crate::cluster::{channel_from, client_of_a_follower, connect, delayed, follower, lease_of, message, start};
 
 const HOUR_MS: i64 = 60 * 60 * 1000;
 const METRIC: &str = "dwell-messages";
@@ -151,8 +151,10 @@ async fn a_stream_tells_at_once_and_then_each_change() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn streams_watch_100_queues_of_a_node_and_leave_room_when_they_end() {
-    let (_cluster, mut client) = client_of_a_follower().await;
+async fn streams_of_one_watch_100_queues_of_a_node_and_leave_room_for_others_and_when_they_end() {
+    let (_cluster, addresses) = start(|config| config);
+    let address = follower(&addresses, None).await;
+    let mut client = connect(address);
     let mut scaler = ExternalScalerClient::new(client.channel.clone());
     let queues: Vec<String> = (0..10).map(|number| format!("q{number}")).collect();
     for queue in &queues {
@@ -170,6 +172,8 @@ async fn streams_watch_100_queues_of_a_node_and_leave_room_when_they_end() {
     let refused = scaler.stream_is_active(object(&[("queue", "q0")])).await.unwrap_err();
     assert_eq!(refused.code(), Code::ResourceExhausted, "{refused}");
     assert!(!is_active(&mut scaler, &[("queue", "q0")]).await, "who asks is answered all the same");
+    let mut other = ExternalScalerClient::new(channel_from([127, 0, 0, 2].into(), address));
+    assert!(!change(&mut other.stream_is_active(watched.clone()).await.unwrap().into_inner()).await);
 
     streams.pop();
     let started = Instant::now();
