@@ -9,7 +9,7 @@ use crate::machine::Machine;
 use crate::topology::Bound;
 use crate::view::{ExchangeView, QueueView, ScheduleView};
 
-/// Destinations of bindings that an [`Inspector`] looks at: some milliseconds.
+/// Bindings that an [`Inspector`] looks at: some milliseconds.
 const LOOKS_MAX: usize = 50_000;
 
 /// Why messages are lost as things are.
@@ -289,5 +289,28 @@ mod tests {
         let mut inspector = Inspector { machine: &namespace.machine, looks: 2 };
         let found = [(); 3].map(|()| inspector.exchange(&view).len());
         assert_eq!(found, [1, 0, 0]);
+    }
+
+    #[test]
+    fn every_binding_that_is_looked_at_counts_and_the_first_to_a_queue_is_the_last() {
+        let mut namespace = Namespace::new();
+        namespace.declare("q", QueueSettings::default());
+        for exchange in ["to-queue", "to-itself"] {
+            namespace.exchange(exchange, ExchangeKind::Direct, "");
+        }
+        for routing_key in (0..100).map(|number| number.to_string()) {
+            let binding =
+                Binding { exchange: "to-queue".into(), destination: "q".into(), routing_key, ..Binding::default() };
+            let (exchange, destination, destination_kind) =
+                ("to-itself".into(), "to-itself".into(), DestinationKind::Exchange.into());
+            namespace.apply(Command::Bind(Binding { exchange, destination, destination_kind, ..binding.clone() }));
+            namespace.apply(Command::Bind(binding));
+        }
+        let cost = |exchange| {
+            let mut inspector = Inspector::new(&namespace.machine);
+            inspector.dead_end(exchange, None, None);
+            LOOKS_MAX - inspector.looks
+        };
+        assert_eq!([cost("to-queue"), cost("to-itself")], [2, 101]);
     }
 }

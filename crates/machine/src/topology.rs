@@ -128,7 +128,7 @@ impl Topology {
     }
 
     /// Whether messages of which only so much is known may reach a queue from an exchange. `looks` is what it may cost, in
-    /// destinations of bindings, and counts down; at 0 they are taken to reach one.
+    /// bindings, and counts down; at 0 they are taken to reach one.
     pub fn may_reach(
         &self,
         first: u64,
@@ -150,9 +150,15 @@ impl Topology {
                 let (routing_key, none) = (routing_key.unwrap_or_default(), BTreeMap::new());
                 return self.destinations(exchange, &[routing_key], headers.unwrap_or(&none), looks);
             }
-            let bound = exchange.bindings.iter().filter_map(|id| self.bindings.get(id));
-            let found: BTreeSet<_> = bound.map(|bound| bound.destination).chain(self.alternate(exchange)).collect();
-            *looks = looks.saturating_sub(1 + found.len());
+            *looks -= 1;
+            let mut found = BTreeSet::from_iter(self.alternate(exchange));
+            for bound in exchange.bindings.iter().take(*looks).filter_map(|id| self.bindings.get(id)) {
+                *looks -= 1;
+                found.insert(bound.destination);
+                if matches!(bound.destination, Destination::Queue(_)) {
+                    break;
+                }
+            }
             found
         };
         self.walk(first, destinations, |_| {
