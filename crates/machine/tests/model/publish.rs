@@ -337,7 +337,9 @@ impl Reference {
             let coming = messages.iter().zip(routes).filter(|(message, targets)| comes(message, targets));
             let sizes: Vec<u64> = coming.map(|(message, _)| self.size_of(&message.content)).collect();
             let (messages_gone, bytes_gone) = acknowledged.get(&queue).copied().unwrap_or_default();
-            let total = self.total(queue) - messages_gone + sizes.len() as u64;
+            let counted =
+                if settings.limits_ready { self.counts(queue).ready } else { self.total(queue) - messages_gone };
+            let total = counted + sizes.len() as u64;
             let bytes = self.counts(queue).bytes - bytes_gone + sizes.iter().sum::<u64>();
             let is_full = (settings.messages_max != 0 && total > settings.messages_max)
                 || (settings.bytes_max != 0 && bytes > settings.bytes_max);
