@@ -138,7 +138,7 @@ impl Batches {
             self.turns.push(queued);
         }
         self.take_while(half, first);
-        self.take_while(all, |batches| batches.turns.pop());
+        self.take_while(all, |batches| batches.turns.pop().map(|(pending, turn)| (pending, Some(turn))));
         self.take_while(all, first);
     }
 

@@ -6,17 +6,18 @@
 //! What an exchange makes of a message is known when it is applied, and not before: one copy, or a thousand. So each such message
 //! counts for the most that those of its party have cost lately, and a party has only some milliseconds of such work under way.
 //!
-//! All wait while such work is applied. So a party rests after it, if others are there: it has half of the time at most.
+//! All wait for what is under way. So a party that has company has no more under way than one large request, and rests after dear work: it has
+//! half of the time at most.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use dwell_machine::limits::LOOKS_MAX;
+use dwell_machine::limits::{LOOKS_MAX, PUBLISH_MESSAGES_MAX};
 use dwell_machine::{Command, Transact};
 use dwell_shares::Share;
 use tokio::time::Instant;
 
-use super::pending::{Party, Pending};
+use super::pending::{ITEM_WEIGHT, Party, Pending};
 
 /// A party that has so many looks under way begins nothing more whose cost is open.
 const UNDER_WAY_FULL: usize = LOOKS_MAX;
@@ -30,6 +31,10 @@ const HALF_LIFE: Duration = Duration::from_secs(10);
 const DEAR: usize = UNDER_WAY_FULL / 2;
 /// What took longer has waited for a disk, or for a majority.
 const REST_MAX: Duration = Duration::from_millis(500);
+/// A party with company that has so much weight under way begins nothing more.
+const WEIGHT_UNDER_WAY_FULL: usize = PUBLISH_MESSAGES_MAX * ITEM_WEIGHT;
+/// For so long after a party has handed a command over, all others have company.
+const COMPANY: Duration = Duration::from_millis(100);
 /// Beyond so many parties, those are forgotten that do nothing.
 const REMEMBERED_MAX: usize = 10_000;
 
@@ -40,23 +45,24 @@ pub(super) struct Queued {
     pub _place: Share<Party>,
 }
 
-/// Work whose cost is open. To be given to [`Turns::end`], whatever becomes of its command.
+/// A command under way. To be given to [`Turns::end`], whatever becomes of its command.
 #[must_use]
 pub(super) struct Turn {
     party: Party,
     work: Work,
     /// What it counts for until then.
     looks: usize,
+    weight: usize,
     begun: Instant,
-    /// How many commands of other parties had gone by then.
-    others_gone: u64,
 }
 
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 enum Work {
+    /// The command's weight says all.
+    Plain,
     /// So many messages whose queues are to be found.
     Routing(usize),
-    /// A step through a queue, which may find as many messages as a step may.
+    /// A step through a queue, which may find as much as a step may.
     Step,
 }
 
@@ -68,19 +74,21 @@ pub(super) struct Turns {
     ready: BTreeSet<(u64, Party)>,
     /// What the party had had whose turn it was last. Who comes begins there: nobody saves turns up.
     served: u64,
-    /// How many commands have gone.
-    gone: u64,
+    company: Company,
     waiting: usize,
     looks_under_way: usize,
 }
+
+/// The last two parties that have handed a command over, and when; the later one first.
+#[derive(Default)]
+struct Company([Option<(Party, Instant)>; 2]);
 
 #[derive(Default)]
 struct Lane {
     waiting: VecDeque<Queued>,
     /// The weight of what it has had.
     served: u64,
-    /// How many of its commands have gone.
-    gone: u64,
+    weight_under_way: usize,
     looks_under_way: usize,
     /// What a routed message has cost, in looks, and when.
     dearest: Option<(usize, Instant)>,
@@ -101,8 +109,9 @@ impl Turns {
     pub fn push(&mut self, queued: Queued) {
         let party = queued.party;
         if self.lanes.len() >= REMEMBERED_MAX && !self.lanes.contains_key(&party) {
-            self.lanes.retain(|_, lane| !lane.waiting.is_empty() || lane.looks_under_way > 0);
+            self.lanes.retain(|_, lane| !lane.waiting.is_empty() || lane.weight_under_way + lane.looks_under_way > 0);
         }
+        self.company.note(party);
         let lane = self.lanes.entry(party).or_default();
         lane.waiting.push_back(queued);
         self.waiting += 1;
@@ -112,49 +121,47 @@ impl Turns {
     }
 
     /// The command whose turn it is. None if all that wait have to wait for a turn to end.
-    pub fn pop(&mut self) -> Option<(Pending, Option<Turn>)> {
+    pub fn pop(&mut self) -> Option<(Pending, Turn)> {
         let (served, party) = self.ready.pop_first()?;
         let lane = self.lanes.get_mut(&party)?;
         let mut pending = lane.waiting.pop_front()?.pending;
-        let turn = Work::of(&pending.command).map(|work| {
-            let looks = match work {
-                Work::Step => UNDER_WAY_FULL,
-                Work::Routing(messages) => {
-                    // Of whom nothing is known the worst is expected.
-                    let looks = lane.looks_per_message().map_or(UNDER_WAY_FULL, |looks| looks * messages);
-                    pending.weight += looks.min(UNDER_WAY_FULL) * WEIGHT_PER_LOOK;
-                    looks.max(CHEAPEST)
-                }
-            };
-            lane.looks_under_way += looks;
-            self.looks_under_way += looks;
-            Turn { party, work, looks, begun: Instant::now(), others_gone: self.gone - lane.gone }
-        });
+        let (work, weight) = (Work::of(&pending.command), pending.weight);
+        let looks = match work {
+            Work::Plain => 0,
+            Work::Step => UNDER_WAY_FULL,
+            Work::Routing(messages) => {
+                // Of whom nothing is known the worst is expected.
+                let looks = lane.looks_per_message().map_or(UNDER_WAY_FULL, |looks| looks * messages);
+                pending.weight += looks.min(UNDER_WAY_FULL) * WEIGHT_PER_LOOK;
+                looks.max(CHEAPEST)
+            }
+        };
+        let turn = Turn { party, work, looks, weight, begun: Instant::now() };
+        lane.weight_under_way += weight;
+        lane.looks_under_way += looks;
+        self.looks_under_way += looks;
         lane.served += pending.weight as u64;
         if lane.waiting.is_empty() {
             // A lane outlives its flood.
             lane.waiting.shrink_to(4);
         }
-        lane.gone += 1;
-        self.gone += 1;
         self.served = served;
         self.waiting -= 1;
         self.line_up(party);
         Some((pending, turn))
     }
 
-    /// How long to wait before a turn is ended whose command has cost so many looks: as long as it took, if it was dear and others
-    /// came meanwhile.
+    /// How long to wait before a turn is ended whose command has cost so many looks: as long as it took, if it was dear and its
+    /// party has company.
     pub fn rest_after(&self, turn: &Turn, cost: usize) -> Option<Duration> {
-        let lane = self.lanes.get(&turn.party)?;
-        let has_company = self.gone - lane.gone > turn.others_gone || self.waiting > lane.waiting.len();
-        let is_dear = cost >= DEAR || matches!(turn.work, Work::Step);
-        (has_company && is_dear).then(|| turn.begun.elapsed().min(REST_MAX))
+        let is_dear = cost >= DEAR || turn.work == Work::Step;
+        (is_dear && self.company.is_there_for(turn.party, turn.begun)).then(|| turn.begun.elapsed().min(REST_MAX))
     }
 
     /// With what the command has cost, in looks, if it was applied.
     pub fn end(&mut self, turn: Turn, cost: Option<usize>) {
         let Some(lane) = self.lanes.get_mut(&turn.party) else { return };
+        lane.weight_under_way -= turn.weight;
         lane.looks_under_way -= turn.looks;
         self.looks_under_way -= turn.looks;
         if let (Work::Routing(messages), Some(cost)) = (turn.work, cost) {
@@ -169,11 +176,28 @@ impl Turns {
     fn line_up(&mut self, party: Party) {
         let Some(lane) = self.lanes.get_mut(&party) else { return };
         let Some(first) = lane.waiting.front() else { return };
-        if lane.looks_under_way < UNDER_WAY_FULL || Work::of(&first.pending.command).is_none() {
+        if lane.weight_under_way >= WEIGHT_UNDER_WAY_FULL && self.company.is_there_for(party, Instant::now()) {
+            return;
+        }
+        if lane.looks_under_way < UNDER_WAY_FULL || Work::of(&first.pending.command) == Work::Plain {
             // No change for a party that is ready already: none of those has had less than who was served last.
             lane.served = lane.served.max(self.served);
             self.ready.insert((lane.served, party));
         }
+    }
+}
+
+impl Company {
+    fn note(&mut self, party: Party) {
+        if self.0[0].is_some_and(|(last, _)| last != party) {
+            self.0[1] = self.0[0];
+        }
+        self.0[0] = Some((party, Instant::now()));
+    }
+
+    /// True if another party has come since then, or shortly before.
+    fn is_there_for(&self, party: Party, since: Instant) -> bool {
+        self.0.iter().flatten().any(|(other, at)| *other != party && *at + COMPANY > since)
     }
 }
 
@@ -186,18 +210,17 @@ impl Lane {
 }
 
 impl Work {
-    /// None if the command's weight says all.
-    fn of(command: &Command) -> Option<Work> {
+    fn of(command: &Command) -> Work {
         match command {
             Command::Publish(publish) | Command::Transact(Transact { publish, .. }) => {
                 let routed =
                     publish.messages.iter().filter(|message| !message.exchange.is_empty() || message.aim.is_some());
-                Some(routed.count()).filter(|messages| *messages > 0).map(Work::Routing)
+                Some(routed.count()).filter(|messages| *messages > 0).map_or(Work::Plain, Work::Routing)
             }
             // It may fire the schedule.
-            Command::ControlSchedule(_) => Some(Work::Routing(1)),
-            Command::ReviseMatching(_) | Command::RedriveMatching(_) => Some(Work::Step),
-            _ => None,
+            Command::ControlSchedule(_) => Work::Routing(1),
+            Command::ReviseMatching(_) | Command::RedriveMatching(_) => Work::Step,
+            _ => Work::Plain,
         }
     }
 }
@@ -227,14 +250,19 @@ mod tests {
 
         /// How often this one is among so many next commands.
         fn among_next(&mut self, commands: usize, command: &Command) -> usize {
-            (0..commands).filter(|_| self.pop().unwrap().0.command == *command).count()
+            let is_next = |_: &usize| {
+                let (next, turn) = self.pop().unwrap();
+                self.end(turn, None);
+                next.command == *command
+            };
+            (0..commands).filter(is_next).count()
         }
 
         /// Lets go all that may, and ends it at this cost. How many they were.
         fn round(&mut self, cost: Option<usize>) -> usize {
             let begun: Vec<_> = std::iter::from_fn(|| self.pop()).collect();
             let commands = begun.len();
-            begun.into_iter().filter_map(|(_, turn)| turn).for_each(|turn| self.end(turn, cost));
+            begun.into_iter().for_each(|(_, turn)| self.end(turn, cost));
             commands
         }
     }
@@ -270,7 +298,7 @@ mod tests {
         assert!(turns.pop().is_none());
         turns.hand_over("ann", 1, &step);
         assert_eq!(turns.round(Some(0)), 1);
-        turns.end(first.unwrap(), None);
+        turns.end(first, None);
         assert_eq!((turns.among_next(1, &step), turns.round(None), turns.waiting()), (1, 1, 0));
     }
 
@@ -278,13 +306,24 @@ mod tests {
     async fn a_party_rests_after_dear_work_unless_it_is_alone() {
         let (mut turns, took) = (Turns::default(), Duration::from_millis(20));
         turns.hand_over("eve", 2, &publish("wide", 1));
-        let turn = turns.pop().unwrap().1.unwrap();
+        let turn = turns.pop().unwrap().1;
         tokio::time::advance(took).await;
         assert_eq!(turns.rest_after(&turn, LOOKS_MAX), None);
         turns.hand_over("ann", 1, &publish("", 1));
         assert_eq!(turns.rest_after(&turn, LOOKS_MAX), Some(took));
         assert_eq!(turns.round(None), 1);
         assert_eq!([turns.rest_after(&turn, LOOKS_MAX), turns.rest_after(&turn, 100)], [Some(took), None]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_party_has_one_large_request_under_way_while_others_are_there_and_all_of_them_when_it_is_alone() {
+        let (mut turns, large) = (Turns::default(), publish("", PUBLISH_MESSAGES_MAX));
+        turns.hand_over("ann", 1, &publish("", 1));
+        assert_eq!(turns.round(None), 1);
+        turns.hand_over("eve", 10, &large);
+        assert_eq!([turns.round(None), turns.round(None)], [1, 1]);
+        tokio::time::advance(COMPANY).await;
+        assert_eq!(turns.round(None), 8);
     }
 
     #[test]
@@ -297,7 +336,7 @@ mod tests {
             assert_eq!(turns.round(None), 1);
         }
         assert!(turns.lanes.len() <= REMEMBERED_MAX);
-        turns.end(first.unwrap(), None);
+        turns.end(first, None);
         assert_eq!(turns.round(None), 1);
     }
 }
