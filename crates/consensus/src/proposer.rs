@@ -23,7 +23,7 @@ use tokio::sync::oneshot;
 
 use self::batch::{Batches, Queues, Taken};
 pub use self::pending::{Hurry, Party, ProposeError};
-use self::pending::{Pending, ReplySender};
+use self::pending::{ITEM_WEIGHT, Pending, ReplySender};
 use self::turns::Turn;
 use crate::announcements::{Announcements, NotUnderstood, members};
 use crate::clock::ClusterClock;
@@ -86,12 +86,23 @@ impl Proposer {
     /// Hands a command over, waiting for room. What a party publishes is applied in the order of its calls, and so is what it
     /// does as a consumer; but the latter goes before the former where both wait.
     pub async fn submit_for(&self, party: Party, command: Command, hurry: Hurry) -> PendingReply {
+        self.submit_weighed(party, command, hurry, 0).await
+    }
+
+    /// As [`Proposer::propose`], of a command that ends up to so many leases without naming them: fewer such share a log entry.
+    pub async fn propose_ending(&self, command: Command, leases: usize) -> Result<Reply, ProposeError> {
+        self.submit_weighed(Party::default(), command, Hurry::Now, leases * ITEM_WEIGHT).await.wait().await
+    }
+
+    async fn submit_weighed(&self, party: Party, command: Command, hurry: Hurry, more_weight: usize) -> PendingReply {
         let (reply, receiver) = oneshot::channel();
         if let Err(error) = self.check_understood(&command) {
             let _ = reply.send(Err(error.into()));
             return PendingReply(receiver);
         }
-        self.queues.send(party, Pending::new(command, hurry, reply)).await;
+        let mut pending = Pending::new(command, hurry, reply);
+        pending.weight += more_weight;
+        self.queues.send(party, pending).await;
         PendingReply(receiver)
     }
 

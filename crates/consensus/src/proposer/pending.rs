@@ -82,6 +82,9 @@ fn weight(command: &Command) -> usize {
         | Command::Nack(Nack { leases, .. })
         | Command::Extend(Extend { leases, .. }) => leases.len() * ITEM_WEIGHT,
         Command::Receive(Receive { messages_max, .. }) => *messages_max as usize * ITEM_WEIGHT,
+        // It may be told again of all that it holds.
+        Command::Attach(attach) => ITEM_WEIGHT + attach.credit as usize * ITEM_WEIGHT / 16,
+        Command::Bind(binding) => (1 + binding.headers.len()) * ITEM_WEIGHT,
         Command::Revise(Revise { sequences, .. }) => sequences.len() * ITEM_WEIGHT,
         // How many messages these find is known when they are applied: they count as if they found the most.
         Command::ReviseById(_) => REVISE_HANDLES_MAX * ITEM_WEIGHT,

@@ -458,6 +458,9 @@ impl ConsumerStream {
             return Ok(());
         }
         let credit = if set.no_more { 0 } else { set.credit };
+        if let Some(consumer) = self.consumers.get_mut(&number) {
+            consumer.attachment.note_credit(credit);
+        }
         let command = Command::SetCredit(SetCredit { consumer, attachment, credit });
         // Handed over here: an ack that the client sends afterwards brings no more than the new credit allows.
         let pending = self.services.group.proposer.submit(command, Hurry::Now).await;

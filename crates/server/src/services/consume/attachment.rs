@@ -4,6 +4,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use dwell_consensus::leadership::Leadership;
+use dwell_machine::limits::CREDIT_MAX;
 use dwell_machine::{Attach, Command, Detach, Lease, Reply};
 use futures::future::{FusedFuture, FutureExt};
 use tokio::sync::oneshot;
@@ -39,16 +40,23 @@ pub(super) enum Parting {
 
 /// A consumer that is attached, or about to be. Dropping it detaches it, then or as soon as it is attached.
 pub(super) struct Attachment {
-    leave: oneshot::Sender<Parting>,
+    /// With the highest credit.
+    leave: oneshot::Sender<(Parting, u32)>,
+    highest_credit: u32,
     /// Attaches the consumer, and detaches it. Of its own: it has to be done also if the stream is gone.
     keeper: JoinHandle<()>,
 }
 
 impl Attachment {
+    /// Notes a credit that it asks for: it may hold so much when it closes.
+    pub(super) fn note_credit(&mut self, credit: u32) {
+        self.highest_credit = self.highest_credit.max(credit);
+    }
+
     /// Detaches it, and resolves when that is done.
     pub(super) fn leave(self, parting: Parting) -> impl Future<Output = ()> {
         // The keeper is gone if the consumer was never attached.
-        let _ = self.leave.send(parting);
+        let _ = self.leave.send((parting, self.highest_credit));
         self.keeper.map(drop)
     }
 }
@@ -74,8 +82,9 @@ impl Services {
     ) -> (Attachment, oneshot::Receiver<Result<Attached, RequestError>>) {
         let (answer, outcome) = oneshot::channel();
         let (leave, leaving) = oneshot::channel();
+        let highest_credit = attach.credit;
         let keeper = tokio::spawn(self.clone().keep(asker, attach, answer, leaving));
-        (Attachment { leave, keeper }, outcome)
+        (Attachment { leave, highest_credit, keeper }, outcome)
     }
 
     async fn keep(
@@ -83,17 +92,17 @@ impl Services {
         asker: Asker,
         attach: Attach,
         answer: oneshot::Sender<Result<Attached, RequestError>>,
-        leaving: oneshot::Receiver<Parting>,
+        leaving: oneshot::Receiver<(Parting, u32)>,
     ) {
         let Attach { attachment, rules, .. } = attach;
         let command = self.of_asker(&asker, Command::Attach(attach));
         let mut attaching = pin!(self.group.proposer.propose(command).fuse());
         let outcome = self.in_tenure(&mut attaching).await.and_then(accepted);
         let term = self.group.leadership.borrow().term;
-        let consumer = match outcome {
+        let (consumer, resumed) = match outcome {
             Ok(Reply::Attached { consumer, resumed, lost }) => {
                 let _ = answer.send(Ok(Attached { consumer, resumed, lost }));
-                consumer
+                (consumer, resumed)
             }
             outcome => {
                 let _ = answer.send(Err(outcome.err().unwrap_or(RequestError::UnexpectedReply)));
@@ -101,29 +110,33 @@ impl Services {
                 if attaching.is_terminated() {
                     return;
                 }
-                let Ok(Reply::Attached { consumer, .. }) = attaching.await else { return };
-                consumer
+                let Ok(Reply::Attached { consumer, resumed, .. }) = attaching.await else { return };
+                (consumer, resumed)
             }
         };
         let detach = Detach { consumer, attachment, ..Detach::default() };
-        let detach = match leaving.await.unwrap_or(Parting::Broken { begun: None }) {
+        let (parting, credit) = leaving.await.unwrap_or((Parting::Broken { begun: None }, 0));
+        let detach = match parting {
             Parting::Closed => Detach { close: true, in_order: rules > 0, ..detach },
             Parting::InOrder => Detach { in_order: rules > 0, ..detach },
             Parting::Broken { begun } => Detach { begun: begun.filter(|_| rules > 0), ..detach },
         };
-        self.detach(detach, term).await;
+        // One that was resumed may hold what a higher credit has brought it.
+        let held_max = if resumed { CREDIT_MAX } else { credit };
+        let returned_max = if detach.close { held_max as usize } else { 0 };
+        self.detach(detach, returned_max, term).await;
     }
 
     /// Detaches a consumer that was attached by the term `term`. A leader that cannot reach the others refuses that, and
     /// may lead on in the same term when it can again: then it would send to nobody what falls to the consumer. Every
     /// other leadership begins with detaching all.
-    async fn detach(&self, detach: Detach, term: u64) {
+    async fn detach(&self, detach: Detach, returned_max: usize, term: u64) {
         let mut leadership = self.group.leadership.clone();
         let own_id = self.group.node_id;
         let is_another = |now: &Leadership| {
             now.term != term || now.leader.as_ref().is_some_and(|(leader_id, _)| *leader_id != own_id)
         };
-        while self.group.proposer.propose(Command::Detach(detach.clone())).await.is_err() {
+        while self.group.proposer.propose_ending(Command::Detach(detach.clone()), returned_max).await.is_err() {
             // An error means that the group has stopped.
             if tokio::time::timeout(DETACH_RETRY_PAUSE, leadership.wait_for(is_another)).await.is_ok() {
                 return;
