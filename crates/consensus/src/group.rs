@@ -183,8 +183,9 @@ impl Group {
 
     async fn start_here(options: GroupOptions, registry: &Registry) -> Result<Group, GroupError> {
         let (next_wake, next_wake_ms) = watch::channel(None);
+        let (schedules_wait, any_in_line) = watch::channel(false);
         let clock = options.clock;
-        let observer = Arc::new(Observer { next_wake, effects: options.effects, clock: clock.clone() });
+        let observer = Arc::new(Observer { next_wake, schedules_wait, effects: options.effects, clock: clock.clone() });
         let reader = options.state.reader();
         let mut log_store = LogStore::open(options.logs.clone(), options.group_id)?;
         let mut state_machine = StateMachine::open(options.state, observer, registry)?;
@@ -217,6 +218,7 @@ impl Group {
         let announcements = Announcements::default();
         let proposer = Proposer::start(raft.clone(), clock.clone(), announcements.clone(), registry)?;
         tokio::spawn(timer::run(proposer.clone(), clock.clone(), next_wake_ms, leadership.clone()));
+        tokio::spawn(timer::fire_schedules(proposer.clone(), any_in_line, leadership.clone()));
         tokio::spawn(membership::complete_changes(raft.clone(), leadership.clone()));
         let node_id = options.node_id;
         let (group_id, logs) = (options.group_id, options.logs);
@@ -332,6 +334,7 @@ impl Group {
 
 struct Observer {
     next_wake: watch::Sender<Option<u64>>,
+    schedules_wait: watch::Sender<bool>,
     effects: Arc<dyn EffectSink>,
     clock: ClusterClock,
 }
@@ -341,6 +344,8 @@ impl Observer {
         self.clock.applied(machine.now_ms(), machine.time_settings());
         let next_wake_ms = machine.next_wake_ms();
         self.next_wake.send_if_modified(|current| std::mem::replace(current, next_wake_ms) != next_wake_ms);
+        let any_in_line = machine.has_schedules_in_line();
+        self.schedules_wait.send_if_modified(|current| std::mem::replace(current, any_in_line) != any_in_line);
     }
 }
 

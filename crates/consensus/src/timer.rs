@@ -1,4 +1,5 @@
-//! The leader's timer service: it sleeps until the machine wants a pulse, and proposes one.
+//! The leader's timer service: it sleeps until the machine wants a pulse, and proposes one. Beside that it works off the schedules that
+//! stand in line.
 //!
 //! It keeps no list of its own. When something may be due next is derived from the stored state by the
 //! machine, on every node and after every entry, so a new leader, a restart or an earlier message need no
@@ -6,7 +7,7 @@
 
 use std::time::Duration;
 
-use dwell_machine::{Command, Release};
+use dwell_machine::{Command, FireSchedules, Release};
 use tokio::sync::watch;
 
 use crate::clock::ClusterClock;
@@ -60,6 +61,22 @@ pub(crate) async fn run(
                 tracing::debug!(%error, "release pulse did not get through");
                 tokio::time::sleep(RETRY_PAUSE).await;
             }
+        }
+    }
+}
+
+/// Runs until the node stops. Unlike pulses these commands take turns with those of users, and no pulse waits for them.
+pub(crate) async fn fire_schedules(
+    proposer: Proposer,
+    mut any_in_line: watch::Receiver<bool>,
+    mut leadership: watch::Receiver<Leadership>,
+) {
+    for turn in 0.. {
+        let Ok(()) = any_in_line.wait_for(|any| *any).await.map(drop) else { return };
+        let Ok(()) = leadership.wait_for(|now| now.is_local).await.map(drop) else { return };
+        if let Err(error) = proposer.propose(Command::FireSchedules(FireSchedules { turn })).await {
+            tracing::debug!(%error, "a turn of schedules did not get through");
+            tokio::time::sleep(RETRY_PAUSE).await;
         }
     }
 }

@@ -85,10 +85,11 @@ impl Machine {
                 }
                 spent.examined += 1;
                 let Some(standing) = standing else { continue };
-                spent.bytes_read += browse.filter.bytes_read(&standing.ticket);
+                spent.bytes_read = spent.bytes_read.saturating_add(browse.filter.bytes_read(&standing.ticket));
                 if !browse.filter.matches(store, queue.id, standing.position, &standing.ticket)? {
                     continue;
                 }
+                spent.bytes_read = spent.bytes_read.saturating_add(standing.ticket.size());
                 let view = self.view(store, queue.id, standing, browse.with_bodies)?;
                 spent.bytes += view.as_ref().map_or(0, MessageView::bytes);
                 page.messages.extend(view);

@@ -135,7 +135,7 @@ pub struct Envelope {
     /// Absent if it is of a kind that only a newer node knows.
     #[prost(
         oneof = "Command",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 40"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 40, 41"
     )]
     pub command: Option<Command>,
     /// The same, written in another way.
@@ -213,4 +213,6 @@ pub enum Command {
     RenewZones(RenewZones),
     #[prost(message, tag = "40")]
     RedriveMatching(RedriveMatching),
+    #[prost(message, tag = "41")]
+    FireSchedules(FireSchedules),
 }

@@ -5,7 +5,7 @@ use crate::key;
 use crate::lifecycle::Return;
 use crate::limits::CONSUMERS_ENDED_MAX;
 use crate::machine::{Machine, Step};
-use crate::owner::Good;
+use crate::owner::{Good, Owner};
 use crate::record::{self, ConsumerRecord, LeaseRecord};
 use crate::reply::{CloseReason, Effect, Refusal, Reply};
 use crate::state::Consumer;
@@ -27,12 +27,13 @@ impl<S: Store> Step<'_, S> {
             return Ok(Reply::Refused(Refusal::QueueNotFound { queue: command.queue }));
         };
         let existing = self.machine.find_consumer(&command.consumer_id, queue_id);
-        if let Err(refusal) = self.check_attach(&command, queue_id, existing) {
+        let holder = self.machine.holder_of(queue_id, &command.user);
+        if let Err(refusal) = self.check_attach(&command, &holder, queue_id, existing) {
             return Ok(Reply::Refused(refusal));
         }
         let consumer_key = match existing {
             Some(consumer_key) => self.resume_consumer(consumer_key, &command),
-            None => self.open_consumer(queue_id, &command),
+            None => self.open_consumer(queue_id, holder, &command),
         };
         self.write_consumer(consumer_key);
         self.choose_active(queue_id);
@@ -43,7 +44,13 @@ impl<S: Store> Step<'_, S> {
         Ok(Reply::Attached { consumer: consumer_key, resumed: existing.is_some(), lost })
     }
 
-    fn check_attach(&self, command: &Attach, queue_id: u64, existing: Option<u64>) -> Result<(), Refusal> {
+    fn check_attach(
+        &self,
+        command: &Attach,
+        holder: &Owner,
+        queue_id: u64,
+        existing: Option<u64>,
+    ) -> Result<(), Refusal> {
         let consumer = existing.and_then(|consumer_key| self.machine.consumers.get(&consumer_key));
         if let Some(consumer) = consumer
             && consumer.queue != queue_id
@@ -53,9 +60,9 @@ impl<S: Store> Step<'_, S> {
         }
         self.check_company(command, queue_id, existing)?;
         if consumer.is_none() {
-            self.machine.check_on(queue_id, Good::Consumers, 1)?;
+            self.machine.owners.check(holder, Good::Consumers, 1)?;
         }
-        self.check_credit(queue_id, consumer, command.credit)
+        self.check_credit(holder, consumer, command.credit)
     }
 
     /// An exclusive consumer has no other beside it; one whose stream broke counts until its session ends.
@@ -75,12 +82,12 @@ impl<S: Store> Step<'_, S> {
         if queue.is_some_and(|queue| queue.settings.single_active_consumer) { 0 } else { command.priority }
     }
 
-    fn check_credit(&self, queue_id: u64, consumer: Option<&Consumer>, credit: u32) -> Result<(), Refusal> {
+    fn check_credit(&self, holder: &Owner, consumer: Option<&Consumer>, credit: u32) -> Result<(), Refusal> {
         let (held, before) = consumer.map_or((0, 0), |consumer| (consumer.held.len(), consumer.promised()));
         match held.max(credit as usize).saturating_sub(before) {
             // Who wants no more than before is refused nothing.
             0 => Ok(()),
-            more => self.machine.check_on(queue_id, Good::Leases, more),
+            more => self.machine.owners.check(holder, Good::Leases, more),
         }
     }
 
@@ -88,15 +95,14 @@ impl<S: Store> Step<'_, S> {
         if let Some(consumer) = self.machine.consumers.get_mut(&consumer_key) {
             let before = consumer.promised();
             consumer.credit = credit;
-            let (queue_id, after) = (consumer.queue, consumer.promised());
-            self.machine.recount_on(queue_id, Good::Leases, before, after);
+            self.machine.owners.recount(&consumer.holder, Good::Leases, before, consumer.promised());
         }
     }
 
-    fn open_consumer(&mut self, queue_id: u64, command: &Attach) -> u64 {
+    fn open_consumer(&mut self, queue_id: u64, holder: Owner, command: &Attach) -> u64 {
         self.machine.meta.last_consumer += 1;
         let consumer_key = self.machine.meta.last_consumer;
-        let consumer = Consumer::restore(ConsumerRecord {
+        let record = ConsumerRecord {
             consumer_id: command.consumer_id.clone(),
             queue: queue_id,
             attachment: command.attachment,
@@ -109,9 +115,9 @@ impl<S: Store> Step<'_, S> {
             user: command.user.clone(),
             priority: self.priority_of(queue_id, command),
             exclusive: command.exclusive,
-        });
-        self.machine.recount_on(queue_id, Good::Consumers, 0, 1);
-        self.machine.recount_on(queue_id, Good::Leases, 0, consumer.promised());
+        };
+        let consumer = Consumer::restore(record, holder);
+        self.machine.owners.add_consumer(&consumer);
         self.machine.consumers.insert(consumer_key, consumer);
         self.machine.consumer_ids.insert((command.consumer_id.clone(), queue_id), consumer_key);
         self.queue(queue_id).consumers.insert(consumer_key);
@@ -134,6 +140,7 @@ impl<S: Store> Step<'_, S> {
         consumer.left_in_order = false;
         consumer.tried_through = None;
         consumer.user.clone_from(&command.user);
+        self.machine.find_holder(consumer_key);
         self.change_credit(consumer_key, command.credit);
         if let Some(attachment) = displaced {
             self.effect(Effect::CloseConsumer { consumer: consumer_key, attachment, reason: CloseReason::Displaced });
@@ -256,7 +263,7 @@ impl<S: Store> Step<'_, S> {
             return Ok(Reply::Done);
         }
         let queue_id = consumer.queue;
-        if let Err(refusal) = self.check_credit(queue_id, Some(consumer), command.credit) {
+        if let Err(refusal) = self.check_credit(&consumer.holder, Some(consumer), command.credit) {
             return Ok(Reply::Refused(refusal));
         }
         self.change_credit(command.consumer, command.credit);

@@ -19,7 +19,7 @@ pub(crate) struct PendingDeath {
     pub sequence: u64,
     pub ticket: Ticket,
     pub reason: DeathReason,
-    /// What the consumer said that rejected it.
+    /// What the consumer said that rejected it, or tried it last.
     pub explanation: String,
 }
 
@@ -34,7 +34,7 @@ impl DeathReason {
     }
 
     /// A consumer had its say: going around again is a retry, not a circle.
-    fn is_verdict(self) -> bool {
+    pub(crate) fn is_verdict(self) -> bool {
         matches!(self, DeathReason::Rejected | DeathReason::DeliveryLimit)
     }
 }
@@ -106,6 +106,7 @@ impl<S: Store> Step<'_, S> {
             let mut targets = self.dead_letter_targets(&dead_letter.exchange, &routing_key, &message, &mut looks);
             self.break_circles(&mut targets, &message.deaths);
             self.spend(self.machine.looks_max() - looks, targets.len());
+            self.spend_bytes(message.content.body.len() + message.content.copy_bytes() * targets.len().max(1));
             if !targets.is_empty() {
                 self.queue(queue_id).totals.dead_lettered += 1;
                 self.store_dead_letter(message, &ticket, dead_letter.exchange, routing_key, &targets)?;

@@ -124,7 +124,7 @@ impl<R: StoreRead> DryRun<'_, R> {
         if position.sequence > cursor.last_sequence {
             return Ok(());
         }
-        self.seen.bytes_read += self.filter.bytes_read(&ticket);
+        self.seen.bytes_read = self.seen.bytes_read.saturating_add(self.filter.bytes_read(&ticket));
         if !self.filter.matches(self.store, self.queue.id, position, &ticket)? {
             return Ok(());
         }
@@ -137,7 +137,7 @@ impl<R: StoreRead> DryRun<'_, R> {
             return Ok(());
         }
         if let Plan::Redrive(to) = self.plan {
-            self.seen.bytes_read += ticket.bytes;
+            self.seen.bytes_read = self.seen.bytes_read.saturating_add(ticket.bytes);
             let Some(message) = read_row(self.store, self.queue.id, position.sequence)? else { return Ok(()) };
             if let Err(stay) = self.machine.redrive_target(self.queue.id, &message, to) {
                 self.seen.stayed.add(stay);

@@ -76,11 +76,13 @@ impl<S: Store> Step<'_, S> {
 
     /// The exchange that is to go with it.
     fn remove_binding(&mut self, id: u64) -> Option<u64> {
-        let source = self.machine.topology.bindings.get(&id)?.source;
+        let bound = self.machine.topology.bindings.get(&id)?;
+        let (source, bytes) = (bound.source, bound.binding.memory_bytes());
         self.machine.topology.remove_binding(id);
         self.store.delete(Table::Bindings, &key::id(id));
         let exchange = self.machine.topology.exchanges.get(&source)?;
         self.machine.owners.remove(&exchange.owner, Good::Bindings, 1);
+        self.machine.owners.remove(&exchange.owner, Good::DefinitionBytes, bytes);
         (exchange.record.declaration.auto_delete && exchange.bindings.is_empty()).then_some(source)
     }
 
@@ -89,20 +91,23 @@ impl<S: Store> Step<'_, S> {
             Ok(bound) => bound,
             Err(refusal) => return Reply::Refused(refusal),
         };
-        let topology = &mut self.machine.topology;
+        let topology = &self.machine.topology;
         if topology.binding_id(&bound.binding).is_some() {
             return Reply::Bound { created: false };
         }
         if let Some(exchange) = topology.exchanges.get(&bound.source) {
-            if let Err(refusal) = self.machine.owners.check(&exchange.owner, Good::Bindings, 1) {
+            let (owner, bytes) = (&exchange.owner, bound.binding.memory_bytes());
+            let room = self.machine.owners.check(owner, Good::Bindings, 1);
+            if let Err(refusal) = room.and_then(|()| self.machine.check_definition(owner, bytes)) {
                 return Reply::Refused(refusal);
             }
-            self.machine.owners.add(&exchange.owner, Good::Bindings, 1);
+            self.machine.owners.add(owner, Good::Bindings, 1);
+            self.machine.owners.add(owner, Good::DefinitionBytes, bytes);
         }
         self.machine.meta.last_binding += 1;
         let id = self.machine.meta.last_binding;
         self.store.put(Table::Bindings, &key::id(id), record::encode(&bound.binding));
-        topology.add_binding(id, bound);
+        self.machine.topology.add_binding(id, bound);
         Reply::Bound { created: true }
     }
 

@@ -5,7 +5,6 @@ use crate::ending::Ending;
 use crate::key;
 use crate::lifecycle::Return;
 use crate::machine::Step;
-use crate::owner::Good;
 use crate::record::DeathReason;
 use crate::reply::{Refusal, Reply};
 use crate::store::{Store, StoreError, Table};
@@ -19,7 +18,7 @@ impl<S: Store> Step<'_, S> {
             return Ok(Reply::Refused(Refusal::SingleActiveConsumer { queue: command.queue.clone() }));
         }
         self.touch(queue_id);
-        if let Err(refusal) = self.machine.check_on(queue_id, Good::Leases, command.messages_max as usize) {
+        if let Err(refusal) = self.machine.check_received(queue_id, command.messages_max as usize) {
             return Ok(Reply::Refused(refusal));
         }
         let asked_ms = Some(command.lease_timeout_ms).filter(|timeout_ms| *timeout_ms > 0);
@@ -83,6 +82,7 @@ impl<S: Store> Step<'_, S> {
                 self.bring_back(queue_id, lease.sequence, row, way)?;
             }
         }
+        self.explanation.clear();
         self.dispatch(queue_id)?;
         let comes_at_once = matches!(way, Return::AtOnce | Return::InOrder)
             || (way == Return::AfterBackoff && self.queue(queue_id).settings.backoff.is_none());

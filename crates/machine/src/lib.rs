@@ -15,6 +15,7 @@ mod consumer;
 mod death;
 mod dedupe;
 mod digest;
+mod dispatch;
 mod dry_run;
 mod due;
 mod elapsed;

@@ -111,19 +111,6 @@ impl<S: Store> Step<'_, S> {
         }
     }
 
-    /// Gives ready messages to consumers with credit until one of the two is used up; or until one is to be delivered alone,
-    /// and all consumers hold something. Then the others wait behind it: whoever is done first takes it.
-    pub fn dispatch(&mut self, queue_id: u64) -> Result<(), StoreError> {
-        while let Some((position, ticket)) = self.take_ready(queue_id, Queue::has_available)? {
-            let Some(consumer_key) = self.queue(queue_id).next_consumer(&ticket) else {
-                self.put_ready(queue_id, position, ticket);
-                break;
-            };
-            self.deliver(queue_id, consumer_key, position, ticket, None)?;
-        }
-        Ok(())
-    }
-
     /// Has the queue deliver at the end of the command, if a ready message is gone behind which others may have waited.
     pub fn let_through(&mut self, queue_id: u64, gone: &Ticket) {
         if gone.alone {
@@ -161,7 +148,8 @@ impl<S: Store> Step<'_, S> {
         Ok(None)
     }
 
-    fn deliver(
+    /// Leases a message that is in no other state any more to a consumer, and has it sent.
+    pub fn deliver(
         &mut self,
         queue_id: u64,
         consumer_key: u64,
@@ -225,7 +213,7 @@ impl<S: Store> Step<'_, S> {
             Some(consumer) => {
                 consumer.take(sequence, &ticket);
             }
-            None => self.machine.recount_on(queue_id, Good::Leases, 0, 1),
+            None => self.machine.recount_received(queue_id, 0, 1),
         }
         self.update_available(queue_id, consumer_key);
         Ok(self.machine.delivery_of(queue_id, sequence, &lease))
@@ -258,10 +246,9 @@ impl<S: Store> Step<'_, S> {
                 consumer.held.remove(&sequence);
                 // It held nothing else.
                 consumer.holds_alone &= !lease.ticket.alone;
-                let after = consumer.promised();
-                self.machine.recount_on(queue_id, Good::Leases, before, after);
+                self.machine.owners.recount(&consumer.holder, Good::Leases, before, consumer.promised());
             }
-            None => self.machine.recount_on(queue_id, Good::Leases, 1, 0),
+            None => self.machine.recount_received(queue_id, 1, 0),
         }
         self.update_available(queue_id, lease.consumer);
         Some(lease)
@@ -350,9 +337,7 @@ impl<S: Store> Step<'_, S> {
         queue.totals.acknowledged += u64::from(ending == Ending::Acknowledged);
         match ending {
             Ending::Died(reason) if queue.settings.dead_letter.is_some() => {
-                // Only a nack rejects, and says why.
-                let explanation =
-                    if reason == DeathReason::Rejected { self.explanation.clone() } else { String::new() };
+                let explanation = if reason.is_verdict() { self.explanation.clone() } else { String::new() };
                 self.deaths.push_back(PendingDeath { queue: queue_id, sequence, ticket: *ticket, reason, explanation });
                 Ok(())
             }

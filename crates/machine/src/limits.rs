@@ -60,6 +60,17 @@ pub const TARGETS_MAX: usize = 1000;
 /// Most copies that the messages of one publish command may be stored as: storing them takes some 2 us each, for which
 /// the commands of others wait.
 pub const COPIES_MAX: usize = 10_000;
+/// Most bytes beside their bodies, headers above all, that the further copies of one publish command's messages may have together: each
+/// copy has its own.
+pub const COPIED_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// What a header takes in memory beside its name and value, in bytes.
+pub const HEADER_BYTES: usize = 128;
+/// So many bytes are read and written anew in the time of a look.
+pub const BYTES_PER_LOOK: usize = 32;
+/// Most messages that waited which an entry leases to consumers: some 2 us each. The others are left to the next release steps.
+pub const DISPATCHED_MAX: usize = 4000;
+/// Most bytes that the keys and headers of bindings, and the messages and dates of schedules, take in memory together, about.
+pub const DEFINITION_BYTES_MAX: usize = 256 * 1024 * 1024;
 /// Most looks that it may take to find the queues of one command's messages: at a word of a pattern, a header of a binding, a
 /// destination. Some 100 ns each, for which the commands of others wait.
 pub const LOOKS_MAX: usize = 50_000;
@@ -68,6 +79,9 @@ pub const LOOKS_PER_COPY: usize = 100;
 /// What an entry may spend, in looks, on dead letters and on the firings of schedules, which nobody waits for: what is left is done
 /// by the next release steps.
 pub const ERRANDS_MAX: usize = 200_000;
+/// A release step, or a turn of the schedules that stand in line, begins no further schedule when firings have cost it so many looks: some fifty
+/// plain ones, which take half a millisecond.
+pub const FIRINGS_LOOKS_MAX: usize = 10_000;
 /// Most exchanges that a message goes through on its way to the queues.
 pub const HOPS_MAX: usize = 100;
 /// Most deaths that a dead letter remembers, the newest.
@@ -87,8 +101,8 @@ pub const DEDUPE_ENTRIES_MAX: u64 = 1_000_000;
 pub const PRODUCER_IDLE_MS: u64 = 24 * 60 * 60 * 1000;
 /// Most messages that one step of a revision looks at.
 pub const REVISE_STEP_MAX: usize = 2000;
-/// A step of a redrive ends when it has read this many bytes of bodies, which are written anew.
-pub const REDRIVE_BYTES_MAX: u64 = 8 * 1024 * 1024;
+/// A step of a revision or a redrive ends when it has read this many bytes of bodies, for the headers beside them or to be written anew.
+pub const REVISE_BYTES_MAX: u64 = 8 * 1024 * 1024;
 /// Most handles that one revision may name, and most messages of one id that one step revises.
 pub const REVISE_HANDLES_MAX: usize = 1000;
 /// Endings of messages that a queue remembers at least, the last ones, to say what became of a message: some 20 bytes each.
@@ -141,7 +155,7 @@ pub const BROWSE_PAGE_MAX: usize = 1000;
 pub const BROWSE_STEP_MAX: usize = 2000;
 /// A page of a browse, or a step of a dry run, ends when it has read this many bytes of bodies to see the headers beside
 /// them: messages are not applied meanwhile.
-pub const LOOK_BYTES_MAX: u64 = 64 * 1024 * 1024;
+pub const LOOK_BYTES_MAX: u64 = 8 * 1024 * 1024;
 /// Most users: they are held in memory, each with three compiled patterns.
 pub const USERS_MAX: usize = 1000;
 /// Longest pattern of a permission, in bytes.

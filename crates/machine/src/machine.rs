@@ -8,12 +8,12 @@ use rustc_hash::FxHashMap;
 
 use crate::command::{
     Binding, COMMAND_FORMAT, Command, FORMAT_OF_BUDGETS, FORMAT_OF_IMPORTS, FORMAT_OF_LETTERS, FORMAT_OF_OUTCOMES,
-    Stamp,
+    FORMAT_OF_TURNS, Stamp,
 };
 use crate::death::PendingDeath;
 use crate::key::{self, Timer};
 use crate::letter_targets::LetterTargets;
-use crate::limits::{ERRANDS_MAX, LOOKS_MAX, LOOKS_PER_COPY};
+use crate::limits::{BYTES_PER_LOOK, ERRANDS_MAX, LOOKS_MAX, LOOKS_PER_COPY};
 use crate::migrate::LAYOUT;
 use crate::owner::{Good, Owners};
 use crate::record::{
@@ -21,7 +21,7 @@ use crate::record::{
     ScheduleRecord, UserRecord, ZonesRecord,
 };
 use crate::reply::{Applied, Effect, Refusal, Reply};
-use crate::schedule::{Schedule, ScheduleTargets};
+use crate::schedule::{Line, Schedule, ScheduleTargets};
 use crate::state::{Consumer, Queue};
 use crate::store::{Store, StoreError, StoreRead, Table};
 use crate::topology::Topology;
@@ -31,8 +31,6 @@ use crate::zones::ZoneDatabase;
 
 /// How many rows are read at once when a machine is opened.
 const OPEN_PAGE: usize = 1000;
-/// A copy that shares its body takes some 2 us to store.
-const LOOKS_PER_FURTHER_COPY: usize = 20;
 
 /// The queue semantics of one namespace.
 ///
@@ -57,6 +55,8 @@ pub struct Machine {
     pub(crate) session_deadlines: BTreeSet<(u64, u64)>,
     /// Deleted queues that still have rows.
     pub(crate) sweeps: BTreeSet<u64>,
+    /// Queues that are [behind](Queue::is_behind).
+    pub(crate) behind: BTreeSet<u64>,
     /// Not later than the first row of `Timers`.
     pub(crate) next_timer_ms: Option<u64>,
     /// Not later than the first row of `Windows`, in elapsed time.
@@ -71,6 +71,7 @@ pub struct Machine {
     pub(crate) schedules: BTreeMap<u64, Schedule>,
     pub(crate) schedule_names: BTreeMap<String, u64>,
     pub(crate) schedule_targets: ScheduleTargets,
+    pub(crate) line: Line,
     pub(crate) users: BTreeMap<String, UserRecord>,
     /// By which schedules are due.
     pub(crate) zones: Arc<ZoneDatabase>,
@@ -103,6 +104,7 @@ impl Machine {
             lease_deadlines: BTreeSet::new(),
             session_deadlines: BTreeSet::new(),
             sweeps: BTreeSet::new(),
+            behind: BTreeSet::new(),
             next_timer_ms: None,
             next_window_ms: None,
             changed_queues: Vec::new(),
@@ -112,6 +114,7 @@ impl Machine {
             schedules: BTreeMap::new(),
             schedule_names: BTreeMap::new(),
             schedule_targets: ScheduleTargets::default(),
+            line: Line::default(),
             users: BTreeMap::new(),
             zones: ZoneDatabase::original(),
             renewal: None,
@@ -142,8 +145,8 @@ impl Machine {
             Ok(())
         })?;
         for (consumer_key, consumer) in &machine.consumers {
+            machine.owners.add_consumer(consumer);
             if let Some(queue) = machine.queues.get_mut(&consumer.queue) {
-                machine.owners.add(&queue.owner, Good::Leases, consumer.promised());
                 queue.set_available(*consumer_key, consumer);
             }
         }
@@ -169,6 +172,7 @@ impl Machine {
             let bound = bound.map_err(corrupt)?;
             if let Some(exchange) = self.topology.exchanges.get(&bound.source) {
                 self.owners.add(&exchange.owner, Good::Bindings, 1);
+                self.owners.add(&exchange.owner, Good::DefinitionBytes, bound.binding.memory_bytes());
             }
             self.topology.add_binding(id, bound);
             Ok(())
@@ -178,8 +182,9 @@ impl Machine {
     fn restore_schedule(&mut self, id: u64, row: ScheduleRecord) {
         self.schedule_names.insert(row.name.clone(), id);
         self.schedule_targets.add(id, &row.definition);
+        self.line.add(id, &row);
         let owner = self.owners.find(&row.owner);
-        self.owners.add(&owner, Good::Schedules, 1);
+        self.owners.add_schedule(&owner, &row.definition);
         self.schedules.insert(id, Schedule::new(row, owner, Arc::clone(&self.zones)));
     }
 
@@ -187,6 +192,9 @@ impl Machine {
         let owner = self.owners.find(&record.owner);
         self.owners.add(&owner, Good::Queues, 1);
         let queue = Queue::restore(id, record, owner);
+        if queue.is_behind {
+            self.behind.insert(id);
+        }
         if queue.deleted {
             self.sweeps.insert(id);
         } else {
@@ -197,14 +205,14 @@ impl Machine {
     }
 
     fn restore_consumer(&mut self, consumer_key: u64, record: ConsumerRecord) {
-        let consumer = Consumer::restore(record);
+        let holder = self.holder_of(record.queue, &record.user);
+        let consumer = Consumer::restore(record, holder);
         self.consumer_ids.insert((consumer.consumer_id.clone(), consumer.queue), consumer_key);
         if !consumer.is_attached() {
             self.session_deadlines.insert((consumer.session_deadline_ms, consumer_key));
         }
         if let Some(queue) = self.queues.get_mut(&consumer.queue) {
             queue.consumers.insert(consumer_key);
-            self.owners.add(&queue.owner, Good::Consumers, 1);
         }
         self.consumers.insert(consumer_key, consumer);
     }
@@ -222,7 +230,7 @@ impl Machine {
             Some(consumer) => {
                 consumer.take(sequence, &lease.ticket);
             }
-            None => self.recount_on(queue, Good::Leases, 0, 1),
+            None => self.recount_received(queue, 0, 1),
         }
         if let Some(queue) = self.queues.get_mut(&queue) {
             queue.leases.insert(sequence, lease);
@@ -251,7 +259,9 @@ impl Machine {
             letters_displaced: 0,
             routed: 0,
             copied: 0,
+            dispatched: 0,
             spent: 0,
+            spent_on_firings: 0,
             unsettled: BTreeSet::new(),
             in_transaction: false,
             endings_read: None,
@@ -299,7 +309,7 @@ impl Machine {
             // What is due is not known before that is worked off.
             return Some(0);
         }
-        let sweep = (!self.sweeps.is_empty()).then_some(self.meta.now_ms);
+        let sweep = (!self.sweeps.is_empty() || !self.behind.is_empty()).then_some(self.meta.now_ms);
         let lease = self.lease_deadlines.first().map(|(deadline, ..)| *deadline);
         let session = self.session_deadlines.first().map(|(deadline, _)| *deadline);
         let elapsed = [lease, session, self.next_window_ms].into_iter().flatten().min();
@@ -352,6 +362,20 @@ impl Machine {
         self.meta.command_format >= FORMAT_OF_IMPORTS
     }
 
+    /// True once all members are known to count and to take turns as since [`FORMAT_OF_TURNS`].
+    pub(crate) fn has_turns(&self) -> bool {
+        self.meta.command_format >= FORMAT_OF_TURNS
+    }
+
+    /// Notes that all members understand a format.
+    #[cold]
+    fn adopt_format(&mut self, format: u32) {
+        self.meta.command_format = format;
+        for consumer_key in self.consumers.keys().copied().collect::<Vec<_>>() {
+            self.find_holder(consumer_key);
+        }
+    }
+
     /// What finding the queues of a command's messages may cost.
     pub(crate) fn looks_max(&self) -> usize {
         if self.has_budgets() { LOOKS_MAX } else { usize::MAX }
@@ -391,14 +415,18 @@ pub(crate) struct Step<'a, S> {
     pub woken: BTreeSet<u64>,
     /// Messages that ended in this command and may become dead letters, in order.
     pub deaths: VecDeque<PendingDeath>,
-    /// What the consumer said that rejects messages by this command.
+    /// What the consumer has said, while its nack is applied.
     pub explanation: String,
     /// Looks that it took in this entry to find the queues of published messages.
     pub routed: usize,
-    /// Copies of them beyond the first of each.
+    /// What their copies beyond the first of each have cost, in looks.
     pub copied: usize,
+    /// Leases that were granted for messages that waited.
+    pub dispatched: usize,
     /// What dead letters and firings have cost this entry, in looks.
     pub spent: usize,
+    /// The same of schedules alone.
+    pub spent_on_firings: usize,
     /// How many others dead letters have pushed out in this entry that became dead letters.
     pub letters_displaced: usize,
     /// Queues in which others may be delivered because of this command.
@@ -412,9 +440,9 @@ pub(crate) struct Step<'a, S> {
 impl<S: Store> Step<'_, S> {
     fn command(&mut self, command: Command) -> Result<Reply, StoreError> {
         let format = command.format();
-        if format >= FORMAT_OF_OUTCOMES {
+        if format >= FORMAT_OF_OUTCOMES && format > self.machine.meta.command_format {
             // Rows say so from now on; before, they are what older nodes make of the same commands.
-            self.machine.meta.command_format = self.machine.meta.command_format.max(format);
+            self.machine.adopt_format(format);
         }
         match command {
             Command::DeclareQueue(command) => Ok(self.declare_queue(command)),
@@ -441,6 +469,7 @@ impl<S: Store> Step<'_, S> {
             Command::DeclareSchedule(command) => Ok(self.declare_schedule(*command)),
             Command::DeleteSchedule(command) => Ok(self.delete_schedule(&command)),
             Command::ControlSchedule(command) => self.control_schedule(&command),
+            Command::FireSchedules(command) => self.fire_schedules(&command),
             Command::Identify(command) => Ok(self.identify(&command)),
             Command::PutUser(command) => Ok(self.put_user(command)),
             Command::RemoveUser(command) => Ok(self.remove_user(&command)),
@@ -456,12 +485,19 @@ impl<S: Store> Step<'_, S> {
 
     /// See [`Applied::costs`]: of all commands so far.
     fn cost(&self) -> usize {
-        self.routed.saturating_add(self.copied * LOOKS_PER_FURTHER_COPY)
+        self.routed.saturating_add(self.copied)
     }
 
     /// Notes what a dead letter or a firing has cost.
     pub fn spend(&mut self, looks: usize, copies: usize) {
         self.spent = self.spent.saturating_add(looks).saturating_add((copies + 1) * LOOKS_PER_COPY);
+    }
+
+    /// Notes that so many bytes were read or written for it besides.
+    pub fn spend_bytes(&mut self, bytes: usize) {
+        if self.machine.has_turns() {
+            self.spent = self.spent.saturating_add(bytes / BYTES_PER_LOOK);
+        }
     }
 
     /// True if dead letters and firings are to be left to later entries.

@@ -1,6 +1,6 @@
 //! Replies as the rows that remember them for a producer, and back.
 
-use crate::limits::{COPIES_MAX, LOOKS_MAX, TARGETS_MAX};
+use crate::limits::{COPIED_BYTES_MAX, COPIES_MAX, LOOKS_MAX, TARGETS_MAX};
 use crate::record::{
     CopyRecord, OutcomeRecord, RefusalKind, RefusalRecord, ResultRecord, RevisedMessageRecord, RevisedRecord,
 };
@@ -64,6 +64,7 @@ fn refusal_record(refusal: &Refusal) -> RefusalRecord {
         Refusal::QueueFull { queue } => (RefusalKind::QueueFull, queue.clone(), "", 0),
         Refusal::LeaseLost { queue, sequence } => (RefusalKind::LeaseLost, queue.clone(), "", *sequence),
         Refusal::TooManyCopies { copies, .. } => (RefusalKind::TooManyCopies, String::new(), "", *copies as u64),
+        Refusal::TooMuchCopying { bytes, .. } => (RefusalKind::TooMuchCopying, String::new(), "", *bytes as u64),
         Refusal::TooMuchRouting { .. } => (RefusalKind::TooMuchRouting, String::new(), "", 0),
         Refusal::NothingToDo => (RefusalKind::NothingToDo, String::new(), "", 0),
         // Publishing is refused for no other reason, nor is revising.
@@ -119,6 +120,10 @@ fn refusal_of(row: RefusalRecord) -> Refusal {
         RefusalKind::TooManyCopies => {
             let copies = usize::try_from(row.number).unwrap_or(usize::MAX);
             Refusal::TooManyCopies { copies, limit: COPIES_MAX }
+        }
+        RefusalKind::TooMuchCopying => {
+            let bytes = usize::try_from(row.number).unwrap_or(usize::MAX);
+            Refusal::TooMuchCopying { bytes, limit: COPIED_BYTES_MAX }
         }
         RefusalKind::TooMuchRouting => Refusal::TooMuchRouting { limit: LOOKS_MAX },
         RefusalKind::NothingToDo => Refusal::NothingToDo,

@@ -1,14 +1,16 @@
 //! What each user's things take of a namespace's limits, so that nobody takes the last of anything from the others.
 //!
-//! Queues, exchanges and schedules are of the user who declared them, bindings of the exchange's, consumers and leases of the
-//! queue's: whoever lets others read a queue answers for what they hold of it. Nobody may have more than is left, which is the rule by
+//! Queues, exchanges and schedules are of the user who declared them, bindings of the exchange's, consumers and their credit of the
+//! user who attached them. Nobody may have more than is left, which is the rule by
 //! which nodes share out connections and memory as well: who is alone can have half of everything, and there is always something for who
 //! comes next. What was made without a user is nobody's, and has the limits of the namespace alone.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::limits::{BINDINGS_MAX, CONSUMERS_MAX, EXCHANGES_MAX, LEASES_MAX, QUEUES_MAX, SCHEDULES_MAX};
+use crate::limits::{
+    BINDINGS_MAX, CONSUMERS_MAX, DEFINITION_BYTES_MAX, EXCHANGES_MAX, LEASES_MAX, QUEUES_MAX, SCHEDULES_MAX,
+};
 use crate::reply::Refusal;
 
 /// What a namespace has only so many of.
@@ -22,9 +24,11 @@ pub(crate) enum Good {
     Consumers,
     /// Granted, or promised as credit.
     Leases,
+    /// What bindings and schedules take in memory beside what each of them does.
+    DefinitionBytes,
 }
 
-const GOODS: usize = 6;
+const GOODS: usize = 7;
 
 impl Good {
     fn limit(self) -> usize {
@@ -35,6 +39,7 @@ impl Good {
             Good::Schedules => SCHEDULES_MAX,
             Good::Consumers => CONSUMERS_MAX,
             Good::Leases => LEASES_MAX,
+            Good::DefinitionBytes => DEFINITION_BYTES_MAX,
         }
     }
 
@@ -47,6 +52,7 @@ impl Good {
             Good::Schedules => "schedules",
             Good::Consumers => "consumers",
             Good::Leases => "leases, granted or promised as credit",
+            Good::DefinitionBytes => "bytes, of bindings and schedules in memory",
         }
     }
 
@@ -60,6 +66,7 @@ impl Good {
             Good::Schedules => Refusal::TooManySchedules { limit },
             Good::Consumers => Refusal::TooManyConsumers { limit },
             Good::Leases => Refusal::TooManyLeases { limit },
+            Good::DefinitionBytes => Refusal::DefinitionsTooLarge { limit },
         }
     }
 }
@@ -122,6 +129,15 @@ impl Owners {
     pub fn remove(&mut self, owner: &Owner, good: Good, count: usize) {
         self.counts[owner.place][good as usize] -= count;
         self.all[good as usize] -= count;
+    }
+
+    /// Notes that somebody has another number of something than before.
+    #[inline]
+    pub fn recount(&mut self, owner: &Owner, good: Good, before: usize, after: usize) {
+        if before != after {
+            self.remove(owner, good, before);
+            self.add(owner, good, after);
+        }
     }
 
     pub fn count(&self, owner: &Owner, good: Good) -> usize {

@@ -9,6 +9,9 @@ use crate::record::{self, ForgetRecord, OutcomeRecord, ProducerRecord};
 use crate::reply::{PublishResult, Refusal, Reply};
 use crate::store::{Store, StoreError, StoreRead, Table};
 
+/// To delete an outcome takes about as long as to write so many bytes.
+const OUTCOME_BYTES: usize = 256;
+
 /// What is known of a producer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ProducerView {
@@ -197,6 +200,7 @@ impl<S: Store> Step<'_, S> {
         self.store.delete(Table::Producers, producer_id.as_bytes());
         for sequence in oldest_remembered(row.last_sequence)..=row.last_sequence {
             self.store.delete(Table::Outcomes, &key::outcome(producer_id, sequence));
+            self.spend_bytes(OUTCOME_BYTES);
         }
         Ok(())
     }

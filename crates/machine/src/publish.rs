@@ -8,12 +8,15 @@ use bytes::Bytes;
 use crate::command::{Content, Publish, PublishMessage};
 use crate::ending::Ending;
 use crate::key;
-use crate::limits::{COPIES_MAX, TARGETS_MAX};
+use crate::limits::{BYTES_PER_LOOK, COPIED_BYTES_MAX, COPIES_MAX, TARGETS_MAX};
 use crate::machine::Step;
 use crate::producer::Numbered;
 use crate::record::{self, BYTES_BESIDE_MIN, Death, DeathReason, DedupeKind, MessageRecord, Ticket};
 use crate::reply::{PublishResult, Refusal, Reply, RoutedCopy};
 use crate::store::{Store, StoreError, Table};
+
+/// A copy that shares its body takes some 2 us to store.
+const LOOKS_PER_FURTHER_COPY: usize = 20;
 
 /// What a publishing command comes to.
 pub(crate) type Outcome = Result<Vec<PublishResult>, Refusal>;
@@ -128,7 +131,15 @@ impl<S: Store> Step<'_, S> {
         if copies > COPIES_MAX {
             return Err(Refusal::TooManyCopies { copies, limit: COPIES_MAX });
         }
-        self.copied += routes.iter().map(|route| route.len().saturating_sub(1)).sum::<usize>();
+        let (mut further, mut bytes) = (0, 0);
+        for (message, route) in messages.iter().zip(&routes).filter(|(_, route)| route.len() > 1) {
+            further += route.len() - 1;
+            bytes += (route.len() - 1) * message.content.copy_bytes();
+        }
+        if bytes > COPIED_BYTES_MAX && self.machine.has_turns() {
+            return Err(Refusal::TooMuchCopying { bytes, limit: COPIED_BYTES_MAX });
+        }
+        self.copied += further * LOOKS_PER_FURTHER_COPY + bytes / BYTES_PER_LOOK;
         Ok(routes)
     }
 

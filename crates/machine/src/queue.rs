@@ -143,10 +143,11 @@ impl<S: Store> Step<'_, S> {
     pub fn remove_queue(&mut self, id: u64) {
         self.set_idle_timer(id, 0);
         let queue = self.queue(id);
-        queue.deleted = true;
+        (queue.deleted, queue.is_behind) = (true, false);
         let (name, settings) = (queue.name.clone(), queue.settings.clone());
         self.machine.queue_names.remove(&name);
         self.machine.letter_targets.remove(&name, &settings);
+        self.machine.behind.remove(&id);
         self.machine.sweeps.insert(id);
         self.unbind_all(Destination::Queue(id));
         self.close_consumers_of(id);
@@ -157,7 +158,7 @@ impl<S: Store> Step<'_, S> {
             if let Some(consumer) = self.forget_consumer(consumer_key) {
                 self.queue(queue_id).pass_over(consumer_key, consumer.priority);
                 // Its leases are no consumer's until they are swept.
-                self.machine.recount_on(queue_id, Good::Leases, 0, consumer.held.len());
+                self.machine.recount_received(queue_id, 0, consumer.held.len());
                 if consumer.is_attached() {
                     self.effect(Effect::CloseConsumer {
                         consumer: consumer_key,
@@ -174,8 +175,7 @@ impl<S: Store> Step<'_, S> {
         let consumer = self.machine.consumers.remove(&consumer_key)?;
         self.machine.consumer_ids.remove(&(consumer.consumer_id.clone(), consumer.queue));
         self.machine.session_deadlines.remove(&(consumer.session_deadline_ms, consumer_key));
-        self.machine.recount_on(consumer.queue, Good::Leases, consumer.promised(), 0);
-        self.machine.recount_on(consumer.queue, Good::Consumers, 1, 0);
+        self.machine.owners.remove_consumer(&consumer);
         self.store.delete(Table::Consumers, &key::id(consumer_key));
         Some(consumer)
     }

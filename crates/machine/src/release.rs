@@ -32,6 +32,7 @@ struct Due {
 
 impl<S: Store> Step<'_, S> {
     pub fn release(&mut self) -> Result<Reply, StoreError> {
+        self.catch_up()?;
         let mut budget = RELEASE_STEP_MAX;
         budget -= self.work_off_setting()?;
         budget -= self.fire_timers(budget)?;
@@ -71,7 +72,7 @@ impl<S: Store> Step<'_, S> {
                 TimerKind::Expire => self.fire_expiry(timer, value)?,
                 TimerKind::Dedupe => self.fire_dedupe(timer, &forget(value)?)?,
                 TimerKind::Producer => self.fire_producer(&forget(value)?)?,
-                TimerKind::Schedule => self.fire_schedule(timer.queue)?,
+                TimerKind::Schedule => self.fire_or_line_up(timer)?,
                 TimerKind::IdleQueue => self.fire_idle(timer.queue),
                 TimerKind::Death => self.fire_death(timer, value)?,
             }

@@ -279,6 +279,13 @@ pub enum Refusal {
     #[error("the messages of the request would be stored {copies} times, over the limit of {limit}")]
     TooManyCopies { copies: usize, limit: usize },
     #[error(
+        "the headers and properties of the request's messages would take {bytes} bytes of memory in further queues, over the limit of {limit}: \
+         publish fewer at a time, or put what is large into the body, which is stored once"
+    )]
+    TooMuchCopying { bytes: usize, limit: usize },
+    #[error("the bindings and schedules of the namespace would take more than {limit} bytes in memory, its limit")]
+    DefinitionsTooLarge { limit: usize },
+    #[error(
         "finding the queues of the request's messages takes more than {limit} looks at patterns and headers, the limit: publish \
          fewer at a time, or use exchanges with fewer bindings, or with simpler ones"
     )]

@@ -9,8 +9,9 @@ use bytes::Bytes;
 
 use crate::command::{Filter, RedriveMatching, ReviseMatching, Revision};
 use crate::key::{self, Position};
-use crate::limits::{REDRIVE_BYTES_MAX, REVISE_STEP_MAX};
+use crate::limits::{REVISE_BYTES_MAX, REVISE_STEP_MAX};
 use crate::machine::Step;
+use crate::record::Ticket;
 use crate::reply::{Reply, RevisionOutcome, Stayed};
 use crate::row_key::RowKey;
 use crate::store::{Store, StoreError, Table};
@@ -25,7 +26,7 @@ struct Progress {
     leased: u64,
     unchanged: i64,
     stayed: Stayed,
-    /// Of a redrive: messages are read with their bodies, and most written anew.
+    /// Messages are read with their bodies: for their headers, and by a redrive, which writes most of them anew.
     bytes_read: u64,
 }
 
@@ -97,7 +98,7 @@ impl<S: Store> Step<'_, S> {
                 run.progress.examined += 1;
                 self.visit(run, cursor.phase, &row_key, value)?;
                 cursor.pass(&row_key);
-                if run.progress.bytes_read >= REDRIVE_BYTES_MAX {
+                if run.progress.bytes_read >= REVISE_BYTES_MAX {
                     return Ok(true);
                 }
             }
@@ -125,9 +126,7 @@ impl<S: Store> Step<'_, S> {
             return self.visit_leased(run, walk::leased_sequence(row_key)?);
         }
         let Some(located) = walk::located_at(self.store, run.queue_id, phase, row_key, value)? else { return Ok(()) };
-        if located.position.sequence > run.last_sequence
-            || !run.filter.matches(self.store, run.queue_id, located.position, &located.ticket)?
-        {
+        if !self.is_chosen(run, located.position, &located.ticket)? {
             return Ok(());
         }
         match run.plan {
@@ -143,7 +142,7 @@ impl<S: Store> Step<'_, S> {
                 }
             }
             Plan::Redrive(to) => {
-                run.progress.bytes_read += located.ticket.bytes;
+                run.progress.bytes_read = run.progress.bytes_read.saturating_add(located.ticket.bytes);
                 match self.redrive(run.queue_id, &located, to)? {
                     Ok(()) => run.progress.revised += 1,
                     Err(stay) => run.progress.stayed.add(stay),
@@ -151,6 +150,16 @@ impl<S: Store> Step<'_, S> {
             }
         }
         Ok(())
+    }
+
+    fn is_chosen(&self, run: &mut Run<'_>, position: Position, ticket: &Ticket) -> Result<bool, StoreError> {
+        if position.sequence > run.last_sequence {
+            return Ok(false);
+        }
+        if self.machine.has_turns() {
+            run.progress.bytes_read = run.progress.bytes_read.saturating_add(run.filter.bytes_read(ticket));
+        }
+        run.filter.matches(self.store, run.queue_id, position, ticket)
     }
 
     /// True if the run will meet a message that was scheduled once more, where it has been moved.
@@ -172,7 +181,7 @@ impl<S: Store> Step<'_, S> {
     fn visit_leased(&mut self, run: &mut Run<'_>, sequence: u64) -> Result<(), StoreError> {
         let Some(lease) = self.queue(run.queue_id).leases.get(&sequence).copied() else { return Ok(()) };
         let position = Position { ready_at_ms: lease.ready_at_ms, sequence };
-        if sequence > run.last_sequence || !run.filter.matches(self.store, run.queue_id, position, &lease.ticket)? {
+        if !self.is_chosen(run, position, &lease.ticket)? {
             return Ok(());
         }
         let outcome = match run.plan {

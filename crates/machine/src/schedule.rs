@@ -2,6 +2,7 @@
 
 mod expected;
 mod firing;
+mod line;
 
 use std::sync::{Arc, OnceLock};
 
@@ -18,6 +19,7 @@ use crate::zones::ZoneDatabase;
 
 pub(crate) use expected::ScheduleTargets;
 pub use firing::FiringOutcome;
+pub(crate) use line::Line;
 
 /// A schedule.
 #[derive(Debug)]
@@ -153,12 +155,17 @@ impl<S: Store> Step<'_, S> {
         } else if let Err(refusal) = self.machine.owners.check(&owner, Good::Schedules, 1) {
             return Reply::Refused(refusal);
         }
-        if let Err(refusal) = timetable_of(&definition, &self.machine.zones) {
+        let before = existing.and_then(|id| self.machine.schedules.get(&id)).filter(|it| it.row.owner == owner.name());
+        let more = definition.memory_bytes().saturating_sub(before.map_or(0, |it| it.row.definition.memory_bytes()));
+        if let Err(refusal) =
+            timetable_of(&definition, &self.machine.zones).and_then(|_| self.machine.check_definition(&owner, more))
+        {
             return Reply::Refused(refusal);
         }
         let id = existing.unwrap_or_else(|| self.new_schedule(&name));
         // What a setting of machine time left to do comes first: what it waits for by now may be held.
         self.adopt_plan(id);
+        self.leave_line(id);
         let now_ms = self.now_ms();
         let row = match self.machine.schedules.remove(&id) {
             Some(mut before) => {
@@ -166,12 +173,12 @@ impl<S: Store> Step<'_, S> {
                 if rules > 0 {
                     before.hold(id, now_ms);
                 }
-                self.machine.owners.remove(&before.owner, Good::Schedules, 1);
+                self.machine.owners.remove_schedule(&before.owner, &before.row.definition);
                 ScheduleRecord { definition, misfires: 0, ..before.row }
             }
             None => ScheduleRecord { name, definition, created_at_ms: now_ms, ..ScheduleRecord::default() },
         };
-        self.machine.owners.add(&owner, Good::Schedules, 1);
+        self.machine.owners.add_schedule(&owner, &row.definition);
         let row = ScheduleRecord { owner: owner.name().to_owned(), ..row };
         self.machine.schedule_targets.add(id, &row.definition);
         let zones = Arc::clone(&self.machine.zones);
@@ -186,9 +193,11 @@ impl<S: Store> Step<'_, S> {
         if schedule.row.owner == owner.name() {
             return false;
         }
-        self.machine.owners.remove(&schedule.owner, Good::Schedules, 1);
-        self.machine.owners.add(&owner, Good::Schedules, 1);
+        self.machine.owners.remove_schedule(&schedule.owner, &schedule.row.definition);
+        self.machine.owners.add_schedule(&owner, &schedule.row.definition);
+        self.machine.line.remove(id, &schedule.row);
         schedule.row.owner = owner.name().to_owned();
+        self.machine.line.add(id, &schedule.row);
         schedule.owner = owner;
         true
     }
@@ -210,8 +219,9 @@ impl<S: Store> Step<'_, S> {
 
     fn drop_schedule(&mut self, id: u64) {
         if let Some(schedule) = self.machine.schedules.remove(&id) {
-            self.machine.owners.remove(&schedule.owner, Good::Schedules, 1);
+            self.machine.owners.remove_schedule(&schedule.owner, &schedule.row.definition);
             self.machine.schedule_names.remove(&schedule.row.name);
+            self.machine.line.remove(id, &schedule.row);
             self.machine.schedule_targets.remove(id, &schedule.row.definition);
             self.cancel_schedule_timer(id, schedule.row.timer_ms, schedule.row.timer_in_windows);
             self.store.delete(Table::Schedules, &key::id(id));
@@ -300,8 +310,9 @@ impl<S: Store> Step<'_, S> {
         self.put_schedule_timer(id, at_ms, is_window);
     }
 
-    /// Sets a schedule's timer in place of the one it has.
+    /// Sets a schedule's timer in place of the one it has, or of its place in line.
     pub fn put_schedule_timer(&mut self, id: u64, at_ms: u64, is_window: bool) {
+        self.leave_line(id);
         let in_windows = self.has_windows() && is_window && at_ms > 0;
         let Some(schedule) = self.machine.schedules.get_mut(&id) else { return };
         let before_ms = std::mem::replace(&mut schedule.row.timer_ms, at_ms);

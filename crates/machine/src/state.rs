@@ -51,6 +51,8 @@ pub(crate) struct Queue {
     pub last_moved_ms: u64,
     /// The user who declared it.
     pub owner: Owner,
+    /// See [`QueueRecord::is_behind`].
+    pub is_behind: bool,
     /// Its row is to be written at the end of the entry.
     pub is_changed: bool,
 }
@@ -90,6 +92,7 @@ impl Queue {
             endings: Endings::restore(record.endings),
             last_moved_ms: record.last_moved_ms,
             owner,
+            is_behind: record.is_behind,
             is_changed: false,
         }
     }
@@ -113,6 +116,7 @@ impl Queue {
             last_moved_ms: self.last_moved_ms,
             owner: self.owner.name().to_owned(),
             declared: self.declared.clone(),
+            is_behind: self.is_behind,
         }
     }
 
@@ -301,6 +305,8 @@ pub(crate) struct Consumer {
     pub tried_through: Option<u64>,
     /// Whose it is; empty: nobody was told apart.
     pub user: String,
+    /// For whom it counts.
+    pub holder: Owner,
     /// See [`crate::Attach::priority`].
     pub priority: i32,
     /// See [`crate::Attach::exclusive`].
@@ -312,7 +318,7 @@ pub(crate) struct Consumer {
 }
 
 impl Consumer {
-    pub fn restore(record: ConsumerRecord) -> Consumer {
+    pub fn restore(record: ConsumerRecord, holder: Owner) -> Consumer {
         Consumer {
             consumer_id: record.consumer_id,
             queue: record.queue,
@@ -324,6 +330,7 @@ impl Consumer {
             left_in_order: record.left_in_order,
             tried_through: record.tried_through,
             user: record.user,
+            holder,
             priority: record.priority,
             exclusive: record.exclusive,
             held: SortedMap::default(),

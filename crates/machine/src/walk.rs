@@ -227,7 +227,7 @@ impl Filter {
 
     /// How many bytes are read to tell whether it chooses a message: a row is read with its body.
     pub(crate) fn bytes_read(&self, ticket: &Ticket) -> u64 {
-        if self.headers.is_empty() { 0 } else { ticket.bytes }
+        if self.headers.is_empty() { 0 } else { ticket.size() }
     }
 
     /// The first key of a queue's scheduled messages that it may choose.

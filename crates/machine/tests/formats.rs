@@ -17,6 +17,8 @@ mod imports;
 mod owned;
 #[path = "formats/runs.rs"]
 mod runs;
+#[path = "formats/turns.rs"]
+mod turns;
 #[path = "formats/version_5.rs"]
 mod version_5;
 #[path = "formats/wrong_clock.rs"]

@@ -1,6 +1,12 @@
-//! What bounds the machine's memory.
+//! What bounds the machine's memory, and the work of an entry.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking, in its closures too")]
 
+#[path = "limits/bench.rs"]
+mod bench;
+#[path = "limits/sizes.rs"]
+mod sizes;
+
+use bench::{Bench, attach, once_at, published, schedule};
 use dwell_machine::*;
 
 #[test]
@@ -49,16 +55,6 @@ fn a_user_who_takes_all_leases_that_he_can_leaves_some_and_all_are_back_when_he_
         bench.run(command);
     }
     bench.run(declare("ours", "ann"));
-    let attach = |queue: &str, number: u64| {
-        Command::Attach(Attach {
-            queue: queue.into(),
-            consumer_id: number.to_string(),
-            credit: limits::CREDIT_MAX,
-            attachment: number,
-            session_timeout_ms: limits::TIMEOUT_MS_MAX,
-            ..Attach::default()
-        })
-    };
     let taken = (1..).take_while(|number| {
         let reply = bench.run(attach("mine", *number).of_user("eve"));
         assert!(!matches!(reply, Reply::Refused(Refusal::TooManyLeases { .. })));
@@ -67,13 +63,33 @@ fn a_user_who_takes_all_leases_that_he_can_leaves_some_and_all_are_back_when_he_
     let most = limits::LEASES_MAX / limits::CREDIT_MAX as usize / 2;
     assert_eq!(taken.count(), most);
     assert!(matches!(bench.run(attach("ours", 1).of_user("ann")), Reply::Attached { .. }));
-    // Whoever works in her queue counts for her, since she let him.
-    assert!(matches!(bench.run(attach("mine", 0).of_user("ann")), Reply::Refused(Refusal::ShareUsedUp { .. })));
+    // Whoever declared the queue: what a consumer takes counts for its own user.
+    assert!(matches!(bench.run(attach("ours", 0).of_user("eve")), Reply::Refused(Refusal::ShareUsedUp { .. })));
 
     let removed = bench.run(Command::RemoveUser(RemoveUser { user: "eve".into() }));
     assert_eq!(removed, Reply::UserRemoved { queues: 1, exchanges: 0, schedules: 0 });
     bench.release_all("mine");
     assert_eq!(bench.machine.queue("mine").unwrap().consumers, 0, "although they had a day");
+}
+
+#[test]
+fn who_may_read_one_queue_does_not_use_up_the_share_of_the_others_that_an_administrator_has_declared() {
+    let mut bench = Bench::of_format(FORMAT_OF_AIMS);
+    for queue in ["open", "other"] {
+        bench.run(Command::DeclareQueue(DeclareQueue { queue: queue.into(), ..Default::default() }).of_user("root"));
+    }
+    for number in 0..limits::LEASES_MAX as u64 / u64::from(limits::CREDIT_MAX) / 2 {
+        assert!(matches!(bench.run(attach("open", number).of_user("eve")), Reply::Attached { .. }));
+    }
+    let is_refused = |bench: &mut Bench, user| {
+        let receive = Command::Receive(Receive { queue: "other".into(), messages_max: 1, ..Receive::default() });
+        [receive, attach("other", 0).of_user(user)].map(|command| matches!(bench.run(command), Reply::Refused(_)))
+    };
+    assert_eq!(is_refused(&mut bench, "ann"), [true, true], "as older nodes have it");
+    bench.run(Command::Identify(Identify { format: COMMAND_FORMAT, ..Identify::default() }));
+    assert_eq!(is_refused(&mut bench, "eve"), [false, true]);
+    bench.machine = Machine::open(&bench.store).unwrap();
+    assert_eq!([is_refused(&mut bench, "eve"), is_refused(&mut bench, "ann")], [[false, true], [false, false]]);
 }
 
 #[test]
@@ -107,76 +123,6 @@ fn full_queues_whose_dead_letters_go_around_end_an_entry_after_bounded_work() {
     assert_eq!(ready.iter().max(), Some(&2), "one stands above its queue's limit: {ready:?}");
 }
 
-/// A machine whose members all understand what this version does.
-struct Bench {
-    store: MemoryStore,
-    machine: Machine,
-    at_ms: u64,
-}
-
-impl Bench {
-    fn new() -> Bench {
-        let store = MemoryStore::default();
-        let mut bench = Bench { machine: Machine::open(&store).unwrap(), store, at_ms: 1 };
-        bench.run(Command::Identify(Identify { format: COMMAND_FORMAT, ..Identify::default() }));
-        bench
-    }
-
-    fn run(&mut self, command: Command) -> Reply {
-        self.machine.apply(&mut self.store, self.at_ms, vec![command]).unwrap().replies.remove(0)
-    }
-
-    fn declare(&mut self, queue: &str, settings: QueueSettings) {
-        self.run(Command::DeclareQueue(DeclareQueue { queue: queue.into(), settings, ..Default::default() }));
-    }
-
-    fn exchange(&mut self, exchange: &str, kind: ExchangeKind) {
-        let (exchange, kind, alternate) = (exchange.into(), kind.into(), String::new());
-        self.run(Command::DeclareExchange(DeclareExchange { exchange, kind, alternate, ..Default::default() }));
-    }
-
-    fn bind(&mut self, exchange: &str, queue: &str, routing_key: &str) {
-        let binding = Binding {
-            exchange: exchange.into(),
-            destination: queue.into(),
-            routing_key: routing_key.into(),
-            ..Binding::default()
-        };
-        assert_eq!(self.run(Command::Bind(binding)), Reply::Bound { created: true });
-    }
-
-    /// An exchange, and queues that get all that comes to it.
-    fn fanout(&mut self, exchange: &str, queues: usize) {
-        self.exchange(exchange, ExchangeKind::Fanout);
-        for number in 0..queues {
-            let queue = format!("{exchange}-{number}");
-            self.declare(&queue, QueueSettings::default());
-            self.bind(exchange, &queue, "");
-        }
-    }
-
-    fn ready(&self, queue: &str) -> u64 {
-        self.machine.queue(queue).unwrap().counts.ready
-    }
-
-    /// Release steps, as the timer service takes them, until nothing is due; the most messages that one of them has put into
-    /// a queue.
-    fn release_all(&mut self, queue: &str) -> u64 {
-        let mut most = 0;
-        while self.machine.next_wake_ms().is_some_and(|wake_ms| wake_ms <= self.at_ms + 1) {
-            self.at_ms += 1;
-            let before = self.ready(queue);
-            self.run(Command::Release(Release {}));
-            most = most.max(self.ready(queue) - before);
-        }
-        most
-    }
-}
-
-fn published(exchange: &str, routing_key: &str) -> PublishMessage {
-    PublishMessage { exchange: exchange.into(), routing_key: routing_key.into(), ..PublishMessage::default() }
-}
-
 #[test]
 fn a_request_whose_queues_take_too_long_to_find_is_refused_and_others_are_not() {
     let mut bench = Bench::new();
@@ -187,9 +133,7 @@ fn a_request_whose_queues_take_too_long_to_find_is_refused_and_others_are_not() 
         let parts = (0..120).map(|place| if number >> (place % 6) & 1 == 0 { "*" } else { "a" });
         bench.bind("events", "q", &format!("#.{}", parts.collect::<Vec<_>>().join(".")));
     }
-    let mut publish = |message: PublishMessage, count: usize| {
-        bench.run(Command::Publish(Publish { messages: vec![message; count], producer: None }))
-    };
+    let mut publish = |message, count| bench.publish(message, count);
     let refused = Reply::Refused(Refusal::TooMuchRouting { limit: limits::LOOKS_MAX });
     assert_eq!(publish(published("events", &vec!["a"; 127].join(".")), 1), refused);
     assert!(matches!(publish(published("events", "order.eu.paid"), 1000), Reply::Published { .. }));
@@ -230,23 +174,53 @@ fn schedules_that_fire_at_once_into_many_queues_do_so_little_by_little_and_each_
     let mut bench = Bench::new();
     bench.fanout("all", 100);
     for number in 0..SCHEDULES {
-        let recurrence = Recurrence { pattern: Some(Pattern::Dates(Dates { at_ms: vec![1_000] })) };
-        let message = published("all", "");
-        let definition =
-            ScheduleDefinition { recurrence, message, misfire_after_ms: 60_000, ..ScheduleDefinition::default() };
-        let declare = DeclareSchedule {
-            schedule: number.to_string(),
-            definition,
-            replace: false,
-            rules: 0,
-            ..Default::default()
-        };
-        assert_eq!(bench.run(Command::DeclareSchedule(Box::new(declare))), Reply::ScheduleDeclared { created: true });
+        let declared = bench.run(schedule(&number.to_string(), published("all", ""), &once_at(1_000)));
+        assert_eq!(declared, Reply::ScheduleDeclared { created: true });
     }
     bench.at_ms = 1_000;
     let most = bench.release_all("all-0");
     assert!(most * 100 <= (limits::ERRANDS_MAX / limits::LOOKS_PER_COPY) as u64 + 100, "{most}");
     assert_eq!((bench.ready("all-0"), bench.ready("all-99")), (SCHEDULES, SCHEDULES));
+}
+
+#[test]
+fn schedules_that_fire_more_than_can_be_stored_make_only_those_of_their_own_user_late() {
+    let mut bench = Bench::new();
+    bench.schedules("eve", 3000, &Pattern::Interval(Interval { every_ms: 100, anchor_ms: 0 }));
+    bench.schedules("zoe", 1, &once_at(5_000));
+    let delayed = PublishMessage { deliver_at_ms: 5_000, ..published("", "zoe") };
+    bench.publish(delayed, 1);
+    // A cluster that has time for a step each 200 ms: a sixth of what would be needed, if a step fired a thousand.
+    for turn in 1..=26 {
+        bench.at_ms = 200 * turn;
+        bench.run(Command::Release(Release {}));
+        bench.run(Command::FireSchedules(FireSchedules { turn }));
+        bench.machine = Machine::open(&bench.store).unwrap();
+    }
+    assert_eq!(bench.ready("zoe"), 2);
+    assert!(bench.ready("eve") > 0 && bench.machine.has_schedules_in_line());
+}
+
+#[test]
+fn a_schedule_in_line_may_be_paused_deleted_replaced_or_taken_over_and_else_fires_once() {
+    const SCHEDULES: usize = 200;
+    let mut bench = Bench::new();
+    bench.schedules("eve", SCHEDULES, &once_at(1_000));
+    bench.schedules("zoe", 0, &once_at(1_000));
+    bench.at_ms = 1_000;
+    bench.run(Command::Release(Release {}));
+    assert_eq!(bench.machine.schedule("eve-196", 0).unwrap().fired, 0);
+    let pause = ControlSchedule { schedule: "eve-196".into(), control: ScheduleControl::Pause.into() };
+    bench.run(Command::ControlSchedule(pause));
+    bench.run(Command::DeleteSchedule(DeleteSchedule { schedule: "eve-197".into() }));
+    bench.run(schedule("eve-198", published("", "zoe"), &once_at(9_000)).of_user("zoe"));
+    bench.run(schedule("eve-199", published("", "eve"), &once_at(1_000)).of_user("zoe"));
+    let mut restarted = Bench { machine: Machine::open(&bench.store).unwrap(), store: bench.store.clone(), ..bench };
+    for bench in [&mut bench, &mut restarted] {
+        bench.release_all("eve");
+        assert_eq!((bench.ready("eve"), bench.ready("zoe")), (SCHEDULES as u64 - 3, 1));
+    }
+    assert!(bench.store.rows().eq(restarted.store.rows()));
 }
 
 #[test]
@@ -265,4 +239,42 @@ fn what_a_command_has_cost_is_told_also_if_it_is_refused() {
     assert!(matches!(applied.replies[1], Reply::Refused(_)));
     let [named, refused, copied] = applied.costs[..] else { panic!("{applied:?}") };
     assert!(named == 0 && 0 < refused && refused < copied, "{:?}", applied.costs);
+}
+
+#[test]
+fn an_entry_grants_so_many_leases_and_release_steps_do_the_rest() {
+    const MESSAGES: u64 = limits::CREDIT_MAX as u64;
+    let mut bench = Bench::new();
+    for (queue, requests) in [("long", 10), ("short", 1)] {
+        bench.declare(queue, QueueSettings::default());
+        (0..requests).for_each(|_| drop(bench.publish(published("", queue), 1000)));
+    }
+    let leased = |bench: &Bench| ["long", "short"].map(|queue| bench.machine.queue(queue).unwrap().counts.leased);
+    let most = limits::DISPATCHED_MAX as u64;
+    bench.machine.apply(&mut bench.store, 1, vec![attach("long", 1), attach("short", 2)]).unwrap();
+    assert_eq!(leased(&bench), [most, 0]);
+    bench.machine = Machine::open(&bench.store).unwrap();
+    bench.run(Command::Release(Release {}));
+    assert_eq!(leased(&bench), [most + most / 2, 1000], "neither waits for the other");
+    bench.release_all("long");
+    assert_eq!(leased(&bench), [MESSAGES, 1000]);
+}
+
+#[test]
+fn producers_with_many_outcomes_are_forgotten_little_by_little() {
+    const PRODUCERS: usize = 200;
+    let mut bench = Bench::new();
+    for (number, sequence) in
+        (0..PRODUCERS).flat_map(|number| (1..=limits::PRODUCER_WINDOW).map(move |it| (number, it)))
+    {
+        let producer = Some(ProducerSequence { producer_id: number.to_string(), sequence, ..Default::default() });
+        bench.run(Command::Publish(Publish { messages: vec![published("", "missing")], producer }));
+    }
+    let known = |bench: &Bench| bench.store.rows().filter(|(table, ..)| *table == Table::Producers).count();
+    bench.at_ms += limits::PRODUCER_IDLE_MS;
+    bench.run(Command::Release(Release {}));
+    assert!((PRODUCERS / 2..PRODUCERS).contains(&known(&bench)), "{}", known(&bench));
+    bench.declare("q", QueueSettings::default());
+    bench.release_all("q");
+    assert_eq!(known(&bench), 0);
 }

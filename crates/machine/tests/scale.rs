@@ -307,7 +307,7 @@ fn a_look_for_headers_beside_large_bodies_ends_early() {
     let revision = Some(Revision::Recall(Recall {}));
     let command = ReviseMatching { queue: "q".into(), filter, revision, ..ReviseMatching::default() };
     let counted = node.machine.count_matching(&node.store, &command, START_MS).unwrap();
-    let is_early = matches!(counted, Reply::RevisedMatching { examined: 64, revised: 0, leased: 0, next: Some(_), .. });
+    let is_early = matches!(counted, Reply::RevisedMatching { examined: 8, revised: 0, leased: 0, next: Some(_), .. });
     assert!(is_early, "{counted:?}");
 }
 

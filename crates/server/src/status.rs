@@ -162,6 +162,7 @@ fn code_of(refusal: &Refusal) -> Code {
         Refusal::SettingUnknown { .. }
         | Refusal::TooManyTargets { .. }
         | Refusal::TooManyCopies { .. }
+        | Refusal::TooMuchCopying { .. }
         | Refusal::TooMuchRouting { .. }
         | Refusal::NothingToDo
         | Refusal::BadCursor
@@ -175,6 +176,7 @@ fn code_of(refusal: &Refusal) -> Code {
         | Refusal::TooManySchedules { .. }
         | Refusal::TooManyConsumers { .. }
         | Refusal::TooManyLeases { .. }
+        | Refusal::DefinitionsTooLarge { .. }
         | Refusal::ShareUsedUp { .. }
         | Refusal::TooManyUsers { .. } => Code::ResourceExhausted,
         Refusal::QueueNotEmpty { .. }

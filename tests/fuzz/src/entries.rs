@@ -9,7 +9,7 @@ use crate::rows::golden;
 use crate::rows::hostile::{entry_bound, look_around};
 use crate::subject::Subject;
 
-const LOGS: [&str; 11] = [
+const LOGS: [&str; 12] = [
     include_str!("../../../crates/machine/tests/golden/log-v1.txt"),
     include_str!("../../../crates/machine/tests/golden/log-v2.txt"),
     include_str!("../../../crates/machine/tests/golden/log-v3.txt"),
@@ -21,6 +21,7 @@ const LOGS: [&str; 11] = [
     include_str!("../../../crates/machine/tests/golden/log-v5-tries.txt"),
     include_str!("../../../crates/machine/tests/golden/log-v6-owned.txt"),
     include_str!("../../../crates/machine/tests/golden/log-v7-runs.txt"),
+    include_str!("../../../crates/machine/tests/golden/log-v11-turns.txt"),
 ];
 /// What is applied after the entry, and how much later, in milliseconds.
 const LATER_MS: [u64; 3] = [0, 2000, 100_000_000];

@@ -27,6 +27,7 @@ pub static STORES: LazyLock<Vec<MemoryStore>> = LazyLock::new(|| {
         include_str!("../../../crates/machine/tests/golden/rows-v5-tries.txt"),
         include_str!("../../../crates/machine/tests/golden/rows-v6-owned.txt"),
         include_str!("../../../crates/machine/tests/golden/rows-v7-runs.txt"),
+        include_str!("../../../crates/machine/tests/golden/rows-v11-turns.txt"),
     ];
     texts.map(golden::store).into()
 });

@@ -62,7 +62,7 @@ enum Work {
     Plain,
     /// So many messages whose queues are to be found.
     Routing(usize),
-    /// A step through a queue, which may find as much as a step may.
+    /// A step through a queue, or through the schedules in line, which may find as much as a step may.
     Step,
 }
 
@@ -219,7 +219,7 @@ impl Work {
             }
             // It may fire the schedule.
             Command::ControlSchedule(_) => Work::Routing(1),
-            Command::ReviseMatching(_) | Command::RedriveMatching(_) => Work::Step,
+            Command::ReviseMatching(_) | Command::RedriveMatching(_) | Command::FireSchedules(_) => Work::Step,
             _ => Work::Plain,
         }
     }

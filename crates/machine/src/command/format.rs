@@ -11,7 +11,7 @@ use super::{
 use crate::machine::Machine;
 
 /// The newest format of commands that this node understands, and announces to the others.
-pub const COMMAND_FORMAT: u32 = 10;
+pub const COMMAND_FORMAT: u32 = 11;
 
 /// Since this format a queue remembers how its messages ended, and messages their `dedupe_id`; digests and numbers of
 /// revisions came with it.
@@ -43,6 +43,11 @@ pub const FORMAT_OF_IMPORTS: u32 = 9;
 /// with their last binding.
 pub const FORMAT_OF_AIMS: u32 = 10;
 
+/// Since this format schedules of which many are due stand in line, and their users take turns; an entry grants so many
+/// leases; bytes count in what copies, dead letters, steps of revisions, bindings and schedules cost; consumers count for their own users;
+/// and a nack that uses up the last try leaves its reason with the dead letter.
+pub const FORMAT_OF_TURNS: u32 = 11;
+
 /// What nodes understand that announce nothing: those from before there were announcements.
 pub const COMMAND_FORMAT_UNANNOUNCED: u32 = 1;
 
@@ -63,6 +68,7 @@ impl Command {
                 FORMAT_OF_DOORS
             }
             Command::DeclareSchedule(declare) if declare.definition.message.is_of_a_door() => FORMAT_OF_DOORS,
+            Command::Nack(nack) if !nack.reject && !nack.reason.is_empty() => FORMAT_OF_TURNS,
             Command::Nack(nack) if nack.untried => FORMAT_OF_DOORS,
             Command::DeclareQueue(DeclareQueue { settings, .. })
             | Command::UpdateQueue(UpdateQueue { settings, .. })
@@ -137,6 +143,7 @@ impl Command {
             Command::SetMachineTime(_) => 4,
             Command::RenewZones(_) => 4,
             Command::RedriveMatching(_) => FORMAT_OF_LETTERS,
+            Command::FireSchedules(_) => FORMAT_OF_TURNS,
         }
     }
 
@@ -155,6 +162,7 @@ impl Command {
             Command::DeclareQueue(_) | Command::UpdateQueue(_) => "give a queue a work timeout",
             Command::Nack(_) => "reject for a reason",
             Command::RedriveMatching(_) => "redrive messages",
+            Command::FireSchedules(_) => "fire schedules in turn",
             Command::DeclareSchedule(declare) if declare.definition.message.unique => "declare this schedule",
             Command::Revise(_) | Command::ReviseById(_) => "revise under a producer's number",
             Command::Publish(_) | Command::Transact(_) => "publish a unique message, or a request that is remembered",

@@ -137,6 +137,11 @@ impl Content {
     pub fn size(&self) -> usize {
         self.body.len() + self.headers_bytes()
     }
+
+    /// What a copy takes in memory that shares the body, in bytes, about.
+    pub(crate) fn copy_bytes(&self) -> usize {
+        self.headers_bytes() + self.headers.len() * crate::limits::HEADER_BYTES
+    }
 }
 
 /// Numbers a producer's commands from 1, so that a repeated one is done once.

@@ -137,6 +137,14 @@ pub struct DeleteSchedule {
     pub schedule: String,
 }
 
+/// Fires some of the schedules that stand in line: one of each user in turn.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct FireSchedules {
+    /// Says which user is first: one more each time, so that each of them is.
+    #[prost(uint64, tag = "1")]
+    pub turn: u64,
+}
+
 /// Pauses, resumes or triggers a schedule.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct ControlSchedule {

@@ -142,7 +142,7 @@ pub(crate) struct Ticket {
 impl Ticket {
     /// What the message counts in the queue's size.
     pub fn size(&self) -> u64 {
-        self.bytes + self.headers_bytes
+        self.bytes.saturating_add(self.headers_bytes)
     }
 }
 

@@ -104,6 +104,9 @@ pub(crate) struct QueueRecord {
     /// What it was declared with, if it was updated since.
     #[prost(message, optional, tag = "42")]
     pub declared: Option<QueueSettings>,
+    /// It has ready messages and consumers with credit, which an entry has left to the next release step.
+    #[prost(bool, tag = "43")]
+    pub is_behind: bool,
 }
 
 /// Messages of a queue, by state.

@@ -147,6 +147,7 @@ pub(crate) enum RefusalKind {
     TooManyCopies = 5,
     NothingToDo = 6,
     TooMuchRouting = 7,
+    TooMuchCopying = 8,
 }
 
 /// A row of [`crate::Table::Leases`].

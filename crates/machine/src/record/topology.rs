@@ -55,6 +55,9 @@ pub(crate) struct ScheduleRecord {
     /// The user who declared it last; empty: nobody was told apart.
     #[prost(string, tag = "22")]
     pub owner: String,
+    /// When its timer was due, if it has none any more and waits for its turn; 0: it does not.
+    #[prost(uint64, tag = "23")]
+    pub in_line_since_ms: u64,
 }
 
 /// A due time that has come, and whose firing has not.

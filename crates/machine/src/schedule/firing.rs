@@ -1,7 +1,7 @@
 //! The firings of schedules, and what becomes of them.
 
 use crate::command::PublishMessage;
-use crate::limits::{FIRINGS_STEP_MAX, SCHEDULE_KEPT_MS};
+use crate::limits::{FIRINGS_STEP_MAX, LOOKS_PER_COPY, SCHEDULE_KEPT_MS};
 use crate::machine::{Machine, Step};
 use crate::record::{FiringRecord, HeldFiringRecord, ScheduleRecord};
 use crate::reply::{Effect, PublishResult, Refusal};
@@ -107,6 +107,14 @@ impl Machine {
 impl<S: Store> Step<'_, S> {
     /// Fires what is due of a schedule, or drops it if it is long finished.
     pub fn fire_schedule(&mut self, id: u64) -> Result<(), StoreError> {
+        let before = self.spent;
+        self.fire_due_times(id)?;
+        // Its row is written also if all is skipped.
+        self.spent_on_firings = self.spent_on_firings.saturating_add((self.spent - before).max(LOOKS_PER_COPY));
+        Ok(())
+    }
+
+    fn fire_due_times(&mut self, id: u64) -> Result<(), StoreError> {
         let now_ms = self.now_ms();
         let Some(schedule) = self.machine.schedules.get_mut(&id) else { return Ok(()) };
         schedule.row.timer_ms = 0;
@@ -191,7 +199,7 @@ impl<S: Store> Step<'_, S> {
         let Some(message) = self.machine.schedules.get(&id).map(|schedule| message_of(&schedule.row, due_ms)) else {
             return Ok(FiringRecord::default());
         };
-        let routed = self.routed;
+        let (routed, body_bytes, copy_bytes) = (self.routed, message.content.body.len(), message.content.copy_bytes());
         let outcome = self.publish_messages(vec![message])?;
         let (sequences, problem) = match outcome.map(|mut results| results.pop()) {
             Ok(Some(PublishResult::Stored { sequence })) => (vec![sequence], String::new()),
@@ -204,6 +212,7 @@ impl<S: Store> Step<'_, S> {
             Err(refusal) => (Vec::new(), refusal.to_string()),
         };
         self.spend(self.routed - routed, sequences.len());
+        self.spend_bytes(body_bytes + copy_bytes * sequences.len());
         let firing = FiringRecord { due_ms, fired_ms, sequences, problem, skipped: false };
         self.effect(Effect::Fired { outcome: firing.outcome() });
         if let Some(schedule) = self.machine.schedules.get_mut(&id) {

@@ -51,12 +51,15 @@ impl Reference {
         };
         let (queue, reply) = self.settle(&nack.queue, &nack.leases, |this, queue, sequence| {
             this.message(sequence).alone = false;
+            let deaths = this.deaths.len();
             if nack.reject {
                 this.totals(queue).rejected += 1;
                 this.die(sequence, DeathReason::Rejected);
-                this.deaths.back_mut().expect("it has just died").explanation.clone_from(&nack.reason);
             } else {
                 this.give_back(sequence, how);
+            }
+            if let Some(dead) = this.deaths.get_mut(deaths).filter(|dead| dead.reason != DeathReason::Expired) {
+                dead.explanation.clone_from(&nack.reason);
             }
         })?;
         self.dispatch_returned(queue);

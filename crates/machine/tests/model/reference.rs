@@ -243,6 +243,7 @@ impl Reference {
             Command::ControlSchedule(control) => self.control_schedule(control),
             // Of no meaning to queues.
             Command::Identify(_) => Ok(Reply::Done),
+            Command::FireSchedules(_) => panic!("too few schedules are generated for a line"),
             Command::RenewZones(_) => panic!("renewals are not generated, as cron patterns are not"),
             Command::PutUser(put) => self.put_user(put),
             Command::RemoveUser(remove) => self.remove_user(remove),

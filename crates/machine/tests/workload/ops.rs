@@ -16,7 +16,6 @@ fn rarely() -> impl Strategy<Value = bool> {
 /// Whether a nack rejects, and the reason that it gives.
 fn rejections() -> impl Strategy<Value = (bool, &'static str)> {
     (rarely(), prop::sample::select(vec!["", "", "no order in it"]))
-        .prop_map(|(reject, reason)| (reject, if reject { reason } else { "" }))
 }
 
 fn queues() -> impl Strategy<Value = usize> {

@@ -1,12 +1,15 @@
 //! Setting machine time.
 
+use std::collections::BTreeSet;
+use std::time::Duration;
+
 use dwell_proto::v1;
 use dwell_proto::v1::cluster_client::ClusterClient;
 use dwell_proto::v1::set_machine_time_request::Target;
 use dwell_proto::v1::time_client::TimeClient;
 use tonic::{Code, Status};
 
-use crate::cluster::{Client, client_of_a_follower, delayed, lease_of};
+use crate::cluster::{Client, client_of_a_follower, delayed, lease_of, message};
 
 const HOUR_MS: i64 = 3_600_000;
 
@@ -76,4 +79,32 @@ async fn a_time_that_is_none_is_refused_by_its_field() {
         assert_eq!(refused.code(), Code::InvalidArgument);
         assert!(refused.message().contains(field), "{refused:?}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn schedules_that_are_due_together_stand_in_line_and_the_leader_fires_each_once() {
+    const SCHEDULES: u64 = 300;
+    let (_cluster, mut client) = client_of_a_follower().await;
+    client.declare("q", v1::QueueSettings::default()).await;
+    client.remembers_outcomes("q").await;
+    let seen = status(&client).await;
+    let due_ms = seen.machine_time_us() / 1000 + HOUR_MS;
+    let recurrence = Some(v1::schedule_definition::Recurrence::Dates(v1::Dates { at_ms: vec![due_ms] }));
+    let definition = v1::ScheduleDefinition { recurrence, message: Some(message("q", "")), ..Default::default() };
+    let declare = |number: u64| {
+        let (mut schedules, definition) = (client.schedules.clone(), Some(definition.clone()));
+        let request = v1::DeclareScheduleRequest { schedule: number.to_string(), definition, ..Default::default() };
+        async move { schedules.declare_schedule(request).await.unwrap() }
+    };
+    futures::future::join_all((0..SCHEDULES).map(declare)).await;
+    set(&client, Some(Target::MachineTimeMs(due_ms)), &seen).await.unwrap();
+    let mut fired = BTreeSet::new();
+    let all = async {
+        while fired.len() < SCHEDULES as usize {
+            for delivery in client.receive("q", 1000).await {
+                assert!(fired.insert(delivery.message.unwrap().headers["dwell-schedule"].clone()));
+            }
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(25), all).await.expect("all fire");
 }
