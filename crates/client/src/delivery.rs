@@ -124,7 +124,12 @@ impl Delivery {
     /// position; without one after the queue's backoff, or at once if it has none. Past the queue's delivery limit
     /// it is a dead letter. Errors: as [`Delivery::ack`].
     pub async fn nack(&self, delay: Option<Duration>) -> Result<(), Error> {
-        self.settle(Settlement::Nack { delay_ms: delay.map(milliseconds) }).await
+        self.settle(Settlement::Nack { delay_ms: delay.map(milliseconds), reason: None }).await
+    }
+
+    /// The same, with a reason that the dead letter carries if this was the last try. Errors: as [`Delivery::reject_because`].
+    pub async fn nack_because(&self, delay: Option<Duration>, reason: &str) -> Result<(), Error> {
+        self.settle(Settlement::Nack { delay_ms: delay.map(milliseconds), reason: Some(reason.into()) }).await
     }
 
     /// Returns the message to where it stood, at once, as one that was not tried: its
@@ -162,7 +167,7 @@ impl Delivery {
     /// Returns several as [`Delivery::nack`] does, those of one consumer in one request: they keep their order, also where others wait
     /// for them. Errors: as [`Delivery::ack_all`].
     pub async fn nack_all(deliveries: &[Delivery], delay: Option<Duration>) -> Result<(), Error> {
-        Delivery::settle_all(deliveries, Settlement::Nack { delay_ms: delay.map(milliseconds) }).await
+        Delivery::settle_all(deliveries, Settlement::Nack { delay_ms: delay.map(milliseconds), reason: None }).await
     }
 
     /// The same as [`Delivery::give_back`] does.

@@ -16,6 +16,7 @@ pub(crate) enum Settlement {
     /// Without a delay: by the queue's backoff.
     Nack {
         delay_ms: Option<i64>,
+        reason: Option<Arc<str>>,
     },
     /// Untried, to where it stood.
     GiveBack,
@@ -86,8 +87,9 @@ impl UnarySettler {
         let leases = leases.to_vec();
         let outcome = match settlement {
             Settlement::Ack => self.ack(leases).await,
-            Settlement::Nack { delay_ms } => {
-                self.nack(v1::NackRequest { leases, delay_ms: *delay_ms, ..Default::default() }).await
+            Settlement::Nack { delay_ms, reason } => {
+                let reason = reason.as_deref().unwrap_or_default().to_owned();
+                self.nack(v1::NackRequest { leases, delay_ms: *delay_ms, reason, ..Default::default() }).await
             }
             Settlement::GiveBack => self.nack(v1::NackRequest { leases, untried: true, ..Default::default() }).await,
             Settlement::Reject { reason } => {

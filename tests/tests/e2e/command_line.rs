@@ -130,3 +130,29 @@ async fn a_shell_completes_the_names_of_queues() {
     let (code, names, error) = said(tokio::task::spawn_blocking(move || asking.output().unwrap()).await.unwrap());
     assert_eq!((code, names.trim()), (Some(0), "orders"), "{error}");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn who_consumes_a_few_is_sent_no_others_and_a_last_try_leaves_its_reason() {
+    let (_cluster, client, shell) = cluster().await;
+    let (code, _, error) = shell.run("queue declare jobs --attempts-max 1 --dead-letter-key orders").await;
+    assert_eq!(code, Some(0), "{error}");
+    client.publish(vec![PublishMessage::new("jobs", "work"); 20]).await.unwrap();
+    assert_eq!(shell.run("consume jobs --count 3").await.0, Some(0));
+    assert_eq!(client.describe_queue("jobs").await.unwrap().totals.unwrap().delivered, 3);
+    let (code, _, error) = shell.run("consume jobs --no-ack --count 4 --credit 2").await;
+    assert!(code == Some(1) && error.contains("no more come than --credit"), "{code:?} {error}");
+
+    assert_eq!(shell.run("receive jobs --no-ack --reason unheard").await.0, Some(2));
+    assert_eq!(shell.run("receive jobs --nack --reason database-down").await.0, Some(0));
+    let letter = client.receive("orders", 1, Duration::ZERO).await.unwrap().remove(0);
+    assert_eq!(letter.deaths[0].explanation, "database-down");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_mistyped_name_is_answered_with_the_right_one_also_in_json() {
+    let (_cluster, _, shell) = cluster().await;
+    let (code, _, error) = shell.run("queue describe ordres --output json").await;
+    let told: serde_json::Value = serde_json::from_str(&error).unwrap();
+    assert_eq!((code, &told["similar"]), (Some(1), &serde_json::json!(["orders"])), "{error}");
+    assert!(shell.run("queue describe ordres").await.2.contains("did you mean `orders`?"));
+}

@@ -37,6 +37,12 @@ pub struct ConsumeArguments {
 }
 
 pub async fn run(global: &GlobalArguments, arguments: ConsumeArguments) -> anyhow::Result<()> {
+    if let Some(count) = arguments.count.filter(|count| arguments.settle.no_ack && *count > arguments.credit.into()) {
+        let credit = arguments.credit;
+        anyhow::bail!(
+            "with --no-ack no more come than --credit, {credit}, and --count is {count}: raise the one, or lower the other"
+        );
+    }
     // Whoever wants few does not keep others from the rest.
     let wanted = u32::try_from(arguments.count.unwrap_or(u64::MAX)).unwrap_or(u32::MAX).max(1);
     let credit = arguments.credit.min(wanted);

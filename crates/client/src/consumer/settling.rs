@@ -30,7 +30,12 @@ pub(super) struct Settle {
 impl Settle {
     /// Gives back what was dropped.
     pub(super) fn give_back(lease: v1::Lease) -> Settle {
-        Settle { lease, settlement: Settlement::Nack { delay_ms: None }, perhaps_done: false, answer: None }
+        Settle {
+            lease,
+            settlement: Settlement::Nack { delay_ms: None, reason: None },
+            perhaps_done: false,
+            answer: None,
+        }
     }
 
     /// Nobody waits for it any more, and nobody was told that it happened.
@@ -150,8 +155,9 @@ fn request(request_id: u64, settles: &[Settle]) -> Option<Request> {
     let leases = settles.iter().map(|settle| settle.lease).collect();
     Some(match &settles.first()?.settlement {
         Settlement::Ack => Request::Ack(v1::SettleAck { request_id, leases }),
-        Settlement::Nack { delay_ms } => {
-            Request::Nack(v1::SettleNack { request_id, leases, delay_ms: *delay_ms, ..Default::default() })
+        Settlement::Nack { delay_ms, reason } => {
+            let reason = reason.as_deref().unwrap_or_default().to_owned();
+            Request::Nack(v1::SettleNack { request_id, leases, delay_ms: *delay_ms, reason, ..Default::default() })
         }
         Settlement::GiveBack => {
             Request::Nack(v1::SettleNack { request_id, leases, untried: true, ..Default::default() })

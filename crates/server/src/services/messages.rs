@@ -78,7 +78,7 @@ impl v1::messages_server::Messages for Services {
         let request = request.into_inner();
         check_namespace(&request.namespace)?;
         let v1::NackRequest { namespace: _, queue, leases, delay_ms, reject, reason, untried } = request;
-        let reason = self.known_reason(reason);
+        let reason = self.known_reason(reason, reject);
         let nack = v1::SettleNack { request_id: 0, leases, delay_ms, reject, reason, untried };
         let command = validate::nack(queue, nack).map_err(RequestError::from)?;
         let lost = self.settle(Command::Nack(command)).await?;

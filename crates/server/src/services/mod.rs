@@ -138,8 +138,8 @@ impl Services {
     }
 
     /// The reason of a nack, or none while a member may not know of those: no message is to come back for it.
-    fn known_reason(&self, reason: String) -> String {
-        let alike = || Command::Nack(Nack { reason: "any".to_owned(), ..Nack::default() });
+    fn known_reason(&self, reason: String, reject: bool) -> String {
+        let alike = || Command::Nack(Nack { reason: "any".to_owned(), reject, ..Nack::default() });
         if reason.is_empty() || self.group.proposer.is_understood(&alike()) { reason } else { String::new() }
     }
 

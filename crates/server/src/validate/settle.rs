@@ -27,8 +27,8 @@ pub fn nack(queue: String, nack: v1::SettleNack) -> Checked<machine::Nack> {
     let v1::SettleNack { request_id: _, leases: named, delay_ms, reject, reason, untried } = nack;
     name("queue", &queue)?;
     text("reason", &reason)?;
-    if !reject && !reason.is_empty() {
-        return invalid("reason", "must be empty without `reject`: a message that returns does not carry it");
+    if untried && !reason.is_empty() {
+        return invalid("reason", "must be empty with `untried`: the message does not become a dead letter");
     }
     if reject && delay_ms.is_some() {
         return invalid("delay_ms", "must be unset with `reject`");
@@ -83,15 +83,15 @@ mod tests {
     }
 
     #[test]
-    fn a_reason_has_255_bytes_at_most_and_is_of_a_nack_that_rejects() {
-        let with = |reject, bytes| {
+    fn a_reason_has_255_bytes_at_most_and_is_of_what_was_tried() {
+        let with = |untried, bytes| {
             let (leases, reason) = (vec![v1::Lease::default()], "r".repeat(bytes));
-            let nack = nack("q".into(), v1::SettleNack { leases, reject, reason, ..Default::default() });
+            let nack = nack("q".into(), v1::SettleNack { leases, untried, reason, ..Default::default() });
             nack.map(|nack| nack.reason.len()).map_err(|error| error.to_string())
         };
-        assert_eq!(with(true, 255), Ok(255));
-        assert_eq!(with(true, 256).unwrap_err(), "`reason` must have at most 255 bytes, not 256");
-        assert!(with(false, 1).unwrap_err().starts_with("`reason` must be empty without `reject`"));
+        assert_eq!(with(false, 255), Ok(255));
+        assert_eq!(with(false, 256).unwrap_err(), "`reason` must have at most 255 bytes, not 256");
+        assert!(with(true, 1).unwrap_err().starts_with("`reason` must be empty with `untried`"));
     }
 
     #[test]

@@ -25,7 +25,7 @@ impl ConsumerStream {
 
     pub(super) async fn nack(&mut self, number: u32, mut nack: v1::SettleNack) {
         let (request_id, count) = (nack.request_id, nack.leases.len());
-        nack.reason = self.services.known_reason(nack.reason);
+        nack.reason = self.services.known_reason(nack.reason, nack.reject);
         let command = |queue| validate::nack(queue, nack).map(Command::Nack);
         self.settle(number, request_id, count, Hurry::Now, command).await;
     }

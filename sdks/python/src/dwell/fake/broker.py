@@ -238,7 +238,9 @@ class Broker:
         message.queue.totals.acknowledged += 1
         self.remove(message, inventory_pb2.REVISION_OUTCOME_ACKNOWLEDGED)
 
-    def give_back(self, message: Message, delay_ms: int | None = None, *, untried: bool = False) -> None:
+    def give_back(
+        self, message: Message, delay_ms: int | None = None, *, untried: bool = False, explanation: str = ""
+    ) -> None:
         """To its queue; after its backoff, if there is no delay."""
         settings, totals = message.queue.settings, message.queue.totals
         self.release(message)
@@ -252,7 +254,7 @@ class Broker:
             tries_max = settings.attempts_max or (settings.delivery_limit and settings.delivery_limit + 1)
             if tries_max and message.tries >= tries_max:
                 totals.exhausted += 1
-                self.die(message, TRIED_TOO_OFTEN)
+                self.die(message, TRIED_TOO_OFTEN, explanation)
                 return
             delay_ms = _wait_ms(settings, message.tries) if delay_ms is None else delay_ms
         message.state = SCHEDULED

@@ -40,7 +40,7 @@ def _returned(broker: Broker, queue: Queue, nack: Any) -> list[message_pb2.Lease
             broker.die(message, REJECTED, nack.reason)
         else:
             delay_ms = nack.delay_ms if nack.HasField("delay_ms") else None
-            broker.give_back(message, delay_ms, untried=nack.untried)
+            broker.give_back(message, delay_ms, untried=nack.untried, explanation=nack.reason)
 
     return broker.settle(queue, nack.leases, end)
 
