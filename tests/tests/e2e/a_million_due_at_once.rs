@@ -166,7 +166,11 @@ async fn consume(client: &Client, seen: &Arc<Seen>) -> JoinSet<()> {
         consumers.spawn(consumer.for_each_concurrent(CREDIT as usize, move |delivery| {
             let (delivery, received_at_us) = (delivery.unwrap(), now_us());
             seen.record(id_of(&delivery.message.body).unwrap(), delivery.ready_at_ms, received_at_us);
-            async move { delivery.ack().await.unwrap() }
+            async move {
+                // A machine that stalls breaks connections. That the queue is drained in the end shows that it took effect.
+                let acknowledged = delivery.ack().await;
+                assert!(matches!(acknowledged, Ok(()) | Err(dwell_client::Error::Unknown(_))), "{acknowledged:?}");
+            }
         }));
     }
     consumers

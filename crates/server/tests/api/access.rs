@@ -17,8 +17,6 @@ use tonic::{Code, Request, Status, Streaming};
 
 use crate::cluster::{Cluster, channel_from, follower, message, start};
 
-/// A call that is let through may wait for something; one that is refused is refused at once.
-const LET_THROUGH_AFTER: Duration = Duration::from_secs(2);
 const DEADLINE: Duration = Duration::from_secs(30);
 
 /// Sends and receives messages of any type.
@@ -114,10 +112,10 @@ impl Caller {
     /// The first answer.
     async fn call(&self, method: &str, message: Vec<u8>) -> Result<Bytes, Status> {
         let answer = async { self.open(method, message).await?.message().await };
-        let answer = match tokio::time::timeout(LET_THROUGH_AFTER, answer).await {
-            Ok(answer) => answer?.unwrap_or_default(),
-            Err(_) => return Ok(Bytes::new()),
-        };
+        let answer = tokio::time::timeout(DEADLINE, answer)
+            .await
+            .unwrap_or_else(|_| panic!("{method} hangs"))?
+            .unwrap_or_default();
         match refusal_within(method, &answer) {
             Some(failure) => Err(Status::new(failure.code.into(), failure.message)),
             None => Ok(answer),
@@ -322,7 +320,8 @@ fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
         ("Schedules/PreviewSchedule", list(), ""),
         ("Queues/DeleteQueue", v1::DeleteQueueRequest { queue: q(), ..Default::default() }.encode_to_vec(), "c"),
         ("Cluster/GetClusterStatus", list(), ""),
-        ("Cluster/GetStateDigest", list(), "a"),
+        // Of an entry that has passed: the next one may never come.
+        ("Cluster/GetStateDigest", v1::GetStateDigestRequest { at_index: Some(1) }.encode_to_vec(), "a"),
         ("Cluster/MakeSnapshot", list(), "a"),
         ("Backups/CreateBackup", list(), "a"),
         ("Backups/GetBackupIndex", list(), "a"),

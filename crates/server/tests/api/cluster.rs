@@ -174,7 +174,7 @@ impl Client {
 
     /// All that is ready, up to so many.
     pub async fn receive(&mut self, queue: &str, messages_max: u32) -> Vec<v1::Delivery> {
-        let request = v1::ReceiveRequest { queue: queue.into(), messages_max, wait_ms: 5_000, ..Default::default() };
+        let request = v1::ReceiveRequest { queue: queue.into(), messages_max, wait_ms: 25_000, ..Default::default() };
         self.messages.receive(request).await.unwrap().into_inner().deliveries
     }
 

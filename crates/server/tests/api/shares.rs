@@ -10,7 +10,8 @@ use dwell_proto::v1::consume_request::Request;
 use dwell_proto::v1::consume_response::Response;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
-use http_body_util::StreamBody;
+use http_body_util::{BodyExt as _, Full, StreamBody};
+use prost::Message as _;
 use tokio::io::AsyncReadExt as _;
 use tokio::net::TcpSocket;
 use tonic::Code;
@@ -188,15 +189,16 @@ async fn who_publishes_does_not_wait_behind_all_that_another_one_has_sent() {
     let address = follower(&addresses, None).await;
     let mut client = connect(address);
     client.declare("jobs", v1::QueueSettings::default()).await;
-    let requests = (1..=REQUESTS).map(|request_id| {
-        let messages = vec![message("jobs", ""); MESSAGES as usize];
-        v1::PublishStreamRequest { request_id, publish: Some(v1::PublishRequest { messages, ..Default::default() }) }
-    });
-    let requests = futures::stream::iter(requests.collect::<Vec<_>>());
-    let mut flood = v1::messages_client::MessagesClient::new(channel_from(loopback(2), address));
-    let mut confirms = flood.publish_stream(requests).await.unwrap().into_inner();
-    confirms.message().await.unwrap();
-    tokio::spawn(confirms.count());
+    // Encoded once, and the confirms are not decoded: a client that is busy with that for seconds answers no ping, and is given up.
+    let messages = vec![message("jobs", ""); MESSAGES as usize];
+    let publish = Some(v1::PublishRequest { messages, ..Default::default() });
+    let request = v1::PublishStreamRequest { request_id: 1, publish }.encode_to_vec();
+    let framed = [&[0][..], &u32::try_from(request.len()).unwrap().to_be_bytes(), &request].concat();
+    let body = tonic::body::Body::new(Full::new(bytes::Bytes::from(framed.repeat(REQUESTS as usize))));
+    let flood = http::Request::post("/dwell.v1.Messages/PublishStream").header("content-type", "application/grpc");
+    let mut confirms = channel_from(loopback(2), address).oneshot(flood.body(body).unwrap()).await.unwrap().into_body();
+    assert!(confirms.frame().await.unwrap().unwrap().is_data());
+    tokio::spawn(confirms.collect());
     // One after the other, and each behind all that waits, two or three would come in between.
     for in_between in 0..7 {
         let stored = client.publish(vec![message("jobs", "mine")]).await.unwrap().remove(0);
