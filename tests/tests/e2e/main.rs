@@ -30,6 +30,7 @@ mod keda;
 mod kubernetes;
 mod leader_killed;
 mod membership;
+mod operating_system;
 mod recall_races;
 mod rolling_restart;
 mod schedule_failover;

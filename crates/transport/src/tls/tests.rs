@@ -203,3 +203,18 @@ async fn who_speaks_does_not_wait_for_those_who_say_nothing() {
     let first = silent[0].try_read(&mut [0]);
     assert_eq!(first.unwrap_err().kind(), ErrorKind::WouldBlock, "none of them had to go first");
 }
+
+#[test]
+fn a_certificate_with_two_common_names_names_nobody() {
+    let named = |second: bool| {
+        let mut parameters = CertificateParams::default();
+        parameters.distinguished_name.push(rcgen::DnType::CommonName, "ada");
+        if second {
+            // The same by its number, which rcgen takes for another.
+            parameters.distinguished_name.push(rcgen::DnType::CustomDnType(vec![2, 5, 4, 3]), "bob");
+        }
+        let certificate = parameters.self_signed(&KeyPair::generate().unwrap()).unwrap();
+        files::named_in(certificate.der()).map(|named| named.name)
+    };
+    assert_eq!([named(false), named(true)], [Some("ada".to_owned()), None]);
+}

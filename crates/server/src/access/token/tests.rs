@@ -114,6 +114,7 @@ fn what_the_issuer_did_not_say_for_us_now_is_refused() {
     };
     let wrong = [
         with("iss", json!("https://another.example")),
+        with("iss", json!([ISSUER, "https://another.example"])),
         with("aud", json!("others")),
         with("exp", json!(seconds_from_now(-31))),
         with("nbf", json!(seconds_from_now(60))),

@@ -1,0 +1,73 @@
+//! What a node takes of its machine, and leaves there: open files, and files that others could read.
+
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
+
+use dwell_client::{Client, PublishMessage, QueueSettings};
+use dwell_local_cluster::{LocalCluster, LocalClusterOptions};
+use dwell_tests::environment::{READY_TIMEOUT, binary, until};
+use tokio::net::TcpSocket;
+
+/// One node, started by a shell that does this first.
+async fn node_after(line: &str, directory: &Path) -> (LocalCluster, Client) {
+    let script = directory.join("start");
+    let text = format!("#!/bin/sh\n{line}\nexec '{}' \"$@\"\n", binary().unwrap().display());
+    // By another process: a file that this one has open to write may be so in its children, and then cannot be run.
+    let write = ["-c", "printf %s \"$1\" > \"$0\" && chmod +x \"$0\""];
+    assert!(std::process::Command::new("sh").args(write).arg(&script).arg(text).status().unwrap().success());
+    let options = LocalClusterOptions::new(&script, 1, directory.join("cluster"));
+    let cluster = LocalCluster::start(options.with_environment("DWELL_SNAPSHOT_LOG_ENTRIES", "100")).await.unwrap();
+    let client = Client::connect(cluster.client_addresses()).unwrap();
+    client.declare_queue("jobs", QueueSettings::default()).await.unwrap();
+    (cluster, client)
+}
+
+/// Publishes until a snapshot is made, which takes new files.
+async fn fill_until_snapshot(cluster: &LocalCluster, client: &Client) {
+    until("a snapshot is made", async || {
+        for _ in 0..20 {
+            client.publish_one(PublishMessage::new("jobs", "work")).await.unwrap();
+        }
+        cluster.nodes()[0].status().await.is_ok_and(|status| status.snapshot_index > 0)
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn more_connections_than_a_node_may_have_files_leave_it_those_for_its_stores() {
+    let directory = tempfile::tempdir().unwrap();
+    let (cluster, client) = node_after("ulimit -S -n 256; ulimit -H -n 1024", directory.path()).await;
+    let node = &cluster.nodes()[0];
+    let limits = std::fs::read_to_string(format!("/proc/{}/limits", node.process_id().unwrap())).unwrap();
+    let files = limits.lines().find(|line| line.starts_with("Max open files")).unwrap();
+    assert_eq!(files.matches("1024").count(), 2, "the first limit is raised: {files}");
+
+    // This process may have few files, too: only the connections that the node keeps are kept.
+    let mut silent = Vec::new();
+    for address in [node.client_address(), node.peer_address(), node.http_address()].iter().cycle().take(1500) {
+        let socket = TcpSocket::new_v4().unwrap();
+        socket.bind(([127, 0, 0, 2], 0).into()).unwrap();
+        silent.push(socket.connect(address.parse().unwrap()).await.unwrap());
+        silent.retain(|stream| !matches!(stream.try_read(&mut [0; 256]), Ok(0)));
+    }
+    fill_until_snapshot(&cluster, &client).await;
+    cluster.wait_ready(READY_TIMEOUT).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn what_a_node_writes_is_for_its_own_user_alone() {
+    let directory = tempfile::tempdir().unwrap();
+    let (cluster, client) = node_after("umask 000", directory.path()).await;
+    fill_until_snapshot(&cluster, &client).await;
+    cluster.stop_all().await.unwrap();
+    let (mut directories, mut seen) = (vec![cluster.nodes()[0].data_directory()], 0);
+    while let Some(directory) = directories.pop() {
+        for entry in std::fs::read_dir(directory).unwrap().map(Result::unwrap) {
+            let metadata = entry.metadata().unwrap();
+            assert_eq!(metadata.permissions().mode() & 0o077, 0, "{}", entry.path().display());
+            directories.extend(metadata.is_dir().then(|| entry.path()));
+            seen += 1;
+        }
+    }
+    assert!(seen > 10, "{seen}");
+}
