@@ -251,6 +251,13 @@ impl Announcements {
         self.silences.lock().retain(|node_id, _| is_kept(node_id));
     }
 
+    /// The newest format that all members are known to understand, if the state does not show that yet.
+    pub(crate) fn format_to_adopt(&self, raft: &Raft) -> Option<u32> {
+        let common = self.common_format(members(raft).into_iter().map(|(node_id, _)| node_id));
+        // What came before did not change what other commands mean.
+        (common >= FORMAT_OF_OUTCOMES && !self.has_applied(common)).then_some(common)
+    }
+
     /// The newest format that all of these understand, as far as is known.
     fn common_format(&self, members: impl IntoIterator<Item = NodeId>) -> u32 {
         let heard = self.heard.lock();
@@ -340,11 +347,26 @@ pub(crate) async fn run(group: Group, announcer: Announcer) {
         let leads = leadership.borrow_and_update().is_local;
         let own_id = group.node_id;
         group.announcements.record(own_id, announcer.announce(group.identity.id(), None).into());
-        group.announcements.ask(&group.raft, &group.links, &group.clock, |to| group.route_to(to)).await;
+        ask_members(&group).await;
         if leads {
-            identify(&group, cluster_id, &holders).await;
-            zones.offer(&group).await;
-            catch_up(&group).await;
+            let proposing = async {
+                identify(&group, cluster_id, &holders).await;
+                zones.offer(&group).await;
+                catch_up(&group).await;
+            };
+            // An entry waits for the clocks to agree, and they do so by these questions.
+            let asking = async {
+                while !group.clock.has_begun() {
+                    tokio::time::sleep(FORMING_INTERVAL).await;
+                    ask_members(&group).await;
+                }
+                std::future::pending().await
+            };
+            tokio::select! {
+                biased;
+                () = proposing => {}
+                () = asking => {}
+            }
         }
         let is_forming = group.identity.id().is_none() || leads && !group.clock.has_begun();
         let pause = if is_forming { FORMING_INTERVAL } else { INTERVAL };
@@ -353,6 +375,10 @@ pub(crate) async fn run(group: Group, announcer: Announcer) {
             changed = leadership.changed() => if changed.is_err() { return },
         }
     }
+}
+
+async fn ask_members(group: &Group) {
+    group.announcements.ask(&group.raft, &group.links, &group.clock, |to| group.route_to(to)).await;
 }
 
 /// What this node's state says of the cluster.
@@ -382,11 +408,8 @@ async fn identify(group: &Group, cluster_id: Option<u64>, holders: &[NodeId]) {
         let said = group.announcements.of(*node_id).and_then(|said| said.cluster_id);
         own_cluster.is_some() && said == own_cluster && holders.binary_search(node_id).is_err()
     };
-    let members: Vec<NodeId> = members(&group.raft).into_iter().map(|(id, _)| id).collect();
-    let common = group.announcements.common_format(members.iter().copied());
-    // What came before did not change what other commands mean.
-    let adopted = if common >= FORMAT_OF_OUTCOMES && !group.announcements.has_applied(common) { common } else { 0 };
-    let new: Vec<NodeId> = members.into_iter().filter(has_data).collect();
+    let adopted = group.announcements.format_to_adopt(&group.raft).unwrap_or(0);
+    let new: Vec<NodeId> = members(&group.raft).into_iter().map(|(id, _)| id).filter(has_data).collect();
     let offered = if cluster_id.is_none() { group.identity.fresh() } else { 0 };
     if offered == 0 && new.is_empty() && adopted == 0 {
         return;

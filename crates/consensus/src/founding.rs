@@ -102,12 +102,17 @@ async fn agree(group: Group, members: BTreeMap<NodeId, NodeAddress>) {
     let mut before = None;
     let mut standing: Option<(Obstacle, Instant)> = None;
     while group.raft.is_initialized().await.is_ok_and(|initialized| !initialized) {
-        let now = judge(&ask_others(&group, &members).await);
+        let said = ask_others(&group, &members).await;
+        let now = judge(&said);
         match &now {
             Ok(numbers) if before.as_ref() == Some(numbers) => {
                 match initialize(&group, members).await {
                     Ok(()) => tracing::info!("all first members are there, and none has data: the cluster is founded"),
                     Err(error) => tracing::error!(%error, "the cluster was not founded"),
+                }
+                // The first leader is to know what all understand before its first entry.
+                for (node_id, announcement) in said.into_iter().filter_map(|(id, said)| Some((id, said.ok()?))) {
+                    group.announcements.record(node_id, announcement);
                 }
                 break;
             }

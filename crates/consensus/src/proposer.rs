@@ -12,7 +12,7 @@ mod turns;
 
 use std::collections::VecDeque;
 
-use dwell_machine::{Batch, Command, DetachAll, FORMAT_OF_RUNS, Reply};
+use dwell_machine::{Batch, Command, DetachAll, FORMAT_OF_RUNS, Identify, Reply};
 use futures::future::BoxFuture;
 use futures::stream::{FuturesOrdered, FuturesUnordered};
 use futures::{FutureExt, StreamExt};
@@ -215,15 +215,14 @@ impl Worker {
             return None;
         };
         let leader_id = *leader.leader_id();
-        // A new leader has no streams: whoever was attached to the one before is not any more, and whoever
-        // attaches from now on comes later in the log.
         let introduces = (self.introduced != Some(leader_id)).then_some(leader_id);
         self.introducing = introduces.is_some();
-        let introduction = introduces.map(|_| Command::DetachAll(DetachAll {}));
-        let skipped = usize::from(introduction.is_some());
+        let stamp = self.clock.stamp().await;
+        let introduction = if self.introducing { self.introduction() } else { Vec::new() };
+        let skipped = introduction.len();
 
         self.metrics.commands.observe(commands.len() as f64);
-        let (stamp, commands) = (self.clock.stamp().await, introduction.into_iter().chain(commands));
+        let commands = introduction.into_iter().chain(commands);
         let payload = match self.announcements.has_applied(FORMAT_OF_RUNS) {
             true => Batch::encode_compact(stamp, commands),
             false => Batch::encode(stamp, commands),
@@ -243,6 +242,17 @@ impl Worker {
             Ok(result)
         };
         Some((outcome, Waiting { callers, introduces }))
+    }
+
+    /// What a leader's first entry begins with.
+    fn introduction(&self) -> Vec<Command> {
+        // It has no streams: whoever was attached to the one before is not any more, and whoever attaches from now on comes
+        // later in the log.
+        let mut commands = vec![Command::DetachAll(DetachAll {})];
+        // Or the first commands of a new cluster would be applied by the rules of the oldest version.
+        let format = self.announcements.format_to_adopt(&self.raft);
+        commands.extend(format.map(|format| Command::Identify(Identify { format, ..Identify::default() })));
+        commands
     }
 }
 

@@ -17,7 +17,7 @@ use dwell_proto::peer::raft_client::RaftClient;
 use dwell_proto::peer::{AnnounceRequest, PositionRequest, RaftVote, Route, VoteRequest};
 use tonic::Code;
 
-use super::cluster::{TestCluster, undisturbed_options};
+use super::cluster::{DEADLINE, TestCluster, undisturbed_options};
 
 const OLD: NodeId = 3;
 
@@ -56,7 +56,13 @@ async fn a_new_command_is_not_proposed_before_the_oldest_member_understands_it()
     };
     assert_eq!(refused().await.announcement, None, "nobody was asked yet");
 
-    announcements.ask(&raft, &links, &clock, route).await;
+    // Who takes long to answer is asked again.
+    let asked = async {
+        while announcements.of(2).is_none() || announcements.of(OLD).is_none() {
+            announcements.ask(&raft, &links, &clock, route).await;
+        }
+    };
+    tokio::time::timeout(DEADLINE, asked).await.expect("both answer");
     let own = Announcement { command_format: COMMAND_FORMAT, ..announcements.of(2).unwrap() };
     announcements.record(1, own.clone());
     let refused = refused().await;
@@ -87,6 +93,30 @@ async fn a_new_command_is_not_proposed_before_the_oldest_member_understands_it()
         Box::pin(async move { id })
     });
     assert_eq!(id.await.unwrap(), Some(7));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_first_command_of_a_new_cluster_is_applied_by_the_newest_rules_that_all_know() {
+    let mut cluster = TestCluster::new(1, undisturbed_options());
+    cluster.start_all().await;
+    let (raft, registry, announcements) = (cluster.raft(1), prometheus::Registry::new(), Announcements::default());
+    let own = Announcement {
+        version: None,
+        command_format: COMMAND_FORMAT,
+        cluster_id: None,
+        exhausted: None,
+        founding: None,
+    };
+    announcements.record(1, own);
+    let clock = ClusterClock::new(1, Arc::new(SystemClock), ClockMetrics::register(&registry).unwrap());
+    let proposer = Proposer::start(raft.clone(), clock, announcements, &registry).unwrap();
+    let declared = proposer.propose(Command::DeclareSchedule(Box::new(daily()))).await.unwrap();
+    assert_eq!(declared, Reply::ScheduleDeclared { created: true });
+    let format = raft.with_state_machine(|state_machine: &mut StateMachine| {
+        let format = state_machine.machine().command_format_applied();
+        Box::pin(async move { format })
+    });
+    assert_eq!(format.await.unwrap(), COMMAND_FORMAT);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
