@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,6 +14,7 @@ use openraft::errors::RPCError;
 use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
+use tokio::time::Instant;
 use tonic::{Response, Status, Streaming};
 
 use super::commits;
@@ -33,6 +35,13 @@ const REQUESTS_IN_FLIGHT_MAX: u32 = 64;
 /// has as much; one that does not must not make the leader hold more.
 const KIB_IN_FLIGHT_MAX: u32 = 16 * 1024;
 
+/// No further request is taken from openraft while one has waited this long for its answer.
+///
+/// openraft counts an answer also for later requests without entries, and so takes the follower to have answered when these were made
+/// (docs/upstream/openraft-answer-counts-for-later-request.md). A leader that stood still would renew its lease by answers from before.
+/// This bounds the error, to well below the election timeout that followers wait beyond the lease.
+const OVERDUE: Duration = Duration::from_millis(100);
+
 /// The follower's answers, in the order of the requests.
 pub(super) type AppendAnswers<'s> = BoxStream<'s, AppendAnswer>;
 
@@ -49,12 +58,14 @@ where
 {
     // openraft's own backoff delays requests; a stream that does not open asks for none.
     client.retry.wait().await;
-    let window = Arc::new(AppendWindow::new());
+    let window = Awaited(Arc::new(AppendWindow::new()));
     let link = client.link()?.clone();
-    let opened = open(&link, client.route(), requests(input, window.clone(), link.clone())).await;
+    let opened = open(&link, client.route(), requests(input, window.0.clone(), link.clone())).await;
     client.retry.note(opened.is_ok());
     match opened {
-        Ok(answers) => Ok(Box::pin(stream::unfold(Some(Answers { answers, window, link }), next_answer))),
+        Ok(answers) => {
+            Ok(Box::pin(stream::unfold(Some(Answers { answers, window, link, has_answered: false }), next_answer)))
+        }
         Err(status) => Err(unreachable(&link, &status).into()),
     }
 }
@@ -74,9 +85,9 @@ async fn open(
 
 fn requests<S>(input: S, window: Arc<AppendWindow>, link: PeerLink) -> impl Stream<Item = Part> + Send + 'static
 where
-    S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + 'static,
+    S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
 {
-    commits::spare(input).filter_map(move |request| {
+    commits::spare(unless_overdue(input, window.clone())).filter_map(move |request| {
         let message = append_entries_to_wire(&request);
         let (window, link) = (window.clone(), link.clone());
         async move {
@@ -88,19 +99,45 @@ where
     })
 }
 
+/// Looks each time that `input` is polled: it may have begun to wait long before.
+fn unless_overdue<S: Stream + Unpin>(mut input: S, window: Arc<AppendWindow>) -> impl Stream<Item = S::Item> {
+    stream::poll_fn(move |context| {
+        ready!(window.poll_none_overdue(context));
+        input.poll_next_unpin(context)
+    })
+}
+
 struct Answers {
     answers: Streaming<wire::AppendResponse>,
-    window: Arc<AppendWindow>,
+    window: Awaited,
     link: PeerLink,
+    /// The request that was answered last is still in the window.
+    has_answered: bool,
+}
+
+/// A window, for as long as answers are awaited.
+struct Awaited(Arc<AppendWindow>);
+
+impl Drop for Awaited {
+    /// The requests must be polled to their end: they may hold a lock that openraft's next stream needs.
+    fn drop(&mut self) {
+        let mut taken = self.0.taken.lock();
+        taken.is_given_up = true;
+        taken.wake();
+    }
 }
 
 async fn next_answer(state: Option<Answers>) -> Option<(AppendAnswer, Option<Answers>)> {
     let mut state = state?;
+    // Not sooner: by now openraft has counted that answer.
+    if std::mem::take(&mut state.has_answered) {
+        state.window.0.leave();
+    }
     match state.answers.message().await {
         Ok(None) => None,
         Ok(Some(response)) => {
             state.link.answered();
-            state.window.leave();
+            state.has_answered = true;
             match append_result_from_wire(response) {
                 Ok(result) => Some((Ok(result), Some(state))),
                 Err(error) => Some((Err(nonsense(error).into()), None)),
@@ -110,10 +147,28 @@ async fn next_answer(state: Option<Answers>) -> Option<(AppendAnswer, Option<Ans
     }
 }
 
-/// Bounds what is under way, by count and bytes.
+/// Bounds what is under way, by count, bytes and age.
 struct AppendWindow {
     room: Semaphore,
-    taken: Mutex<VecDeque<u32>>,
+    taken: Mutex<Taken>,
+}
+
+#[derive(Default)]
+struct Taken {
+    /// What each costs, and when it was sent; the oldest first.
+    requests: VecDeque<(u32, Instant)>,
+    /// Who waits because the oldest is overdue.
+    waiting: Option<Waker>,
+    /// No answer is read any more, and so none is overdue.
+    is_given_up: bool,
+}
+
+impl Taken {
+    fn wake(&mut self) {
+        if let Some(waiting) = self.waiting.take() {
+            waiting.wake();
+        }
+    }
 }
 
 impl AppendWindow {
@@ -127,7 +182,7 @@ impl AppendWindow {
         match self.room.acquire_many(cost).await {
             Ok(permit) => {
                 permit.forget();
-                self.taken.lock().push_back(cost);
+                self.taken.lock().requests.push_back((cost, Instant::now()));
                 true
             }
             Err(_) => false,
@@ -136,9 +191,21 @@ impl AppendWindow {
 
     /// Answers come in the order of the requests: this one is the oldest's.
     fn leave(&self) {
-        if let Some(cost) = self.taken.lock().pop_front() {
+        let mut taken = self.taken.lock();
+        if let Some((cost, _)) = taken.requests.pop_front() {
             self.room.add_permits(cost as usize);
+            taken.wake();
         }
+    }
+
+    /// Pending while a request is [`OVERDUE`].
+    fn poll_none_overdue(&self, context: &mut Context<'_>) -> Poll<()> {
+        let mut taken = self.taken.lock();
+        if taken.is_given_up || taken.requests.front().is_none_or(|(_, sent)| sent.elapsed() < OVERDUE) {
+            return Poll::Ready(());
+        }
+        taken.waiting = Some(context.waker().clone());
+        Poll::Pending
     }
 }
 
@@ -153,6 +220,35 @@ mod tests {
     use futures::FutureExt;
 
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn no_request_is_made_that_an_answer_from_long_before_could_count_for() {
+        let window = Arc::new(AppendWindow::new());
+        let mut requests = unless_overdue(stream::iter(1..), window.clone());
+        for request in 1..=2 {
+            assert_eq!(requests.next().now_or_never(), Some(Some(request)));
+            window.enter(0).await;
+        }
+        tokio::time::advance(OVERDUE).await;
+        let third = tokio::spawn(async move { requests.next().await });
+        for _ in 0..2 {
+            tokio::time::sleep(OVERDUE).await;
+            assert!(!third.is_finished());
+            window.leave();
+        }
+        assert_eq!(third.await.unwrap(), Some(3));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn requests_whose_answers_nobody_reads_run_to_their_end() {
+        let awaited = Awaited(Arc::new(AppendWindow::new()));
+        awaited.0.enter(0).await;
+        tokio::time::advance(OVERDUE).await;
+        let ended = tokio::spawn(unless_overdue(stream::iter(0..3), awaited.0.clone()).count());
+        tokio::time::sleep(OVERDUE).await;
+        drop(awaited);
+        assert_eq!(ended.await.unwrap(), 3);
+    }
 
     #[test]
     fn small_requests_are_bounded_by_their_count() {
