@@ -210,18 +210,19 @@ impl Machine {
         ids.filter_map(|id| self.topology.exchanges.get(&id).map(ExchangeView::of)).take(limit).collect()
     }
 
-    /// Up to `limit` bindings, of one exchange or of all, with ids greater than `after`. `None`: there is no such
+    /// The bindings of one exchange or of all, with ids greater than `after`, in the order of those. `None`: there is no such
     /// exchange.
-    pub fn bindings(&self, exchange: Option<&str>, after: u64, limit: usize) -> Option<Vec<(u64, Binding)>> {
-        let of = |id: &u64| self.topology.bindings.get(id).map(|bound| (*id, bound.binding.clone()));
+    pub fn bindings<'m>(
+        &'m self,
+        exchange: Option<&str>,
+        after: u64,
+    ) -> Option<impl Iterator<Item = (u64, &'m Binding)> + use<'m>> {
         let from = after.saturating_add(1);
-        match exchange {
-            None => Some(self.topology.bindings.range(from..).filter_map(|(id, _)| of(id)).take(limit).collect()),
-            Some(name) => {
-                let exchange = self.topology.exchanges.get(&self.topology.find(name)?)?;
-                Some(exchange.bindings.range(from..).filter_map(of).take(limit).collect())
-            }
-        }
+        let ids: Box<dyn Iterator<Item = &u64>> = match exchange {
+            None => Box::new(self.topology.bindings.range(from..).map(|(id, _)| id)),
+            Some(name) => Box::new(self.topology.exchanges.get(&self.topology.find(name)?)?.bindings.range(from..)),
+        };
+        Some(ids.filter_map(|id| Some((*id, &self.topology.bindings.get(id)?.binding))))
     }
 
     /// The first `limit` queues, by name, and since when the message that is ready for longest in each has been; 0: none is.

@@ -540,7 +540,7 @@ fn rows_of_version_2_are_opened_and_worked_with() {
     let mut machine = Machine::open(&store).unwrap();
     assert_eq!(machine.exchanges("", None, 10).len(), 2);
     assert_eq!(machine.schedules("", None, 10).len(), 2);
-    assert_eq!(machine.bindings(Some("events"), 0, 10).unwrap().len(), 3);
+    assert_eq!(machine.bindings(Some("events"), 0).unwrap().count(), 3);
     let_two_minutes_pass(&mut machine, &mut store);
     let counts = machine.queue("orders").unwrap().counts;
     assert_eq!((counts.scheduled, counts.leased), (0, 0));

@@ -268,12 +268,16 @@ impl Pair {
             prop_assert_eq!(&declared, &self.reference.exchanges[&view.name], "exchange");
         }
         let all: Vec<(u64, Binding)> = self.reference.bindings.iter().map(|(id, at)| (*id, at.clone())).collect();
-        prop_assert_eq!(self.machine.bindings(None, 0, 1000), Some(all.clone()), "bindings");
+        let bindings = |exchange| {
+            let found = self.machine.bindings(exchange, 0)?;
+            Some(found.map(|(id, binding)| (id, binding.clone())).collect::<Vec<_>>())
+        };
+        prop_assert_eq!(bindings(None), Some(all.clone()), "bindings");
         for exchange in EXCHANGES {
             let of_exchange = all.iter().filter(|(_, binding)| binding.exchange == exchange).cloned().collect();
             let is_there = self.reference.exchanges.contains_key(exchange);
             let expected: Option<Vec<(u64, Binding)>> = is_there.then_some(of_exchange);
-            prop_assert_eq!(self.machine.bindings(Some(exchange), 0, 1000), expected, "bindings of {}", exchange);
+            prop_assert_eq!(bindings(Some(exchange)), expected, "bindings of {}", exchange);
         }
         Ok(())
     }

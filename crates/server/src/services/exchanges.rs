@@ -123,13 +123,12 @@ impl Services {
             validate::name("exchange", exchange)?;
         }
         let name = exchange.clone();
-        let bindings = self
-            .look(consistency)
-            .await
-            .at(move |machine, _| machine.bindings(name.as_deref(), request.page_token, page_size + 1))
-            .await?;
-        let not_found = || Refusal::ExchangeNotFound { exchange: exchange.unwrap_or_default() };
-        let page = Page::of_large(bindings.ok_or_else(not_found)?, page_size, |(_, binding)| binding.encoded_len());
+        let page = self.look(consistency).await.at(move |machine, _| {
+            let bindings = machine.bindings(name.as_deref(), request.page_token)?;
+            let bindings = bindings.map(|(id, binding)| (id, binding.clone()));
+            Some(Page::of_large(bindings, page_size, |(_, binding)| binding.encoded_len()))
+        });
+        let page = page.await?.ok_or_else(|| Refusal::ExchangeNotFound { exchange: exchange.unwrap_or_default() })?;
         Ok(v1::ListBindingsResponse {
             next_page_token: page.last().map_or(0, |(id, _)| *id),
             bindings: page.items.into_iter().map(|(_, binding)| binding_of(binding)).collect(),

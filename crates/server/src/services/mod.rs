@@ -96,16 +96,17 @@ impl<T> Page<T> {
         Page { items, has_more }
     }
 
-    /// The same, of items that may be large: the page ends early when it holds [`PAGE_BYTES_MAX`].
-    fn of_large(items: Vec<T>, page_size: usize, bytes_of: impl Fn(&T) -> usize) -> Page<T> {
-        let mut bytes = 0;
-        let fitting = items.iter().take(page_size).take_while(|item| {
-            let fits = bytes < PAGE_BYTES_MAX;
-            bytes += bytes_of(item);
-            fits
-        });
-        let fitting = fitting.count();
-        Page::of(items, fitting)
+    /// The same, of items that may be large: the page ends early when it holds [`PAGE_BYTES_MAX`]. It takes one more than fit.
+    fn of_large(all: impl IntoIterator<Item = T>, page_size: usize, bytes_of: impl Fn(&T) -> usize) -> Page<T> {
+        let (mut items, mut bytes) = (Vec::new(), 0);
+        for item in all {
+            if items.len() == page_size || bytes >= PAGE_BYTES_MAX {
+                return Page { items, has_more: true };
+            }
+            bytes += bytes_of(&item);
+            items.push(item);
+        }
+        Page { items, has_more: false }
     }
 
     /// What the next page comes after.
