@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::body::read_row;
 use crate::key::{Timer, TimerKind};
-use crate::limits::{DEATHS_MAX, TARGETS_MAX};
+use crate::limits::{DEATHS_MAX, LETTER_PART_BYTES_MAX, TARGETS_MAX};
 use crate::machine::Step;
 use crate::publish::{Draft, Due};
 use crate::record::{self, Death, DeathReason, DeathRecord, DedupeKind, MessageRecord, Ticket};
@@ -21,6 +21,8 @@ pub(crate) struct PendingDeath {
     pub reason: DeathReason,
     /// What the consumer said that rejected it, or tried it last.
     pub explanation: String,
+    /// The letter has been to the queues up to this id. 0: to none.
+    pub reached: u64,
 }
 
 impl DeathReason {
@@ -59,62 +61,101 @@ impl<S: Store> Step<'_, S> {
     }
 
     fn postpone(&mut self, death: PendingDeath) {
-        let PendingDeath { queue, sequence, ticket, reason, explanation } = death;
+        let PendingDeath { queue, sequence, ticket, reason, explanation, reached } = death;
         let timer = Timer { at_ms: self.elapsed_ms().saturating_add(1), kind: TimerKind::Death, queue, sequence };
-        self.put_window(timer, record::encode(&DeathRecord { ticket, reason: reason.into(), explanation }));
+        self.put_window(timer, record::encode(&DeathRecord { ticket, reason: reason.into(), explanation, reached }));
+        if self.machine.stores_letters_in_parts() {
+            let postponed = &mut self.queue(queue).deaths_postponed;
+            *postponed = postponed.saturating_add(1);
+            self.note_sweep(queue);
+        }
     }
 
     /// Works off a death that was left over.
     pub fn fire_death(&mut self, timer: Timer, value: Value) -> Result<(), StoreError> {
-        // A deleted queue's messages are swept.
-        if self.machine.queue_name(timer.queue).is_none() {
+        // A deleted queue waits for the deaths that it has counted. Other messages are swept, or have been.
+        let Some(queue) = self.machine.queues.get(&timer.queue).filter(|queue| !queue.is_to_be_swept()) else {
             return Ok(());
+        };
+        if queue.deaths_postponed > 0 {
+            self.queue(timer.queue).deaths_postponed -= 1;
+            self.note_sweep(timer.queue);
         }
         let row: DeathRecord = record::decode(Table::Timers, value)?;
         let (queue, sequence, reason) = (timer.queue, timer.sequence, row.reason());
-        self.work_off(PendingDeath { queue, sequence, ticket: row.ticket, reason, explanation: row.explanation })
+        let DeathRecord { ticket, explanation, reached, .. } = row;
+        self.work_off(PendingDeath { queue, sequence, ticket, reason, explanation, reached })
     }
 
     fn work_off(&mut self, death: PendingDeath) -> Result<(), StoreError> {
-        let PendingDeath { queue: queue_id, sequence, ticket, reason, explanation } = death;
-        let queue = self.queue(queue_id);
-        let (queue_name, dead_letter) = (queue.name.clone(), queue.settings.dead_letter.clone());
-        if let Some(dead_letter) = dead_letter
-            && let Some(message) = read_row(self.store, queue_id, sequence)?
-        {
-            let mut message = Arc::unwrap_or_clone(message);
-            let (exchange, came_with) = came_by(&message, &queue_name);
-            // With the default exchange a key is the name of a queue, and whoever published through another one chose this one
-            // freely: only the queue's own settings may name a queue that he may not write to.
-            let names_queue = dead_letter.exchange.is_empty() && self.machine.has_budgets();
-            let kept_key = if names_queue { &queue_name } else { &came_with };
-            let routing_key = dead_letter.routing_key.unwrap_or_else(|| kept_key.clone());
-            let now_ms = self.now_ms();
-            let death = Death {
-                queue: queue_name,
-                reason: reason.into(),
-                exchange,
-                routing_key: came_with,
-                count: 1,
-                first_at_ms: now_ms,
-                last_at_ms: now_ms,
-                explanation,
-                redriven: false,
-            };
-            record_death(&mut message, death);
-            let mut looks = self.machine.looks_max();
-            let mut targets = self.dead_letter_targets(&dead_letter.exchange, &routing_key, &message, &mut looks);
-            self.break_circles(&mut targets, &message.deaths);
-            self.spend(self.machine.looks_max() - looks, targets.len());
-            self.spend_bytes(message.content.body.len() + message.content.copy_bytes() * targets.len().max(1));
-            if !targets.is_empty() {
-                self.queue(queue_id).totals.dead_lettered += 1;
-                self.store_dead_letter(message, &ticket, dead_letter.exchange, routing_key, &targets)?;
-            } else if self.machine.has_letter_rules() {
-                self.queue(queue_id).totals.dead_letters_lost += 1;
-            }
+        match self.send_letter(&death)? {
+            Some(reached) => self.postpone(PendingDeath { reached, ..death }),
+            None => self.erase(death.queue, death.sequence, &death.ticket)?,
         }
-        self.erase(queue_id, sequence, &ticket)
+        Ok(())
+    }
+
+    /// Stores the dead letter where its queue's settings say. If that was only a part: the id of the last queue that has it.
+    fn send_letter(&mut self, death: &PendingDeath) -> Result<Option<u64>, StoreError> {
+        let queue = self.queue(death.queue);
+        let (queue_name, dead_letter) = (queue.name.clone(), queue.settings.dead_letter.clone());
+        let Some(dead_letter) = dead_letter else { return Ok(None) };
+        let Some(message) = read_row(self.store, death.queue, death.sequence)? else { return Ok(None) };
+        let mut message = Arc::unwrap_or_clone(message);
+        let (exchange, came_with) = came_by(&message, &queue_name);
+        // With the default exchange a key is the name of a queue, and whoever published through another one chose this one
+        // freely: only the queue's own settings may name a queue that he may not write to.
+        let names_queue = dead_letter.exchange.is_empty() && self.machine.has_budgets();
+        let kept_key = if names_queue { &queue_name } else { &came_with };
+        let routing_key = dead_letter.routing_key.unwrap_or_else(|| kept_key.clone());
+        let now_ms = self.now_ms();
+        let told = Death {
+            queue: queue_name,
+            reason: death.reason.into(),
+            exchange,
+            routing_key: came_with,
+            count: 1,
+            first_at_ms: now_ms,
+            last_at_ms: now_ms,
+            explanation: death.explanation.clone(),
+            redriven: false,
+        };
+        record_death(&mut message, told);
+        let mut looks = self.machine.looks_max();
+        let mut targets = self.dead_letter_targets(&dead_letter.exchange, &routing_key, &message, &mut looks);
+        targets.retain(|target| *target > death.reached);
+        self.break_circles(&mut targets, &message.deaths);
+        let reached = self.cut_to_part(&mut targets, &message);
+        self.spend(self.machine.looks_max() - looks, targets.len());
+        self.spend_bytes(message.content.body.len() + message.content.copy_bytes() * targets.len().max(1));
+        if death.reached == 0 {
+            self.count_letter(death.queue, !targets.is_empty());
+        }
+        if !targets.is_empty() {
+            self.store_dead_letter(message, &death.ticket, dead_letter.exchange, routing_key, &targets)?;
+        }
+        Ok(reached)
+    }
+
+    fn count_letter(&mut self, queue_id: u64, goes_on: bool) {
+        if goes_on {
+            self.queue(queue_id).totals.dead_lettered += 1;
+        } else if self.machine.has_letter_rules() {
+            self.queue(queue_id).totals.dead_letters_lost += 1;
+        }
+    }
+
+    /// Leaves the queues that get the letter now. If there were more: the id of the last of them.
+    fn cut_to_part(&self, targets: &mut BTreeSet<u64>, message: &MessageRecord) -> Option<u64> {
+        if targets.len() < 2 || !self.machine.stores_letters_in_parts() {
+            return None;
+        }
+        let copy_bytes = message.content.copy_bytes() + message.deaths.iter().map(record::encoded_len).sum::<usize>();
+        // Each part reads the body, and stores it: that is not to be the most of the work.
+        let part_bytes = LETTER_PART_BYTES_MAX.max(message.content.body.len());
+        let first_left = *targets.iter().nth((part_bytes / copy_bytes.max(1)).max(1))?;
+        targets.retain(|target| *target < first_left);
+        targets.last().copied()
     }
 
     fn dead_letter_targets(

@@ -338,7 +338,15 @@ impl<S: Store> Step<'_, S> {
         match ending {
             Ending::Died(reason) if queue.settings.dead_letter.is_some() => {
                 let explanation = if reason.is_verdict() { self.explanation.clone() } else { String::new() };
-                self.deaths.push_back(PendingDeath { queue: queue_id, sequence, ticket: *ticket, reason, explanation });
+                let ticket = *ticket;
+                self.deaths.push_back(PendingDeath {
+                    queue: queue_id,
+                    sequence,
+                    ticket,
+                    reason,
+                    explanation,
+                    reached: 0,
+                });
                 Ok(())
             }
             _ => self.erase(queue_id, sequence, ticket),

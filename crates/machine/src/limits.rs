@@ -63,6 +63,9 @@ pub const COPIES_MAX: usize = 10_000;
 /// Most bytes beside their bodies, headers above all, that the further copies of one publish command's messages may have together: each
 /// copy has its own.
 pub const COPIED_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// Most bytes beside its body that the copies of a dead letter have which are stored at a time, in some 4 ms; or as many as the body
+/// has, which is stored once for each such part. It reaches further queues by the next release steps.
+pub const LETTER_PART_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// What a header takes in memory beside its name and value, in bytes.
 pub const HEADER_BYTES: usize = 128;
 /// So many bytes are read and written anew in the time of a look.

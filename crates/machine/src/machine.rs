@@ -8,7 +8,7 @@ use rustc_hash::FxHashMap;
 
 use crate::command::{
     Binding, COMMAND_FORMAT, Command, FORMAT_OF_BUDGETS, FORMAT_OF_IMPORTS, FORMAT_OF_LETTERS, FORMAT_OF_OUTCOMES,
-    FORMAT_OF_TURNS, Stamp,
+    FORMAT_OF_PARTS, FORMAT_OF_TURNS, Stamp,
 };
 use crate::death::PendingDeath;
 use crate::key::{self, Timer};
@@ -195,9 +195,9 @@ impl Machine {
         if queue.is_behind {
             self.behind.insert(id);
         }
-        if queue.deleted {
+        if queue.is_to_be_swept() {
             self.sweeps.insert(id);
-        } else {
+        } else if !queue.deleted {
             self.queue_names.insert(queue.name.clone(), id);
             self.letter_targets.add(&queue.name, &queue.settings);
         }
@@ -365,6 +365,11 @@ impl Machine {
     /// True once all members are known to count and to take turns as since [`FORMAT_OF_TURNS`].
     pub(crate) fn has_turns(&self) -> bool {
         self.meta.command_format >= FORMAT_OF_TURNS
+    }
+
+    /// True once all members are known to store a dead letter in parts, as since [`FORMAT_OF_PARTS`].
+    pub(crate) fn stores_letters_in_parts(&self) -> bool {
+        self.meta.command_format >= FORMAT_OF_PARTS
     }
 
     /// Notes that all members understand a format.

@@ -148,9 +148,18 @@ impl<S: Store> Step<'_, S> {
         self.machine.queue_names.remove(&name);
         self.machine.letter_targets.remove(&name, &settings);
         self.machine.behind.remove(&id);
-        self.machine.sweeps.insert(id);
+        self.note_sweep(id);
         self.unbind_all(Destination::Queue(id));
         self.close_consumers_of(id);
+    }
+
+    /// Notes whether a queue is to be swept by now.
+    pub fn note_sweep(&mut self, id: u64) {
+        if self.queue(id).is_to_be_swept() {
+            self.machine.sweeps.insert(id);
+        } else {
+            self.machine.sweeps.remove(&id);
+        }
     }
 
     fn close_consumers_of(&mut self, queue_id: u64) {

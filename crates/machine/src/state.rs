@@ -53,6 +53,8 @@ pub(crate) struct Queue {
     pub owner: Owner,
     /// See [`QueueRecord::is_behind`].
     pub is_behind: bool,
+    /// See [`QueueRecord::deaths_postponed`].
+    pub deaths_postponed: u64,
     /// Its row is to be written at the end of the entry.
     pub is_changed: bool,
 }
@@ -93,6 +95,7 @@ impl Queue {
             last_moved_ms: record.last_moved_ms,
             owner,
             is_behind: record.is_behind,
+            deaths_postponed: record.deaths_postponed,
             is_changed: false,
         }
     }
@@ -117,7 +120,13 @@ impl Queue {
             owner: self.owner.name().to_owned(),
             declared: self.declared.clone(),
             is_behind: self.is_behind,
+            deaths_postponed: self.deaths_postponed,
         }
+    }
+
+    /// True if it was deleted, and nothing that is left of it is needed any more.
+    pub fn is_to_be_swept(&self) -> bool {
+        self.deleted && self.deaths_postponed == 0
     }
 
     /// True if it holds a message, in any state.

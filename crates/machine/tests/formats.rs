@@ -15,6 +15,8 @@ mod golden;
 mod imports;
 #[path = "formats/owned.rs"]
 mod owned;
+#[path = "formats/parts.rs"]
+mod parts;
 #[path = "formats/runs.rs"]
 mod runs;
 #[path = "formats/turns.rs"]

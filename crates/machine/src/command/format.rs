@@ -11,7 +11,7 @@ use super::{
 use crate::machine::Machine;
 
 /// The newest format of commands that this node understands, and announces to the others.
-pub const COMMAND_FORMAT: u32 = 11;
+pub const COMMAND_FORMAT: u32 = 12;
 
 /// Since this format a queue remembers how its messages ended, and messages their `dedupe_id`; digests and numbers of
 /// revisions came with it.
@@ -47,6 +47,10 @@ pub const FORMAT_OF_AIMS: u32 = 10;
 /// leases; bytes count in what copies, dead letters, steps of revisions, bindings and schedules cost; consumers count for their own users;
 /// and a nack that uses up the last try leaves its reason with the dead letter.
 pub const FORMAT_OF_TURNS: u32 = 11;
+
+/// Since this format a dead letter with large headers reaches many queues in parts; and a queue that is deleted lets the dead letters
+/// go on that were left to later steps.
+pub const FORMAT_OF_PARTS: u32 = 12;
 
 /// What nodes understand that announce nothing: those from before there were announcements.
 pub const COMMAND_FORMAT_UNANNOUNCED: u32 = 1;

@@ -222,6 +222,9 @@ pub(crate) struct DeathRecord {
     /// What the consumer said that rejected it.
     #[prost(string, tag = "3")]
     pub explanation: String,
+    /// The letter has been to the queues up to this id. 0: to none.
+    #[prost(uint64, tag = "4")]
+    pub reached: u64,
 }
 
 /// A row of [`crate::Table::Groups`]: an ordering group of a queue that has messages ready or delivered.

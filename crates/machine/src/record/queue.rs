@@ -107,6 +107,9 @@ pub(crate) struct QueueRecord {
     /// It has ready messages and consumers with credit, which an entry has left to the next release step.
     #[prost(bool, tag = "43")]
     pub is_behind: bool,
+    /// Deaths of its messages that are left to later release steps. Once deleted, it is not swept before they are worked off.
+    #[prost(uint64, tag = "44")]
+    pub deaths_postponed: u64,
 }
 
 /// Messages of a queue, by state.

@@ -40,6 +40,63 @@ fn large_messages_become_dead_letters_a_few_at_a_time() {
 }
 
 #[test]
+fn a_dead_letter_with_large_headers_reaches_many_queues_in_parts_and_each_once() {
+    const QUEUES: usize = 300;
+    for (format, is_in_parts) in [(FORMAT_OF_PARTS - 1, false), (FORMAT_OF_PARTS, true)] {
+        let mut bench = Bench::of_format(format);
+        bench.fanout("all", QUEUES);
+        let dead_letter = Some(DeadLetter { exchange: "all".into(), routing_key: None });
+        bench.declare("q", QueueSettings { dead_letter, message_ttl_ms: 1, ..QueueSettings::default() });
+        let content = Content { body: "body".into(), headers: headers(1, &"x".repeat(60_000)), ..Content::default() };
+        bench.publish(PublishMessage { content, ..published("", "q") }, 1);
+        let copies =
+            |bench: &Bench| (0..QUEUES).map(|number| bench.ready(&format!("all-{number}"))).collect::<Vec<_>>();
+        bench.at_ms += 10;
+        bench.run(Command::Release(Release {}));
+        assert_eq!(copies(&bench).contains(&0), is_in_parts);
+        bench.machine = Machine::open(&bench.store).unwrap();
+        bench.release_all("q");
+        assert_eq!(copies(&bench), [1; QUEUES]);
+        let totals = bench.machine.queue("q").unwrap().totals;
+        assert_eq!((totals.dead_lettered, totals.dead_letters_lost), (1, 0));
+        let (state, filter, cursor) = (MessageState::Ready, Filter::default(), Default::default());
+        let last = Browse { queue: "all-299".into(), state, filter, cursor, limit: 1, with_bodies: true };
+        let letter = bench.machine.browse(&bench.store, &last).unwrap().unwrap().messages.remove(0).record;
+        assert_eq!((&letter.content.body[..], letter.deaths.len(), letter.deaths[0].count), (&b"body"[..], 1, 1));
+        let messages = bench.store.rows().filter(|(table, ..)| *table == Table::Messages).count();
+        assert_eq!(messages, QUEUES, "the one that died is gone");
+    }
+}
+
+#[test]
+fn dead_letters_that_were_left_for_later_go_on_when_their_queue_is_deleted() {
+    const QUEUES: usize = 200;
+    let mut bench = Bench::new();
+    bench.fanout("all", QUEUES);
+    // Its messages share their bodies with those of another queue.
+    bench.fanout("both", 1);
+    let dead_letter = Some(DeadLetter { exchange: "all".into(), routing_key: None });
+    bench.declare("q", QueueSettings { dead_letter, message_ttl_ms: 1, ..QueueSettings::default() });
+    bench.bind("both", "q", "");
+    let content = Content { body: "body".into(), headers: headers(1, &"x".repeat(60_000)), ..Content::default() };
+    bench.publish(PublishMessage { content, ..published("both", "") }, 5);
+    bench.at_ms += 10;
+    bench.run(Command::Release(Release {}));
+    let delete = |queue: &str| Command::DeleteQueue(DeleteQueue { queue: queue.into(), ..Default::default() });
+    assert_eq!(bench.run(delete("q")), Reply::QueueDeleted { messages: 0 }, "all have died");
+    bench.machine = Machine::open(&bench.store).unwrap();
+    bench.release_all("all-0");
+    for queue in (0..QUEUES).map(|number| format!("all-{number}")) {
+        assert_eq!(bench.run(delete(&queue)), Reply::QueueDeleted { messages: 5 }, "{queue}");
+    }
+    bench.run(delete("both-0"));
+    bench.declare("last", QueueSettings::default());
+    bench.release_all("last");
+    let rows = |wanted| bench.store.rows().filter(|(table, ..)| *table == wanted).count();
+    assert_eq!([Table::Queues, Table::Messages, Table::Bodies, Table::BodyShares].map(rows), [1, 0, 0, 0]);
+}
+
+#[test]
 fn a_step_of_a_recall_by_header_and_a_page_without_bodies_read_a_few_large_messages() {
     let mut bench = Bench::new();
     bench.declare("q", QueueSettings::default());
