@@ -1,9 +1,16 @@
 //! Ready messages go to consumers with credit: so many in one entry, and the others by the next release steps.
 
 use crate::limits::DISPATCHED_MAX;
-use crate::machine::Step;
+use crate::machine::{Machine, Step};
 use crate::state::Queue;
 use crate::store::{Store, StoreError};
+
+impl Machine {
+    /// How many queues have ready messages, and consumers with credit, that were left to the next release steps.
+    pub fn queues_behind(&self) -> usize {
+        self.behind.len()
+    }
+}
 
 impl<S: Store> Step<'_, S> {
     /// Gives ready messages to consumers with credit until one of the two is used up; or until one is to be delivered alone,

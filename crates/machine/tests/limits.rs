@@ -198,7 +198,7 @@ fn schedules_that_fire_more_than_can_be_stored_make_only_those_of_their_own_user
         bench.machine = Machine::open(&bench.store).unwrap();
     }
     assert_eq!(bench.ready("zoe"), 2);
-    assert!(bench.ready("eve") > 0 && bench.machine.has_schedules_in_line());
+    assert!(bench.ready("eve") > 0 && bench.machine.schedules_in_line() > 0);
 }
 
 #[test]
@@ -252,12 +252,12 @@ fn an_entry_grants_so_many_leases_and_release_steps_do_the_rest() {
     let leased = |bench: &Bench| ["long", "short"].map(|queue| bench.machine.queue(queue).unwrap().counts.leased);
     let most = limits::DISPATCHED_MAX as u64;
     bench.machine.apply(&mut bench.store, 1, vec![attach("long", 1), attach("short", 2)]).unwrap();
-    assert_eq!(leased(&bench), [most, 0]);
+    assert_eq!((leased(&bench), bench.machine.queues_behind()), ([most, 0], 2));
     bench.machine = Machine::open(&bench.store).unwrap();
     bench.run(Command::Release(Release {}));
     assert_eq!(leased(&bench), [most + most / 2, 1000], "neither waits for the other");
     bench.release_all("long");
-    assert_eq!(leased(&bench), [MESSAGES, 1000]);
+    assert_eq!((leased(&bench), bench.machine.queues_behind()), ([MESSAGES, 1000], 0));
 }
 
 #[test]

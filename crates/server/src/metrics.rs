@@ -165,6 +165,7 @@ pub async fn render(
         record_queues(&state.queues, &scrape)?;
         record_ages(&state.ready_since, group.clock.now_ms(), &scrape)?;
         record_zones(&state.zones, &scrape)?;
+        record_waiting_work(&state, &scrape)?;
         encoder.encode(&queue_times.collect(&state.names), &mut text)?;
     }
     encoder.encode(&registry.gather(), &mut text)?;
@@ -180,16 +181,22 @@ struct State {
     /// Of queues that are asked for by their ids.
     names: FxHashMap<u64, String>,
     zones: ZonesView,
+    schedules_in_line: usize,
+    queues_behind: usize,
 }
 
 impl State {
     async fn read(group: &Group, named: Vec<u64>) -> Result<State, ReadError> {
-        let read = group.read(Consistency::Stale, move |machine| {
-            let names = named.into_iter().filter_map(|id| Some((id, machine.queue_name(id)?.to_owned())));
-            (machine.queues("", None, QUEUES_MAX), names.collect(), machine.zones_view())
+        let ready_since = group.ready_since(QUEUES_MAX).await?;
+        let read = group.read(Consistency::Stale, move |machine| State {
+            queues: machine.queues("", None, QUEUES_MAX),
+            ready_since,
+            names: named.into_iter().filter_map(|id| Some((id, machine.queue_name(id)?.to_owned()))).collect(),
+            zones: machine.zones_view(),
+            schedules_in_line: machine.schedules_in_line(),
+            queues_behind: machine.queues_behind(),
         });
-        let (queues, names, zones) = read.await?;
-        Ok(State { queues, ready_since: group.ready_since(QUEUES_MAX).await?, names, zones })
+        read.await
     }
 }
 
@@ -205,7 +212,21 @@ fn record_raft(group: &Group, scrape: &Registry) -> Result<(), prometheus::Error
         ("dwell_raft_snapshot_index", "Index of the last snapshot.", status.snapshot_index),
         ("dwell_raft_purged_index", "Index up to which the log is purged.", status.purged_index),
     ];
-    for (name, help, value) in gauges {
+    record_gauges(&gauges, scrape)
+}
+
+/// Tells of what the machine does little by little, so that others come in between.
+fn record_waiting_work(state: &State, scrape: &Registry) -> Result<(), prometheus::Error> {
+    let gauges = [
+        ("dwell_schedules_in_line", "Schedules that are due and wait for their turn.", state.schedules_in_line as u64),
+        ("dwell_queues_behind", "Queues whose consumers have credit for what is ready.", state.queues_behind as u64),
+    ];
+    record_gauges(&gauges, scrape)
+}
+
+/// Each with its name, its help and its value.
+fn record_gauges(gauges: &[(&str, &str, u64)], scrape: &Registry) -> Result<(), prometheus::Error> {
+    for &(name, help, value) in gauges {
         let gauge = IntGauge::new(name, help)?;
         gauge.set(i64::try_from(value).unwrap_or(i64::MAX));
         scrape.register(Box::new(gauge))?;

@@ -48,6 +48,11 @@ impl Machine {
     pub fn has_schedules_in_line(&self) -> bool {
         !self.line.0.is_empty()
     }
+
+    /// How many schedules are due and wait for their turn.
+    pub fn schedules_in_line(&self) -> usize {
+        self.line.0.values().map(BTreeSet::len).sum()
+    }
 }
 
 impl<S: Store> Step<'_, S> {
