@@ -3,7 +3,7 @@
 //! A consumer and its credit count for the user who attached it. Leases of receive calls count for the user who declared their queue: they
 //! are never more than its messages.
 
-use crate::command::{Pattern, ScheduleDefinition};
+use crate::command::{Binding, Pattern, ScheduleDefinition};
 use crate::machine::Machine;
 use crate::owner::{Good, Owner, Owners};
 use crate::reply::Refusal;
@@ -47,6 +47,19 @@ impl Machine {
             consumer.holder = holder;
             self.owners.add_consumer(consumer);
         }
+    }
+}
+
+impl Binding {
+    /// What it takes in memory beside what the least one does, in bytes, about: a router has a node for each word and each header.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        const WORD_BYTES: usize = 300;
+        const HEADER_BYTES: usize = 2000;
+        /// It is kept by its id, by what it says, and in its router.
+        const TIMES_KEPT: usize = 3;
+        let texts: usize = self.headers.iter().map(|(name, value)| name.len() + value.len()).sum();
+        let nodes = self.routing_key.matches('.').count() * WORD_BYTES + self.headers.len() * HEADER_BYTES;
+        nodes + (self.routing_key.len() + texts) * TIMES_KEPT
     }
 }
 

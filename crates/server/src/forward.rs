@@ -39,6 +39,7 @@ use tower::{Layer, Service, ServiceExt};
 use self::lines::{Lines, Seat};
 use self::requests::PassedRequests;
 use crate::asker::{Asker, name_address, on_behalf_of};
+use crate::called::{is_for_everybody, is_stream, service_of, shows_leases};
 use crate::deadline::Deadline;
 use crate::fence::Fences;
 use crate::services::{Services, consistency};
@@ -289,16 +290,6 @@ fn keeping(share: Share<Asker>, body: Body) -> Body {
     }))
 }
 
-/// Health is asked for by machines that are no users.
-pub(crate) fn is_for_everybody(request: &Request<Body>) -> bool {
-    type Health = tonic_health::pb::health_server::HealthServer<tonic_health::server::HealthService>;
-    service_of(request) == <Health as NamedService>::NAME
-}
-
-pub(crate) fn service_of(request: &Request<Body>) -> &str {
-    request.uri().path().split('/').nth(1).unwrap_or_default()
-}
-
 /// How a cluster is named in headers.
 fn named(cluster_id: Option<u64>) -> Option<HeaderValue> {
     HeaderValue::from_str(&ClusterId(cluster_id?).to_string()).ok()
@@ -326,16 +317,6 @@ fn needs_leader(request: &Request<Body>) -> bool {
     ];
     let metadata = MetadataMap::from_headers(request.headers().clone());
     led.contains(&service_of(request)) && consistency(&metadata) == Consistency::Linearizable
-}
-
-/// True for the path of calls that last as long as the client likes, with a request after the other.
-pub(crate) fn is_stream(path: &str) -> bool {
-    matches!(path.rsplit('/').next().unwrap_or_default(), "PublishStream" | "Consume")
-}
-
-/// True for the path of calls that are answered with messages that somebody else may hold a moment later.
-fn shows_leases(path: &str) -> bool {
-    matches!(path.rsplit('/').next().unwrap_or_default(), "Consume" | "Receive")
 }
 
 fn name_leader(leadership: &Leadership, headers: &mut HeaderMap) {

@@ -4,6 +4,7 @@ mod access;
 mod amqp;
 mod asker;
 pub mod backup;
+mod called;
 mod config;
 mod deadline;
 mod doors;

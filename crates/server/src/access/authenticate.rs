@@ -19,7 +19,7 @@ use tower::{Layer, Service};
 use super::directory::Changed;
 use super::{Access, Identified};
 use crate::asker::name_address;
-use crate::forward::{is_for_everybody, service_of};
+use crate::called::{is_for_everybody, service_of};
 use crate::services::Services;
 use crate::status::unavailable;
 

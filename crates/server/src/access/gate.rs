@@ -18,7 +18,7 @@ use tower::Service;
 use super::audit::Deed;
 use super::needs::{Need, needs_of, shown};
 use super::{Access, Guard};
-use crate::forward::is_stream;
+use crate::called::is_stream;
 use crate::requests_end::RequestsEnd;
 
 /// A service that answers only what the caller may ask.

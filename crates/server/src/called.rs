@@ -1,0 +1,26 @@
+//! What a call is for, as far as its path tells.
+
+use http::Request;
+use tonic::body::Body;
+use tonic::server::NamedService;
+
+/// Health is asked for by machines that are no users.
+pub fn is_for_everybody(request: &Request<Body>) -> bool {
+    type Health = tonic_health::pb::health_server::HealthServer<tonic_health::server::HealthService>;
+    service_of(request) == <Health as NamedService>::NAME
+}
+
+/// The full name of its service.
+pub fn service_of(request: &Request<Body>) -> &str {
+    request.uri().path().split('/').nth(1).unwrap_or_default()
+}
+
+/// True for the path of calls that last as long as the client likes, with a request after the other.
+pub fn is_stream(path: &str) -> bool {
+    matches!(path.rsplit('/').next().unwrap_or_default(), "PublishStream" | "Consume")
+}
+
+/// True for the path of calls that are answered with messages that somebody else may hold a moment later.
+pub fn shows_leases(path: &str) -> bool {
+    matches!(path.rsplit('/').next().unwrap_or_default(), "Consume" | "Receive")
+}
