@@ -7,7 +7,7 @@ use std::time::SystemTime;
 use dwell_proto::metadata;
 use dwell_proto::v1::users_server::UsersServer;
 use dwell_transport::Remote;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, OptionFuture};
 use http::header::AUTHORIZATION;
 use http::{HeaderMap, HeaderValue, Request, Response};
 use prometheus::IntCounter;
@@ -17,6 +17,7 @@ use tonic::server::NamedService;
 use tower::{Layer, Service};
 
 use super::directory::Changed;
+use super::token::KeyInUse;
 use super::{Access, Identified};
 use crate::asker::name_address;
 use crate::called::{is_for_everybody, service_of};
@@ -75,7 +76,7 @@ where
         let mut inner = std::mem::replace(&mut self.inner, ready);
         Box::pin(async move {
             let remote = request.extensions().get::<Remote>().cloned().unwrap_or_default();
-            let Identified { user, until } = match guard.authenticate(request.headers(), &remote).await {
+            let Identified { user, until, key } = match guard.authenticate(request.headers(), &remote).await {
                 Ok(identified) => identified,
                 Err(status) => return Ok(status.into_http()),
             };
@@ -86,7 +87,7 @@ where
             if service_of(&request) == <UsersServer<Services> as NamedService>::NAME {
                 return inner.call(request).await;
             }
-            let mut changed: BoxFuture<'static, Changed> = Box::pin(end_of(guard.directory.changed(user), until));
+            let mut changed: BoxFuture<'static, Changed> = Box::pin(end_of(guard.directory.changed(user), until, key));
             let response = tokio::select! {
                 response = inner.call(request) => response?,
                 now = &mut changed => {
@@ -114,23 +115,21 @@ fn status_of(changed: Changed) -> Status {
     match changed {
         Changed::Login => Status::unauthenticated("the user was removed, or has another password now"),
         // A client that renews its token goes on; another one is told when it calls again.
-        Changed::Expired => unavailable("the token, or the certificate, has expired: call again with another one"),
+        Changed::Expired => {
+            unavailable("the token, or the certificate, is not good any more: call again with another one")
+        }
         // Whoever repeats the call is told what it lacks now.
         Changed::Permission => unavailable("the user may do other things than before: call again"),
     }
 }
 
-/// The first of both.
-async fn end_of(changed: impl Future<Output = Changed>, until: Option<SystemTime>) -> Changed {
-    let expired = async {
-        match until {
-            Some(until) => tokio::time::sleep(until.duration_since(SystemTime::now()).unwrap_or_default()).await,
-            None => std::future::pending().await,
-        }
-    };
+/// What comes first: a change of the user, the end of the proof, or that of its key.
+async fn end_of(changed: impl Future<Output = Changed>, until: Option<SystemTime>, key: Option<KeyInUse>) -> Changed {
+    let left = until.map(|until| until.duration_since(SystemTime::now()).unwrap_or_default());
     tokio::select! {
         changed = changed => changed,
-        () = expired => Changed::Expired,
+        Some(()) = OptionFuture::from(left.map(tokio::time::sleep)) => Changed::Expired,
+        Some(()) = OptionFuture::from(key.map(KeyInUse::taken_out)) => Changed::Expired,
     }
 }
 
@@ -185,7 +184,7 @@ mod tests {
     #[tokio::test]
     async fn a_call_ends_when_its_token_expires() {
         let past = SystemTime::now().checked_sub(std::time::Duration::from_secs(1));
-        assert_eq!(end_of(std::future::pending(), past).await, Changed::Expired);
-        assert_eq!(end_of(std::future::ready(Changed::Login), None).await, Changed::Login);
+        assert_eq!(end_of(std::future::pending(), past, None).await, Changed::Expired);
+        assert_eq!(end_of(std::future::ready(Changed::Login), None, None).await, Changed::Login);
     }
 }

@@ -43,6 +43,7 @@ use self::directory::{Directory, User};
 use self::needs::{Need, shown};
 use self::password::{Passwords, Proof};
 use self::refusals::Refusals;
+use self::token::KeyInUse;
 use crate::asker::{Asker, address_of};
 
 /// How often the file with the keys for tokens is looked at.
@@ -69,6 +70,8 @@ struct Identified {
     user: Arc<User>,
     /// A token, or a certificate, proves for a while only.
     until: Option<SystemTime>,
+    /// Of a token.
+    key: Option<KeyInUse>,
 }
 
 impl Access {
@@ -187,7 +190,7 @@ impl Guard {
                 Some(user) if !user.proves_by(|proofs| proofs.certificate) => {
                     Err(unproved(format!("user `{name}` does not prove who it is by a certificate")))
                 }
-                Some(user) => Ok(Identified { user, until: Some(*until) }),
+                Some(user) => Ok(Identified { user, until: Some(*until), key: None }),
                 None => Err(unproved(format!("there is no user `{name}`, the common name of the certificate"))),
             },
             (None, None) => Err(unproved(
@@ -204,7 +207,7 @@ impl Guard {
         verified.map_err(crate::status::RequestError::from)?;
         let user = user.ok_or_else(|| unproved("there is no such user, or its password is another one"))?;
         self.refusals.forget(address, shown(name));
-        Ok(Identified { user, until: None })
+        Ok(Identified { user, until: None, key: None })
     }
 
     fn by_token(&self, token: &str) -> Result<Identified, Status> {
@@ -215,7 +218,7 @@ impl Guard {
         if !user.proves_by(|proofs| proofs.token) {
             return Err(unproved(format!("user `{}` does not prove who it is by a token", proven.user)));
         }
-        Ok(Identified { user, until: Some(proven.expires_at) })
+        Ok(Identified { user, until: Some(proven.expires_at), key: Some(proven.key) })
     }
 }
 

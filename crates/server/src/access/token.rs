@@ -13,9 +13,9 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use jsonwebtoken::errors::ErrorKind;
 use jsonwebtoken::jwk::Jwk;
 use jsonwebtoken::{Algorithm, DecodingKey, Validation, decode, decode_header};
-use parking_lot::RwLock;
 use serde::Deserialize;
 use serde_json::Value;
+use tokio::sync::watch;
 
 /// Longer ones are refused: HTTP/2 servers take 16 KiB of headers together.
 const TOKEN_BYTES_MAX: usize = 8 * 1024;
@@ -72,20 +72,39 @@ pub enum TokenError {
 }
 
 /// What a token proves.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug)]
 pub struct Proven {
     /// The user's name: the claim `sub`.
     pub user: String,
     /// From then on it proves nothing.
     pub expires_at: SystemTime,
+    /// Nor does it once this key is taken out of the set.
+    pub key: KeyInUse,
+}
+
+/// The key that a token was verified with.
+#[derive(Debug)]
+pub struct KeyInUse {
+    jwk: Arc<Value>,
+    keys: watch::Receiver<Arc<Keys>>,
+}
+
+impl KeyInUse {
+    /// Resolves when the set does not hold it any more.
+    pub async fn taken_out(mut self) {
+        if self.keys.wait_for(|keys| keys.keys.iter().all(|key| key.jwk != self.jwk)).await.is_err() {
+            std::future::pending().await
+        }
+    }
 }
 
 /// Verifies tokens.
 pub struct Tokens {
     settings: TokenSettings,
-    current: RwLock<Arc<Keys>>,
+    current: watch::Sender<Arc<Keys>>,
 }
 
+#[derive(Debug)]
 struct Keys {
     /// To see whether the file has changed.
     content: Vec<u8>,
@@ -94,7 +113,10 @@ struct Keys {
     passed_over: Vec<String>,
 }
 
+#[derive(Debug)]
 struct Key {
+    /// As it stands in the set.
+    jwk: Arc<Value>,
     id: Option<String>,
     key: DecodingKey,
     /// Those that it may be used with. A token that names another is no token: the key of one algorithm must not be taken
@@ -123,18 +145,18 @@ impl Tokens {
         signatures::verify_by_ring();
         let keys = Keys::of(&settings.keys_file, read(&settings.keys_file)?)?;
         keys.tell();
-        Ok(Tokens { settings, current: RwLock::new(Arc::new(keys)) })
+        Ok(Tokens { settings, current: watch::Sender::new(Arc::new(keys)) })
     }
 
     /// Reads the file again. True if it has changed. After an error the old keys stay in use.
     pub fn reload(&self) -> Result<bool, KeysError> {
         let content = read(&self.settings.keys_file)?;
-        if content == self.current.read().content {
+        if content == self.current.borrow().content {
             return Ok(false);
         }
         let keys = Keys::of(&self.settings.keys_file, content)?;
         keys.tell();
-        *self.current.write() = Arc::new(keys);
+        self.current.send_replace(Arc::new(keys));
         Ok(true)
     }
 
@@ -148,7 +170,7 @@ impl Tokens {
         if header.crit.is_some() {
             return Err(TokenError::Critical);
         }
-        let keys = self.current.read().clone();
+        let keys = self.current.borrow().clone();
         let key = keys.find(header.kid.as_deref(), header.alg).ok_or(TokenError::Key)?;
         let mut validation = Validation::new(header.alg);
         validation.algorithms.clone_from(&key.algorithms);
@@ -164,7 +186,8 @@ impl Tokens {
         if expires_at <= SystemTime::now() {
             return Err(TokenError::Invalid(ErrorKind::ExpiredSignature.into()));
         }
-        Ok(Proven { user: claims.sub, expires_at })
+        let key = KeyInUse { jwk: key.jwk.clone(), keys: self.current.subscribe() };
+        Ok(Proven { user: claims.sub, expires_at, key })
     }
 }
 
@@ -229,7 +252,7 @@ impl Key {
         }
         let parsed = Jwk::deserialize(jwk).map_err(|error| error.to_string())?;
         let key = DecodingKey::from_jwk(&parsed).map_err(|error| error.to_string())?;
-        Ok(Some(Key { id: parsed.common.key_id, key, algorithms }))
+        Ok(Some(Key { jwk: Arc::new(jwk.clone()), id: parsed.common.key_id, key, algorithms }))
     }
 }
 

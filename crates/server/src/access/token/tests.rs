@@ -2,6 +2,7 @@ mod rsa;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use futures::FutureExt as _;
 use ring::hmac;
 use ring::rand::SystemRandom;
 use ring::signature::{
@@ -174,6 +175,19 @@ fn keys_are_exchanged_by_writing_the_file() {
     assert!(tokens.reload().unwrap());
     assert!(tokens.verify(&old.sign(Some("old"), &claims())).is_err());
     assert!(open(&directory, &[]).is_err());
+}
+
+#[test]
+fn who_has_shown_a_token_learns_when_its_key_is_taken_out_and_not_when_another_one_is() {
+    let directory = TempDir::new().unwrap();
+    let (own, other, namesake) = (Signer::new("own"), Signer::new("other"), Signer::new("own"));
+    let tokens = open(&directory, &[own.public(), other.public()]).unwrap();
+    let mut taken_out = Box::pin(tokens.verify(&own.sign(Some("own"), &claims())).unwrap().key.taken_out());
+    for (keys, is_taken_out) in [([own.public()], false), ([namesake.public()], true)] {
+        write(&directory, &keys);
+        assert!(tokens.reload().unwrap());
+        assert_eq!((&mut taken_out).now_or_never().is_some(), is_taken_out);
+    }
 }
 
 #[test]
