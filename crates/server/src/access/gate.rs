@@ -155,7 +155,10 @@ fn write_down(caller: &Caller, method: &str, on: &[String], response: &Response<
     // A call that fails is answered with headers alone.
     let outcome = Status::from_header_map(response.headers()).map_or(Code::Ok, |status| status.code());
     if let Some(guard) = &caller.guard {
-        guard.audit.write_down(&Deed { user: &caller.user, from: &caller.address, method, on, outcome });
+        // One who is gone has removed himself.
+        let is_administrator = guard.directory.find(&caller.user).is_none_or(|user| user.record.administrator);
+        let (user, from) = (&caller.user, &*caller.address);
+        guard.audit.write_down(&Deed { user, is_administrator, from, method, on, outcome });
     }
 }
 
