@@ -23,9 +23,6 @@ const STREAM_WINDOW_BYTES: u32 = 4 * 1024 * 1024;
 const CONNECTION_WINDOW_BYTES: u32 = 16 * 1024 * 1024;
 /// A node that hangs, or a cut network, breaks no connection: pings find it.
 const PING_INTERVAL: Duration = Duration::from_millis(300);
-/// A node that answers no ping for this long is given up. A busy machine may well need some hundred ms. The others find
-/// that their leader is silent, and have another one, in about the same time.
-const PING_TIMEOUT: Duration = Duration::from_millis(700);
 
 /// What calls go through: each says whose it is.
 pub(crate) type Channel = InterceptedService<tonic::transport::Channel, Authorization>;
@@ -63,6 +60,9 @@ impl Connection {
 pub(crate) struct Connections {
     transport: Arc<dyn Transport>,
     connect_timeout: Duration,
+    /// A node that answers no ping for this long is given up: 700 ms by default. A busy machine may well need some hundred. The others
+    /// find that their leader is silent, and have another one, in about the same time.
+    ping_timeout: Duration,
     authorization: Authorization,
     /// What it sends is for nobody else, and the transport does not hide it.
     is_secret: bool,
@@ -76,12 +76,13 @@ impl Connections {
         let is_secret = options.login.is_some() && !options.transport.is_secure() && !options.login_without_tls;
         let (transport, connect_timeout) = (options.transport.clone(), options.connect_timeout);
         let (open, next_id) = (Mutex::default(), AtomicU64::new(1));
-        Ok(Connections { transport, connect_timeout, authorization, is_secret, open, next_id })
+        let ping_timeout = options.silence_max() / 2 - PING_INTERVAL;
+        Ok(Connections { transport, connect_timeout, ping_timeout, authorization, is_secret, open, next_id })
     }
 
     /// How to reach `address`. Errors: [`Error::Address`]; [`Error::Tls`] if a login would be sent there for everybody to read.
     pub(crate) fn endpoint(&self, address: &str) -> Result<Endpoint, Error> {
-        let endpoint = endpoint(address, self.connect_timeout)?;
+        let endpoint = endpoint(address, self.connect_timeout)?.keep_alive_timeout(self.ping_timeout);
         if self.is_secret && !is_loopback(&endpoint) {
             return Err(Error::Tls(format!(
                 "the login would be sent to {address} in plain text, for everybody on the way to read: use TLS, or insist \
@@ -119,7 +120,7 @@ impl Connections {
 
 /// How to reach `address`, which is `host:port`, with or without `http://` or `https://` before it. Whether it is by TLS
 /// the transport says.
-pub(crate) fn endpoint(address: &str, connect_timeout: Duration) -> Result<Endpoint, Error> {
+fn endpoint(address: &str, connect_timeout: Duration) -> Result<Endpoint, Error> {
     let refuse = |reason: String| Error::Address { address: address.to_owned(), reason };
     let authority = ["http://", "https://"].iter().find_map(|scheme| address.strip_prefix(scheme)).unwrap_or(address);
     let endpoint = Endpoint::from_shared(format!("http://{authority}")).map_err(|error| refuse(innermost(&error)))?;
@@ -134,7 +135,6 @@ pub(crate) fn endpoint(address: &str, connect_timeout: Duration) -> Result<Endpo
         // comes for them is counted for ever, and by default 1024 of it end the connection.
         .http2_max_local_error_reset_streams(None)
         .http2_keep_alive_interval(PING_INTERVAL)
-        .keep_alive_timeout(PING_TIMEOUT)
         .keep_alive_while_idle(true))
 }
 

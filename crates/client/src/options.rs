@@ -9,6 +9,11 @@ use dwell_transport::{Tcp, Tls, TlsFiles, Transport};
 use crate::error::Error;
 use crate::login::{Login, Token};
 
+/// Twice the time between a server's heartbeats.
+const SILENCE_TIMEOUT_MIN: Duration = Duration::from_secs(2);
+/// As good as for ever, and it can be added to a time.
+const SILENCE_TIMEOUT_MAX: Duration = Duration::from_secs(365 * 86_400);
+
 /// Options of a [`Client`](crate::Client).
 #[derive(Debug, Clone)]
 #[non_exhaustive]
@@ -19,6 +24,10 @@ pub struct ClientOptions {
     pub connect_timeout: Duration,
     /// For how long one attempt may stay without an answer before another node is tried. Default: 5 s.
     pub attempt_timeout: Duration,
+    /// For how long a node may say nothing on a stream before it is taken to be frozen or cut off, and another one is tried. A
+    /// connection whose pings are not answered is given up in half that time. Raise it over slow lines, and where machines stand
+    /// still for seconds. Less than the default, 2 s, counts as that: an idle node speaks once a second.
+    pub silence_timeout: Duration,
     /// Go to the leader directly. Switch this off behind a load balancer, where the addresses that the nodes
     /// give for each other cannot be reached; the nodes then forward. Default: true.
     pub follow_leader: bool,
@@ -37,6 +46,7 @@ impl Default for ClientOptions {
             retry_deadline: Duration::from_secs(30),
             connect_timeout: Duration::from_millis(500),
             attempt_timeout: Duration::from_secs(5),
+            silence_timeout: SILENCE_TIMEOUT_MIN,
             follow_leader: true,
             login: None,
             login_without_tls: false,
@@ -62,6 +72,17 @@ impl ClientOptions {
     pub fn attempt_timeout(mut self, timeout: Duration) -> ClientOptions {
         self.attempt_timeout = timeout;
         self
+    }
+
+    /// See [`ClientOptions::silence_timeout`].
+    pub fn silence_timeout(mut self, timeout: Duration) -> ClientOptions {
+        self.silence_timeout = timeout;
+        self
+    }
+
+    /// [`ClientOptions::silence_timeout`], as it counts.
+    pub(crate) fn silence_max(&self) -> Duration {
+        self.silence_timeout.clamp(SILENCE_TIMEOUT_MIN, SILENCE_TIMEOUT_MAX)
     }
 
     /// See [`ClientOptions::follow_leader`].

@@ -9,7 +9,7 @@ use dwell_client::{Client, ConsumeOptions, Consumer, Delivery, Error};
 use dwell_proto::v1;
 use dwell_proto::v1::consume_request::Request;
 use dwell_proto::v1::consume_response::Response;
-use fake::{ConsumeSession, FakeNode, delivery};
+use fake::{ConsumeSession, FakeNode, delivery, patient};
 use futures::FutureExt;
 use futures::future::join_all;
 use tonic::{Code, Status};
@@ -61,7 +61,7 @@ fn nack(request: v1::ConsumeRequest) -> v1::SettleNack {
 
 /// A consumer attached to the node, and its stream.
 async fn start(node: &mut FakeNode) -> (Consumer, ConsumeSession) {
-    let client = Client::connect([&node.address]).unwrap();
+    let client = Client::connect_with([&node.address], patient()).unwrap();
     let options = ConsumeOptions::default().consumer_id("c").credit(10).session_timeout(Duration::from_secs(9));
     let consuming = client.consume("q", options);
     let accepting = async {
@@ -238,7 +238,7 @@ async fn a_displaced_consumer_says_so_and_ends() {
 #[tokio::test]
 async fn an_unknown_queue_is_told_when_the_consumer_is_opened() {
     let mut node = FakeNode::start().await;
-    let client = Client::connect([&node.address]).unwrap();
+    let client = Client::connect_with([&node.address], patient()).unwrap();
     let refusing = async {
         let (session, _) = node.consume_session().await;
         ended(&session, Some((Code::NotFound, "queue `q` does not exist"))).await;
@@ -362,7 +362,7 @@ async fn a_lower_credit_is_told_before_the_acknowledgements_after_it() {
 
 /// Two consumers of one client, and the stream that they share.
 async fn start_two(node: &mut FakeNode) -> (Consumer, Consumer, ConsumeSession) {
-    let client = Client::connect([&node.address]).unwrap();
+    let client = Client::connect_with([&node.address], patient()).unwrap();
     let mut consumers = Vec::new();
     let (first, mut session) = {
         let accepting = async {

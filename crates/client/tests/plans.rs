@@ -10,13 +10,13 @@ use dwell_client::{
     Selection, Target, Transaction,
 };
 use dwell_proto::v1;
-use fake::FakeNode;
+use fake::{FakeNode, patient};
 use futures::{StreamExt, TryStreamExt};
 use tonic::Status;
 
 async fn start() -> (FakeNode, Client) {
     let node = FakeNode::start().await;
-    let client = Client::connect([&node.address]).unwrap();
+    let client = Client::connect_with([&node.address], patient()).unwrap();
     (node, client)
 }
 

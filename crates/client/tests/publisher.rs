@@ -5,12 +5,10 @@ mod fake;
 
 use std::time::Duration;
 
-use dwell_client::{
-    Client, ClientOptions, Confirm, Error, PublishMessage, PublishOutcome, Publisher, PublisherOptions,
-};
+use dwell_client::{Client, Confirm, Error, PublishMessage, PublishOutcome, Publisher, PublisherOptions};
 use dwell_proto::v1;
 use dwell_proto::v1::publish_stream_response::Outcome;
-use fake::{FakeNode, PublishSession, dead_address, stored};
+use fake::{FakeNode, PublishSession, dead_address, patient, stored};
 use futures::FutureExt;
 use futures::future::join_all;
 use tonic::{Code, Status};
@@ -18,7 +16,7 @@ use tonic::{Code, Status};
 const WINDOW: usize = 256;
 
 fn publisher(node: &FakeNode) -> Publisher {
-    Client::connect([&node.address]).unwrap().publisher(PublisherOptions::default())
+    Client::connect_with([&node.address], patient()).unwrap().publisher(PublisherOptions::default())
 }
 
 async fn submit(publisher: &Publisher, body: usize) -> Confirm {
@@ -94,7 +92,7 @@ async fn after_a_broken_stream_everything_unconfirmed_is_sent_again_in_order_bef
 #[tokio::test]
 async fn a_killed_node_breaks_the_stream_and_another_gets_everything() {
     let (mut first, mut second) = (FakeNode::start().await, FakeNode::start().await);
-    let client = Client::connect([&first.address, &second.address]).unwrap();
+    let client = Client::connect_with([&first.address, &second.address], patient()).unwrap();
     let publisher = client.publisher(PublisherOptions::default());
     let answer = submit(&publisher, 0).await;
     // Whichever the client chose is killed.
@@ -261,10 +259,9 @@ async fn a_status_that_ends_the_stream_for_one_request_fails_that_request_only()
 
 #[tokio::test]
 async fn a_message_that_was_never_sent_is_told_from_one_that_was() {
-    let options = ClientOptions::default().retry_deadline(Duration::from_secs(3));
-    let client = Client::connect_with([dead_address()], options.clone()).unwrap();
-    let answer = client.publish_one(PublishMessage::new("q", "body")).await;
-    assert!(matches!(answer, Err(Error::Unavailable { .. })), "{answer:?}");
+    let options = patient().retry_deadline(Duration::from_secs(6));
+    let nowhere = Client::connect_with([dead_address()], options.clone()).unwrap();
+    let unsent = tokio::spawn(async move { nowhere.publish_one(PublishMessage::new("q", "body")).await });
 
     let mut node = FakeNode::start().await;
     let client = Client::connect_with([&node.address], options).unwrap();
@@ -273,17 +270,12 @@ async fn a_message_that_was_never_sent_is_told_from_one_that_was() {
     let mut session = node.publish_session().await;
     let given_up = session.request().await;
     assert!(matches!(answer.await, Err(Error::Timeout { .. })));
+    assert!(matches!(unsent.await.unwrap(), Err(Error::Unavailable { .. })));
 
     // Whether its number is used nobody knows: the publisher goes on as another producer.
     let answer = submit(&publisher, 1).await;
-    let (session, request) = loop {
-        let mut session = node.publish_session().await;
-        let request = session.request().await;
-        // It is sent again to a node that confirms nothing, until it is given up.
-        if bodies(&request) != bodies(&given_up) {
-            break (session, request);
-        }
-    };
+    let mut session = node.publish_session().await;
+    let request = session.request().await;
     assert_eq!((sequence(&request), bodies(&request)), (1, vec!["1".to_owned()]));
     assert_ne!(producer(&request), producer(&given_up));
     confirm(&session, &request).await;

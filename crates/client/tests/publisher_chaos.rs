@@ -124,7 +124,5 @@ async fn run(seed: u64) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn whatever_breaks_every_message_is_stored_once_and_in_order() {
-    for seed in 0..6 {
-        run(seed).await;
-    }
+    futures::future::join_all((0..6).map(run)).await;
 }

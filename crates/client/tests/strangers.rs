@@ -45,12 +45,12 @@ async fn a_client_without_tls_at_a_port_of_tls_is_told_so() {
     let options = ClientOptions::default().retry_deadline(Duration::from_secs(5));
     let client = Client::connect_with([&address], options).unwrap();
     let publisher = client.publisher(PublisherOptions::default());
-    let errors = [
-        client.list_queues("").await.unwrap_err(),
-        client.consume("q", ConsumeOptions::default()).await.unwrap_err(),
-        publisher.publish_one(PublishMessage::new("q", "body")).await.unwrap_err(),
-    ];
-    for error in errors {
+    let (listed, consumed, published) = tokio::join!(
+        client.list_queues(""),
+        client.consume("q", ConsumeOptions::default()),
+        publisher.publish_one(PublishMessage::new("q", "body")),
+    );
+    for error in [listed.unwrap_err(), consumed.unwrap_err(), published.unwrap_err()] {
         assert!(matches!(&error, Error::Tls(_)), "{error:?}");
         assert!(error.to_string().contains("speaks TLS at this port, and the client does not"), "{error}");
     }

@@ -26,8 +26,6 @@ const CREDIT_MAX: usize = 100_000;
 /// Requests of a consumer that may wait to be sent: the attach, more settlements than one round makes, changes of its credit,
 /// and its end, with what was dropped before.
 const OUTBOUND: usize = REQUESTS_MAX + 6;
-/// A server sends a heartbeat each second if nothing else: one that is silent for so long is frozen, or gone.
-const SILENCE_MAX: Duration = Duration::from_secs(2);
 /// After its last consumer a stream is ended by the server, which is to hear what that said last; or by this end after so long.
 const LINGER: Duration = Duration::from_secs(5);
 /// Responses to a consumer that are no deliveries.
@@ -135,6 +133,8 @@ async fn read(
     requests: mpsc::Receiver<v1::ConsumeRequest>,
     lines: Arc<Mutex<Lines>>,
 ) {
+    // A server sends a heartbeat each second if nothing else: one that is silent for so long is frozen, or gone.
+    let silence_max = core.options.silence_max();
     let reading = async {
         let response = messages(connection.channel).consume(ReceiverStream::new(requests)).await?;
         core.directory.observe(response.metadata());
@@ -151,13 +151,13 @@ async fn read(
             let response = tokio::select! {
                 biased;
                 response = responses.message() => response?,
-                () = silent => return Err(Status::unavailable(format!("the server has said nothing for {SILENCE_MAX:?}"))),
+                () = silent => return Err(Status::unavailable(format!("the server has said nothing for {silence_max:?}"))),
             };
             let Some(response) = response else {
                 return Err(Status::unavailable("the server ended the stream"));
             };
             if let Some(Response::Heartbeat(_)) = response.response {
-                patience = Some(SILENCE_MAX);
+                patience = Some(silence_max);
             }
             lines.lock().route(response);
         }

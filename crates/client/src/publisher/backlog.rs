@@ -208,9 +208,10 @@ mod tests {
     #[test]
     fn only_the_messages_past_their_deadline_are_dropped() {
         let mut backlog = Backlog::default();
+        let before = Instant::now();
         backlog.push(submission(&["a"], true));
         let later = Instant::now() + Duration::from_secs(2);
-        backlog.expire(Instant::now(), &Error::Closed);
+        backlog.expire(before, &Error::Closed);
         assert!(!backlog.is_empty());
         backlog.expire(later, &Error::Closed);
         assert!(backlog.is_empty());

@@ -26,9 +26,6 @@ use crate::error::{Error, is_transient};
 const TICK: Duration = Duration::from_millis(100);
 /// Submissions, or confirms, that are taken before something is sent again.
 const STRIDE: usize = 512;
-/// A node that confirms nothing of what it was sent for so long is tried no further, whatever longer time an attempt may take:
-/// requests are numbered, so that one that is sent again costs little.
-const STALL_MAX: Duration = Duration::from_secs(2);
 
 pub(super) struct Driver {
     core: Arc<Core>,
@@ -264,7 +261,8 @@ impl Driver {
 
     /// A node that confirms nothing for long, and breaks nothing either, is tried no further.
     fn is_stalled(&mut self, connection: &Connection, progress_at: Instant) -> bool {
-        let patience = self.core.options.attempt_timeout.min(STALL_MAX);
+        // However long an attempt may take: requests are numbered, so that one that is sent again costs little.
+        let patience = self.core.options.attempt_timeout.min(self.core.options.silence_max());
         let stalled = self.window.is_on_wire() && progress_at.elapsed() > patience;
         if stalled {
             self.core.directory.unreachable(&connection.address);

@@ -4,7 +4,9 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Duration;
 
+use dwell_client::ClientOptions;
 use dwell_proto::v1::cluster_server::{Cluster, ClusterServer};
 use dwell_proto::v1::inventory_server::{Inventory, InventoryServer};
 use dwell_proto::v1::messages_server::{Messages, MessagesServer};
@@ -543,4 +545,10 @@ pub fn cluster_status(leader: u64, members: &[(u64, &str)]) -> v1::GetClusterSta
     };
     let members = members.iter().map(member).collect();
     v1::GetClusterStatusResponse { leader_id: Some(leader), members, ..Default::default() }
+}
+
+/// For clients that give up no node by themselves: a script says when one fails, and a machine that stands still does not.
+pub fn patient() -> ClientOptions {
+    let patience = Duration::from_secs(60);
+    ClientOptions::default().connect_timeout(patience).attempt_timeout(patience).silence_timeout(patience)
 }
