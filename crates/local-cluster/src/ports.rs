@@ -3,11 +3,14 @@
 //! They are taken from outside the range that the kernel gives to outgoing connections: otherwise some client's
 //! connection may sit on a server's port while that server is down, and the server cannot come back.
 
-use std::net::Ipv4Addr;
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::net::{Ipv4Addr, UdpSocket};
 use std::ops::Range;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU16, Ordering};
 
+use parking_lot::Mutex;
 use tokio::net::TcpSocket;
 
 use crate::error::LocalClusterError;
@@ -17,7 +20,13 @@ const CANDIDATES: Range<u16> = 15_000..32_000;
 
 const COUNT: u16 = CANDIDATES.end - CANDIDATES.start;
 
-/// Offset of this process's first candidate. By lot, which keeps clusters of different processes apart.
+/// So many neighbouring ports are one process's alone.
+const BLOCK: u16 = 100;
+
+/// The blocks of this process, by their first ports. It claims one by binding that number for UDP, which ends with the process.
+static CLAIMED: Mutex<BTreeMap<u16, UdpSocket>> = Mutex::new(BTreeMap::new());
+
+/// Offset of this process's first candidate. By lot, so that it seldom has the ports of one that has just ended.
 static START: OnceLock<u16> = OnceLock::new();
 
 /// How many candidates were looked at. With one start for the process, two clusters that start at the same time are
@@ -35,7 +44,7 @@ pub fn free_ports(wanted: usize) -> Result<Vec<u16>, LocalClusterError> {
         }
         let offset = (start + NEXT.fetch_add(1, Ordering::Relaxed) % COUNT) % COUNT;
         let port = CANDIDATES.start + offset;
-        if !ephemeral.contains(&port) && !picked.contains(&port) && is_free(port) {
+        if !ephemeral.contains(&port) && !picked.contains(&port) && claim(port) && is_free(port) {
             picked.push(port);
         }
     }
@@ -43,6 +52,14 @@ pub fn free_ports(wanted: usize) -> Result<Vec<u16>, LocalClusterError> {
         return Err(LocalClusterError::NoFreePorts { wanted });
     }
     Ok(picked)
+}
+
+/// False if another process picks from the block of this port: a port that is free may be meant for one of its servers.
+fn claim(port: u16) -> bool {
+    match CLAIMED.lock().entry(port - port % BLOCK) {
+        Entry::Occupied(_) => true,
+        Entry::Vacant(block) => UdpSocket::bind((Ipv4Addr::LOCALHOST, *block.key())).map(|it| block.insert(it)).is_ok(),
+    }
 }
 
 /// True if a server could listen on this port of 127.0.0.1 now.
@@ -80,6 +97,15 @@ mod tests {
     fn a_port_in_use_is_not_free() {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         assert!(!is_free(listener.local_addr().unwrap().port()));
+    }
+
+    #[test]
+    fn ports_of_a_block_that_somebody_else_has_claimed_are_passed_over() {
+        let mut blocks = CANDIDATES.step_by(BLOCK.into());
+        let other = blocks.find_map(|first| UdpSocket::bind((Ipv4Addr::LOCALHOST, first)).ok()).unwrap();
+        assert!(!claim(other.local_addr().unwrap().port() + 7));
+        let own = free_ports(1).unwrap()[0];
+        assert!(UdpSocket::bind((Ipv4Addr::LOCALHOST, own - own % BLOCK)).is_err());
     }
 
     #[test]
