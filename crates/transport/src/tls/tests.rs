@@ -35,17 +35,15 @@ impl Authority {
     }
 }
 
-/// Listens, answers each connection's first byte with the same, and says where.
+/// Listens, answers whatever comes with the same, and says where.
 async fn echo(transport: &dyn Transport) -> String {
     let port = dwell_local_cluster::free_ports(1).unwrap()[0];
     let address = (std::net::Ipv4Addr::LOCALHOST, port).into();
     let mut incoming = transport.listen(address).await.unwrap();
     tokio::spawn(async move {
         while let Some(connection) = futures::StreamExt::next(&mut incoming).await {
-            let mut connection = connection.unwrap();
-            let Ok(byte) = connection.read_u8().await else { continue };
-            let _ = connection.write_all(&[byte]).await;
-            let _ = connection.flush().await;
+            let (mut reading, mut writing) = tokio::io::split(connection.unwrap());
+            tokio::spawn(async move { tokio::io::copy(&mut reading, &mut writing).await });
         }
     });
     format!("127.0.0.1:{port}")
@@ -141,12 +139,17 @@ async fn a_connection_ends_when_its_authority_is_taken_out_and_others_go_on() {
     for (authority, name) in [(&old, "b"), (&new, "c")] {
         let files = authority.sign(name, &directory.path().join(name));
         std::fs::write(files.authority.as_ref().unwrap(), &new.pem).unwrap();
-        connections.push(Tls::open(files).unwrap().connect(address.clone()).await.unwrap());
+        let mut connection = Tls::open(files).unwrap().connect(address.clone()).await.unwrap();
+        // Who says less is thrown out in any case.
+        connection.write_all(&[0; crate::PREFACE_BYTES]).await.unwrap();
+        connection.flush().await.unwrap();
+        connection.read_exact(&mut [0; crate::PREFACE_BYTES]).await.unwrap();
+        connections.push(connection);
     }
     let [ends, goes_on] = &mut connections[..] else { panic!("there are two") };
     std::fs::write(&authorities, &new.pem).unwrap();
     assert!(server.reload().unwrap());
-    assert!(ends.read_u8().await.is_err());
+    assert!(tokio::time::timeout(Duration::from_secs(30), ends.read_u8()).await.expect("it ends").is_err());
     goes_on.write_all(b"x").await.unwrap();
     goes_on.flush().await.unwrap();
     assert_eq!(goes_on.read_u8().await.unwrap(), b'x');
