@@ -331,6 +331,7 @@ mod tests {
         assert_eq!(begin("ada", false).await.err(), Some(tonic::Code::ResourceExhausted));
         assert_eq!(begin("ada", true).await.err(), Some(tonic::Code::Unavailable));
         assert!(begin("bob", false).await.is_ok());
+        assert_eq!(under_way.refused_requests.get(), 2);
         drop(first);
         let whole = Request::new(Body::new(pieces(message(BYTES).chunks(10_000).map(<[u8]>::to_vec).collect())));
         let whole = under_way.receive(asker("ada"), false, whole).into_body();

@@ -184,7 +184,8 @@ impl Batches {
 
 #[cfg(test)]
 mod tests {
-    use dwell_machine::{Ack, Publish, PublishMessage, Release};
+    use dwell_machine::limits::{CREDIT_MAX, HEADERS_MAX};
+    use dwell_machine::{Ack, Attach, Binding, Publish, PublishMessage, Release};
     use futures::FutureExt as _;
     use tokio::sync::oneshot;
 
@@ -237,6 +238,23 @@ mod tests {
         let (reply, _waiting) = oneshot::channel();
         queue.hand_over(Pending::new(numbered, Hurry::Now, reply));
         assert_eq!((batches.next().await.unwrap().len(), batches.waiting()), (1, 0));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_entry_has_few_attaches_with_much_credit_and_few_bindings_with_many_headers() {
+        let attach = |credit| Command::Attach(Attach { credit, ..Attach::default() });
+        let bind = |headers: usize| {
+            let headers = (0..headers).map(|number| (number.to_string(), String::new())).collect();
+            Command::Bind(Binding { headers, ..Binding::default() })
+        };
+        let in_one_entry = async |command: Command| {
+            let (queue, mut batches) = batches();
+            (0..100).for_each(|_| queue.hand_over(pending(command.clone(), Hurry::Now)));
+            batches.next().await.unwrap().len()
+        };
+        for (small, large) in [(attach(1), attach(CREDIT_MAX)), (bind(0), bind(HEADERS_MAX))] {
+            assert!(in_one_entry(small).await >= 10 * in_one_entry(large).await);
+        }
     }
 
     #[tokio::test(start_paused = true)]

@@ -125,6 +125,17 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn an_administrator_has_a_place_however_many_calls_of_an_address_wait() {
+        let hashing = Hashing::new(1);
+        let working = hashing.turn(address(1), Duration::ZERO).await.unwrap();
+        let mut flood: Vec<_> = (0..WAITING_MAX).map(|_| Box::pin(hashing.turn(address(1), Duration::ZERO))).collect();
+        flood.retain_mut(|call| call.now_or_never().is_none());
+        assert_eq!(flood.len(), WAITING_MAX / 2, "the others are refused");
+        drop(working);
+        hashing.turn(Asker::Administrator, Duration::ZERO).await.unwrap();
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn after_a_wrong_password_its_address_rests_and_nobody_else_does() {
         let hashing = Hashing::new(1);
         let is_free = |asker| hashing.permits_of(asker).available_permits() == 1;

@@ -4,7 +4,7 @@ use dwell_proto::v1;
 use dwell_proto::v1::schedule_definition::Recurrence;
 use tonic::Code;
 
-use crate::cluster::{Client, bodies_of, client_of_a_follower, message};
+use crate::cluster::{Client, bodies_of, client_of_a_follower, connect, follower, message, start};
 
 fn every(every_ms: i64) -> v1::ScheduleDefinition {
     let recurrence = Some(Recurrence::Interval(v1::Interval { every_ms, anchor_ms: None }));
@@ -42,6 +42,18 @@ async fn a_schedule_fires_and_remembers_it() {
     assert_eq!(described.next_due_ms.len(), 3);
     assert_eq!(described.next_due_ms[0], schedule.next_due_ms);
     assert_eq!(described.next_due_ms[1] - described.next_due_ms[0], 200);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_trigger_is_refused_where_a_publish_is() {
+    let (_cluster, addresses) = start(|config| dwell_server::Config { disk_free_watermark_bytes: 1 << 50, ..config });
+    let mut client = connect(follower(&addresses, None).await);
+    client.declare("q", v1::QueueSettings::default()).await;
+    client.schedules.declare_schedule(declare(every(3_600_000), false)).await.unwrap();
+    let is_refused = async { while client.publish(vec![message("q", "until it has looked")]).await.is_ok() {} };
+    tokio::time::timeout(std::time::Duration::from_secs(30), is_refused).await.unwrap();
+    let trigger = v1::TriggerScheduleRequest { schedule: "s".into(), ..Default::default() };
+    assert_eq!(client.schedules.trigger_schedule(trigger).await.unwrap_err().code(), Code::ResourceExhausted);
 }
 
 #[tokio::test(flavor = "multi_thread")]
