@@ -218,7 +218,8 @@ async fn publish_all<D: Driver>(
 /// Waits until every confirmed message has come, or none has for too long after all were due.
 async fn drain(run: &Run, consume: &Consume, consumers: &mut JoinSet<anyhow::Result<Latencies>>) -> anyhow::Result<()> {
     let patience = Duration::from_secs_f64(consume.patience_seconds);
-    let (mut received, mut progress_at) = (run.ledger.received(), Instant::now());
+    // Added up by looks: while this process stands still, so do its consumers.
+    let (mut received, mut idle) = (run.ledger.received(), Duration::ZERO);
     while run.ledger.outstanding() > 0 {
         tokio::select! {
             () = tokio::time::sleep(LOOK_INTERVAL) => {}
@@ -229,9 +230,10 @@ async fn drain(run: &Run, consume: &Consume, consumers: &mut JoinSet<anyhow::Res
         }
         let all_is_due = now_us() >= run.last_due_us.load(Ordering::Relaxed);
         if received != run.ledger.received() || !all_is_due {
-            (received, progress_at) = (run.ledger.received(), Instant::now());
+            (received, idle) = (run.ledger.received(), Duration::ZERO);
         }
-        if progress_at.elapsed() > patience {
+        idle += LOOK_INTERVAL;
+        if idle > patience {
             break;
         }
     }

@@ -203,10 +203,11 @@ async fn a_message_that_comes_twice_is_counted_once_and_told() {
 #[tokio::test]
 async fn a_delayed_message_is_late_or_early() {
     let delayed = Produce { due: Some(Due::After { ms_min: 100, ms_max: 200 }), ..produce() };
-    let report = with(Fault::Nothing, delayed.clone()).await;
+    let report = with(Fault::Nothing, delayed).await;
     assert_eq!((report.early, report.release_lateness.map(|lateness| lateness.count)), (0, Some(MESSAGES)));
     assert_eq!(report.end_to_end_latency, None);
-    let report = with(Fault::IgnoresDelays, delayed).await;
+    let in_an_hour = Some(Due::After { ms_min: 3_600_000, ms_max: 3_600_000 });
+    let report = with(Fault::IgnoresDelays, Produce { due: in_an_hour, ..produce() }).await;
     assert_eq!(report.early, MESSAGES);
     assert!(report.check().unwrap_err().to_string().contains("100 came early"));
 }

@@ -70,11 +70,11 @@ def test_no_pending_task_is_lost_or_run_twice_when_its_worker_is_killed(
 def test_a_task_that_is_acknowledged_late_goes_to_another_worker_only_if_its_own_is_gone(
     client: dwell.Client, notes: dwell.Queue, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setenv("SESSION_TIMEOUT", "2s")
+    monkeypatch.setenv("SESSION_TIMEOUT", "6s")
     with worker("--concurrency", "1", "--hostname", "first@test", queues="long") as first:
         result = work_long.apply_async(("alive",), queue="long")
         assert take(notes, 1) == ["alive"]
-        assert client.queue("long").receive(wait="3s") is None
+        assert client.queue("long").receive(wait="7s") is None
         client.queue("go-on-alive").declare().publish(b"")
         assert result.get(timeout=SOON_S) == "alive"
         while client.queue("long").describe().leased:

@@ -44,7 +44,11 @@ def test_a_client_says_that_it_belongs_to_another_event_loop(queue: dwell.Queue)
         asyncio.run(publish())
 
 
-def test_a_message_that_was_on_its_way_to_somebody_who_gave_up_goes_back(queue: dwell.Queue) -> None:
+def test_a_message_that_was_on_its_way_to_somebody_who_gave_up_goes_back(
+    queue: dwell.Queue, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("dwell.aio.queue._ON_ITS_WAY_S", 30)
+
     async def give_up(pause_s: float) -> None:
         """The pause moves the moment at which it gives up: the outcome is the same for all."""
         async with dwell.aio.connect() as client:

@@ -56,8 +56,8 @@ mod tests {
     async fn only_a_failure_is_followed_by_a_delay() {
         let mut retry = Retry::default();
         assert_eq!(retry.not_before, None);
-        retry.note(false);
         let noted = Instant::now();
+        retry.note(false);
         retry.wait().await;
         assert!(noted.elapsed() >= Duration::from_millis(15), "waited only {:?}", noted.elapsed());
         retry.note(true);

@@ -35,6 +35,15 @@ pub fn undisturbed_options() -> RaftOptions {
     }
 }
 
+/// For tests that wait for an election by silence, and want none while the machine stands still for a moment.
+pub fn patient_options() -> RaftOptions {
+    RaftOptions {
+        election_timeout_min: Duration::from_millis(2500),
+        election_timeout_max: Duration::from_secs(3),
+        ..RaftOptions::default()
+    }
+}
+
 pub struct TestNode {
     pub raft: Raft,
     pub registry: prometheus::Registry,

@@ -1,8 +1,5 @@
 //! A node that begins anew after damage has no part in elections until it has caught up.
 
-use std::time::Duration;
-
-use dwell_consensus::options::RaftOptions;
 use dwell_consensus::peer::{PeerLinks, PeerMetrics};
 use dwell_consensus::recovery::{RecoveryGate, caught_up};
 use dwell_consensus::types::DEFAULT_GROUP;
@@ -10,14 +7,14 @@ use dwell_proto::peer::raft_client::RaftClient;
 use dwell_proto::peer::{PositionRequest, RaftVote, Route, TransferLeaderRequest, VoteRequest};
 use tonic::Code;
 
-use super::cluster::TestCluster;
+use super::cluster::{TestCluster, patient_options, undisturbed_options};
 use super::stores;
 
 const RECOVERING: u64 = 3;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_recovering_node_refuses_votes_and_leads_to_no_leader_until_it_has_caught_up() {
-    let mut cluster = TestCluster::new(3, RaftOptions::default());
+    let mut cluster = TestCluster::new(3, patient_options());
     let gate = RecoveryGate::recovering();
     cluster.gates.insert(RECOVERING, gate.clone());
     cluster.start_all().await;
@@ -41,7 +38,7 @@ async fn a_recovering_node_refuses_votes_and_leads_to_no_leader_until_it_has_cau
 
     // With the leader dead, the two others are a majority in number, but one of them does not vote.
     cluster.kill(1);
-    tokio::time::sleep(Duration::from_secs(4)).await;
+    tokio::time::sleep(3 * patient_options().election_timeout_max).await;
     let term = cluster.wait(RECOVERING, "it is there", |_| true).await.current_term;
     assert_eq!(term, 1, "nobody was elected, and the recovering node asked for no votes");
 
@@ -52,7 +49,7 @@ async fn a_recovering_node_refuses_votes_and_leads_to_no_leader_until_it_has_cau
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_has_caught_up_when_it_has_applied_what_the_leader_had() {
-    let mut cluster = TestCluster::new(3, RaftOptions::default());
+    let mut cluster = TestCluster::new(3, undisturbed_options());
     cluster.gates.insert(RECOVERING, RecoveryGate::recovering());
     cluster.start(1).await;
     cluster.start(2).await;

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use dwell_consensus::options::RaftOptions;
 use openraft::raft::TransferLeaderRequest;
 
-use super::cluster::{TestCluster, undisturbed_options};
+use super::cluster::{TestCluster, patient_options, undisturbed_options};
 use super::proxy::Line;
 use super::stores;
 
@@ -117,7 +117,7 @@ async fn a_leader_that_ends_its_streams_before_it_dies_is_replaced_soon() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn by_silence_alone_a_leader_is_replaced_too() {
-    let mut cluster = TestCluster::three(RaftOptions::default()).await;
+    let mut cluster = TestCluster::three(patient_options()).await;
     let written = cluster.raft(1).client_write(stores::queue()).await.unwrap();
     for node in [2, 3] {
         cluster.wait(node, "the first entries are applied", |m| m.last_applied >= Some(written.log_id)).await;

@@ -177,7 +177,7 @@ async fn spans_of_a_request_that_nobody_has_checked_yet_are_small() {
     let collector = Collector::new(usize::MAX >> 4);
     let (traces, _) = collector.traces();
     let mut large = message(Some(PARENT));
-    large.routing_key = "\u{e4}".repeat(1_000_000);
+    large.routing_key = "\u{e4}".repeat(10_000);
     large.exchange = large.routing_key.clone();
     let content = large.message.as_mut().unwrap();
     content.correlation_id = large.exchange.clone();

@@ -34,9 +34,17 @@ async fn next(responses: &mut Streaming<v1::ConsumeResponse>) -> Result<Option<v
     tokio::time::timeout(PATIENCE, responses.message()).await.expect("a response, or the end of the stream")
 }
 
-async fn response(responses: &mut Streaming<v1::ConsumeResponse>) -> (u32, Response) {
-    let response = next(responses).await.unwrap().expect("a response");
-    (response.consumer, response.response.unwrap())
+/// The next one that is no heartbeat.
+pub async fn response(responses: &mut Streaming<v1::ConsumeResponse>) -> (u32, Response) {
+    let said = async {
+        loop {
+            let v1::ConsumeResponse { consumer, response, .. } = next(responses).await.unwrap().expect("a response");
+            if !matches!(response, Some(Response::Heartbeat(_))) {
+                return (consumer, response.unwrap());
+            }
+        }
+    };
+    tokio::time::timeout(PATIENCE, said).await.expect("more than heartbeats")
 }
 
 /// What consumers ended with, and the stream in the end.

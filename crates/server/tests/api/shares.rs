@@ -20,6 +20,7 @@ use tonic_health::pb::health_client::HealthClient;
 use tower::ServiceExt as _;
 
 use crate::cluster::{channel_from, client_of_a_follower, connect, follower, message, start};
+use crate::consuming::response;
 
 /// Nothing here takes longer, unless it hangs.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -46,8 +47,7 @@ async fn clients_that_read_nothing_hold_up_nobody_who_calls_the_same_follower() 
         let requests = futures::stream::iter([request]).chain(futures::stream::pending());
         // Each over a connection of its own, which is none of the node's business to keep free.
         let mut responses = connect(address).messages.consume(requests).await.unwrap().into_inner();
-        let first = tokio::time::timeout(PATIENCE, responses.message()).await.unwrap().unwrap().unwrap();
-        assert!(matches!(first.response, Some(Response::Attached(_))));
+        assert!(matches!(response(&mut responses).await.1, Response::Attached(_)));
         unread.push(responses);
     }
     let is_leased = async {
