@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::Context as _;
+use dwell_client::{Client, ClientOptions, ClusterStatus};
 use dwell_local_cluster::{LocalCluster, LocalClusterOptions};
 use tempfile::TempDir;
 
@@ -21,6 +22,18 @@ pub const PATIENCE: [(&str, &str); 2] =
 
 /// With [`PATIENCE`], a follower that hears nothing has asked for votes after this long.
 pub const SILENCE_MAX: Duration = Duration::from_secs(3);
+
+/// For tests that count on who leads, or assert that there was no election: a machine that stands still for seconds causes none.
+pub const STEADY: [(&str, &str); 2] =
+    [("DWELL_ELECTION_TIMEOUT_MS_MIN", "3500"), ("DWELL_ELECTION_TIMEOUT_MS_MAX", "4000")];
+
+/// [`SILENCE_MAX`] with [`STEADY`].
+pub const STEADY_SILENCE_MAX: Duration = Duration::from_secs(8);
+
+/// What clients are given where no node is frozen. One that gave up a node which only stands still would leave acknowledgements in doubt.
+pub fn patient() -> ClientOptions {
+    ClientOptions::default().silence_timeout(READY_TIMEOUT)
+}
 
 /// Microseconds since the Unix epoch, by the clock that the servers read as well.
 pub fn now_us() -> u64 {
@@ -91,6 +104,12 @@ impl TestCluster {
         Ok(())
     }
 
+    /// A [`patient`] client of all nodes.
+    pub fn client(&self) -> Client {
+        // A cluster has nodes, and each of them a port.
+        Client::connect_with(self.client_addresses(), patient()).expect("the addresses of a cluster")
+    }
+
     /// Where everything is.
     pub fn directory(&self) -> Option<&Path> {
         self.directory.as_ref().map(TempDir::path)
@@ -132,6 +151,18 @@ pub async fn until(what: &str, mut is_so: impl AsyncFnMut() -> bool) {
     let deadline = Instant::now() + READY_TIMEOUT;
     while !is_so().await {
         assert!(Instant::now() < deadline, "not within {READY_TIMEOUT:?}: {what}");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+}
+
+/// What the leader says of the cluster, if not at once: there may be an election just then.
+pub async fn leader_status(client: &Client) -> ClusterStatus {
+    let deadline = Instant::now() + READY_TIMEOUT;
+    loop {
+        match client.leader_status().await {
+            Ok(status) => return status,
+            Err(error) => assert!(Instant::now() < deadline, "no leader within {READY_TIMEOUT:?}: {error}"),
+        }
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }

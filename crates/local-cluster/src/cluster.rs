@@ -122,7 +122,7 @@ impl LocalCluster {
 
     /// The view of every running node that is not paused and answers.
     pub async fn statuses(&self) -> Vec<GetClusterStatusResponse> {
-        join_all(self.answering().map(LocalNode::status)).await.into_iter().flatten().collect()
+        join_all(self.answering().map(LocalNode::status_at_a_glance)).await.into_iter().flatten().collect()
     }
 
     /// Kills all running nodes at the same moment, and waits until they are gone.

@@ -19,6 +19,10 @@ use crate::probe;
 const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 /// How often an ending process is looked at.
 const REAP_INTERVAL: Duration = Duration::from_millis(2);
+/// Local processes answer in a millisecond; one that does not in this time is hung, stopped or overloaded.
+const GLANCE_TIMEOUT: Duration = Duration::from_secs(1);
+/// One that is only overloaded has answered by then.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// One node of a local cluster. It remembers how to start its process again over the same data.
 #[derive(Debug)]
@@ -239,19 +243,28 @@ impl LocalNode {
 
     /// The node's own view of the cluster.
     pub async fn status(&self) -> Result<GetClusterStatusResponse, LocalClusterError> {
-        let answer = probe::status(&self.client_address()).await;
+        self.status_within(ANSWER_TIMEOUT).await
+    }
+
+    /// The same for who asks all nodes again and again, and does not wait for one that hangs.
+    pub(crate) async fn status_at_a_glance(&self) -> Result<GetClusterStatusResponse, LocalClusterError> {
+        self.status_within(GLANCE_TIMEOUT).await
+    }
+
+    async fn status_within(&self, timeout: Duration) -> Result<GetClusterStatusResponse, LocalClusterError> {
+        let answer = probe::status(&self.client_address(), timeout).await;
         answer.map_err(|reason| LocalClusterError::NoAnswer { node: self.id, reason })
     }
 
     /// Asks its HTTP port for a path such as `/metrics`; answers the HTTP status code and the body.
     pub async fn http_get(&self, path: &str) -> Result<(u16, String), LocalClusterError> {
-        let answer = probe::http_get(&self.http_address(), path).await;
+        let answer = probe::http_get(&self.http_address(), path, ANSWER_TIMEOUT).await;
         answer.map_err(|reason| LocalClusterError::NoAnswer { node: self.id, reason })
     }
 
     /// Nothing if the node says that it is ready, otherwise why it is not.
     pub(crate) async fn not_ready_reason(&self) -> Option<String> {
-        match probe::http_get(&self.http_address(), "/readyz").await {
+        match probe::http_get(&self.http_address(), "/readyz", GLANCE_TIMEOUT).await {
             Ok((200, _)) => None,
             Ok((code, body)) => Some(format!("/readyz answers {code} {}", body.trim())),
             Err(reason) => Some(reason),
@@ -324,7 +337,7 @@ mod tests {
     }
 
     async fn until(mut condition: impl FnMut() -> bool) {
-        let deadline = Instant::now() + Duration::from_secs(10);
+        let deadline = Instant::now() + Duration::from_secs(30);
         while !condition() {
             assert!(Instant::now() < deadline, "did not happen");
             tokio::time::sleep(Duration::from_millis(5)).await;

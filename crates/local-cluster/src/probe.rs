@@ -8,13 +8,11 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tonic::transport::Endpoint;
 
-/// Local processes answer in a millisecond; one that does not in this time is hung, stopped or overloaded.
-const TIMEOUT: Duration = Duration::from_secs(1);
 /// Far more than the metrics of a node.
 const RESPONSE_BYTES_MAX: u64 = 64 * 1024 * 1024;
 
-/// Asks a node's HTTP port for `path`; answers the HTTP status code and the body, or says why there is none after a second.
-pub async fn http_get(address: &str, path: &str) -> Result<(u16, String), String> {
+/// Asks a node's HTTP port for `path`; answers the HTTP status code and the body, or says why there is none within `timeout`.
+pub async fn http_get(address: &str, path: &str, timeout: Duration) -> Result<(u16, String), String> {
     let exchange = async {
         let mut stream = TcpStream::connect(address).await?;
         // HTTP/1.0: the answer ends with the connection, and comes in one piece rather than in chunks.
@@ -24,9 +22,9 @@ pub async fn http_get(address: &str, path: &str) -> Result<(u16, String), String
         stream.take(RESPONSE_BYTES_MAX).read_to_end(&mut response).await?;
         std::io::Result::Ok(response)
     };
-    let response = tokio::time::timeout(TIMEOUT, exchange)
+    let response = tokio::time::timeout(timeout, exchange)
         .await
-        .map_err(|_| format!("no answer from http://{address}{path} within {TIMEOUT:?}"))?
+        .map_err(|_| format!("no answer from http://{address}{path} within {timeout:?}"))?
         .map_err(|error| format!("http://{address}{path}: {error}"))?;
     parse_response(&response).ok_or_else(|| format!("http://{address}{path}: not an HTTP response"))
 }
@@ -39,20 +37,17 @@ fn parse_response(response: &[u8]) -> Option<(u16, String)> {
 }
 
 /// The addressed node's own view of the cluster.
-pub(crate) async fn status(address: &str) -> Result<GetClusterStatusResponse, String> {
-    let endpoint = Endpoint::from_shared(format!("http://{address}"))
-        .map_err(|error| error.to_string())?
-        .connect_timeout(TIMEOUT)
-        .timeout(TIMEOUT);
+pub(crate) async fn status(address: &str, timeout: Duration) -> Result<GetClusterStatusResponse, String> {
+    let endpoint = Endpoint::from_shared(format!("http://{address}")).map_err(|error| error.to_string())?;
     let exchange = async {
         let channel = endpoint.connect().await.map_err(|error| format!("{address}: {error}"))?;
         let response = ClusterClient::new(channel).get_cluster_status(GetClusterStatusRequest {}).await;
         response.map(tonic::Response::into_inner).map_err(|status| format!("{address}: {status}"))
     };
     // The endpoint's own timeouts do not cover the HTTP/2 handshake with a process that is stopped.
-    tokio::time::timeout(TIMEOUT, exchange)
+    tokio::time::timeout(timeout, exchange)
         .await
-        .unwrap_or_else(|_| Err(format!("no answer from {address} within {TIMEOUT:?}")))
+        .unwrap_or_else(|_| Err(format!("no answer from {address} within {timeout:?}")))
 }
 
 #[cfg(test)]
@@ -70,7 +65,8 @@ mod tests {
     async fn a_server_that_accepts_and_says_nothing_is_an_error_and_no_hang() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        assert!(http_get(&address, "/readyz").await.is_err());
-        assert!(status(&address).await.is_err());
+        let timeout = Duration::from_millis(100);
+        assert!(http_get(&address, "/readyz", timeout).await.is_err());
+        assert!(status(&address, timeout).await.is_err());
     }
 }

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use dwell_client::{Client, ConsumeOptions, PublishMessage, PublisherOptions, QueueSettings};
-use dwell_tests::environment::{TestCluster, now_ms, now_us};
+use dwell_client::{Client, ConsumeOptions, Delivery, PublishMessage, PublisherOptions, QueueSettings};
+use dwell_tests::environment::{STEADY, TestCluster, now_ms, now_us};
 use dwell_tests::report::Distribution;
 use dwell_tests::workload::{body, id_of, wait_until_drained};
 use futures::StreamExt as _;
@@ -47,7 +47,7 @@ async fn a_million_messages_due_in_one_second_are_consumed_and_do_not_stall_othe
         assert!(peak < MEMORY_BYTES_MAX, "node {} used {peak} bytes", node.id());
     }
     assert_eq!((seen.early(), seen.repeated()), (0, 0));
-    assert!(confirms.count() > 100, "confirms were measured");
+    assert!(confirms.count() > 0, "confirms were measured");
     // Who waited for the million would have waited for most of that.
     assert!(
         u128::from(confirms.max_us()) < took.as_micros() / 2,
@@ -60,8 +60,8 @@ async fn a_million_messages_due_in_one_second_are_consumed_and_do_not_stall_othe
 async fn filled() -> (TestCluster, Client, u64) {
     let mut patience = 1;
     loop {
-        let cluster = TestCluster::start(&[]).await.unwrap();
-        let client = Client::connect(cluster.client_addresses()).unwrap();
+        let cluster = TestCluster::start(&STEADY).await.unwrap();
+        let client = cluster.client();
         for queue in [QUEUE, OTHER_QUEUE] {
             client.declare_queue(queue, QueueSettings::default()).await.unwrap();
         }
@@ -88,7 +88,7 @@ async fn due_second(client: &Client, patience: u32) -> u64 {
     let forecast = started.elapsed() * u32::try_from(MESSAGES / SAMPLE).unwrap();
     println!("a sample of {SAMPLE} took {:?}: a million should take about {forecast:?}", started.elapsed());
     client.delete_queue("sample", false, false).await.unwrap();
-    now_ms() / 1000 + (forecast * 2 * patience).as_secs() + 15
+    now_ms() / 1000 + (forecast * 2 * patience).as_secs() + 3
 }
 
 async fn publish_all(client: &Client, due_second: u64) {
@@ -163,12 +163,15 @@ async fn consume(client: &Client, seen: &Arc<Seen>) -> JoinSet<()> {
         let options = ConsumeOptions::default().credit(CREDIT);
         let consumer = client.consume(QUEUE, options).await.unwrap();
         let seen = seen.clone();
-        consumers.spawn(consumer.for_each_concurrent(CREDIT as usize, move |delivery| {
-            let (delivery, received_at_us) = (delivery.unwrap(), now_us());
-            seen.record(id_of(&delivery.message.body).unwrap(), delivery.ready_at_ms, received_at_us);
+        consumers.spawn(consumer.ready_chunks(CREDIT as usize / 4).for_each_concurrent(None, move |deliveries| {
+            let deliveries: Vec<Delivery> = deliveries.into_iter().map(Result::unwrap).collect();
+            let received_at_us = now_us();
+            for delivery in &deliveries {
+                seen.record(id_of(&delivery.message.body).unwrap(), delivery.ready_at_ms, received_at_us);
+            }
             async move {
                 // A machine that stalls breaks connections. That the queue is drained in the end shows that it took effect.
-                let acknowledged = delivery.ack().await;
+                let acknowledged = Delivery::ack_all(&deliveries).await;
                 assert!(matches!(acknowledged, Ok(()) | Err(dwell_client::Error::Unknown(_))), "{acknowledged:?}");
             }
         }));

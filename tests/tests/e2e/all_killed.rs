@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dwell_client::{Client, ConsumeOptions, PublishMessage, PublisherOptions, QueueSettings};
-use dwell_tests::environment::{READY_TIMEOUT, TestCluster, now_ms, now_us, until};
+use dwell_tests::environment::{READY_TIMEOUT, TestCluster, leader_status, now_ms, now_us, until};
 use dwell_tests::history::Recorder;
 use dwell_tests::workload::{Consumption, Production, body, id_of, wait_until_drained};
 use tokio::task::JoinSet;
@@ -17,7 +17,7 @@ const OUTAGE: Duration = Duration::from_secs(4);
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nothing_confirmed_is_lost_when_all_nodes_are_killed_and_what_fell_due_comes_in_due_order() {
     let cluster = TestCluster::start(&[]).await.unwrap();
-    let client = Client::connect(cluster.client_addresses()).unwrap();
+    let client = cluster.client();
     client.declare_queue(LOAD_QUEUE, QueueSettings::default()).await.unwrap();
     client.declare_queue(WAITING_QUEUE, QueueSettings::default()).await.unwrap();
     let recorder = Recorder::default();
@@ -124,8 +124,8 @@ async fn consume_in_due_order(addresses: &[String], from_ms: u64) -> u64 {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_is_left_alone_is_not_ready_and_not_after_a_restart_either() {
     let cluster = TestCluster::start(&[]).await.unwrap();
-    let client = Client::connect(cluster.client_addresses()).unwrap();
-    let leader_id = client.leader_status().await.unwrap().leader_id.unwrap();
+    let client = cluster.client();
+    let leader_id = leader_status(&client).await.leader_id.unwrap();
     let leader = cluster.node(leader_id).unwrap();
     for follower in cluster.nodes().iter().filter(|node| node.id() != leader_id) {
         follower.kill().await.unwrap();

@@ -92,15 +92,16 @@ async fn messages_with_times_of_their_own_become_dead_letters_in_the_order_of_th
     declare(&channel, "work", &[]).await;
     let letters = [("x-dead-letter-exchange", text("")), ("x-dead-letter-routing-key", text("work"))];
     declare(&channel, "parked", &letters).await;
-    for expiration in ["1200", "400", "800"] {
-        let properties = BasicProperties::default().with_expiration(expiration.into());
-        assert!(publish(&channel, "parked", expiration, properties).await);
-    }
+    // Sent together: their times begin when they are stored.
+    let publishes = ["7000", "1000", "4000"].map(|expiration| {
+        publish(&channel, "parked", expiration, BasicProperties::default().with_expiration(expiration.into()))
+    });
+    assert_eq!(futures::future::join_all(publishes).await, [true; 3]);
     let consumer =
         channel.basic_consume("work".into(), "".into(), BasicConsumeOptions::default(), FieldTable::default());
     let deliveries: Vec<_> = consumer.await.unwrap().take(3).map(Result::unwrap).collect().await;
     let bodies: Vec<_> = deliveries.iter().map(|delivery| std::str::from_utf8(&delivery.data).unwrap()).collect();
-    assert_eq!(bodies, ["400", "800", "1200"]);
+    assert_eq!(bodies, ["1000", "4000", "7000"]);
     let headers = deliveries[0].properties.headers().as_ref().unwrap().inner();
     assert_eq!(headers["x-first-death-queue"], text("parked"));
     let AMQPValue::FieldArray(deaths) = &headers["x-death"] else { panic!("{headers:?}") };
@@ -111,7 +112,7 @@ async fn messages_with_times_of_their_own_become_dead_letters_in_the_order_of_th
 async fn what_came_by_amqp_can_be_recalled_and_read_by_the_api_and_the_other_way_round() {
     let cluster = TestCluster::start(&[]).await.unwrap();
     let (_connection, channel) = channel_of_a_follower(&cluster).await;
-    let client = Client::connect(cluster.client_addresses()).unwrap();
+    let client = cluster.client();
     declare(&channel, "mail", &[]).await;
     let headers =
         |delay_ms| table(&[("x-delay", AMQPValue::LongInt(delay_ms)), ("kind", AMQPValue::LongString("offer".into()))]);
@@ -181,7 +182,7 @@ async fn a_task_that_celery_delays_is_one_message_in_its_queue() {
     const DELAY_S: i64 = 5000;
     let cluster = TestCluster::start(&[]).await.unwrap();
     let (_connection, channel) = channel_of_a_follower(&cluster).await;
-    let client = Client::connect(cluster.client_addresses()).unwrap();
+    let client = cluster.client();
     for (exchange, queue) in [("celery_delayed_delivery", "tasks"), ("celery_delayed_27", "late")] {
         let options = ExchangeDeclareOptions::default();
         channel.exchange_declare(exchange.into(), ExchangeKind::Topic, options, FieldTable::default()).await.unwrap();
@@ -268,7 +269,7 @@ async fn headers_may_fill_a_frame_and_a_queue_is_empty_whose_last_message_is_hel
         let options = QueueDeleteOptions { if_empty: true, ..QueueDeleteOptions::default() };
         channel.queue_delete("errors".into(), options).await
     };
-    let client = Client::connect(cluster.client_addresses()).unwrap();
+    let client = cluster.client();
     let error = client.browse("errors", MessageState::Ready, BrowseOptions::default()).next().await.unwrap().unwrap();
     assert_eq!(error.message.unwrap().headers, [("z".to_owned(), "order".to_owned())].into());
     let got = channel.basic_get("errors".into(), BasicGetOptions::default()).await.unwrap().unwrap();

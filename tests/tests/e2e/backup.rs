@@ -9,7 +9,9 @@ use std::time::{Duration, Instant};
 
 use dwell_client::{Client, Delivery, PublishMessage, QueueSettings, ScheduleDefinition};
 use dwell_local_cluster::{LocalCluster, LocalClusterOptions};
-use dwell_tests::environment::{READY_TIMEOUT, TestCluster, binary, now_ms, until};
+use dwell_tests::environment::{
+    PATIENCE, READY_TIMEOUT, STEADY, TestCluster, binary, leader_status, now_ms, patient, until,
+};
 use dwell_tests::wall_clocks::WallClocks;
 use dwell_tests::workload::{body, id_of};
 use futures::future::try_join_all;
@@ -26,10 +28,10 @@ const LEASED: u32 = 10;
 /// Messages that become due after the backup and before the new cluster runs; on a slow machine they are due sooner, and must come
 /// all the same.
 const SOON: &str = "soon";
-const SOON_MS: u64 = 20_000;
+const SOON_MS: u64 = 10_000;
 /// Messages that become due when it runs.
 const LATER: &str = "later";
-const LATER_MS: u64 = 45_000;
+const LATER_MS: u64 = 25_000;
 const DELAYED_MESSAGES: u64 = 300;
 /// What is published while the backup is made.
 const LOAD: &str = "load";
@@ -41,7 +43,8 @@ const SCHEDULE: &str = "each-second";
 /// Numbers of messages that are published after the backup.
 const AFTERWARDS: u64 = 1_000_000;
 const BODY_BYTES: usize = 512;
-const LEASE_TIMEOUT: Duration = Duration::from_secs(15);
+/// Leases that are held during the backup end by it in the new cluster. It is as long as a test waits for anything else.
+const LEASE_TIMEOUT: Duration = Duration::from_secs(30);
 const WAIT: Duration = Duration::from_secs(60);
 
 /// `dwell backup`, with what it prints.
@@ -196,6 +199,7 @@ impl Fresh {
         let directory = TempDir::with_prefix("dwell-restored-").unwrap();
         let mut options = LocalClusterOptions::new(binary().unwrap(), nodes, directory.path());
         options.ready_timeout = READY_TIMEOUT;
+        options.environment.extend(PATIENCE.map(|(name, value)| (name.into(), value.into())));
         Fresh { cluster: LocalCluster::prepare(options).unwrap(), _directory: directory }
     }
 
@@ -219,7 +223,7 @@ impl Fresh {
     async fn start(&self) -> Client {
         self.cluster.start_all().unwrap();
         self.cluster.wait_ready(READY_TIMEOUT).await.unwrap();
-        Client::connect(self.cluster.client_addresses()).unwrap()
+        Client::connect_with(self.cluster.client_addresses(), patient()).unwrap()
     }
 }
 
@@ -251,8 +255,8 @@ async fn refuse_what_is_not_whole(directory: &Path, fresh: &Fresh) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_cluster_goes_on_with_all_that_was_confirmed_before_the_backup() {
-    let old = TestCluster::start(&[]).await.unwrap();
-    let client = Client::connect(old.client_addresses()).unwrap();
+    let old = TestCluster::start(&STEADY).await.unwrap();
+    let client = old.client();
     let due = fill(&client).await;
     let mut load = Load::start(&client);
     let before = Instant::now();
@@ -282,7 +286,7 @@ async fn a_new_cluster_goes_on_with_all_that_was_confirmed_before_the_backup() {
     publish(&client, (0..100).map(|id| numbered(KEPT, AFTERWARDS + id)).collect()).await;
     acknowledge(&client.receive(KEPT, 100, WAIT).await.unwrap()).await;
     load.end().await;
-    let old_id = client.leader_status().await.unwrap().cluster_id;
+    let old_id = leader_status(&client).await.cluster_id;
     old.kill_all().await.unwrap();
     drop(client);
 
@@ -405,7 +409,7 @@ async fn check_cluster(fresh: &Fresh, client: &Client, old_id: &str) {
 /// A node, and its backup with a hundred messages.
 async fn small_backup(to: &Path) {
     let old = TestCluster::start_nodes(1, &[]).await.unwrap();
-    let client = Client::connect(old.client_addresses()).unwrap();
+    let client = old.client();
     client.declare_queue(KEPT, QueueSettings::default()).await.unwrap();
     publish(&client, (0..100).map(|id| numbered(KEPT, id)).collect()).await;
     let made = create(to, &old.client_addresses(), None).await.unwrap();
@@ -476,7 +480,7 @@ async fn a_backup_of_a_cluster_whose_time_was_400_days_ahead_is_cured_by_setting
     const DAYS_399_MS: i64 = 399 * 86_400_000;
     let clocks = WallClocks::new().unwrap();
     let old = clocks.start_wrong(1, 400 * 86_400_000).await.unwrap();
-    let client = Client::connect(old.client_addresses()).unwrap();
+    let client = old.client();
     client.declare_queue(SOON, QueueSettings::default()).await.unwrap();
     publish(&client, vec![numbered(SOON, 1).delay(Duration::from_secs(3600))]).await;
     let directory = TempDir::with_prefix("dwell-backup-").unwrap();
@@ -491,7 +495,7 @@ async fn a_backup_of_a_cluster_whose_time_was_400_days_ahead_is_cured_by_setting
     let client = fresh.start().await;
     let mut seen = None;
     until("the clocks agree", async || {
-        seen = client.leader_status().await.unwrap().clock.filter(|clock| clock.error_us.is_some());
+        seen = leader_status(&client).await.clock.filter(|clock| clock.error_us.is_some());
         seen.is_some()
     })
     .await;
@@ -500,12 +504,12 @@ async fn a_backup_of_a_cluster_whose_time_was_400_days_ahead_is_cured_by_setting
     let done = client.set_machine_time(None, &seen).await.unwrap();
     assert!(done.after_ms < done.before_ms - DAYS_399_MS, "{done:?}");
 
-    let due_ms = now_ms() + 1000;
+    let due_ms = now_ms() + 3000;
     publish(&client, vec![numbered(SOON, 2).deliver_at_ms(due_ms as i64)]).await;
     let deliveries = client.receive(SOON, 10, WAIT).await.unwrap();
     assert_eq!(deliveries.iter().map(id).collect::<Vec<_>>(), [2], "what was due in an hour then is so in 400 days");
-    // Machine time is known to half a round trip.
-    assert!(now_ms() + 50 >= due_ms, "{} ms early", due_ms - now_ms());
+    // Machine time is known to half a round trip, and clocks that differ by 250 ms count as agreeing.
+    assert!(now_ms() + 250 >= due_ms, "{} ms early", due_ms - now_ms());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -516,7 +520,7 @@ async fn a_backup_that_was_signed_with_another_key_is_not_restored() {
     std::fs::write(&right, "r".repeat(32)).unwrap();
     std::fs::write(&wrong, "w".repeat(32)).unwrap();
     let cluster = TestCluster::start_nodes(1, &[]).await.unwrap();
-    let client = Client::connect(cluster.client_addresses()).unwrap();
+    let client = cluster.client();
     client.declare_queue(KEPT, QueueSettings::default()).await.unwrap();
     backup(&["create", "--to", &to, "--key-file", &right, "--server", &cluster.client_addresses()[0]]).await.unwrap();
     for command in [&["verify", &to][..], &["restore", &to, "--data-dir", &data]] {

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use dwell_client::{Client, Filter, MessageState, PublishMessage, PublisherOptions, QueueSettings, Selection};
-use dwell_tests::environment::TestCluster;
+use dwell_tests::environment::{STEADY, TestCluster};
 use futures::StreamExt as _;
 use tokio::sync::watch;
 
@@ -15,8 +15,8 @@ const KEPT: u64 = MESSAGES / 10;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_bulk_recall_reports_progress_and_does_not_stall_the_others() {
-    let cluster = TestCluster::start(&[]).await.unwrap();
-    let client = Client::connect(cluster.client_addresses()).unwrap();
+    let cluster = TestCluster::start(&STEADY).await.unwrap();
+    let client = cluster.client();
     for queue in [QUEUE, OTHER] {
         client.declare_queue(queue, QueueSettings::default()).await.unwrap();
     }

@@ -1,7 +1,7 @@
 //! A client that cancels calls as it goes keeps its connection, and the streams on it.
 
 use dwell_proto::v1::{Attach, GetQueueCountsRequest, QueueSettings};
-use dwell_tests::environment::{READY_TIMEOUT, TestCluster};
+use dwell_tests::environment::{READY_TIMEOUT, STEADY, TestCluster};
 use dwell_tests::raw::{RawClient, message};
 use futures::stream::{FuturesUnordered, StreamExt as _};
 
@@ -26,7 +26,7 @@ async fn cancel_many(client: &RawClient) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn calls_that_are_cancelled_end_nothing_else_on_their_connection() {
-    let cluster = TestCluster::start(&[]).await.unwrap();
+    let cluster = TestCluster::start(&STEADY).await.unwrap();
     let leader = cluster.leader(READY_TIMEOUT).await.unwrap();
     // On the follower too: it passes calls on over one connection for all of its clients.
     for node in [leader, leader % 3 + 1] {

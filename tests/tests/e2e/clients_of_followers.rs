@@ -10,7 +10,7 @@ use dwell_proto::v1::{
     AckRequest, Attach, DeleteQueueRequest, DescribeQueueRequest, ExtendRequest, ListQueuesRequest, NackRequest,
     PublishRequest, PublishStreamRequest, QueueSettings, ReceiveRequest,
 };
-use dwell_tests::environment::{READY_TIMEOUT, TestCluster};
+use dwell_tests::environment::{READY_TIMEOUT, STEADY, TestCluster};
 use dwell_tests::history::Recorder;
 use dwell_tests::raw::{RawClient, lease_of, message};
 use dwell_tests::workload::{Consumption, Production, wait_until_drained};
@@ -25,7 +25,7 @@ async fn leader_and_followers(cluster: &TestCluster) -> (String, Vec<String>) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_call_works_on_a_follower_and_names_the_leader() {
-    let cluster = TestCluster::start(&[]).await.unwrap();
+    let cluster = TestCluster::start(&STEADY).await.unwrap();
     let (leader, followers) = leader_and_followers(&cluster).await;
     let mut client = RawClient::connect(&followers[0]).await.unwrap();
     let queue = "forwarded".to_owned();
@@ -60,7 +60,7 @@ async fn every_call_works_on_a_follower_and_names_the_leader() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn streams_work_on_followers() {
-    let cluster = TestCluster::start(&[]).await.unwrap();
+    let cluster = TestCluster::start(&STEADY).await.unwrap();
     let (_, followers) = leader_and_followers(&cluster).await;
     let mut producer = RawClient::connect(&followers[0]).await.unwrap();
     let mut consumer = RawClient::connect(&followers[1]).await.unwrap();
@@ -89,7 +89,7 @@ async fn streams_work_on_followers() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_load_through_followers_only_keeps_every_promise() {
-    let cluster = TestCluster::start(&[]).await.unwrap();
+    let cluster = TestCluster::start(&STEADY).await.unwrap();
     let (_, followers) = leader_and_followers(&cluster).await;
     // Each knows one follower, and does not go to the leader although it is told where that is.
     let only = |address: &String| {

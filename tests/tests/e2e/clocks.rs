@@ -5,7 +5,7 @@ use std::io::ErrorKind;
 use std::time::{Duration, Instant};
 
 use dwell_client::{Client, PublishMessage, QueueSettings};
-use dwell_tests::environment::{READY_TIMEOUT, TestCluster, now_ms, until};
+use dwell_tests::environment::{READY_TIMEOUT, TestCluster, leader_status, now_ms, until};
 use dwell_tests::wall_clocks::WallClocks;
 use futures::future::join_all;
 use parking_lot::Mutex;
@@ -109,12 +109,11 @@ async fn beside<T>(client: &Client, work: impl Future<Output = T>) -> (T, Durati
             for delivery in client.receive(NOW, 10, READY_TIMEOUT).await.unwrap() {
                 delivery.ack().await.unwrap();
             }
-            let took = sent.lock().elapsed();
-            {
-                let mut slowest = slowest.lock();
-                *slowest = took.max(*slowest);
-            }
+            // The machine may stand still during the pause as well.
             sleep(INTERVAL / 5).await;
+            let took = sent.lock().elapsed() - INTERVAL / 5;
+            let mut slowest = slowest.lock();
+            *slowest = took.max(*slowest);
         }
     };
     let done = tokio::select! {
@@ -132,10 +131,10 @@ async fn nothing_far_is_due(client: &Client) {
 }
 
 async fn lead(cluster: &TestCluster, client: &Client, node: u64) {
-    if cluster.leader(READY_TIMEOUT).await.unwrap() != node {
-        client.transfer_leader(Some(node)).await.unwrap();
-    }
-    assert_eq!(cluster.leader(READY_TIMEOUT).await.unwrap(), node);
+    let leads = async || {
+        client.transfer_leader(Some(node)).await.is_ok() && cluster.leader(READY_TIMEOUT).await.unwrap() == node
+    };
+    until("the node leads", leads).await;
 }
 
 /// One clock is wrong: while its node leads, when it is killed, when it leads again, when all start anew; and is right
@@ -143,7 +142,7 @@ async fn lead(cluster: &TestCluster, client: &Client, node: u64) {
 async fn one_wrong_clock(error_ms: i64) {
     let clocks = WallClocks::new().unwrap();
     let cluster = clocks.start(3).await.unwrap();
-    let client = Client::connect(cluster.client_addresses()).unwrap();
+    let client = cluster.client();
     declare(&client).await;
     delayed(&client).await;
 
@@ -187,7 +186,7 @@ async fn a_leader_whose_clock_is_400_days_behind_makes_nothing_stand_still() {
 async fn a_leader_whose_clock_is_wrong_by_a_second_to_ten_years_makes_nothing_early_and_nothing_late() {
     let clocks = WallClocks::new().unwrap();
     let cluster = clocks.start(3).await.unwrap();
-    let client = Client::connect(cluster.client_addresses()).unwrap();
+    let client = cluster.client();
     declare(&client).await;
     for error_ms in [1000, -1000, 60_000, -60_000, 86_400_000, -86_400_000, YEARS_10_MS, -YEARS_10_MS] {
         let wrong = cluster.leader(READY_TIMEOUT).await.unwrap();
@@ -203,7 +202,7 @@ async fn a_leader_whose_clock_is_wrong_by_a_second_to_ten_years_makes_nothing_ea
 async fn a_node_alone_that_is_started_again_with_a_clock_400_days_ahead_makes_nothing_early() {
     let clocks = WallClocks::new().unwrap();
     let cluster = clocks.start(1).await.unwrap();
-    let client = Client::connect(cluster.client_addresses()).unwrap();
+    let client = cluster.client();
     declare(&client).await;
     clocks.set(1, DAYS_400_MS).await;
     cluster.kill_all().await.unwrap();
@@ -217,7 +216,7 @@ async fn a_node_alone_that_is_started_again_with_a_clock_400_days_ahead_makes_no
 async fn clocks_that_are_set_right_soon_after_all_machines_were_started_make_due_what_was_due_during_the_stop() {
     let clocks = WallClocks::new().unwrap();
     let cluster = clocks.start(3).await.unwrap();
-    let client = Client::connect(cluster.client_addresses()).unwrap();
+    let client = cluster.client();
     declare(&client).await;
     cluster.kill_all().await.unwrap();
     for node in cluster.nodes() {
@@ -230,14 +229,14 @@ async fn clocks_that_are_set_right_soon_after_all_machines_were_started_make_due
     nothing_far_is_due(&client).await;
     join_all((1..=3).map(|id| clocks.set(id, 8 * 3_600_000))).await;
     until("what is due in an hour is due", async || client.queue_counts(FAR).await.unwrap().ready == 1).await;
-    assert_eq!(client.leader_status().await.unwrap().clock.unwrap().settings, 1);
+    assert_eq!(leader_status(&client).await.clock.unwrap().settings, 1);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn clocks_that_are_all_stepped_by_a_minute_make_nothing_early_and_nothing_late_by_it() {
     let clocks = WallClocks::new().unwrap();
     let cluster = clocks.start(3).await.unwrap();
-    let client = Client::connect(cluster.client_addresses()).unwrap();
+    let client = cluster.client();
     declare(&client).await;
     let usual = delays(&client, 8, |message| message.delay(DELAY)).await;
     for error_ms in [60_000, -60_000] {

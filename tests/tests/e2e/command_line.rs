@@ -125,10 +125,15 @@ async fn who_calls_the_port_of_the_peers_is_told_where_to_go() {
 async fn a_shell_completes_the_names_of_queues() {
     let (_cluster, client, shell) = cluster().await;
     client.declare_queue("others", QueueSettings::default()).await.unwrap();
-    let mut asking = command(&shell.servers, "-- dwell queue describe or");
-    asking.env("DWELL_COMPLETE", "bash").env("_CLAP_COMPLETE_INDEX", "3").env("_CLAP_IFS", "\n");
-    let (code, names, error) = said(tokio::task::spawn_blocking(move || asking.output().unwrap()).await.unwrap());
-    assert_eq!((code, names.trim()), (Some(0), "orders"), "{error}");
+    // It offers nothing if the cluster takes more than a second.
+    until("a name is offered", async || {
+        let mut asking = command(&shell.servers, "-- dwell queue describe or");
+        asking.env("DWELL_COMPLETE", "bash").env("_CLAP_COMPLETE_INDEX", "3").env("_CLAP_IFS", "\n");
+        let (code, names, error) = said(tokio::task::spawn_blocking(move || asking.output().unwrap()).await.unwrap());
+        assert!(code == Some(0) && ["", "orders"].contains(&names.trim()), "{code:?} {names} {error}");
+        !names.trim().is_empty()
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -151,8 +156,13 @@ async fn who_consumes_a_few_is_sent_no_others_and_a_last_try_leaves_its_reason()
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_mistyped_name_is_answered_with_the_right_one_also_in_json() {
     let (_cluster, _, shell) = cluster().await;
-    let (code, _, error) = shell.run("queue describe ordres --output json").await;
-    let told: serde_json::Value = serde_json::from_str(&error).unwrap();
-    assert_eq!((code, &told["similar"]), (Some(1), &serde_json::json!(["orders"])), "{error}");
-    assert!(shell.run("queue describe ordres").await.2.contains("did you mean `orders`?"));
+    // It names none if the cluster takes more than a second.
+    until("the right one is named in JSON", async || {
+        let (code, _, error) = shell.run("queue describe ordres --output json").await;
+        assert_eq!(code, Some(1), "{error}");
+        serde_json::from_str::<serde_json::Value>(&error).unwrap()["similar"] == serde_json::json!(["orders"])
+    })
+    .await;
+    let is_named = async || shell.run("queue describe ordres").await.2.contains("did you mean `orders`?");
+    until("the right one is named", is_named).await;
 }

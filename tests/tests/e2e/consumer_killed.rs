@@ -6,11 +6,11 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use dwell_proto::v1::{AckRequest, Attach, Lease, QueueSettings};
-use dwell_tests::environment::{READY_TIMEOUT, TestCluster, now_us};
+use dwell_tests::environment::{READY_TIMEOUT, STEADY, TestCluster, now_us};
 use dwell_tests::raw::{RawClient, lease_of, message};
 
 const QUEUE: &str = "work";
-const SESSION_TIMEOUT_MS: i64 = 5_000;
+const SESSION_TIMEOUT_MS: i64 = 8_000;
 
 fn attach(consumer_id: &str, credit: u32, holding: Vec<Lease>) -> Attach {
     Attach {
@@ -26,7 +26,7 @@ fn attach(consumer_id: &str, credit: u32, holding: Vec<Lease>) -> Attach {
 /// A cluster with `messages` messages in the queue, and a client of its leader. Leases last an hour, so that it is
 /// the session that ends them.
 async fn cluster_with(messages: usize) -> (TestCluster, RawClient) {
-    let cluster = TestCluster::start(&[]).await.unwrap();
+    let cluster = TestCluster::start(&STEADY).await.unwrap();
     let leader = cluster.leader(READY_TIMEOUT).await.unwrap();
     let mut client = RawClient::connect(&cluster.node(leader).unwrap().client_address()).await.unwrap();
     client.declare(QUEUE, QueueSettings { lease_timeout_ms: 3_600_000, ..Default::default() }).await.unwrap();

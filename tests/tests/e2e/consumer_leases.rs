@@ -12,7 +12,7 @@ const QUEUE: &str = "work";
 
 async fn cluster_with(settings: QueueSettings, messages: u64) -> (TestCluster, Client) {
     let cluster = TestCluster::start(&[]).await.unwrap();
-    let client = Client::connect(cluster.client_addresses()).unwrap();
+    let client = cluster.client();
     client.declare_queue(QUEUE, settings).await.unwrap();
     let publisher = client.publisher(PublisherOptions::default());
     for number in 0..messages {

@@ -35,7 +35,7 @@ impl Test {
         // Snapshots are frequent, so that there are tables on disk, and the log is purged.
         let environment = [("DWELL_SNAPSHOT_LOG_ENTRIES", "150"), ("DWELL_SNAPSHOT_LOG_ENTRIES_KEPT", "20")];
         let cluster = TestCluster::start(&environment).await.unwrap();
-        let client = Client::connect(cluster.client_addresses()).unwrap();
+        let client = cluster.client();
         client.declare_queue(QUEUE, QueueSettings::default()).await.unwrap();
         Test { cluster, published: 0 }
     }
@@ -250,7 +250,7 @@ async fn a_node_with_damaged_files_recovers_and_nothing_confirmed_is_lost_or_cor
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_alone_refuses_to_start_over_damaged_files() {
     let cluster = TestCluster::start_nodes(1, &[]).await.unwrap();
-    let client = Client::connect(cluster.client_addresses()).unwrap();
+    let client = cluster.client();
     client.declare_queue(QUEUE, QueueSettings::default()).await.unwrap();
     let node = cluster.node(1).unwrap();
     node.stop().await.unwrap();
@@ -272,7 +272,7 @@ async fn a_node_alone_refuses_to_start_over_damaged_files() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_has_its_state_and_not_its_votes_does_not_start() {
     let cluster = TestCluster::start_nodes(1, &[]).await.unwrap();
-    let (client, node) = (Client::connect(cluster.client_addresses()).unwrap(), cluster.node(1).unwrap());
+    let (client, node) = (cluster.client(), cluster.node(1).unwrap());
     client.declare_queue(QUEUE, QueueSettings::default()).await.unwrap();
     client.make_snapshot(&node.client_address()).await.unwrap();
     node.stop().await.unwrap();

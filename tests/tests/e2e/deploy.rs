@@ -7,7 +7,7 @@ mod promql;
 
 use std::collections::BTreeSet;
 
-use dwell_client::{Client, QueueSettings};
+use dwell_client::QueueSettings;
 use dwell_tests::certificates::{Authority, environment};
 use dwell_tests::environment::{READY_TIMEOUT, TestCluster};
 use dwell_tests::raw::{RawClient, message};
@@ -32,7 +32,7 @@ async fn scrape() -> Exported {
     let environment: Vec<_> = environment.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
     let cluster = TestCluster::start(&environment).await.unwrap();
     let leader = cluster.leader(READY_TIMEOUT).await.unwrap();
-    let client = Client::connect(cluster.client_addresses()).unwrap();
+    let client = cluster.client();
     client.declare_queue(QUEUE, QueueSettings::default()).await.unwrap();
     let mut raw = RawClient::connect(&cluster.node(leader).unwrap().client_address()).await.unwrap();
     raw.publish(vec![message(QUEUE, "now", None), message(QUEUE, "later", Some(50))]).await.unwrap();

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dwell_client::{Client, ClientOptions, Error, PublishMessage, QueueSettings, RevisionOutcome, Target};
 use dwell_local_cluster::{LocalCluster, LocalClusterOptions, LocalNode};
-use dwell_tests::environment::{PATIENCE, READY_TIMEOUT, binary, until};
+use dwell_tests::environment::{READY_TIMEOUT, STEADY, binary, patient, until};
 use dwell_tests::history::Recorder;
 use dwell_tests::report::milliseconds;
 use dwell_tests::small_disk::SmallDisk;
@@ -41,7 +41,7 @@ impl Cluster {
         let directory = TempDir::with_prefix("dwell-disks-").unwrap();
         let mut options = LocalClusterOptions::new(binary().unwrap(), 3, directory.path());
         options = options.with_environment("DWELL_DISK_FREE_WATERMARK_BYTES", watermark_bytes.to_string());
-        options.environment.extend(PATIENCE.map(|(name, value)| (name.into(), value.into())));
+        options.environment.extend(STEADY.map(|(name, value)| (name.into(), value.into())));
         options.ready_timeout = READY_TIMEOUT;
         let mut disks = Vec::new();
         for id in 1..=3 {
@@ -64,7 +64,7 @@ impl Cluster {
     }
 
     fn client(&self) -> Client {
-        Client::connect(self.nodes.client_addresses()).unwrap()
+        Client::connect_with(self.nodes.client_addresses(), patient()).unwrap()
     }
 
     /// Waits until the node has ended by itself, and answers what it said last.
@@ -134,6 +134,11 @@ async fn publish_once(cluster: &Cluster) -> Result<(), Error> {
     client.publish_one(PublishMessage::new("held", "more")).await.map(drop)
 }
 
+async fn until_publishes_are_taken(client: &Client) {
+    let is_taken = async || client.publish_one(PublishMessage::new("held", "more")).await.is_ok();
+    until("publishes are taken again", is_taken).await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_disk_that_runs_short_refuses_publishes_and_nothing_else() {
     let Some(cluster) = Cluster::start(WATERMARK_BYTES).await else { return };
@@ -173,7 +178,7 @@ async fn a_disk_that_runs_short_refuses_publishes_and_nothing_else() {
         let status = client.cluster_status(&cluster.node(short).client_address()).await.unwrap();
         assert!(status.exhausted.contains("disk_free_watermark_bytes"), "{status:?}");
         cluster.disk(short).free().unwrap();
-        until("publishes are taken again", async || publish_once(&cluster).await.is_ok()).await;
+        until_publishes_are_taken(&client).await;
     }
     assert_eq!(cluster.leader().await, leader, "nobody had to end");
     load.finish("disk short, and freed").await;
@@ -212,7 +217,7 @@ async fn publishes_are_taken_again_when_what_filled_the_disks_is_consumed() {
         futures::future::try_join_all(deliveries.iter().map(|delivery| delivery.ack())).await.unwrap();
     }
     println!("{consumed} are consumed");
-    until("publishes are taken again", async || publish_once(&cluster).await.is_ok()).await;
+    until_publishes_are_taken(&client).await;
     let disk = client.cluster_status(&cluster.node(1).client_address()).await.unwrap().disk.unwrap();
     assert!(disk.free_bytes > 0 && disk.log_bytes > 0 && disk.damaged_bytes == 0, "{disk:?}");
 }

@@ -10,7 +10,9 @@ use dwell_local_cluster::LocalNode;
 use dwell_proto::metadata;
 use dwell_proto::v1::queues_client::QueuesClient;
 use dwell_proto::v1::{DescribeQueueRequest, DescribeQueueResponse};
-use dwell_tests::environment::{READY_TIMEOUT, SILENCE_MAX, TestCluster, binary, until};
+use dwell_tests::environment::{
+    READY_TIMEOUT, SILENCE_MAX, STEADY, STEADY_SILENCE_MAX, TestCluster, binary, leader_status, until,
+};
 use dwell_tests::history::Recorder;
 use dwell_tests::workload::{Consumption, Production, wait_until_drained};
 
@@ -32,12 +34,12 @@ async fn known_holders(client: &Client) -> ClusterStatus {
         status.is_ok_and(|status| status.members.iter().all(|member| member.holds_data))
     };
     until("all members are known to hold data", all_hold).await;
-    client.leader_status().await.unwrap()
+    leader_status(client).await
 }
 
 async fn assert_undisturbed(client: &Client, before: &ClusterStatus) {
     client.publish_one(PublishMessage::new(QUEUE, "still here")).await.unwrap();
-    let now = client.leader_status().await.unwrap();
+    let now = leader_status(client).await;
     assert_eq!((now.term, now.leader_id), (before.term, before.leader_id), "the cluster was disturbed");
 }
 
@@ -83,8 +85,8 @@ impl Drop for Lone {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_with_the_data_of_another_cluster_is_refused_and_disturbs_neither() {
-    let (ours, theirs) = (TestCluster::start(&[]).await.unwrap(), TestCluster::start(&[]).await.unwrap());
-    let clients = [&ours, &theirs].map(|cluster| Client::connect(cluster.client_addresses()).unwrap());
+    let (ours, theirs) = (TestCluster::start(&STEADY).await.unwrap(), TestCluster::start(&STEADY).await.unwrap());
+    let clients = [&ours, &theirs].map(|cluster| cluster.client());
     let mut before = Vec::new();
     for (cluster, client) in [&ours, &theirs].into_iter().zip(&clients) {
         client.declare_queue(QUEUE, QueueSettings::default()).await.unwrap();
@@ -122,7 +124,7 @@ async fn a_node_with_the_data_of_another_cluster_is_refused_and_disturbs_neither
         assert!(node.http_get("/metrics").await.unwrap().1.contains("dwell_peer_identity_refusals_total"));
     }
     // As long as an election by silence takes.
-    tokio::time::sleep(SILENCE_MAX).await;
+    tokio::time::sleep(STEADY_SILENCE_MAX).await;
     for (client, before) in clients.iter().zip(&before) {
         assert_undisturbed(client, before).await;
     }
@@ -142,8 +144,8 @@ async fn a_node_with_the_data_of_another_cluster_is_refused_and_disturbs_neither
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_that_is_formed_cannot_be_formed_again() {
-    let cluster = TestCluster::start(&[]).await.unwrap();
-    let client = Client::connect(cluster.client_addresses()).unwrap();
+    let cluster = TestCluster::start(&STEADY).await.unwrap();
+    let client = cluster.client();
     client.declare_queue(QUEUE, QueueSettings::default()).await.unwrap();
     let before = known_holders(&client).await;
     let mut members = vec!["--member".to_owned(), "4=PEER,CLIENT".to_owned()];
@@ -162,7 +164,7 @@ async fn a_cluster_that_is_formed_cannot_be_formed_again() {
 
 /// Of a cluster with messages that was killed, all disks but one are gone. Answers its id.
 async fn lose_the_majority(cluster: &TestCluster) -> String {
-    let client = Client::connect(cluster.client_addresses()).unwrap();
+    let client = cluster.client();
     client.declare_queue(QUEUE, QueueSettings::default()).await.unwrap();
     let before = known_holders(&client).await;
     client.publish((0..MESSAGES).map(|id| PublishMessage::new(QUEUE, id.to_string())).collect()).await.unwrap();
@@ -278,7 +280,7 @@ async fn a_cluster_that_has_lost_its_majority_for_good_goes_on_with_one_node() {
     let running = salvage(&cluster, &["--accept-loss"]).await;
     assert!(!running.status.success(), "a node that runs is left alone");
     let client = Client::connect([survivor.client_address()]).unwrap();
-    let status = client.leader_status().await.unwrap();
+    let status = leader_status(&client).await;
     assert_eq!((status.members.len(), &*status.cluster_id), (1, salvaged["cluster_id"].as_str().unwrap()));
     assert_ne!(status.cluster_id, before);
     assert_eq!(client.queue_counts(QUEUE).await.unwrap().ready, MESSAGES);
@@ -309,7 +311,7 @@ async fn a_cluster_that_has_lost_its_majority_for_good_goes_on_with_one_node() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_call_that_was_passed_on_for_another_cluster_is_refused() {
     let cluster = TestCluster::start_nodes(1, &[]).await.unwrap();
-    let client = Client::connect(cluster.client_addresses()).unwrap();
+    let client = cluster.client();
     client.declare_queue(QUEUE, QueueSettings::default()).await.unwrap();
     let own = known_holders(&client).await.cluster_id;
     let address = format!("http://{}", cluster.node(1).unwrap().peer_address());
@@ -332,8 +334,8 @@ async fn a_call_that_was_passed_on_for_another_cluster_is_refused() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lost_disk_is_noticed_and_the_node_is_replaced_under_load() {
-    let mut cluster = TestCluster::start(&[]).await.unwrap();
-    let client = Client::connect(cluster.client_addresses()).unwrap();
+    let mut cluster = TestCluster::start(&STEADY).await.unwrap();
+    let client = cluster.client();
     client.declare_queue(QUEUE, QueueSettings::default()).await.unwrap();
     let before = known_holders(&client).await;
     let recorder = Recorder::default();
@@ -363,7 +365,7 @@ async fn a_lost_disk_is_noticed_and_the_node_is_replaced_under_load() {
         assert!(told, "{start} start, as by a supervisor: {error}");
     }
     cluster.remove_node(lost).unwrap();
-    let now = client.leader_status().await.unwrap();
+    let now = leader_status(&client).await;
     assert_eq!((now.term, now.leader_id), (before.term, before.leader_id), "the cluster was disturbed");
 
     // It is replaced by one with a new id.

@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use dwell_client::{Client, ConsumeOptions};
+use dwell_client::ConsumeOptions;
 use dwell_tests::environment::{TestCluster, binary};
 use lapin::options::{
     BasicPublishOptions, ConfirmSelectOptions, ExchangeDeclareOptions, QueueBindOptions, QueueDeclareOptions,
@@ -58,7 +58,7 @@ async fn a_broker_comes_over_with_its_queues_and_messages_and_a_second_time_with
         }
         command.env("DWELL_SERVER", here.client_addresses().join(","));
         let output = tokio::task::spawn_blocking(move || command.output().unwrap()).await.unwrap();
-        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        assert!(output.status.success(), "{output:?}");
         String::from_utf8(output.stdout).unwrap()
     };
     let first = import(false).await;
@@ -75,7 +75,7 @@ async fn a_broker_comes_over_with_its_queues_and_messages_and_a_second_time_with
 
     // Programs declare the queue as ever, whatever the policy says.
     channel(&here).await;
-    let client = Client::connect(here.client_addresses()).unwrap();
+    let client = here.client();
     assert_eq!(client.describe_queue("mail").await.unwrap().settings.unwrap().messages_max, 100_000);
     let mut consumer = client.consume("mail", ConsumeOptions::default()).await.unwrap();
     for number in 0..MESSAGES {

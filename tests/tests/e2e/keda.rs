@@ -2,11 +2,11 @@
 
 use std::time::{Duration, Instant};
 
-use dwell_client::{Client, NewTime, Target};
+use dwell_client::{NewTime, Target};
 use dwell_proto::externalscaler::external_scaler_client::ExternalScalerClient;
 use dwell_proto::externalscaler::{GetMetricsRequest, IsActiveResponse, ScaledObjectRef};
 use dwell_proto::v1::{AckRequest, QueueSettings, ReceiveRequest};
-use dwell_tests::environment::{READY_TIMEOUT, TestCluster, now_ms};
+use dwell_tests::environment::{READY_TIMEOUT, STEADY, TestCluster, now_ms};
 use dwell_tests::raw::{RawClient, lease_of, message};
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Status, Streaming};
@@ -72,7 +72,7 @@ async fn leader_and_follower(cluster: &TestCluster) -> (u64, u64) {
 async fn a_follower_tells_of_work_before_it_is_due() {
     const DELAY_MS: i64 = 70_000;
     const LEAD_MS: u64 = 60_000;
-    let cluster = TestCluster::start(&[]).await.unwrap();
+    let cluster = TestCluster::start(&STEADY).await.unwrap();
     let (leader, follower) = leader_and_follower(&cluster).await;
     let mut client = RawClient::connect(&cluster.node(leader).unwrap().client_address()).await.unwrap();
     let mut scaler = Scaler::of(&cluster.node(follower).unwrap().client_address());
@@ -100,7 +100,7 @@ async fn a_follower_tells_of_work_before_it_is_due() {
 
     // They are wanted now, and a worker takes them. It is not to be scaled away while it has them.
     let sequences = soon.iter().map(|published| published.handle.as_ref().unwrap().sequence);
-    let planner = Client::connect(cluster.client_addresses()).unwrap();
+    let planner = cluster.client();
     planner.reschedule(Target::sequences(QUEUE, sequences), NewTime::after(Duration::ZERO)).await.unwrap();
     let receive = ReceiveRequest { queue: QUEUE.into(), messages_max: 20, wait_ms: 30_000, ..Default::default() };
     let mut held = Vec::new();

@@ -11,9 +11,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use dwell_client::{Client, ClientOptions, ClusterStatus, Error, QueueSettings};
+use dwell_client::{Client, ClientOptions, Error, QueueSettings};
 use dwell_tests::certificates::Authority;
-use dwell_tests::environment::now_us;
+use dwell_tests::environment::{leader_status, now_us};
 use dwell_tests::history::{History, Recorder};
 use dwell_tests::report::milliseconds;
 use dwell_tests::workload::{Consumption, Production, wait_until_drained};
@@ -143,14 +143,21 @@ impl World {
     }
 }
 
-/// What the leader says, if not at once: it may change just then.
-async fn leader_status(client: &Client) -> ClusterStatus {
+/// What a pod's HTTP port answers; nothing, if it does not.
+async fn ask(chart: &Chart, ordinal: u32, path: &str) -> (u16, String) {
+    let address = format!("{}:{}", chart.host(ordinal), chart.port("http"));
+    dwell_local_cluster::http_get(&address, path, READY_TIMEOUT).await.unwrap_or_default()
+}
+
+/// Waits until it answers with these words, and tells with which status.
+async fn says(chart: &Chart, ordinal: u32, path: &str, wanted: &str) -> u16 {
     let deadline = Instant::now() + READY_TIMEOUT;
     loop {
-        match client.leader_status().await {
-            Ok(status) => return status,
-            Err(error) => assert!(Instant::now() < deadline, "{error}"),
+        let (code, said) = ask(chart, ordinal, path).await;
+        if said.contains(wanted) {
+            return code;
         }
+        assert!(Instant::now() < deadline, "pod {ordinal} should say {wanted} at {path}: {code} {said}");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
 }
@@ -291,11 +298,9 @@ async fn a_pod_waits_alive_and_not_ready_until_all_founders_are_there() {
     // Longer than the liveness probe's patience is not needed: it is asked as the startup probe is, and answers.
     tokio::time::sleep(Duration::from_secs(6)).await;
     for ordinal in [0, 1, 3] {
-        let address = format!("{}:{}", chart.host(ordinal), chart.port("http"));
-        assert_eq!(dwell_local_cluster::http_get(&address, "/healthz").await.unwrap().0, 200);
-        let (code, reason) = dwell_local_cluster::http_get(&address, "/readyz").await.unwrap();
-        assert_eq!(code, 503);
-        assert!(reason.contains(if ordinal == 3 { "a cluster to join" } else { "[2]" }), "{ordinal}: {reason}");
+        let reason = if ordinal == 3 { "a cluster to join" } else { "[2]" };
+        assert_eq!(says(&chart, ordinal, "/readyz", reason).await, 503);
+        assert_eq!(ask(&chart, ordinal, "/healthz").await.0, 200);
     }
     let third = Pod::start(&chart, 2);
     for pod in started.values().chain([&third]) {
@@ -375,34 +380,19 @@ async fn founders_that_lost_their_volumes_form_no_second_cluster_while_a_node_of
     let mut world = World::start("insecure").await;
     let pods = std::mem::take(&mut world.pods);
     futures::future::join_all(pods.into_values().map(Pod::delete)).await;
-    let ask = async |ordinal: u32, path: &str| {
-        let address = format!("{}:{}", world.chart.host(ordinal), world.chart.port("http"));
-        dwell_local_cluster::http_get(&address, path).await.unwrap_or_default()
-    };
-    let says = async |ordinal: u32, path: &str, wanted: &str| {
-        let deadline = Instant::now() + READY_TIMEOUT;
-        loop {
-            let (code, said) = ask(ordinal, path).await;
-            if said.contains(wanted) {
-                return code;
-            }
-            assert!(Instant::now() < deadline, "pod {ordinal} should say {wanted} at {path}: {code} {said}");
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
-    };
     let mut emptied = Vec::new();
     for ordinal in [0, 1] {
         world.chart.lose_volume(ordinal);
         emptied.push(Pod::start(&world.chart, ordinal));
     }
     for ordinal in [0, 1] {
-        assert_eq!(says(ordinal, "/readyz", "waiting for the pods [2]").await, 503);
+        assert_eq!(says(&world.chart, ordinal, "/readyz", "waiting for the pods [2]").await, 503);
     }
     // The third has its data, and without the others no majority. It keeps them from beginning anew.
     let _third = Pod::start(&world.chart, 2);
-    says(2, "/enrolment", "started").await;
+    says(&world.chart, 2, "/enrolment", "started").await;
     for ordinal in [0, 1] {
-        assert_eq!(says(ordinal, "/readyz", "waiting for the cluster to take this node in").await, 503);
-        assert_eq!(ask(ordinal, "/enrolment").await, (200, "empty\n".to_owned()));
+        assert_eq!(says(&world.chart, ordinal, "/readyz", "waiting for the cluster to take this node in").await, 503);
+        assert_eq!(ask(&world.chart, ordinal, "/enrolment").await, (200, "empty\n".to_owned()));
     }
 }

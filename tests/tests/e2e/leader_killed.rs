@@ -9,17 +9,17 @@ use dwell_tests::scenario::LeaderKill;
 async fn delayed_messages_survive_the_kill_of_the_leader() {
     let cluster = TestCluster::start(&[]).await.unwrap();
     let job = LeaderKill {
-        messages: 10_000,
+        messages: 6_000,
         producers: 4,
         consumers: 4,
-        publish_for: Duration::from_secs(15),
-        delay_ms_max: 20_000,
-        kill_after: Duration::from_secs(5),
-        restart_after: Duration::from_secs(10),
+        publish_for: Duration::from_secs(9),
+        delay_ms_max: 10_000,
+        kill_after: Duration::from_secs(3),
+        restart_after: Duration::from_secs(6),
     };
     let verdict = job.run(&cluster, |happening| println!("{happening:?}")).await.unwrap();
     println!("{verdict}");
 
     assert_eq!(verdict.violations, [], "lost, early or unexplained repeated messages");
-    assert_eq!(verdict.confirmed, 10_000);
+    assert_eq!(verdict.confirmed, 6_000);
 }

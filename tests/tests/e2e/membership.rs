@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use dwell_client::{Client, QueueSettings};
-use dwell_tests::environment::{READY_TIMEOUT, SILENCE_MAX, TestCluster};
+use dwell_tests::environment::{READY_TIMEOUT, STEADY, STEADY_SILENCE_MAX, TestCluster, leader_status};
 use dwell_tests::history::Recorder;
 use dwell_tests::workload::{Consumption, Production, wait_until_drained};
 use tokio::time::Instant;
@@ -63,8 +63,8 @@ async fn assert_same_everywhere(client: &Client, voters: usize) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_grows_and_shrinks_under_load_and_loses_nothing() {
-    let mut cluster = TestCluster::start(&[]).await.unwrap();
-    let client = Client::connect(cluster.client_addresses()).unwrap();
+    let mut cluster = TestCluster::start(&STEADY).await.unwrap();
+    let client = cluster.client();
     client.declare_queue(QUEUE, QueueSettings::default()).await.unwrap();
     let recorder = Recorder::default();
     let consumption = Consumption { queue: QUEUE.to_owned(), number: 0, credit: 100 };
@@ -113,9 +113,9 @@ async fn a_cluster_grows_and_shrinks_under_load_and_loses_nothing() {
     cluster.node(dead).unwrap().kill().await.unwrap();
     assert!(client.remove_member(dead).await.unwrap());
     voters.retain(|id| *id != dead);
-    let term = client.leader_status().await.unwrap().term;
+    let term = leader_status(&client).await.term;
     cluster.node(dead).unwrap().start().unwrap();
-    tokio::time::sleep(SILENCE_MAX).await;
+    tokio::time::sleep(STEADY_SILENCE_MAX).await;
     let address = cluster.node(voters[0]).unwrap().client_address();
     let status = client.cluster_status(&address).await.unwrap();
     assert_eq!((status.term, status.leader_id), (term, Some(leader)), "who was removed disturbs nobody");
@@ -133,8 +133,8 @@ async fn a_cluster_grows_and_shrinks_under_load_and_loses_nothing() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_hands_over_and_a_change_that_cannot_be_is_refused() {
-    let mut cluster = TestCluster::start(&[]).await.unwrap();
-    let client = Client::connect(cluster.client_addresses()).unwrap();
+    let mut cluster = TestCluster::start(&STEADY).await.unwrap();
+    let client = cluster.client();
     let leader = settled(&client, &[1, 2, 3]).await;
     let other = leader % 3 + 1;
     assert_eq!(client.transfer_leader(Some(other)).await.unwrap(), other);
@@ -166,7 +166,7 @@ async fn a_leader_hands_over_and_a_change_that_cannot_be_is_refused() {
     cluster.node(dead[1]).unwrap().kill().await.unwrap();
     let last = (1..=4).find(|id| *id != leader && !dead.contains(id)).unwrap();
     // So long it may count among those that answer.
-    tokio::time::sleep(SILENCE_MAX).await;
+    tokio::time::sleep(STEADY_SILENCE_MAX).await;
     let error = client.remove_member(last).await.unwrap_err();
     assert!(error.to_string().contains("no majority"), "{error}");
     assert!(client.remove_member(dead[1]).await.unwrap());
@@ -181,14 +181,14 @@ async fn a_leader_hands_over_and_a_change_that_cannot_be_is_refused() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_has_just_frozen_is_not_handed_the_leadership() {
-    let cluster = TestCluster::start(&[]).await.unwrap();
+    let cluster = TestCluster::start(&STEADY).await.unwrap();
     let client = Client::connect(cluster.client_addresses()).unwrap();
     let leader = settled(&client, &[1, 2, 3]).await;
-    let term = client.leader_status().await.unwrap().term;
+    let term = leader_status(&client).await.term;
     let frozen = leader % 3 + 1;
     cluster.node(frozen).unwrap().pause().unwrap();
     let refused = client.transfer_leader(Some(frozen)).await.unwrap_err();
-    let status = client.leader_status().await.unwrap();
+    let status = leader_status(&client).await;
     assert_eq!((status.term, status.leader_id), (term, Some(leader)), "somebody else had to lead: {refused}");
     cluster.node(frozen).unwrap().resume().unwrap();
     settled(&client, &[1, 2, 3]).await;

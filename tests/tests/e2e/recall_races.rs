@@ -18,18 +18,28 @@ const LEAD_MS: u64 = 2_000;
 /// So many that each has time for its share, on a slow machine too.
 const RECALLERS: u64 = 40;
 const CONSUMERS: usize = 4;
+/// Of so many messages one is sure to be recalled, and one to be delivered, however the races of the others end.
+const SURE_OF: u64 = 20;
+const HOUR_MS: u64 = 3_600_000;
 
 /// Sequences of the messages that consumers were given.
 type Delivered = Arc<Mutex<BTreeSet<u64>>>;
 
+/// When a message is recalled.
+#[derive(Clone, Copy)]
+enum Recall {
+    /// In milliseconds since the epoch.
+    At(u64),
+    OnceDelivered,
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_message_is_either_recalled_or_delivered_through_two_kills_of_the_leader() {
     let cluster = TestCluster::start(&[]).await.unwrap();
-    let client = Client::connect(cluster.client_addresses()).unwrap();
+    let client = cluster.client();
     client.declare_queue(QUEUE, QueueSettings::default()).await.unwrap();
-    let first_due_ms = now_ms() + LEAD_MS;
-    let due = publish(&client, first_due_ms).await;
-    assert_eq!(due.len() as u64, MESSAGES);
+    let plans = publish(&client, now_ms() + LEAD_MS).await;
+    assert_eq!(plans.len() as u64, MESSAGES);
 
     let delivered = Delivered::default();
     let mut consumers = JoinSet::new();
@@ -38,8 +48,8 @@ async fn each_message_is_either_recalled_or_delivered_through_two_kills_of_the_l
     }
     let mut recallers = JoinSet::new();
     for recaller in 0..RECALLERS {
-        let share = due.iter().filter(|(sequence, _)| **sequence % RECALLERS == recaller);
-        recallers.spawn(recall(client.clone(), share.map(|(sequence, due_ms)| (*sequence, *due_ms)).collect()));
+        let share = plans.clone().into_iter().filter(|(sequence, _)| sequence % RECALLERS == recaller);
+        recallers.spawn(recall(client.clone(), share.collect(), delivered.clone()));
     }
     for wait_ms in [LEAD_MS + SPREAD_MS / 4, SPREAD_MS / 2] {
         tokio::time::sleep(Duration::from_millis(wait_ms)).await;
@@ -52,30 +62,35 @@ async fn each_message_is_either_recalled_or_delivered_through_two_kills_of_the_l
     consumers.shutdown().await;
 
     let delivered = delivered.lock().unwrap().clone();
-    check(&due, &answers, &delivered);
+    check(&plans, &answers, &delivered);
     // Whoever was told *leased*, or got no answer, is counted here: what was not delivered was recalled.
     let totals = client.describe_queue(QUEUE).await.unwrap().totals.unwrap();
     assert_eq!(totals.recalled + delivered.len() as u64, MESSAGES, "recalled and delivered");
     assert_eq!(totals.acknowledged, delivered.len() as u64);
-    let recalled = answers.values().filter(|outcome| **outcome == RevisionOutcome::Done).count();
-    println!("{recalled} recalled, {} delivered", delivered.len());
-    assert!(recalled as u64 > MESSAGES / 50 && delivered.len() as u64 > MESSAGES / 50, "there were races");
+    // Who wins how often is up to the machine.
+    let [recalls, deliveries] = [totals.recalled, totals.acknowledged].map(|all| all.checked_sub(MESSAGES / SURE_OF));
+    println!("races won by the recall: {}, by the delivery: {}", recalls.unwrap(), deliveries.unwrap());
 }
 
-/// Due times by sequence.
-async fn publish(client: &Client, first_due_ms: u64) -> BTreeMap<u64, u64> {
+/// When each is to be recalled, by sequence: about when it falls due, some of them before, some after.
+async fn publish(client: &Client, first_due_ms: u64) -> BTreeMap<u64, Recall> {
     let publisher = client.publisher(PublisherOptions::default());
-    let mut due = BTreeMap::new();
+    let mut plans = BTreeMap::new();
     for first in (0..MESSAGES).step_by(500) {
-        let due_times: Vec<u64> =
-            (first..first + 500).map(|number| first_due_ms + number * SPREAD_MS / MESSAGES).collect();
-        let messages = due_times
-            .iter()
-            .map(|due_ms| PublishMessage::new(QUEUE, "x").deliver_at_ms(i64::try_from(*due_ms).unwrap()));
-        let published = publisher.publish(messages.collect()).await.unwrap().await.unwrap();
-        due.extend(published.iter().map(|one| one.handle.sequence).zip(due_times));
+        let plan = |number: u64| {
+            let race_ms = first_due_ms + number * SPREAD_MS / MESSAGES;
+            let (due_ms, recall) = match number % SURE_OF {
+                0 => (race_ms + HOUR_MS, Recall::At(race_ms)),
+                1 => (race_ms, Recall::OnceDelivered),
+                _ => (race_ms, Recall::At(race_ms + number % 41 - 20)),
+            };
+            (PublishMessage::new(QUEUE, "x").deliver_at_ms(i64::try_from(due_ms).unwrap()), recall)
+        };
+        let (messages, recalls): (Vec<_>, Vec<_>) = (first..first + 500).map(plan).unzip();
+        let published = publisher.publish(messages).await.unwrap().await.unwrap();
+        plans.extend(published.iter().map(|one| one.handle.sequence).zip(recalls));
     }
-    due
+    plans
 }
 
 async fn consume(client: Client, delivered: Delivered) {
@@ -88,12 +103,19 @@ async fn consume(client: Client, delivered: Delivered) {
     }
 }
 
-/// Recalls each message about when it falls due, some of them before, some after.
-async fn recall(client: Client, messages: Vec<(u64, u64)>) -> Vec<(u64, RevisionOutcome)> {
+async fn recall(client: Client, messages: Vec<(u64, Recall)>, delivered: Delivered) -> Vec<(u64, RevisionOutcome)> {
     let mut answers = Vec::new();
-    for (sequence, due_ms) in messages {
-        let at_ms = (due_ms + sequence % 41).saturating_sub(20);
-        tokio::time::sleep(Duration::from_millis(at_ms.saturating_sub(now_ms()))).await;
+    for (sequence, recall) in messages {
+        match recall {
+            Recall::At(at_ms) => tokio::time::sleep(Duration::from_millis(at_ms.saturating_sub(now_ms()))).await,
+            Recall::OnceDelivered => {
+                let deadline = tokio::time::Instant::now() + READY_TIMEOUT;
+                while !delivered.lock().unwrap().contains(&sequence) {
+                    assert!(tokio::time::Instant::now() < deadline, "message {sequence} is not delivered");
+                    tokio::time::sleep(Duration::from_millis(20)).await;
+                }
+            }
+        }
         let revision = client.recall(Target::sequences(QUEUE, [sequence])).await.unwrap();
         answers.extend(revision.revised.iter().map(|revised| (revised.handle.sequence, revised.outcome)));
     }
@@ -113,8 +135,8 @@ async fn wait_until_empty(client: &Client) {
     }
 }
 
-fn check(due: &BTreeMap<u64, u64>, answers: &BTreeMap<u64, RevisionOutcome>, delivered: &BTreeSet<u64>) {
-    for sequence in due.keys() {
+fn check(plans: &BTreeMap<u64, Recall>, answers: &BTreeMap<u64, RevisionOutcome>, delivered: &BTreeSet<u64>) {
+    for sequence in plans.keys() {
         let was_delivered = delivered.contains(sequence);
         match answers.get(sequence) {
             Some(RevisionOutcome::Done) => assert!(!was_delivered, "message {sequence} was recalled and delivered"),

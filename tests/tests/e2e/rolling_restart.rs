@@ -19,7 +19,7 @@ const STOP_TIMEOUT: (&str, &str) = ("DWELL_STOP_TIMEOUT_MS", "600000");
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_rolling_restart_under_load_loses_nothing_and_hands_the_leadership_over() {
     let cluster = TestCluster::start(&[]).await.unwrap();
-    let client = Client::connect(cluster.client_addresses()).unwrap();
+    let client = cluster.client();
     client.declare_queue(QUEUE, QueueSettings::default()).await.unwrap();
     let recorder = Recorder::default();
     let mut consumers = Vec::new();
@@ -82,7 +82,7 @@ async fn a_rolling_restart_under_load_loses_nothing_and_hands_the_leadership_ove
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_is_told_to_stop_is_not_ready_and_ends_when_the_calls_under_way_have() {
     let cluster = TestCluster::start(&[STOP_TIMEOUT]).await.unwrap();
-    let client = Client::connect(cluster.client_addresses()).unwrap();
+    let client = cluster.client();
     client.declare_queue(QUEUE, QueueSettings::default()).await.unwrap();
     let leader = cluster.leader(READY_TIMEOUT).await.unwrap();
     let follower = cluster.node(leader % 3 + 1).unwrap();
@@ -114,7 +114,7 @@ async fn a_node_that_is_told_to_stop_is_not_ready_and_ends_when_the_calls_under_
 async fn a_node_alone_and_all_nodes_at_once_stop_without_waiting_for_a_successor() {
     for nodes in [1, 3] {
         let cluster = TestCluster::start_nodes(nodes, &[STOP_TIMEOUT]).await.unwrap();
-        let client = Client::connect(cluster.client_addresses()).unwrap();
+        let client = cluster.client();
         client.declare_queue(QUEUE, QueueSettings::default()).await.unwrap();
         // A stream that would last for ever.
         let recorder = Recorder::default();

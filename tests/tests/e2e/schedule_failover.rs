@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use dwell_client::{Client, ConsumeOptions, PublishMessage, QueueSettings, ScheduleDefinition};
+use dwell_client::{ConsumeOptions, PublishMessage, QueueSettings, ScheduleDefinition};
 use dwell_tests::environment::{READY_TIMEOUT, TestCluster, now_ms};
 
 const QUEUE: &str = "ticks";
@@ -14,7 +14,7 @@ const DUE_TIMES: u64 = 100;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_due_time_fires_once_while_leaders_are_killed_and_all_nodes_restart() {
     let cluster = TestCluster::start(&[]).await.unwrap();
-    let client = Client::connect(cluster.client_addresses()).unwrap();
+    let client = cluster.client();
     client.declare_queue(QUEUE, QueueSettings::default()).await.unwrap();
     let start_ms = (now_ms() / EVERY_MS + 10) * EVERY_MS;
     let end_ms = start_ms + EVERY_MS * DUE_TIMES;
@@ -39,7 +39,7 @@ async fn each_due_time_fires_once_while_leaders_are_killed_and_all_nodes_restart
     cluster.wait_ready(READY_TIMEOUT).await.unwrap();
 
     let mut fired: BTreeMap<u64, u32> = BTreeMap::new();
-    let client = Client::connect(cluster.client_addresses()).unwrap();
+    let client = cluster.client();
     let mut consumer = client.consume(QUEUE, ConsumeOptions::default()).await.unwrap();
     while (fired.len() as u64) < DUE_TIMES {
         let next = tokio::time::timeout(Duration::from_secs(30), consumer.next()).await;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dwell_client::{Client, QueueSettings};
 use dwell_local_cluster::LocalCluster;
-use dwell_tests::environment::{READY_TIMEOUT, TestCluster};
+use dwell_tests::environment::{READY_TIMEOUT, STEADY, TestCluster};
 use dwell_tests::raw::{RawClient, message};
 use tokio::time::Instant;
 
@@ -63,8 +63,8 @@ async fn make_leader(cluster: &LocalCluster, heir: u64, number: u64) -> u64 {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_missed_the_purged_log_catches_up_by_snapshot_and_can_lead_afterwards() {
     let environment = [("DWELL_SNAPSHOT_LOG_ENTRIES", "500"), ("DWELL_SNAPSHOT_LOG_ENTRIES_KEPT", "50")];
-    let cluster = TestCluster::start(&environment).await.unwrap();
-    let client = Client::connect(cluster.client_addresses()).unwrap();
+    let cluster = TestCluster::start(&[environment, STEADY].concat()).await.unwrap();
+    let client = cluster.client();
     client.declare_queue(QUEUE, QueueSettings::default()).await.unwrap();
     let leader = cluster.leader(READY_TIMEOUT).await.unwrap();
     let absent = (1..=3).find(|node| *node != leader).unwrap();

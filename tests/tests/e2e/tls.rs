@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use dwell_client::{Client, ClientOptions, ConsumeOptions, PublishMessage, QueueSettings, TlsFiles};
 use dwell_tests::certificates::{Authority, environment};
-use dwell_tests::environment::TestCluster;
+use dwell_tests::environment::{TestCluster, until};
 use dwell_transport::{Tls, Transport};
 use tokio::io::AsyncReadExt as _;
 
@@ -40,11 +40,18 @@ async fn certificates_are_exchanged_under_load_and_nothing_is_lost() {
 
     let (stop, mut stopped) = tokio::sync::watch::channel(false);
     let publisher = working.publisher(Default::default());
+    let (count, mut counted) = tokio::sync::watch::channel(0);
+    // After each step, the publisher is seen to go on.
+    let mut goes_on = async || {
+        let enough = *counted.borrow() + 30;
+        tokio::time::timeout(DEADLINE, counted.wait_for(|confirmed| *confirmed >= enough)).await.unwrap().unwrap();
+    };
     let publishing = tokio::spawn(async move {
         let (mut confirmed, mut gap, mut last) = (0_u64, Duration::ZERO, Instant::now());
         while !*stopped.borrow_and_update() {
             publisher.publish_one(PublishMessage::new("q", confirmed.to_string())).await.unwrap();
             confirmed += 1;
+            count.send_replace(confirmed);
             gap = gap.max(last.elapsed());
             last = Instant::now();
         }
@@ -55,8 +62,10 @@ async fn certificates_are_exchanged_under_load_and_nothing_is_lost() {
     // First everybody trusts the new authority, then its certificates are taken.
     old.sign(&[&old, &new], 2091, directory.path()).unwrap();
     taken(&cluster, 2091).await;
+    goes_on().await;
     new.sign(&[&old, &new], 2092, directory.path()).unwrap();
     taken(&cluster, 2092).await;
+    goes_on().await;
     let only_new = new.sign(&[&new], 2092, &directory.path().join("later")).unwrap();
     assert_eq!(client(&cluster, &only_new).list_queues("").await.unwrap().len(), 1, "it trusts the new authority only");
 
@@ -64,6 +73,7 @@ async fn certificates_are_exchanged_under_load_and_nothing_is_lost() {
     cluster.node(2).unwrap().kill().await.unwrap();
     cluster.node(2).unwrap().start().unwrap();
     cluster.wait_ready(DEADLINE).await.unwrap();
+    goes_on().await;
     stop.send(true).unwrap();
     let (confirmed, gap) = publishing.await.unwrap();
     let mut received = std::collections::BTreeSet::new();
@@ -74,7 +84,6 @@ async fn certificates_are_exchanged_under_load_and_nothing_is_lost() {
         delivery.ack().await.unwrap();
     }
     println!("{confirmed} confirmed and received, longest confirm gap {gap:?}");
-    assert!(confirmed > 100);
 }
 
 /// Waits until every node shows a certificate for both ports that ends with this year.
@@ -102,9 +111,8 @@ async fn who_has_no_certificate_of_the_authority_is_refused_and_told_why() {
 
     let options = || ClientOptions::default().retry_deadline(Duration::from_secs(2));
     let plain = Client::connect_with(cluster.client_addresses(), options()).unwrap();
-    let error = plain.list_queues("").await.unwrap_err().to_string();
-    println!("without TLS: {error}");
-    assert!(error.contains("security"), "{error}");
+    let is_told = async || plain.list_queues("").await.unwrap_err().to_string().contains("security");
+    until("who comes without TLS is told so", is_told).await;
 
     let stranger = others.sign(&[&ours], 2090, &directory.path().join("stranger")).unwrap();
     let client = Client::connect_with(cluster.client_addresses(), options().tls(stranger.clone()).unwrap()).unwrap();
@@ -124,6 +132,6 @@ async fn who_has_no_certificate_of_the_authority_is_refused_and_told_why() {
     };
     let refused: std::io::Result<()> = refused.await;
     println!("as a peer: {}", refused.unwrap_err());
-    let failures = metric(&cluster, 1, "dwell_tls_handshake_failures_total{port=\"peers\"}").await.unwrap();
-    assert!(failures >= 1.0);
+    let failures = async || metric(&cluster, 1, "dwell_tls_handshake_failures_total{port=\"peers\"}").await.unwrap();
+    until("it is counted", async || failures().await >= 1.0).await;
 }

@@ -7,8 +7,7 @@ use dwell_client::opentelemetry::trace::{
     FutureExt, SpanContext, SpanId, TraceContextExt, TraceFlags, TraceId, TraceState,
 };
 use dwell_client::{
-    Binding, Client, ConsumeOptions, Delivery as Delivered, ExchangeSettings, NewTime, PublishMessage, Target,
-    Transaction,
+    Binding, ConsumeOptions, Delivery as Delivered, ExchangeSettings, NewTime, PublishMessage, Target, Transaction,
 };
 use dwell_proto::v1::{
     AckRequest, Delivery, NackRequest, PublishMessage as RawMessage, PublishRequest, QueueSettings, ReceiveRequest,
@@ -86,7 +85,7 @@ async fn a_trace_goes_on_after_the_delay_although_the_leader_was_killed_in_betwe
     let leader = cluster.leader(READY_TIMEOUT).await.unwrap();
 
     // The hour is over sooner than that.
-    let planner = Client::connect(cluster.client_addresses()).unwrap();
+    let planner = cluster.client();
     planner.reschedule(Target::sequences(QUEUE, [handle.sequence]), NewTime::after(Duration::ZERO)).await.unwrap();
     let delivery = receive(&mut client).await;
     let headers = &delivery.message.as_ref().unwrap().headers;
@@ -181,7 +180,7 @@ fn assert_from_publisher(delivery: &Delivered) {
 async fn the_rust_client_carries_a_trace_through_exchanges_and_dead_letters() {
     let collector = Collector::start().await.unwrap();
     let cluster = TestCluster::start_nodes(1, &[("DWELL_OTLP_ENDPOINT", &collector.endpoint())]).await.unwrap();
-    let client = Client::connect(cluster.client_addresses()).unwrap();
+    let client = cluster.client();
     client.declare_queue("dead", Default::default()).await.unwrap();
     client.declare_queue("copies", Default::default()).await.unwrap();
     let settings = dwell_client::QueueSettings::default().dead_letter_queue("dead");
@@ -247,7 +246,7 @@ async fn spans_by_outcome(cluster: &TestCluster, outcome: &str) -> f64 {
 async fn a_collector_that_is_down_costs_nothing_but_its_spans_and_one_warning() {
     let endpoint = format!("http://127.0.0.1:{}", dwell_local_cluster::free_ports(1).unwrap()[0]);
     let cluster = TestCluster::start_nodes(1, &[("DWELL_OTLP_ENDPOINT", &endpoint)]).await.unwrap();
-    let client = Client::connect(cluster.client_addresses()).unwrap();
+    let client = cluster.client();
     client.declare_queue(QUEUE, Default::default()).await.unwrap();
     let traced = || PublishMessage::new(QUEUE, "body").header("traceparent", traceparent("01"));
     let started = Instant::now();

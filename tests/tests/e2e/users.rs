@@ -5,11 +5,11 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use dwell_client::{
-    Client, ClientOptions, Consistency, Error, ExchangeSettings, Permission, PublishMessage, QueueSettings,
-    ScheduleDefinition,
+    Client, ClientOptions, Consistency, ConsumeOptions, Error, ExchangeSettings, Permission, PublishMessage,
+    QueueSettings, ScheduleDefinition,
 };
 use dwell_tests::certificates::{Authority, environment};
-use dwell_tests::environment::{READY_TIMEOUT, TestCluster, binary, now_ms, until};
+use dwell_tests::environment::{READY_TIMEOUT, TestCluster, binary, leader_status, now_ms, until};
 use dwell_tests::history::Recorder;
 use dwell_tests::workload::{Consumption, Production, wait_until_drained};
 use rcgen::{PublicKeyData as _, SigningKey as _};
@@ -70,7 +70,7 @@ async fn users_work_through_the_death_of_the_leader_and_are_there_after_a_restar
         delay_ms_max: 1_000,
         body_bytes: 64,
     };
-    let leader = admin.leader_status().await.unwrap().node_id;
+    let leader = leader_status(&admin).await.node_id;
     let kill = async {
         tokio::time::sleep(Duration::from_millis(1_000)).await;
         recorder.killed();
@@ -102,7 +102,7 @@ async fn users_work_through_the_death_of_the_leader_and_are_there_after_a_restar
     let old = client(&cluster, "admin", PASSWORD).list_queues("").await.unwrap_err();
     assert!(matches!(old, Error::Unauthenticated(_)), "{old}");
 
-    let leader = again.leader_status().await.unwrap().node_id;
+    let leader = leader_status(&again).await.node_id;
     let log = std::fs::read_to_string(cluster.node(leader).unwrap().log_path()).unwrap();
     assert!(!log.contains(PASSWORD) && !log.contains("second password") && !log.contains("argon2id"));
     let logs: String = cluster.nodes().iter().map(|node| std::fs::read_to_string(node.log_path()).unwrap()).collect();
@@ -117,7 +117,7 @@ async fn users_work_through_the_death_of_the_leader_and_are_there_after_a_restar
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_that_has_messages_gets_tls_and_users_by_a_restart_of_all_and_keeps_them() {
     let mut cluster = TestCluster::start(&[]).await.unwrap();
-    let open = Client::connect(cluster.client_addresses()).unwrap();
+    let open = cluster.client();
     open.declare_queue("jobs", QueueSettings::default()).await.unwrap();
     open.publish_one(PublishMessage::new("jobs", "kept")).await.unwrap();
     open.publish_one(PublishMessage::new("jobs", "later").delay(Duration::from_secs(3600))).await.unwrap();
@@ -134,8 +134,9 @@ async fn a_cluster_that_has_messages_gets_tls_and_users_by_a_restart_of_all_and_
     cluster.restart(&variables).await.unwrap();
 
     let hasty = ClientOptions::default().retry_deadline(Duration::from_secs(2));
-    let plain = Client::connect_with(cluster.client_addresses(), hasty).unwrap().list_queues("").await;
-    assert!(plain.unwrap_err().to_string().contains("security"), "what is plain is not let in any more");
+    let plain = Client::connect_with(cluster.client_addresses(), hasty).unwrap();
+    let is_told = async || plain.list_queues("").await.unwrap_err().to_string().contains("security");
+    until("who comes without TLS is told so", is_told).await;
     let options = ClientOptions::default().retry_deadline(DEADLINE).tls(files).unwrap();
     let nobody = Client::connect_with(cluster.client_addresses(), options.clone()).unwrap().list_queues("").await;
     assert!(matches!(nobody, Err(Error::Unauthenticated(_))), "{nobody:?}");
@@ -209,7 +210,7 @@ async fn a_node_that_hears_no_leader_lets_only_administrators_read() {
     let (cluster, _secret) = start().await;
     admin_and_shop(&cluster).await;
     let read = async |user| {
-        let options = ClientOptions::default().login(user, PASSWORD).retry_deadline(Duration::from_secs(1));
+        let options = ClientOptions::default().login(user, PASSWORD).retry_deadline(Duration::from_secs(3));
         let client = Client::connect_with([cluster.nodes()[0].client_address()], options).unwrap();
         client.with_consistency(Consistency::Stale).list_queues("").await.map_err(|error| error.to_string())
     };
@@ -305,8 +306,13 @@ async fn certificates_and_tokens_name_users_and_the_keys_of_tokens_are_exchanged
     let renewed = with_token(&new, "worker");
     let refused = renewed.list_queues("").await.unwrap_err();
     assert!(matches!(refused, Error::Unauthenticated(_)), "{refused}");
+    write("kept", &old.token("worker", 600));
+    let mut consumer =
+        connect(of("nobody").token_file(place("kept"))).consume("jobs", ConsumeOptions::default()).await.unwrap();
     write("jwks.json", &new.jwks());
     known(&renewed).await;
+    let ended = tokio::time::timeout(DEADLINE, consumer.next()).await.expect("a stream ends with the key of its token");
+    assert!(matches!(ended, Some(Err(Error::Unauthenticated(_)))), "{ended:?}");
     // Each node takes the new keys when it looks at the file.
     let old_token = with_token(&old, "worker");
     let gone = async {

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use dwell_client::Client;
 use dwell_proto::v1::QueueSettings;
-use dwell_tests::environment::{READY_TIMEOUT, TestCluster};
+use dwell_tests::environment::{READY_TIMEOUT, STEADY, TestCluster, patient};
 use dwell_tests::history::Recorder;
 use dwell_tests::raw::{RawClient, message};
 use dwell_tests::workload::{Consumption, Production, wait_until_drained};
@@ -26,7 +26,7 @@ const UNKNOWN: &str = "unknown";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn wrong_input_gets_the_documented_status_and_disturbs_nothing() {
-    let cluster = TestCluster::start(&[]).await.unwrap();
+    let cluster = TestCluster::start(&STEADY).await.unwrap();
     let leader = cluster.leader(READY_TIMEOUT).await.unwrap();
     let follower = leader % 3 + 1;
     let address = |node| cluster.node(node).unwrap().client_address();
@@ -64,7 +64,7 @@ async fn wrong_input_gets_the_documented_status_and_disturbs_nothing() {
 
 /// Correct clients that work while the wrong ones do not.
 async fn bystander_load(addresses: Vec<String>) -> dwell_tests::history::Verdict {
-    let client = Client::connect(addresses).unwrap();
+    let client = Client::connect_with(addresses, patient()).unwrap();
     client.declare_queue(BYSTANDER, dwell_client::QueueSettings::default()).await.unwrap();
     let recorder = Recorder::default();
     let consumption = Consumption { queue: BYSTANDER.to_owned(), number: 0, credit: 100 };

@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::Router;
 use axum::http::StatusCode;
@@ -14,6 +15,8 @@ use tokio::task::JoinHandle;
 
 use super::decision::Answer;
 
+/// A pod that takes longer is asked again in the next round.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 const EMPTY: &str = "empty\n";
 const FOUNDING: &str = "founding\n";
 
@@ -84,7 +87,7 @@ fn spell(phase: Option<Phase>) -> &'static str {
 
 /// Asks another pod. None if it does not answer, or not in these words.
 pub async fn ask(http_address: &str) -> Option<Answer> {
-    match dwell_local_cluster::http_get(http_address, ENROLMENT_PATH).await {
+    match dwell_local_cluster::http_get(http_address, ENROLMENT_PATH, ANSWER_TIMEOUT).await {
         Ok((200, body)) if body == EMPTY => Some(Answer::Empty),
         Ok((200, body)) if body == FOUNDING => Some(Answer::Founding),
         Ok((200, body)) if body == ENROLMENT_STARTED => Some(Answer::Started),
@@ -103,6 +106,8 @@ pub async fn ask(http_address: &str) -> Option<Answer> {
 mod tests {
     use super::*;
 
+    const PATIENCE: Duration = Duration::from_secs(30);
+
     #[tokio::test]
     async fn a_waiting_pod_is_alive_and_not_ready_and_says_how_far_it_is() {
         let free = (std::net::Ipv4Addr::LOCALHOST, dwell_local_cluster::free_ports(1).unwrap()[0]).into();
@@ -114,8 +119,8 @@ mod tests {
             waiting.say(phase, "waiting for the pods [1]");
             assert_eq!(ask(&address).await, Some(answer));
         }
-        assert_eq!(dwell_local_cluster::http_get(&address, "/healthz").await.unwrap().0, 200);
-        let not_ready = dwell_local_cluster::http_get(&address, "/readyz").await.unwrap();
+        assert_eq!(dwell_local_cluster::http_get(&address, "/healthz", PATIENCE).await.unwrap().0, 200);
+        let not_ready = dwell_local_cluster::http_get(&address, "/readyz", PATIENCE).await.unwrap();
         assert_eq!(not_ready, (503, "waiting for the pods [1]\n".to_owned()));
         waiting.end().await;
         assert_eq!(ask(&address).await, None);

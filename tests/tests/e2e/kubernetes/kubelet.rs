@@ -161,11 +161,9 @@ impl Kubelet {
         let address = format!("{}:{port}", self.chart.host(self.ordinal));
         let path = probe["httpGet"]["path"].as_str().unwrap();
         let within = Duration::from_secs(probe["timeoutSeconds"].as_u64().unwrap_or(1));
-        match timeout(within, http_get(&address, path)).await {
-            Ok(Ok((200..=399, _))) => Ok(()),
-            Ok(Ok((code, body))) => Err(format!("{path}: {code} {body}")),
-            Ok(Err(error)) => Err(error),
-            Err(_) => Err(format!("{path}: no answer within {within:?}")),
+        match http_get(&address, path, within).await? {
+            (200..=399, _) => Ok(()),
+            (code, body) => Err(format!("{path}: {code} {body}")),
         }
     }
 
@@ -204,13 +202,14 @@ fn failures_max(probe: &Value) -> u64 {
     probe["failureThreshold"].as_u64().unwrap()
 }
 
-/// A container has the variables that it is given, and no others.
+/// A container has the variables that it is given, and no others but those that every server of a test has.
 fn spawn(chart: &Chart, ordinal: u32, program: &Program) -> Child {
     std::fs::create_dir_all(chart.volume(ordinal)).unwrap();
     let log = std::fs::OpenOptions::new().create(true).append(true).open(chart.log(ordinal)).unwrap();
     Command::new(&program.path)
         .args(&program.arguments)
         .env_clear()
+        .envs(dwell_tests::environment::PATIENCE)
         .envs(&program.environment)
         .current_dir("/")
         .stdin(Stdio::null())
