@@ -4,9 +4,11 @@
 CARGO ?= cargo
 # Always for the whole workspace, whatever is made of it: so all packages decide together which features their dependencies
 # have, and each of those is compiled once.
-BUILD = $(CARGO) build --release --workspace
-TEST = RUSTC_WRAPPER="$(CURDIR)/tools/rustc-for-tests" $(CARGO) test --release --workspace
-E2E = $(TEST) --features dwell-tests/servers --test e2e --
+# Without MAKEFLAGS, by which cargo would take no more processors than make has jobs.
+BUILD = MAKEFLAGS= $(CARGO) build --release --workspace
+TEST = MAKEFLAGS= RUSTC_WRAPPER="$(CURDIR)/tools/rustc-for-tests" $(CARGO) test --release --workspace
+E2E_PROGRAM = $(TEST) --features dwell-tests/servers --test e2e
+E2E = $(E2E_PROGRAM) --
 # Where cargo puts programs.
 BUILT = $${CARGO_TARGET_DIR:-target}/release
 # Tools from Python packages are kept with what is built: what is there is not asked for again. Each has its version in its
@@ -34,7 +36,12 @@ run: setup ## the main job: three servers, delayed messages, the leader killed i
 	$(BUILD) --bin dwell --bin failover-demo
 	$(BUILT)/failover-demo
 
-test: setup check unit e2e sdks ## check, all unit tests, the end-to-end tests with real server processes, and the clients of sdks/
+# All is compiled before any test runs. Unit tests and those of clients wait half of their time, so they run side by side.
+test: setup jepsen-setup check build ## check, all unit tests, the clients of sdks/, and the end-to-end tests with real server processes
+	$(TEST) --no-run
+	$(E2E_PROGRAM) --no-run
+	$(MAKE) --jobs=2 unit sdks
+	$(MAKE) e2e
 
 test-deep: setup faults fuzz instructions deploy-check amqp-suites-short ## what takes longer: simulated and real clusters with faults, fuzzing, counted instructions, what is in deploy/, RabbitMQ's clients
 
