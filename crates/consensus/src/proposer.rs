@@ -153,6 +153,8 @@ struct Worker {
 struct Waiting {
     callers: Vec<Caller>,
     introduces: Option<LeaderId>,
+    /// The format that it adopts.
+    adopts: Option<u32>,
 }
 
 impl Worker {
@@ -168,6 +170,10 @@ impl Worker {
                         if entry.introduces.is_some() {
                             self.introducing = false;
                             self.introduced = entry.introduces.filter(|_| matches!(outcome, Ok(Ok(_))));
+                        }
+                        // Before anybody is answered: whoever calls next is to be served by that format.
+                        if let (Some(format), Ok(Ok(_))) = (entry.adopts, &outcome) {
+                            self.announcements.record_applied(format);
                         }
                         let replies = replies_of(outcome, entry.callers.len());
                         self.answer(entry.callers, replies);
@@ -218,7 +224,8 @@ impl Worker {
         let introduces = (self.introduced != Some(leader_id)).then_some(leader_id);
         self.introducing = introduces.is_some();
         let stamp = self.clock.stamp().await;
-        let introduction = if self.introducing { self.introduction() } else { Vec::new() };
+        let adopts = introduces.and_then(|_| self.announcements.format_to_adopt(&self.raft));
+        let introduction = if self.introducing { Worker::introduction(adopts) } else { Vec::new() };
         let skipped = introduction.len();
 
         self.metrics.commands.observe(commands.len() as f64);
@@ -241,16 +248,15 @@ impl Worker {
             }
             Ok(result)
         };
-        Some((outcome, Waiting { callers, introduces }))
+        Some((outcome, Waiting { callers, introduces, adopts }))
     }
 
     /// What a leader's first entry begins with.
-    fn introduction(&self) -> Vec<Command> {
+    fn introduction(format: Option<u32>) -> Vec<Command> {
         // It has no streams: whoever was attached to the one before is not any more, and whoever attaches from now on comes
         // later in the log.
         let mut commands = vec![Command::DetachAll(DetachAll {})];
         // Or the first commands of a new cluster would be applied by the rules of the oldest version.
-        let format = self.announcements.format_to_adopt(&self.raft);
         commands.extend(format.map(|format| Command::Identify(Identify { format, ..Identify::default() })));
         commands
     }
