@@ -83,6 +83,19 @@ async fn a_script_learns_that_what_it_has_read_may_come_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_message_that_cannot_be_printed_is_not_tried() {
+    let (_cluster, client, shell) = cluster().await;
+    client.declare_queue("once", QueueSettings::default().attempts_max(1)).await.unwrap();
+    let mut consuming = shell.start("consume once");
+    drop(consuming.stdout.take());
+    client.publish_one(PublishMessage::new("once", "unseen")).await.unwrap();
+    let (code, _, error) =
+        said(tokio::task::spawn_blocking(move || consuming.wait_with_output().unwrap()).await.unwrap());
+    assert_eq!(code, Some(0), "{error}");
+    assert_eq!(client.queue_counts("once").await.unwrap().ready, 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_would_be_lost_is_told_when_it_is_declared_and_listed() {
     let (_cluster, _, shell) = cluster().await;
     let (code, told, _) = shell.run("queue declare letters --dead-letter-key ordres").await;

@@ -53,7 +53,9 @@ pub async fn run(global: &GlobalArguments, arguments: ConsumeArguments) -> anyho
     let result = print_all(global, &arguments, &mut consumer, &mut unsettled).await;
     let closed = consumer.close().await;
     // A displaced or deleted consumer need not be closed; its error is the first one.
-    result?;
+    if !result.as_ref().is_err_and(output::is_closed) {
+        result?;
+    }
     closed?;
     unsettled.into_result()
 }
@@ -95,6 +97,7 @@ async fn print_all(
     let mut acknowledging: JoinSet<Result<(), Error>> = JoinSet::new();
     let mut left = arguments.count.unwrap_or(u64::MAX);
     let mut told_to_end = pin!(told_to_end());
+    let mut printed = Ok(());
     while left > 0 {
         let delivery = tokio::select! {
             delivery = consumer.next() => delivery,
@@ -109,7 +112,12 @@ async fn print_all(
         };
         let Some(delivery) = delivery else { break };
         let delivery = delivery?;
-        print(global.output, &delivery)?;
+        printed = print(global.output, &delivery);
+        if printed.is_err() {
+            // Nobody has seen it: it goes back untried, and those that were printed are still settled.
+            unsettled.kept.push(delivery);
+            break;
+        }
         left -= 1;
         if arguments.settle.no_ack {
             unsettled.kept.push(delivery);
@@ -126,7 +134,7 @@ async fn print_all(
     while let Some(acknowledged) = acknowledging.join_next().await {
         unsettled.note(acknowledged?);
     }
-    Ok(())
+    printed
 }
 
 /// Prints a delivery.
