@@ -29,9 +29,9 @@ impl Producers {
             Some((producer, since)) if now.duration_since(since) < PRODUCER_IDLE_MAX => producer,
             Some(_) => {
                 idle.clear();
-                v1::ProducerSequence { producer_id: random_id(), sequence: 0 }
+                v1::ProducerSequence { producer_id: random_id(), ..Default::default() }
             }
-            None => v1::ProducerSequence { producer_id: random_id(), sequence: 0 },
+            None => v1::ProducerSequence { producer_id: random_id(), ..Default::default() },
         }
     }
 

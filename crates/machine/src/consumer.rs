@@ -31,6 +31,10 @@ impl<S: Store> Step<'_, S> {
         if let Err(refusal) = self.check_attach(&command, &holder, queue_id, existing) {
             return Ok(Reply::Refused(refusal));
         }
+        let has_died = existing.filter(|consumer_key| command.is_new_client && self.has_died_trying(*consumer_key));
+        if let Some(consumer_key) = has_died {
+            self.return_leases(consumer_key, usize::MAX, Return::FromTheDead)?;
+        }
         let consumer_key = match existing {
             Some(consumer_key) => self.resume_consumer(consumer_key, &command),
             None => self.open_consumer(queue_id, holder, &command),
@@ -41,7 +45,20 @@ impl<S: Store> Step<'_, S> {
         self.renew_deadlines(queue_id, consumer_key);
         let lost = self.redeliver(queue_id, consumer_key, &command);
         self.dispatch(queue_id)?;
+        if has_died.is_some() {
+            self.wake(queue_id);
+        }
         Ok(Reply::Attached { consumer: consumer_key, resumed: existing.is_some(), lost })
+    }
+
+    /// True if its stream broke, and its queue counts tries. Were it only sent again what it held, a message that kills a consumer which
+    /// is restarted within its session timeout would do so for ever.
+    fn has_died_trying(&self, consumer_key: u64) -> bool {
+        let Some(consumer) = self.machine.consumers.get(&consumer_key) else { return false };
+        let has_broken = consumer.keeps_leases() && !consumer.is_attached() && !consumer.left_in_order;
+        let has_limit =
+            self.machine.queues.get(&consumer.queue).is_some_and(|queue| queue.settings.returns_max().is_some());
+        self.machine.has_retry_rules() && has_broken && has_limit
     }
 
     fn check_attach(
@@ -273,39 +290,45 @@ impl<S: Store> Step<'_, S> {
         Ok(Reply::Done)
     }
 
-    /// Returns up to `leases_max` leases of a consumer, and removes it when none is left. Says how many. Those that it has
-    /// not tried return in order, whatever the way of the others.
+    /// Returns up to `leases_max` leases of a consumer, and removes it when none is left. Says how many.
     pub fn end_session(&mut self, consumer_key: u64, leases_max: usize, way: Return) -> Result<usize, StoreError> {
         let Some(consumer) = self.machine.consumers.get_mut(&consumer_key) else { return Ok(0) };
-        let queue_id = consumer.queue;
+        let (queue_id, held) = (consumer.queue, consumer.held.len());
         // From here on it takes nothing, whatever it has credit for.
         if consumer.is_attached() {
             self.start_session_timeout(consumer_key);
         }
-        let Some(consumer) = self.machine.consumers.get(&consumer_key) else { return Ok(0) };
-        let returned: Vec<u64> = consumer.held.keys().copied().take(leases_max).collect();
-        let is_last = returned.len() == consumer.held.len();
-        for sequence in &returned {
-            if let Some(lease) = self.end_lease(queue_id, *sequence) {
-                let has_tried = self.machine.consumers.get(&consumer_key).is_none_or(|by| by.has_tried(&lease));
-                self.bring_back(queue_id, *sequence, lease, if has_tried { way } else { Return::InOrder })?;
-            }
-        }
-        if is_last {
+        let returned = self.return_leases(consumer_key, leases_max, way)?;
+        if returned == held {
             // Not in the turns any more, since it is not attached.
             self.forget_consumer(consumer_key);
             let queue = self.queue(queue_id);
             queue.consumers.remove(&consumer_key);
             if queue.settings.auto_delete && queue.consumers.is_empty() {
                 self.remove_queue(queue_id);
-                return Ok(returned.len());
+                return Ok(returned);
             }
             self.choose_active(queue_id);
             self.touch(queue_id);
         }
         self.dispatch(queue_id)?;
-        if !returned.is_empty() {
+        if returned > 0 {
             self.wake(queue_id);
+        }
+        Ok(returned)
+    }
+
+    /// Up to `leases_max` of a consumer that is not attached. Says how many. Those that it has not tried return in order, whatever the
+    /// way of the others.
+    fn return_leases(&mut self, consumer_key: u64, leases_max: usize, way: Return) -> Result<usize, StoreError> {
+        let Some(consumer) = self.machine.consumers.get(&consumer_key) else { return Ok(0) };
+        let queue_id = consumer.queue;
+        let returned: Vec<u64> = consumer.held.keys().copied().take(leases_max).collect();
+        for sequence in &returned {
+            if let Some(lease) = self.end_lease(queue_id, *sequence) {
+                let has_tried = self.machine.consumers.get(&consumer_key).is_none_or(|by| by.has_tried(&lease));
+                self.bring_back(queue_id, *sequence, lease, if has_tried { way } else { Return::InOrder })?;
+            }
         }
         Ok(returned.len())
     }

@@ -60,6 +60,11 @@ pub const TARGETS_MAX: usize = 1000;
 /// Most copies that the messages of one publish command may be stored as: storing them takes some 2 us each, for which
 /// the commands of others wait.
 pub const COPIES_MAX: usize = 10_000;
+/// The same for a command that reaches more than [`NARROW_QUEUES_MAX`] queues: these are not in the processor's cache, and a copy
+/// takes up to twice as long.
+pub const WIDE_COPIES_MAX: usize = 5000;
+/// See [`WIDE_COPIES_MAX`].
+pub const NARROW_QUEUES_MAX: usize = 100;
 /// Most bytes beside their bodies, headers above all, that the further copies of one publish command's messages may have together: each
 /// copy has its own.
 pub const COPIED_BYTES_MAX: usize = 16 * 1024 * 1024;

@@ -8,7 +8,7 @@ use rustc_hash::FxHashMap;
 
 use crate::command::{
     Binding, COMMAND_FORMAT, Command, FORMAT_OF_BUDGETS, FORMAT_OF_IMPORTS, FORMAT_OF_LETTERS, FORMAT_OF_OUTCOMES,
-    FORMAT_OF_PARTS, FORMAT_OF_TURNS, Stamp,
+    FORMAT_OF_PARTS, FORMAT_OF_RETRIES, FORMAT_OF_TURNS, Stamp,
 };
 use crate::death::PendingDeath;
 use crate::key::{self, Timer};
@@ -370,6 +370,11 @@ impl Machine {
     /// True once all members are known to store a dead letter in parts, as since [`FORMAT_OF_PARTS`].
     pub(crate) fn stores_letters_in_parts(&self) -> bool {
         self.meta.command_format >= FORMAT_OF_PARTS
+    }
+
+    /// True once all members are known to treat what is tried again, and wide requests, as since [`FORMAT_OF_RETRIES`].
+    pub(crate) fn has_retry_rules(&self) -> bool {
+        self.meta.command_format >= FORMAT_OF_RETRIES
     }
 
     /// Notes that all members understand a format.

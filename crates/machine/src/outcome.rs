@@ -1,6 +1,6 @@
 //! Replies as the rows that remember them for a producer, and back.
 
-use crate::limits::{COPIED_BYTES_MAX, COPIES_MAX, LOOKS_MAX, TARGETS_MAX};
+use crate::limits::{COPIED_BYTES_MAX, COPIES_MAX, LOOKS_MAX, TARGETS_MAX, WIDE_COPIES_MAX};
 use crate::record::{
     CopyRecord, OutcomeRecord, RefusalKind, RefusalRecord, ResultRecord, RevisedMessageRecord, RevisedRecord,
 };
@@ -119,7 +119,7 @@ fn refusal_of(row: RefusalRecord) -> Refusal {
         RefusalKind::TooManyTargets => Refusal::TooManyTargets { limit: TARGETS_MAX },
         RefusalKind::TooManyCopies => {
             let copies = usize::try_from(row.number).unwrap_or(usize::MAX);
-            Refusal::TooManyCopies { copies, limit: COPIES_MAX }
+            Refusal::TooManyCopies { copies, limit: if copies > COPIES_MAX { COPIES_MAX } else { WIDE_COPIES_MAX } }
         }
         RefusalKind::TooMuchCopying => {
             let bytes = usize::try_from(row.number).unwrap_or(usize::MAX);

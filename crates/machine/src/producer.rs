@@ -21,6 +21,8 @@ pub struct ProducerView {
     pub oldest_sequence: u64,
     /// Machine time of its last command.
     pub last_seen_ms: u64,
+    /// It takes no next number: see [`ProducerSequence::ends_if_refused`].
+    pub has_ended: bool,
 }
 
 /// Stands between the user's name and the producer's own id; neither has one.
@@ -47,6 +49,7 @@ impl Machine {
             last_sequence: row.last_sequence,
             oldest_sequence: oldest_remembered(row.last_sequence),
             last_seen_ms: self.to_wall(row.last_seen_ms),
+            has_ended: row.has_ended,
         }))
     }
 }
@@ -88,6 +91,10 @@ impl<S: Store> Step<'_, S> {
         let last_sequence = last.map_or(0, |row| row.last_sequence);
         if producer.sequence <= last_sequence {
             return self.repeat_outcome(&producer, kind, last_sequence);
+        }
+        if row.is_some_and(|row| row.has_ended) {
+            let producer_id = own_id(&producer.producer_id).to_owned();
+            return Ok(Reply::Refused(Refusal::ProducerEnded { producer_id, last: last_sequence }));
         }
         if producer.sequence != last_sequence + 1 {
             return Ok(Reply::Refused(Refusal::SequenceGap {
@@ -171,7 +178,10 @@ impl<S: Store> Step<'_, S> {
         if let Some(forgotten) = producer.sequence.checked_sub(PRODUCER_WINDOW).filter(|sequence| *sequence > 0) {
             self.store.delete(Table::Outcomes, &key::outcome(&producer.producer_id, forgotten));
         }
-        let row = ProducerRecord { last_sequence: producer.sequence, last_seen_ms: self.elapsed_ms(), number };
+        let has_ended =
+            producer.ends_if_refused && matches!(reply, Reply::Refused(_)) && self.machine.has_retry_rules();
+        let row =
+            ProducerRecord { last_sequence: producer.sequence, last_seen_ms: self.elapsed_ms(), number, has_ended };
         self.machine.changed_producers.insert(producer.producer_id, row);
     }
 

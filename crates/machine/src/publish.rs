@@ -8,7 +8,7 @@ use bytes::Bytes;
 use crate::command::{Content, Publish, PublishMessage};
 use crate::ending::Ending;
 use crate::key;
-use crate::limits::{BYTES_PER_LOOK, COPIED_BYTES_MAX, COPIES_MAX, TARGETS_MAX};
+use crate::limits::{BYTES_PER_LOOK, COPIED_BYTES_MAX, COPIES_MAX, NARROW_QUEUES_MAX, TARGETS_MAX, WIDE_COPIES_MAX};
 use crate::machine::Step;
 use crate::producer::Numbered;
 use crate::record::{self, BYTES_BESIDE_MIN, Death, DeathReason, DedupeKind, MessageRecord, Ticket};
@@ -51,6 +51,12 @@ impl Route {
         };
         named.into_iter().chain(found.into_iter().flatten().copied())
     }
+}
+
+/// True if they lead to more than [`NARROW_QUEUES_MAX`] queues together.
+fn are_wide(routes: &[Route]) -> bool {
+    let mut reached = BTreeSet::new();
+    routes.iter().flat_map(Route::queues).any(|id| reached.insert(id) && reached.len() > NARROW_QUEUES_MAX)
 }
 
 /// A message on its way into one queue.
@@ -130,6 +136,9 @@ impl<S: Store> Step<'_, S> {
         let copies = routes.iter().map(Route::len).sum();
         if copies > COPIES_MAX {
             return Err(Refusal::TooManyCopies { copies, limit: COPIES_MAX });
+        }
+        if copies > WIDE_COPIES_MAX && self.machine.has_retry_rules() && are_wide(&routes) {
+            return Err(Refusal::TooManyCopies { copies, limit: WIDE_COPIES_MAX });
         }
         let (mut further, mut bytes) = (0, 0);
         for (message, route) in messages.iter().zip(&routes).filter(|(_, route)| route.len() > 1) {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use crate::body::read_row;
+use crate::capacity::Load;
 use crate::command::RedriveMatching;
 use crate::ending::Ending;
 use crate::machine::{Machine, Step};
@@ -72,7 +73,12 @@ impl<S: Store> Step<'_, S> {
             Err(stay) => return Ok(Err(stay)),
         };
         let size = ticket.bytes + self.machine.headers_bytes(&message.content);
-        if !self.find_room(target, size, message.priority)? {
+        // What a full queue would push out is lost, and may be the very messages that are being saved.
+        let has_room = match self.machine.has_retry_rules() {
+            true => self.queue(target).fits(Load { messages: 1, bytes: size }, Load::default()),
+            false => self.find_room(target, size, message.priority)?,
+        };
+        if !has_room {
             return Ok(Err(Stay::QueueFull));
         }
         let mut message = Arc::unwrap_or_clone(message);

@@ -276,7 +276,10 @@ pub enum Refusal {
     Unroutable { exchange: String, routing_key: String },
     #[error("a message would reach more than {limit} queues, the limit")]
     TooManyTargets { limit: usize },
-    #[error("the messages of the request would be stored {copies} times, over the limit of {limit}")]
+    #[error(
+        "the messages of the request would be stored {copies} times, over the limit of {limit} for so many queues: publish fewer at \
+         a time"
+    )]
     TooManyCopies { copies: usize, limit: usize },
     #[error(
         "the headers and properties of the request's messages would take {bytes} bytes of memory in further queues, over the limit of {limit}: \
@@ -286,8 +289,8 @@ pub enum Refusal {
     #[error("the bindings and schedules of the namespace would take more than {limit} bytes in memory, its limit")]
     DefinitionsTooLarge { limit: usize },
     #[error(
-        "finding the queues of the request's messages takes more than {limit} looks at patterns and headers, the limit: publish \
-         fewer at a time, or use exchanges with fewer bindings, or with simpler ones"
+        "finding the queues of the request's messages takes more than {limit} looks at patterns and headers, the limit: \
+         publish fewer at a time, or use exchanges with fewer bindings, or with simpler ones"
     )]
     TooMuchRouting { limit: usize },
     #[error("queue `{queue}` is full")]
@@ -318,6 +321,8 @@ pub enum Refusal {
     ShareUsedUp { user: String, good: &'static str, has: usize, left: usize },
     #[error("producer `{producer_id}` is expected to send sequence {expected}, not {got}")]
     SequenceGap { producer_id: String, expected: u64, got: u64 },
+    #[error("producer `{producer_id}` has ended with sequence {last}, which was refused: go on under another id")]
+    ProducerEnded { producer_id: String, last: u64 },
     #[error("sequence {got} of producer `{producer_id}` is older than the remembered ones, from {oldest}")]
     SequenceTooOld { producer_id: String, oldest: u64, got: u64 },
     #[error(
@@ -358,6 +363,19 @@ pub enum Refusal {
          schedule first"
     )]
     ZoneInUse { schedule: String, time_zone: String },
+}
+
+impl Refusal {
+    /// True if the command was refused for what it would cost, after some of that was spent to find out.
+    pub fn is_of_too_much_work(&self) -> bool {
+        matches!(
+            self,
+            Refusal::TooManyTargets { .. }
+                | Refusal::TooManyCopies { .. }
+                | Refusal::TooMuchCopying { .. }
+                | Refusal::TooMuchRouting { .. }
+        )
+    }
 }
 
 /// What the leader does about an applied entry.

@@ -17,6 +17,8 @@ mod imports;
 mod owned;
 #[path = "formats/parts.rs"]
 mod parts;
+#[path = "formats/retries.rs"]
+mod retries;
 #[path = "formats/runs.rs"]
 mod runs;
 #[path = "formats/turns.rs"]

@@ -141,6 +141,47 @@ fn a_request_whose_queues_take_too_long_to_find_is_refused_and_others_are_not() 
 }
 
 #[test]
+fn a_request_that_reaches_many_queues_may_make_half_as_many_copies() {
+    for (format, is_bounded) in [(FORMAT_OF_RETRIES - 1, false), (FORMAT_OF_RETRIES, true)] {
+        let mut bench = Bench::of_format(format);
+        bench.fanout("narrow", 100);
+        bench.fanout("wide", 125);
+        assert!(matches!(bench.publish(published("narrow", ""), 100), Reply::Published { .. }));
+        assert!(matches!(bench.publish(published("wide", ""), 40), Reply::Published { .. }));
+        let producer = Some(ProducerSequence { producer_id: "p".into(), sequence: 1, ..Default::default() });
+        let publish = Command::Publish(Publish { messages: vec![published("wide", ""); 41], producer });
+        let refused = Reply::Refused(Refusal::TooManyCopies { copies: 5125, limit: 5000 });
+        assert_eq!([bench.run(publish.clone()) == refused, bench.run(publish) == refused], [is_bounded; 2]);
+    }
+}
+
+#[test]
+fn nothing_that_was_sent_behind_a_refused_request_is_stored_if_that_ends_its_producer() {
+    for (format, ends_if_refused, stored) in
+        [(FORMAT_OF_RETRIES, true, 1), (FORMAT_OF_RETRIES, false, 2), (FORMAT_OF_RETRIES - 1, true, 2)]
+    {
+        let mut bench = Bench::of_format(format);
+        bench.fanout("all", 20);
+        let publish = |sequence, messages| {
+            let producer =
+                ProducerSequence { producer_id: "p".into(), sequence, ends_if_refused, ..Default::default() };
+            Command::Publish(Publish { messages: vec![published("all", ""); messages], producer: Some(producer) })
+        };
+        bench.run(publish(1, 1));
+        let refused = bench.run(publish(2, 1000));
+        bench.machine = Machine::open(&bench.store).unwrap();
+        let behind = bench.run(publish(3, 1));
+        assert_eq!(bench.ready("all-0"), stored);
+        let ended = Reply::Refused(Refusal::ProducerEnded { producer_id: "p".into(), last: 2 });
+        let told = bench.machine.producer(&bench.store, "p").unwrap().unwrap().has_ended;
+        assert_eq!([behind == ended, told], [stored == 1; 2]);
+        // Their answers may have been lost.
+        assert!(matches!(bench.run(publish(1, 1)), Reply::Published { duplicate: true, .. }));
+        assert_eq!(bench.run(publish(2, 1000)), refused);
+    }
+}
+
+#[test]
 fn dead_letters_that_go_to_many_queues_are_made_little_by_little_and_none_is_lost() {
     const MESSAGES: u32 = 500;
     let mut bench = Bench::new();

@@ -188,6 +188,7 @@ fn code_of(refusal: &Refusal) -> Code {
         | Refusal::Unroutable { .. }
         | Refusal::LeaseLost { .. }
         | Refusal::SequenceGap { .. }
+        | Refusal::ProducerEnded { .. }
         | Refusal::SequenceTooOld { .. }
         | Refusal::SequenceReused { .. }
         | Refusal::ConsumerOfAnotherQueue { .. }

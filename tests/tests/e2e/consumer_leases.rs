@@ -143,6 +143,31 @@ async fn a_message_that_kills_its_consumers_takes_no_other_with_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_message_that_kills_a_consumer_which_is_restarted_under_its_id_uses_up_its_tries() {
+    let (cluster, client) =
+        cluster_with(QueueSettings::default().attempts_max(2).dead_letter_queue("letters"), 2).await;
+    client.declare_queue("letters", QueueSettings::default()).await.unwrap();
+    let address = cluster.node(cluster.leader(READY_TIMEOUT).await.unwrap()).unwrap().client_address();
+    let (consumer_id, session_timeout_ms) = ("worker-0".to_owned(), 3_600_000);
+    let attach = Attach { queue: QUEUE.into(), consumer_id, credit: 1, session_timeout_ms, ..Default::default() };
+    let restarts = async {
+        loop {
+            let mut raw = RawClient::connect(&address).await.unwrap();
+            let mut consumer = raw.attach(attach.clone()).await.unwrap();
+            if consumer.take(1).await.unwrap()[0].message.as_ref().unwrap().body != b"0"[..] {
+                return;
+            }
+            raw.break_connection().unwrap();
+            // Sooner than the server notices, a restart would only displace the consumer: then it takes one more.
+            client.queue_counts(QUEUE).await.unwrap();
+        }
+    };
+    tokio::time::timeout(READY_TIMEOUT, restarts).await.expect("the first message comes for ever");
+    let letters = client.receive("letters", 10, READY_TIMEOUT).await.unwrap();
+    assert_eq!(letters.iter().map(|letter| &letter.message.body[..]).collect::<Vec<_>>(), [b"0"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_consumers_lose_with_a_leader_is_no_try() {
     const MESSAGES: u64 = 5;
     let (cluster, client) = cluster_with(QueueSettings::default().attempts_max(1), MESSAGES).await;

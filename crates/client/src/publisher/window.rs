@@ -154,7 +154,7 @@ impl Window {
         let publish = v1::PublishRequest {
             namespace: String::new(),
             messages: entry.request.messages.clone(),
-            producer: Some(v1::ProducerSequence { producer_id, sequence: entry.number }),
+            producer: Some(v1::ProducerSequence { producer_id, sequence: entry.number, ends_if_refused: false }),
         };
         v1::PublishStreamRequest { request_id: entry.request_id, publish: Some(publish) }
     }

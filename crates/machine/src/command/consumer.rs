@@ -48,6 +48,10 @@ pub struct Attach {
     /// Nobody else is to consume from the queue.
     #[prost(bool, tag = "10")]
     pub exclusive: bool,
+    /// The client holds nothing and has begun nothing: if the consumer is there, it was another process. Heeded since
+    /// [`super::FORMAT_OF_RETRIES`].
+    #[prost(bool, tag = "11")]
+    pub is_new_client: bool,
 }
 
 impl Attach {

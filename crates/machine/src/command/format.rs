@@ -11,7 +11,7 @@ use super::{
 use crate::machine::Machine;
 
 /// The newest format of commands that this node understands, and announces to the others.
-pub const COMMAND_FORMAT: u32 = 12;
+pub const COMMAND_FORMAT: u32 = 13;
 
 /// Since this format a queue remembers how its messages ended, and messages their `dedupe_id`; digests and numbers of
 /// revisions came with it.
@@ -51,6 +51,11 @@ pub const FORMAT_OF_TURNS: u32 = 11;
 /// Since this format a dead letter with large headers reaches many queues in parts; and a queue that is deleted lets the dead letters
 /// go on that were left to later steps.
 pub const FORMAT_OF_PARTS: u32 = 12;
+
+/// Since this format nothing is overtaken, lost or repeated without end by being tried again: a producer may end with a request that is
+/// refused, a redrive pushes nothing out, and a consumer that restarts has used up a try. And a request that reaches many queues may make
+/// fewer copies.
+pub const FORMAT_OF_RETRIES: u32 = 13;
 
 /// What nodes understand that announce nothing: those from before there were announcements.
 pub const COMMAND_FORMAT_UNANNOUNCED: u32 = 1;
@@ -235,7 +240,8 @@ mod tests {
     #[test]
     fn what_an_older_node_would_overlook_of_a_request_is_not_for_it() {
         let publish = |digest, unique| {
-            let producer = Some(ProducerSequence { producer_id: "p".into(), sequence: 1, digest, digest_rule: 0 });
+            let producer =
+                Some(ProducerSequence { producer_id: "p".into(), sequence: 1, digest, ..Default::default() });
             Publish { messages: vec![PublishMessage { unique, ..PublishMessage::default() }], producer }
         };
         let formats = [(0, false), (7, false), (0, true)].map(|(digest, unique)| {

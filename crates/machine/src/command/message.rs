@@ -160,6 +160,9 @@ pub struct ProducerSequence {
     /// By which rule the digest was made: only those of one rule are compared.
     #[prost(uint32, tag = "4")]
     pub digest_rule: u32,
+    /// If the command is refused, the producer takes no later number. Heeded since [`super::FORMAT_OF_RETRIES`].
+    #[prost(bool, tag = "5")]
+    pub ends_if_refused: bool,
 }
 
 /// Acknowledges leases and publishes messages, all or nothing: if a lease is not held any more, or a message

@@ -52,6 +52,9 @@ pub(crate) struct ProducerRecord {
     /// Names its timer.
     #[prost(uint64, tag = "3")]
     pub number: u64,
+    /// Its last command was refused, and it takes no later one.
+    #[prost(bool, tag = "4")]
+    pub has_ended: bool,
 }
 
 /// A row of [`crate::Table::Outcomes`]: what the producer's command was answered with.

@@ -257,7 +257,7 @@ impl Reference {
         sequence
     }
 
-    fn fits(&self, queue: u64, messages: u64, bytes: u64) -> bool {
+    pub fn fits(&self, queue: u64, messages: u64, bytes: u64) -> bool {
         let settings = &self.queue(queue).settings;
         let counted = if settings.limits_ready { self.counts(queue).ready } else { self.total(queue) };
         let messages = counted + messages;

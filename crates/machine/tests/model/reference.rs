@@ -159,6 +159,8 @@ pub struct Reference {
     pub remembers: bool,
     /// Likewise: what queues were declared with.
     pub remembers_declarations: bool,
+    /// A command of format 13 was applied: a redrive pushes nothing out.
+    pub has_retry_rules: bool,
     /// A command of format 6 was applied: without a key, dead letters for the default exchange stay with their queue, and headers
     /// count as bodies do.
     pub has_budgets: bool,
@@ -215,6 +217,7 @@ impl Reference {
         self.remembers |= command.format() >= 5;
         self.remembers_declarations |= command.format() >= 9;
         self.has_budgets |= command.format() >= 6;
+        self.has_retry_rules |= command.format() >= 13;
         match command {
             Command::DeclareQueue(declare) => self.declare(declare),
             Command::UpdateQueue(update) => self.update(update),

@@ -125,7 +125,13 @@ impl Reference {
     /// Moves a message to another queue, if there is room, as it came there before if it goes back.
     fn redrive(&mut self, sequence: u64, target: u64, goes_back: bool) -> bool {
         let Message { record, queue, ready_at_ms, first_death, .. } = self.messages[&sequence].clone();
-        if !self.find_room(target, self.size_of(&record.content), record.priority) {
+        let size = self.size_of(&record.content);
+        let has_room = if self.has_retry_rules {
+            self.fits(target, 1, size)
+        } else {
+            self.find_room(target, size, record.priority)
+        };
+        if !has_room {
             return false;
         }
         self.totals(queue).redriven += 1;

@@ -116,7 +116,8 @@ fn lease(text: &str) -> Result<Lease, String> {
 ///   [producer=ID/SEQUENCE] [exchange=NAME] [dedupe=ID] [group=NAME] [id=ID] [headers=NAME:VALUE,...] [mandatory]
 ///   [immediate] [unique] [independent] [further=KEY,...] [only=QUEUE]`: with an exchange, the queue is the routing key
 /// - `transact QUEUE SEQUENCE/TOKEN... then QUEUE BODY ...`: acknowledges, and publishes as `publish` does
-/// - `attach QUEUE CONSUMER [credit=N] [session_timeout=MS] [lasting] [priority=N] [exclusive] [SEQUENCE/TOKEN...]`: the leases are
+/// - `attach QUEUE CONSUMER [credit=N] [session_timeout=MS] [lasting] [priority=N] [exclusive] [new_client]
+///   [SEQUENCE/TOKEN...]`: the leases are
 ///   those it holds
 /// - `detach CONSUMER [attachment=N] [in_order] [begun=TOKEN]`, `close CONSUMER [attachment=N] [in_order]`: the stream
 ///   breaks, or the client leaves it; the client closes
@@ -324,6 +325,7 @@ fn attach(words: &mut Words, names: &mut Names) -> Result<Command, String> {
         session_timeout_ms: words.number("session_timeout", 1000)?,
         rules: u32::from(words.flag("lasting")),
         exclusive: words.flag("exclusive"),
+        is_new_client: words.flag("new_client"),
         priority: words.number("priority", 0)?,
         holding: words.leases()?,
         attachment: names.last_attachment,

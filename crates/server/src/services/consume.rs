@@ -368,6 +368,7 @@ impl ConsumerStream {
             }
         };
         attach.attachment = rand::random();
+        attach.is_new_client = attach.holding.is_empty() && begun.unwrap_or(0) == 0;
         attach.rules = self.services.attach_rules();
         attach.priority = self.services.known_priority(attach.priority);
         if attach.consumer_id.is_empty() {

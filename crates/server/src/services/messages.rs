@@ -198,11 +198,12 @@ impl Services {
         let known =
             self.group.read_rows(consistency, move |machine, store| machine.producer(store, &producer_id)).await??;
         Ok(known.map_or(
-            v1::GetProducerResponse { next_sequence: 1, oldest_sequence: 1, last_seen_at_ms: 0 },
+            v1::GetProducerResponse { next_sequence: 1, oldest_sequence: 1, ..Default::default() },
             |known| v1::GetProducerResponse {
                 next_sequence: known.last_sequence.saturating_add(1),
                 oldest_sequence: known.oldest_sequence,
                 last_seen_at_ms: signed(known.last_seen_ms),
+                has_ended: known.has_ended,
             },
         ))
     }

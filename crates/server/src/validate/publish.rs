@@ -46,8 +46,8 @@ pub fn producer(producer: Option<v1::ProducerSequence>) -> Checked<Option<machin
     if producer.sequence == 0 {
         return invalid("producer.sequence", "must be at least 1");
     }
-    let v1::ProducerSequence { producer_id, sequence } = producer;
-    Ok(Some(machine::ProducerSequence { producer_id, sequence, ..Default::default() }))
+    let v1::ProducerSequence { producer_id, sequence, ends_if_refused } = producer;
+    Ok(Some(machine::ProducerSequence { producer_id, sequence, ends_if_refused, ..Default::default() }))
 }
 
 fn messages(messages: Vec<v1::PublishMessage>, limits: &Limits, now_ms: u64) -> Checked<Vec<machine::PublishMessage>> {

@@ -216,7 +216,7 @@ fn message() -> v1::PublishMessage {
 }
 
 fn producer() -> Option<v1::ProducerSequence> {
-    Some(v1::ProducerSequence { producer_id: "p".to_owned(), sequence: 1 })
+    Some(v1::ProducerSequence { producer_id: "p".to_owned(), sequence: 1, ..Default::default() })
 }
 
 fn settings() -> v1::QueueSettings {

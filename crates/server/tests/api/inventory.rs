@@ -98,7 +98,7 @@ fn by_id(id: &str) -> Option<v1::Target> {
 }
 
 fn number(sequence: u64) -> Option<v1::ProducerSequence> {
-    Some(v1::ProducerSequence { producer_id: "shop".into(), sequence })
+    Some(v1::ProducerSequence { producer_id: "shop".into(), sequence, ..Default::default() })
 }
 
 #[tokio::test(flavor = "multi_thread")]

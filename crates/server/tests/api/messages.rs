@@ -55,7 +55,7 @@ async fn publish_as(
     sequence: u64,
     body: &'static str,
 ) -> Result<v1::PublishResult, tonic::Status> {
-    let producer = Some(v1::ProducerSequence { producer_id: "billing".into(), sequence });
+    let producer = Some(v1::ProducerSequence { producer_id: "billing".into(), sequence, ..Default::default() });
     let request = v1::PublishRequest { messages: vec![message("q", body)], producer, ..Default::default() };
     Ok(client.messages.publish(request).await?.into_inner().results.remove(0))
 }

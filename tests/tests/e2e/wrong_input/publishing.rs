@@ -127,7 +127,7 @@ fn wrong_times() -> Vec<Wrong> {
 
 fn wrong_producers() -> Vec<Wrong> {
     let by = |producer_id: &str, sequence| PublishRequest {
-        producer: Some(ProducerSequence { producer_id: producer_id.to_owned(), sequence }),
+        producer: Some(ProducerSequence { producer_id: producer_id.to_owned(), sequence, ..Default::default() }),
         ..one(good())
     };
     vec![
@@ -184,7 +184,7 @@ async fn sequences(checks: &mut Checks, client: &mut RawClient) {
     let producer_id = format!("producer of {}", checks.target);
     let numbered = |sequence| PublishRequest {
         messages: vec![message(queue, "x", None)],
-        producer: Some(ProducerSequence { producer_id: producer_id.clone(), sequence }),
+        producer: Some(ProducerSequence { producer_id: producer_id.clone(), sequence, ..Default::default() }),
         ..Default::default()
     };
     let mut last = Vec::new();
