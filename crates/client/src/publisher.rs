@@ -2,6 +2,7 @@
 
 mod backlog;
 mod driver;
+mod portions;
 mod request;
 mod window;
 
@@ -36,9 +37,10 @@ const BYTES_UNIT: usize = 1024;
 
 /// Publishes messages over one stream. Clones share it, and may be used from several tasks at once.
 ///
-/// Requests take effect in the order in which they were submitted. When the stream breaks, everything
-/// unconfirmed is sent again, in order and under the same sequence numbers, before anything new: the server
-/// recognizes what it has stored already. When all clones are dropped, what was submitted is still sent.
+/// Requests take effect in the order in which they were submitted, also where single messages that travel together are refused,
+/// and are sent again in parts. When the stream breaks, everything unconfirmed is sent again, in order and under the same sequence
+/// numbers, before anything new: the server recognizes what it has stored already. When all clones are dropped, what was submitted
+/// is still sent.
 #[derive(Debug, Clone)]
 pub struct Publisher {
     shared: Arc<Shared>,
@@ -75,8 +77,9 @@ impl Publisher {
     /// Errors, here: [`Error::Closed`]. From the confirm, with nothing stored: [`Error::NotFound`] if a queue or
     /// exchange does not exist, [`Error::Unroutable`] if a mandatory message reaches no queue,
     /// [`Error::InvalidArgument`], [`Error::ResourceExhausted`], [`Error::Unavailable`] if the messages were never
-    /// sent. Besides: [`Error::Timeout`] if they were sent and may be stored; and, unless [`Confirm::outcomes`] is
-    /// used, [`Error::Unroutable`], [`Error::Rejected`] or [`Error::NotAllStored`] if a message is not stored.
+    /// sent. Besides: [`Error::Timeout`] if they were sent and may be stored, or [`Error::Unknown`] if the login has
+    /// ended since; and, unless [`Confirm::outcomes`] is used, [`Error::Unroutable`], [`Error::Rejected`] or
+    /// [`Error::NotAllStored`] if a message is not stored.
     pub async fn publish(&self, messages: Vec<PublishMessage>) -> Result<Confirm, Error> {
         self.submit(messages, &self.shared.requests, false).await
     }
@@ -126,6 +129,10 @@ impl Publisher {
         let (answer, receiver) = oneshot::channel();
         let room = Room { _place: place, _bytes: bytes_room };
         let waiter = Waiter::new(messages.len(), deadline, answer, room);
+        // One that names several queues is neither of one queue, nor of an exchange.
+        let names_several =
+            |message: &v1::PublishMessage| message.exchange.is_empty() && !message.further_routing_keys.is_empty();
+        let mergeable = mergeable && !messages.iter().any(names_several);
         let request = Request::new(messages, bytes, waiter, mergeable);
         self.shared.submissions.send(request).await.map_err(|_| Error::Closed)?;
         Ok(Confirm { answer: receiver })

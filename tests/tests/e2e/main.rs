@@ -22,6 +22,7 @@ mod damaged_files;
 mod deploy;
 mod disks;
 mod examples;
+mod fan_out;
 mod frozen_follower;
 mod frozen_leader;
 mod identity;

@@ -8,7 +8,7 @@ use super::request::Request;
 use crate::error::Error;
 
 /// Most messages of a merged request.
-const MERGED_MESSAGES_MAX: usize = 256;
+pub(super) const MERGED_MESSAGES_MAX: usize = 256;
 /// A merged request takes no more messages past this size.
 const MERGED_BYTES_MAX: usize = 1024 * 1024;
 /// While fewer requests than this are unconfirmed, a single message goes at once. Past it, the messages wait
@@ -60,7 +60,7 @@ impl Backlog {
         }
         // What comes later for these queues must stay behind it.
         for message in &request.messages {
-            if !message.exchange.is_empty() {
+            if !message.exchange.is_empty() || !message.further_routing_keys.is_empty() {
                 self.open.clear();
                 break;
             }

@@ -37,6 +37,8 @@ pub(super) struct Driver {
     backoff: Backoff,
     /// The stream was moved to the leader and nothing confirmed since: it is not moved again.
     moved: bool,
+    /// The server has taken the current stream.
+    is_accepted: bool,
     /// What the last attempt failed with.
     reason: String,
     /// The server's message, if that was for want of something that the cluster is short of.
@@ -70,6 +72,7 @@ impl Driver {
             window: Window::new(producer_id),
             backoff: Backoff::default(),
             moved: false,
+            is_accepted: false,
             reason: "nothing was tried".into(),
             exhausted: None,
         }
@@ -140,6 +143,7 @@ impl Driver {
         let (outbound, requests) = mpsc::channel(WINDOW);
         let mut events = self.open(connection, requests);
         self.window.begin_stream();
+        self.is_accepted = false;
         let mut submitted = Vec::with_capacity(STRIDE);
         let mut tick = ticks();
         let mut progress_at = Instant::now();
@@ -214,6 +218,7 @@ impl Driver {
     fn take_event(&mut self, connection: &Connection, event: Option<Result<Event, Status>>) -> Option<End> {
         match event {
             Some(Ok(Event::Opened)) => {
+                self.is_accepted = true;
                 let leader = self.core.directory.leader();
                 if !self.moved && leader.is_some_and(|leader| leader != connection.address) {
                     self.moved = true;
@@ -254,7 +259,7 @@ impl Driver {
         if is_transient(status) || status.code() == Code::ResourceExhausted {
             self.core.failed(connection, status);
         } else {
-            self.window.blame(&Error::from_status(status));
+            self.window.blame(&Error::from_status(status), self.is_accepted);
         }
         End::Failed(retry_after(status.metadata()))
     }

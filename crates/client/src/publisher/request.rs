@@ -89,6 +89,23 @@ impl Request {
         self.waiters.len() > 1
     }
 
+    /// The exchange of several submissions: the cluster may refuse it for what only some of them are, or for all being too many.
+    pub(super) fn shared_exchange(&self) -> Option<&str> {
+        self.exchange().filter(|_| self.is_merged())
+    }
+
+    /// Leaves a mergeable request so many of its messages, and answers the others, if there are any.
+    pub(super) fn split_off(&mut self, kept: usize) -> Option<Request> {
+        if !self.mergeable || self.messages.len() <= kept {
+            return None;
+        }
+        // Each has a waiter of its own.
+        let (messages, waiters) = (self.messages.split_off(kept), self.waiters.split_off(kept));
+        let bytes = messages.iter().map(crate::message::encoded_bytes).sum();
+        self.bytes = self.bytes.saturating_sub(bytes);
+        Some(Request { messages, bytes, waiters, ..*self })
+    }
+
     /// One request for each submission, never to be merged again.
     pub(super) fn split(self) -> impl DoubleEndedIterator<Item = Request> {
         let mut messages = self.messages.into_iter();

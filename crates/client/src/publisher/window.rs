@@ -3,6 +3,10 @@
 //! The server takes a producer's requests only in the order of their numbers. A request that it refuses
 //! before that check (a body over the limit) leaves a gap, and everything sent behind it is refused as out of
 //! step. Those requests come back here, wait until all others are answered, and are numbered anew.
+//!
+//! A request that is refused after that check takes its number, and those behind it are stored. But messages that were merged
+//! for an exchange are sent again one by one, and nothing may overtake them: such a request ends its producer if it is refused,
+//! so that those behind it come back as well.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -15,6 +19,7 @@ use tonic::Code;
 
 use super::WINDOW;
 use super::backlog::Backlog;
+use super::portions::Portions;
 use super::request::Request;
 use crate::error::{Error, is_transient_code};
 
@@ -41,6 +46,9 @@ pub(super) struct Window {
     collected: VecDeque<Request>,
     /// More may still join `collected`: nothing is sent before `unconfirmed` is empty.
     collecting: bool,
+    /// A refusal has ended the producer, or its next number is not known: what was sent behind is refused for that alone.
+    must_renew: bool,
+    portions: Portions,
     /// The lowest number that was refused without having been used up, as far as is known.
     unused_from: Option<u64>,
     /// Numbers up to this one were sent on a stream that is gone: copies may still be under way.
@@ -81,6 +89,8 @@ impl Window {
             returned: VecDeque::new(),
             collected: VecDeque::new(),
             collecting: false,
+            must_renew: false,
+            portions: Portions::default(),
             unused_from: None,
             stray_until: 0,
             suspect_until: None,
@@ -133,7 +143,11 @@ impl Window {
                 return;
             }
             let next = self.returned.pop_front().or_else(|| backlog.pop(self.unconfirmed.len()));
-            let Some(request) = next else { return };
+            let Some(mut request) = next else { return };
+            let portion = request.exchange().map(|exchange| self.portions.of(exchange, now));
+            if let Some(rest) = portion.and_then(|messages| request.split_off(messages)) {
+                self.returned.push_front(rest);
+            }
             if self.unconfirmed.is_empty() && now.duration_since(self.heard_of_at) > PRODUCER_IDLE_MAX {
                 self.renew();
                 self.heard_of_at = now;
@@ -151,10 +165,11 @@ impl Window {
             0 => self.producer.clone(),
             renewals => format!("{}-{renewals}", self.producer),
         };
+        let ends_if_refused = entry.request.shared_exchange().is_some();
         let publish = v1::PublishRequest {
             namespace: String::new(),
             messages: entry.request.messages.clone(),
-            producer: Some(v1::ProducerSequence { producer_id, sequence: entry.number, ends_if_refused: false }),
+            producer: Some(v1::ProducerSequence { producer_id, sequence: entry.number, ends_if_refused }),
         };
         v1::PublishStreamRequest { request_id: entry.request_id, publish: Some(publish) }
     }
@@ -210,12 +225,21 @@ impl Window {
     }
 
     /// The server ended the stream with a status that sending everything again will not change. Which request
-    /// it meant shows when they are sent one by one.
-    pub(super) fn blame(&mut self, error: &Error) {
+    /// it meant shows when they are sent one by one. `was_accepted`: the server had taken the stream.
+    pub(super) fn blame(&mut self, error: &Error, was_accepted: bool) {
+        let is_of_the_login = matches!(error, Error::Unauthenticated(_));
+        if is_of_the_login && was_accepted {
+            // A token has ended. The next stream may have another one, and shows what was stored.
+            return;
+        }
         if self.on_wire == 1 {
             self.refuse(0, error, false);
         } else if let Some(last) = self.unconfirmed.back() {
             self.suspect_until = Some(last.request_id);
+        }
+        if is_of_the_login {
+            // Nothing was read of it.
+            self.on_wire = 0;
         }
     }
 
@@ -272,7 +296,17 @@ impl Window {
     fn refuse(&mut self, index: usize, error: &Error, number_is_used: bool) {
         let Some(entry) = self.take(index) else { return };
         if !number_is_used {
+            // The status does not say whether the number was taken. Of two, the first may have been.
+            self.must_renew |= self.unused_from.is_some();
             self.unused_from = Some(self.unused_from.unwrap_or(entry.number).min(entry.number));
+        }
+        if entry.may_be_stored && matches!(error, Error::Unauthenticated(_)) {
+            // Sent again in parts, with a newer token, it could be stored twice.
+            return entry.request.fail(&Error::Unknown(format!("{error} now; an earlier attempt may have stored it")));
+        }
+        if let Some(exchange) = entry.request.shared_exchange() {
+            self.portions.halve(exchange, Instant::now());
+            (self.must_renew, self.collecting) = (true, true);
         }
         if entry.request.is_merged() && !matches!(error, Error::NotFound(_)) {
             // Only one of the messages need be to blame.
@@ -285,7 +319,7 @@ impl Window {
 
     fn out_of_step(&mut self, index: usize, error: &Error) {
         let Some(Entry { mut request, .. }) = self.take(index) else { return };
-        request.out_of_step += 1;
+        request.out_of_step += u32::from(!self.must_renew);
         if request.out_of_step >= OUT_OF_STEP_MAX {
             request.fail(error);
             return;
@@ -300,6 +334,7 @@ impl Window {
         self.collected.append(&mut self.returned);
         std::mem::swap(&mut self.collected, &mut self.returned);
         match self.returned.iter().map(|request| request.out_of_step).max() {
+            _ if self.must_renew => self.renew(),
             // Only split requests: the next number may fit, and is refused if it does not.
             None | Some(0) => {}
             // The gap is where the refused request was. The numbers from there are free, if no copy of an
@@ -316,6 +351,7 @@ impl Window {
         self.renewals += 1;
         self.next_number = 1;
         self.stray_until = 0;
+        self.must_renew = false;
         self.unused_from = None;
         tracing::debug!(producer = self.producer, renewals = self.renewals, "the producer begins anew");
     }
@@ -423,6 +459,41 @@ mod tests {
         let outcome = Some(Outcome::Confirmed(v1::PublishResponse { results }));
         window.confirm(v1::PublishStreamResponse { request_id: request.request_id, outcome }).unwrap();
         waiting.try_recv().unwrap().unwrap();
+    }
+
+    #[test]
+    fn a_login_that_is_refused_is_no_proof_that_an_earlier_stream_has_stored_nothing() {
+        let refused = Error::Unauthenticated("the token has ended".into());
+        for was_accepted in [false, true] {
+            let (outbound, _wire) = mpsc::channel(WINDOW);
+            let (mut backlog, mut window) = (Backlog::default(), Window::new("p".into()));
+            let (answer, mut answered) = oneshot::channel();
+            backlog.push(submission_answered(answer, Duration::from_secs(60)));
+            backlog.push(submission());
+            for was_accepted in [was_accepted, false, false] {
+                window.begin_stream();
+                window.send(&mut backlog, &outbound, Instant::now());
+                window.blame(&refused, was_accepted);
+            }
+            match answered.try_recv().unwrap() {
+                Err(Error::Unknown(_)) => assert!(was_accepted),
+                other => assert!(!was_accepted && matches!(other, Err(Error::Unauthenticated(_))), "{other:?}"),
+            }
+        }
+    }
+
+    #[test]
+    fn numbers_are_not_given_again_after_two_refusals_of_which_the_first_may_have_taken_its_own() {
+        let (outbound, mut wire) = mpsc::channel(WINDOW);
+        let (mut backlog, mut window) = (Backlog::default(), Window::new("p".into()));
+        (0..3).for_each(|_| backlog.push(submission()));
+        window.send(&mut backlog, &outbound, Instant::now());
+        for code in [Code::InvalidArgument, Code::InvalidArgument, Code::FailedPrecondition] {
+            window.confirm(refused(&wire.try_recv().unwrap(), code)).unwrap();
+        }
+        window.send(&mut backlog, &outbound, Instant::now());
+        let producer = wire.try_recv().unwrap().publish.unwrap().producer.unwrap();
+        assert_eq!((producer.producer_id.as_str(), producer.sequence), ("p-1", 1));
     }
 
     #[test]
