@@ -7,6 +7,7 @@ from datetime import datetime, timedelta, timezone
 import pytest
 
 import dwell
+from dwell.v1 import messages_pb2
 
 
 def received(queue: dwell.Queue) -> dwell.Message:
@@ -87,6 +88,30 @@ def test_messages_that_travel_together_fail_by_themselves(queue: dwell.Queue, cl
     sequences = [one.handle.sequence for one in others if isinstance(one, dwell.Published)]
     assert len(sequences) == 100
     assert sequences == sorted(sequences)
+
+
+@pytest.mark.real
+def test_an_exchange_that_makes_too_many_copies_of_a_batch_gets_smaller_ones(
+    client: dwell.Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    everybody = client.exchange("everybody").declare("fanout")
+    for number in range(25):
+        everybody.bind(client.queue(f"somebody-{number}").declare())
+    sizes: list[int] = []
+    request = messages_pb2.PublishRequest
+
+    def noted(messages: list[messages_pb2.PublishMessage], producer: messages_pb2.ProducerSequence) -> object:
+        sizes.append(len(messages))
+        return request(messages=messages, producer=producer)
+
+    async def publish_many() -> list[dwell.Published]:
+        async with dwell.aio.connect() as own:
+            return await asyncio.gather(*(own.exchange("everybody").publish(b"") for _ in range(2000)))
+
+    monkeypatch.setattr(messages_pb2, "PublishRequest", noted)
+    sequences = [one.handle.sequence for one in asyncio.run(publish_many())]
+    assert sequences == sorted(sequences)
+    assert [size for size in sizes if size > 250] == [1000, 500, 500]
 
 
 def test_a_body_may_be_larger_than_what_grpc_takes_by_itself(queue: dwell.Queue) -> None:

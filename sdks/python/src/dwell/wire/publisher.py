@@ -9,6 +9,7 @@ from dataclasses import dataclass
 
 from dwell.errors import (
     DwellError,
+    InvalidArgument,
     NotFound,
     OutcomeUnknown,
     PermissionDenied,
@@ -26,6 +27,10 @@ _BATCH_MESSAGES_MAX = 1000
 """By the API."""
 _BATCH_BYTES_MAX = 1024 * 1024
 """A larger message goes by itself."""
+_TOO_MUCH = "publish fewer at a time"
+"""What servers say of a request that is too much work, whichever limit it is over."""
+_PORTION_KEPT_S = 60 * 60
+"""Bindings change. But not sooner: each refusal leaves a producer behind, whose outcomes the cluster keeps for a day."""
 
 _SAME_FOR_EACH = (NotFound, Unavailable, OutcomeUnknown, ResourceExhausted, Unauthenticated, PermissionDenied)
 """Errors that no single message of a batch is to blame for."""
@@ -48,6 +53,8 @@ class Publisher:
         self._producers = producers
         self._lanes: dict[tuple[str, str], deque[_Waiting]] = {}
         self._tasks: set[asyncio.Task[None]] = set()
+        self._portions: dict[str, tuple[int, float]] = {}
+        """Of exchanges for which a batch was too much work: how many messages they get at a time, and until when."""
 
     @property
     def is_idle(self) -> bool:
@@ -87,12 +94,21 @@ class Publisher:
     async def _serve(self, destination: tuple[str, str]) -> None:
         lane = self._lanes[destination]
         try:
-            while batch := _next_batch(lane):
+            while batch := _next_batch(lane, self._portion(destination[0])):
                 await self._store(batch)
         finally:
             del self._lanes[destination]
             for waiting in lane:
                 waiting.stored.cancel()
+
+    def _portion(self, exchange: str) -> int:
+        messages, until = self._portions.get(exchange, (0, 0.0))
+        return messages if time.monotonic() < until else _BATCH_MESSAGES_MAX
+
+    def _lower_portion(self, exchange: str, messages: int) -> None:
+        now = time.monotonic()
+        self._portions = {name: portion for name, portion in self._portions.items() if now < portion[1]}
+        self._portions[exchange] = (min(messages, self._portion(exchange)), now + _PORTION_KEPT_S)
 
     async def _store(self, batch: list[_Waiting]) -> None:
         messages = [waiting.message for waiting in batch]
@@ -105,8 +121,10 @@ class Publisher:
             results = (await self._producers.number(call)).results
         except DwellError as error:
             if len(batch) > 1 and not isinstance(error, _SAME_FOR_EACH):
-                # One of the messages is to blame, and all were refused for it.
+                # One of the messages is to blame, or their number, and all were refused for it.
                 middle = len(batch) // 2
+                if isinstance(error, InvalidArgument) and _TOO_MUCH in str(error):
+                    self._lower_portion(messages[0].exchange, middle)
                 await self._store(batch[:middle])
                 await self._store(batch[middle:])
                 return
@@ -123,10 +141,10 @@ class Publisher:
                     waiting.stored.set_result(result)
 
 
-def _next_batch(lane: deque[_Waiting]) -> list[_Waiting]:
+def _next_batch(lane: deque[_Waiting], messages_max: int) -> list[_Waiting]:
     batch: list[_Waiting] = []
     size = 0
-    while lane and len(batch) < _BATCH_MESSAGES_MAX and (not batch or size + lane[0].bytes <= _BATCH_BYTES_MAX):
+    while lane and len(batch) < messages_max and (not batch or size + lane[0].bytes <= _BATCH_BYTES_MAX):
         waiting = lane.popleft()
         # Who gave up awaiting it does not want it any more.
         if not waiting.stored.done():
