@@ -41,6 +41,8 @@ pub enum Kind {
     Unfinished,
     /// Messages to a thousand queues each
     FanOut,
+    /// The same, with no more of them in a request than are stored
+    FanOutAtTheLimit,
     /// Connections to the ports for clients and for HTTP on which nothing is said
     Silence,
     /// Connections to the ports for clients and for peers on which TLS never begins, made anew when they are closed
@@ -85,7 +87,7 @@ impl Kind {
                     eve.bind(Binding::to_queue("eve-topic", "eve-jobs").routing_key(pattern)).await?;
                 }
             }
-            Kind::FanOut => {
+            Kind::FanOut | Kind::FanOutAtTheLimit => {
                 eve.declare_exchange("eve-all", ExchangeSettings::new(v1::ExchangeKind::Fanout)).await?;
                 let declared = stream::iter(0..WIDTH).map(|number| async move {
                     let queue = format!("eve-{number}");
@@ -125,13 +127,14 @@ impl Kind {
                 };
                 publish_on(&mut harm, &eve, 8 * times, vec![message; 60]);
             }
-            Kind::FanOut => {
+            Kind::FanOut | Kind::FanOutAtTheLimit => {
                 let message = v1::PublishMessage {
                     exchange: "eve-all".to_owned(),
                     message: Some(v1::Message::default()),
                     ..v1::PublishMessage::default()
                 };
-                publish_on(&mut harm, &eve, 8 * times, vec![message; 10]);
+                let messages = if self == Kind::FanOut { 10 } else { 5 };
+                publish_on(&mut harm, &eve, 8 * times, vec![message; messages]);
             }
             Kind::Health => {
                 let nobody = Caller::connect(&scene.follower, None).await?;

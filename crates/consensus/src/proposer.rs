@@ -194,9 +194,10 @@ impl Worker {
 
     /// Turns end here, and not with their callers: who gives a call up has had its work done all the same.
     fn answer(&mut self, callers: Vec<Caller>, replies: Result<Replies, ProposeError>) {
-        let mut answer = |(sender, turn): Caller, reply, cost: Option<usize>| {
+        let mut answer = |(sender, turn): Caller, reply: Result<Reply, ProposeError>, cost: Option<usize>| {
             if let Some(turn) = turn {
-                match cost.and_then(|cost| self.batches.turns.rest_after(&turn, cost)) {
+                let applied = cost.zip(reply.as_ref().ok());
+                match applied.and_then(|(cost, reply)| self.batches.turns.rest_after(&turn, cost, reply)) {
                     Some(rest) => self.resting.push(tokio::time::sleep(rest).map(move |()| (turn, cost)).boxed()),
                     None => self.batches.turns.end(turn, cost),
                 }

@@ -7,13 +7,13 @@
 //! counts for the most that those of its party have cost lately, and a party has only some milliseconds of such work under way.
 //!
 //! All wait for what is under way. So a party that has company has no more under way than one large request, and rests after dear work: it has
-//! half of the time at most.
+//! half of the time at most, and a tenth for requests that are refused as too much work.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use dwell_machine::limits::{LOOKS_MAX, PUBLISH_MESSAGES_MAX};
-use dwell_machine::{Command, Transact};
+use dwell_machine::{Command, Reply, Transact};
 use dwell_shares::Share;
 use tokio::time::Instant;
 
@@ -29,6 +29,8 @@ const WEIGHT_PER_LOOK: usize = 20;
 const HALF_LIFE: Duration = Duration::from_secs(10);
 /// From so many looks on, a command is followed by a rest.
 const DEAR: usize = UNDER_WAY_FULL / 2;
+/// After work that was in vain a party rests so many times as long as it took.
+const RESTS_IN_VAIN: u32 = 9;
 /// What took longer has waited for a disk, or for a majority.
 const REST_MAX: Duration = Duration::from_millis(500);
 /// A party with company that has so much weight under way begins nothing more.
@@ -152,10 +154,14 @@ impl Turns {
     }
 
     /// How long to wait before a turn is ended whose command has cost so many looks: as long as it took, if it was dear and its
-    /// party has company.
-    pub fn rest_after(&self, turn: &Turn, cost: usize) -> Option<Duration> {
-        let is_dear = cost >= DEAR || turn.work == Work::Step;
-        (is_dear && self.company.is_there_for(turn.party, turn.begun)).then(|| turn.begun.elapsed().min(REST_MAX))
+    /// party has company; and longer if it was refused for that.
+    pub fn rest_after(&self, turn: &Turn, cost: usize, reply: &Reply) -> Option<Duration> {
+        let rests = match reply {
+            Reply::Refused(refusal) if refusal.is_of_too_much_work() => RESTS_IN_VAIN,
+            _ if cost >= DEAR || turn.work == Work::Step => 1,
+            _ => return None,
+        };
+        self.company.is_there_for(turn.party, turn.begun).then(|| (turn.begun.elapsed() * rests).min(REST_MAX))
     }
 
     /// With what the command has cost, in looks, if it was applied.
@@ -227,7 +233,7 @@ impl Work {
 
 #[cfg(test)]
 mod tests {
-    use dwell_machine::{Publish, PublishMessage, ReviseMatching};
+    use dwell_machine::{Publish, PublishMessage, Refusal, ReviseMatching};
     use dwell_shares::Shares;
     use tokio::sync::oneshot;
 
@@ -308,11 +314,16 @@ mod tests {
         turns.hand_over("eve", 2, &publish("wide", 1));
         let turn = turns.pop().unwrap().1;
         tokio::time::advance(took).await;
-        assert_eq!(turns.rest_after(&turn, LOOKS_MAX), None);
+        assert_eq!(turns.rest_after(&turn, LOOKS_MAX, &Reply::Done), None);
         turns.hand_over("ann", 1, &publish("", 1));
-        assert_eq!(turns.rest_after(&turn, LOOKS_MAX), Some(took));
+        assert_eq!(turns.rest_after(&turn, LOOKS_MAX, &Reply::Done), Some(took));
         assert_eq!(turns.round(None), 1);
-        assert_eq!([turns.rest_after(&turn, LOOKS_MAX), turns.rest_after(&turn, 100)], [Some(took), None]);
+        assert_eq!(
+            [turns.rest_after(&turn, LOOKS_MAX, &Reply::Done), turns.rest_after(&turn, 100, &Reply::Done)],
+            [Some(took), None]
+        );
+        let refused = Reply::Refused(Refusal::TooMuchRouting { limit: LOOKS_MAX });
+        assert_eq!(turns.rest_after(&turn, LOOKS_MAX, &refused), Some(took * 9));
     }
 
     #[tokio::test(start_paused = true)]
