@@ -9,7 +9,7 @@ use dwell_proto::v1;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use http_body_util::BodyExt as _;
 use prost::Message;
-use tokio::io::AsyncReadExt as _;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::task::JoinSet;
 
@@ -45,7 +45,7 @@ pub enum Kind {
     FanOutAtTheLimit,
     /// Connections to the ports for clients and for HTTP on which nothing is said
     Silence,
-    /// Connections to the ports for clients and for peers on which TLS never begins, made anew when they are closed
+    /// Connections to the ports for clients and for peers on which TLS never gets beyond its first byte, made anew when they are closed
     Handshakes,
     /// Streams of publishes at a follower whose confirms are not read
     UnreadConfirms,
@@ -172,7 +172,7 @@ impl Kind {
             }
             Kind::Handshakes => {
                 let ports = scene.cluster.nodes().iter().flat_map(|node| [node.client_address(), node.peer_address()]);
-                ports.cycle().take(600 * times).for_each(|address| keep(&mut harm, stay_silent(address)));
+                ports.cycle().take(600 * times).for_each(|address| keep(&mut harm, hesitate(address)));
             }
             Kind::UnreadConfirms => {
                 // Each is refused, and the leader reads no more once some thousand of its answers wait.
@@ -311,10 +311,12 @@ async fn silent(address: String) -> anyhow::Result<TcpStream> {
     Ok(socket.connect(address.parse()?).await?)
 }
 
-/// The same, and another one whenever it is closed.
-async fn stay_silent(address: String) {
+/// One on which a handshake is begun and no more, and another one whenever it is closed.
+async fn hesitate(address: String) {
+    const HANDSHAKE: u8 = 0x16;
     loop {
         if let Ok(mut connection) = silent(address.clone()).await {
+            let _ = connection.write_u8(HANDSHAKE).await;
             let _ = connection.read_to_end(&mut Vec::new()).await;
         }
         tokio::time::sleep(KNOCK_INTERVAL).await;

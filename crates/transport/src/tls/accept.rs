@@ -1,8 +1,10 @@
 //! What comes in: many handshakes at a time, so that nobody waits for one who is slow.
 
 use std::io;
+use std::net::IpAddr;
 use std::time::Duration;
 
+use dwell_shares::Shares;
 use futures::StreamExt;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -11,7 +13,7 @@ use tokio_rustls::TlsAcceptor;
 use super::Tls;
 use super::files::{named_in, names_any};
 use super::trust::lost;
-use crate::{Connection, Door, Incoming, PREFACE_BYTES, Place, Remote, tcp};
+use crate::{Connection, Door, Incoming, PREFACE_BYTES, Place, Remote, source_of, tcp};
 
 /// How long who connected may take until he says something.
 const FIRST_WORD_TIMEOUT: Duration = Duration::from_secs(3);
@@ -19,10 +21,10 @@ const FIRST_WORD_TIMEOUT: Duration = Duration::from_secs(3);
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long one who was refused may take to hear it.
 const FAREWELL: Duration = Duration::from_secs(1);
-/// Handshakes under way at a time. Who comes then waits in the operating system's queue.
+/// Handshakes under way at a time, shared out between addresses: each may hold some 64 KiB. Who has no share left waits for its own.
 pub(super) const HANDSHAKES_MAX: usize = 256;
 /// The first byte of a TLS handshake (RFC 8446, section 5.1), and of none in HTTP.
-const HANDSHAKE: u8 = 0x16;
+pub(super) const HANDSHAKE: u8 = 0x16;
 /// How an HTTP/2 server begins (RFC 9113, section 3.4): SETTINGS without any.
 const EMPTY_SETTINGS: [u8; 9] = [0, 0, 0, 4, 0, 0, 0, 0, 0];
 /// How it ends for want of TLS: GOAWAY with INADEQUATE_SECURITY, and no stream served.
@@ -34,13 +36,15 @@ const HEADERS: u8 = 1;
 
 /// The connections that were agreed on.
 pub(super) fn incoming(listener: TcpListener, tls: Tls, door: Door) -> Incoming {
+    let under_way = Shares::new(HANDSHAKES_MAX);
+    // The door bounds how many there are.
     tcp::accepted(listener, door)
         // A handshake is under way once there is something of it: silent ones hold up nobody.
         .map(speaks)
         .buffer_unordered(usize::MAX)
         .filter_map(|speaking| async { speaking })
-        .map(move |(stream, place)| handshake(stream, place, tls.clone()))
-        .buffer_unordered(HANDSHAKES_MAX)
+        .map(move |(stream, place)| handshake(stream, place, tls.clone(), under_way.clone()))
+        .buffer_unordered(usize::MAX)
         .filter_map(|agreed| async { agreed.map(Ok) })
         .boxed()
 }
@@ -52,9 +56,14 @@ async fn speaks((stream, place): (TcpStream, Place)) -> Option<(TcpStream, Place
     }
 }
 
-async fn handshake(stream: TcpStream, place: Place, tls: Tls) -> Option<Connection> {
-    let peer = stream.peer_addr().ok();
-    let outcome = tokio::time::timeout(HANDSHAKE_TIMEOUT, agree(stream, &tls)).await;
+async fn handshake(stream: TcpStream, place: Place, tls: Tls, under_way: Shares<IpAddr>) -> Option<Connection> {
+    let peer = stream.peer_addr().ok()?;
+    let in_turn = async {
+        let _share = under_way.wait_for(source_of(peer.ip()), 1).await;
+        // Boxed, so that those who wait do not take its memory.
+        Box::pin(agree(stream, &tls)).await
+    };
+    let outcome = tokio::time::timeout(HANDSHAKE_TIMEOUT, in_turn).await;
     let problem = match outcome {
         Ok(Ok(connection)) => return Some(connection.at(place).must_speak()),
         Ok(Err(error)) => error.to_string(),
@@ -65,7 +74,7 @@ async fn handshake(stream: TcpStream, place: Place, tls: Tls) -> Option<Connecti
     }
     if let Some(times) = tls.told.note() {
         tracing::warn!(
-            ?peer,
+            %peer,
             problem,
             times,
             "connections were refused; of this kind only one line is written a minute"

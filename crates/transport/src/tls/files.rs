@@ -3,6 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use tokio_rustls::rustls::client::verify_server_name;
 use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
@@ -102,6 +103,11 @@ pub(super) fn named_in(certificate: &CertificateDer<'_>) -> Option<CertificateNa
     }
     let name = subject.common_name().ok()??.value().into_owned();
     Some(CertificateName { name, until: certificate.tbs_certificate().validity().not_after.to_system_time() })
+}
+
+/// When a certificate ends.
+pub(super) fn end_of(certificate: &CertificateDer<'_>) -> Option<SystemTime> {
+    Some(Certificate::from_der(certificate).ok()?.tbs_certificate().validity().not_after.to_system_time())
 }
 
 /// True if the certificate is good for one of these hosts, as it would have to be if that were dialled. With no hosts any is.

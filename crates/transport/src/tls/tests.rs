@@ -194,17 +194,36 @@ fn the_host_is_what_stands_before_the_port() {
 }
 
 #[tokio::test]
-async fn who_speaks_does_not_wait_for_those_who_say_nothing() {
+async fn who_speaks_does_not_wait_for_those_who_say_nothing_nor_for_another_address_that_does_not_go_on() {
     let directory = tempfile::tempdir().unwrap();
     let tls = Tls::open(Authority::new().sign("127.0.0.1", directory.path())).unwrap();
-    let address = echo(&tls).await;
-    let mut silent = Vec::new();
-    for _ in 0..accept::HANDSHAKES_MAX + 1 {
-        silent.push(tcp::connect(&address).await.unwrap());
+    for (host, said) in [(1, &[][..]), (2, &[accept::HANDSHAKE])] {
+        let address = echo(&tls).await;
+        let mut slow = Vec::new();
+        for _ in 0..accept::HANDSHAKES_MAX + 1 {
+            let socket = tokio::net::TcpSocket::new_v4().unwrap();
+            socket.bind(([127, 0, 0, host], 0).into()).unwrap();
+            let mut stream = socket.connect(address.parse().unwrap()).await.unwrap();
+            stream.write_all(said).await.unwrap();
+            slow.push(stream);
+        }
+        assert_eq!(ask(&tls, &address).await.unwrap(), b'x');
+        let first = slow[0].try_read(&mut [0]);
+        assert_eq!(first.unwrap_err().kind(), ErrorKind::WouldBlock, "none of them had to go first");
     }
-    assert_eq!(ask(&tls, &address).await.unwrap(), b'x');
-    let first = silent[0].try_read(&mut [0]);
-    assert_eq!(first.unwrap_err().kind(), ErrorKind::WouldBlock, "none of them had to go first");
+}
+
+#[tokio::test(start_paused = true)]
+async fn trust_is_lost_when_a_certificate_has_ended_though_no_file_changes() {
+    let (directory, authority) = (tempfile::tempdir().unwrap(), Authority::new());
+    let tls = Tls::open(authority.sign("127.0.0.1", directory.path())).unwrap();
+    for (last_year, has_ended) in [(2000, true), (3000, false)] {
+        let mut parameters = CertificateParams::default();
+        parameters.not_after = rcgen::date_time_ymd(last_year, 12, 31);
+        let certificate = parameters.signed_by(&KeyPair::generate().unwrap(), &authority.issuer).unwrap();
+        let lost = trust::lost(vec![certificate.der().clone()], tls.current.subscribe());
+        assert_eq!(tokio::time::timeout(Duration::from_secs(3600), lost).await.is_ok(), has_ended);
+    }
 }
 
 #[test]
