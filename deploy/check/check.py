@@ -291,6 +291,14 @@ def check_itself(findings, server):
     findings.expect(len(found) >= 3, "a careless pod was not noticed")
 
 
+def check_closed(findings):
+    """A network policy that names nobody lets nobody in, but the nodes themselves."""
+    closed = documents(template("--set-json", "networkPolicy.clients=[]"))
+    rules = [rule for one in closed if one["kind"] == "NetworkPolicy" for rule in one["spec"]["ingress"]]
+    selectors = [peer.get("podSelector") for rule in rules for peer in rule.get("from") or [{}]]
+    findings.expect(len(selectors) == 1 and bool(selectors[0]), f"a network policy that names nobody lets in {selectors}")
+
+
 def check_compose(findings):
     services = yaml.safe_load((DEPLOY / "compose.yaml").read_text())["services"]
     findings.expect(len(services) == 3, f"compose.yaml has {len(services)} nodes")
@@ -340,6 +348,7 @@ def check():
     check_itself(findings, server)
     check_container(findings, server)
     check_refusals(findings)
+    check_closed(findings)
     check_readme(findings)
     check_compose(findings)
     findings.expect(MANIFESTS.read_text() == manifests(), f"{MANIFESTS.name} is not what the chart gives: make kube-manifests")

@@ -561,6 +561,17 @@ mod tests {
     }
 
     #[test]
+    fn a_secret_that_everybody_may_read_is_warned_of() {
+        use std::os::unix::fs::PermissionsExt as _;
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let config = Config { initial_password_file: Some(file.path().to_owned()), ..Config::default() };
+        for (mode, warnings) in [(0o640, 0), (0o644, 1)] {
+            std::fs::set_permissions(file.path(), std::fs::Permissions::from_mode(mode)).unwrap();
+            assert_eq!(config.warnings().len(), warnings);
+        }
+    }
+
+    #[test]
     fn a_node_that_is_not_a_member_is_refused() {
         let members = Some(vec!["1=a:1,a:2".parse().unwrap()]);
         let overrides = ConfigOverrides { node_id: Some(2), members, ..ConfigOverrides::default() };

@@ -293,3 +293,15 @@ fn to_be_repeated(mut status: Status) -> Status {
     status.metadata_mut().insert(metadata::RETRY_AFTER_MS, tonic::metadata::MetadataValue::from_static(RETRY_AFTER_MS));
     status
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refusal_that_repeats_a_long_name_is_short_enough_for_every_client() {
+        let status = Status::from(RequestError::from(Refusal::QueueNotFound { queue: "é".repeat(50_000) }));
+        assert_eq!(status.code(), Code::NotFound);
+        assert!(status.message().starts_with("queue `éé") && status.message().len() <= TOLD_BYTES_MAX);
+    }
+}

@@ -3,7 +3,7 @@
 
 use std::collections::HashMap;
 use std::sync::{Arc, LazyLock};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use argon2::password_hash::SaltString;
 use argon2::{Argon2, PasswordHash, PasswordHasher, PasswordVerifier};
@@ -13,6 +13,7 @@ use http::HeaderValue;
 use parking_lot::Mutex;
 use prometheus::IntGauge;
 use sha2::{Digest, Sha256};
+use tokio::time::Instant;
 
 use super::directory::User;
 use super::turns::{Turn, WAITING_MAX};
@@ -250,6 +251,20 @@ mod tests {
         assert!(verify(1, Duration::ZERO).await.unwrap());
         assert!(verify(1, VERIFIED_FOR).now_or_never().unwrap().unwrap());
         assert!(verify(2, VERIFIED_FOR).now_or_never().is_none());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_login_stays_remembered_while_it_is_used_and_for_an_hour_at_most() {
+        let passwords = Passwords::new(IntGauge::new("verified", "How many").unwrap());
+        let login = |host| ([host; 32], Asker::Address([10, 0, 0, host].into()));
+        [1, 2].into_iter().for_each(|host| passwords.remember(login(host)));
+        for minutes in (4..60).step_by(4) {
+            tokio::time::advance(Duration::from_secs(4 * 60)).await;
+            assert!(passwords.is_verified(&login(1)), "after {minutes} minutes");
+        }
+        assert!(!passwords.is_verified(&login(2)));
+        tokio::time::advance(Duration::from_secs(4 * 60)).await;
+        assert!(!passwords.is_verified(&login(1)));
     }
 
     #[test]
