@@ -115,8 +115,10 @@ impl Kind {
     pub async fn begin(self, scene: &Scene, times: usize) -> anyhow::Result<JoinSet<()>> {
         let mut harm = JoinSet::new();
         let eve = Caller::connect(&scene.follower, Some(login("eve", PASSWORD))).await?;
-        // Or most of her first calls would be refused while her password is verified, and do no harm.
-        eve.send("/dwell.v1.Queues/ListQueues", framed(&v1::ListQueuesRequest::default()), false).await?;
+        // Or most of her first calls would be refused while her password is verified, and do no harm. Where there is TLS she makes none.
+        if self != Kind::Handshakes {
+            eve.send("/dwell.v1.Queues/ListQueues", framed(&v1::ListQueuesRequest::default()), false).await?;
+        }
         match self {
             Kind::Routing => {
                 let message = v1::PublishMessage {
