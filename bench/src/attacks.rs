@@ -93,13 +93,14 @@ async fn attack(kind: Kind, binary: &Path, times: usize, apart: &Handle) -> anyh
     let received =
         tokio::time::timeout(Duration::from_secs(2), scene.newcomer.receive("ann-jobs", 1, Duration::ZERO)).await;
     drop(harm);
-    let Waits { p99, longest, failed, .. } = meanwhile;
+    let Waits { p99, longest, failed, reason, all } = meanwhile;
+    let reason = reason.map(|reason| format!(": {reason}")).unwrap_or_default();
     let standing = scene.cluster.nodes().iter().filter(|node| node.is_running()).count();
     let memory = scene.memory() >> 20;
     let receives = if matches!(received, Ok(Ok(_))) { "yes" } else { "no" };
     Ok(format!(
-        "{:.1?} | {p99:.1?} | {longest:.1?} | {failed} of {} | {receives} | {memory} MiB | {standing} of 3",
-        before.p99, meanwhile.all
+        "{:.1?} | {p99:.1?} | {longest:.1?} | {failed} of {all}{reason} | {receives} | {memory} MiB | {standing} of 3",
+        before.p99
     ))
 }
 

@@ -31,6 +31,8 @@ pub struct Waits {
     pub longest: Duration,
     /// Refused, or without a confirm for [`PATIENCE`].
     pub failed: usize,
+    /// Why one of them has.
+    pub reason: Option<String>,
     pub all: usize,
 }
 
@@ -55,16 +57,18 @@ impl Bystander {
             under_way.spawn(async move {
                 let since = Instant::now();
                 let confirmed = tokio::time::timeout(PATIENCE, client.publish(request)).await;
-                matches!(confirmed, Ok(Ok(_))).then(|| since.elapsed())
+                let confirmed = confirmed.map_err(|_| "no confirm".to_owned())?;
+                confirmed.map(|_| since.elapsed()).map_err(|status| status.message().to_owned())
             });
         }
         let taken = under_way.join_all().await;
         let all = taken.len();
-        let failed = taken.iter().filter(|taken| taken.is_none()).count();
+        let failed = taken.iter().filter(|taken| taken.is_err()).count();
+        let reason = taken.iter().find_map(|taken| taken.clone().err());
         let mut taken: Vec<Duration> = taken.into_iter().map(|taken| taken.unwrap_or(PATIENCE)).collect();
         taken.sort_unstable();
         let at = |share: usize| taken.get((all * share / 100).min(all.saturating_sub(1))).copied().unwrap_or_default();
-        Waits { p99: at(99), longest: at(100), failed, all }
+        Waits { p99: at(99), longest: at(100), failed, reason, all }
     }
 
     fn request(&self) -> tonic::Request<PublishRequest> {
