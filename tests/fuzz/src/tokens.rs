@@ -7,6 +7,8 @@ use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use dwell_server::fuzz::{TokenSettings, Tokens};
 use rcgen::{KeyPair, SigningKey as _};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use crate::subject::Subject;
@@ -59,15 +61,35 @@ fn read(input: &[u8]) {
     let (message, signature) = token.rsplit_once('.').unwrap();
     assert_eq!(signature, signature_of(message), "somebody else has signed it");
     let (header, claims) = message.split_once('.').unwrap();
-    let (header, claims) = (value_of(header), value_of(claims));
-    assert!(header["alg"] == "EdDSA" && (header["kid"].is_null() || header["kid"] == "1"), "{header}");
-    assert!(header["crit"].is_null(), "{header}");
-    let is_for_us =
-        claims["aud"] == AUDIENCE || claims["aud"].as_array().is_some_and(|all| all.contains(&AUDIENCE.into()));
-    assert!(claims["iss"] == ISSUER && is_for_us && claims["sub"] == proven.user.as_str(), "{claims}");
+    let (header, claims): (Header, Claims) = (decoded(header), decoded(claims));
+    let Header { alg, kid, crit } = &header;
+    assert!(alg == "EdDSA" && (kid.is_null() || kid == "1") && crit.is_null(), "{header:?}");
+    let Claims { iss, aud, sub, exp, nbf } = &claims;
+    let is_for_us = aud == AUDIENCE || aud.as_array().is_some_and(|all| all.contains(&AUDIENCE.into()));
+    assert!(iss == ISSUER && is_for_us && sub == proven.user.as_str(), "{claims:?}");
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs_f64();
-    assert!(claims["exp"].as_f64().unwrap() > now - LEEWAY_SECONDS, "{claims}");
-    assert!(claims["nbf"].is_null() || claims["nbf"].as_f64().unwrap() < now + LEEWAY_SECONDS, "{claims}");
+    assert!(exp.as_f64().unwrap() > now - LEEWAY_SECONDS, "{claims:?}");
+    assert!(nbf.is_null() || nbf.as_f64().unwrap() < now + LEEWAY_SECONDS, "{claims:?}");
+}
+
+/// What counts of a header, as it stands there.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct Header {
+    alg: Value,
+    kid: Value,
+    crit: Value,
+}
+
+/// The same of claims. Others are not read: they may be JSON that no [`Value`] holds, such as a very large number.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct Claims {
+    iss: Value,
+    aud: Value,
+    sub: Value,
+    exp: Value,
+    nbf: Value,
 }
 
 fn signed(header: &[u8], claims: &[u8]) -> String {
@@ -79,7 +101,7 @@ fn signature_of(message: &str) -> String {
     BASE64_URL_SAFE_NO_PAD.encode(KEY.sign(message.as_bytes()).unwrap())
 }
 
-fn value_of(part: &str) -> Value {
+fn decoded<T: DeserializeOwned>(part: &str) -> T {
     let part = BASE64_URL_SAFE_NO_PAD.decode(part).unwrap();
     // What is not for us may hold what is no text.
     serde_json::from_str(&String::from_utf8_lossy(&part)).unwrap()
