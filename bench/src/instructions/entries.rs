@@ -29,7 +29,7 @@ pub fn decode(prepared: u64, messages: u64) -> anyhow::Result<()> {
     let mut entries = entries.by_ref().collect::<Vec<Bytes>>().into_iter();
     for bytes in entries.by_ref().take((messages / BATCH) as usize) {
         if let EntryPayload::Normal(proposal) = decode_entry(bytes)?.payload {
-            black_box(Batch::decode(proposal.0)?);
+            black_box(Batch::decode(proposal.batch().clone())?);
         }
     }
     forget(entries);
@@ -37,7 +37,7 @@ pub fn decode(prepared: u64, messages: u64) -> anyhow::Result<()> {
 }
 
 fn encoded(index: u64, command: Command) -> Bytes {
-    let proposal = Proposal(Batch::encode_compact(AT_MS, [command]));
+    let proposal = Proposal::new(Batch::encode_compact(AT_MS, [command]));
     encode_entry(&Entry { log_id: log_id_of(1, 1, index), payload: EntryPayload::Normal(proposal) })
 }
 

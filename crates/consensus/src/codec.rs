@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::{BufMut, Bytes, BytesMut};
 use openraft::EntryPayload;
 
-use crate::types::{Entry, LogId, NodeAddress, Proposal, SnapshotMeta, StoredMembership, Vote};
+use crate::types::{Entry, EntryId, LogId, NodeAddress, Proposal, SnapshotMeta, StoredMembership, Vote};
 
 const VERSION: u8 = 1;
 
@@ -123,11 +123,14 @@ struct AppliedRecord {
     membership: Option<MembershipRecord>,
 }
 
-/// Encodes a log entry.
+/// Encodes a log entry. Commands that were [decoded](decode_entry) are not copied for that.
 pub fn encode_entry(entry: &Entry) -> Bytes {
     let payload = match &entry.payload {
         EntryPayload::Blank => PayloadRecord::Blank(true),
-        EntryPayload::Normal(proposal) => PayloadRecord::Proposal(proposal.0.clone()),
+        EntryPayload::Normal(proposal) => match proposal.entry(id_of(&entry.log_id)) {
+            Some(encoded) => return encoded.clone(),
+            None => PayloadRecord::Proposal(proposal.batch().clone()),
+        },
         EntryPayload::Membership(membership) => PayloadRecord::Membership(membership_record(membership)),
     };
     versioned(&EntryRecord { log_id: Some(log_id_record(&entry.log_id)), payload: Some(payload) })
@@ -135,14 +138,18 @@ pub fn encode_entry(entry: &Entry) -> Bytes {
 
 /// Decodes a log entry.
 pub fn decode_entry(bytes: Bytes) -> Result<Entry, CodecError> {
-    let record: EntryRecord = unversioned(bytes)?;
+    let record: EntryRecord = unversioned(bytes.clone())?;
     let log_id = log_id(&record.log_id.ok_or(CodecError::Missing("log_id"))?)?;
     let payload = match record.payload.ok_or(CodecError::Missing("payload"))? {
         PayloadRecord::Blank(_) => EntryPayload::Blank,
-        PayloadRecord::Proposal(bytes) => EntryPayload::Normal(Proposal(bytes)),
+        PayloadRecord::Proposal(batch) => EntryPayload::Normal(Proposal::within(batch, id_of(&log_id), bytes)),
         PayloadRecord::Membership(record) => EntryPayload::Membership(membership(record)?),
     };
     Ok(Entry { log_id, payload })
+}
+
+fn id_of(log_id: &LogId) -> EntryId {
+    (log_id.leader_id.term, log_id.leader_id.node_id, log_id.index)
 }
 
 /// Encodes a vote.
@@ -282,7 +289,7 @@ mod tests {
     fn entries() -> Vec<Bytes> {
         let payloads = [
             EntryPayload::Blank,
-            EntryPayload::Normal(Proposal(Bytes::from_static(b"commands"))),
+            EntryPayload::Normal(Proposal::new(Bytes::from_static(b"commands"))),
             EntryPayload::Membership(members()),
             EntryPayload::Membership(Membership::default()),
         ];

@@ -240,7 +240,7 @@ impl Worker {
         let (responder, complete) = ProgressResponder::complete_only();
         let raft = self.raft.clone();
         let write =
-            raft.write(Proposal(payload)).with_leader(leader.to_committed_leader_id()).responder(responder).await;
+            raft.write(Proposal::new(payload)).with_leader(leader.to_committed_leader_id()).responder(responder).await;
         let outcome = async move {
             write.map_err(|fatal| fatal.to_string())?;
             let mut result = complete.await.map_err(|_| "the node is stopping".to_string())?;

@@ -211,8 +211,8 @@ impl StateMachine {
     fn apply_proposal(&mut self, proposal: Proposal) -> io::Result<Applied> {
         // What a majority has accepted cannot be refused any more. A node that does not understand it stops,
         // until it runs a version that does.
-        let (stamp, commands) =
-            Batch::decode(proposal.0).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
+        let (stamp, commands) = Batch::decode(proposal.batch().clone())
+            .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
         self.machine.apply(&mut self.store, stamp, commands).map_err(io::Error::other)
     }
 

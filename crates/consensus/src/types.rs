@@ -25,12 +25,49 @@ pub struct NodeAddress {
 
 /// One log entry's payload: an encoded [`dwell_machine::Batch`]. Encoded once by the proposer, shared from
 /// there on by log, replication and apply.
-#[derive(Clone, PartialEq, Eq)]
-pub struct Proposal(pub Bytes);
+#[derive(Clone)]
+pub struct Proposal {
+    batch: Bytes,
+    /// The encoded entry that `batch` is a part of, if it was read from one, with that entry's term, leader and index.
+    entry: Option<(EntryId, Bytes)>,
+}
+
+/// A [`LogId`], which a type that it is defined by cannot name.
+pub(crate) type EntryId = (u64, NodeId, u64);
+
+impl Proposal {
+    /// Of an encoded batch.
+    pub fn new(batch: Bytes) -> Proposal {
+        Proposal { batch, entry: None }
+    }
+
+    /// The encoded batch.
+    pub fn batch(&self) -> &Bytes {
+        &self.batch
+    }
+
+    /// Of a batch that is a part of this encoded entry.
+    pub(crate) fn within(batch: Bytes, id: EntryId, entry: Bytes) -> Proposal {
+        Proposal { batch, entry: Some((id, entry)) }
+    }
+
+    /// The encoded entry with this id, if that is at hand.
+    pub(crate) fn entry(&self, id: EntryId) -> Option<&Bytes> {
+        self.entry.as_ref().filter(|(own, _)| *own == id).map(|(_, entry)| entry)
+    }
+}
+
+impl PartialEq for Proposal {
+    fn eq(&self, other: &Proposal) -> bool {
+        self.batch == other.batch
+    }
+}
+
+impl Eq for Proposal {}
 
 impl fmt::Debug for Proposal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Proposal({} bytes)", self.0.len())
+        write!(f, "Proposal({} bytes)", self.batch.len())
     }
 }
 

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use dwell_consensus::codec::{log_id_of, vote};
+use dwell_consensus::codec::{decode_entry, encode_entry, log_id_of, vote};
 use dwell_consensus::log_store::{LogStore, REPLICATE_BYTES_MAX};
 use dwell_consensus::types::{Entry, NodeAddress, Proposal, TypeConfig};
 use dwell_storage::log::{Log, LogOptions};
@@ -31,7 +31,7 @@ fn open_without_tail(directory: &Path) -> LogStore {
 }
 
 fn entry(term: u64, index: u64, length: usize) -> Entry {
-    let payload = EntryPayload::Normal(Proposal(Bytes::from(vec![index as u8; length])));
+    let payload = EntryPayload::Normal(Proposal::new(Bytes::from(vec![index as u8; length])));
     Entry { log_id: log_id_of(term, 1, index), payload }
 }
 
@@ -127,24 +127,29 @@ async fn a_log_goes_on_behind_an_installed_snapshot() {
 }
 
 #[tokio::test]
-async fn fresh_entries_are_neither_decoded_nor_read_from_disk() {
-    let directory = tempfile::tempdir().unwrap();
-    let mut store = open(directory.path());
-    let written = entries(1, 0..5);
-    append(&mut store, written.clone()).await;
-    let mut reader = store.get_log_reader().await;
-    let read = [
-        reader.limited_get_log_entries(0, 5).await.unwrap(),
+async fn fresh_entries_are_encoded_once_for_the_disk_and_all_followers_and_by_no_follower_again() {
+    let directories = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let [mut leader, mut follower] = directories.each_ref().map(|directory| open(directory.path()));
+    append(&mut leader, entries(1, 0..5)).await;
+    let mut reader = leader.get_log_reader().await;
+    let sent: Vec<_> = reader.limited_get_log_entries(0, 5).await.unwrap().iter().map(encode_entry).collect();
+    append(&mut follower, sent.iter().map(|bytes| decode_entry(bytes.clone()).unwrap()).collect()).await;
+    let read: [Vec<Entry>; 2] = [
         reader.entries_stream(0..5).await.try_collect().await.unwrap(),
+        follower.try_get_log_entries(..).await.unwrap(),
     ];
-    let address = |entry: &Entry| match &entry.payload {
-        EntryPayload::Normal(proposal) => proposal.0.as_ptr(),
-        payload => panic!("{payload:?}"),
-    };
     for read in read {
-        let addresses: Vec<_> = read.iter().map(address).collect();
-        assert_eq!(addresses, written.iter().map(address).collect::<Vec<_>>(), "the very bytes that were appended");
+        assert_eq!(read, entries(1, 0..5));
+        let is_shared = |(entry, sent): (&Entry, &Bytes)| encode_entry(entry).as_ptr() == sent.as_ptr();
+        assert!(read.iter().zip(&sent).all(is_shared), "the very bytes that were sent first");
     }
+}
+
+#[test]
+fn commands_that_come_to_stand_in_another_entry_are_encoded_anew() {
+    let read = decode_entry(encode_entry(&entries(1, 0..1)[0])).unwrap();
+    let moved = Entry { log_id: log_id_of(2, 1, 0), ..read };
+    assert_eq!(decode_entry(encode_entry(&moved)).unwrap(), moved);
 }
 
 #[tokio::test]

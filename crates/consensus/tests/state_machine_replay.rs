@@ -197,8 +197,10 @@ async fn an_entry_that_this_node_cannot_read_stops_it_and_is_not_skipped() {
     let mut machine = open_state(directory.path()).unwrap();
     apply(&mut machine, &workload.entries).await.unwrap();
     for payload in [&b""[..], b"\x63newer", b"\x01\xff\xff"] {
-        let entry =
-            Entry { log_id: log_id_of(9, 1, 20), payload: EntryPayload::Normal(Proposal(payload.to_vec().into())) };
+        let entry = Entry {
+            log_id: log_id_of(9, 1, 20),
+            payload: EntryPayload::Normal(Proposal::new(payload.to_vec().into())),
+        };
         assert!(apply(&mut machine, &[entry]).await.is_err(), "{payload:?}");
         assert_eq!(position(&mut machine).await, 20);
     }

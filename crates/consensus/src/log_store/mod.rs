@@ -237,9 +237,11 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        let entries: Vec<Entry> = entries.into_iter().collect();
         let encoded: Vec<LogEntry> =
-            entries.iter().map(|entry| LogEntry::new(entry.log_id.index, codec::encode_entry(entry))).collect();
+            entries.into_iter().map(|entry| LogEntry::new(entry.log_id.index, codec::encode_entry(&entry))).collect();
+        // As parts of what is written: so they are encoded once, for the disk and for all followers.
+        let entries = encoded.iter().map(|entry| codec::decode_entry(entry.payload().clone()));
+        let entries: Vec<Entry> = entries.collect::<Result<_, _>>()?;
         let last = entries.last().map(|entry| entry.log_id);
         let written = |result: Result<(), LogError>| callback.io_completed(result.map_err(io::Error::from));
         self.log.append(self.group, encoded, Box::new(written)).await?;

@@ -88,7 +88,7 @@ impl Tail {
 /// What an entry takes in memory, about (bytes).
 fn weight(entry: &Entry) -> usize {
     let payload = match &entry.payload {
-        EntryPayload::Normal(proposal) => proposal.0.len(),
+        EntryPayload::Normal(proposal) => proposal.batch().len(),
         EntryPayload::Blank => 0,
         // A few addresses.
         EntryPayload::Membership(membership) => 128 * membership.nodes().count(),
@@ -105,7 +105,7 @@ mod tests {
     use crate::types::Proposal;
 
     fn entry(term: u64, index: u64) -> Entry {
-        let payload = EntryPayload::Normal(Proposal(Bytes::from(vec![0; 100])));
+        let payload = EntryPayload::Normal(Proposal::new(Bytes::from(vec![0; 100])));
         Entry { log_id: log_id_of(term, 1, index), payload }
     }
 

@@ -88,7 +88,7 @@ mod tests {
 
     fn request(previous: u64, entries: u64, committed: u64) -> Request {
         let entry = |index| {
-            let payload = EntryPayload::Normal(Proposal(Bytes::from_static(b"commands")));
+            let payload = EntryPayload::Normal(Proposal::new(Bytes::from_static(b"commands")));
             Entry { log_id: log_id_of(1, 1, index), payload }
         };
         AppendEntriesRequest {

@@ -246,7 +246,7 @@ mod tests {
     use crate::types::Proposal;
 
     fn entry(term: u64, index: u64) -> Entry {
-        let payload = EntryPayload::Normal(Proposal(Bytes::from_static(b"commands")));
+        let payload = EntryPayload::Normal(Proposal::new(Bytes::from_static(b"commands")));
         Entry { log_id: log_id_of(term, 1, index), payload }
     }
 

@@ -52,7 +52,7 @@ impl Chunk {
 
     fn push(&mut self, entry: EntryResponder<TypeConfig>) {
         if let EntryPayload::Normal(proposal) = &entry.0.payload {
-            self.bytes += proposal.0.len();
+            self.bytes += proposal.batch().len();
         }
         self.entries.push(entry);
     }
@@ -65,7 +65,7 @@ mod tests {
     use crate::types::{Entry, Proposal};
 
     fn entry(index: u64, bytes: usize) -> io::Result<EntryResponder<TypeConfig>> {
-        let payload = EntryPayload::Normal(Proposal(vec![0; bytes].into()));
+        let payload = EntryPayload::Normal(Proposal::new(vec![0; bytes].into()));
         Ok((Entry { log_id: log_id_of(1, 1, index), payload }, None))
     }
 

@@ -54,7 +54,7 @@ pub fn message(body: impl Into<Bytes>) -> Proposal {
 }
 
 fn propose(command: Command) -> Proposal {
-    Proposal(Batch::encode(1, [command]))
+    Proposal::new(Batch::encode(1, [command]))
 }
 
 /// What a node's machine holds, for comparison.

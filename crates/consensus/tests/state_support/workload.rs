@@ -86,7 +86,7 @@ impl Writer {
         let applied = self.machine.apply(&mut self.store, self.clock_ms, commands.clone()).unwrap();
         self.learn(&commands, &applied.replies, &applied.effects);
         effects.extend(applied.effects);
-        Proposal(encoded)
+        Proposal::new(encoded)
     }
 
     fn learn(&mut self, commands: &[Command], replies: &[Reply], effects: &[Effect]) {
