@@ -47,7 +47,8 @@ impl Default for LogOptions {
             batch_bytes_max: 8 * MIB as usize,
             // About what a slow disk writes in half a second.
             queue_bytes_max: 64 * MIB as usize,
-            tail_bytes_max: 64 * MIB as usize,
+            // Several times what is under way. A follower that is further behind is sent what the system has cached of the files.
+            tail_bytes_max: 12 * MIB as usize,
             votes_directory: None,
             damage: DamageSignal::default(),
             registry: Registry::new(),
