@@ -1,7 +1,8 @@
 //! How RocksDB is set up, and what the databases of a node share.
 
 use rocksdb::{
-    BlockBasedOptions, Cache, DBCompressionType, Env, LogLevel, LruCacheOptions, Options, WriteBufferManager,
+    BlockBasedIndexType, BlockBasedOptions, Cache, DBCompressionType, Env, LogLevel, LruCacheOptions, Options,
+    WriteBufferManager,
 };
 
 use super::family::Family;
@@ -166,11 +167,15 @@ impl StateResources {
         options.set_cache_index_and_filter_blocks(true);
         options.set_cache_index_and_filter_blocks_with_high_priority(true);
         options.set_pin_l0_filter_and_index_blocks_in_cache(true);
+        // In parts of some KiB. Whole, those of one file take megabytes, which would be read for each row once they do not all fit.
+        options.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
+        options.set_pin_top_level_index_and_filter(true);
         options.set_format_version(6);
         options.set_block_size(if family == Family::Messages { 16 << 10 } else { 8 << 10 });
         // Indexes are scanned; a filter would help none of their reads but the rare repeated publish.
         if family != Family::Index {
             options.set_bloom_filter(10.0, false);
+            options.set_partition_filters(true);
             options.set_optimize_filters_for_memory(true);
         }
         options
