@@ -29,6 +29,10 @@ use crate::arguments::Arguments;
 fn main() -> ExitCode {
     // Whatever is written holds messages, hashes of passwords, or keys: it is for this user alone.
     umask(Mode::RWXG | Mode::RWXO);
+    // With huge pages each corner of the heap that is touched takes 2 MiB: a node would have half as much again, and be no quicker.
+    // Where the system does not allow it, that is all that comes of it.
+    #[cfg(target_os = "linux")]
+    let _ = rustix::thread::disable_transparent_huge_pages(true);
     commands::completion::answer();
     run()
 }
