@@ -48,7 +48,10 @@ impl From<RequestError> for Status {
 ///
 /// It takes no more memory than [`ELEMENTS_MAX`] elements, besides the request itself.
 pub fn decode<M: Message + Name + Default>(bytes: Bytes) -> Result<M, RequestError> {
-    if let Some(shape) = REQUESTS.get(M::PACKAGE, M::NAME) {
+    // An element takes a byte at least.
+    if bytes.len() > ELEMENTS_MAX
+        && let Some(shape) = REQUESTS.get(M::PACKAGE, M::NAME)
+    {
         let mut left = ELEMENTS_MAX;
         REQUESTS.count(shape, &bytes, &mut left, 0)?;
     }
