@@ -90,19 +90,19 @@ impl Compact {
 }
 
 impl From<Publish> for CompactPublish {
-    fn from(publish: Publish) -> CompactPublish {
+    fn from(mut publish: Publish) -> CompactPublish {
         let mut runs: Vec<Run> = Vec::new();
         // Whether others may join the last one.
         let mut is_open = false;
-        for mut message in publish.messages {
+        for message in &mut publish.messages {
             let body = std::mem::take(&mut message.content.body);
             match runs.last_mut() {
-                Some(run) if is_open && message.content.headers.is_empty() && run.message.is_alike(&message) => {
+                Some(run) if is_open && message.content.headers.is_empty() && run.message.is_alike(message) => {
                     run.bodies.push(body);
                 }
                 _ => {
                     is_open = message.may_be_shared();
-                    runs.push(Run { message, bodies: vec![body] });
+                    runs.push(Run { message: std::mem::take(message), bodies: vec![body] });
                 }
             }
         }
