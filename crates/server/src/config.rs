@@ -97,7 +97,7 @@ pub struct Config {
     pub disk_free_watermark_bytes: u64,
     /// Publish calls that may wait to be committed; more are refused. 0: any.
     pub publishes_in_flight_max: u64,
-    /// Bytes of bodies and headers that may wait to be committed; more are refused. 0: any.
+    /// Bytes of messages that may wait to be committed; more are refused. 0: any.
     pub publish_bytes_in_flight_max: u64,
     /// Connections of clients at a time; no address may have more than are left for others.
     pub connections_max: usize,
@@ -215,7 +215,8 @@ impl Default for Config {
             // Four segments of the log, and a snapshot of a small state.
             disk_free_watermark_bytes: 512 * 1024 * 1024,
             publishes_in_flight_max: 20_000,
-            publish_bytes_in_flight_max: 256 * 1024 * 1024,
+            // Half of it takes all that one of Dwell's publishers has under way.
+            publish_bytes_in_flight_max: 384 * 1024 * 1024,
             connections_max: 10_000,
             otlp_endpoint: None,
         }

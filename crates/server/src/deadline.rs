@@ -7,7 +7,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use http::HeaderMap;
-use tokio::time::Sleep;
+use tokio::time::{Instant, Sleep};
 use tonic::Status;
 
 /// tonic's own time begins a moment later, and is to be over later.
@@ -21,6 +21,11 @@ impl Deadline {
     pub fn of(headers: &HeaderMap) -> Deadline {
         let time = headers.get("grpc-timeout").and_then(|value| parse(value.to_str().ok()?));
         Deadline(time.map(|time| tokio::time::sleep(time.saturating_sub(SOONER))))
+    }
+
+    /// When the time is over.
+    pub fn at(&self) -> Option<Instant> {
+        self.0.as_ref().map(Sleep::deadline)
     }
 
     /// Waits for an answer, no longer than until the time is over: DEADLINE_EXCEEDED.

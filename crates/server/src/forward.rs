@@ -18,7 +18,6 @@ use axum::middleware::Next;
 use dwell_consensus::group::Consistency;
 use dwell_consensus::identity::{ClusterId, ClusterIdentity};
 use dwell_consensus::leadership::{Leadership, Tenure};
-use dwell_consensus::proposer::Party;
 use dwell_consensus::types::{NodeAddress, NodeId};
 use dwell_proto::{metadata, v1};
 use dwell_shares::{Share, Shares};
@@ -38,7 +37,7 @@ use tower::{Layer, Service, ServiceExt};
 
 use self::lines::{Lines, Seat};
 use self::requests::PassedRequests;
-use crate::asker::{Asker, name_address, on_behalf_of};
+use crate::asker::{Asker, name_address};
 use crate::called::{is_for_everybody, is_stream, service_of, shows_leases};
 use crate::deadline::Deadline;
 use crate::fence::Fences;
@@ -136,6 +135,7 @@ impl<S> Service<Request<Body>> for Forward<S>
 where
     S: Service<Request<Body>, Response = Response<Body>> + Clone + Send + 'static,
     S::Future: Send,
+    S::Error: Send,
 {
     type Response = Response<Body>;
     type Error = S::Error;
@@ -156,6 +156,7 @@ where
             remote.censorship.appoint(|| layer.fences.fence());
         }
         let deadline = Deadline::of(request.headers());
+        let over_at = deadline.at();
         let answering = async move {
             let asker = Asker::of(&request);
             let open = match layer.under_way.open_call(asker.clone(), is_for_everybody(&request)) {
@@ -167,7 +168,7 @@ where
             let mut response = if leadership.is_local || !needs_leader(&request) {
                 let is_stream = is_stream(request.uri().path());
                 let request = layer.under_way.receive(asker.clone(), is_stream, request);
-                let response = on_behalf_of(Party::named(&asker), inner.call(request.map(Body::new))).await?;
+                let response = layer.under_way.call(&asker, over_at, inner.call(request.map(Body::new))).await?;
                 if is_stream { response } else { layer.under_way.answer(asker, response) }
             } else {
                 match &leadership.leader {
@@ -250,6 +251,7 @@ pub fn only_passed_on(
         let own = named(Some(identity.id_as_leader()));
         let is_foreign = request.headers().get(metadata::CLUSTER).is_some_and(|meant| Some(meant) != own.as_ref());
         let deadline = Deadline::of(request.headers());
+        let over_at = deadline.at();
         let (asker, is_stream, under_way) = (Asker::of(&request), is_stream(request.uri().path()), under_way.clone());
         let request = under_way.receive(asker.clone(), is_stream, request.map(Body::new)).map(axum::body::Body::new);
         async move {
@@ -258,7 +260,7 @@ pub fn only_passed_on(
             }
             if is_answered {
                 let answering = async {
-                    let response = on_behalf_of(Party::named(&asker), next.run(request)).await;
+                    let Ok(response) = under_way.call(&asker, over_at, next.oneshot(request)).await;
                     if is_stream {
                         response
                     } else {

@@ -277,3 +277,37 @@ impl Drop for Subscription {
         self.hub.metrics.streams.dec();
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use dwell_consensus::clock::{ClockMetrics, SystemClock};
+    use dwell_machine::MessageRecord;
+    use prometheus::Registry;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn messages_that_are_all_headers_wait_for_a_stream_only_up_to_its_bound() {
+        const HEADER_BYTES: usize = 60_000;
+        const MESSAGES: usize = 2 * INLINE_BYTES_MAX / HEADER_BYTES;
+        let registry = Registry::new();
+        let clock = ClusterClock::new(1, Arc::new(SystemClock), ClockMetrics::register(&registry).unwrap());
+        let hub = Hub::new(clock, HubMetrics::register(&registry).unwrap());
+        let mut subscription = hub.subscribe(Asker::at(None), Shares::new(usize::MAX));
+        subscription.add(1);
+        let mut message = MessageRecord::default();
+        message.content.headers.insert("h".into(), "x".repeat(HEADER_BYTES));
+        let message = Arc::new(message);
+        for sequence in 0..MESSAGES as u64 {
+            let message = Some(message.clone());
+            let (token, delivery_count, given_back, ready_at_ms, deadline_ms) = Default::default();
+            let delivery =
+                Delivery { queue: 1, sequence, token, delivery_count, given_back, ready_at_ms, deadline_ms, message };
+            hub.deliver(1, delivery);
+        }
+        let events = subscription.next(MESSAGES).await;
+        let is_held =
+            |event: &&(u64, StreamEvent)| matches!(&event.1, StreamEvent::Deliver(it) if it.message.is_some());
+        assert_eq!((events.len(), events.iter().filter(is_held).count()), (MESSAGES, INLINE_BYTES_MAX / HEADER_BYTES));
+    }
+}

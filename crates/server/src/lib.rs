@@ -18,6 +18,7 @@ mod known_hosts;
 mod metrics;
 mod node;
 mod process;
+mod processors;
 mod recovery;
 mod requests_end;
 pub mod salvage;

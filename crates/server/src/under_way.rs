@@ -1,5 +1,5 @@
-//! Memory for what is under way between clients and this node: requests that have not come to their end, and answers that nobody
-//! reads. Both may stay so for as long as their connection stands.
+//! Room for what is under way between clients and this node: requests that have not come to their end, and answers that nobody
+//! reads. Both may stay so for as long as their connection stands. What is done in between takes [turns](crate::processors).
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -12,10 +12,12 @@ use http::{Request, Response};
 use http_body::Frame;
 use http_body_util::BodyExt;
 use prometheus::{IntCounter, IntCounterVec, Opts, PullingGauge, Registry};
-use tonic::Status;
+use tokio::time::Instant;
 use tonic::body::Body;
+use tonic::{Code, Status};
 
-use crate::asker::Asker;
+use crate::asker::{Asker, on_behalf_of};
+use crate::processors::Processors;
 use crate::status::{crowded, unavailable};
 
 /// What is no larger needs no share: the connections that it could come by are counted.
@@ -41,6 +43,7 @@ pub struct UnderWay {
     calls: Shares<Asker>,
     public_calls: Shares<Asker>,
     looks: Shares<Party>,
+    processors: Processors,
     refused: IntCounterVec,
     refused_requests: IntCounter,
     refused_answers: IntCounter,
@@ -68,6 +71,7 @@ impl UnderWay {
             calls: Shares::new(bytes / CALL_BYTES),
             public_calls: Shares::new(PUBLIC_CALLS_MAX),
             looks: Shares::new(LOOKS_MAX),
+            processors: Processors::new(registry)?,
             refused_requests: refused.with_label_values(&["requests"]),
             refused,
             refused_answers,
@@ -97,6 +101,29 @@ impl UnderWay {
                 "a node has {whole} such calls open at a time, and of nobody more than are left for others"
             ))
         })
+    }
+
+    /// Turns at the processors.
+    pub fn processors(&self) -> &Processors {
+        &self.processors
+    }
+
+    /// Has a service answer a call, [on behalf of](on_behalf_of) who asks and in his turns.
+    pub async fn call<B, E>(
+        &self,
+        asker: &Asker,
+        deadline: Option<Instant>,
+        call: impl Future<Output = Result<Response<B>, E>>,
+    ) -> Result<Response<B>, E> {
+        let party = Party::named(asker);
+        self.processors
+            .answer(party, deadline, on_behalf_of(party, call), |answer| answer.as_ref().is_ok_and(is_refusal))
+            .await
+    }
+
+    /// The same of what goes on in a task of its own.
+    pub fn work<F: Future>(&self, party: Party, work: F) -> impl Future<Output = F::Output> + use<F> {
+        self.processors.in_turns(party, on_behalf_of(party, work))
     }
 
     /// Room for answers.
@@ -159,6 +186,13 @@ impl UnderWay {
         };
         Response::from_parts(parts, Body::new(Answer { data, last: None, rest: body, _share: share }))
     }
+}
+
+/// True if a request is malformed, forbidden or too much. Not for failures, such as the want of a leader, which nobody can ask for; nor
+/// for what is not there, which is often all that a client wants to know.
+fn is_refusal<B>(response: &Response<B>) -> bool {
+    let code = response.headers().get(Status::GRPC_STATUS).map(|code| Code::from_bytes(code.as_bytes()));
+    matches!(code, Some(Code::InvalidArgument | Code::OutOfRange | Code::PermissionDenied | Code::ResourceExhausted))
 }
 
 /// See [`UnderWay::receive`].

@@ -33,7 +33,7 @@ pub struct WatermarkLimits {
     pub memory_bytes: u64,
     /// Bytes that must be free where the data is.
     pub disk_free_bytes: u64,
-    /// Bytes of bodies and headers that wait to be committed.
+    /// Bytes of messages that wait to be committed.
     pub in_flight_bytes: u64,
     /// Publish calls that wait to be committed.
     pub in_flight: u64,
@@ -133,7 +133,7 @@ impl Watermarks {
         Ok(Watermarks { inner: Arc::new(inner) })
     }
 
-    /// Admits a publish with so many bytes of bodies and headers, if its party has no more in flight than is left for others. One that
+    /// Admits a publish with so many bytes of messages, if its party has no more in flight than is left for others. One that
     /// is alone is admitted whatever its size.
     pub fn admit(&self, party: Party, bytes: usize) -> Result<InFlight, Exhausted> {
         let inner = &self.inner;

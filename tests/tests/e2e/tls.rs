@@ -102,7 +102,7 @@ async fn taken(cluster: &TestCluster, last_year: i32) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_has_no_certificate_of_the_authority_is_refused_and_told_why() {
+async fn who_has_no_certificate_of_the_authority_is_refused_and_told_why_and_a_client_is_no_peer() {
     let directory = tempfile::tempdir().unwrap();
     let (ours, others) = (Authority::new().unwrap(), Authority::new().unwrap());
     let files = ours.sign(&[&ours], 2090, directory.path()).unwrap();
@@ -123,15 +123,14 @@ async fn who_has_no_certificate_of_the_authority_is_refused_and_told_why() {
     let mut byte = [0];
     let mut peer = Tls::open(files).unwrap().connect(peer_address.clone()).await.unwrap();
     assert_eq!(peer.read(&mut byte).await.unwrap(), 1, "a server speaks first, in HTTP/2");
-    let refused = async {
-        let mut stranger = Tls::open(stranger).unwrap().connect(peer_address).await?;
-        match stranger.read(&mut byte).await? {
-            0 => Err(std::io::ErrorKind::UnexpectedEof.into()),
-            _ => Ok(()),
-        }
-    };
-    let refused: std::io::Result<()> = refused.await;
-    println!("as a peer: {}", refused.unwrap_err());
+    let of_a_client = ours.sign_for("ada", &["ada.example".to_owned()], &[&ours], 2090, &directory.path().join("ada"));
+    for (whose, files) in [("another authority's", stranger), ("a client's", of_a_client.unwrap())] {
+        let answered = async {
+            let mut connection = Tls::open(files).unwrap().connect(peer_address.clone()).await?;
+            connection.read_u8().await
+        };
+        println!("as a peer, with {whose} certificate: {}", answered.await.unwrap_err());
+    }
     let failures = async || metric(&cluster, 1, "dwell_tls_handshake_failures_total{port=\"peers\"}").await.unwrap();
     until("it is counted", async || failures().await >= 1.0).await;
 }

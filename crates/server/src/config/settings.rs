@@ -172,7 +172,7 @@ pub(super) const SETTINGS: &[Setting] = &[
     number(
         "publish_bytes_in_flight_max",
         0..=TIB,
-        "Bytes of their bodies and headers, likewise; beyond, more are refused. 0: any.",
+        "Bytes of their bodies and headers, and 512 for each message, likewise; beyond, more are refused. 0: any.",
     ),
     number(
         "connections_max",

@@ -9,7 +9,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use dwell_consensus::leadership::Tenure;
-use dwell_consensus::proposer::Hurry;
+use dwell_consensus::proposer::{Hurry, Party};
 use dwell_consensus::standing::Standing;
 use dwell_consensus::types::NodeId;
 use dwell_machine::{CloseReason, Command, Reply, SetCredit};
@@ -65,6 +65,8 @@ impl Services {
         asker: Asker,
     ) -> ConsumeResponses {
         let (responses, receiver) = mpsc::channel(BATCHES_MAX);
+        // Who consumes does not wait in line behind his own publishes.
+        let consumers = Party::named(("consumers", &asker));
         let stream = ConsumerStream {
             services: self.clone(),
             caller,
@@ -84,7 +86,7 @@ impl Services {
             is_silent: false,
         };
         // A task of its own: a client that goes away cancels this call, and its consumers must be detached all the same.
-        tokio::spawn(stream.run(requests));
+        tokio::spawn(self.under_way.processors().in_turns(consumers, stream.run(requests)));
         let responses = ReceiverStream::new(receiver).flat_map(futures::stream::iter).boxed();
         confirmed(responses, Standing::of(&self.group)).boxed()
     }

@@ -18,6 +18,9 @@ use crate::status::RequestError;
 use crate::validate;
 use crate::watermarks::InFlight;
 
+/// What a message that waits to be committed takes beside its body and its headers, in bytes, about. It may have come in ten.
+const MESSAGE_BYTES: usize = 512;
+
 #[tonic::async_trait]
 impl v1::messages_server::Messages for Services {
     #[tracing::instrument(skip_all, fields(messages = request.get_ref().messages.len()))]
@@ -227,7 +230,7 @@ fn check_namespace(namespace: &str) -> Result<(), RequestError> {
 }
 
 fn size_of(messages: &[PublishMessage]) -> usize {
-    messages.iter().map(|message| message.content.size()).sum()
+    messages.iter().map(|message| message.content.size() + MESSAGE_BYTES).sum()
 }
 
 fn routing_keys(messages: &[PublishMessage]) -> Vec<String> {
@@ -304,6 +307,15 @@ mod tests {
 
     fn copy(queue: &str, sequence: u64, first: Option<FirstState>) -> RoutedCopy {
         RoutedCopy { queue: queue.into(), sequence, first }
+    }
+
+    #[test]
+    fn what_waits_to_be_committed_counts_for_its_memory_with_or_without_a_body() {
+        let mut message = PublishMessage::default();
+        let empty = size_of(std::slice::from_ref(&message));
+        assert!(empty >= size_of_val(&message));
+        message.content.headers.insert("h".into(), "x".repeat(60_000));
+        assert!(size_of(&[message]) > empty + 60_000);
     }
 
     #[test]

@@ -48,7 +48,7 @@ impl WatermarkMetrics {
         )?;
         limit(
             "dwell_publish_bytes_in_flight_max",
-            "Bytes of bodies that may wait to be committed; 0: any.",
+            "Bytes of messages that may wait to be committed; 0: any.",
             limits.in_flight_bytes,
         )?;
         let reached = IntGaugeVec::new(
@@ -82,7 +82,7 @@ impl WatermarkMetrics {
             disk_taken_bytes,
             disk_free_bytes: gauge("dwell_disk_free_bytes", "Free bytes of the disk where the data is.")?,
             in_flight: gauge("dwell_publishes_in_flight", "Publish calls that wait to be committed.")?,
-            in_flight_bytes: gauge("dwell_publish_bytes_in_flight", "Bytes of bodies that wait to be committed.")?,
+            in_flight_bytes: gauge("dwell_publish_bytes_in_flight", "Bytes of messages that wait to be committed.")?,
         })
     }
 

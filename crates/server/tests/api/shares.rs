@@ -12,14 +12,14 @@ use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use http_body_util::{BodyExt as _, Full, StreamBody};
 use prost::Message as _;
-use tokio::io::AsyncReadExt as _;
-use tokio::net::TcpSocket;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpSocket, TcpStream};
 use tonic::Code;
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_client::HealthClient;
 use tower::ServiceExt as _;
 
-use crate::cluster::{channel_from, client_of_a_follower, connect, follower, message, start};
+use crate::cluster::{Cluster, channel_from, client_of_a_follower, connect, follower, message, start};
 use crate::consuming::response;
 
 /// Nothing here takes longer, unless it hangs.
@@ -204,4 +204,64 @@ async fn who_publishes_does_not_wait_behind_all_that_another_one_has_sent() {
         let stored = client.publish(vec![message("jobs", "mine")]).await.unwrap().remove(0);
         assert!(stored.handle.unwrap().sequence < REQUESTS * MESSAGES, "{in_between} came in between");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_flood_of_refused_requests_is_answered_in_full_and_at_a_pace() {
+    const REQUESTS: u64 = 40;
+    let (_cluster, mut client) = client_of_a_follower().await;
+    // Too many, and each counts for 10 us: a tenth of a second for a request, of which ten are told at once.
+    let publish = v1::PublishRequest { messages: vec![v1::PublishMessage::default(); 10_000], ..Default::default() };
+    let request = move |request_id| v1::PublishStreamRequest { request_id, publish: Some(publish.clone()) };
+    let begun = std::time::Instant::now();
+    let answers = client.messages.publish_stream(futures::stream::iter((0..REQUESTS).map(request))).await.unwrap();
+    let answered = answers.into_inner().map(|answer| answer.unwrap().request_id).collect::<Vec<_>>();
+    let answered = tokio::time::timeout(PATIENCE, answered).await.expect("all are answered");
+    assert_eq!(answered, (0..REQUESTS).collect::<Vec<_>>());
+    assert!(begun.elapsed() > Duration::from_millis(2800), "no machine is quicker than the pace");
+}
+
+/// A cluster that has a leader, and how that one and a follower are configured.
+async fn leader_and_follower() -> (Cluster, [dwell_server::Config; 2]) {
+    let configs = std::cell::RefCell::new(Vec::new());
+    let (cluster, addresses) = start(|config| {
+        configs.borrow_mut().push(config.clone());
+        config
+    });
+    let configs = configs.into_inner();
+    let at = |address| configs.iter().find(|config| config.client_address == address).unwrap().clone();
+    (cluster, [at(crate::cluster::leader(&addresses, None).await), at(follower(&addresses, None).await)])
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn calls_give_way_and_their_refusals_are_paced_whether_they_are_passed_on_or_not() {
+    for is_passed_on in [false, true] {
+        let (_cluster, [leader, follower]) = leader_and_follower().await;
+        let mut client = connect(if is_passed_on { follower.client_address } else { leader.client_address });
+        let is_slowed = async || {
+            let (mut stream, mut metrics) = (TcpStream::connect(leader.http_address).await.unwrap(), String::new());
+            stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").await.unwrap();
+            stream.read_to_string(&mut metrics).await.unwrap();
+            let counts = metrics.lines().filter(|line| line.starts_with("dwell_calls_slowed_total{"));
+            counts.filter(|line| !line.ends_with(" 0")).count() == 2
+        };
+        let flood = async {
+            while !is_slowed().await {
+                let refusal = client.publish(vec![v1::PublishMessage::default(); 100_000]).await.unwrap_err();
+                assert_eq!(refusal.code(), Code::InvalidArgument, "{refusal}");
+            }
+        };
+        tokio::time::timeout(PATIENCE, flood).await.expect("it is slowed down in both ways");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn connections_that_say_nothing_are_closed_at_every_port() {
+    let (_cluster, [node, _]) = leader_and_follower().await;
+    let closed = [node.client_address, node.peer_address, node.http_address].map(async |address| {
+        let mut stream = TcpStream::connect(address).await.unwrap();
+        let closed = tokio::time::timeout(PATIENCE, stream.read_to_end(&mut Vec::new())).await;
+        assert!(closed.is_ok(), "{address} keeps it");
+    });
+    futures::future::join_all(closed).await;
 }
