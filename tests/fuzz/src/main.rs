@@ -12,6 +12,7 @@ mod conversations;
 mod entries;
 mod greetings;
 mod manifests;
+mod ports;
 mod requests;
 mod rows;
 mod subject;
@@ -31,6 +32,7 @@ static SUBJECT: LazyLock<Subject> = LazyLock::new(|| {
         "entries" => entries::subject(),
         "greetings" => greetings::subject(),
         "manifests" => manifests::subject(),
+        "ports" => ports::subject(),
         "requests" => requests::subject(),
         "rows" => rows::subject(),
         "tokens" => tokens::subject(),
