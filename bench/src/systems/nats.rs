@@ -57,10 +57,10 @@ impl Nats {
 
     fn configuration(&self, node: usize) -> String {
         let routes: Vec<String> = self.nodes.iter().map(|node| format!("\"nats://{}\"", node.route)).collect();
-        let sync = if self.syncs() { "sync_interval: always" } else { "" };
+        let sync = if self.syncs() { ", sync_interval: always" } else { "" };
         format!(
             "server_name: n{number}\nlisten: \"{client}\"\n\
-             jetstream {{ store_dir: \"{store}\" {sync} }}\n\
+             jetstream {{ store_dir: \"{store}\"{sync} }}\n\
              cluster {{ name: bench, listen: \"{route}\", routes: [{routes}] }}\n",
             number = node + 1,
             client = self.nodes[node].client,

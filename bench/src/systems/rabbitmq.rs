@@ -124,9 +124,11 @@ impl RabbitMq {
 
 impl System for RabbitMq {
     fn settings(&self) -> Vec<(&'static str, String)> {
-        let release = self.scripts.parent().and_then(|directory| std::fs::read_dir(directory.join("lib")).ok());
-        let names = release.into_iter().flatten().flatten().map(|entry| entry.file_name());
-        let version = names.filter_map(|name| name.to_str()?.strip_prefix("rabbitmq_server-").map(str::to_owned)).max();
+        // As Debian lays it out, and as RabbitMQ's own archive does.
+        let version = [("lib", "rabbitmq_server-"), ("plugins", "rabbit-")].into_iter().find_map(|(folder, prefix)| {
+            let names = std::fs::read_dir(self.scripts.parent()?.join(folder)).ok()?.flatten();
+            names.filter_map(|entry| entry.file_name().to_str()?.strip_prefix(prefix).map(str::to_owned)).max()
+        });
         [
             ("version", version.unwrap_or_default()),
             ("settings", "defaults; no plugins; log level warning".to_owned()),
