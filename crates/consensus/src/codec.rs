@@ -318,6 +318,15 @@ mod tests {
         Ok(Some(decoded))
     }
 
+    /// From its parts, and not as the bytes that it was read from, which would always read the same.
+    fn encode_anew(entry: &Entry) -> Bytes {
+        let mut entry = entry.clone();
+        if let EntryPayload::Normal(proposal) = &mut entry.payload {
+            *proposal = Proposal::new(proposal.batch().clone());
+        }
+        encode_entry(&entry)
+    }
+
     #[test]
     fn a_term_or_an_index_that_nobody_counted_is_refused_by_name() {
         let beyond = COUNT_MAX + 1;
@@ -342,7 +351,7 @@ mod tests {
         fn a_tampered_entry_is_refused_or_can_be_followed_by_another(
             bytes in tampered(select(entries()), VERSION_BYTES),
         ) {
-            if let Some(entry) = check(&bytes, decode_entry, encode_entry)? {
+            if let Some(entry) = check(&bytes, decode_entry, encode_anew)? {
                 prop_assert!(entry.log_id.index < u64::MAX && entry.log_id.leader_id.term < u64::MAX);
             }
         }
