@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
+use dwell_proto::request::RequestCodec;
 use dwell_proto::v1;
 use dwell_proto::v1::consume_request::Request;
 use dwell_proto::v1::consume_response::Response;
@@ -15,6 +16,7 @@ use prost::Message as _;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpSocket, TcpStream};
 use tonic::Code;
+use tonic::codec::Codec as _;
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_client::HealthClient;
 use tower::ServiceExt as _;
@@ -189,14 +191,9 @@ async fn who_publishes_does_not_wait_behind_all_that_another_one_has_sent() {
     let address = follower(&addresses, None).await;
     let mut client = connect(address);
     client.declare("jobs", v1::QueueSettings::default()).await;
-    // Encoded once, and the confirms are not decoded: a client that is busy with that for seconds answers no ping, and is given up.
+    // The confirms are not decoded, which would keep the client as busy.
     let messages = vec![message("jobs", ""); MESSAGES as usize];
-    let publish = Some(v1::PublishRequest { messages, ..Default::default() });
-    let request = v1::PublishStreamRequest { request_id: 1, publish }.encode_to_vec();
-    let framed = [&[0][..], &u32::try_from(request.len()).unwrap().to_be_bytes(), &request].concat();
-    let body = tonic::body::Body::new(Full::new(bytes::Bytes::from(framed.repeat(REQUESTS as usize))));
-    let flood = http::Request::post("/dwell.v1.Messages/PublishStream").header("content-type", "application/grpc");
-    let mut confirms = channel_from(loopback(2), address).oneshot(flood.body(body).unwrap()).await.unwrap().into_body();
+    let mut confirms = flood(channel_from(loopback(2), address), messages, REQUESTS).await;
     assert!(confirms.frame().await.unwrap().unwrap().is_data());
     tokio::spawn(confirms.collect());
     // One after the other, and each behind all that waits, two or three would come in between.
@@ -209,16 +206,35 @@ async fn who_publishes_does_not_wait_behind_all_that_another_one_has_sent() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_flood_of_refused_requests_is_answered_in_full_and_at_a_pace() {
     const REQUESTS: u64 = 40;
-    let (_cluster, mut client) = client_of_a_follower().await;
+    let (_cluster, client) = client_of_a_follower().await;
     // Too many, and each counts for 10 us: a tenth of a second for a request, of which ten are told at once.
-    let publish = v1::PublishRequest { messages: vec![v1::PublishMessage::default(); 10_000], ..Default::default() };
-    let request = move |request_id| v1::PublishStreamRequest { request_id, publish: Some(publish.clone()) };
+    let messages = vec![v1::PublishMessage::default(); 10_000];
     let begun = std::time::Instant::now();
-    let answers = client.messages.publish_stream(futures::stream::iter((0..REQUESTS).map(request))).await.unwrap();
-    let answered = answers.into_inner().map(|answer| answer.unwrap().request_id).collect::<Vec<_>>();
+    let answers = flood(client.channel, messages, REQUESTS).await;
+    let decoder = RequestCodec::<v1::PublishStreamRequest, v1::PublishStreamResponse>::default().decoder();
+    let answers = tonic::Streaming::new_response(decoder, answers, http::StatusCode::OK, None, None);
+    let answered = answers.map(|answer| answer.unwrap().request_id).collect::<Vec<_>>();
     let answered = tokio::time::timeout(PATIENCE, answered).await.expect("all are answered");
     assert_eq!(answered, (0..REQUESTS).collect::<Vec<_>>());
     assert!(begun.elapsed() > Duration::from_millis(2800), "no machine is quicker than the pace");
+}
+
+/// Sends the same messages in so many requests of one stream, and returns what is answered. They are encoded once: a client that is busy
+/// with that for seconds answers no ping, and is given up.
+async fn flood(
+    channel: tonic::transport::Channel,
+    messages: Vec<v1::PublishMessage>,
+    requests: u64,
+) -> tonic::body::Body {
+    let publish = Some(v1::PublishRequest { messages, ..Default::default() });
+    let publish = v1::PublishStreamRequest { request_id: 0, publish }.encode_to_vec();
+    let framed = |request_id| {
+        let id = v1::PublishStreamRequest { request_id, publish: None }.encode_to_vec();
+        [&[0][..], &u32::try_from(id.len() + publish.len()).unwrap().to_be_bytes(), &id, &publish].concat()
+    };
+    let body = bytes::Bytes::from((0..requests).map(framed).collect::<Vec<_>>().concat());
+    let call = http::Request::post("/dwell.v1.Messages/PublishStream").header("content-type", "application/grpc");
+    channel.oneshot(call.body(tonic::body::Body::new(Full::new(body))).unwrap()).await.unwrap().into_body()
 }
 
 /// A cluster that has a leader, and how that one and a follower are configured.
