@@ -18,7 +18,7 @@ mod time;
 mod user;
 mod zones;
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 use prost::Message as _;
 
 pub use cluster::*;
@@ -99,10 +99,10 @@ impl Batch {
 
     fn encode_envelopes(stamp: Stamp, commands: Vec<Envelope>) -> Bytes {
         let batch = Batch { at_ms: stamp.at_ms, settings: stamp.settings, commands };
-        let mut buffer = BytesMut::with_capacity(1 + batch.encoded_len());
-        buffer.put_u8(BATCH_VERSION);
+        let mut buffer = Vec::with_capacity(1 + batch.encoded_len());
+        buffer.push(BATCH_VERSION);
         batch.encode_raw(&mut buffer);
-        buffer.freeze()
+        buffer.into()
     }
 
     /// Decodes one log entry's payload. Bodies are slices of `payload`, not copies.

@@ -16,8 +16,7 @@ use prost::{Message, Name};
 use prost_types::field_descriptor_proto::{Label, Type};
 use prost_types::{DescriptorProto, FileDescriptorSet, MethodDescriptorProto};
 use tonic::Status;
-use tonic::codec::{Codec, DecodeBuf, Decoder};
-use tonic_prost::{ProstCodec, ProstEncoder};
+use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 
 /// Most elements that the repeated fields of one request may have together, those of inner messages included. It is
 /// above what the limits on messages and on their headers make possible.
@@ -71,7 +70,7 @@ pub async fn checked<F: Future>(check: Check, call: F) -> F::Output {
     CHECK.scope(RefCell::new(Some(check)), call).await
 }
 
-/// Encodes as [`ProstCodec`] does, and decodes by [`decode`]. Requests of a call that is [`checked`] are checked.
+/// Encodes as protobuf, and decodes by [`decode`]. Requests of a call that is [`checked`] are checked.
 #[derive(Debug)]
 pub struct RequestCodec<E, D>(PhantomData<(E, D)>);
 
@@ -88,16 +87,31 @@ where
 {
     type Encode = E;
     type Decode = D;
-    type Encoder = ProstEncoder<E>;
+    type Encoder = MessageEncoder<E>;
     type Decoder = RequestDecoder<D>;
 
-    fn encoder(&mut self) -> ProstEncoder<E> {
-        ProstCodec::<E, D>::default().encoder()
+    fn encoder(&mut self) -> MessageEncoder<E> {
+        MessageEncoder(PhantomData)
     }
 
     fn decoder(&mut self) -> RequestDecoder<D> {
         let check = CHECK.try_with(|check| check.borrow_mut().take()).ok().flatten();
         RequestDecoder(check, PhantomData)
+    }
+}
+
+/// See [`RequestCodec`].
+pub struct MessageEncoder<E>(PhantomData<E>);
+
+impl<E: Message> Encoder for MessageEncoder<E> {
+    type Item = E;
+    type Error = Status;
+
+    /// Makes room first, which tonic's own encoder does not: a buffer that grows copies the bodies that it has so far.
+    fn encode(&mut self, item: E, buffer: &mut EncodeBuf<'_>) -> Result<(), Status> {
+        buffer.reserve(item.encoded_len());
+        item.encode_raw(buffer);
+        Ok(())
     }
 }
 
