@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use dwell_transport::Transport;
+use dwell_transport::{FRAME_BYTES_MAX, Transport};
 use parking_lot::Mutex;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Endpoint;
@@ -131,6 +131,7 @@ fn endpoint(address: &str, connect_timeout: Duration) -> Result<Endpoint, Error>
         .connect_timeout(connect_timeout)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+        .max_frame_size(FRAME_BYTES_MAX)
         // A program that gives up on calls, by a timeout for instance, shall not lose its connection for that: what still
         // comes for them is counted for ever, and by default 1024 of it end the connection.
         .http2_max_local_error_reset_streams(None)

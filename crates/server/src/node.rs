@@ -61,6 +61,8 @@ use crate::watermarks::{Meter, Watermarks, disk_bytes};
 /// Unread data of one call that a client may send, and of all calls of one connection.
 const STREAM_WINDOW_BYTES: u32 = 2 * 1024 * 1024;
 const CONNECTION_WINDOW_BYTES: u32 = 8 * 1024 * 1024;
+/// Less than [`dwell_transport::FRAME_BYTES_MAX`]: six frames of headers are held for whoever connects, before he has logged in.
+const FRAME_BYTES_MAX: u32 = 64 * 1024;
 /// Calls and streams of one connection at a time.
 const STREAMS_PER_CONNECTION_MAX: u32 = 4096;
 /// A client of which nothing is heard for so long is asked whether it is there, by its connection and not by its program:
@@ -429,6 +431,7 @@ impl Node {
         let client_server = Server::builder()
             .initial_stream_window_size(STREAM_WINDOW_BYTES)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+            .max_frame_size(FRAME_BYTES_MAX)
             .max_concurrent_streams(STREAMS_PER_CONNECTION_MAX)
             .http2_max_pending_accept_reset_streams(Some(peer::CANCELLED_CALLS_MAX))
             .http2_keepalive_interval(Some(KEEPALIVE_INTERVAL))

@@ -3,7 +3,7 @@
 use std::future::Future;
 use std::time::Duration;
 
-use dwell_transport::Incoming;
+use dwell_transport::{FRAME_BYTES_MAX, Incoming};
 use tonic::service::Routes;
 use tonic::transport::Server;
 
@@ -39,6 +39,7 @@ pub async fn serve(
         .http2_max_pending_accept_reset_streams(Some(CANCELLED_CALLS_MAX))
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+        .max_frame_size(FRAME_BYTES_MAX)
         .add_routes(routes.add_service(PeerService::new(groups).into_server()))
         .serve_with_incoming_shutdown(incoming, shutdown)
         .await
