@@ -77,14 +77,14 @@ impl Publisher {
     /// Errors, here: [`Error::Closed`]. From the confirm, with nothing stored: [`Error::NotFound`] if a queue or
     /// exchange does not exist, [`Error::Unroutable`] if a mandatory message reaches no queue,
     /// [`Error::InvalidArgument`], [`Error::ResourceExhausted`], [`Error::Unavailable`] if the messages were never
-    /// sent. Besides: [`Error::Timeout`] if they were sent and may be stored, or [`Error::Unknown`] if the login has
-    /// ended since; and, unless [`Confirm::outcomes`] is used, [`Error::Unroutable`], [`Error::Rejected`] or
+    /// sent. Besides: [`Error::Timeout`] if they were sent and may be stored, or [`Error::Unknown`] if the login, or
+    /// a right, has ended since; and, unless [`Confirm::outcomes`] is used, [`Error::Unroutable`], [`Error::Rejected`] or
     /// [`Error::NotAllStored`] if a message is not stored.
     pub async fn publish(&self, messages: Vec<PublishMessage>) -> Result<Confirm, Error> {
         self.submit(messages, &self.shared.requests, false).await
     }
 
-    /// Submits one message. Single messages for the same queue or exchange that wait at the same time travel in one
+    /// Submits one message. Single messages that wait at the same time, for queues or for the same exchange, travel in one
     /// request; nothing is ever held back for it. Waits while 8192 of them, or 64 MiB, are unconfirmed.
     pub async fn submit_one(&self, message: PublishMessage) -> Result<Confirm, Error> {
         self.submit(vec![message], &self.shared.singles, true).await

@@ -157,29 +157,52 @@ async fn single_messages_that_wait_travel_together_and_an_unknown_queue_hurts_on
         good.push(submit("good").await.unwrap());
         bad.push(submit("bad").await.unwrap());
     }
-    let mut requests = Vec::new();
     for request in &occupied {
         confirm(&session, request).await;
     }
-    let mut messages = 0;
-    while messages < 200 {
+    let together = session.request().await;
+    assert_eq!(bodies(&together).len(), 200);
+    assert!(together.publish.as_ref().unwrap().producer.as_ref().unwrap().ends_if_refused, "nothing may overtake them");
+    refuse(&session, &together, Code::NotFound).await;
+    for _ in 0..200 {
         let request = session.request().await;
-        messages += bodies(&request).len();
-        let queue = bodies(&request)[0].clone();
-        assert!(bodies(&request).iter().all(|body| *body == queue), "one queue in one request");
-        if queue == "bad" {
-            refuse(&session, &request, Code::NotFound).await;
-        } else {
-            confirm(&session, &request).await;
+        assert_ne!(producer(&request), producer(&together));
+        match bodies(&request).concat().as_str() {
+            "good" => confirm(&session, &request).await,
+            "bad" => refuse(&session, &request, Code::NotFound).await,
+            several => panic!("they are to come one by one: {several}"),
         }
-        requests.push(request);
     }
-    assert!(requests.len() <= 20, "200 messages in {} requests", requests.len());
     for answer in join_all(good).await {
         assert_eq!(answer.unwrap().len(), 1);
     }
     for answer in join_all(bad).await {
         assert!(matches!(answer, Err(Error::NotFound(_))));
+    }
+}
+
+#[tokio::test]
+async fn messages_of_several_queues_that_may_be_stored_are_not_sent_again_when_one_of_the_queues_is_forbidden_since() {
+    let mut node = FakeNode::start().await;
+    let publisher = publisher(&node);
+    let opening = submit(&publisher, 0).await;
+    let mut session = node.publish_session().await;
+    let first = session.request().await;
+    confirm(&session, &first).await;
+    opening.await.unwrap();
+    let mut confirms = Vec::new();
+    for queue in ["allowed", "forbidden"] {
+        confirms.push(publisher.submit_one(PublishMessage::new(queue, queue)).await.unwrap());
+    }
+    assert_eq!(bodies(&session.request().await), ["allowed", "forbidden"]);
+    session.fail(Status::unavailable("the user's rights have changed")).await;
+    let mut session = node.publish_session().await;
+    let again = session.request().await;
+    refuse(&session, &again, Code::PermissionDenied).await;
+    let _next = submit(&publisher, 7).await;
+    assert_eq!(bodies(&session.request().await), ["7"]);
+    for answer in join_all(confirms).await {
+        assert!(matches!(answer, Err(Error::Unknown(_))), "{answer:?}");
     }
 }
 

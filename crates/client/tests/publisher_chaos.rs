@@ -4,7 +4,7 @@
 
 mod fake;
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use dwell_client::{Client, Error, PublishMessage, PublisherOptions};
 use dwell_proto::v1;
@@ -20,6 +20,10 @@ struct Stored {
     bodies: Vec<String>,
     /// The next number of each producer, and its outcomes so far: None for an unknown queue.
     producers: HashMap<String, Vec<Option<Vec<u64>>>>,
+    /// Those that take no further number.
+    ended: HashSet<String>,
+    /// Requests that named several queues.
+    mixed: usize,
 }
 
 impl Stored {
@@ -32,16 +36,19 @@ impl Stored {
         let producer = request.producer.as_ref().unwrap();
         let outcomes = self.producers.entry(producer.producer_id.clone()).or_default();
         let position = producer.sequence as usize - 1;
-        if position > outcomes.len() {
+        let duplicate = position < outcomes.len();
+        if position > outcomes.len() || !duplicate && self.ended.contains(&producer.producer_id) {
             return refuse(Code::FailedPrecondition);
         }
-        let duplicate = position < outcomes.len();
         if !duplicate {
-            let known = request.messages.iter().all(|message| message.routing_key == "q");
+            let known = request.messages.iter().all(|message| message.routing_key != "unknown");
+            self.mixed += usize::from(request.messages.windows(2).any(|two| two[0].routing_key != two[1].routing_key));
             let sequences = request.messages.iter().enumerate().map(|(index, _)| (self.bodies.len() + index) as u64);
             outcomes.push(known.then(|| sequences.collect()));
             if known {
                 self.bodies.extend(request.messages.iter().map(body));
+            } else if producer.ends_if_refused {
+                self.ended.insert(producer.producer_id.clone());
             }
         }
         let Some(sequences) = &outcomes[position] else { return refuse(Code::NotFound) };
@@ -85,7 +92,8 @@ async fn serve(mut node: FakeNode, stored: std::sync::Arc<parking_lot::Mutex<Sto
     }
 }
 
-async fn run(seed: u64) {
+/// How many requests for several queues came as far as their queues.
+async fn run(seed: u64) -> usize {
     let node = FakeNode::start().await;
     let client = Client::connect([&node.address]).unwrap();
     let stored = std::sync::Arc::new(parking_lot::Mutex::new(Stored::default()));
@@ -97,6 +105,7 @@ async fn run(seed: u64) {
         let (queue, kind) = match random.random_range(0..60) {
             0 => ("q", "invalid"),
             1 => ("unknown", "lost"),
+            2..20 => ("r", "other"),
             _ => ("q", "good"),
         };
         let message = PublishMessage::new(queue, format!("{kind} {number}"));
@@ -109,7 +118,7 @@ async fn run(seed: u64) {
     let mut good = Vec::new();
     for (kind, body, confirm) in expected {
         match (kind, confirm.await) {
-            ("good", Ok(results)) => {
+            ("good" | "other", Ok(results)) => {
                 let position = results[0].handle.sequence as usize;
                 assert_eq!(stored.lock().bodies[position], body, "seed {seed}: the handle names the message");
                 good.push(body);
@@ -118,11 +127,18 @@ async fn run(seed: u64) {
             (_, other) => panic!("seed {seed}: {body}: {other:?}"),
         }
     }
-    assert_eq!(stored.lock().bodies, good, "seed {seed}: each stored once, in the order of submission");
+    let mut stored = stored.lock();
+    for bodies in [&mut stored.bodies, &mut good] {
+        // By queue, and within it as they are.
+        bodies.sort_by_key(|body| body.starts_with("other"));
+    }
+    assert_eq!(stored.bodies, good, "seed {seed}: each stored once, in the order of submission");
     server.abort();
+    stored.mixed
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn whatever_breaks_every_message_is_stored_once_and_in_order() {
-    futures::future::join_all((0..6).map(run)).await;
+    let mixed: usize = futures::future::join_all((0..6).map(run)).await.into_iter().sum();
+    assert!(mixed > 0, "no request was for several queues");
 }

@@ -13,7 +13,7 @@ pub(super) const MERGED_MESSAGES_MAX: usize = 256;
 const MERGED_BYTES_MAX: usize = 1024 * 1024;
 /// While fewer requests than this are unconfirmed, a single message goes at once. Past it, the messages wait
 /// for the next confirm and travel together: that costs them a fraction of a round trip, and saves the work of
-/// a request each. But when as many requests wait, they are of as many queues, and gain nothing by waiting.
+/// a request each. But when as many requests wait, of as many queues, that is company enough.
 const EAGER_REQUESTS: usize = 16;
 
 /// Requests in order of submission; the order among the messages of one queue is always kept. Where an exchange
@@ -69,14 +69,29 @@ impl Backlog {
         self.requests.push_back(request);
     }
 
-    /// The next request to send, if it should go while `unconfirmed` others are under way.
-    pub(super) fn pop(&mut self, unconfirmed: usize) -> Option<Request> {
+    /// The next request to send, if it should go while `unconfirmed` others are under way. Single messages for other queues that stand
+    /// behind it go along, up to `mixed_max` in all.
+    pub(super) fn pop(&mut self, unconfirmed: usize, mixed_max: usize) -> Option<Request> {
         let front = self.requests.front()?;
         let full = front.messages.len() >= MERGED_MESSAGES_MAX || front.bytes >= MERGED_BYTES_MAX;
         let may_grow = front.mergeable && !full && self.requests.len() < EAGER_REQUESTS;
         if may_grow && unconfirmed >= EAGER_REQUESTS {
             return None;
         }
+        let mut request = self.take_first()?;
+        let is_of_a_queue = request.queue().is_some();
+        while let Some(next) = self.requests.front()
+            && is_of_a_queue
+            && next.queue().is_some()
+            && request.messages.len() + next.messages.len() <= mixed_max
+            && has_room(&request, next)
+        {
+            request.mix_in(self.take_first()?);
+        }
+        Some(request)
+    }
+
+    fn take_first(&mut self) -> Option<Request> {
         let request = self.requests.pop_front()?;
         if let Some(queue) = request.queue()
             && self.open.get(queue) == Some(&self.left)
@@ -128,9 +143,13 @@ mod tests {
         Request::new(messages, 10, waiter, mergeable)
     }
 
-    fn drain(mut backlog: Backlog) -> Vec<Vec<String>> {
+    fn drain(backlog: Backlog) -> Vec<Vec<String>> {
+        drain_mixed(backlog, 1)
+    }
+
+    fn drain_mixed(mut backlog: Backlog, mixed_max: usize) -> Vec<Vec<String>> {
         let queues = |request: Request| request.messages.into_iter().map(|message| message.routing_key).collect();
-        std::iter::from_fn(|| backlog.pop(0)).map(queues).collect()
+        std::iter::from_fn(|| backlog.pop(0, mixed_max)).map(queues).collect()
     }
 
     #[test]
@@ -140,6 +159,18 @@ mod tests {
             backlog.push(submission(&[queue], true));
         }
         assert_eq!(drain(backlog), [vec!["a", "a", "a"], vec!["b", "b"]]);
+    }
+
+    #[test]
+    fn single_messages_of_several_queues_leave_together_but_not_with_a_batch_nor_with_those_of_an_exchange() {
+        let mut backlog = Backlog::default();
+        for name in ["a", "b", "a", "c", "d", "x/1", "e", "f"] {
+            backlog.push(submission(&[name], true));
+        }
+        backlog.push(submission(&["g"], false));
+        backlog.push(submission(&["h"], true));
+        let expected = [vec!["a", "a", "b"], vec!["c", "d"], vec!["1"], vec!["e", "f"], vec!["g"], vec!["h"]];
+        assert_eq!(drain_mixed(backlog, 3), expected);
     }
 
     #[test]
@@ -174,7 +205,7 @@ mod tests {
     fn merging_goes_on_after_requests_have_left() {
         let mut backlog = Backlog::default();
         backlog.push(submission(&["a"], true));
-        assert_eq!(backlog.pop(0).unwrap().messages.len(), 1);
+        assert_eq!(backlog.pop(0, 1).unwrap().messages.len(), 1);
         backlog.push(submission(&["a"], true));
         backlog.push(submission(&["a"], true));
         assert_eq!(drain(backlog), [vec!["a", "a"]]);
@@ -184,24 +215,24 @@ mod tests {
     fn singles_wait_when_enough_is_under_way_and_batches_and_full_requests_do_not() {
         let mut backlog = Backlog::default();
         backlog.push(submission(&["a"], true));
-        assert!(backlog.pop(EAGER_REQUESTS).is_none());
+        assert!(backlog.pop(EAGER_REQUESTS, 1).is_none());
         for _ in 0..MERGED_MESSAGES_MAX {
             backlog.push(submission(&["a"], true));
         }
-        assert_eq!(backlog.pop(EAGER_REQUESTS).unwrap().messages.len(), MERGED_MESSAGES_MAX);
-        assert!(backlog.pop(EAGER_REQUESTS).is_none());
-        assert!(backlog.pop(EAGER_REQUESTS - 1).is_some());
+        assert_eq!(backlog.pop(EAGER_REQUESTS, 1).unwrap().messages.len(), MERGED_MESSAGES_MAX);
+        assert!(backlog.pop(EAGER_REQUESTS, 1).is_none());
+        assert!(backlog.pop(EAGER_REQUESTS - 1, 1).is_some());
         backlog.push(submission(&["a"], false));
-        assert!(backlog.pop(EAGER_REQUESTS).is_some());
+        assert!(backlog.pop(EAGER_REQUESTS, 1).is_some());
     }
 
     #[test]
-    fn singles_of_many_queues_do_not_wait_for_company_that_they_cannot_have() {
+    fn singles_of_many_queues_do_not_wait_for_more_company() {
         let mut backlog = Backlog::default();
         for queue in 0..EAGER_REQUESTS + 2 {
             backlog.push(submission(&[&queue.to_string()], true));
         }
-        let left = std::iter::from_fn(|| backlog.pop(EAGER_REQUESTS)).count();
+        let left = std::iter::from_fn(|| backlog.pop(EAGER_REQUESTS, 1)).count();
         assert_eq!(left, 3, "the rest may grow yet");
     }
 

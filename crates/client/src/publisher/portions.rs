@@ -1,7 +1,7 @@
-//! How many single messages are merged for an exchange, by what refusals have shown.
+//! How many single messages are merged for an exchange, by what refusals have shown. Several queues count as the default exchange.
 //!
 //! What a request costs the cluster is bounded, and only the cluster knows what an exchange makes of a message. And a refusal is
-//! dear, whatever its reason: all that was sent behind it is sent again, and a producer is left behind. So each one halves the
+//! dear, whatever its reason: all that was sent behind it is sent again, and a producer is left behind. So each round of them halves the
 //! requests to its exchange, until they are taken, or each message travels alone.
 
 use std::collections::HashMap;

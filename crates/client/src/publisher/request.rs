@@ -7,6 +7,9 @@ use tokio::time::Instant;
 use crate::error::Error;
 use crate::published::PublishOutcome;
 
+/// The one that routes to the queue which the key names.
+pub(super) const DEFAULT_EXCHANGE: &str = "";
+
 /// Where a submission's confirm waits for its answer.
 pub(super) type Answer = oneshot::Sender<Result<Vec<PublishOutcome>, Error>>;
 
@@ -40,32 +43,35 @@ impl Waiter {
     }
 }
 
-/// Messages that are accepted all or none: one submission, or single messages for one queue or exchange merged.
+/// Messages that are accepted all or none: one submission, or single messages merged: for queues, or for one exchange.
 #[derive(Debug)]
 pub(super) struct Request {
     pub(super) messages: Vec<v1::PublishMessage>,
     pub(super) bytes: usize,
     /// In the order of their messages.
     waiters: Vec<Waiter>,
-    /// Holds single messages for one queue or exchange, and may take more.
+    /// Holds single messages, and may take more.
     pub(super) mergeable: bool,
+    /// They were of several queues.
+    is_mixed: bool,
     /// How often the server refused it for its place in the producer's sequence.
     pub(super) out_of_step: u32,
 }
 
 impl Request {
     pub(super) fn new(messages: Vec<v1::PublishMessage>, bytes: usize, waiter: Waiter, mergeable: bool) -> Request {
-        Request { messages, bytes, waiters: vec![waiter], mergeable, out_of_step: 0 }
+        Request { messages, bytes, waiters: vec![waiter], mergeable, is_mixed: false, out_of_step: 0 }
     }
 
     /// The queue of a mergeable request that goes to one without an exchange.
     pub(super) fn queue(&self) -> Option<&str> {
-        self.destination().filter(|message| message.exchange.is_empty()).map(|message| message.routing_key.as_str())
+        self.destination().filter(|_| self.exchange().is_none()).map(|message| message.routing_key.as_str())
     }
 
-    /// The exchange of a mergeable request that goes through one.
+    /// The exchange of a mergeable request that goes through one: [`DEFAULT_EXCHANGE`] if it names several queues.
     pub(super) fn exchange(&self) -> Option<&str> {
-        self.destination().map(|message| message.exchange.as_str()).filter(|exchange| !exchange.is_empty())
+        let exchange = self.destination().map(|message| message.exchange.as_str());
+        exchange.filter(|exchange| self.is_mixed || !exchange.is_empty())
     }
 
     /// True if one of its messages must reach a queue.
@@ -84,8 +90,25 @@ impl Request {
         self.bytes += other.bytes;
     }
 
+    /// The same with those of another queue.
+    pub(super) fn mix_in(&mut self, other: Request) {
+        self.is_mixed = true;
+        self.absorb(other);
+    }
+
+    /// True if every one of its submissions would be refused so by itself.
+    pub(super) fn is_all_to_blame_for(&self, error: &Error) -> bool {
+        !self.is_merged() || matches!(error, Error::NotFound(_)) && !self.is_mixed
+    }
+
+    /// True if it is refused for rights that it may have had before, and its submissions may be let in by themselves: with a newer
+    /// token, or for those of its queues that are still allowed.
+    pub(super) fn may_pass_in_parts(&self, error: &Error) -> bool {
+        matches!(error, Error::Unauthenticated(_)) || matches!(error, Error::PermissionDenied(_)) && self.is_mixed
+    }
+
     /// True if several submissions would share a refusal.
-    pub(super) fn is_merged(&self) -> bool {
+    fn is_merged(&self) -> bool {
         self.waiters.len() > 1
     }
 
@@ -116,7 +139,7 @@ impl Request {
             .map(|waiter| {
                 let messages: Vec<_> = messages.by_ref().take(waiter.messages).collect();
                 let bytes = messages.iter().map(crate::message::encoded_bytes).sum();
-                Request { messages, bytes, waiters: vec![waiter], mergeable: false, out_of_step }
+                Request { messages, bytes, waiters: vec![waiter], mergeable: false, is_mixed: false, out_of_step }
             })
             .collect();
         parts.into_iter()

@@ -5,8 +5,8 @@
 //! step. Those requests come back here, wait until all others are answered, and are numbered anew.
 //!
 //! A request that is refused after that check takes its number, and those behind it are stored. But messages that were merged
-//! for an exchange are sent again one by one, and nothing may overtake them: such a request ends its producer if it is refused,
-//! so that those behind it come back as well.
+//! for an exchange, or for several queues, are sent again one by one, and nothing may overtake them: such a request ends its producer
+//! if it is refused, so that those behind it come back as well.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -20,7 +20,7 @@ use tonic::Code;
 use super::WINDOW;
 use super::backlog::Backlog;
 use super::portions::Portions;
-use super::request::Request;
+use super::request::{DEFAULT_EXCHANGE, Request};
 use crate::error::{Error, is_transient_code};
 
 /// Refused so often for its number, under a new producer id too, a request is given up.
@@ -142,7 +142,8 @@ impl Window {
             if self.unconfirmed.len() >= WINDOW {
                 return;
             }
-            let next = self.returned.pop_front().or_else(|| backlog.pop(self.unconfirmed.len()));
+            let mixed_max = self.portions.of(DEFAULT_EXCHANGE, now);
+            let next = self.returned.pop_front().or_else(|| backlog.pop(self.unconfirmed.len(), mixed_max));
             let Some(mut request) = next else { return };
             let portion = request.exchange().map(|exchange| self.portions.of(exchange, now));
             if let Some(rest) = portion.and_then(|messages| request.split_off(messages)) {
@@ -300,20 +301,22 @@ impl Window {
             self.must_renew |= self.unused_from.is_some();
             self.unused_from = Some(self.unused_from.unwrap_or(entry.number).min(entry.number));
         }
-        if entry.may_be_stored && matches!(error, Error::Unauthenticated(_)) {
-            // Sent again in parts, with a newer token, it could be stored twice.
+        if entry.may_be_stored && entry.request.may_pass_in_parts(error) {
+            // They could be stored twice.
             return entry.request.fail(&Error::Unknown(format!("{error} now; an earlier attempt may have stored it")));
         }
         if let Some(exchange) = entry.request.shared_exchange() {
-            self.portions.halve(exchange, Instant::now());
+            // Once for all that were under way together.
+            if !self.must_renew {
+                self.portions.halve(exchange, Instant::now());
+            }
             (self.must_renew, self.collecting) = (true, true);
         }
-        if entry.request.is_merged() && !matches!(error, Error::NotFound(_)) {
-            // Only one of the messages need be to blame.
+        if entry.request.is_all_to_blame_for(error) {
+            entry.request.fail(error);
+        } else {
             self.collected.extend(entry.request.split());
             self.collecting = true;
-        } else {
-            entry.request.fail(error);
         }
     }
 
