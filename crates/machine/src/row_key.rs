@@ -59,7 +59,8 @@ impl Ord for RowKey {
                 return if one < two { Ordering::Less } else { Ordering::Greater };
             }
         }
-        self.long.cmp(&other.long)
+        // Comparing no bytes, at an address where there are none, takes some processors longer than all of the above.
+        if self.head[SHORT_MAX] == LONG { self.long.cmp(&other.long) } else { Ordering::Equal }
     }
 }
 

@@ -81,7 +81,8 @@ impl<K: Ord, V> SortedMap<K, V> {
         let Place { mut list, mut index } = place;
         self.length += 1;
         if self.lists.get(list).is_none_or(|entries| entries.len() == LIST_MAX) {
-            let mut next = VecDeque::with_capacity(LIST_MAX);
+            // Many maps never have more than a few.
+            let mut next = VecDeque::with_capacity(if self.lists.is_empty() { 1 } else { LIST_MAX });
             // Only behind all others there is a place after a full list.
             if index == LIST_MAX || self.lists.is_empty() {
                 next.push_back((key, value));
