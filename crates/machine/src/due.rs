@@ -8,6 +8,7 @@
 use std::collections::BTreeMap;
 
 use crate::key::{self, Position};
+use crate::known_counts::Stretch;
 use crate::machine::{Machine, Step};
 use crate::record::{self, CountRecord, Counts};
 use crate::store::{Store, StoreError, StoreRead, Table};
@@ -63,17 +64,19 @@ impl Machine {
 
     /// Writes what changed in the counts.
     pub(crate) fn write_due_changes(&mut self, store: &mut impl Store) -> Result<(), StoreError> {
-        let mut changes: BTreeMap<(u64, u8, u64), i64> = BTreeMap::new();
+        let mut changes: BTreeMap<Stretch, i64> = BTreeMap::new();
         for ((queue_id, shortest), by) in std::mem::take(&mut self.due_changes) {
             for (level, bits) in LEVEL_BITS.iter().enumerate() {
                 let stretch = shortest >> (bits - LEVEL_BITS[0]);
                 *changes.entry((queue_id, level as u8, stretch)).or_default() += by;
             }
         }
-        for ((queue_id, level, stretch), by) in changes {
-            let row_key = key::due_count(queue_id, level, stretch);
-            match count(store, &row_key)?.saturating_add_signed(by) {
-                _ if by == 0 => {}
+        for (stretch @ (queue_id, level, number), by) in changes.into_iter().filter(|(_, by)| *by != 0) {
+            let row_key = key::due_count(queue_id, level, number);
+            let before = self.known_counts.get(stretch).map_or_else(|| count(store, &row_key), Ok)?;
+            let after = before.saturating_add_signed(by);
+            self.known_counts.set(stretch, after);
+            match after {
                 0 => store.delete(Table::DueCounts, &row_key),
                 count => store.put(Table::DueCounts, &row_key, record::encode(&CountRecord { count })),
             }

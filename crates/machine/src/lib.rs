@@ -25,6 +25,7 @@ mod group;
 mod holding;
 mod identity;
 mod key;
+mod known_counts;
 mod lease;
 mod letter_targets;
 mod lifecycle;

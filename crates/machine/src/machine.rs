@@ -12,6 +12,7 @@ use crate::command::{
 };
 use crate::death::PendingDeath;
 use crate::key::{self, Timer};
+use crate::known_counts::KnownCounts;
 use crate::letter_targets::LetterTargets;
 use crate::limits::{BYTES_PER_LOOK, ERRANDS_MAX, LOOKS_MAX, LOOKS_PER_COPY};
 use crate::migrate::LAYOUT;
@@ -67,6 +68,7 @@ pub struct Machine {
     pub(crate) changed_producers: BTreeMap<String, ProducerRecord>,
     /// Queue and shortest stretch of time: by how much its count of due messages is to be changed at the end of the entry.
     pub(crate) due_changes: BTreeMap<(u64, u64), i64>,
+    pub(crate) known_counts: KnownCounts,
     pub(crate) topology: Topology,
     pub(crate) schedules: BTreeMap<u64, Schedule>,
     pub(crate) schedule_names: BTreeMap<String, u64>,
@@ -110,6 +112,7 @@ impl Machine {
             changed_queues: Vec::new(),
             changed_producers: BTreeMap::new(),
             due_changes: BTreeMap::new(),
+            known_counts: KnownCounts::default(),
             topology: Topology::default(),
             schedules: BTreeMap::new(),
             schedule_names: BTreeMap::new(),
