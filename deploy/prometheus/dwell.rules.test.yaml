@@ -523,19 +523,19 @@ tests:
           - labels: ALERTS{alertname="DwellLogNotPurged", alertstate="firing", cluster="fires", job="dwell", instance="1", severity="warning"}
             value: 1
 
-  # Up to 4 MiB are usual, and an idle node keeps what it has.
+  # Up to 16 MiB are usual, and an idle node keeps what it has.
   - interval: 15s
     input_series:
       - series: 'dwell_state_unwritten_bytes{job="dwell", cluster="fires", instance="1"}'
-        values: 11000000+0x40
+        values: 44000000+0x40
       - series: 'dwell_apply_entries_count{job="dwell", cluster="fires", instance="1"}'
         values: 0+500x40
       - series: 'dwell_state_unwritten_bytes{job="dwell", cluster="holds", instance="1"}'
-        values: 4000000+0x40
+        values: 16000000+0x40
       - series: 'dwell_apply_entries_count{job="dwell", cluster="holds", instance="1"}'
         values: 0+500x40
       - series: 'dwell_state_unwritten_bytes{job="dwell", cluster="holds", instance="2"}'
-        values: 11000000+0x40
+        values: 44000000+0x40
       - series: 'dwell_apply_entries_count{job="dwell", cluster="holds", instance="2"}'
         values: 700+0x40
     promql_expr_test:

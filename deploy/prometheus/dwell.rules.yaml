@@ -292,17 +292,17 @@ groups:
           description: "{{ $value }} entries that a snapshot covers are still in the log."
           runbook_url: docs/operations.md#dwelllognotpurged
 
-      # Of 12 MiB, the bound for a `state_memory_bytes` of 128 MiB and more. An idle node keeps what it has.
+      # Of 48 MiB, the bound for a `state_memory_bytes` of 256 MiB and more. An idle node keeps what it has.
       - alert: DwellStateDiskSlow
         expr: |
-          min_over_time(dwell_state_unwritten_bytes[2m]) > 8 * 1024 * 1024
+          min_over_time(dwell_state_unwritten_bytes[2m]) > 32 * 1024 * 1024
           and rate(dwell_apply_entries_count[2m]) > 0
         for: 5m
         labels:
           severity: warning
         annotations:
           summary: The disk of Dwell node {{ $labels.instance }} does not keep up with its state
-          description: "{{ $value | humanize1024 }}B of rows wait for RocksDB. At 12 MiB applying waits for the disk."
+          description: "{{ $value | humanize1024 }}B of rows wait for RocksDB. At 48 MiB applying waits for the disk."
           runbook_url: docs/operations.md#dwellstatediskslow
 
       - alert: DwellWatermarkReached

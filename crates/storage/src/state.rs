@@ -107,6 +107,11 @@ impl StateStore {
         self.committed.read().unwritten_bytes()
     }
 
+    /// True while rows are on their way to the database. Only then can a commit have to wait for the disk.
+    pub fn is_writing(&self) -> bool {
+        self.committed.read().is_writing()
+    }
+
     /// Makes everything committed durable.
     pub fn flush(&self) -> Result<(), StateError> {
         let written = self.committed.write_out();

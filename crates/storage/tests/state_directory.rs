@@ -183,11 +183,11 @@ fn memory_in_use_is_asked_for_at_each_scrape() {
     let empty = value("dwell_state_memtable_bytes");
     // Each is more than waits in memory, and the last of them waits until the first is written.
     for key in [b"1", b"2", b"3"] {
-        store.put(Table::Messages, key, Bytes::from(vec![0; 5 << 20]));
+        store.put(Table::Messages, key, Bytes::from(vec![0; 17 << 20]));
         store.commit(key).unwrap();
     }
-    assert!(value("dwell_state_memtable_bytes") >= empty + f64::from(5 << 20));
-    assert!(value("dwell_state_block_cache_bytes") >= f64::from(5 << 20), "memtables are charged to the cache");
+    assert!(value("dwell_state_memtable_bytes") >= empty + f64::from(17 << 20));
+    assert!(value("dwell_state_block_cache_bytes") >= f64::from(17 << 20), "memtables are charged to the cache");
 }
 
 #[test]

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dwell_machine::{RowKey, Table};
-use parking_lot::{Mutex, RwLock, RwLockReadGuard};
+use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard};
 
 use super::database::Database;
 use super::overlay::{Overlay, Pending, layered};
@@ -85,7 +85,31 @@ impl Committed {
 
     /// Gives the database what is leaving, while readers and commits go on.
     pub(super) fn write_leaving(&self) -> Result<(), rocksdb::Error> {
-        let _writing = self.writing.lock();
+        self.write(&self.writing.lock())
+    }
+
+    /// Gives the database all that was committed before this call, and answers the database. Readers and commits go on.
+    pub fn write_out(&self) -> Result<Arc<Database>, rocksdb::Error> {
+        let writing = self.writing.lock();
+        self.write_all(&writing)?;
+        Ok(self.read().database.clone())
+    }
+
+    /// The same, if this is still the generation with that database: otherwise a snapshot took its place.
+    pub fn write_out_to(&self, database: &Arc<Database>) -> Result<(), rocksdb::Error> {
+        let writing = self.writing.lock();
+        let is_current = Arc::ptr_eq(&self.read().database, database);
+        if is_current { self.write_all(&writing) } else { Ok(()) }
+    }
+
+    fn write_all(&self, writing: &MutexGuard<'_, ()>) -> Result<(), rocksdb::Error> {
+        self.write(writing)?;
+        // Unless a commit has just let it all leave.
+        self.layers.write().leave();
+        self.write(writing)
+    }
+
+    fn write(&self, _writing: &MutexGuard<'_, ()>) -> Result<(), rocksdb::Error> {
         let (database, leaving) = {
             let layers = self.layers.read();
             (layers.database.clone(), layers.leaving.clone())
@@ -97,21 +121,6 @@ impl Committed {
             drop(writes);
         }
         Ok(())
-    }
-
-    /// Gives the database all that was committed, and answers the database.
-    pub fn write_out(&self) -> Result<Arc<Database>, rocksdb::Error> {
-        let _writing = self.writing.lock();
-        let mut layers = self.layers.write();
-        layers.write_out()?;
-        Ok(layers.database.clone())
-    }
-
-    /// The same, if this is still the generation with that database: otherwise a snapshot took its place.
-    pub fn write_out_to(&self, database: &Arc<Database>) -> Result<(), rocksdb::Error> {
-        let _writing = self.writing.lock();
-        let mut layers = self.layers.write();
-        if Arc::ptr_eq(&layers.database, database) { layers.write_out() } else { Ok(()) }
     }
 
     /// Goes over to another database, and forgets what the one before does not have.
@@ -154,6 +163,10 @@ impl Layers {
         self.unwritten.bytes() + self.leaving.as_ref().map_or(0, |leaving| leaving.writes.bytes())
     }
 
+    pub(super) fn is_writing(&self) -> bool {
+        self.leaving.is_some()
+    }
+
     /// The record given to the last commit; none before the first one.
     pub(super) fn applied(&self) -> Result<Option<Bytes>, rocksdb::Error> {
         match (&self.applied, &self.leaving) {
@@ -163,25 +176,14 @@ impl Layers {
         }
     }
 
-    /// Lets what is unwritten leave. Nothing may be leaving.
+    /// Lets what is unwritten leave, unless something is leaving already.
     fn leave(&mut self) {
-        if let Some(applied) = self.applied.take() {
+        if self.leaving.is_none()
+            && let Some(applied) = self.applied.take()
+        {
             let writes = Arc::new(std::mem::replace(&mut self.unwritten, Overlay::new()));
             self.leaving = Some(Commits { writes, applied });
         }
-    }
-
-    fn write_out(&mut self) -> Result<(), rocksdb::Error> {
-        if let Some(Commits { writes, applied }) = &self.leaving {
-            self.database.write(writes, applied)?;
-            self.leaving = None;
-        }
-        if let Some(applied) = &self.applied {
-            self.database.write(&self.unwritten, applied)?;
-            self.unwritten.clear();
-            self.applied = None;
-        }
-        Ok(())
     }
 }
 
@@ -227,11 +229,13 @@ mod tests {
         assert!(commit_row(&committed, KEY, BYTES_MAX));
         assert!(is_there(&committed, KEY));
         assert_eq!(committed.read().database().applied().unwrap(), None, "not yet written");
+        assert!(committed.read().is_writing());
         assert_eq!(committed.read().applied().unwrap().as_deref(), Some(KEY));
         committed.write_leaving().unwrap();
         assert!(is_there(&committed, KEY));
         assert_eq!(committed.read().database().applied().unwrap().as_deref(), Some(KEY));
         assert_eq!(committed.read().unwritten_bytes(), 0);
+        assert!(!committed.read().is_writing());
     }
 
     #[test]
@@ -248,6 +252,23 @@ mod tests {
         let database = committed.write_out().unwrap();
         assert_eq!(database.get(Table::Messages, KEY).unwrap(), None);
         assert_eq!(database.applied().unwrap().as_deref(), Some(&b"deletion"[..]));
+    }
+
+    #[test]
+    fn nothing_is_lost_that_is_committed_while_all_is_written_out() {
+        let directory = tempfile::tempdir().unwrap();
+        let committed = committed(&directory);
+        let keys = || (0..2000_u32).map(u32::to_be_bytes);
+        std::thread::scope(|scope| {
+            // Nobody writes what is leaving for it: every few commits it does so itself.
+            let committing = scope.spawn(|| keys().for_each(|key| _ = commit_row(&committed, &key, BYTES_MAX / 2)));
+            while !committing.is_finished() {
+                let before = committed.read().applied().unwrap();
+                assert!(committed.write_out().unwrap().applied().unwrap() >= before);
+            }
+        });
+        let database = committed.write_out().unwrap();
+        assert!(keys().all(|key| database.get(Table::Messages, &key).unwrap().is_some()));
     }
 
     #[test]

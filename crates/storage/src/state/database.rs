@@ -100,7 +100,8 @@ impl Database {
 
     /// Writes everything pending and the applied record, all or nothing.
     pub(super) fn write(&self, overlay: &Overlay, applied: &[u8]) -> Result<(), rocksdb::Error> {
-        let mut batch = WriteBatch::default();
+        // On disk the rows are smaller; a batch that grew would copy them again and again.
+        let mut batch = WriteBatch::with_capacity_bytes(overlay.bytes());
         let mut tagged_key = Vec::new();
         for (table, key, pending) in overlay.iter() {
             let family = self.family(Family::of(table));

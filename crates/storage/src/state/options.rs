@@ -79,10 +79,10 @@ impl StateResources {
     }
 
     /// How much of what is committed may wait in memory, for each group, before it is written to its database. The more,
-    /// the longer a message may wait for its consumer without costing a write; writing 4 MiB takes some milliseconds. Small
-    /// beside the memtables that it goes to, so that these keep to their bound.
+    /// the longer a message may wait for its consumer without costing a write: 16 MiB hold what is under way with thousands
+    /// of small messages in flight, or hundreds of large ones. Small beside the memtables that it goes to, so that these keep to their bound.
     pub(super) fn unwritten_bytes_max(&self) -> usize {
-        (self.options.memory_bytes / 32).min(4 << 20)
+        (self.options.memory_bytes / 16).min(16 << 20)
     }
 
     /// Where damage is reported.
