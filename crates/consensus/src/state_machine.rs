@@ -51,8 +51,11 @@ use crate::types::{LogId, Proposal, Replies, SnapshotMeta, StoredMembership, Typ
 /// A snapshot with its meta data, as openraft wants it.
 type SnapshotOfState = SnapshotOf<TypeConfig, Snapshot>;
 
-/// Chunks with fewer bytes are applied on the thread that asks: they take less time than handing it over.
-const INLINE_BYTES_MAX: usize = 64 << 10;
+/// Chunks up to so many bytes are applied on the thread that asks: they take less time than handing its other tasks over.
+const SMALL_BYTES_MAX: usize = 64 << 10;
+/// So are these, which take some milliseconds, unless they may have to wait for the disk. Each handing over is to another thread, and
+/// each thread keeps memory of its own: together a fifth to a third of a busy node's.
+const INLINE_BYTES_MAX: usize = 4 << 20;
 
 /// Told of what was applied, after it is readable. Called in the order of the log, from the thread that applies,
 /// so it must not block.
@@ -244,8 +247,9 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         while let Some(chunk) = Chunk::next(&mut entries, self.digests.next_index()).await? {
             self.metrics.apply_entries.observe(chunk.entries.len() as f64);
             let timer = self.metrics.apply_seconds.start_timer();
+            let is_small = chunk.bytes <= SMALL_BYTES_MAX;
             let outcome = match chunk.bytes {
-                0..=INLINE_BYTES_MAX => self.execute(chunk)?,
+                ..=INLINE_BYTES_MAX if is_small || !self.store.is_writing() => self.execute(chunk)?,
                 _ => blocking::in_place(|| self.execute(chunk))?,
             };
             timer.observe_duration();
@@ -258,6 +262,10 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             self.observer.applied(outcome.effects, outcome.released, &self.machine);
             for (responder, replies) in outcome.answers {
                 responder.send(replies);
+            }
+            if !is_small {
+                // Heartbeats do not wait for one after another.
+                tokio::task::yield_now().await;
             }
         }
         Ok(())
