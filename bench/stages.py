@@ -16,7 +16,7 @@ STAGES = [
     ("apply: rows kept in memory, and dropped", r"StateStore::commit|Committed::commit|Overlay::absorb"),
     ("apply: the machine, with the rows it reads", r"dwell_machine::(?!command)|dwell_storage::state"),
     ("batch and encode commands", r"dwell_consensus::proposer|Batch::encode"),
-    ("decode a log entry", r"Batch::decode|dwell_machine::command.*merge|LogEntry::decode|codec::decode"),
+    ("decode a log entry", r"Batch::decode|dwell_machine::command.*merge|LogEntry::decode|consensus::codec::decode"),
     ("sync", r"fdatasync|fsync|sync_file"),
     ("append to the log", r"raft_engine|dwell_storage::log|log_store"),
     ("rows to RocksDB", r"rocksdb"),

@@ -1,7 +1,7 @@
 //! The order in which numbers are shown: what is done in a second, how long it takes, what it costs.
 
 /// How names begin, in the order in which they are shown. Those with a longer one belong to it.
-const BEGINNINGS: [&str; 34] = [
+const BEGINNINGS: [&str; 35] = [
     "messages_per_second",
     "fill_messages",
     "drain_messages",
@@ -17,6 +17,7 @@ const BEGINNINGS: [&str; 34] = [
     "fill_confirm",
     "schedule_confirm",
     "lateness",
+    "other_queue_confirm",
     "browse_page",
     "forecast",
     "reschedule",

@@ -24,8 +24,8 @@ const UNIFORM_SPAN_MS: u64 = 24 * HOUR_MS;
 /// Bunched ones within so much.
 const BUNCHED_SPAN_MS: u64 = 1000;
 
-/// Messages due each second.
-const RATES: [u64; 2] = [1000, 10_000];
+/// Messages due each second. A tenth of it is among the [`Operations`].
+const DUE_PER_SECOND: u64 = 10_000;
 /// Messages a second that are published with a delay of seconds.
 const DELAYED_PER_SECOND: u64 = 1000;
 /// The delays' bounds in seconds. RabbitMQ looks at the head of a queue only: it can keep those that are equal.
@@ -44,10 +44,8 @@ pub fn workloads(pending: &[u64], burst: u64, seconds: f64) -> Vec<Workload> {
     let mut workloads: Vec<Workload> = alone.map(Workload::Lateness).collect();
     for messages in pending {
         let pending = |spread| Pending { messages: *messages, spread };
-        for per_second in RATES {
-            let timing = Timing::Rate { per_second, seconds };
-            workloads.push(Workload::Lateness(Lateness { timing, pending: pending(Spread::Uniform) }));
-        }
+        let timing = Timing::Rate { per_second: DUE_PER_SECOND, seconds };
+        workloads.push(Workload::Lateness(Lateness { timing, pending: pending(Spread::Uniform) }));
         for spread in [Spread::Uniform, Spread::Bunched] {
             workloads.push(Workload::Operations(Operations { pending: pending(spread) }));
         }
@@ -58,7 +56,7 @@ pub fn workloads(pending: &[u64], burst: u64, seconds: f64) -> Vec<Workload> {
 /// A little of (d): what can be done beside so many pending messages, and how late others come for so long.
 pub fn quick(pending: u64, seconds: f64) -> [Workload; 2] {
     let pending = Pending { messages: pending, spread: Spread::Uniform };
-    let timing = Timing::Rate { per_second: RATES[1], seconds };
+    let timing = Timing::Rate { per_second: DUE_PER_SECOND, seconds };
     [Workload::Operations(Operations { pending }), Workload::Lateness(Lateness { timing, pending })]
 }
 
@@ -130,7 +128,7 @@ mod tests {
     fn every_workload_has_a_name_of_its_own() {
         let names: std::collections::BTreeSet<String> =
             workloads(&[1_000_000, 10_000_000], 1_000_000, 8.0).iter().map(Workload::name).collect();
-        assert_eq!(names.len(), 3 + 2 * 4, "{names:?}");
+        assert_eq!(names.len(), 3 + 2 * 3, "{names:?}");
     }
 
     #[test]

@@ -1,19 +1,24 @@
 //! How long after their due times messages come.
 
 use std::path::Path;
+use std::time::Duration;
 
-use dwell_load::{Due, Produce, Until};
+use dwell_load::{Due, Percentiles, Produce, Until};
 
 use super::super::measure::{Measurement, latency, measure};
 use super::super::{Contestant, bytes, consume, load, short};
 use super::{BODY_BYTES, Pending, has_delays, produce};
 use crate::results::Outcome;
-use crate::systems::Kind;
+use crate::systems::{Cluster, Kind};
 
 /// Messages that are published before they fall due are published at this rate at least, or nothing is measured.
-const PUBLISHED_PER_SECOND_MIN: u64 = 10_000;
+const PUBLISHED_PER_SECOND_MIN: u64 = 20_000;
 /// Between the last publish and the first due time, at least.
 const CALM_MS: u64 = 2000;
+/// Beside a burst, another queue is published to at this rate.
+const BYSTANDER_PER_SECOND: f64 = 500.0;
+/// It is so while the burst lasts, unless that is consumed faster than this.
+const BURST_PER_SECOND_MAX: f64 = 200_000.0;
 
 /// When messages are published, and fall due.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -78,17 +83,38 @@ impl Lateness {
         if self.pending.messages > 0 {
             self.pending.schedule(&cluster).await?;
         }
-        let measured = measure(&cluster, &load(&cluster, 1, self.timing.produce(), Some(consume()))).await?;
-        let outcome = self.outcome(&measured)?;
+        let outcome = self.timing.measure(&cluster).await?;
         cluster.stop().await?;
         Ok(outcome)
     }
+}
 
-    fn outcome(&self, measured: &Measurement) -> anyhow::Result<Outcome> {
+impl Timing {
+    /// How late messages come in a cluster that runs.
+    pub(super) async fn measure(self, cluster: &Cluster) -> anyhow::Result<Outcome> {
+        let due = load(cluster, 1, self.produce(), Some(consume()));
+        let (measured, bystander) = futures::try_join!(measure(cluster, &due), self.bystander(cluster))?;
+        let mut outcome = self.outcome(&measured)?;
+        latency(&mut outcome, "other_queue_confirm", bystander);
+        Ok(outcome)
+    }
+
+    /// How long the confirms of another queue take from the first due time of a burst on.
+    async fn bystander(self, cluster: &Cluster) -> anyhow::Result<Option<Percentiles>> {
+        let (Timing::Burst { messages }, Some(first_due_ms)) = (self, self.first_due_ms()) else { return Ok(None) };
+        let until = Until::Seconds(messages as f64 / BURST_PER_SECOND_MAX);
+        let produce = Produce { until, rate: Some(BYSTANDER_PER_SECOND), due: None, ..self.produce() };
+        let mut other = load(cluster, 1, produce, None);
+        other.spec.queues = vec!["bystander".to_owned()];
+        tokio::time::sleep(Duration::from_millis(first_due_ms)).await;
+        Ok(measure(cluster, &other).await?.report.confirm_latency)
+    }
+
+    fn outcome(self, measured: &Measurement) -> anyhow::Result<Outcome> {
         let report = &measured.report;
         anyhow::ensure!(report.foreign == 0, "{} messages came that are due in hours", report.foreign);
         let mut outcome = Outcome::default();
-        if let Some(first_due_ms) = self.timing.first_due_ms() {
+        if let Some(first_due_ms) = self.first_due_ms() {
             let due_seconds = first_due_ms as f64 / 1000.0;
             anyhow::ensure!(
                 report.publish_seconds < due_seconds,
@@ -107,9 +133,7 @@ impl Lateness {
         outcome.set("received_again", report.duplicates as f64);
         Ok(outcome)
     }
-}
 
-impl Timing {
     fn produce(self) -> Produce {
         match self {
             Timing::Rate { per_second, seconds } => before_due((per_second as f64 * seconds).round() as u64, seconds),
@@ -170,8 +194,8 @@ mod tests {
     #[test]
     fn what_falls_due_at_a_rate_is_published_before() {
         let rate = Timing::Rate { per_second: 10_000, seconds: 8.0 };
-        assert_eq!((rate.produce().messages(), rate.first_due_ms()), (Some(80_000), Some(10_000)));
-        assert_eq!(rate.produce().due, Some(Due::Within { from_ms: 10_000, span_ms: 8000 }));
+        assert_eq!((rate.produce().messages(), rate.first_due_ms()), (Some(80_000), Some(6000)));
+        assert_eq!(rate.produce().due, Some(Due::Within { from_ms: 6000, span_ms: 8000 }));
         assert_eq!(DELAYS.produce().due, Some(Due::After { ms_min: 5000, ms_max: 15_000 }));
         assert_eq!(DELAYS.first_due_ms(), None);
     }

@@ -8,17 +8,19 @@ use anyhow::Context as _;
 use super::super::measure::{MIB, Measurement, latency};
 use super::super::{Contestant, bytes, queue_names};
 use super::inventory::Inventory;
-use super::{BODY_BYTES, Pending};
+use super::{BODY_BYTES, Pending, Timing};
 use crate::results::Outcome;
 use crate::systems::{Cluster, Kind, NODES};
 use crate::usage::Usage;
 
 /// Messages that are browsed, and then rescheduled or recalled: a tenth of those that are pending, but at most so many.
 const BROWSED_MAX: u64 = 100_000;
+/// What falls due beside those that are pending.
+const DUE_MEANWHILE: Timing = Timing::Delays { per_second: 1000, seconds: 10.0, seconds_min: 5, seconds_max: 5 };
 /// A node that does not serve by then will not.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// Schedule, browse, forecast, reschedule, recall; then a node is killed and restarted, and then all of them.
+/// Schedule, let others fall due, browse, forecast, reschedule, recall; then a node is killed and restarted, and then all of them.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Operations {
     /// At this depth.
@@ -43,6 +45,7 @@ impl Operations {
         self.scheduled(&mut outcome, &self.pending.schedule(&cluster).await?);
         let mut inventory = Inventory::new(cluster.addresses(), &queue_names(1)[0], self.pending.messages)?;
         inventory.count().await.context("after scheduling")?;
+        lateness(&cluster, &mut outcome).await?;
         self.revise(&mut inventory, &mut outcome).await?;
         inventory.count().await.context("after revising")?;
         memory(&cluster, &mut outcome)?;
@@ -73,6 +76,13 @@ impl Operations {
         inventory.recall(outcome, &seen[quarter..2 * quarter]).await?;
         inventory.recall_before(outcome, last, (seen.len() - 2 * quarter) as u64).await
     }
+}
+
+/// Here too, since tens of millions take long to be scheduled.
+async fn lateness(cluster: &Cluster, outcome: &mut Outcome) -> anyhow::Result<()> {
+    let measured = DUE_MEANWHILE.measure(cluster).await?;
+    outcome.metrics.extend(measured.metrics.into_iter().filter(|(name, _)| name.starts_with("lateness")));
+    Ok(())
 }
 
 /// Kills a node that does not lead, and starts it again.
