@@ -3,7 +3,7 @@
 
     bench/features.py target/release/dwell-bench
 
-It needs valgrind and addr2line, and is run from the top of the tree that the program was built from. An instruction counts for a feature
+It needs valgrind and LLVM's addr2line (that of binutils takes many minutes), and is run from the top of the tree that the program was built from. An instruction counts for a feature
 if it is compiled from one of its files, or from a line elsewhere that names it; with what libraries do for such a line. It is an estimate:
 a line counts whole, whatever else it does; and it does not see what a feature costs in code that all share, or by making a struct larger.
 """
@@ -55,7 +55,7 @@ def profile(program, rounds):
 
 def places(program, addresses):
     """The lines of this tree that each address is compiled from, the innermost first."""
-    answer = subprocess.run(["addr2line", "-a", "-i", "-e", program], input="\n".join(addresses), text=True, capture_output=True, check=True)
+    answer = subprocess.run(["llvm-addr2line", "-a", "-i", "-e", program], input="\n".join(addresses), text=True, capture_output=True, check=True)
     found = re.split(r"(?m)^0x[0-9a-f]+\n", answer.stdout)[1:]
     return {address: re.findall(r"(?m)/(crates/[^/]+/src/.*):(\d+)", lines) for address, lines in zip(addresses, found)}
 
