@@ -31,7 +31,7 @@ pub use tcp::Tcp;
 pub use tls::{HandshakeFailures, KnownHosts, SPEAKS_NO_TLS, Tls, TlsError, TlsFiles, host_of};
 
 /// The largest frame that an end of HTTP/2 is to ask for, in bytes. Each frame is written by a call to the system, and with the
-/// protocol's default of 16 KiB those calls are most of what a large message costs. Larger ones than this hold other streams up.
+/// protocol's default of 16 KiB those calls are an eighth of what a large message costs. Larger ones than this hold other streams up.
 pub const FRAME_BYTES_MAX: u32 = 256 * 1024;
 
 /// What an HTTP/2 client begins with, in bytes (RFC 9113, section 3.4).
