@@ -6,20 +6,19 @@
 use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use dwell_client::{Client, ClientOptions, Error, Publisher, PublisherOptions, Token};
+use dwell_transport::{CertificateName, Remote};
 use parking_lot::Mutex;
-
-use crate::connection::Proof;
 
 /// How long the cluster may take to say whether somebody is a user. His connection holds its place meanwhile, and is not read.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How the API is reached: with the address that the login is to count for, where there is one.
-pub type Way = Arc<dyn Fn(Option<SocketAddr>) -> ClientOptions + Send + Sync>;
+/// How the API is reached: with the address that the login is to count for, and the certificate that it is by, where there are such.
+pub type Way = Arc<dyn Fn(Remote) -> ClientOptions + Send + Sync>;
 
 /// A user who has logged in, for as long as a connection has it.
 #[derive(Debug)]
@@ -34,12 +33,28 @@ pub struct Account {
     token: Option<Token>,
 }
 
+impl Account {
+    fn new(user: String, client: Client, token: Option<Token>) -> Arc<Account> {
+        // Clients of RabbitMQ expect to be held up at a watermark, and not refused.
+        let publisher = client.publisher(PublisherOptions::default().waits_for_room(true));
+        Arc::new(Account { user, client, publisher, token })
+    }
+}
+
 /// All that are in use.
 pub struct Accounts {
     addresses: Vec<String>,
     way: Way,
-    /// By name and password. Who has a token is alone: it ends, or is renewed, for one connection.
-    open: Mutex<HashMap<(String, String), Weak<Account>>>,
+    /// Who has a token is alone: it ends, or is renewed, for one connection.
+    open: Mutex<HashMap<(String, Secret), Weak<Account>>>,
+}
+
+/// What those have in common that share an account, beside the user's name.
+#[derive(PartialEq, Eq, Hash)]
+enum Secret {
+    Password(String),
+    /// That ends at this time.
+    Certificate(SystemTime),
 }
 
 impl Accounts {
@@ -48,36 +63,63 @@ impl Accounts {
         Accounts { addresses, way, open: Mutex::default() }
     }
 
-    /// Asks the cluster whether this is a user. Errors: [`Error::Unauthenticated`]; [`Error::Unavailable`].
-    pub async fn log_in(&self, proof: Proof, from: Option<SocketAddr>) -> Result<Arc<Account>, Error> {
-        let Proof { user, password } = proof;
+    /// Asks the cluster whether this is a user, with his password or a token. Errors: [`Error::Unauthenticated`]; [`Error::Unavailable`].
+    pub async fn log_in(
+        &self,
+        user: String,
+        password: String,
+        from: Option<SocketAddr>,
+    ) -> Result<Arc<Account>, Error> {
         // A token says whose it is.
-        let subject = subject(&password);
-        let token = subject.is_some().then(|| Token::new(&password)).transpose()?;
-        let user = subject.unwrap_or(user);
+        if let Some(user) = subject(&password) {
+            let token = Token::new(&password)?;
+            let client = |address| self.client(address, None, |options| options.token(token.clone()));
+            return self.enter(from, client, |client| Ok(Account::new(user, client()?, Some(token.clone())))).await;
+        }
+        let client = |address| self.client(address, None, |options| options.login(&user, &password));
+        self.enter(from, client, |client| self.shared(user.clone(), Secret::Password(password.clone()), client)).await
+    }
+
+    /// The same, of the user whom a certificate names.
+    pub async fn log_in_by_certificate(
+        &self,
+        certificate: CertificateName,
+        from: Option<SocketAddr>,
+    ) -> Result<Arc<Account>, Error> {
+        let client = |address| self.client(address, Some(certificate.clone()), |options| options);
+        let (user, secret) = (certificate.name.clone(), Secret::Certificate(certificate.until));
+        self.enter(from, client, |client| self.shared(user, secret, client)).await
+    }
+
+    async fn enter(
+        &self,
+        from: Option<SocketAddr>,
+        client: impl Fn(Option<SocketAddr>) -> Result<Client, Error>,
+        account: impl FnOnce(&dyn Fn() -> Result<Client, Error>) -> Result<Arc<Account>, Error>,
+    ) -> Result<Arc<Account>, Error> {
         // Each time anew, whoever else is logged in: it may be another password by now.
-        check(&self.client(from, &user, &password, token.as_ref())?).await?;
-        let account = self.account(user, password, token)?;
+        check(&client(from)?).await?;
+        let account = account(&|| client(None))?;
         // Its calls come from no address, and are verified apart: many first ones at once would be refused meanwhile.
         check(&account.client).await?;
         Ok(account)
     }
 
     /// The one that is open, or a new one.
-    fn account(&self, user: String, password: String, token: Option<Token>) -> Result<Arc<Account>, Error> {
+    fn shared(
+        &self,
+        user: String,
+        secret: Secret,
+        client: &dyn Fn() -> Result<Client, Error>,
+    ) -> Result<Arc<Account>, Error> {
         let mut open = self.open.lock();
         open.retain(|_, account| account.strong_count() > 0);
-        let key = (user.clone(), password.clone());
+        let key = (user.clone(), secret);
         if let Some(account) = open.get(&key).and_then(Weak::upgrade) {
             return Ok(account);
         }
-        let client = self.client(None, &user, &password, token.as_ref())?;
-        let publisher = client.publisher(PublisherOptions::default());
-        let is_shared = token.is_none();
-        let account = Arc::new(Account { user, client, publisher, token });
-        if is_shared {
-            open.insert(key, Arc::downgrade(&account));
-        }
+        let account = Account::new(user, client()?, None);
+        open.insert(key, Arc::downgrade(&account));
         Ok(account)
     }
 
@@ -88,23 +130,19 @@ impl Accounts {
         if subject(secret).as_ref() != Some(&account.user) {
             return Err(Error::Unauthenticated(format!("this is no token of `{}`", account.user)));
         }
-        check(&self.client(from, &account.user, secret, Some(&Token::new(secret)?))?).await?;
+        let new = Token::new(secret)?;
+        check(&self.client(from, None, |options| options.token(new))?).await?;
         token.renew(secret)
     }
 
     fn client(
         &self,
-        from: Option<SocketAddr>,
-        user: &str,
-        password: &str,
-        token: Option<&Token>,
+        address: Option<SocketAddr>,
+        certificate: Option<CertificateName>,
+        log_in: impl FnOnce(ClientOptions) -> ClientOptions,
     ) -> Result<Client, Error> {
-        let options = (self.way)(from);
-        let options = match token {
-            Some(token) => options.token(token.clone()),
-            None => options.login(user, password),
-        };
-        Client::connect_with(&self.addresses, options)
+        let options = (self.way)(Remote { address, certificate, ..Remote::default() });
+        Client::connect_with(&self.addresses, log_in(options))
     }
 }
 

@@ -1,14 +1,14 @@
 //! What declarations say in their arguments, as settings of Dwell. Those that mean nothing here are taken and not looked at, as
 //! RabbitMQ does with those that it does not know.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
-use dwell_client::{Backoff, Binding, ExchangeKind, Overflow, QueueSettings};
+use dwell_client::{Backoff, Binding, ExchangeKind, ExchangeSettings, Overflow, QueueSettings};
 
 use crate::codec::{Table, Value};
 use crate::exclusive;
 use crate::failure::{Code, Failure};
+use crate::headers::{COMPOUND_BYTES_MAX, header_of, stored_reason};
 
 /// The longest time, in milliseconds: ten years of 365 days.
 pub const LONGEST_MS: i64 = 315_360_000_000;
@@ -16,23 +16,67 @@ pub const LONGEST_MS: i64 = 315_360_000_000;
 /// How long a message lives whose time is 0, which is for whoever waits already: so long it may take to reach them.
 pub const AT_ONCE: Duration = Duration::from_millis(100);
 
-/// Exchanges that every broker has, and which are made here when somebody first names them.
-pub const PREDECLARED: [(&str, ExchangeKind); 6] = [
-    ("amq.direct", ExchangeKind::Direct),
-    ("amq.fanout", ExchangeKind::Fanout),
-    ("amq.topic", ExchangeKind::Topic),
-    ("amq.headers", ExchangeKind::Headers),
-    ("amq.match", ExchangeKind::Headers),
-    ("amq.rabbitmq.trace", ExchangeKind::Topic),
-];
+/// The type of exchanges that route a message when it is due.
+pub const DELAYED_MESSAGE: &str = "x-delayed-message";
+
+/// The settings of an exchange that every broker has. They are made here when somebody first names them.
+pub fn predeclared(exchange: &str) -> Option<ExchangeSettings> {
+    Some(match exchange {
+        "amq.direct" => ExchangeSettings::direct(),
+        "amq.fanout" => ExchangeSettings::fanout(),
+        "amq.topic" => ExchangeSettings::topic(),
+        "amq.headers" | "amq.match" => ExchangeSettings::headers(),
+        "amq.rabbitmq.trace" => ExchangeSettings::topic().internal(true),
+        _ => return None,
+    })
+}
 
 /// What a queue is declared with, beside its arguments.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, Default)]
 pub struct QueueFlags {
+    /// It is to outlast a restart, which each queue does here.
+    pub durable: bool,
     /// It is its connection's own.
     pub exclusive: bool,
     /// It goes with its last consumer.
     pub auto_delete: bool,
+}
+
+/// What an exchange is declared with, beside its type and its arguments.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct ExchangeFlags {
+    /// As of a queue.
+    pub durable: bool,
+    /// It goes with the last binding from it.
+    pub auto_delete: bool,
+    /// Nobody may publish to it.
+    pub internal: bool,
+}
+
+/// A text among a declaration's arguments.
+pub fn text_argument(arguments: &Table, name: &str) -> Option<String> {
+    text_of(arguments.get(name))
+}
+
+/// True if it is declared as a quorum queue.
+pub fn is_quorum(arguments: &Table) -> bool {
+    text_argument(arguments, "x-queue-type").is_some_and(|kind| kind == "quorum")
+}
+
+/// What RabbitMQ does not let a quorum queue be. Here it could, but a program that is tried here is to run there, too.
+pub fn check_quorum(queue: &str, flags: QueueFlags, arguments: &Table) -> Result<(), Failure> {
+    if !is_quorum(arguments) {
+        return Ok(());
+    }
+    if queue.is_empty() {
+        return Err(refused("Cannot declare a server-named queue for type rabbit_quorum_queue"));
+    }
+    let properties =
+        [("auto-delete", flags.auto_delete), ("exclusive-owner", flags.exclusive), ("non-durable", !flags.durable)];
+    match properties.into_iter().find(|(_, has)| *has) {
+        Some((property, _)) => Err(refused(format!("invalid property '{property}' for queue '{queue}' in vhost '/'"))),
+        None => Ok(()),
+    }
 }
 
 /// The settings of a queue. Errors: `PRECONDITION_FAILED` names the argument.
@@ -83,10 +127,25 @@ pub fn queue_settings(queue: &str, flags: QueueFlags, arguments: &Table) -> Resu
     if arguments.flag("x-single-active-consumer")? {
         settings = settings.single_active_consumer(true);
     }
+    delayed_retry(settings, &arguments)
+}
+
+/// How long a message waits that comes back. Which ones do is the affair of [`crate::delayed_retry`].
+fn delayed_retry(settings: QueueSettings, arguments: &Arguments<'_>) -> Result<QueueSettings, Failure> {
+    let is_delayed = match arguments.text("x-delayed-retry-type")?.as_deref() {
+        None | Some("disabled") => false,
+        Some("all" | "failed" | "returned") => true,
+        Some(other) => {
+            return Err(refused(format!("invalid arg 'x-delayed-retry-type' for {}: {other}", arguments.of)));
+        }
+    };
     Ok(match arguments.time("x-delayed-retry-min", 1)? {
-        Some(min) if arguments.text("x-delayed-retry-type")?.is_some_and(|kind| kind != "disabled") => {
+        Some(min) if is_delayed => {
             let cap = arguments.time("x-delayed-retry-max", 1)?.unwrap_or(min).max(min);
             settings.backoff(Backoff::linear(min).cap(cap))
+        }
+        None if is_delayed => {
+            return Err(refused("invalid arg 'x-delayed-retry-type': it needs an 'x-delayed-retry-min'"));
         }
         _ => settings,
     })
@@ -111,21 +170,32 @@ fn full(settings: QueueSettings, arguments: &Arguments<'_>, has_letters: bool) -
         None => settings,
     };
     let settings = match bytes {
-        Some(bytes) => settings.bytes_max(bytes.max(1)),
+        Some(bytes) => settings.ready_bytes_max(bytes.max(1)),
         None => settings,
     };
     Ok(if messages.or(bytes).is_some() { settings.overflow(overflow) } else { settings })
 }
 
-/// The kind of an exchange. Messages to one that delays them say for how long, as to any other.
+/// The settings of an exchange of this type. Errors: `PRECONDITION_FAILED`.
+pub fn exchange_settings(
+    exchange: &str,
+    kind: &str,
+    flags: ExchangeFlags,
+    arguments: &Table,
+) -> Result<ExchangeSettings, Failure> {
+    let settings = ExchangeSettings::new(exchange_kind(kind, arguments)?).alternate(alternate_of(exchange, arguments)?);
+    Ok(settings.auto_delete(flags.auto_delete).internal(flags.internal).routes_when_due(kind == DELAYED_MESSAGE))
+}
+
+/// How an exchange of this type routes.
 pub fn exchange_kind(kind: &str, arguments: &Table) -> Result<ExchangeKind, Failure> {
     match kind {
         "direct" => Ok(ExchangeKind::Direct),
         "topic" => Ok(ExchangeKind::Topic),
         "fanout" => Ok(ExchangeKind::Fanout),
         "headers" => Ok(ExchangeKind::Headers),
-        "x-delayed-message" => match text_of(arguments.get("x-delayed-type")).as_deref() {
-            Some("x-delayed-message") | None => {
+        DELAYED_MESSAGE => match text_of(arguments.get("x-delayed-type")).as_deref() {
+            Some(DELAYED_MESSAGE) | None => {
                 Err(refused("invalid argument, 'x-delayed-type' must be an existing exchange type"))
             }
             Some(delayed) => exchange_kind(delayed, &Table::default()),
@@ -147,17 +217,8 @@ pub fn consumer_priority(arguments: &Table) -> Result<i32, Failure> {
     Ok(priority.and_then(|priority| i32::try_from(priority).ok()).unwrap_or_default())
 }
 
-/// A binding with what its arguments ask for.
+/// A binding with what its arguments ask of a message's headers.
 pub fn with_arguments(binding: Binding, routing_key: String, arguments: &Table) -> Result<Binding, Failure> {
-    let (headers, match_any) = binding_headers(arguments)?;
-    let binding = headers
-        .into_iter()
-        .fold(binding.routing_key(routing_key), |binding, (name, value)| binding.header(name, value));
-    Ok(if match_any { binding.match_any() } else { binding })
-}
-
-/// What a binding to a headers exchange asks for, and whether one of them is enough.
-fn binding_headers(arguments: &Table) -> Result<(BTreeMap<String, String>, bool), Failure> {
     let (match_any, with_x) = match text_of(arguments.get("x-match")).as_deref() {
         None | Some("all") => (false, false),
         Some("any") => (true, false),
@@ -168,19 +229,21 @@ fn binding_headers(arguments: &Table) -> Result<(BTreeMap<String, String>, bool)
             return Err(refused(format!("Invalid x-match field value {other}; {expected}")));
         }
     };
-    let mut headers = BTreeMap::new();
+    let mut binding = Binding { routing_key, match_any, ..binding };
     for entry in arguments.entries() {
         let name = String::from_utf8_lossy(&entry.name).into_owned();
         if name == "x-match" || name.starts_with("x-") && !with_x {
             continue;
         }
-        let Some(value) = entry.value.as_header() else {
-            let kind = entry.value.type_name();
-            return Err(refused(format!("a binding cannot ask for the header '{name}' by a value of type {kind}")));
+        let Some((kind, text)) = header_of(&entry) else {
+            let reason =
+                format!("a binding may ask for a list or a table of {COMPOUND_BYTES_MAX} bytes, and '{name}' has more");
+            return Err(refused(reason));
         };
-        headers.insert(name, value);
+        let text = if name.ends_with("-death-reason") { stored_reason(&text) } else { &text };
+        binding = binding.typed_header(name, kind, text);
     }
-    Ok((headers, match_any))
+    Ok(binding)
 }
 
 struct Arguments<'a> {
@@ -245,7 +308,7 @@ mod tests {
     use super::*;
     use crate::codec::TableWriter;
 
-    const PLAIN: QueueFlags = QueueFlags { exclusive: false, auto_delete: false };
+    const PLAIN: QueueFlags = QueueFlags { durable: true, exclusive: false, auto_delete: false };
 
     fn of(write: impl FnOnce(&mut TableWriter)) -> Result<QueueSettings, String> {
         let mut table = TableWriter::default();
@@ -292,6 +355,8 @@ mod tests {
         assert!(of(|table| table.integer("x-expires", 0)).unwrap_err().contains("must be 1 to"));
         assert!(of(|table| table.text("x-queue-type", "stream")).is_err());
         assert!(of(|table| table.text("x-overflow", "burst")).is_err());
+        assert!(of(|table| table.text("x-delayed-retry-type", "All")).is_err());
+        assert!(of(|table| table.text("x-delayed-retry-type", "all")).unwrap_err().contains("x-delayed-retry-min"));
         assert!(of(|table| table.text("x-dead-letter-routing-key", "k")).is_err());
     }
 
@@ -308,12 +373,13 @@ mod tests {
     }
 
     #[test]
-    fn a_binding_asks_for_headers_by_their_texts() {
+    fn a_binding_asks_for_headers_by_their_types_and_texts() {
         let mut table = TableWriter::default();
         table.text("x-match", "any");
         table.integer("size", 5);
         table.text("x-own", "not looked at");
-        let (headers, match_any) = binding_headers(&table.finish()).unwrap();
-        assert_eq!((headers, match_any), ([("size".to_owned(), "5".to_owned())].into(), true));
+        let plain = Binding::to_queue("x", "q");
+        let expected = plain.clone().typed_header("size", dwell_client::HeaderType::Integer, "5").match_any();
+        assert_eq!(with_arguments(plain, String::new(), &table.finish()), Ok(expected));
     }
 }

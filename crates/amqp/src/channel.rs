@@ -1,7 +1,9 @@
 //! A channel at work: does what its client asks, in order, and brings what its consumers get.
 
+mod exchanges;
 mod messages;
-mod topology;
+mod queues;
+mod settling;
 
 use std::collections::HashMap;
 use std::future::poll_fn;
@@ -10,28 +12,29 @@ use std::task::Poll;
 use std::time::Duration;
 
 use dwell_client::{Binding, Delivery, Error, Message, PublishMessage};
-use futures::future::{BoxFuture, join_all};
-use futures::stream::{FuturesOrdered, FuturesUnordered};
-use futures::{FutureExt, StreamExt};
+use futures::StreamExt;
+use futures::stream::FuturesOrdered;
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio::time::{Instant, MissedTickBehavior};
 
+use self::settling::{Settling, Verdict};
 use crate::account::Account;
-use crate::arguments::{QueueFlags, consumer_priority, with_arguments};
+use crate::arguments::{ExchangeFlags, QueueFlags, consumer_priority, with_arguments};
 use crate::codec::{Method, Reply};
 use crate::confirms::{About, Confirms, Publication};
 use crate::connection::{Command, Terms};
 use crate::consumers::{Arrival, CREDIT_MAX, Consumers};
+use crate::delayed_retry::DelayedRetry;
 use crate::delivering;
 use crate::exclusive::ExclusiveQueues;
 use crate::failure::{Code, Failure};
-use crate::metrics::Metrics;
+use crate::metrics::{Counted, Metrics};
 use crate::outbox::{Gone, Outbox};
 use crate::unsettled::{Held, Unsettled, keep_received};
 
 /// How often the leases are extended of what clients asked for: queues give 30 s for it unless told otherwise.
 const KEEP_INTERVAL: Duration = Duration::from_secs(10);
-/// Arrivals that are written before they are sent.
+/// Arrivals, or commands, that are taken before what comes of them is sent.
 const STRIDE: usize = 256;
 
 /// What a channel is told by its connection.
@@ -74,12 +77,18 @@ pub struct Channel {
     /// What the client may hold of all consumers together.
     limit: u32,
     publications: FuturesOrdered<Publication>,
+    /// Of their bodies; and as the metrics have that.
+    unconfirmed_bytes: usize,
+    counted_bytes: Counted,
     confirms: Option<Confirms>,
     transaction: Option<Transaction>,
     /// The consumer of direct replies, and its queue.
     replies: Option<(String, String)>,
-    /// Settlements, and consumers that are closed, on their way.
-    settling: FuturesUnordered<BoxFuture<'static, ()>>,
+    settling: Settling,
+    /// By the names of the queues that it has had messages of, and that have one.
+    retries: HashMap<String, DelayedRetry>,
+    /// The client has asked for single messages, whose leases are to be extended.
+    has_got: bool,
 }
 
 /// What is to be done when the client commits.
@@ -89,36 +98,6 @@ struct Transaction {
     /// Of the publications' bodies.
     bytes: usize,
     settled: Vec<(Held, Verdict)>,
-}
-
-/// What becomes of a message that a client has had.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Verdict {
-    /// It is done.
-    Ack,
-    /// Somebody else is to have it, and it was no try.
-    GiveBack,
-    /// Somebody else is to try it.
-    Retry,
-    /// Nobody is.
-    Reject,
-}
-
-impl Verdict {
-    /// Settles them together.
-    async fn pass(self, deliveries: Vec<Delivery>) {
-        let settled = match self {
-            Verdict::Ack => Delivery::ack_all(&deliveries).await,
-            Verdict::GiveBack => Delivery::give_back_all(&deliveries).await,
-            Verdict::Retry => Delivery::nack_all(&deliveries, None).await,
-            Verdict::Reject => Delivery::reject_all(&deliveries).await,
-        };
-        match settled {
-            // Somebody else has a message whose lease is lost, which clients of AMQP are not told.
-            Ok(()) | Err(Error::LeaseLost | Error::NotFound(_)) => {}
-            Err(error) => tracing::debug!(%error, verdict = ?self, "deliveries of AMQP are not settled"),
-        }
-    }
 }
 
 /// Why a channel ends.
@@ -142,6 +121,8 @@ impl Channel {
     pub fn new(around: Surroundings, mut outbox: Outbox) -> Channel {
         outbox.write(&Reply::ChannelOpened);
         Channel {
+            counted_bytes: Counted::nothing(&around.metrics.unconfirmed_bytes),
+            unconfirmed_bytes: 0,
             around,
             outbox,
             last_queue: String::new(),
@@ -154,22 +135,26 @@ impl Channel {
             confirms: None,
             transaction: None,
             replies: None,
-            settling: FuturesUnordered::new(),
+            settling: Settling::default(),
+            retries: HashMap::new(),
+            has_got: false,
         }
     }
 
     /// Works until it is told to end, or its connection is gone. Answers why it is to be closed, if that is not so by then.
-    pub async fn run(mut self, mut work: mpsc::Receiver<Work>) -> Option<Failure> {
+    ///
+    /// What is seldom done is boxed, here and below: each channel has room for all that is not.
+    pub async fn run(mut self: Box<Self>, mut work: mpsc::Receiver<Work>) -> Option<Failure> {
         let end = match self.serve(&mut work).await {
             Ok(never) => match never {},
             Err(end) => end,
         };
         if matches!(end, End::Lost) {
-            self.do_the_rest(&mut work).await;
+            Box::pin(self.do_the_rest(&mut work)).await;
         }
         // Whoever sends something meanwhile is not to wait for it.
         drop(work);
-        let mut outbox = self.leave().await;
+        let mut outbox = Box::pin(self.leave()).await;
         let failure = match end {
             End::Failed(failure) => Some(failure),
             End::InOrder => {
@@ -195,58 +180,69 @@ impl Channel {
         let mut keep = tokio::time::interval(KEEP_INTERVAL);
         keep.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
+            self.settling.send_acks();
+            self.counted_bytes.set(self.unconfirmed_bytes);
             let consumers = &mut self.consumers;
             // A client that does not read may write: it is heard all the same, and brought no more messages.
             let (has_output, is_full) = (!self.outbox.is_empty(), self.outbox.is_full());
             tokio::select! {
                 flushed = self.outbox.flush(), if has_output => flushed?,
-                work = work.recv() => match work {
-                    Some(Work::Do(command, _room)) => self.obey(command).await?,
-                    Some(Work::Stop(failure)) => return Err(End::Failed(failure)),
-                    Some(Work::End) => {
-                        self.catch_up().await?;
-                        return Err(End::InOrder);
-                    }
-                    None => return Err(End::Lost),
-                },
+                first = work.recv() => self.take_work(first.ok_or(End::Lost)?, work).await?,
                 arrival = poll_fn(|context| consumers.poll_next(context)), if !is_full => {
                     self.take_arrivals(arrival).await.map_err(End::Failed)?;
                 }
                 Some((about, outcome)) = self.publications.next() => self.take_outcomes(about, outcome).await?,
                 Some(()) = self.settling.next() => {}
-                _ = keep.tick() => {
+                _ = keep.tick(), if self.has_got => {
                     let settled = self.transaction.iter().flat_map(|transaction| &transaction.settled);
-                    keep_received(self.unsettled.iter().chain(settled.map(|(held, _)| held))).await;
+                    Box::pin(keep_received(self.unsettled.iter().chain(settled.map(|(held, _)| held)))).await;
                 }
             }
         }
     }
 
+    /// Does what has come, and the publishes and acks that are there behind it by now.
+    async fn take_work(&mut self, first: Work, more: &mut mpsc::Receiver<Work>) -> Result<(), End> {
+        let mut work = first;
+        for taken in 1.. {
+            let (command, _room) = match work {
+                Work::Do(command, room) => (command, room),
+                Work::Stop(failure) => return Err(End::Failed(failure)),
+                Work::End => return Box::pin(self.catch_up()).await.and(Err(End::InOrder)),
+            };
+            let is_quick = matches!(command.method, Method::Publish { .. } | Method::Ack { .. });
+            self.obey(command).await?;
+            let Some(next) = (is_quick && taken < STRIDE).then(|| more.try_recv().ok()).flatten() else { break };
+            work = next;
+        }
+        Ok(())
+    }
+
     async fn obey(&mut self, command: Command) -> Result<(), End> {
         let id = command.id;
         if command.method.comes_after_all() {
-            self.catch_up().await?;
+            Box::pin(self.catch_up()).await?;
         }
         let done = match command.method {
-            Method::Publish { exchange, routing_key, mandatory, immediate } => {
+            Method::Publish { immediate: true, .. } => Err(Failure::new(Code::NotImplemented, "immediate=true")),
+            Method::Publish { exchange, routing_key, mandatory, .. } => {
                 let Some(content) = command.content else { return Ok(()) };
-                if immediate {
-                    Err(Failure::new(Code::NotImplemented, "immediate=true"))
-                } else {
-                    self.publish(exchange, routing_key, mandatory, *content).await
-                }
+                self.publish(exchange, routing_key, mandatory, *content).await
             }
-            method => self.answer(method).await.map(|reply| reply.iter().for_each(|reply| self.outbox.write(reply))),
+            Method::Ack { tag, multiple } => self.settle(tag, multiple, Verdict::Ack).await,
+            method => {
+                Box::pin(self.answer(method)).await.map(|reply| reply.iter().for_each(|reply| self.outbox.write(reply)))
+            }
         };
         done.map_err(|failure| End::Failed(failure.caused_by(id)))
     }
 
     /// Waits until the cluster has done what was asked on this channel: what comes next is to see it.
     async fn catch_up(&mut self) -> Result<(), End> {
-        while let Some((about, outcome)) = self.publications.next().await {
+        while let Some((about, outcome)) = self.settling.beside(self.publications.next()).await {
             self.take_outcomes(about, outcome).await?;
         }
-        while let Some(()) = self.settling.next().await {}
+        self.settling.finish().await;
         Ok(())
     }
 
@@ -261,8 +257,9 @@ impl Channel {
                 self.look_for_exchange(exchange).await?;
                 answered(no_wait, Reply::ExchangeDeclared)
             }
-            Method::DeclareExchange { exchange, kind, auto_delete, no_wait, arguments, .. } => {
-                self.declare_exchange(exchange, &kind, auto_delete, &arguments).await?;
+            Method::DeclareExchange { exchange, kind, durable, auto_delete, internal, no_wait, arguments, .. } => {
+                let flags = ExchangeFlags { durable, auto_delete, internal };
+                self.declare_exchange(exchange, &kind, flags, &arguments).await?;
                 answered(no_wait, Reply::ExchangeDeclared)
             }
             Method::DeleteExchange { exchange, if_unused, no_wait } => {
@@ -270,7 +267,7 @@ impl Channel {
                 answered(no_wait, Reply::ExchangeDeleted)
             }
             Method::BindExchange { destination, source, routing_key, no_wait, arguments } => {
-                self.check_exchange(&destination).await?;
+                self.look_for_exchange(destination.clone()).await?;
                 self.bind(with_arguments(Binding::to_exchange(source, destination), routing_key, &arguments)?).await?;
                 answered(no_wait, Reply::ExchangeBound)
             }
@@ -279,17 +276,21 @@ impl Channel {
                     .await?;
                 answered(no_wait, Reply::ExchangeUnbound)
             }
-            Method::DeclareQueue { queue, passive, exclusive, auto_delete, no_wait, arguments } => {
-                let flags = QueueFlags { exclusive, auto_delete };
-                let declared = self.declare_queue(queue, passive, flags, &arguments).await?;
-                answered(no_wait, declared)
+            Method::DeclareQueue { queue, passive: true, no_wait, .. } => {
+                answered(no_wait, self.look_for_queue(queue).await?)
+            }
+            Method::DeclareQueue { queue, durable, exclusive, auto_delete, no_wait, arguments, .. } => {
+                let flags = QueueFlags { durable, exclusive, auto_delete };
+                answered(no_wait, self.declare_queue(queue, flags, &arguments).await?)
             }
             Method::BindQueue { queue, exchange, routing_key, no_wait, arguments } => {
-                self.bind(self.queue_binding(queue, exchange, routing_key, &arguments)?).await?;
+                let binding = self.queue_binding(queue, exchange, routing_key, &arguments).await?;
+                self.bind(binding).await?;
                 answered(no_wait, Reply::QueueBound)
             }
             Method::UnbindQueue { queue, exchange, routing_key, arguments } => {
-                self.unbind(self.queue_binding(queue, exchange, routing_key, &arguments)?).await?;
+                let binding = self.queue_binding(queue, exchange, routing_key, &arguments).await?;
+                self.unbind(binding).await?;
                 Some(Reply::QueueUnbound)
             }
             Method::PurgeQueue { queue, no_wait } => answered(no_wait, self.purge(queue).await?),
@@ -313,18 +314,17 @@ impl Channel {
                 self.get(queue, no_ack).await?;
                 None
             }
-            Method::Ack { tag, multiple } => self.settle(tag, multiple, Verdict::Ack).await.map(|()| None)?,
             Method::Reject { tag, requeue } => {
-                let verdict = if requeue { Verdict::Retry } else { Verdict::Reject };
+                let verdict = if requeue { Verdict::Retry(None) } else { Verdict::Reject };
                 self.settle(tag, false, verdict).await.map(|()| None)?
             }
             Method::Nack { tag, multiple, requeue } => {
-                let verdict = if requeue { Verdict::GiveBack } else { Verdict::Reject };
+                let verdict = if requeue { Verdict::GiveBack(None) } else { Verdict::Reject };
                 self.settle(tag, multiple, verdict).await.map(|()| None)?
             }
             Method::Recover { requeue: false, .. } => return Err(Failure::new(Code::NotImplemented, "requeue=false")),
             Method::Recover { answered, .. } => {
-                self.settle(0, true, Verdict::GiveBack).await?;
+                self.settle(0, true, Verdict::GiveBack(None)).await?;
                 answered.then_some(Reply::Recovered)
             }
             Method::SelectConfirms { no_wait } => {
@@ -354,7 +354,7 @@ impl Channel {
         })
     }
 
-    /// Takes what has arrived, and what else is there by now. Errors: the login has ended.
+    /// Takes what has arrived, and what else is there by now. Errors: the login has ended, or the cluster has been away for too long.
     async fn take_arrivals(&mut self, first: Arrival) -> Result<(), Failure> {
         let (mut next, mut taken) = (Some(first), 0);
         while let Some(arrival) = next {
@@ -364,15 +364,20 @@ impl Channel {
                     if is_full && !self.consumers.is_without_acks(number) {
                         // Before it is given back, or it would come again.
                         self.adjust().await;
-                        self.settle_one(delivery, Verdict::GiveBack);
+                        self.settling.settle([delivery], Verdict::GiveBack(None));
                     } else {
                         self.deliver(number, delivery);
                     }
                 }
-                Arrival::TooLate(delivery) => self.settle_one(delivery, Verdict::GiveBack),
+                Arrival::TooLate(delivery) => self.settling.settle([delivery], Verdict::GiveBack(None)),
                 Arrival::Ended(None) => {}
                 Arrival::Ended(Some((_, error @ Error::Unauthenticated(_)))) => return Err(error.into()),
+                // Clients come back by themselves when they lose their connection, and seldom when they lose a consumer.
+                Arrival::Ended(Some((_, error @ (Error::Unavailable { .. } | Error::Timeout { .. })))) => {
+                    return Err(Failure::new(Code::ConnectionForced, error.to_string()));
+                }
                 Arrival::Ended(Some((tag, error))) => {
+                    self.replies.take_if(|(consumer, _)| *consumer == tag);
                     tracing::debug!(%error, tag, "a consumer of AMQP has ended");
                     if self.around.terms.knows_cancel {
                         self.outbox.write(&Reply::Cancel { tag });
@@ -400,8 +405,9 @@ impl Channel {
         }
         self.take_arrived().await?;
         if let Some(consumer) = self.consumers.leave(number) {
-            close(consumer).await;
+            self.settling.close(consumer);
         }
+        self.settling.finish().await;
         Ok(())
     }
 
@@ -426,7 +432,7 @@ impl Channel {
         // The client has it: it is not to be held here for as long as that works on it.
         delivery.message = Message::default();
         if self.consumers.is_without_acks(number) {
-            self.settle_one(delivery, Verdict::Ack);
+            self.settling.settle([delivery], Verdict::Ack);
         } else {
             self.unsettled.insert(Held { tag, delivery, consumer: Some(number) });
         }
@@ -447,32 +453,22 @@ impl Channel {
     }
 
     fn settle_held(&mut self, settled: Vec<Held>, verdict: Verdict) {
-        let (deliveries, consumers): (Vec<_>, Vec<_>) =
-            settled.into_iter().map(|held| (held.delivery, held.consumer)).unzip();
-        self.settling.push(verdict.pass(deliveries).boxed());
-        consumers.into_iter().for_each(|consumer| self.forget(consumer));
-    }
-
-    /// The client has one fewer of a consumer.
-    fn forget(&mut self, consumer: Option<u64>) {
-        if let Some(left) = consumer.and_then(|number| self.consumers.settled(number)) {
-            self.settling.push(close(left).boxed());
-        }
-    }
-
-    fn settle_one(&mut self, delivery: Delivery, verdict: Verdict) {
-        self.settling.push(verdict.pass(vec![delivery]).boxed());
+        let done_with: Vec<_> = settled.iter().filter_map(|held| self.consumers.settled(held.consumer?)).collect();
+        self.settling.settle_by_queue(settled.into_iter().map(|held| held.delivery), verdict, &self.retries);
+        done_with.into_iter().for_each(|consumer| self.settling.close(consumer));
     }
 
     /// Gives back what the client has, which was a try of each, and what it was not sent, which was none.
-    async fn leave(self) -> Outbox {
-        let Channel { mut unsettled, transaction, consumers, settling, outbox, .. } = self;
+    async fn leave(self: Box<Self>) -> Outbox {
+        let Channel { mut unsettled, transaction, consumers, mut settling, retries, outbox, .. } = *self;
         let undone = transaction.unwrap_or_default().settled.into_iter().map(|(held, _)| held);
-        let held: Vec<Delivery> = undone.chain(unsettled.take_all()).map(|held| held.delivery).collect();
+        let held = undone.chain(unsettled.take_all()).map(|held| held.delivery);
         // Before those that are closed return what the client was not sent.
-        settling.collect::<()>().await;
-        let _ = Delivery::nack_all(&held, Some(Duration::ZERO)).await;
-        join_all(consumers.into_all().map(close)).await;
+        settling.finish().await;
+        settling.settle_by_queue(held, Verdict::Retry(None), &retries);
+        settling.finish().await;
+        consumers.into_all().for_each(|consumer| settling.close(consumer));
+        settling.finish().await;
         outbox
     }
 }
@@ -482,11 +478,5 @@ fn ready<T>(polled: Poll<T>) -> Option<T> {
     match polled {
         Poll::Ready(ready) => Some(ready),
         Poll::Pending => None,
-    }
-}
-
-async fn close(consumer: dwell_client::Consumer) {
-    if let Err(error) = consumer.close().await {
-        tracing::debug!(%error, "a consumer of AMQP is left to its session timeout");
     }
 }

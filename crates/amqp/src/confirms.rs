@@ -9,6 +9,7 @@ use futures::FutureExt as _;
 use crate::codec::Reply;
 use crate::connection::Content;
 use crate::outbox::Outbox;
+use crate::publishing::is_name;
 
 /// A message that was handed on, until it is known what became of it.
 #[derive(Debug)]
@@ -29,8 +30,17 @@ pub struct About {
     pub mandatory: Option<Content>,
     /// Its number among those that are confirmed; 0: it is not.
     pub number: u64,
+    /// Of its body.
+    pub bytes: usize,
     /// As it enters the ladder of delays that it was spared: see [`crate::delay_ladder`].
     pub spared: Option<Box<PublishMessage>>,
+}
+
+impl About {
+    /// False if it goes to a name that no exchange, or no queue, can have.
+    pub fn may_arrive(&self) -> bool {
+        is_name(if self.exchange.is_empty() { &self.routing_key } else { &self.exchange })
+    }
 }
 
 impl Publication {

@@ -20,6 +20,8 @@ const FRAME_BYTES_MIN: u32 = 4096;
 const HEARTBEAT_S: u16 = 60;
 /// Bodies that come in parts: so many bytes of them may be awaited on all channels of a connection.
 const AWAITED_BYTES_MAX: u64 = 64 * 1024 * 1024;
+/// A body that is too large is read to its end, and its channel closed. One of more than this is not waited for.
+const ANNOUNCED_BYTES_MAX: u64 = 512 * 1024 * 1024;
 
 /// What a client is, and what it has agreed to.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -34,20 +36,28 @@ pub struct Terms {
     pub knows_cancel: bool,
     /// It wants to be told that its login is refused.
     pub knows_refusals: bool,
+    /// It wants to be told when its publishes wait.
+    pub knows_blocked: bool,
 }
 
 /// Who a client says it is.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Proof {
-    /// The user's name.
-    pub user: String,
-    /// The password, or a token.
-    pub password: String,
+pub enum Proof {
+    /// By a name, and a password or a token.
+    #[allow(missing_docs, reason = "the names say it")]
+    Password { user: String, password: String },
+    /// Whom its certificate names.
+    Certificate,
 }
 
 impl std::fmt::Debug for Proof {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        formatter.debug_struct("Proof").field("user", &self.user).finish_non_exhaustive()
+        match self {
+            Proof::Password { user, .. } => {
+                formatter.debug_struct("Password").field("user", user).finish_non_exhaustive()
+            }
+            Proof::Certificate => formatter.write_str("Certificate"),
+        }
     }
 }
 
@@ -148,6 +158,7 @@ impl Connection {
             heartbeat_s: HEARTBEAT_S,
             knows_cancel: false,
             knows_refusals: false,
+            knows_blocked: false,
         };
         let channels = HashMap::new();
         let connection = Connection { stage: Stage::Starting, terms, channels, body_bytes_max, awaited_bytes: 0 };
@@ -288,6 +299,7 @@ impl Connection {
         let has = |name| capabilities.get(name) == Some(Value::Bool(true));
         self.terms.knows_cancel = has("consumer_cancel_notify");
         self.terms.knows_refusals = has("authentication_failure_close");
+        self.terms.knows_blocked = has("connection.blocked");
     }
 
     /// Takes the client's terms if they are within the offer. 0 means as much as was offered.
@@ -413,6 +425,12 @@ impl Awaited {
                 if header.class != self.id.class {
                     return Err(Failure::new(Code::UnexpectedFrame, "a content header is of another class"));
                 }
+                if header.size > ANNOUNCED_BYTES_MAX.max(body_bytes_max) {
+                    return Err(Failure::new(
+                        Code::FrameError,
+                        format!("a body of {} bytes is announced", header.size),
+                    ));
+                }
                 self.header = Some((header.properties, header.size));
                 Ok(())
             }
@@ -476,7 +494,7 @@ fn unreadable(error: MethodError) -> Failure {
     }
 }
 
-/// What a client proves itself with. `PLAIN` is two texts with a zero before each; `AMQPLAIN` is a table.
+/// What a client proves itself with. `PLAIN` is two texts with a zero before each; `AMQPLAIN` is a table; what `EXTERNAL` says is not looked at.
 fn proof(mechanism: &str, response: Bytes) -> Result<Proof, Failure> {
     let malformed = || Failure::new(Code::SyntaxError, format!("the response is none of {mechanism}"));
     let text = |bytes: &[u8]| std::str::from_utf8(bytes).map(str::to_owned).map_err(|_| malformed());
@@ -484,7 +502,9 @@ fn proof(mechanism: &str, response: Bytes) -> Result<Proof, Failure> {
         "PLAIN" => {
             let mut parts = response.splitn(3, |byte| *byte == 0);
             match (parts.next(), parts.next(), parts.next()) {
-                (Some(_), Some(user), Some(password)) => Ok(Proof { user: text(user)?, password: text(password)? }),
+                (Some(_), Some(user), Some(password)) => {
+                    Ok(Proof::Password { user: text(user)?, password: text(password)? })
+                }
                 _ => Err(malformed()),
             }
         }
@@ -492,11 +512,12 @@ fn proof(mechanism: &str, response: Bytes) -> Result<Proof, Failure> {
             let table = Table::parse(response).map_err(|_| malformed())?;
             match (table.get("LOGIN"), table.get("PASSWORD")) {
                 (Some(Value::Text(user)), Some(Value::Text(password))) => {
-                    Ok(Proof { user: text(&user)?, password: text(&password)? })
+                    Ok(Proof::Password { user: text(&user)?, password: text(&password)? })
                 }
                 _ => Err(malformed()),
             }
         }
+        "EXTERNAL" => Ok(Proof::Certificate),
         _ => Err(Failure::new(Code::CommandInvalid, format!("there is no mechanism {mechanism}"))),
     }
 }

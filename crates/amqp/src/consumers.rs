@@ -194,11 +194,11 @@ impl Consumers {
         }
     }
 
-    /// Has a consumer lease nothing more. Answers its number.
+    /// Has a consumer lease nothing more, and make way for others. Answers its number.
     pub async fn stop(&mut self, tag: &str) -> Option<u64> {
         let number = self.find(tag)?;
         // One that has ended tells so by itself.
-        let _ = self.all.get(&number)?.consumer.set_credit(0).await;
+        let _ = self.all.get(&number)?.consumer.cancel().await;
         Some(number)
     }
 

@@ -7,8 +7,8 @@ use fancy_regex::Regex;
 use serde::{Deserialize, Deserializer};
 use serde_json::{Map, Value};
 
-use crate::arguments::{PREDECLARED, QueueFlags, alternate_of, exchange_kind, queue_settings, with_arguments};
-use crate::codec::{Table, TableWriter};
+use crate::arguments::{ExchangeFlags, QueueFlags, exchange_settings, predeclared, queue_settings, with_arguments};
+use crate::codec::{self, Table, TableWriter};
 use crate::failure::Failure;
 
 /// What to make of a virtual host, in this order.
@@ -243,7 +243,7 @@ impl Definitions {
     fn add_exchanges(&mut self, file: &File, vhost: &str, policies: &Policies) {
         for exchange in file.exchanges.iter().filter(|exchange| is_in(&exchange.vhost, vhost)) {
             let Exchange { name, kind, arguments, .. } = exchange;
-            if PREDECLARED.iter().any(|(predeclared, _)| predeclared == name) {
+            if predeclared(name).is_some() {
                 continue;
             }
             let policy = policy_of(policies, name, &["exchanges"]);
@@ -255,16 +255,10 @@ impl Definitions {
                     "exchange {name}: does not send on to {alternate} what it routes nowhere: declare it so"
                 ));
             }
-            let table = table_of(arguments);
-            let settings = exchange_kind(kind, &table)
-                .and_then(|kind| Ok(ExchangeSettings::new(kind).alternate(alternate_of(name, &table)?)))
-                .map(|settings| settings.auto_delete(exchange.auto_delete));
-            match settings {
+            let flags = ExchangeFlags { durable: true, auto_delete: exchange.auto_delete, internal: exchange.internal };
+            match exchange_settings(name, kind, flags, &table_of(arguments)) {
                 Ok(settings) => self.exchanges.push((name.clone(), settings)),
                 Err(Failure { reason, .. }) => self.remark(format!("exchange {name} is left out: {reason}")),
-            }
-            if exchange.internal {
-                self.remark(format!("exchange {name}: takes messages of publishers, too"));
             }
         }
     }
@@ -289,10 +283,10 @@ impl Definitions {
             let to_queue = binding.destination_type == "queue";
             let ends = if to_queue { vec![source] } else { vec![source, destination] };
             for end in ends {
-                if let Some((name, kind)) = PREDECLARED.iter().find(|(name, _)| name == end)
+                if let Some(settings) = predeclared(end)
                     && exchanges.insert(end.clone())
                 {
-                    self.exchanges.push(((*name).to_owned(), ExchangeSettings::new(*kind)));
+                    self.exchanges.push((end.clone(), settings));
                 }
             }
             let place = format!("binding of {source} to {destination}");
@@ -377,7 +371,7 @@ fn policy_of<'a>(policies: &Policies<'a>, name: &str, kinds: &[&str]) -> Option<
 /// With a remark, if its policy is left out.
 fn imported(queue: &Queue, policies: &Policies) -> Result<(ImportedQueue, Option<String>), Failure> {
     let Queue { name, auto_delete, arguments, .. } = queue;
-    let flags = QueueFlags { exclusive: false, auto_delete: *auto_delete };
+    let flags = QueueFlags { auto_delete: *auto_delete, ..QueueFlags::default() };
     let settings = queue_settings(name, flags, &table_of(arguments))?;
     let is_quorum = arguments.get("x-queue-type").is_some_and(|kind| kind == "quorum");
     let own_kind = if is_quorum { "quorum_queues" } else { "classic_queues" };
@@ -399,7 +393,7 @@ fn imported(queue: &Queue, policies: &Policies) -> Result<(ImportedQueue, Option
             says_more = true;
         }
     }
-    let plain = QueueFlags { exclusive: false, auto_delete: false };
+    let plain = QueueFlags::default();
     let (policy, remark) = match says_more.then(|| queue_settings(name, plain, &table_of(&further))).transpose() {
         Ok(policy) => (policy, None),
         Err(Failure { reason, .. }) => (None, Some(format!("queue {name}: its policy is left out: {reason}"))),
@@ -439,21 +433,22 @@ fn whole(pattern: &str) -> String {
 
 fn table_of(arguments: &Map<String, Value>) -> Table {
     let mut table = TableWriter::default();
-    for (name, value) in arguments {
-        match value {
-            Value::Null => table.nothing(name),
-            Value::Bool(value) => table.flag(name, *value),
-            Value::Number(number) => match number.as_i64() {
-                Some(value) => table.integer(name, value),
-                None => table.text(name, &number.to_string()),
-            },
-            Value::String(value) => table.text(name, value),
-            // What they hold means nothing to anybody.
-            Value::Array(_) => table.texts(name, []),
-            Value::Object(_) => table.table(name, TableWriter::default()),
-        }
-    }
+    arguments.iter().for_each(|(name, value)| table.value(name, &value_of(value)));
     table.finish()
+}
+
+fn value_of(value: &Value) -> codec::Value {
+    match value {
+        Value::Null => codec::Value::Nothing,
+        Value::Bool(value) => codec::Value::Bool(*value),
+        Value::Number(number) => match number.as_i64() {
+            Some(value) => codec::Value::Integer(value),
+            None => codec::Value::Float(number.as_f64().unwrap_or_default()),
+        },
+        Value::String(text) => codec::Value::Text(text.clone().into()),
+        Value::Array(items) => codec::Value::List(items.iter().map(value_of).collect()),
+        Value::Object(entries) => codec::Value::Table(table_of(entries)),
+    }
 }
 
 #[cfg(test)]

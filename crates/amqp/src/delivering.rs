@@ -1,11 +1,11 @@
 //! Messages on their way out: from deliveries of the API to contents of AMQP.
 
 use bytes::Bytes;
-use dwell_client::{Death, DeathReason, Delivery, Message};
+use dwell_client::{Death, DeathReason, Delivery, HeaderType, Message};
 
 use crate::codec::{Delivered, Properties, TableWriter, Value};
-use crate::publishing::{CC, DELAY, texts};
-
+use crate::headers::{rabbitmqs_reason, value_of};
+use crate::publishing::{CC, DELAY, delay_ms, texts};
 /// What RabbitMQ says of the first and the last death of a message.
 const DEATH_HEADERS: [&str; 6] = [
     "x-first-death-exchange",
@@ -56,7 +56,10 @@ fn published_properties(message: &Message) -> Properties {
     let text = |text: &str| (!text.is_empty()).then(|| Bytes::copy_from_slice(text.as_bytes()));
     let headers = (!message.headers.is_empty()).then(|| {
         let mut table = TableWriter::default();
-        message.headers.iter().for_each(|(name, value)| table.text(name, value));
+        for (name, text) in &message.headers {
+            let kind = message.header_types.get(name).and_then(|kind| HeaderType::try_from(*kind).ok());
+            table.value(name, &value_of(kind.unwrap_or_default(), text));
+        }
         table.finish()
     });
     Properties {
@@ -73,7 +76,7 @@ fn published_properties(message: &Message) -> Properties {
 
 fn with_history(properties: Properties, message: &Message, history: History<'_>) -> Properties {
     let headers = properties.headers.clone().unwrap_or_default();
-    let delay = headers.get(DELAY).filter(|_| history.was_delayed);
+    let delay = history.was_delayed.then(|| delay_ms(&headers)).flatten();
     if history.deaths.is_empty() && history.came_back == 0 && delay.is_none() {
         return properties;
     }
@@ -89,8 +92,8 @@ fn with_history(properties: Properties, message: &Message, history: History<'_>)
     };
     headers.entries().filter(|entry| !is_said_anew(&entry.name)).for_each(|entry| table.entry(&entry));
     // So that whoever publishes it again with its headers does not delay it again.
-    if let Some(delay_ms) = delay.and_then(|delay| delay.as_header()?.parse::<f64>().ok()) {
-        table.integer(DELAY, -(delay_ms.abs() as i64));
+    if let Some(delay_ms) = delay {
+        table.integer(DELAY, -delay_ms);
     }
     if history.came_back > 0 {
         table.integer("x-delivery-count", history.came_back.into());
@@ -124,7 +127,7 @@ fn tell_deaths(table: &mut TableWriter, deaths: &[Death], properties: &Propertie
         told.integer("count", i64::try_from(death.count).unwrap_or(i64::MAX));
         told.text("reason", reason(death));
         told.text("queue", &death.queue);
-        told.timestamp("time", u64::try_from(death.first_at_ms / 1000).unwrap_or_default());
+        told.value("time", &Value::Timestamp(u64::try_from(death.first_at_ms / 1000).unwrap_or_default()));
         told.text("exchange", &death.exchange);
         let further = further.iter().filter(|_| death.routing_key == first_key).map(String::as_str);
         told.texts("routing-keys", std::iter::once(&*death.routing_key).chain(further));
@@ -140,15 +143,6 @@ fn reason(death: &Death) -> &'static str {
         DeathReason::DeliveryLimit => "delivery_limit",
         DeathReason::Overflow => "maxlen",
         DeathReason::Unspecified => "",
-    }
-}
-
-/// Two reasons have other names here.
-fn rabbitmqs_reason(value: &str) -> &str {
-    match value {
-        "delivery-limit" => "delivery_limit",
-        "overflow" => "maxlen",
-        value => value,
     }
 }
 

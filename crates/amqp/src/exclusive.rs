@@ -1,98 +1,115 @@
-//! Queues that are one connection's own: they go with it.
+//! Queues that are one connection's own: it is their keeper, so that they go with it, also if this process dies.
 //!
-//! If this process dies, they go by themselves, when they have been idle for some time. So a connection that lives says so.
+//! That other connections are kept from them is a matter of manners, as with RabbitMQ, and no protection: each door looks whether a queue
+//! has a keeper before it does something with it.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use dwell_client::{Error, QueueSettings};
-use parking_lot::Mutex;
+use dwell_client::{Client, Error, Keeper, Queue, QueueKeeper, QueueSettings};
+use futures::future::join_all;
+use tokio::sync::Mutex;
+use tokio::task::JoinSet;
+use tokio::time::sleep;
 
-use crate::account::Account;
 use crate::failure::{Code, Failure};
 
-/// How long one may be idle, without its connection saying anything.
+/// After so long one goes that has never got its keeper: its process died between the two steps.
 pub const IDLE_TTL: Duration = Duration::from_secs(180);
+/// How long one outlives this process. Longer than its consumers' leases do, since it goes with what it holds.
+pub const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Which connection has which queue, of all that this process serves. Cheap to clone.
-#[derive(Debug, Clone, Default)]
-pub struct Owners {
-    by_queue: Arc<Mutex<HashMap<String, u64>>>,
-    last_connection: Arc<AtomicU64>,
-}
-
-fn locked(queue: &str) -> Failure {
-    let reason = format!("cannot obtain exclusive access to locked queue '{queue}' in vhost '/'");
+/// What another connection is told.
+pub fn locked(queue: &str) -> Failure {
+    let reason = format!(
+        "cannot obtain exclusive access to locked queue '{queue}' in vhost '/'. It could be originally declared on another connection or \
+         the exclusive property value does not match that of the original declaration."
+    );
     Failure::new(Code::ResourceLocked, reason)
 }
 
 /// Those of one connection. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct ExclusiveQueues {
-    account: Arc<Account>,
-    owners: Owners,
-    connection: u64,
-    queues: Arc<Mutex<BTreeSet<String>>>,
+    client: Client,
+    queues: Arc<Mutex<BTreeMap<String, Kept>>>,
+}
+
+#[derive(Debug)]
+enum Kept {
+    ByKeeper(QueueKeeper),
+    /// A member of the cluster is too old for keepers: a task keeps it from being idle, and others are not kept from it.
+    InUse(JoinSet<()>),
 }
 
 impl ExclusiveQueues {
     /// None so far.
-    pub fn new(account: Arc<Account>, owners: Owners) -> ExclusiveQueues {
-        let connection = owners.last_connection.fetch_add(1, Ordering::Relaxed);
-        ExclusiveQueues { account, owners, connection, queues: Arc::default() }
+    pub fn new(client: Client) -> ExclusiveQueues {
+        ExclusiveQueues { client, queues: Arc::default() }
     }
 
-    /// Errors: `RESOURCE_LOCKED` if it is that of another connection.
-    pub fn check(&self, queue: &str) -> Result<(), Failure> {
-        match self.owners.by_queue.lock().get(queue) {
-            Some(owner) if *owner != self.connection => Err(locked(queue)),
-            _ => Ok(()),
+    /// True if the queue has a keeper, and that is not this connection.
+    pub async fn is_anothers(&self, queue: &Queue) -> bool {
+        queue.keeper() != Keeper::Unspecified && !self.queues.lock().await.get(&queue.name).is_some_and(is_kept)
+    }
+
+    /// Makes a queue that has been declared this connection's own. `there` is what was found of it, if it was not made anew.
+    /// Errors: [`Error::AlreadyExists`] if it is another one's; [`Error::NotFound`].
+    pub async fn keep(&self, queue: &str, there: Option<&Queue>) -> Result<(), Error> {
+        // Held meanwhile: another channel may declare the same one.
+        let mut queues = self.queues.lock().await;
+        queues.retain(|_, keeper| is_kept(keeper));
+        let had_keeper = there.is_some_and(|there| there.keeper() != Keeper::Unspecified);
+        if had_keeper && queues.contains_key(queue) {
+            return Ok(());
         }
-    }
-
-    /// Errors: `RESOURCE_LOCKED` if it is exclusive, and somebody declares it as one for everybody.
-    pub fn check_is_for_everybody(&self, queue: &str) -> Result<(), Failure> {
-        if self.queues.lock().contains(queue) { Err(locked(queue)) } else { Ok(()) }
-    }
-
-    /// One that has been declared.
-    pub fn add(&self, queue: &str) {
-        self.owners.by_queue.lock().insert(queue.to_owned(), self.connection);
-        self.queues.lock().insert(queue.to_owned());
+        let keeper = match self.client.keep_queue(queue, SESSION_TIMEOUT).await {
+            Ok(keeper) => Kept::ByKeeper(keeper),
+            Err(Error::AlreadyExists(_)) if queues.contains_key(queue) => return Ok(()),
+            Err(Error::FailedPrecondition(_) | Error::InvalidArgument(_)) => {
+                Kept::InUse(JoinSet::from_iter([keep_in_use(self.client.clone(), queue.to_owned())]))
+            }
+            Err(error) => return Err(error),
+        };
+        queues.insert(queue.to_owned(), keeper);
+        Ok(())
     }
 
     /// One that has been deleted.
-    pub fn remove(&self, queue: &str) {
-        if self.queues.lock().remove(queue) {
-            self.owners.by_queue.lock().remove(queue);
-        }
+    pub async fn forget(&self, queue: &str) {
+        self.queues.lock().await.remove(queue);
     }
 
-    /// Keeps them from being idle for another [`IDLE_TTL`]. Those that have gone, as some do with their consumers, are forgotten.
-    pub async fn keep(self) {
-        let queues = self.queues.lock().clone();
-        for queue in queues {
-            // To change a queue is to use it, and this changes nothing.
-            let as_before = QueueSettings::default().idle_discards(true);
-            match self.account.client.update_queue(&queue, as_before).await {
-                Ok(_) => {}
-                Err(Error::NotFound(_)) => self.remove(&queue),
-                Err(error) => tracing::debug!(%error, queue, "an exclusive queue is not kept up"),
-            }
-        }
-    }
-
-    /// Deletes them all, but for those that somebody consumes: the client may have come back by another node, and declared them anew.
+    /// Deletes them all.
     pub async fn delete(&self) {
-        let queues = std::mem::take(&mut *self.queues.lock());
-        for queue in queues {
-            match self.account.client.delete_queue(&queue, false, true).await {
-                Ok(_) | Err(Error::NotFound(_) | Error::FailedPrecondition(_)) => {}
-                Err(error) => tracing::warn!(%error, queue, "an exclusive queue is left to its idle time"),
+        let queues = std::mem::take(&mut *self.queues.lock().await);
+        let deleting = queues.into_iter().map(async |(queue, keeper)| {
+            let deleted = match keeper {
+                Kept::ByKeeper(keeper) => keeper.close().await,
+                // The client may have come back by another node, and declared it anew.
+                Kept::InUse(_task) => self.client.delete_queue(&queue, false, true).await.map(drop),
+            };
+            if let Err(error) = deleted {
+                tracing::debug!(%error, queue, "an exclusive queue has gone, or will by itself");
             }
-            self.owners.by_queue.lock().remove(&queue);
+        });
+        join_all(deleting).await;
+    }
+}
+
+fn is_kept(kept: &Kept) -> bool {
+    !matches!(kept, Kept::ByKeeper(keeper) if keeper.has_ended())
+}
+
+async fn keep_in_use(client: Client, queue: String) {
+    loop {
+        sleep(IDLE_TTL / 3).await;
+        // To change a queue is to use it, and this changes nothing.
+        match client.update_queue(&queue, QueueSettings::default().idle_discards(true)).await {
+            Ok(_) => {}
+            Err(Error::NotFound(_)) => return,
+            Err(error) => tracing::debug!(%error, queue, "an exclusive queue is not kept up"),
         }
     }
 }

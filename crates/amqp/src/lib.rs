@@ -5,11 +5,12 @@
 //! when the leader dies.
 //!
 //! From the socket inwards: [`codec`] knows bytes, [`connection`] what is said in which order, without a network; [`session`] has the
-//! socket; [`channel`] does what is asked; [`arguments`], [`publishing`] and [`delivering`] translate. [`definitions`] reads what RabbitMQ
+//! [`socket`]; [`channel`] does what is asked; [`arguments`], [`headers`], [`publishing`] and [`delivering`] translate. [`definitions`] reads what RabbitMQ
 //! exports.
 
 mod account;
 mod arguments;
+mod blocked;
 mod channel;
 pub mod codec;
 mod confirms;
@@ -17,13 +18,18 @@ pub mod connection;
 mod consumers;
 pub mod definitions;
 mod delay_ladder;
+mod delayed_retry;
 mod delivering;
+mod equivalence;
 mod exclusive;
 mod failure;
+mod headers;
+mod identity;
 mod metrics;
 mod outbox;
 mod publishing;
 mod session;
+mod socket;
 mod unsettled;
 
 use std::sync::Arc;
@@ -37,6 +43,7 @@ use tokio_util::sync::CancellationToken;
 
 pub use self::account::Way;
 pub use self::failure::{Code, Failure};
+pub use self::identity::{Identity, NoIdentity};
 pub use self::publishing::imported_message;
 
 use self::account::Accounts;
@@ -51,53 +58,64 @@ pub struct Cluster {
     pub way: Way,
 }
 
+/// How a door treats its clients.
+#[derive(Debug, Clone)]
+pub struct DoorOptions {
+    /// Larger bodies are refused, as the cluster would.
+    pub body_bytes_max: usize,
+    /// What they are told that it is.
+    pub identity: Identity,
+    /// Who has shown a certificate may log in by it. Only where the [`Way`] has the cluster believe that.
+    pub takes_certificates: bool,
+}
+
 /// Lets clients of AMQP in.
 pub struct Door {
-    shared: Arc<Shared>,
+    options: DoorOptions,
+    metrics: Metrics,
+    stopping: CancellationToken,
 }
 
 impl Door {
-    /// A door to a cluster that takes bodies of so many bytes, until `stopping` is cancelled. Errors: its metrics are registered
-    /// already.
+    /// A door until `stopping` is cancelled. Errors: its metrics are registered already.
     pub fn new(
-        cluster: Cluster,
-        body_bytes_max: usize,
+        options: DoorOptions,
         registry: &Registry,
         stopping: CancellationToken,
     ) -> Result<Door, prometheus::Error> {
-        let accounts = Accounts::new(cluster.addresses, cluster.way);
-        let metrics = Metrics::register(registry)?;
-        Ok(Door {
-            shared: Arc::new(Shared {
-                accounts,
-                owners: Default::default(),
-                body_bytes_max: body_bytes_max as u64,
-                metrics,
-                stopping,
-            }),
-        })
+        Ok(Door { options, metrics: Metrics::register(registry)?, stopping })
     }
 
     /// Serves those who come in. When it is stopping, until all have left.
-    pub fn serve(self, incoming: Incoming) -> BoxFuture<'static, ()> {
+    pub fn serve(self, incoming: Incoming, cluster: Cluster) -> BoxFuture<'static, ()> {
+        let Door { options, metrics, stopping } = self;
+        let shared = Shared {
+            accounts: Accounts::new(cluster.addresses, cluster.way),
+            server_properties: options.identity.server_properties(),
+            body_bytes_max: options.body_bytes_max as u64,
+            takes_certificates: options.takes_certificates,
+            metrics,
+            stopping,
+        };
         // Boxed, so that it is compiled here, and not with all who await it.
-        Box::pin(self.serve_all(incoming))
+        Box::pin(serve_all(incoming, Arc::new(shared)))
     }
+}
 
-    async fn serve_all(self, mut incoming: Incoming) {
-        let mut sessions = JoinSet::new();
-        let stopping = self.shared.stopping.clone();
-        loop {
-            tokio::select! {
-                Some(connection) = incoming.next() => {
-                    if let Ok(connection) = connection {
-                        sessions.spawn(session::serve(connection, self.shared.clone()));
-                    }
+async fn serve_all(mut incoming: Incoming, shared: Arc<Shared>) {
+    let mut sessions = JoinSet::new();
+    loop {
+        tokio::select! {
+            Some(connection) = incoming.next() => {
+                if let Ok(connection) = connection {
+                    sessions.spawn(session::serve(connection, shared.clone()));
                 }
-                Some(_) = sessions.join_next() => {}
-                () = stopping.cancelled() => break,
             }
+            Some(_) = sessions.join_next() => {}
+            () = shared.stopping.cancelled() => break,
         }
-        while sessions.join_next().await.is_some() {}
     }
+    // Whoever comes now is refused at once, and goes to another node.
+    drop(incoming);
+    while sessions.join_next().await.is_some() {}
 }

@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use dwell_client::{Message, PublishMessage};
+use dwell_client::{HeaderType, Message, PublishMessage};
 
 use crate::arguments::{AT_ONCE, LONGEST_MS};
 use crate::codec::{Properties, Table, TableWriter, Value};
 use crate::connection::Content;
 use crate::failure::{Code, Failure};
+use crate::headers::header_of;
 
 /// The most headers, and bytes of them, that a message of the API has. Those beyond stay in the properties alone.
 const HEADERS_MAX: usize = 256;
@@ -100,13 +101,14 @@ pub fn imported_message(
 
 fn publication(routing_key: &str, content: Content) -> Result<PublishMessage, Failure> {
     let Content { properties, body } = content;
-    let headers = properties.headers.clone().unwrap_or_default();
+    let (headers, header_types) = properties.headers.as_ref().map(shown_headers).unwrap_or_default();
     let ttl = properties.expiration.as_deref().map(expiration).transpose()?;
     let mut written = BytesMut::new();
     properties.write(&mut written);
     let message = Message {
         body,
-        headers: shown_headers(&headers),
+        headers,
+        header_types,
         content_type: text(&properties.content_type),
         correlation_id: text(&properties.correlation_id),
         reply_to: text(&properties.reply_to),
@@ -126,19 +128,22 @@ fn text(bytes: &Option<Bytes>) -> String {
     bytes.as_deref().and_then(|bytes| std::str::from_utf8(bytes).ok()).unwrap_or_default().to_owned()
 }
 
-fn shown_headers(headers: &Table) -> BTreeMap<String, String> {
-    let mut bytes = 0;
-    let shown = headers.entries().filter_map(|entry| {
-        let name = std::str::from_utf8(&entry.name).ok().filter(|name| !name.is_empty())?.to_owned();
-        Some((name, entry.value.as_header()?))
-    });
-    let fitting = shown.take(HEADERS_MAX).filter(|(name, value)| {
-        let with_it = bytes + name.len() + value.len();
-        let fits = with_it <= HEADERS_BYTES_MAX;
-        bytes = if fits { with_it } else { bytes };
-        fits
-    });
-    fitting.collect()
+/// Their texts, and the types of those that are none. Of two with one name the first one counts.
+fn shown_headers(headers: &Table) -> (BTreeMap<String, String>, BTreeMap<String, i32>) {
+    let (mut texts, mut types, mut bytes) = (BTreeMap::new(), BTreeMap::new(), 0);
+    for entry in headers.entries().take(HEADERS_MAX) {
+        let Some(name) = std::str::from_utf8(&entry.name).ok().filter(|name| !name.is_empty()) else { continue };
+        let Some((kind, text)) = header_of(&entry) else { continue };
+        if bytes + name.len() + text.len() > HEADERS_BYTES_MAX || texts.contains_key(name) {
+            continue;
+        }
+        bytes += name.len() + text.len();
+        texts.insert(name.to_owned(), text);
+        if kind != HeaderType::Text {
+            types.insert(name.to_owned(), kind.into());
+        }
+    }
+    (texts, types)
 }
 
 /// Milliseconds, in digits.
@@ -157,7 +162,7 @@ fn expiration(text: &[u8]) -> Result<Duration, Failure> {
 }
 
 /// For how long the message is to be held back: as the plugin for delayed messages reads it. None is not at all.
-fn delay_ms(headers: &Table) -> Option<i64> {
+pub fn delay_ms(headers: &Table) -> Option<i64> {
     let delay_ms = match headers.get(DELAY)? {
         Value::Integer(delay_ms) => delay_ms,
         Value::Float(delay_ms) => delay_ms as i64,
@@ -215,8 +220,12 @@ mod tests {
         assert_eq!((&*carried.message_id, carried.priority), ("m", 3));
         assert_eq!(
             carried.headers,
-            [("kind", "order"), ("size", "5")].map(|(name, value)| (name.into(), value.into())).into()
+            [("kind", "order"), ("list", r#"["a"]"#), ("size", "5")]
+                .map(|(name, value)| (name.into(), value.into()))
+                .into()
         );
+        let types = [("list", HeaderType::List), ("size", HeaderType::Integer)];
+        assert_eq!(carried.header_types, types.map(|(name, kind)| (name.into(), kind.into())).into());
         assert_eq!(carried.properties, written.freeze());
     }
 

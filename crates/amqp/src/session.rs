@@ -1,6 +1,7 @@
 //! One connection of a client, from its greeting to its end.
 
 use std::collections::{HashMap, HashSet};
+use std::future::ready;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
@@ -8,21 +9,22 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use dwell_client::Error;
-use dwell_transport::Connection as Socket;
-use tokio::io::{AsyncReadExt, AsyncWriteExt, BufWriter, ReadHalf, WriteHalf};
+use dwell_transport::{CertificateName, Connection as Socket};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, interval_at, sleep_until, timeout};
+use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::account::{Account, Accounts};
+use crate::blocked;
 use crate::channel::{Channel, Surroundings, Work};
-use crate::codec::{GREETING, Reply, TableWriter, read_frame, write_heartbeat};
-use crate::connection::{Connection, Event, Proof};
-use crate::exclusive::{self, ExclusiveQueues, Owners};
+use crate::codec::{Reply, Table, read_frame};
+use crate::connection::{Command, Connection, Event, Proof};
+use crate::exclusive::ExclusiveQueues;
 use crate::failure::{Code, Failure};
-use crate::metrics::{Counted, Metrics};
+use crate::metrics::{Counted, Dropped, Metrics};
 use crate::outbox::Outbox;
+use crate::socket::{CHUNKS, Reader, is_greeted, write};
 
 /// From the first byte to an open connection.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -31,28 +33,26 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 const CLOSING_TIMEOUT: Duration = Duration::from_secs(3);
 /// For how long channels may take to give back what their client had.
 const LEAVING_TIMEOUT: Duration = Duration::from_secs(10);
-/// How often the connection's own queues are kept from being idle.
-const KEEP_INTERVAL: Duration = Duration::from_secs(exclusive::IDLE_TTL.as_secs() / 3);
-/// Writings that wait for the socket.
-const CHUNKS: usize = 8;
 /// Commands that wait for their channel; past them the client is not read.
 const COMMANDS: usize = 256;
 /// The same of their bodies, of all channels together.
 const WAITING_KIB: usize = 64 * 1024;
 /// For how long a client may read nothing of what a connection has to say.
 const READING_TIMEOUT: Duration = Duration::from_secs(60);
-const BUFFER_BYTES: usize = 64 * 1024;
-/// What the client may prove itself with.
+/// What a client may prove itself with; and one whose certificate is taken.
 const MECHANISMS: &str = "PLAIN AMQPLAIN";
+const MECHANISMS_WITH_CERTIFICATE: &str = "PLAIN AMQPLAIN EXTERNAL";
 
 /// What all connections have in common.
 pub struct Shared {
     /// Users that have logged in.
     pub accounts: Accounts,
-    /// Whose the exclusive queues are.
-    pub owners: Owners,
+    /// What clients are told first.
+    pub server_properties: Table,
     /// Larger bodies are refused.
     pub body_bytes_max: u64,
+    /// Who has shown a certificate may log in by it.
+    pub takes_certificates: bool,
     /// What is counted.
     pub metrics: Metrics,
     /// Cancelled when the process is to stop.
@@ -63,6 +63,8 @@ pub struct Shared {
 struct Session {
     shared: Arc<Shared>,
     from: Option<SocketAddr>,
+    /// That it may log in by.
+    certificate: Option<CertificateName>,
     connection: Connection,
     events: Vec<Event>,
     socket: mpsc::Sender<Bytes>,
@@ -73,6 +75,8 @@ struct Session {
     leaving: HashSet<u16>,
     /// Answer their number, and why they are to be closed.
     working: JoinSet<(u16, Option<Failure>)>,
+    /// What tells the client when it is blocked, once it has published.
+    telling: JoinSet<Option<()>>,
     last_heard: Instant,
     /// When it came, or logged in.
     opened: Instant,
@@ -91,18 +95,25 @@ struct Login {
 /// Serves a client until one side leaves.
 pub async fn serve(mut socket: Socket, shared: Arc<Shared>) {
     let from = socket.remote().address;
-    if !timeout(HANDSHAKE_TIMEOUT, is_greeted(&mut socket)).await.unwrap_or(false) {
-        return;
+    let certificate = socket.remote().certificate.clone().filter(|_| shared.takes_certificates);
+    let greeting = timeout(HANDSHAKE_TIMEOUT, is_greeted(&mut socket));
+    match shared.stopping.run_until_cancelled(greeting).await {
+        Some(Ok(true)) => {}
+        Some(Ok(false)) => return shared.metrics.dropped(Dropped::Greeting),
+        Some(Err(_)) => return shared.metrics.dropped(Dropped::Handshake),
+        None => return,
     }
     let (reader, writer) = tokio::io::split(socket);
     let (sender, chunks) = mpsc::channel(CHUNKS);
     let heartbeat_s = Arc::new(AtomicU16::new(0));
     let writing = tokio::spawn(write(writer, chunks, heartbeat_s.clone()));
-    let (connection, first) = Connection::new(server_properties(), MECHANISMS, shared.body_bytes_max);
+    let mechanisms = if certificate.is_some() { MECHANISMS_WITH_CERTIFICATE } else { MECHANISMS };
+    let (connection, first) = Connection::new(shared.server_properties.clone(), mechanisms, shared.body_bytes_max);
     let now = Instant::now();
-    let session = Session {
+    let mut session = Session {
         shared,
         from,
+        certificate,
         connection,
         events: vec![first],
         socket: sender,
@@ -111,127 +122,73 @@ pub async fn serve(mut socket: Socket, shared: Arc<Shared>) {
         channels: HashMap::new(),
         leaving: HashSet::new(),
         working: JoinSet::new(),
+        telling: JoinSet::new(),
         last_heard: now,
         opened: now,
         closed_at: None,
         room: Arc::new(Semaphore::new(WAITING_KIB)),
     };
-    let (abort, is_told) = (writing.abort_handle(), session.run(reader).await);
+    let (abort, is_told) = (writing.abort_handle(), session.run(Reader::new(reader)).await);
+    drop(session);
     // A client that is gone, or does not read, is not waited for.
     if !is_told || timeout(CLOSING_TIMEOUT, writing).await.is_err() {
         abort.abort();
     }
 }
 
-/// Reads the client's first bytes. One that speaks another protocol is told which one is spoken here.
-async fn is_greeted(socket: &mut Socket) -> bool {
-    let mut greeting = [0; GREETING.len()];
-    if socket.read_exact(&mut greeting).await.is_err() {
-        return false;
-    }
-    // The second form is of version 0-9, which meant the same by it.
-    let is_known = greeting == GREETING || greeting == *b"AMQP\x01\x01\x00\x09";
-    if !is_known {
-        let _ = socket.write_all(&GREETING).await;
-        let _ = socket.shutdown().await;
-    }
-    is_known
-}
-
-/// What clients look for: the capabilities that there are; and a product and a version by which they choose how to use them. Celery holds
-/// tasks that are due later only with one that lets it raise the limit of a whole channel, as versions before 4 do.
-fn server_properties() -> crate::codec::Table {
-    let mut capabilities = TableWriter::default();
-    let there_are = [
-        "publisher_confirms",
-        "exchange_exchange_bindings",
-        "basic.nack",
-        "consumer_cancel_notify",
-        "authentication_failure_close",
-        "per_consumer_qos",
-        "direct_reply_to",
-    ];
-    there_are.into_iter().for_each(|capability| capabilities.flag(capability, true));
-    let mut properties = TableWriter::default();
-    properties.table("capabilities", capabilities);
-    properties.text("product", "RabbitMQ");
-    properties.text("version", "3.13.0");
-    properties.text("platform", "Dwell");
-    properties.text("dwell_version", env!("CARGO_PKG_VERSION"));
-    properties.text("copyright", "");
-    properties.text("information", "Dwell, which speaks AMQP 0-9-1 as RabbitMQ does");
-    properties.text("cluster_name", "dwell");
-    properties.finish()
-}
-
-/// Writes what there is to be said, and signs of life when there is nothing.
-async fn write(socket: WriteHalf<Socket>, mut chunks: mpsc::Receiver<Bytes>, heartbeat_s: Arc<AtomicU16>) {
-    let mut socket = BufWriter::with_capacity(BUFFER_BYTES, socket);
-    let mut batch = Vec::with_capacity(CHUNKS);
-    loop {
-        let silence = match heartbeat_s.load(Ordering::Relaxed) {
-            0 => Duration::MAX,
-            heartbeat_s => Duration::from_secs(heartbeat_s.into()) / 2,
-        };
-        match timeout(silence, chunks.recv_many(&mut batch, CHUNKS)).await {
-            Ok(0) => break,
-            Ok(_) => {}
-            Err(_) => {
-                let mut heartbeat = BytesMut::new();
-                write_heartbeat(&mut heartbeat);
-                batch.push(heartbeat.freeze());
-            }
-        }
-        for chunk in batch.drain(..) {
-            if socket.write_all(&chunk).await.is_err() {
-                return;
-            }
-        }
-        if socket.flush().await.is_err() {
-            return;
-        }
-    }
-    let _ = socket.shutdown().await;
-}
-
 impl Session {
     /// True if the client is to hear what was said last.
-    async fn run(mut self, mut reader: ReadHalf<Socket>) -> bool {
-        let mut buffer = BytesMut::with_capacity(BUFFER_BYTES);
+    ///
+    /// What is seldom done is boxed, here and below: each connection has room for all that is not.
+    async fn run(&mut self, mut reader: Reader) -> bool {
+        let shared = self.shared.clone();
+        let mut stopping = std::pin::pin!(shared.stopping.cancelled());
+        let mut silence = std::pin::pin!(sleep_until(self.patience()));
         let mut is_stopping = false;
-        let mut keep = interval_at(self.opened + KEEP_INTERVAL, KEEP_INTERVAL);
         let is_told = loop {
             if !self.settle_events().await {
                 break true;
             }
-            let (stopping, patience) = (self.shared.stopping.clone(), self.patience());
+            // Where it is later than it was, as after each reading, that is found when the timer fires.
+            if self.patience() < silence.deadline() {
+                silence.as_mut().reset(self.patience());
+            }
             tokio::select! {
-                read = reader.read_buf(&mut buffer) => {
-                    if !matches!(read, Ok(1..)) {
-                        break false;
-                    }
-                    self.last_heard = Instant::now();
-                    self.take_frames(&mut buffer);
-                }
                 Some(Ok((number, failure))) = self.working.join_next() => self.channel_ended(number, failure),
-                _ = keep.tick() => {
-                    if let Some(login) = &self.login {
-                        tokio::spawn(login.exclusive.clone().keep());
-                    }
-                }
-                () = stopping.cancelled(), if !is_stopping => {
+                () = &mut stopping, if !is_stopping => {
                     is_stopping = true;
                     let reason = "broker forced connection closure with reason 'shutdown'";
                     self.fail(0, &Failure::new(Code::ConnectionForced, reason));
                 }
-                () = sleep_until(patience) => {
-                    tracing::debug!(client = ?self.from, "a client of AMQP has been silent for too long");
-                    break false;
+                () = &mut silence => {
+                    if self.patience() <= Instant::now() {
+                        self.note_silence();
+                        break false;
+                    }
+                    silence.as_mut().reset(self.patience());
+                }
+                is_open = reader.read() => {
+                    if !is_open {
+                        break false;
+                    }
+                    self.last_heard = Instant::now();
+                    self.take_frames(&mut reader.buffer);
                 }
             }
         };
-        self.end_channels().await;
+        Box::pin(self.end_channels()).await;
         is_told
+    }
+
+    fn note_silence(&self) {
+        tracing::debug!(client = ?self.from, "a client of AMQP has been silent for too long");
+        if self.closed_at.is_none() {
+            self.shared.metrics.dropped(if self.connection.is_open() {
+                Dropped::Heartbeat
+            } else {
+                Dropped::Handshake
+            });
+        }
     }
 
     /// Until when the client is to say something.
@@ -294,27 +251,23 @@ impl Session {
                 }
                 if matches!(reply, Reply::CloseConnection(_)) {
                     // What the client had is others', and its names are free, when it hears of it.
-                    self.end_channels().await;
+                    Box::pin(self.end_channels()).await;
                     self.closed_at = Some(Instant::now());
                 }
                 return self.send(number, &reply).await;
             }
-            Event::LogIn(proof) => self.log_in(proof).await,
-            Event::Renew(secret) => self.renew(&secret).await,
+            Event::LogIn(proof) => Box::pin(self.log_in(proof)).await,
+            Event::Renew(secret) => Box::pin(self.renew(&secret)).await,
             Event::Begin(number) => self.begin(number),
-            Event::Do(number, command) => {
-                let bytes = command.content.as_ref().map_or(0, |content| content.body.len());
-                let room = self.room(bytes).await;
-                self.tell(number, Work::Do(command, room)).await;
-            }
-            Event::Stop(number, failure) => self.tell(number, Work::Stop(failure)).await,
+            Event::Do(number, command) => self.pass_on(number, command).await,
+            Event::Stop(number, failure) => self.tell(number, ready(Work::Stop(failure))).await,
             Event::End(number) => {
                 self.leaving.insert(number);
-                self.tell(number, Work::End).await;
+                self.tell(number, ready(Work::End)).await;
                 self.channels.remove(&number);
             }
             Event::Leave => {
-                self.end_channels().await;
+                Box::pin(self.end_channels()).await;
                 self.send(0, &Reply::ConnectionClosed).await;
                 return false;
             }
@@ -327,20 +280,48 @@ impl Session {
         let mut outbox = Outbox::new(number, self.connection.terms().frame_bytes_max, self.socket.clone());
         outbox.write(reply);
         // A client that neither reads nor is heard is gone.
-        matches!(timeout(READING_TIMEOUT, outbox.flush()).await, Ok(Ok(())))
+        let flushed = timeout(READING_TIMEOUT, outbox.flush()).await;
+        if flushed.is_err() {
+            self.shared.metrics.dropped(Dropped::Unread);
+        }
+        matches!(flushed, Ok(Ok(())))
+    }
+
+    /// Hands a command to its channel, once that has room for it.
+    async fn pass_on(&mut self, number: u16, command: Command) {
+        let bytes = command.content.as_ref().map(|content| content.body.len());
+        if bytes.is_some() && self.telling.is_empty() && self.connection.terms().knows_blocked {
+            self.begin_telling();
+        }
+        let room = self.room(bytes.unwrap_or_default());
+        self.tell(number, async { Work::Do(command, room.await) }).await;
+    }
+
+    fn begin_telling(&mut self) {
+        let Some(login) = &self.login else { return };
+        let outbox = Outbox::new(0, self.connection.terms().frame_bytes_max, self.socket.clone());
+        let gauge = self.shared.metrics.blocked.clone();
+        self.telling.spawn(blocked::tell(login.account.publisher.held_back(), outbox, gauge));
     }
 
     /// Waits until a body of so many bytes may wait for its channel.
-    async fn room(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
+    fn room(&self, bytes: usize) -> impl Future<Output = Option<OwnedSemaphorePermit>> + use<> {
         let kib = u32::try_from(bytes.div_ceil(1024)).unwrap_or(u32::MAX).min(WAITING_KIB as u32);
         // Small ones are bounded by their number.
-        if kib <= 4 { None } else { self.room.clone().acquire_many_owned(kib).await.ok() }
+        let room = (kib > 4).then(|| self.room.clone());
+        async move { room?.acquire_many_owned(kib).await.ok() }
     }
 
     async fn log_in(&mut self, proof: Proof) {
-        let answer = match self.shared.accounts.log_in(proof, self.from).await {
+        let accounts = &self.shared.accounts;
+        let account = match (proof, self.certificate.clone()) {
+            (Proof::Password { user, password }, _) => accounts.log_in(user, password, self.from).await,
+            (Proof::Certificate, Some(certificate)) => accounts.log_in_by_certificate(certificate, self.from).await,
+            (Proof::Certificate, None) => Err(Error::Unauthenticated("there is no certificate".to_owned())),
+        };
+        let answer = match account {
             Ok(account) => {
-                let exclusive = ExclusiveQueues::new(account.clone(), self.shared.owners.clone());
+                let exclusive = ExclusiveQueues::new(account.client.clone());
                 let _counted = Counted::new(&self.shared.metrics.connections);
                 self.login = Some(Login { account, exclusive, _counted });
                 self.opened = Instant::now();
@@ -377,7 +358,7 @@ impl Session {
         let (sender, work) = mpsc::channel(COMMANDS);
         let outbox = Outbox::new(number, around.terms.frame_bytes_max, self.socket.clone());
         let counted = Counted::new(&self.shared.metrics.channels);
-        let channel = Channel::new(around, outbox);
+        let channel = Box::new(Channel::new(around, outbox));
         self.working.spawn(async move {
             let _counted = counted;
             (number, channel.run(work).await)
@@ -386,17 +367,28 @@ impl Session {
     }
 
     /// A channel that has ended says why by itself.
-    async fn tell(&self, number: u16, work: Work) {
-        if let Some(channel) = self.channels.get(&number) {
-            let _ = channel.send(work).await;
+    /// Waits until a channel has taken its work. While publishes are refused that may be for ever.
+    async fn tell(&mut self, number: u16, work: impl Future<Output = Work>) {
+        let Some(channel) = self.channels.get(&number) else { return };
+        tokio::select! {
+            biased;
+            _ = async { channel.send(work.await).await } => return,
+            () = self.socket.closed() => {}
+            () = self.shared.stopping.cancelled() => {}
         }
+        // Nothing that comes behind it is to be done, and confirmed under its number.
+        self.channels.remove(&number);
     }
 
     fn channel_ended(&mut self, number: u16, failure: Option<Failure>) {
         let is_awaited = self.leaving.remove(&number);
         match failure {
-            // The client has closed it before it heard of the failure.
-            Some(_) if is_awaited => self.events.push(Event::Send(number, Reply::ChannelClosed)),
+            // The client has closed it before it heard of the failure. It is told all the same: a publish may be lost.
+            Some(failure) if is_awaited && !failure.code.closes_connection() => {
+                self.shared.metrics.closed(&failure);
+                let replies = [Reply::CloseChannel(failure.closed()), Reply::ChannelClosed];
+                self.events.extend(replies.map(|reply| Event::Send(number, reply)));
+            }
             Some(failure) => {
                 self.channels.remove(&number);
                 self.fail(number, &failure);
@@ -408,12 +400,15 @@ impl Session {
     /// Lets the channels give back what their client had.
     async fn end_channels(&mut self) {
         self.channels.clear();
+        self.telling.shutdown().await;
         let ending = async { while self.working.join_next().await.is_some() {} };
         if timeout(LEAVING_TIMEOUT, ending).await.is_err() {
             tracing::warn!(client = ?self.from, "messages of an AMQP client are left to its session timeout");
+            self.working.shutdown().await;
         }
         if let Some(login) = &self.login {
-            login.exclusive.delete().await;
+            // Those that are left go after their keepers' session timeout.
+            let _ = timeout(LEAVING_TIMEOUT, login.exclusive.delete()).await;
         }
     }
 }

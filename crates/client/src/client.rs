@@ -17,6 +17,7 @@ use crate::declared::Declared;
 use crate::delivery::Delivery;
 use crate::directory::Directory;
 use crate::error::Error;
+use crate::keeper::QueueKeeper;
 use crate::message::{PublishMessage, milliseconds};
 use crate::options::{ClientOptions, Consistency, ConsumeOptions, PublisherOptions};
 use crate::producers::Producers;
@@ -76,9 +77,9 @@ impl Client {
 
     /// Makes a queue, or finds it with these settings. Errors: [`Error::AlreadyExists`] if it exists with others.
     pub async fn declare_queue(&self, queue: impl Into<String>, settings: QueueSettings) -> Result<Declared, Error> {
-        let (settings, _) = settings.into_proto();
-        let message =
-            v1::DeclareQueueRequest { namespace: String::new(), queue: queue.into(), settings: Some(settings) };
+        let declared_with = settings.declared_with.clone();
+        let (queue, settings) = (queue.into(), Some(settings.into_proto().0));
+        let message = v1::DeclareQueueRequest { namespace: String::new(), queue, settings, declared_with };
         let outcome = self.core.call(Policy::DECLARE, |channel| {
             let request = message.clone();
             async move { queues(channel).declare_queue(request).await }
@@ -207,6 +208,12 @@ impl Client {
     /// Opens a consumer, or resumes the one of [`ConsumeOptions::consumer_id`]. Errors: [`Error::NotFound`].
     pub async fn consume(&self, queue: impl Into<String>, options: ConsumeOptions) -> Result<Consumer, Error> {
         Consumer::start(self.core.clone(), queue.into(), options).await
+    }
+
+    /// Becomes the keeper of a queue, which goes with it. `session_timeout`: how long the queue outlives a broken stream, as with
+    /// [`ConsumeOptions::session_timeout`]. Errors: [`Error::NotFound`]; [`Error::AlreadyExists`] if it has another one.
+    pub async fn keep_queue(&self, queue: impl Into<String>, session_timeout: Duration) -> Result<QueueKeeper, Error> {
+        QueueKeeper::start(self.core.clone(), queue.into(), session_timeout).await
     }
 
     /// Leases up to `messages_max` (1 to 1000) ready messages, waiting for the first one up to `wait` (at most

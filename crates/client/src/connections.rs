@@ -12,6 +12,7 @@ use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Endpoint;
 
 use crate::error::{Error, innermost};
+use crate::line::{Line, LocalServices};
 use crate::login::Authorization;
 use crate::options::ClientOptions;
 
@@ -25,7 +26,7 @@ const CONNECTION_WINDOW_BYTES: u32 = 16 * 1024 * 1024;
 const PING_INTERVAL: Duration = Duration::from_millis(300);
 
 /// What calls go through: each says whose it is.
-pub(crate) type Channel = InterceptedService<tonic::transport::Channel, Authorization>;
+pub(crate) type Channel = InterceptedService<Line, Authorization>;
 
 /// An open connection to one node.
 #[derive(Debug, Clone)]
@@ -59,6 +60,7 @@ impl Connection {
 #[derive(Debug)]
 pub(crate) struct Connections {
     transport: Arc<dyn Transport>,
+    local_services: Option<LocalServices>,
     connect_timeout: Duration,
     /// A node that answers no ping for this long is given up: 700 ms by default. A busy machine may well need some hundred. The others
     /// find that their leader is silent, and have another one, in about the same time.
@@ -77,7 +79,17 @@ impl Connections {
         let (transport, connect_timeout) = (options.transport.clone(), options.connect_timeout);
         let (open, next_id) = (Mutex::default(), AtomicU64::new(1));
         let ping_timeout = options.silence_max() / 2 - PING_INTERVAL;
-        Ok(Connections { transport, connect_timeout, ping_timeout, authorization, is_secret, open, next_id })
+        let local_services = options.local_services.clone();
+        Ok(Connections {
+            transport,
+            local_services,
+            connect_timeout,
+            ping_timeout,
+            authorization,
+            is_secret,
+            open,
+            next_id,
+        })
     }
 
     /// How to reach `address`. Errors: [`Error::Address`]; [`Error::Tls`] if a login would be sent there for everybody to read.
@@ -97,16 +109,22 @@ impl Connections {
         if let Some(connection) = self.open.lock().get(address) {
             return Ok(connection.clone());
         }
-        let endpoint = self.endpoint(address).map_err(|error| error.to_string())?;
-        let channel = tokio::time::timeout(self.connect_timeout, dwell_transport::connect(&endpoint, &self.transport))
-            .await
-            .map_err(|_| format!("{address}: no connection within {:?}", self.connect_timeout))?
-            .map_err(|error| format!("{address}: {}", innermost(&error)))?;
-        let channel = InterceptedService::new(channel, self.authorization.clone());
+        let channel = InterceptedService::new(self.line(address).await?, self.authorization.clone());
         let (id, is_known) = (self.next_id.fetch_add(1, Ordering::Relaxed), Arc::default());
         let connection = Connection { address: address.to_owned(), channel, id, is_known };
         self.open.lock().insert(address.to_owned(), connection.clone());
         Ok(connection)
+    }
+
+    async fn line(&self, address: &str) -> Result<Line, String> {
+        if let Some(services) = &self.local_services {
+            return Ok(Line::Local(services.clone()));
+        }
+        let endpoint = self.endpoint(address).map_err(|error| error.to_string())?;
+        let channel = tokio::time::timeout(self.connect_timeout, dwell_transport::connect(&endpoint, &self.transport))
+            .await
+            .map_err(|_| format!("{address}: no connection within {:?}", self.connect_timeout))?;
+        channel.map(Line::Remote).map_err(|error| format!("{address}: {}", innermost(&error)))
     }
 
     /// The connection is of no use any more; a later one to the same address is kept.

@@ -33,6 +33,7 @@ enum Command {
     /// Together, in one request.
     SettleAll(Vec<settling::Settle>),
     SetCredit(u32),
+    Cancel,
     Close(oneshot::Sender<Result<(), Error>>),
 }
 
@@ -64,6 +65,8 @@ impl Consumer {
             session_timeout_ms: milliseconds(options.session_timeout),
             priority: options.priority,
             exclusive: options.exclusive,
+            keeper: options.keeper,
+            cancelled: false,
         };
         let (commands, receiver) = mpsc::channel(COMMANDS);
         let retry_deadline = core.options.retry_deadline;
@@ -82,6 +85,11 @@ impl Consumer {
     /// The consumer's id, by which it may be resumed.
     pub fn consumer_id(&self) -> &str {
         &self.consumer_id
+    }
+
+    /// True if nothing more will come.
+    pub(crate) fn has_ended(&self) -> bool {
+        self.link.has_ended()
     }
 
     /// The next delivery, when there is one. An error is the last thing it yields: [`Error::NotFound`] if the
@@ -104,6 +112,12 @@ impl Consumer {
             return Err(Error::InvalidArgument(problem));
         }
         self.link.command(Command::SetCredit(credit)).await.map_err(|_| Error::Closed)
+    }
+
+    /// Has it take nothing more, for good, and make way: another one becomes the single active one, or may be exclusive. What it holds can
+    /// be settled until it is closed. Errors: [`Error::Closed`] if it has ended.
+    pub async fn cancel(&self) -> Result<(), Error> {
+        self.link.command(Command::Cancel).await.map_err(|_| Error::Closed)
     }
 
     /// Ends the consumer: settlements under way are finished, and all other leases, of deliveries taken and

@@ -136,7 +136,7 @@ impl Delivery {
     /// [`delivery_count`](Delivery::delivery_count) stays as it is. Errors: as [`Delivery::ack`]; [`Error::FailedPrecondition`]
     /// while a member of the cluster is too old for it, with the message still leased.
     pub async fn give_back(&self) -> Result<(), Error> {
-        self.settle(Settlement::GiveBack).await
+        self.settle(Settlement::GiveBack { delay_ms: None }).await
     }
 
     /// Gives the message up: it becomes a dead letter, or is dropped if its queue has nowhere to send them.
@@ -170,9 +170,9 @@ impl Delivery {
         Delivery::settle_all(deliveries, Settlement::Nack { delay_ms: delay.map(milliseconds), reason: None }).await
     }
 
-    /// The same as [`Delivery::give_back`] does.
-    pub async fn give_back_all(deliveries: &[Delivery]) -> Result<(), Error> {
-        Delivery::settle_all(deliveries, Settlement::GiveBack).await
+    /// The same as [`Delivery::give_back`] does; with a delay, they are ready again after that.
+    pub async fn give_back_all(deliveries: &[Delivery], delay: Option<Duration>) -> Result<(), Error> {
+        Delivery::settle_all(deliveries, Settlement::GiveBack { delay_ms: delay.map(milliseconds) }).await
     }
 
     /// The same as [`Delivery::reject`] does: they become dead letters in their order.

@@ -17,12 +17,16 @@ pub struct ExchangeSettings {
     kind: v1::ExchangeKind,
     alternate: String,
     auto_delete: bool,
+    internal: bool,
+    routes_when_due: bool,
+    declared_with: String,
 }
 
 impl ExchangeSettings {
     /// An exchange of this kind.
     pub fn new(kind: v1::ExchangeKind) -> ExchangeSettings {
-        ExchangeSettings { kind, alternate: String::new(), auto_delete: false }
+        let (alternate, declared_with) = Default::default();
+        ExchangeSettings { kind, alternate, auto_delete: false, internal: false, routes_when_due: false, declared_with }
     }
 
     /// Routes to the bindings whose key is the message's.
@@ -57,6 +61,25 @@ impl ExchangeSettings {
         self.auto_delete = auto_delete;
         self
     }
+
+    /// Whether nobody may publish to it: only other exchanges, and queues with their dead letters, lead to it.
+    pub fn internal(mut self, internal: bool) -> ExchangeSettings {
+        self.internal = internal;
+        self
+    }
+
+    /// Whether what is published for later is routed when it is due, by the bindings that there are then. Until then it is a scheduled
+    /// message of the queue `EXCHANGE@delayed`, which is made with the exchange.
+    pub fn routes_when_due(mut self, when_due: bool) -> ExchangeSettings {
+        self.routes_when_due = when_due;
+        self
+    }
+
+    /// As [`QueueSettings::declared_with`](crate::QueueSettings::declared_with).
+    pub fn declared_with(mut self, declared_with: impl Into<String>) -> ExchangeSettings {
+        self.declared_with = declared_with.into();
+        self
+    }
 }
 
 /// What an exchange routes by to one destination.
@@ -72,6 +95,8 @@ pub struct Binding {
     pub headers: BTreeMap<String, String>,
     /// For a headers exchange: one of the headers is enough.
     pub match_any: bool,
+    /// Of some of the headers: the type that the message's must have. The others are compared as texts, whatever their types.
+    pub header_types: BTreeMap<String, v1::HeaderType>,
 }
 
 /// Where a binding leads.
@@ -106,6 +131,13 @@ impl Binding {
         self
     }
 
+    /// The same, of a header that must be of this type. With [`HeaderType::Void`](v1::HeaderType::Void) and an empty text, any value will do.
+    pub fn typed_header(mut self, key: impl Into<String>, kind: v1::HeaderType, value: impl Into<String>) -> Binding {
+        let key = key.into();
+        self.header_types.insert(key.clone(), kind);
+        self.header(key, value)
+    }
+
     /// See [`Binding::match_any`].
     pub fn match_any(mut self) -> Binding {
         self.match_any = true;
@@ -113,7 +145,8 @@ impl Binding {
     }
 
     fn new(exchange: String, destination: Destination) -> Binding {
-        Binding { exchange, destination, routing_key: String::new(), headers: BTreeMap::new(), match_any: false }
+        let (routing_key, headers, header_types) = Default::default();
+        Binding { exchange, destination, routing_key, headers, match_any: false, header_types }
     }
 }
 
@@ -124,7 +157,9 @@ impl From<v1::Binding> for Binding {
             Some(v1::binding::Destination::Queue(queue)) => Destination::Queue(queue),
             None => Destination::Queue(String::new()),
         };
+        let typed = |(name, kind)| (name, v1::HeaderType::try_from(kind).unwrap_or_default());
         Binding {
+            header_types: binding.header_types.into_iter().map(typed).collect(),
             exchange: binding.exchange,
             destination,
             routing_key: binding.routing_key,
@@ -141,6 +176,7 @@ impl From<Binding> for v1::Binding {
             Destination::Exchange(exchange) => v1::binding::Destination::ToExchange(exchange),
         };
         v1::Binding {
+            header_types: binding.header_types.into_iter().map(|(name, kind)| (name, kind.into())).collect(),
             exchange: binding.exchange,
             destination: Some(destination),
             routing_key: binding.routing_key,
@@ -164,6 +200,9 @@ impl Client {
             kind: settings.kind.into(),
             alternate: settings.alternate,
             auto_delete: settings.auto_delete,
+            internal: settings.internal,
+            routes_when_due: settings.routes_when_due,
+            declared_with: settings.declared_with,
         };
         let outcome = self.core.call(Policy::DECLARE, |channel| {
             let request = message.clone();
@@ -266,6 +305,7 @@ mod tests {
     #[test]
     fn a_binding_comes_back_as_it_was_made() {
         let binding = Binding::to_exchange("a", "b").routing_key("k.*").header("h", "v").match_any();
+        let binding = binding.typed_header("size", v1::HeaderType::Integer, "5");
         assert_eq!(Binding::from(v1::Binding::from(binding.clone())), binding);
         let binding = Binding::to_queue("a", "q");
         assert_eq!(Binding::from(v1::Binding::from(binding.clone())), binding);

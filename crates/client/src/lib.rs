@@ -46,6 +46,8 @@ mod directory;
 mod error;
 mod exchanges;
 mod inventory;
+mod keeper;
+mod line;
 mod login;
 mod message;
 mod options;
@@ -72,9 +74,9 @@ pub use dwell_proto::v1::{
     DescribeScheduleResponse as ScheduleReport, DiskSpace, Due, DueTime, Exchange, ExchangeKind, Firing, FiringOutcome,
     FirstState, ForecastResponse as Forecast, GetClusterStatusResponse as ClusterStatus,
     GetProducerResponse as ProducerReport, GetStateDigestResponse as StateDigest, GetZonesResponse as Zones, Handle,
-    LoadZonesResponse as ZonesLoaded, Member, Message, MessageState, Misfire, MovedSchedule, Overflow, Permission,
-    PreviewScheduleResponse as SchedulePreview, Proofs, Queue, QueueCounts, QueueSettings as DeclaredQueueSettings,
-    QueueTotals, RemoveUserResponse as UserRemoved, ReviseProgress, Schedule,
+    HeaderType, Keeper, LoadZonesResponse as ZonesLoaded, Member, Message, MessageState, Misfire, MovedSchedule,
+    Overflow, Permission, PreviewScheduleResponse as SchedulePreview, Proofs, Queue, QueueCounts,
+    QueueSettings as DeclaredQueueSettings, QueueTotals, RemoveUserResponse as UserRemoved, ReviseProgress, Schedule,
     ScheduleDefinition as DeclaredScheduleDefinition, StoredMessage, User, ZoneRules, ZoneSource, clock_status,
     schedule_definition::Recurrence,
 };
@@ -82,6 +84,8 @@ pub use dwell_transport::TlsFiles;
 pub use error::Error;
 pub use exchanges::{Binding, Destination, ExchangeSettings};
 pub use inventory::{BrowseOptions, Filter, NewTime, Revised, Revising, Revision, RevisionOutcome, Selection, Target};
+pub use keeper::QueueKeeper;
+pub use line::LocalServices;
 pub use login::{Login, Token};
 pub use message::PublishMessage;
 /// The version whose current context is looked at: another one's is not seen.

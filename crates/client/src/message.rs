@@ -127,6 +127,18 @@ impl PublishMessage {
         self
     }
 
+    /// The same, of a header whose text stands for a value of this type.
+    pub fn typed_header(
+        mut self,
+        key: impl Into<String>,
+        kind: v1::HeaderType,
+        value: impl Into<String>,
+    ) -> PublishMessage {
+        let key = key.into();
+        self.message.header_types.insert(key.clone(), kind.into());
+        self.header(key, value)
+    }
+
     /// The MIME type of the body.
     pub fn content_type(mut self, content_type: impl Into<String>) -> PublishMessage {
         self.message.content_type = content_type.into();

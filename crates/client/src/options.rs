@@ -7,6 +7,7 @@ use std::time::Duration;
 use dwell_transport::{Tcp, Tls, TlsFiles, Transport};
 
 use crate::error::Error;
+use crate::line::LocalServices;
 use crate::login::{Login, Token};
 
 /// Twice the time between a server's heartbeats.
@@ -38,6 +39,8 @@ pub struct ClientOptions {
     pub login_without_tls: bool,
     /// How the nodes are reached. Default: TCP.
     pub transport: Arc<dyn Transport>,
+    /// Those of a node in this very process, which are called whatever the addresses are. Default: none.
+    pub local_services: Option<LocalServices>,
 }
 
 impl Default for ClientOptions {
@@ -51,6 +54,7 @@ impl Default for ClientOptions {
             login: None,
             login_without_tls: false,
             transport: Arc::new(Tcp::default()),
+            local_services: None,
         }
     }
 }
@@ -127,6 +131,12 @@ impl ClientOptions {
         self.transport = Arc::new(transport);
         self
     }
+
+    /// See [`ClientOptions::local_services`].
+    pub fn local_services(mut self, services: LocalServices) -> ClientOptions {
+        self.local_services = Some(services);
+        self
+    }
 }
 
 /// How recent the answer to a read must be.
@@ -147,12 +157,21 @@ pub struct PublisherOptions {
     /// refused, and a publisher that meets that too often gives its messages up
     /// ([`Error::FailedPrecondition`](crate::Error::FailedPrecondition)). Default: 128 random bits.
     pub producer_id: Option<String>,
+    /// While the cluster refuses publishes because it is short of something, they wait for as long as that lasts, and some publisher is
+    /// left. Default: false; they are given up after [`ClientOptions::retry_deadline`].
+    pub waits_for_room: bool,
 }
 
 impl PublisherOptions {
     /// See [`PublisherOptions::producer_id`].
     pub fn producer_id(mut self, producer_id: impl Into<String>) -> PublisherOptions {
         self.producer_id = Some(producer_id.into());
+        self
+    }
+
+    /// See [`PublisherOptions::waits_for_room`].
+    pub fn waits_for_room(mut self, waits: bool) -> PublisherOptions {
+        self.waits_for_room = waits;
         self
     }
 }
@@ -176,6 +195,8 @@ pub struct ConsumeOptions {
     /// Refused, with [`Error::FailedPrecondition`](crate::Error::FailedPrecondition), if the queue has another consumer; and as long as
     /// this one lasts, others are. Default: false.
     pub exclusive: bool,
+    /// It is a [`QueueKeeper`](crate::QueueKeeper).
+    pub(crate) keeper: bool,
 }
 
 impl Default for ConsumeOptions {
@@ -187,6 +208,7 @@ impl Default for ConsumeOptions {
             session_timeout: Duration::ZERO,
             priority: 0,
             exclusive: false,
+            keeper: false,
         }
     }
 }

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use dwell_proto::v1;
-use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::time::Instant;
 
 use crate::call::Core;
@@ -53,6 +53,7 @@ struct Shared {
     requests: Arc<Semaphore>,
     singles: Arc<Semaphore>,
     bytes: Arc<Semaphore>,
+    held_back: watch::Receiver<Option<String>>,
 }
 
 impl Publisher {
@@ -60,9 +61,11 @@ impl Publisher {
         // Room for all that the semaphores admit, so that submitting never waits here.
         let (submissions, receiver) = mpsc::channel(WINDOW + SINGLES);
         let producer_id = options.producer_id.unwrap_or_else(random_id);
-        tokio::spawn(Driver::new(core.clone(), producer_id, receiver).run());
+        let (exhausted, held_back) = watch::channel(None);
+        tokio::spawn(Driver::new(core.clone(), producer_id, options.waits_for_room, receiver, exhausted).run());
         let shared = Shared {
             core,
+            held_back,
             submissions,
             requests: Arc::new(Semaphore::new(WINDOW)),
             singles: Arc::new(Semaphore::new(SINGLES)),
@@ -97,6 +100,12 @@ impl Publisher {
             code: tonic::Code::Internal,
             message: "the confirm holds no result for the message".into(),
         })
+    }
+
+    /// Why the cluster refuses what is submitted, as long as it does so because it is short of something: memory, disk, or room for
+    /// what is in flight, which is over in a moment.
+    pub fn held_back(&self) -> watch::Receiver<Option<String>> {
+        self.shared.held_back.clone()
     }
 
     /// True if nothing can be published any more, because the runtime that it was made on is gone.

@@ -21,6 +21,7 @@ pub struct QueueSettings {
     values: v1::QueueSettings,
     /// Those that were named: an update changes these only.
     fields: Vec<&'static str>,
+    pub(crate) declared_with: String,
 }
 
 impl QueueSettings {
@@ -154,6 +155,23 @@ impl QueueSettings {
     /// [`QueueSettings::messages_max`] counts ready messages alone, and not those that wait for their time, or that consumers have.
     pub fn limits_ready(self, ready: bool) -> QueueSettings {
         self.set("limits_ready", |values| values.limits_ready = ready)
+    }
+
+    /// Most bytes that the bodies of its ready messages have together; 0 is without limit, the default.
+    pub fn ready_bytes_max(self, bytes: u64) -> QueueSettings {
+        self.set("ready_bytes_max", |values| values.ready_bytes_max = bytes)
+    }
+
+    /// What another protocol declares it with that no setting stands for, in at most 255 bytes. A queue that has one cannot be declared
+    /// with another one. It is not updated.
+    pub fn declared_with(mut self, declared_with: impl Into<String>) -> QueueSettings {
+        self.declared_with = declared_with.into();
+        self
+    }
+
+    /// The values so far; 0 or empty where none is set.
+    pub fn values(&self) -> &v1::QueueSettings {
+        &self.values
     }
 
     /// True if nothing is set.

@@ -18,8 +18,10 @@ pub(crate) enum Settlement {
         delay_ms: Option<i64>,
         reason: Option<Arc<str>>,
     },
-    /// Untried, to where it stood.
-    GiveBack,
+    /// Untried; without a delay, to where it stood.
+    GiveBack {
+        delay_ms: Option<i64>,
+    },
     /// An empty reason is none.
     Reject {
         reason: Arc<str>,
@@ -33,7 +35,7 @@ impl Settlement {
     /// What a lost lease means: `repeated` says that an earlier attempt may have ended it.
     pub(crate) fn lost(&self, repeated: bool) -> Error {
         match self {
-            Settlement::Ack | Settlement::Nack { .. } | Settlement::GiveBack | Settlement::Reject { .. }
+            Settlement::Ack | Settlement::Nack { .. } | Settlement::GiveBack { .. } | Settlement::Reject { .. }
                 if repeated =>
             {
                 Error::Unknown(
@@ -91,7 +93,9 @@ impl UnarySettler {
                 let reason = reason.as_deref().unwrap_or_default().to_owned();
                 self.nack(v1::NackRequest { leases, delay_ms: *delay_ms, reason, ..Default::default() }).await
             }
-            Settlement::GiveBack => self.nack(v1::NackRequest { leases, untried: true, ..Default::default() }).await,
+            Settlement::GiveBack { delay_ms } => {
+                self.nack(v1::NackRequest { leases, delay_ms: *delay_ms, untried: true, ..Default::default() }).await
+            }
             Settlement::Reject { reason } => {
                 let reason = reason.to_string();
                 self.nack(v1::NackRequest { leases, reject: true, reason, ..Default::default() }).await

@@ -351,7 +351,7 @@ async fn a_lower_credit_is_told_before_the_acknowledgements_after_it() {
     assert!(matches!(consumer.set_credit(11).await, Err(Error::InvalidArgument(_))), "it was opened with 10");
     consumer.set_credit(0).await.unwrap();
     let answering = async {
-        let credit = v1::SetCredit { credit: 1, no_more: true };
+        let credit = v1::SetCredit { credit: 1, no_more: true, cancel: false };
         assert_eq!(session.request().await.request, Some(Request::Credit(credit)));
         let request_id = ack(session.request().await).request_id;
         settled(&session, request_id, vec![]).await;

@@ -116,6 +116,11 @@ impl Proposer {
         self.check_understood(alike).is_ok()
     }
 
+    /// True if a member has said that it is too old for a command like this one.
+    pub fn is_too_new(&self, alike: &Command) -> bool {
+        self.check_understood(alike).is_err_and(|refused| refused.announcement.is_some())
+    }
+
     /// Commands of formats that were applied before, which are nearly all, need no look at the members.
     fn check_understood(&self, command: &Command) -> Result<(), NotUnderstood> {
         if self.understands(command.format()) {

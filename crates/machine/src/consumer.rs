@@ -82,11 +82,16 @@ impl<S: Store> Step<'_, S> {
         self.check_credit(holder, consumer, command.credit)
     }
 
-    /// An exclusive consumer has no other beside it; one whose stream broke counts until its session ends.
+    /// An exclusive consumer has no other beside it, nor has a keeper; one whose stream broke counts until its session ends.
     fn check_company(&self, command: &Attach, queue_id: u64, existing: Option<u64>) -> Result<(), Refusal> {
         let Some(queue) = self.machine.queues.get(&queue_id) else { return Ok(()) };
-        let other = queue.consumers.iter().find(|key| Some(**key) != existing);
-        let Some(other) = other.and_then(|key| self.machine.consumers.get(key)) else { return Ok(()) };
+        if command.keeper || existing == Some(queue.keeper) {
+            // No consumer comes back as a keeper, nor the other way round.
+            let is_free = command.keeper && existing.unwrap_or_default() == queue.keeper;
+            return if is_free { Ok(()) } else { Err(Refusal::QueueIsKept { queue: command.queue.clone() }) };
+        }
+        let other = queue.takers().find(|key| Some(*key) != existing).filter(|_| !command.cancelled);
+        let Some(other) = other.and_then(|key| self.machine.consumers.get(&key)) else { return Ok(()) };
         if command.exclusive || other.exclusive {
             return Err(Refusal::QueueInExclusiveUse { queue: command.queue.clone() });
         }
@@ -116,6 +121,16 @@ impl<S: Store> Step<'_, S> {
         }
     }
 
+    fn set_cancelled(&mut self, consumer_key: u64, cancelled: bool) {
+        let Machine { consumers, queues, .. } = &mut *self.machine;
+        if let Some(consumer) = consumers.get_mut(&consumer_key)
+            && let Some(queue) = queues.get_mut(&consumer.queue)
+        {
+            consumer.cancelled = cancelled;
+            queue.add_consumer(consumer_key, consumer);
+        }
+    }
+
     fn open_consumer(&mut self, queue_id: u64, holder: Owner, command: &Attach) -> u64 {
         self.machine.meta.last_consumer += 1;
         let consumer_key = self.machine.meta.last_consumer;
@@ -132,12 +147,14 @@ impl<S: Store> Step<'_, S> {
             user: command.user.clone(),
             priority: self.priority_of(queue_id, command),
             exclusive: command.exclusive,
+            keeper: command.keeper,
+            cancelled: command.cancelled,
         };
         let consumer = Consumer::restore(record, holder);
         self.machine.owners.add_consumer(&consumer);
+        self.queue(queue_id).add_consumer(consumer_key, &consumer);
         self.machine.consumers.insert(consumer_key, consumer);
         self.machine.consumer_ids.insert((command.consumer_id.clone(), queue_id), consumer_key);
-        self.queue(queue_id).consumers.insert(consumer_key);
         consumer_key
     }
 
@@ -159,6 +176,7 @@ impl<S: Store> Step<'_, S> {
         consumer.user.clone_from(&command.user);
         self.machine.find_holder(consumer_key);
         self.change_credit(consumer_key, command.credit);
+        self.set_cancelled(consumer_key, command.cancelled);
         if let Some(attachment) = displaced {
             self.effect(Effect::CloseConsumer { consumer: consumer_key, attachment, reason: CloseReason::Displaced });
         }
@@ -284,6 +302,10 @@ impl<S: Store> Step<'_, S> {
             return Ok(Reply::Refused(refusal));
         }
         self.change_credit(command.consumer, command.credit);
+        if command.cancel {
+            self.set_cancelled(command.consumer, true);
+            self.choose_active(queue_id);
+        }
         self.write_consumer(command.consumer);
         self.update_available(queue_id, command.consumer);
         self.dispatch(queue_id)?;
@@ -304,7 +326,8 @@ impl<S: Store> Step<'_, S> {
             self.forget_consumer(consumer_key);
             let queue = self.queue(queue_id);
             queue.consumers.remove(&consumer_key);
-            if queue.settings.auto_delete && queue.consumers.is_empty() {
+            queue.cancelled.remove(&consumer_key);
+            if queue.keeper == consumer_key || queue.settings.auto_delete && queue.consumers.is_empty() {
                 self.remove_queue(queue_id);
                 return Ok(returned);
             }
@@ -336,11 +359,13 @@ impl<S: Store> Step<'_, S> {
     /// In a queue with a single active consumer: chooses one, if none is.
     fn choose_active(&mut self, queue_id: u64) {
         let Some(queue) = self.machine.queues.get(&queue_id) else { return };
-        if !queue.settings.single_active_consumer || queue.consumers.contains(&queue.active_consumer) {
+        let has_one =
+            queue.consumers.contains(&queue.active_consumer) && !queue.cancelled.contains(&queue.active_consumer);
+        if !queue.settings.single_active_consumer || has_one {
             return;
         }
-        let is_attached = |key: &&u64| self.machine.consumers.get(key).is_some_and(Consumer::is_attached);
-        let first = queue.consumers.iter().find(is_attached).copied();
+        let is_attached = |key: &u64| self.machine.consumers.get(key).is_some_and(Consumer::is_attached);
+        let first = queue.takers().find(is_attached);
         self.queue(queue_id).active_consumer = first.unwrap_or(0);
     }
 

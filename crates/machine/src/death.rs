@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use crate::body::read_row;
 use crate::key::{Timer, TimerKind};
-use crate::limits::{DEATHS_MAX, LETTER_PART_BYTES_MAX, TARGETS_MAX};
+use crate::limits::DEATHS_MAX;
 use crate::machine::Step;
-use crate::publish::{Draft, Due};
-use crate::record::{self, Death, DeathReason, DeathRecord, DedupeKind, MessageRecord, Ticket};
+use crate::publish::Draft;
+use crate::record::{self, Death, DeathReason, DeathRecord, MessageRecord, Ticket};
 use crate::store::{Store, StoreError, Table};
 use crate::value::Value;
 
@@ -18,7 +18,8 @@ pub(crate) struct PendingDeath {
     pub queue: u64,
     pub sequence: u64,
     pub ticket: Ticket,
-    pub reason: DeathReason,
+    /// None: it did not die, but is due, and [passed on](crate::passing).
+    pub reason: Option<DeathReason>,
     /// What the consumer said that rejected it, or tried it last.
     pub explanation: String,
     /// The letter has been to the queues up to this id. 0: to none.
@@ -63,7 +64,8 @@ impl<S: Store> Step<'_, S> {
     fn postpone(&mut self, death: PendingDeath) {
         let PendingDeath { queue, sequence, ticket, reason, explanation, reached } = death;
         let timer = Timer { at_ms: self.elapsed_ms().saturating_add(1), kind: TimerKind::Death, queue, sequence };
-        self.put_window(timer, record::encode(&DeathRecord { ticket, reason: reason.into(), explanation, reached }));
+        let (is_passed_on, reason) = (reason.is_none(), reason.unwrap_or_default().into());
+        self.put_window(timer, record::encode(&DeathRecord { ticket, reason, is_passed_on, explanation, reached }));
         if self.machine.stores_letters_in_parts() {
             let postponed = &mut self.queue(queue).deaths_postponed;
             *postponed = postponed.saturating_add(1);
@@ -82,13 +84,17 @@ impl<S: Store> Step<'_, S> {
             self.note_sweep(timer.queue);
         }
         let row: DeathRecord = record::decode(Table::Timers, value)?;
-        let (queue, sequence, reason) = (timer.queue, timer.sequence, row.reason());
+        let (queue, sequence, reason) = (timer.queue, timer.sequence, (!row.is_passed_on).then(|| row.reason()));
         let DeathRecord { ticket, explanation, reached, .. } = row;
         self.work_off(PendingDeath { queue, sequence, ticket, reason, explanation, reached })
     }
 
     fn work_off(&mut self, death: PendingDeath) -> Result<(), StoreError> {
-        match self.send_letter(&death)? {
+        let reached = match death.reason {
+            Some(reason) => self.send_letter(&death, reason)?,
+            None => self.pass_on(death.queue, death.sequence, &death.ticket, death.reached)?,
+        };
+        match reached {
             Some(reached) => self.postpone(PendingDeath { reached, ..death }),
             None => self.erase(death.queue, death.sequence, &death.ticket)?,
         }
@@ -96,7 +102,7 @@ impl<S: Store> Step<'_, S> {
     }
 
     /// Stores the dead letter where its queue's settings say. If that was only a part: the id of the last queue that has it.
-    fn send_letter(&mut self, death: &PendingDeath) -> Result<Option<u64>, StoreError> {
+    fn send_letter(&mut self, death: &PendingDeath, reason: DeathReason) -> Result<Option<u64>, StoreError> {
         let queue = self.queue(death.queue);
         let (queue_name, dead_letter) = (queue.name.clone(), queue.settings.dead_letter.clone());
         let Some(dead_letter) = dead_letter else { return Ok(None) };
@@ -107,11 +113,14 @@ impl<S: Store> Step<'_, S> {
         // freely: only the queue's own settings may name a queue that he may not write to.
         let names_queue = dead_letter.exchange.is_empty() && self.machine.has_budgets();
         let kept_key = if names_queue { &queue_name } else { &came_with };
+        if dead_letter.routing_key.is_some() || dead_letter.exchange.is_empty() {
+            message.further_keys.clear();
+        }
         let routing_key = dead_letter.routing_key.unwrap_or_else(|| kept_key.clone());
         let now_ms = self.now_ms();
         let told = Death {
             queue: queue_name,
-            reason: death.reason.into(),
+            reason: reason.into(),
             exchange,
             routing_key: came_with,
             count: 1,
@@ -121,19 +130,18 @@ impl<S: Store> Step<'_, S> {
             redriven: false,
         };
         record_death(&mut message, told);
-        let mut looks = self.machine.looks_max();
-        let mut targets = self.dead_letter_targets(&dead_letter.exchange, &routing_key, &message, &mut looks);
-        targets.retain(|target| *target > death.reached);
+        let (mut targets, looks) = self.machine.targets_of(&dead_letter.exchange, &routing_key, &message);
         self.break_circles(&mut targets, &message.deaths);
-        let reached = self.cut_to_part(&mut targets, &message);
-        self.spend(self.machine.looks_max() - looks, targets.len());
-        self.spend_bytes(message.content.body.len() + message.content.copy_bytes() * targets.len().max(1));
+        let reached = self.next_part(&mut targets, &message, death.reached, looks);
         if death.reached == 0 {
             self.count_letter(death.queue, !targets.is_empty());
         }
-        if !targets.is_empty() {
-            self.store_dead_letter(message, &death.ticket, dead_letter.exchange, routing_key, &targets)?;
-        }
+        let letter = Draft {
+            routing_key: if dead_letter.exchange.is_empty() { String::new() } else { routing_key },
+            exchange: dead_letter.exchange,
+            ..Draft::going_on(message, &death.ticket)
+        };
+        self.store_copies(letter, &targets)?;
         Ok(reached)
     }
 
@@ -145,35 +153,6 @@ impl<S: Store> Step<'_, S> {
         }
     }
 
-    /// Leaves the queues that get the letter now. If there were more: the id of the last of them.
-    fn cut_to_part(&self, targets: &mut BTreeSet<u64>, message: &MessageRecord) -> Option<u64> {
-        if targets.len() < 2 || !self.machine.stores_letters_in_parts() {
-            return None;
-        }
-        let copy_bytes = message.content.copy_bytes() + message.deaths.iter().map(record::encoded_len).sum::<usize>();
-        // Each part reads the body, and stores it: that is not to be the most of the work.
-        let part_bytes = LETTER_PART_BYTES_MAX.max(message.content.body.len());
-        let first_left = *targets.iter().nth((part_bytes / copy_bytes.max(1)).max(1))?;
-        targets.retain(|target| *target < first_left);
-        targets.last().copied()
-    }
-
-    fn dead_letter_targets(
-        &self,
-        exchange: &str,
-        routing_key: &str,
-        message: &MessageRecord,
-        looks: &mut usize,
-    ) -> BTreeSet<u64> {
-        if exchange.is_empty() {
-            return self.machine.queue_names.get(routing_key).copied().into_iter().collect();
-        }
-        // Without the exchange the letter has nowhere to go; nor with too many queues to go to, or to look for.
-        let found = self.machine.topology.route(exchange, &[routing_key], &message.content.headers, looks);
-        let found = found.unwrap_or_default();
-        found.into_iter().take(TARGETS_MAX).collect()
-    }
-
     /// Leaves out queues that the message has died in, if neither a consumer has had a say since, nor who redrove it.
     fn break_circles(&self, targets: &mut BTreeSet<u64>, deaths: &[Death]) {
         targets.retain(|target| {
@@ -181,44 +160,6 @@ impl<S: Store> Step<'_, S> {
             let Some(last) = deaths.iter().position(|death| death.queue == name) else { return true };
             deaths[..=last].iter().any(|death| death.redriven || death.reason().is_verdict())
         });
-    }
-
-    fn store_dead_letter(
-        &mut self,
-        mut message: MessageRecord,
-        ticket: &Ticket,
-        exchange: String,
-        routing_key: String,
-        targets: &BTreeSet<u64>,
-    ) -> Result<(), StoreError> {
-        if message.shared_body != 0 {
-            self.add_shares(message.shared_body, targets.len())?;
-        } else if targets.len() > 1 {
-            let body = std::mem::take(&mut message.content.body);
-            message.shared_body = self.share_body(body, targets.len());
-        }
-        let draft = Draft {
-            content: message.content,
-            body_bytes: ticket.bytes,
-            shared_body: message.shared_body,
-            priority: message.priority,
-            due: Due::Unset,
-            ttl_ms: 0,
-            expire_at_ms: 0,
-            routing_key: if exchange.is_empty() { String::new() } else { routing_key },
-            exchange,
-            group: message.group,
-            deaths: message.deaths,
-            // It is no copy of what somebody publishes again.
-            dedupe_id: String::new(),
-            dedupe: DedupeKind::None,
-        };
-        let size = draft.body_bytes + self.machine.headers_bytes(&draft.content);
-        for target in targets {
-            self.make_room_for_letter(*target, size, draft.priority)?;
-            self.store_draft(*target, draft.clone())?;
-        }
-        Ok(())
     }
 }
 

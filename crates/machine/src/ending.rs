@@ -24,6 +24,8 @@ pub(crate) enum Ending {
     Died(DeathReason),
     /// It goes on in another queue.
     Redriven,
+    /// It is due, and goes on to the queues that its exchange finds.
+    PassedOn,
 }
 
 impl Ending {
@@ -35,7 +37,7 @@ impl Ending {
             Ending::Died(DeathReason::Expired) => Some(EndingKind::Expired),
             Ending::PushedOut | Ending::Died(_) => Some(EndingKind::Discarded),
             // It is in another queue, which is what *gone* says.
-            Ending::Redriven => None,
+            Ending::Redriven | Ending::PassedOn => None,
         }
     }
 }

@@ -6,6 +6,7 @@ use crate::command::{Binding, DeclareExchange, DeleteExchange, DestinationKind, 
 use crate::key;
 use crate::machine::Step;
 use crate::owner::Good;
+use crate::queue::is_declared_otherwise;
 use crate::record::{self, ExchangeRecord};
 use crate::reply::{Refusal, Reply};
 use crate::routing::Destination;
@@ -14,20 +15,25 @@ use crate::topology::Bound;
 
 impl<S: Store> Step<'_, S> {
     pub fn declare_exchange(&mut self, command: DeclareExchange) -> Reply {
+        self.find_or_add_exchange(command).unwrap_or_else(Reply::Refused)
+    }
+
+    fn find_or_add_exchange(&mut self, command: DeclareExchange) -> Result<Reply, Refusal> {
         let topology = &self.machine.topology;
         if let Some(exchange) = topology.find(&command.exchange).and_then(|id| topology.exchanges.get(&id)) {
-            let field = if exchange.record.declaration.kind != command.kind {
-                "kind"
-            } else if exchange.record.declaration.alternate != command.alternate {
-                "alternate"
-            } else {
-                return Reply::ExchangeDeclared { created: false };
-            };
-            return Reply::Refused(Refusal::ExchangeDiffers { exchange: command.exchange, field });
+            let there = &exchange.record.declaration;
+            if let Some(field) = first_difference(there, &command) {
+                return Err(Refusal::ExchangeDiffers { exchange: command.exchange, field });
+            }
+            if there.routes_when_due && command.routes_when_due {
+                self.open_holding_queue(&command)?;
+            }
+            return Ok(Reply::ExchangeDeclared { created: false });
         }
         let owner = self.machine.owners.find(&command.owner);
-        if let Err(refusal) = self.machine.owners.check(&owner, Good::Exchanges, 1) {
-            return Reply::Refused(refusal);
+        self.machine.owners.check(&owner, Good::Exchanges, 1)?;
+        if command.routes_when_due {
+            self.open_holding_queue(&command)?;
         }
         self.machine.owners.add(&owner, Good::Exchanges, 1);
         self.machine.meta.last_exchange += 1;
@@ -35,7 +41,7 @@ impl<S: Store> Step<'_, S> {
         let row = ExchangeRecord { declaration: command, created_at_ms: self.now_ms() };
         self.store.put(Table::Exchanges, &key::id(id), record::encode(&row));
         self.machine.topology.add_exchange(id, row, owner);
-        Reply::ExchangeDeclared { created: true }
+        Ok(Reply::ExchangeDeclared { created: true })
     }
 
     pub fn delete_exchange(&mut self, command: &DeleteExchange) -> Reply {
@@ -56,6 +62,10 @@ impl<S: Store> Step<'_, S> {
     fn erase_exchange(&mut self, id: u64) {
         let Some(exchange) = self.machine.topology.exchanges.get(&id) else { return };
         self.machine.owners.remove(&exchange.owner, Good::Exchanges, 1);
+        let declaration = &exchange.record.declaration;
+        if let Some(name) = declaration.routes_when_due.then(|| declaration.exchange.clone()) {
+            self.leave_holding_queue(&name);
+        }
         self.machine.topology.remove_exchange(id);
         self.store.delete(Table::Exchanges, &key::id(id));
     }
@@ -126,6 +136,16 @@ impl<S: Store> Step<'_, S> {
     fn resolve(&self, binding: Binding) -> Result<Bound, Refusal> {
         self.machine.resolve_binding(binding)
     }
+}
+
+/// What keeps an exchange from being declared again so. Of the other settings it keeps what it has.
+fn first_difference(there: &DeclareExchange, asked: &DeclareExchange) -> Option<&'static str> {
+    let differences = [
+        ("kind", there.kind != asked.kind),
+        ("alternate", there.alternate != asked.alternate),
+        ("declared_with", is_declared_otherwise(&there.declared_with, &asked.declared_with)),
+    ];
+    differences.into_iter().find_map(|(field, differs)| differs.then_some(field))
 }
 
 impl crate::machine::Machine {

@@ -74,7 +74,7 @@ impl<S: Store> Step<'_, S> {
         let priority = u8::try_from(ticket.priority).unwrap_or(u8::MAX);
         let row_key = key::waiting(queue_id, ticket.group, priority, position);
         self.store.put(Table::Waiting, &row_key, ticket);
-        self.queue(queue_id).counts.ready += 1;
+        self.queue(queue_id).count_ready(&ticket);
     }
 
     /// Takes a ready message out, from wherever it stands.
@@ -84,7 +84,7 @@ impl<S: Store> Step<'_, S> {
             if !group.is_next(position.sequence) {
                 let priority = u8::try_from(ticket.priority).unwrap_or(u8::MAX);
                 self.store.delete(Table::Waiting, &key::waiting(queue_id, ticket.group, priority, position));
-                self.queue(queue_id).counts.ready -= 1;
+                self.queue(queue_id).uncount_ready(ticket);
                 group.waiting -= 1;
                 self.write_group(queue_id, ticket.group, &group);
                 return Ok(());
@@ -143,9 +143,10 @@ impl<S: Store> Step<'_, S> {
             return Err(StoreError::Corrupt { table: Table::Waiting, reason });
         };
         self.store.delete(Table::Waiting, &row_key);
-        self.queue(queue_id).counts.ready -= 1;
+        let ticket = record::decode(Table::Waiting, value)?;
+        self.queue(queue_id).uncount_ready(&ticket);
         let position = key::parse_waiting(&row_key).ok_or_else(|| malformed(Table::Waiting, &row_key))?;
-        Ok((position, record::decode(Table::Waiting, value)?))
+        Ok((position, ticket))
     }
 
     fn read_group(&self, queue_id: u64, group: u64) -> Result<Option<GroupRecord>, StoreError> {

@@ -59,7 +59,8 @@ impl Binding {
         const TIMES_KEPT: usize = 3;
         let texts: usize = self.headers.iter().map(|(name, value)| name.len() + value.len()).sum();
         let nodes = self.routing_key.matches('.').count() * WORD_BYTES + self.headers.len() * HEADER_BYTES;
-        nodes + (self.routing_key.len() + texts) * TIMES_KEPT
+        let types: usize = self.header_types.keys().map(|name| name.len() + crate::limits::HEADER_BYTES).sum();
+        nodes + (self.routing_key.len() + texts + types) * TIMES_KEPT
     }
 }
 

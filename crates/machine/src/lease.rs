@@ -62,7 +62,8 @@ impl<S: Store> Step<'_, S> {
         };
         self.explanation.clone_from(&command.reason);
         let way = match command.delay_ms {
-            _ if command.untried => Return::InOrder,
+            0 if command.untried => Return::InOrder,
+            delay_ms if command.untried => Return::UntriedAfter(delay_ms),
             0 if command.immediate => Return::AtOnce,
             0 => Return::AfterBackoff,
             delay_ms => Return::After(delay_ms),

@@ -276,7 +276,7 @@ impl<S: Store> Step<'_, S> {
         let queue = self.queue(queue_id);
         queue.totals.returned += 1;
         let mut ticket = lease.ticket;
-        if way == Return::InOrder {
+        if matches!(way, Return::InOrder | Return::UntriedAfter(_)) {
             queue.totals.given_back += 1;
             ticket.given_back = ticket.given_back.saturating_add(1);
         } else {
@@ -292,7 +292,7 @@ impl<S: Store> Step<'_, S> {
             return self.expire(queue_id, sequence, &ticket);
         }
         let delay_ms = match (way, &queue.settings.backoff) {
-            (Return::After(delay_ms), _) => delay_ms,
+            (Return::After(delay_ms) | Return::UntriedAfter(delay_ms), _) => delay_ms,
             (Return::AfterBackoff | Return::FromTheDead, Some(backoff)) => {
                 backoff.wait_ms(now_ms, sequence, ticket.delivery_count)
             }
@@ -323,7 +323,7 @@ impl<S: Store> Step<'_, S> {
     }
 
     /// Ends the life of a message that is in no state any more. One that died becomes a dead letter, if the queue has a
-    /// use for those, before the command is over.
+    /// use for those, before the command is over; and so is one passed on that is to be.
     pub fn end(&mut self, queue_id: u64, sequence: u64, ticket: &Ticket, ending: Ending) -> Result<(), StoreError> {
         self.note_ending(queue_id, sequence, ticket, ending)?;
         if ticket.is_forgotten_with(ending == Ending::Recalled) {
@@ -335,22 +335,22 @@ impl<S: Store> Step<'_, S> {
         let queue = self.queue(queue_id);
         queue.counts.bytes -= ticket.size();
         queue.totals.acknowledged += u64::from(ending == Ending::Acknowledged);
-        match ending {
-            Ending::Died(reason) if queue.settings.dead_letter.is_some() => {
-                let explanation = if reason.is_verdict() { self.explanation.clone() } else { String::new() };
-                let ticket = *ticket;
-                self.deaths.push_back(PendingDeath {
-                    queue: queue_id,
-                    sequence,
-                    ticket,
-                    reason,
-                    explanation,
-                    reached: 0,
-                });
-                Ok(())
-            }
-            _ => self.erase(queue_id, sequence, ticket),
-        }
+        let reason = match ending {
+            Ending::Died(reason) if queue.settings.dead_letter.is_some() => Some(reason),
+            Ending::PassedOn => None,
+            _ => return self.erase(queue_id, sequence, ticket),
+        };
+        let explanation =
+            if reason.is_some_and(DeathReason::is_verdict) { self.explanation.clone() } else { String::new() };
+        self.deaths.push_back(PendingDeath {
+            queue: queue_id,
+            sequence,
+            ticket: *ticket,
+            reason,
+            explanation,
+            reached: 0,
+        });
+        Ok(())
     }
 
     /// Deletes the rows of a message whose life has ended.
@@ -376,6 +376,8 @@ pub(crate) enum Return {
     InOrder,
     /// After a delay.
     After(u64),
+    /// The same, and it does not count as a try.
+    UntriedAfter(u64),
     /// After what the queue's policy says; at once without one.
     AfterBackoff,
     /// The same, of a consumer that did not come back: it may have died of this very message, which is delivered alone from

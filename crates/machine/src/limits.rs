@@ -92,6 +92,8 @@ pub const ERRANDS_MAX: usize = 200_000;
 pub const FIRINGS_LOOKS_MAX: usize = 10_000;
 /// Most exchanges that a message goes through on its way to the queues.
 pub const HOPS_MAX: usize = 100;
+/// For how long a holding queue is empty before it goes, once its exchange has gone.
+pub const HOLDING_QUEUE_IDLE_MS: u64 = 10_000;
 /// Most deaths that a dead letter remembers, the newest.
 pub const DEATHS_MAX: usize = 32;
 /// How many messages one newcomer to a full queue may push out. More are pushed out by the newcomers after it.

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use rustc_hash::FxHashMap;
 
 use crate::command::{
-    Binding, COMMAND_FORMAT, Command, FORMAT_OF_BUDGETS, FORMAT_OF_IMPORTS, FORMAT_OF_LETTERS, FORMAT_OF_OUTCOMES,
-    FORMAT_OF_PARTS, FORMAT_OF_RETRIES, FORMAT_OF_TURNS, Stamp,
+    Binding, COMMAND_FORMAT, Command, FORMAT_OF_BUDGETS, FORMAT_OF_IMPORTS, FORMAT_OF_KEEPERS, FORMAT_OF_LETTERS,
+    FORMAT_OF_OUTCOMES, FORMAT_OF_PARTS, FORMAT_OF_RETRIES, FORMAT_OF_TURNS, Stamp,
 };
 use crate::death::PendingDeath;
 use crate::key::{self, Timer};
@@ -215,7 +215,7 @@ impl Machine {
             self.session_deadlines.insert((consumer.session_deadline_ms, consumer_key));
         }
         if let Some(queue) = self.queues.get_mut(&consumer.queue) {
-            queue.consumers.insert(consumer_key);
+            queue.add_consumer(consumer_key, &consumer);
         }
         self.consumers.insert(consumer_key, consumer);
     }
@@ -322,7 +322,7 @@ impl Machine {
 
     /// A queue by name.
     pub fn queue(&self, name: &str) -> Option<QueueView> {
-        self.queue_names.get(name).and_then(|id| self.queues.get(id)).map(QueueView::of)
+        self.queue_names.get(name).and_then(|id| self.queues.get(id)).map(|queue| self.view_of(queue))
     }
 
     /// A queue's name, by the id that effects carry. `None` if it was deleted.
@@ -333,7 +333,7 @@ impl Machine {
     /// Up to `limit` queues whose names begin with `prefix`, by name, after the name `after`.
     pub fn queues(&self, prefix: &str, after: Option<&str>, limit: usize) -> Vec<QueueView> {
         let ids = named(&self.queue_names, prefix, after);
-        ids.filter_map(|id| self.queues.get(&id).map(QueueView::of)).take(limit).collect()
+        ids.filter_map(|id| self.queues.get(&id).map(|queue| self.view_of(queue))).take(limit).collect()
     }
 
     /// The queue with this id, for changing: its row will be written.
@@ -378,6 +378,11 @@ impl Machine {
     /// True once all members are known to treat what is tried again, and wide requests, as since [`FORMAT_OF_RETRIES`].
     pub(crate) fn has_retry_rules(&self) -> bool {
         self.meta.command_format >= FORMAT_OF_RETRIES
+    }
+
+    /// True once all members keep the further keys of messages: see [`FORMAT_OF_KEEPERS`].
+    pub(crate) fn keeps_further_keys(&self) -> bool {
+        self.meta.command_format >= FORMAT_OF_KEEPERS
     }
 
     /// Notes that all members understand a format.

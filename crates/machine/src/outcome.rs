@@ -58,6 +58,7 @@ fn result_record(result: &PublishResult) -> ResultRecord {
 fn refusal_record(refusal: &Refusal) -> RefusalRecord {
     let (kind, name, routing_key, number) = match refusal {
         Refusal::ExchangeNotFound { exchange } => (RefusalKind::ExchangeNotFound, exchange.clone(), "", 0),
+        Refusal::ExchangeIsInternal { exchange } => (RefusalKind::ExchangeIsInternal, exchange.clone(), "", 0),
         Refusal::Unroutable { exchange, routing_key } => {
             (RefusalKind::Unroutable, exchange.clone(), routing_key.as_str(), 0)
         }
@@ -115,6 +116,7 @@ fn result_of(row: ResultRecord) -> PublishResult {
 fn refusal_of(row: RefusalRecord) -> Refusal {
     match row.kind() {
         RefusalKind::ExchangeNotFound => Refusal::ExchangeNotFound { exchange: row.name },
+        RefusalKind::ExchangeIsInternal => Refusal::ExchangeIsInternal { exchange: row.name },
         RefusalKind::Unroutable => Refusal::Unroutable { exchange: row.name, routing_key: row.routing_key },
         RefusalKind::TooManyTargets => Refusal::TooManyTargets { limit: TARGETS_MAX },
         RefusalKind::TooManyCopies => {

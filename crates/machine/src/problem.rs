@@ -2,10 +2,9 @@
 //!
 //! All of it may change at any time, so that nothing of it is a reason to refuse a declaration.
 
-use std::collections::BTreeMap;
-
-use crate::command::{Binding, DestinationKind, Overflow, QueueSettings};
+use crate::command::{Binding, DestinationKind, Overflow};
 use crate::machine::Machine;
+use crate::routing::Headers;
 use crate::topology::Bound;
 use crate::view::{ExchangeView, QueueView, ScheduleView};
 
@@ -77,15 +76,11 @@ impl Inspector<'_> {
 
     /// Of a queue.
     pub fn queue(&mut self, queue: &QueueView) -> Vec<Problem> {
+        let pushes_out_letters = queue.settings.has_limit() && queue.settings.overflow() == Overflow::DeadLetterHead;
         let Some(dead_letter) = &queue.settings.dead_letter else {
-            let QueueSettings { messages_max, bytes_max, .. } = queue.settings;
-            let is_limited = messages_max > 0 || bytes_max > 0;
-            let is_wanted = is_limited && queue.settings.overflow() == Overflow::DeadLetterHead;
-            return is_wanted.then_some(Problem::NoDeadLetters).into_iter().collect();
+            return pushes_out_letters.then_some(Problem::NoDeadLetters).into_iter().collect();
         };
-        let QueueSettings { message_ttl_ms, messages_max, bytes_max, .. } = queue.settings;
-        let dies_by_itself = message_ttl_ms > 0
-            || (messages_max > 0 || bytes_max > 0) && queue.settings.overflow() == Overflow::DeadLetterHead;
+        let dies_by_itself = queue.settings.message_ttl_ms > 0 || pushes_out_letters;
         // Without a key they stay here, too.
         let is_own = dead_letter.routing_key.as_ref().is_none_or(|key| *key == queue.name);
         if dies_by_itself && dead_letter.exchange.is_empty() && is_own {
@@ -131,17 +126,12 @@ impl Inspector<'_> {
 
     fn firings(&mut self, schedule: &ScheduleView) -> Option<Problem> {
         let message = &schedule.definition.message;
-        let end = self.dead_end(&message.exchange, Some(&message.routing_key), Some(&message.content.headers));
+        let end = self.dead_end(&message.exchange, Some(&message.routing_key), Some((&message.content).into()));
         end.map(Problem::Firings)
     }
 
     /// Why no message of which so much is known reaches a queue. None: some may.
-    fn dead_end(
-        &mut self,
-        exchange: &str,
-        routing_key: Option<&str>,
-        headers: Option<&BTreeMap<String, String>>,
-    ) -> Option<DeadEnd> {
+    fn dead_end(&mut self, exchange: &str, routing_key: Option<&str>, headers: Option<Headers<'_>>) -> Option<DeadEnd> {
         if exchange.is_empty() {
             let missing = routing_key.filter(|queue| !self.machine.queue_names.contains_key(*queue));
             return missing.map(|queue| DeadEnd::NoQueue(queue.to_owned()));
@@ -160,7 +150,7 @@ fn is_over(schedule: &ScheduleView) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::{Command, DeadLetter, DeclareExchange, DeclareQueue, ExchangeKind};
+    use crate::command::{Command, DeadLetter, DeclareExchange, DeclareQueue, ExchangeKind, QueueSettings};
     use crate::reply::Reply;
     use crate::store::MemoryStore;
 

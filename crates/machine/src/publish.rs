@@ -33,12 +33,14 @@ pub(crate) enum Route {
     Named(u64),
     /// To the queues that an exchange found.
     Found(BTreeSet<u64>),
+    /// To the holding queue of its exchange, which routes it when it is due.
+    Held(u64),
 }
 
 impl Route {
     fn len(&self) -> usize {
         match self {
-            Route::Named(_) => 1,
+            Route::Named(_) | Route::Held(_) => 1,
             Route::Found(ids) => ids.len(),
         }
     }
@@ -46,7 +48,7 @@ impl Route {
     /// Ids of the queues, ascending.
     pub fn queues(&self) -> impl Iterator<Item = u64> {
         let (named, found) = match self {
-            Route::Named(id) => (Some(*id), None),
+            Route::Named(id) | Route::Held(id) => (Some(*id), None),
             Route::Found(ids) => (None, Some(ids)),
         };
         named.into_iter().chain(found.into_iter().flatten().copied())
@@ -60,7 +62,7 @@ fn are_wide(routes: &[Route]) -> bool {
 }
 
 /// A message on its way into one queue.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct Draft {
     pub content: Content,
     /// Of the body, which may be a shared one and not in `content`.
@@ -72,17 +74,23 @@ pub(crate) struct Draft {
     pub expire_at_ms: u64,
     pub exchange: String,
     pub routing_key: String,
+    pub further_keys: Vec<String>,
     pub group: String,
     pub deaths: Vec<Death>,
     /// Empty: it has none.
     pub dedupe_id: String,
     pub dedupe: DedupeKind,
+    /// See [`Ticket::passes_on`].
+    pub passes_on: bool,
+    /// None: now.
+    pub published_at_ms: Option<u64>,
 }
 
 /// When a message is to become ready.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, Default)]
 pub(crate) enum Due {
     /// After the queue's default delay.
+    #[default]
     Unset,
     After(u64),
     At(u64),
@@ -97,6 +105,20 @@ impl Due {
             (at_ms, _) => Due::At(at_ms),
         }
     }
+
+    /// True if it says by itself that it is still to come.
+    fn is_after(self, now_ms: u64) -> bool {
+        match self {
+            Due::Unset => false,
+            Due::After(delay_ms) => now_ms.saturating_add(delay_ms) > now_ms,
+            Due::At(at_ms) => at_ms > now_ms,
+        }
+    }
+}
+
+/// What further keys take in memory, in bytes, about.
+pub(crate) fn keys_bytes(keys: &[String]) -> usize {
+    keys.iter().map(|key| key.len() + size_of::<String>()).sum()
 }
 
 /// The earlier of two times or durations, of which 0 means none.
@@ -143,7 +165,8 @@ impl<S: Store> Step<'_, S> {
         let (mut further, mut bytes) = (0, 0);
         for (message, route) in messages.iter().zip(&routes).filter(|(_, route)| route.len() > 1) {
             further += route.len() - 1;
-            bytes += (route.len() - 1) * message.content.copy_bytes();
+            let keys = if self.keeps_keys_of(message) { message.further_keys() } else { &[] };
+            bytes += (route.len() - 1) * (message.content.copy_bytes() + keys_bytes(keys));
         }
         if bytes > COPIED_BYTES_MAX && self.machine.has_turns() {
             return Err(Refusal::TooMuchCopying { bytes, limit: COPIED_BYTES_MAX });
@@ -178,10 +201,26 @@ impl<S: Store> Step<'_, S> {
     }
 
     fn route_by(&self, message: &PublishMessage, keys: &[&str], looks: &mut usize) -> Result<Route, Refusal> {
-        match self.machine.topology.route(&message.exchange, keys, &message.content.headers, looks) {
+        if let Some(exchange) = self.machine.topology.declaration(&message.exchange) {
+            if exchange.internal {
+                return Err(Refusal::ExchangeIsInternal { exchange: message.exchange.clone() });
+            }
+            if exchange.routes_when_due
+                && Due::of(message).is_after(self.now_ms())
+                && let Some(queue_id) = self.machine.holding_queue(&message.exchange)
+            {
+                return Ok(Route::Held(queue_id));
+            }
+        }
+        match self.machine.topology.route(&message.exchange, keys, (&message.content).into(), looks) {
             Err(Refusal::ExchangeNotFound { .. }) if message.independent => Ok(Route::Found(BTreeSet::new())),
             found => Ok(Route::Found(found?)),
         }
+    }
+
+    /// With the default exchange further keys are names of queues, and of no use again.
+    fn keeps_keys_of(&self, message: &PublishMessage) -> bool {
+        !message.exchange.is_empty() && self.machine.keeps_further_keys()
     }
 
     fn queues_named(&self, message: &PublishMessage, names: &[&str]) -> Result<Route, Refusal> {
@@ -206,6 +245,8 @@ impl<S: Store> Step<'_, S> {
         {
             return self.store_in_one(message, *queue_id);
         }
+        let held = self.held_before(&message)?;
+        let route = held.as_ref().unwrap_or(route);
         let mut known = Vec::new();
         let mut targets = Vec::new();
         for queue_id in route.queues() {
@@ -238,7 +279,7 @@ impl<S: Store> Step<'_, S> {
             return Ok(rejected.unwrap_or(PublishResult::Unroutable));
         }
         let is_plain = matches!(route, Route::Named(_)) && known.is_empty();
-        let stored = self.store_in(message, &targets)?;
+        let stored = self.store_in(message, &targets, matches!(route, Route::Held(_)))?;
         if let Some(rejected) = rejected {
             return Ok(rejected);
         }
@@ -246,6 +287,17 @@ impl<S: Store> Step<'_, S> {
             return Ok(PublishResult::Stored { sequence: *sequence });
         }
         Ok(PublishResult::Routed(self.copies(stored, known)?))
+    }
+
+    /// Where a message's id is known if it is repeated when its time has come, and was held the first time.
+    fn held_before(&self, message: &PublishMessage) -> Result<Option<Route>, StoreError> {
+        let holds =
+            || self.machine.topology.declaration(&message.exchange).is_some_and(|exchange| exchange.routes_when_due);
+        if message.dedupe_id.is_empty() || !holds() {
+            return Ok(None);
+        }
+        let Some(queue_id) = self.machine.holding_queue(&message.exchange) else { return Ok(None) };
+        Ok(self.find_duplicate(queue_id, &message.dedupe_id)?.map(|_| Route::Held(queue_id)))
     }
 
     /// The usual case, with nothing to look up but the queue.
@@ -259,13 +311,19 @@ impl<S: Store> Step<'_, S> {
     }
 
     /// Stores a copy in each queue, and the body once. Queues and sequences, in order.
-    fn store_in(&mut self, mut message: PublishMessage, targets: &[u64]) -> Result<Vec<(u64, u64)>, StoreError> {
+    fn store_in(
+        &mut self,
+        mut message: PublishMessage,
+        targets: &[u64],
+        passes_on: bool,
+    ) -> Result<Vec<(u64, u64)>, StoreError> {
         let body_bytes = message.content.body.len() as u64;
         let shared_body = match targets.len() {
             0 | 1 => 0,
             copies => self.share_body(std::mem::take(&mut message.content.body), copies),
         };
-        let draft = draft_of(message, shared_body, body_bytes);
+        let further_keys = if self.keeps_keys_of(&message) { message.further_keys().to_vec() } else { Vec::new() };
+        let draft = Draft { further_keys, passes_on, ..draft_of(message, shared_body, body_bytes) };
         let mut stored = Vec::with_capacity(targets.len());
         for queue_id in targets {
             // Before the message comes: it may be gone at once, and its id with it.
@@ -315,7 +373,7 @@ impl<S: Store> Step<'_, S> {
         let mut message = MessageRecord {
             priority,
             content: in_memory_of_its_own(draft.content),
-            published_at_ms: now_ms,
+            published_at_ms: draft.published_at_ms.unwrap_or(now_ms),
             ready_at_ms,
             expires_at_ms: 0,
             exchange: draft.exchange,
@@ -326,6 +384,7 @@ impl<S: Store> Step<'_, S> {
             shared_body: draft.shared_body,
             deaths: draft.deaths,
             dedupe_id: if is_kept { draft.dedupe_id } else { String::new() },
+            further_keys: draft.further_keys,
         };
         message.expires_at_ms = message.expiry_if_ready_at(ready_at_ms);
         let ticket = Ticket {
@@ -342,6 +401,7 @@ impl<S: Store> Step<'_, S> {
             alone: false,
             bytes_beside: if is_kept { message.bytes_beside() } else { 0 },
             headers_bytes: self.machine.headers_bytes(&message.content),
+            passes_on: draft.passes_on,
         };
         self.queue(queue_id).counts.bytes += ticket.size();
         let message = Arc::new(message);
@@ -391,7 +451,11 @@ impl MessageRecord {
         let texts = [&self.exchange, &self.routing_key, &self.group, &self.dedupe_id].map(String::len);
         let texts_bytes = texts.into_iter().sum::<usize>() + self.content.texts_bytes();
         // Nearly all messages are far below, and counting exactly takes longer than storing them.
-        if self.content.headers.is_empty() && self.deaths.is_empty() && texts_bytes < FEW_BYTES {
+        if self.content.headers.is_empty()
+            && self.deaths.is_empty()
+            && self.further_keys.is_empty()
+            && texts_bytes < FEW_BYTES
+        {
             return 0;
         }
         let bytes = record::encoded_len(self) - self.content.body.len();
@@ -428,5 +492,8 @@ fn draft_of(message: PublishMessage, shared_body: u64, body_bytes: u64) -> Draft
         group: message.group,
         deaths: Vec::new(),
         dedupe_id: message.dedupe_id,
+        further_keys: Vec::new(),
+        passes_on: false,
+        published_at_ms: None,
     }
 }

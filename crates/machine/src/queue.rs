@@ -13,6 +13,9 @@ impl<S: Store> Step<'_, S> {
     pub fn declare_queue(&mut self, command: DeclareQueue) -> Reply {
         if let Some(id) = self.machine.queue_names.get(&command.queue).copied() {
             let queue = self.queue(id);
+            if is_declared_otherwise(&queue.declared_with, &command.declared_with) {
+                return Reply::Refused(Refusal::QueueDiffers { queue: command.queue, field: "declared_with" });
+            }
             if queue.declared.as_ref() != Some(&command.settings)
                 && let Some(field) = first_difference(&queue.settings, &command.settings)
             {
@@ -29,9 +32,9 @@ impl<S: Store> Step<'_, S> {
         self.machine.meta.last_queue += 1;
         let id = self.machine.meta.last_queue;
         self.machine.letter_targets.add(&command.queue, &command.settings);
-        let queue = Queue::new(id, command.queue.clone(), command.settings, owner, self.now_ms());
+        self.machine.queue_names.insert(command.queue.clone(), id);
+        let queue = Queue::new(id, command, owner, self.now_ms());
         self.machine.queues.insert(id, queue);
-        self.machine.queue_names.insert(command.queue, id);
         self.touch(id);
         Reply::QueueDeclared { created: true }
     }
@@ -50,6 +53,9 @@ impl<S: Store> Step<'_, S> {
         let remembers_declarations = self.machine.remembers_declarations();
         let queue = self.queue(id);
         let before = std::mem::replace(&mut queue.settings, settings);
+        if queue.settings.ready_bytes_max == 0 {
+            queue.ready_bytes = 0;
+        }
         if remembers_declarations && queue.declared.is_none() {
             queue.declared = Some(before.clone());
         }
@@ -105,8 +111,8 @@ impl<S: Store> Step<'_, S> {
         let spares_messages = has_letter_rules && !queue.settings.idle_discards;
         queue.idle_timer_ms = 0;
         queue.idle_in_windows = false;
-        // When the last consumer goes, it gets a timer again.
-        if !queue.consumers.is_empty() {
+        // When the last consumer goes, it gets a timer again; with its keeper it goes.
+        if !queue.consumers.is_empty() || queue.keeper != 0 {
             return;
         }
         let moved_ms = if is_target || queue.has_messages() { elapsed_ms } else { queue.last_moved_ms };
@@ -124,7 +130,7 @@ impl<S: Store> Step<'_, S> {
         };
         let queue = self.queue(id);
         let messages = queue.counts.scheduled + queue.counts.ready + queue.counts.leased;
-        let consumers = queue.consumers.len() as u64;
+        let consumers = queue.taker_count();
         if command.if_empty && messages > 0 {
             return Reply::Refused(Refusal::QueueNotEmpty { queue: command.queue.clone(), messages });
         }
@@ -163,7 +169,10 @@ impl<S: Store> Step<'_, S> {
     }
 
     fn close_consumers_of(&mut self, queue_id: u64) {
-        for consumer_key in std::mem::take(&mut self.queue(queue_id).consumers) {
+        let queue = self.queue(queue_id);
+        queue.cancelled.clear();
+        let (consumers, keeper) = (std::mem::take(&mut queue.consumers), std::mem::take(&mut queue.keeper));
+        for consumer_key in consumers.into_iter().chain([keeper]) {
             if let Some(consumer) = self.forget_consumer(consumer_key) {
                 self.queue(queue_id).pass_over(consumer_key, consumer.priority);
                 // Its leases are no consumer's until they are swept.
@@ -188,6 +197,11 @@ impl<S: Store> Step<'_, S> {
         self.store.delete(Table::Consumers, &key::id(consumer_key));
         Some(consumer)
     }
+}
+
+/// See [`DeclareQueue::declared_with`].
+pub(crate) fn is_declared_otherwise(there: &str, asked: &str) -> bool {
+    !there.is_empty() && !asked.is_empty() && there != asked
 }
 
 fn idle_timer(queue: u64, at_ms: u64) -> Timer {
@@ -216,7 +230,8 @@ macro_rules! settings {
             work_timeout_ms,
             auto_delete,
             idle_discards,
-            limits_ready
+            limits_ready,
+            ready_bytes_max
         )
     };
 }

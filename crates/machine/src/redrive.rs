@@ -8,7 +8,7 @@ use crate::command::RedriveMatching;
 use crate::ending::Ending;
 use crate::machine::{Machine, Step};
 use crate::publish::{Draft, Due};
-use crate::record::{DedupeKind, MessageRecord};
+use crate::record::MessageRecord;
 use crate::reply::{Refusal, Stayed};
 use crate::revise::Located;
 use crate::store::{Store, StoreError, Table};
@@ -72,10 +72,10 @@ impl<S: Store> Step<'_, S> {
             Ok(target) => target,
             Err(stay) => return Ok(Err(stay)),
         };
-        let size = ticket.bytes + self.machine.headers_bytes(&message.content);
+        let size = Load::of_one(ticket.bytes, self.machine.headers_bytes(&message.content));
         // What a full queue would push out is lost, and may be the very messages that are being saved.
         let has_room = match self.machine.has_retry_rules() {
-            true => self.queue(target).fits(Load { messages: 1, bytes: size }, Load::default()),
+            true => self.queue(target).fits(size, Load::default()),
             false => self.find_room(target, size, message.priority)?,
         };
         if !has_room {
@@ -96,19 +96,12 @@ impl<S: Store> Step<'_, S> {
         self.queue(queue_id).totals.redriven += 1;
         self.end(queue_id, position.sequence, ticket, Ending::Redriven)?;
         let draft = Draft {
-            content: message.content,
-            body_bytes: ticket.bytes,
-            shared_body: message.shared_body,
-            priority: message.priority,
             due: Due::At(position.ready_at_ms),
-            ttl_ms: 0,
             expire_at_ms: message.expire_at_ms,
             exchange: came_by.0,
             routing_key: came_by.1,
-            group: message.group,
-            deaths: message.deaths,
-            dedupe_id: String::new(),
-            dedupe: DedupeKind::None,
+            further_keys: Vec::new(),
+            ..Draft::going_on(message, ticket)
         };
         self.store_draft(target, draft)?;
         Ok(Ok(()))

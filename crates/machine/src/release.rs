@@ -3,6 +3,7 @@
 
 use bytes::Bytes;
 
+use crate::ending::Ending;
 use crate::key::{self, Position, Timer, TimerKind};
 use crate::lifecycle::{Return, expires_scheduled, release_timer};
 use crate::limits::RELEASE_STEP_MAX;
@@ -149,6 +150,11 @@ impl<S: Store> Step<'_, S> {
         self.applied.released.push(Released { queue: timer.queue, due_ms: timer.at_ms });
         let position = Position { ready_at_ms: timer.at_ms, sequence: timer.sequence };
         self.remove_due(timer.queue, position);
+        if ticket.passes_on {
+            self.end(timer.queue, timer.sequence, &ticket, Ending::PassedOn)?;
+            // At once: what is due later is not to overtake it when the step has done all that it may.
+            return self.settle();
+        }
         self.admit(timer.queue, position, ticket, None)
     }
 

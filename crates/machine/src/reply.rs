@@ -266,6 +266,8 @@ pub enum Refusal {
     ExchangeNotFound { exchange: String },
     #[error("exchange `{exchange}` exists with another `{field}`")]
     ExchangeDiffers { exchange: String, field: &'static str },
+    #[error("exchange `{exchange}` is internal: other exchanges may lead to it, and nobody may publish to it")]
+    ExchangeIsInternal { exchange: String },
     #[error("exchange `{exchange}` has {bindings} bindings and `if_unused` is set")]
     ExchangeInUse { exchange: String, bindings: u64 },
     #[error("the namespace has {limit} exchanges, its limit")]
@@ -332,6 +334,8 @@ pub enum Refusal {
     SequenceReused { producer_id: String, sequence: u64 },
     #[error("queue `{queue}` is in exclusive use: it has another consumer, and one of the two is to be the only one")]
     QueueInExclusiveUse { queue: String },
+    #[error("queue `{queue}` has another keeper")]
+    QueueIsKept { queue: String },
     #[error("consumer `{consumer_id}` belongs to queue `{queue}`")]
     ConsumerOfAnotherQueue { consumer_id: String, queue: String },
     #[error("user `{user}` does not exist")]

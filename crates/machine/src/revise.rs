@@ -179,6 +179,9 @@ impl<S: Store> Step<'_, S> {
             self.schedule(queue_id, position, ticket);
             return Ok(());
         }
+        if ticket.passes_on {
+            return self.end(queue_id, position.sequence, &Ticket { expires_at_ms: 0, ..ticket }, Ending::PassedOn);
+        }
         self.arm_expiry(queue_id, position, ticket);
         if self.take_turn(queue_id, position, &ticket)? {
             self.put_ready(queue_id, position, ticket);

@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::command::ExchangeKind;
 
 use headers::HeaderIndex;
+pub use headers::Headers;
 use topic::Trie;
 
 /// What a binding leads to.
@@ -51,13 +52,7 @@ impl Router {
     ///
     /// The exchange's kind decides which of key and headers counts; bindings that differ only in what does not are
     /// still two.
-    pub fn bind(
-        &mut self,
-        destination: Destination,
-        routing_key: &str,
-        headers: &BTreeMap<String, String>,
-        match_any: bool,
-    ) {
+    pub fn bind(&mut self, destination: Destination, routing_key: &str, headers: Headers<'_>, match_any: bool) {
         match &mut self.0 {
             Table::Direct(keys) => add_under(keys, routing_key, destination),
             Table::Topic(trie) => trie.bind(destination, routing_key),
@@ -67,13 +62,7 @@ impl Router {
     }
 
     /// Removes a binding, and no other that leads to the same destination. Does nothing if it does not exist.
-    pub fn unbind(
-        &mut self,
-        destination: Destination,
-        routing_key: &str,
-        headers: &BTreeMap<String, String>,
-        match_any: bool,
-    ) {
+    pub fn unbind(&mut self, destination: Destination, routing_key: &str, headers: Headers<'_>, match_any: bool) {
         match &mut self.0 {
             Table::Direct(keys) => remove_under(keys, routing_key, destination),
             Table::Topic(trie) => trie.unbind(destination, routing_key),
@@ -84,13 +73,7 @@ impl Router {
 
     /// Adds to `found` where a message with this key and these headers goes. `looks` is what that may cost, and counts down: it
     /// ends at 0, and what is found then is not all.
-    pub fn route(
-        &self,
-        routing_key: &str,
-        headers: &BTreeMap<String, String>,
-        found: &mut BTreeSet<Destination>,
-        looks: &mut usize,
-    ) {
+    pub fn route(&self, routing_key: &str, headers: Headers<'_>, found: &mut BTreeSet<Destination>, looks: &mut usize) {
         match &self.0 {
             Table::Direct(keys) => {
                 if let Some(bound) = keys.get(routing_key) {
@@ -184,16 +167,16 @@ mod tests {
 
     fn routed(router: &Router, key: &str, pairs: &[(&str, &str)]) -> Vec<Destination> {
         let mut found = BTreeSet::new();
-        router.route(key, &headers(pairs), &mut found, &mut usize::MAX.clone());
+        router.route(key, Headers::of_texts(&headers(pairs)), &mut found, &mut usize::MAX.clone());
         found.into_iter().collect()
     }
 
     #[test]
     fn direct_asks_for_an_equal_key() {
         let mut router = Router::new(ExchangeKind::Direct);
-        router.bind(Q1, "a", &headers(&[]), false);
-        router.bind(E1, "a", &headers(&[]), false);
-        router.bind(Q2, "a.#", &headers(&[]), false);
+        router.bind(Q1, "a", Headers::of_texts(&headers(&[])), false);
+        router.bind(E1, "a", Headers::of_texts(&headers(&[])), false);
+        router.bind(Q2, "a.#", Headers::of_texts(&headers(&[])), false);
         assert_eq!(routed(&router, "a", &[]), [Q1, E1]);
         assert_eq!(routed(&router, "a.b", &[]), []);
         assert_eq!(routed(&router, "a.#", &[]), [Q2]);
@@ -202,15 +185,15 @@ mod tests {
     #[test]
     fn fanout_takes_every_binding() {
         let mut router = Router::new(ExchangeKind::Fanout);
-        router.bind(Q1, "a", &headers(&[]), false);
-        router.bind(E1, "b", &headers(&[("c", "d")]), true);
+        router.bind(Q1, "a", Headers::of_texts(&headers(&[])), false);
+        router.bind(E1, "b", Headers::of_texts(&headers(&[("c", "d")])), true);
         assert_eq!(routed(&router, "x", &[]), [Q1, E1]);
     }
 
     #[test]
     fn headers_may_begin_with_anything() {
         let mut router = Router::new(ExchangeKind::Headers);
-        router.bind(Q1, "", &headers(&[("x-kind", "pdf")]), false);
+        router.bind(Q1, "", Headers::of_texts(&headers(&[("x-kind", "pdf")])), false);
         assert_eq!(routed(&router, "", &[("x-kind", "pdf")]), [Q1]);
         assert_eq!(routed(&router, "", &[("x-kind", "zip")]), []);
     }
@@ -233,18 +216,18 @@ mod tests {
             for kind in [ExchangeKind::Direct, ExchangeKind::Topic, ExchangeKind::Fanout, ExchangeKind::Headers] {
                 let (mut router, mut other) = (Router::new(kind), Router::new(kind));
                 for (key, headers, match_any, queue) in unbound.iter().chain(&bound) {
-                    router.bind(Destination::Queue(*queue), key, headers, *match_any);
+                    router.bind(Destination::Queue(*queue), key, Headers::of_texts(headers), *match_any);
                 }
                 for (key, headers, match_any, queue) in &unbound {
-                    router.unbind(Destination::Queue(*queue), key, headers, *match_any);
+                    router.unbind(Destination::Queue(*queue), key, Headers::of_texts(headers), *match_any);
                 }
                 for (key, headers, match_any, queue) in bound.iter().rev() {
-                    other.bind(Destination::Queue(*queue), key, headers, *match_any);
+                    other.bind(Destination::Queue(*queue), key, Headers::of_texts(headers), *match_any);
                 }
                 for (key, headers, ..) in &messages {
                     let route = |router: &Router| {
                         let (mut found, mut looks) = (BTreeSet::new(), 1_000_000);
-                        router.route(key, headers, &mut found, &mut looks);
+                        router.route(key, Headers::of_texts(headers), &mut found, &mut looks);
                         (found, looks)
                     };
                     prop_assert_eq!(route(&router), route(&other), "{:?}", kind);
@@ -256,9 +239,9 @@ mod tests {
     #[test]
     fn what_is_found_is_added() {
         let mut router = Router::new(ExchangeKind::Fanout);
-        router.bind(Q1, "", &headers(&[]), false);
+        router.bind(Q1, "", Headers::of_texts(&headers(&[])), false);
         let mut found = BTreeSet::from([Q2]);
-        router.route("", &headers(&[]), &mut found, &mut usize::MAX.clone());
+        router.route("", Headers::of_texts(&headers(&[])), &mut found, &mut usize::MAX.clone());
         assert_eq!(found, BTreeSet::from([Q1, Q2]));
     }
 
@@ -269,18 +252,18 @@ mod tests {
         for kind in kinds {
             for match_any in [false, true] {
                 let mut router = Router::new(kind);
-                router.bind(Q1, "a", &first, match_any);
-                router.bind(Q1, "a", &second, match_any);
-                router.bind(Q2, "a", &first, match_any);
+                router.bind(Q1, "a", Headers::of_texts(&first), match_any);
+                router.bind(Q1, "a", Headers::of_texts(&second), match_any);
+                router.bind(Q2, "a", Headers::of_texts(&first), match_any);
                 let message = [("a", "1"), ("b", "2")];
                 assert_eq!(routed(&router, "a", &message), [Q1, Q2], "{kind:?}");
-                router.unbind(Q1, "a", &first, match_any);
+                router.unbind(Q1, "a", Headers::of_texts(&first), match_any);
                 assert_eq!(routed(&router, "a", &message), [Q1, Q2], "{kind:?}");
-                router.unbind(Q1, "a", &second, match_any);
+                router.unbind(Q1, "a", Headers::of_texts(&second), match_any);
                 assert_eq!(routed(&router, "a", &message), [Q2], "{kind:?}");
-                router.unbind(Q1, "a", &second, match_any);
+                router.unbind(Q1, "a", Headers::of_texts(&second), match_any);
                 assert_eq!(routed(&router, "a", &message), [Q2], "{kind:?}");
-                router.unbind(Q2, "a", &first, match_any);
+                router.unbind(Q2, "a", Headers::of_texts(&first), match_any);
                 assert_eq!(routed(&router, "a", &message), [], "{kind:?}");
             }
         }

@@ -5,7 +5,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::command::QueueSettings;
+use crate::command::{DeclareQueue, QueueSettings};
 use crate::ending::Endings;
 use crate::key::Position;
 use crate::owner::Owner;
@@ -55,13 +55,22 @@ pub(crate) struct Queue {
     pub is_behind: bool,
     /// See [`QueueRecord::deaths_postponed`].
     pub deaths_postponed: u64,
+    /// See [`QueueRecord::declared_with`].
+    pub declared_with: String,
+    /// See [`QueueRecord::ready_bytes`].
+    pub ready_bytes: u64,
+    /// The key of its keeper, which is not among its consumers; 0: it has none.
+    pub keeper: u64,
+    /// Those of its consumers that are [cancelled](crate::SetCredit::cancel).
+    pub cancelled: BTreeSet<u64>,
     /// Its row is to be written at the end of the entry.
     pub is_changed: bool,
 }
 
 impl Queue {
-    pub fn new(id: u64, name: String, settings: QueueSettings, owner: Owner, created_at_ms: u64) -> Queue {
-        let record = QueueRecord { name, settings, created_at_ms, ..QueueRecord::default() };
+    pub fn new(id: u64, declaration: DeclareQueue, owner: Owner, created_at_ms: u64) -> Queue {
+        let DeclareQueue { queue: name, settings, declared_with, .. } = declaration;
+        let record = QueueRecord { name, settings, declared_with, created_at_ms, ..QueueRecord::default() };
         Queue::restore(id, record, owner)
     }
 
@@ -96,6 +105,10 @@ impl Queue {
             owner,
             is_behind: record.is_behind,
             deaths_postponed: record.deaths_postponed,
+            declared_with: record.declared_with,
+            ready_bytes: record.ready_bytes,
+            keeper: 0,
+            cancelled: BTreeSet::new(),
             is_changed: false,
         }
     }
@@ -121,6 +134,8 @@ impl Queue {
             declared: self.declared.clone(),
             is_behind: self.is_behind,
             deaths_postponed: self.deaths_postponed,
+            declared_with: self.declared_with.clone(),
+            ready_bytes: self.ready_bytes,
         }
     }
 
@@ -178,7 +193,21 @@ impl Queue {
             .entry(Reverse(priority))
             .or_insert_with(|| Lane::new(self.id, priority, position))
             .put(store, position, ticket);
+        self.count_ready(&ticket);
+    }
+
+    /// Counts a message that has become ready.
+    pub fn count_ready(&mut self, ticket: &Ticket) {
         self.counts.ready += 1;
+        if self.settings.ready_bytes_max > 0 {
+            self.ready_bytes = self.ready_bytes.saturating_add(ticket.bytes);
+        }
+    }
+
+    /// Counts one that is so no more. It may have been so before its bytes were counted: then too few are, until none is ready.
+    pub fn uncount_ready(&mut self, ticket: &Ticket) {
+        self.counts.ready -= 1;
+        self.ready_bytes = self.ready_bytes.saturating_sub(ticket.bytes);
     }
 
     /// Takes the ready message whose turn it is.
@@ -212,8 +241,8 @@ impl Queue {
         {
             self.lanes.remove(&priority);
         }
-        if first.is_some() {
-            self.counts.ready -= 1;
+        if let Some((_, ticket)) = &first {
+            self.uncount_ready(ticket);
         }
         Ok(first)
     }
@@ -240,17 +269,38 @@ impl Queue {
         let priority = Reverse(priority_of(ticket));
         if let Some(lane) = self.lanes.get_mut(&priority) {
             lane.remove(store, position);
-            self.counts.ready -= 1;
             if lane.is_empty() {
                 self.lanes.remove(&priority);
             }
+            self.uncount_ready(ticket);
         }
+    }
+
+    /// Takes in a consumer, or its keeper.
+    pub fn add_consumer(&mut self, key: u64, consumer: &Consumer) {
+        if consumer.keeper {
+            self.keeper = key;
+        } else {
+            self.consumers.insert(key);
+            note(&mut self.cancelled, key, consumer.cancelled);
+        }
+    }
+
+    /// The keys of its consumers that are not cancelled.
+    pub fn takers(&self) -> impl Iterator<Item = u64> {
+        self.consumers.difference(&self.cancelled).copied()
+    }
+
+    /// How many those are.
+    pub fn taker_count(&self) -> u64 {
+        (self.consumers.len() - self.cancelled.len()) as u64
     }
 
     /// Notes whether this consumer can take another message.
     pub fn set_available(&mut self, key: u64, consumer: &Consumer) {
         let has_credit = consumer.held.len() < consumer.credit as usize;
-        let is_available = consumer.is_attached() && has_credit && !consumer.holds_alone;
+        let takes = !consumer.keeper && !consumer.cancelled;
+        let is_available = consumer.is_attached() && has_credit && !consumer.holds_alone && takes;
         let place = (Reverse(consumer.priority), key);
         note(&mut self.available, place, is_available);
         note(&mut self.idle, place, is_available && consumer.held.is_empty());
@@ -320,6 +370,10 @@ pub(crate) struct Consumer {
     pub priority: i32,
     /// See [`crate::Attach::exclusive`].
     pub exclusive: bool,
+    /// See [`crate::Attach::keeper`].
+    pub keeper: bool,
+    /// See [`crate::SetCredit::cancel`].
+    pub cancelled: bool,
     /// Sequences of what it holds.
     pub held: SortedMap<u64, ()>,
     /// That is a message that is delivered alone.
@@ -342,6 +396,8 @@ impl Consumer {
             holder,
             priority: record.priority,
             exclusive: record.exclusive,
+            keeper: record.keeper,
+            cancelled: record.cancelled,
             held: SortedMap::default(),
             holds_alone: false,
         }
@@ -361,6 +417,8 @@ impl Consumer {
             user: self.user.clone(),
             priority: self.priority,
             exclusive: self.exclusive,
+            keeper: self.keeper,
+            cancelled: self.cancelled,
         }
     }
 
@@ -391,7 +449,7 @@ impl Consumer {
 }
 
 /// Puts a consumer into a set, or takes it out.
-fn note(consumers: &mut BTreeSet<Place>, place: Place, belongs: bool) {
+fn note<T: Ord>(consumers: &mut BTreeSet<T>, place: T, belongs: bool) {
     if belongs {
         consumers.insert(place);
     } else {

@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::command::{Binding, DestinationKind, ExchangeKind};
+use crate::command::{Binding, DeclareExchange, DestinationKind, ExchangeKind};
 use crate::limits::{HOPS_MAX, LOOKS_MAX, TARGETS_MAX};
 use crate::owner::Owner;
 use crate::record::ExchangeRecord;
 use crate::reply::Refusal;
-use crate::routing::{Destination, Router};
+use crate::routing::{Destination, Headers, Router};
 
 /// All exchanges of a namespace, and what is bound to them.
 #[derive(Debug, Default)]
@@ -47,6 +47,11 @@ impl Topology {
         self.names.get(name).copied()
     }
 
+    /// What the exchange of this name was declared with.
+    pub fn declaration(&self, name: &str) -> Option<&DeclareExchange> {
+        Some(&self.exchanges.get(&self.find(name)?)?.record.declaration)
+    }
+
     pub fn add_exchange(&mut self, id: u64, record: ExchangeRecord, owner: Owner) {
         let kind = ExchangeKind::try_from(record.declaration.kind).unwrap_or(ExchangeKind::Direct);
         self.names.insert(record.declaration.exchange.clone(), id);
@@ -79,7 +84,7 @@ impl Topology {
         let Bound { binding, source, destination } = &bound;
         let Some(exchange) = self.exchanges.get_mut(source) else { return };
         exchange.bindings.insert(id);
-        exchange.router.bind(*destination, &binding.routing_key, &binding.headers, binding.match_any);
+        exchange.router.bind(*destination, &binding.routing_key, binding.into(), binding.match_any);
         self.to.entry(*destination).or_default().insert(id);
         self.ids.insert(binding.clone(), id);
         self.bindings.insert(id, bound);
@@ -96,7 +101,7 @@ impl Topology {
         }
         if let Some(exchange) = self.exchanges.get_mut(&source) {
             exchange.bindings.remove(&id);
-            exchange.router.unbind(destination, &binding.routing_key, &binding.headers, binding.match_any);
+            exchange.router.unbind(destination, &binding.routing_key, (&binding).into(), binding.match_any);
         }
     }
 
@@ -106,7 +111,7 @@ impl Topology {
         &self,
         exchange: &str,
         routing_keys: &[&str],
-        headers: &BTreeMap<String, String>,
+        headers: Headers<'_>,
         looks: &mut usize,
     ) -> Result<BTreeSet<u64>, Refusal> {
         let Some(first) = self.find(exchange) else {
@@ -133,7 +138,7 @@ impl Topology {
         &self,
         first: u64,
         routing_key: Option<&str>,
-        headers: Option<&BTreeMap<String, String>>,
+        headers: Option<Headers<'_>>,
         looks: &mut usize,
     ) -> bool {
         let mut reaches = false;
@@ -147,8 +152,8 @@ impl Topology {
                 ExchangeKind::Fanout => true,
             };
             if is_decided {
-                let (routing_key, none) = (routing_key.unwrap_or_default(), BTreeMap::new());
-                return self.destinations(exchange, &[routing_key], headers.unwrap_or(&none), looks);
+                let routing_key = routing_key.unwrap_or_default();
+                return self.destinations(exchange, &[routing_key], headers.unwrap_or(Headers::NONE), looks);
             }
             *looks -= 1;
             let mut found = BTreeSet::from_iter(self.alternate(exchange));
@@ -173,7 +178,7 @@ impl Topology {
         &self,
         exchange: &Exchange,
         routing_keys: &[&str],
-        headers: &BTreeMap<String, String>,
+        headers: Headers<'_>,
         looks: &mut usize,
     ) -> BTreeSet<Destination> {
         let mut found = BTreeSet::new();

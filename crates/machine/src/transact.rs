@@ -52,9 +52,7 @@ impl<S: Store> Step<'_, S> {
                 let Some(row) = row else {
                     return Err(Refusal::LeaseLost { queue: ack.queue.clone(), sequence: lease.sequence });
                 };
-                let load = leaving.entry(queue_id).or_default();
-                load.messages += 1;
-                load.bytes += row.ticket.size();
+                leaving.entry(queue_id).or_default().add(Load::of_one(row.ticket.bytes, row.ticket.headers_bytes));
             }
         }
         Ok(leaving)
@@ -66,9 +64,7 @@ impl<S: Store> Step<'_, S> {
         for (message, route) in messages.iter().zip(routes) {
             for queue_id in route.queues() {
                 if self.find_duplicate(queue_id, &message.dedupe_id)?.is_none() {
-                    let load = coming.entry(queue_id).or_default();
-                    load.messages += 1;
-                    load.bytes += self.machine.size_of(&message.content);
+                    coming.entry(queue_id).or_default().add(self.machine.size_of(&message.content));
                 }
             }
         }

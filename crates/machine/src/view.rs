@@ -41,6 +41,19 @@ pub struct QueueView {
     pub created_at_ms: u64,
     /// The user who declared it; empty: nobody was told apart.
     pub owner: String,
+    /// See [`crate::DeclareQueue::declared_with`].
+    pub declared_with: String,
+    /// See [`crate::Attach::keeper`].
+    pub keeper: Option<Keeper>,
+}
+
+/// Where a queue's keeper is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Keeper {
+    /// It has a stream.
+    Attached,
+    /// It has none: unless it comes back within its session timeout, the queue goes.
+    Away,
 }
 
 /// An exchange as it is shown to people.
@@ -60,6 +73,12 @@ pub struct ExchangeView {
     pub owner: String,
     /// It goes with the last binding from it.
     pub auto_delete: bool,
+    /// Nobody may publish to it.
+    pub internal: bool,
+    /// See [`crate::DeclareExchange::routes_when_due`].
+    pub routes_when_due: bool,
+    /// See [`crate::DeclareQueue::declared_with`].
+    pub declared_with: String,
 }
 
 /// A schedule as it is shown to people.
@@ -144,22 +163,24 @@ pub(crate) struct Standing {
 impl MessageView {
     /// About how much it adds to a page.
     pub(crate) fn bytes(&self) -> usize {
-        let headers = &self.record.content.headers;
-        self.record.content.body.len() + headers.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>()
+        self.record.content.size()
     }
 }
 
-impl QueueView {
-    pub(crate) fn of(queue: &Queue) -> QueueView {
+impl Machine {
+    pub(crate) fn view_of(&self, queue: &Queue) -> QueueView {
+        let keeper = self.consumers.get(&queue.keeper);
         QueueView {
             id: queue.id,
             name: queue.name.clone(),
             settings: queue.settings.clone(),
             counts: queue.counts,
             totals: queue.totals,
-            consumers: queue.consumers.len() as u64,
+            consumers: queue.taker_count(),
             created_at_ms: queue.created_at_ms,
             owner: queue.owner.name().to_owned(),
+            declared_with: queue.declared_with.clone(),
+            keeper: keeper.map(|keeper| if keeper.is_attached() { Keeper::Attached } else { Keeper::Away }),
         }
     }
 }
@@ -175,6 +196,9 @@ impl ExchangeView {
             created_at_ms: exchange.record.created_at_ms,
             owner: declaration.owner.clone(),
             auto_delete: declaration.auto_delete,
+            internal: declaration.internal,
+            routes_when_due: declaration.routes_when_due,
+            declared_with: declaration.declared_with.clone(),
         }
     }
 }

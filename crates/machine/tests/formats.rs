@@ -13,6 +13,8 @@ mod doors;
 mod golden;
 #[path = "formats/imports.rs"]
 mod imports;
+#[path = "formats/keepers.rs"]
+mod keepers;
 #[path = "formats/owned.rs"]
 mod owned;
 #[path = "formats/parts.rs"]
@@ -35,6 +37,7 @@ const START_MS: u64 = 1_800_000_000_000;
 
 fn message(body: &'static str) -> PublishMessage {
     let content = Content {
+        header_types: Default::default(),
         body: Bytes::from_static(body.as_bytes()),
         headers: [("trace".to_owned(), "1".to_owned())].into(),
         content_type: "text/plain".into(),
@@ -86,7 +89,7 @@ fn log_v1() -> Vec<(u64, Vec<Command>)> {
         (START_MS + 2, vec![Command::Attach(attach)]),
         (START_MS + 3, vec![Command::Extend(Extend { queue: queue(), leases: first.clone(), lease_timeout_ms: 400 })]),
         (START_MS + 4, vec![Command::Ack(Ack { queue: queue(), leases: first })]),
-        (START_MS + 5, vec![Command::SetCredit(SetCredit { consumer: 1, attachment: 7, credit: 2 })]),
+        (START_MS + 5, vec![Command::SetCredit(SetCredit { consumer: 1, attachment: 7, credit: 2, cancel: false })]),
         (
             START_MS + 6,
             vec![Command::Nack(Nack { queue: queue(), leases: second, delay_ms: 7_000, ..Nack::default() })],
@@ -150,6 +153,7 @@ fn settings_v2() -> QueueSettings {
         auto_delete: false,
         idle_discards: false,
         limits_ready: false,
+        ready_bytes_max: 0,
     }
 }
 
@@ -161,6 +165,7 @@ fn declarations_v2() -> Vec<Command> {
         Command::DeclareExchange(DeclareExchange { exchange, kind: kind.into(), alternate, ..Default::default() })
     };
     let bind = |exchange: &str, destination: &str, routing_key: &str, kind: DestinationKind| Binding {
+        header_types: Default::default(),
         exchange: exchange.into(),
         destination_kind: kind.into(),
         destination: destination.into(),

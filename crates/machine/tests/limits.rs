@@ -36,7 +36,7 @@ fn credit_that_was_lowered_below_what_is_held_does_not_make_room_for_more_leases
         })
     };
     run(attach("ann", MAX, 1));
-    run(Command::SetCredit(SetCredit { consumer: 1, attachment: 1, credit: 1 }));
+    run(Command::SetCredit(SetCredit { consumer: 1, attachment: 1, credit: 1, cancel: false }));
     let refused = Reply::Refused(Refusal::TooManyLeases { limit: limits::LEASES_MAX });
     assert_eq!(run(attach("bob", MAX - 99, 2)), refused);
     assert!(matches!(run(attach("bob", MAX - 100, 2)), Reply::Attached { .. }));

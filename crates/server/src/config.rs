@@ -35,6 +35,10 @@ pub struct Config {
     pub client_address: SocketAddr,
     /// Address for clients that speak AMQP 0-9-1, as those of RabbitMQ do. None: there is no such port.
     pub amqp_address: Option<SocketAddr>,
+    /// The product and the version that those clients are told, with a blank between them.
+    pub amqp_identity: String,
+    /// Those of them that have shown a certificate may log in by it.
+    pub amqp_login_by_certificate: bool,
     /// Address for the other nodes (gRPC).
     pub peer_address: SocketAddr,
     /// Address for metrics and health (HTTP).
@@ -184,6 +188,8 @@ impl Default for Config {
             data_dir: PathBuf::from("./dwell-data"),
             client_address: ([127, 0, 0, 1], 7600).into(),
             amqp_address: None,
+            amqp_identity: dwell_amqp::Identity::DEFAULT.to_owned(),
+            amqp_login_by_certificate: false,
             peer_address: ([127, 0, 0, 1], 7601).into(),
             http_address: ([127, 0, 0, 1], 7602).into(),
             members: Vec::new(),

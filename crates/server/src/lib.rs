@@ -31,6 +31,7 @@ mod traces;
 mod under_way;
 mod validate;
 mod watermarks;
+mod within;
 
 /// The edition of the time-zone database that this build brings.
 pub use dwell_machine::build_edition;

@@ -261,7 +261,7 @@ fn record_ages(ready_since: &[(String, u64)], now_ms: u64, scrape: &Registry) ->
 type ReadQueue = fn(&QueueView) -> u64;
 
 /// Replicated: they go on over a failover, and are the same on every node.
-const TOTALS: [(&str, &str, ReadQueue); 15] = [
+const TOTALS: [(&str, &str, ReadQueue); 17] = [
     ("dwell_queue_published_total", "Messages stored in a queue.", |queue| queue.totals.published),
     ("dwell_queue_delivered_total", "Leases granted.", |queue| queue.totals.delivered),
     ("dwell_queue_acknowledged_total", "Leases acknowledged.", |queue| queue.totals.acknowledged),
@@ -279,6 +279,16 @@ const TOTALS: [(&str, &str, ReadQueue); 15] = [
     }),
     ("dwell_queue_given_back_total", "Leases given back in order.", |queue| queue.totals.given_back),
     ("dwell_queue_redriven_total", "Messages redriven to other queues.", |queue| queue.totals.redriven),
+    (
+        "dwell_queue_passed_on_total",
+        "Messages that an exchange routed from its holding queue when they were due.",
+        |queue| queue.totals.passed_on,
+    ),
+    (
+        "dwell_queue_unroutable_total",
+        "Messages of a holding queue for which its exchange found no queue when they were due.",
+        |queue| queue.totals.unroutable,
+    ),
 ];
 
 fn record_queues(queues: &[QueueView], scrape: &Registry) -> Result<(), prometheus::Error> {

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dwell_client::LocalServices;
 use dwell_consensus::announcements::Announcer;
 use dwell_consensus::clock::{Clock, ClockMetrics, ClusterClock, SystemClock};
 use dwell_consensus::group::{Group, GroupError, GroupOptions};
@@ -29,6 +30,7 @@ use dwell_storage::damage::Damage;
 use dwell_storage::log::GroupLogs;
 use dwell_storage::recovery::DataDirectory;
 use dwell_transport::{Incoming, Tcp, Transport};
+use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use prometheus::Registry;
 use tokio::net::TcpListener;
@@ -37,6 +39,7 @@ use tonic::service::Routes;
 use tonic::transport::Server;
 use tonic_health::ServingStatus;
 use tonic_health::server::HealthReporter;
+use tower::Layer as _;
 
 use crate::access::{Access, AccessMetrics, Authenticate, FirstUser, Gated, KeysError, Tokens};
 use crate::amqp::AmqpDoor;
@@ -319,8 +322,11 @@ impl Node {
         let watermarks = Watermarks::new(config.watermark_limits(), &registry)?;
         let under_way = UnderWay::new(config.bytes_under_way(), &registry)?;
         let stopping = Stopping::default();
-        let (amqp, client_incoming) =
-            AmqpDoor::open(&config, &environment.amqp_transport, client_incoming, &stopping, &registry).await?;
+        let amqp_incoming = match config.amqp_address {
+            Some(address) => Some(listen(&environment.amqp_transport, address, "AMQP").await?),
+            None => None,
+        };
+        let amqp = AmqpDoor::new(&config, amqp_incoming, &stopping, &registry)?;
         let traces = Traces::start(&config, &registry)?;
         let services = Services {
             group,
@@ -428,6 +434,18 @@ impl Node {
             .add_service(health)
             .add_service(reflection)
             .add_service(reflection_alpha);
+        let forward = ForwardLayer::new(
+            config.node_id,
+            group.identity.clone(),
+            group.leadership.clone(),
+            environment.peer_transport,
+            stopping.clone(),
+            services.under_way.clone(),
+            fences,
+        );
+        // In this order, so that the leader is told whose a call is that is passed on.
+        let layers = (Authenticate::layer(&services.access), forward);
+        let local_services = LocalServices::new(layers.layer(for_clients.clone().prepare()));
         let client_server = Server::builder()
             .initial_stream_window_size(STREAM_WINDOW_BYTES)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
@@ -436,19 +454,11 @@ impl Node {
             .http2_max_pending_accept_reset_streams(Some(peer::CANCELLED_CALLS_MAX))
             .http2_keepalive_interval(Some(KEEPALIVE_INTERVAL))
             .http2_keepalive_timeout(Some(KEEPALIVE_TIMEOUT))
-            // Before a call is passed on, so that the leader is told whose it is.
-            .layer(Authenticate::layer(&services.access))
-            .layer(ForwardLayer::new(
-                config.node_id,
-                group.identity.clone(),
-                group.leadership.clone(),
-                environment.peer_transport,
-                stopping.clone(),
-                services.under_way.clone(),
-                fences,
-            ))
+            .layer(layers)
             .add_routes(for_clients)
             .serve_with_incoming_shutdown(client_incoming, stopping.drain_token().cancelled_owned());
+        // The clients of AMQP give back what they have before the node ends.
+        let client_servers = futures::future::try_join(client_server, amqp.serve(local_services).map(Ok));
         // Peers pass their clients' calls on, to be answered here without another hop.
         let proposer = group.proposer.clone();
         let is_marked = move || proposer.understands(FORMAT_OF_OUTCOMES);
@@ -480,9 +490,8 @@ impl Node {
             }
             error = recovered => Err(error.into()),
             () = unhealthy => Ok(()),
-            () = amqp.serve() => Ok(()),
             trouble = group.identity.trouble() => Err(ServerError::Identity(trouble)),
-            served = client_server => served.map_err(ServerError::from),
+            served = client_servers => served.map(drop).map_err(ServerError::from),
             served = peer_server => served.map_err(ServerError::from),
             failure = group.stopped() => Err(ServerError::Stopped(failure)),
         }

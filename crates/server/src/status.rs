@@ -158,7 +158,9 @@ fn code_of(refusal: &Refusal) -> Code {
         Refusal::QueueDiffers { .. }
         | Refusal::ExchangeDiffers { .. }
         | Refusal::ScheduleDiffers { .. }
+        | Refusal::QueueIsKept { .. }
         | Refusal::UserExists { .. } => Code::AlreadyExists,
+        Refusal::ExchangeIsInternal { .. } => Code::PermissionDenied,
         Refusal::SettingUnknown { .. }
         | Refusal::TooManyTargets { .. }
         | Refusal::TooManyCopies { .. }

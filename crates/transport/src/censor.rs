@@ -25,7 +25,8 @@ impl Censorship {
         self.0.get_or_init(|| Mutex::new(Box::new(censor())));
     }
 
-    pub(crate) fn poll_allow(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+    /// Asks the censor, if there is one.
+    pub fn poll_allow(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.0.get().map_or(Poll::Ready(Ok(())), |censor| censor.lock().poll_allow(context))
     }
 }

@@ -2,25 +2,26 @@
 
 use std::time::Duration;
 
-use dwell_client::{ConsumeOptions, Error, Message};
+use dwell_client::{ConsumeOptions, Error, Message, Queue};
 use futures::FutureExt as _;
 
-use super::topology::of_queue;
-use super::{Channel, End, Transaction, Verdict};
+use super::queues::{REPLIES, of_queue, random_name};
+use super::settling::Verdict;
+use super::{Channel, End, Transaction};
 use crate::codec::{MethodId, Reply};
 use crate::confirms::{About, Publication};
 use crate::connection::Content;
-use crate::consumers::{CREDIT_MAX, Window, limit};
+use crate::consumers::{Window, limit};
 use crate::delay_ladder;
+use crate::delayed_retry::DelayedRetry;
 use crate::delivering;
 use crate::failure::{Code, Failure};
 use crate::publishing;
 use crate::unsettled::Held;
 
-/// How long leases outlive this process: then its clients' messages are others' to try. Longer than a new leader takes.
-const SESSION_TIMEOUT: Duration = Duration::from_secs(5);
-/// Where a client consumes direct replies, and what it says that replies are to go to.
-pub(super) const REPLIES: &str = "amq.rabbitmq.reply-to";
+/// How long leases outlive this process: then its clients' messages are others' to try. Longer than it takes to come back to a new
+/// leader, and with an election still less than five seconds.
+const SESSION_TIMEOUT: Duration = Duration::from_secs(3);
 /// What a transaction publishes at most: messages, and bytes of bodies.
 const TRANSACTION_MAX: usize = 1000;
 const TRANSACTION_BYTES_MAX: usize = 30 * 1024 * 1024;
@@ -40,14 +41,14 @@ impl Channel {
         let (mandatory, bytes) = (mandatory.then(|| content.clone()), content.body.len());
         let message = publishing::message(&exchange, &routing_key, further_keys, content, &self.around.account.user)?;
         if self.transaction.is_some() {
-            self.check_exchange(&exchange).await?;
+            Box::pin(self.check_exchange(&exchange)).await?;
         }
         let number = self.confirms.as_mut().map_or(0, |confirms| confirms.next_number());
         let (message, spared) = match delay_ladder::exit(&exchange, &routing_key) {
             Some((exit, delay)) => (message.clone().exchange(exit).delay(delay), Some(Box::new(message))),
             None => (message, None),
         };
-        let about = About { exchange, routing_key, mandatory, number, spared };
+        let about = About { exchange, routing_key, mandatory, number, bytes, spared };
         if let Some(transaction) = &mut self.transaction {
             transaction.bytes += bytes;
             if transaction.publications.len() == TRANSACTION_MAX || transaction.bytes > TRANSACTION_BYTES_MAX {
@@ -58,11 +59,11 @@ impl Channel {
             transaction.publications.push((about, message));
             return Ok(());
         }
-        let leads_to = if about.exchange.is_empty() { message.routing_key() } else { &about.exchange };
-        let confirm = match publishing::is_name(leads_to) {
-            true => Some(self.around.account.publisher.submit_one(message).await?),
+        let confirm = match about.may_arrive() {
+            true => Some(self.settling.beside(self.around.account.publisher.submit_one(message)).await?),
             false => None,
         };
+        self.unconfirmed_bytes += bytes;
         self.publications.push_back(Publication::new(about, confirm));
         Ok(())
     }
@@ -83,7 +84,12 @@ impl Channel {
         let mut next = Some((about, outcome));
         while let Some((about, outcome)) = next {
             let number = about.number;
-            let is_safe = match self.conclude(about, outcome).await {
+            self.unconfirmed_bytes -= about.bytes;
+            let concluded = match outcome {
+                Ok(()) => Ok(true),
+                failed => Box::pin(self.conclude(about, failed)).await,
+            };
+            let is_safe = match concluded {
                 Ok(is_safe) => is_safe,
                 Err(failure) => {
                     // What was confirmed before is so.
@@ -109,7 +115,8 @@ impl Channel {
         let outcome = match (outcome, about.spared.take()) {
             // Nobody waits where it would come out, so far, or its publisher may not write there: it takes the ladder.
             (Err(Error::Unroutable(_) | Error::PermissionDenied(_)), Some(message)) => {
-                self.around.account.publisher.submit_one(*message).await?.await.map(drop)
+                let confirm = self.settling.beside(self.around.account.publisher.submit_one(*message)).await?;
+                self.settling.beside(confirm).await.map(drop)
             }
             (outcome, _) => outcome,
         };
@@ -125,6 +132,10 @@ impl Channel {
                 Ok(true)
             }
             Err(Error::Rejected { .. }) => Ok(false),
+            Err(Error::PermissionDenied(_)) if self.is_internal(&about.exchange).await => {
+                let reason = format!("cannot publish to internal exchange '{}' in vhost '/'", about.exchange);
+                Err(Failure::new(Code::AccessRefused, reason))
+            }
             Err(
                 error @ (Error::InvalidArgument(_)
                 | Error::PermissionDenied(_)
@@ -141,6 +152,8 @@ impl Channel {
     pub(super) async fn commit(&mut self) -> Result<(), Failure> {
         let Some(transaction) = self.transaction.replace(Transaction::default()) else { return Err(no_transaction()) };
         let Transaction { publications, settled, .. } = transaction;
+        let (publications, stray): (Vec<_>, Vec<_>) =
+            publications.into_iter().partition(|(about, _)| about.may_arrive());
         let (acked, others): (Vec<_>, Vec<_>) = settled.into_iter().partition(|(_, verdict)| *verdict == Verdict::Ack);
         if !publications.is_empty() || !acked.is_empty() {
             let mut transaction = dwell_client::Transaction::new();
@@ -161,10 +174,15 @@ impl Channel {
                 }
                 Err(error) => return Err(error.into()),
             };
-            acked.into_iter().for_each(|(held, _)| self.forget(held.consumer));
+            for consumer in acked.into_iter().filter_map(|(held, _)| self.consumers.settled(held.consumer?)) {
+                self.settling.close(consumer);
+            }
             for (about, outcome) in published.into_iter().zip(outcomes) {
                 self.conclude(about, outcome).await?;
             }
+        }
+        for (about, _) in stray {
+            self.conclude(about, Err(Error::Unroutable(String::new()))).await?;
         }
         others.into_iter().for_each(|(held, verdict)| self.settle_held(vec![held], verdict));
         Ok(())
@@ -202,21 +220,40 @@ impl Channel {
         if self.consumers.has(&tag) {
             return Err(Failure::new(Code::NotAllowed, format!("attempt to reuse consumer tag '{tag}'")));
         }
-        let queue = if queue == REPLIES { self.open_replies(&tag, no_ack).await? } else { self.named_queue(queue)? };
+        let queue = if queue == REPLIES {
+            self.open_replies(&tag, no_ack).await?
+        } else {
+            let queue = self.queue_to_take_from(queue).await?;
+            if exclusive && queue.settings.is_some_and(|settings| settings.single_active_consumer) {
+                return Err(in_exclusive_use(&queue.name));
+            }
+            queue.name
+        };
         let window = Window::new(limit(self.prefetch), self.limit);
         let options = ConsumeOptions::default()
             .credit(window.credit())
-            .credit_max(CREDIT_MAX)
+            // No more than it may ever want: a stream to the cluster has room for only so much.
+            .credit_max(limit(self.prefetch))
             .session_timeout(SESSION_TIMEOUT)
             .exclusive(exclusive)
             .priority(priority);
         let consumer = match self.around.account.client.consume(&queue, options).await {
             Ok(consumer) => consumer,
-            Err(Error::FailedPrecondition(reason)) => return Err(Failure::new(Code::AccessRefused, reason)),
+            Err(Error::FailedPrecondition(_)) => return Err(in_exclusive_use(&queue)),
             Err(error) => return Err(of_queue(&queue, error)),
         };
         self.consumers.add(tag.clone(), no_ack, window, consumer);
         Ok(Reply::Consuming { tag })
+    }
+
+    /// The queue of this name, unless it is another connection's. It is noted how it treats what comes back.
+    async fn queue_to_take_from(&mut self, queue: String) -> Result<Queue, Failure> {
+        let queue = self.accessible(self.ordinary_queue(queue)?).await?;
+        match DelayedRetry::of(&queue) {
+            Some(retry) => self.retries.insert(queue.name.clone(), retry),
+            None => self.retries.remove(&queue.name),
+        };
+        Ok(queue)
     }
 
     /// Makes the queue that direct replies go to: any node, and any client, can send some there.
@@ -227,32 +264,31 @@ impl Channel {
         if self.replies.is_some() {
             return Err(Failure::new(Code::PreconditionFailed, "reply consumer already set"));
         }
-        let queue = format!("{REPLIES}.{}", random_name());
-        self.make_exclusive(&queue).await?;
+        let queue = self.declare_replies().await?;
         self.replies = Some((tag.to_owned(), queue.clone()));
         Ok(queue)
     }
 
     pub(super) async fn get(&mut self, queue: String, no_ack: bool) -> Result<(), Failure> {
-        let queue = self.named_queue(queue)?;
-        let client = &self.around.account.client;
-        let received = client.receive(&queue, 1, Duration::ZERO).await;
-        let received = received.map_err(|error| of_queue(&queue, error))?;
+        let Queue { name: queue, counts, .. } = self.queue_to_take_from(queue).await?;
+        let received = match self.around.account.client.receive(&queue, 1, Duration::ZERO).await {
+            Err(Error::FailedPrecondition(reason)) => return Err(Failure::new(Code::ResourceLocked, reason)),
+            received => received.map_err(|error| of_queue(&queue, error))?,
+        };
         let Some(mut delivery) = received.into_iter().next() else {
             self.outbox.write(&Reply::GotNothing);
             return Ok(());
         };
-        // It is leased: it is not to be lost for a number that few look at.
-        let ready = client.queue_counts(&queue).await.unwrap_or_default().ready;
-        let messages = u32::try_from(ready).unwrap_or(u32::MAX);
+        let messages = u32::try_from(counts.unwrap_or_default().ready.saturating_sub(1)).unwrap_or(u32::MAX);
         self.around.metrics.delivered.inc();
         let tag = self.unsettled.next_tag();
         self.outbox.write(&Reply::Got { delivered: delivering::delivered(&delivery, tag), messages });
         self.outbox.write_content(&delivering::properties(&delivery), &delivery.message.body);
         delivery.message = Message::default();
         if no_ack {
-            self.settle_one(delivery, Verdict::Ack);
+            self.settling.settle([delivery], Verdict::Ack);
         } else {
+            self.has_got = true;
             self.unsettled.insert(Held { tag, delivery, consumer: None });
         }
         Ok(())
@@ -263,7 +299,6 @@ fn no_transaction() -> Failure {
     Failure::new(Code::PreconditionFailed, "channel is not transactional")
 }
 
-/// 128 random bits: a name that nobody else has.
-pub(super) fn random_name() -> String {
-    format!("{:032x}", rand::random::<u128>())
+fn in_exclusive_use(queue: &str) -> Failure {
+    Failure::new(Code::AccessRefused, format!("queue '{queue}' in vhost '/' in exclusive use"))
 }

@@ -55,7 +55,9 @@ pub enum Method {
         exchange: String,
         kind: String,
         passive: bool,
+        durable: bool,
         auto_delete: bool,
+        internal: bool,
         no_wait: bool,
         arguments: Table,
     },
@@ -81,6 +83,7 @@ pub enum Method {
     DeclareQueue {
         queue: String,
         passive: bool,
+        durable: bool,
         exclusive: bool,
         auto_delete: bool,
         no_wait: bool,
@@ -252,8 +255,17 @@ fn exchange(method: u16, from: &mut Reader) -> Result<Option<Method>, Malformed>
     Ok(Some(match method {
         10 => {
             let (exchange, kind, bits) = (from.short_text()?, from.short_text()?, from.octet()?);
-            let (passive, auto_delete, no_wait) = (bit(bits, 0), bit(bits, 2), bit(bits, 4));
-            Method::DeclareExchange { exchange, kind, passive, auto_delete, no_wait, arguments: Table::read(from)? }
+            let [passive, durable, auto_delete, internal, no_wait] = [0, 1, 2, 3, 4].map(|place| bit(bits, place));
+            Method::DeclareExchange {
+                exchange,
+                kind,
+                passive,
+                durable,
+                auto_delete,
+                internal,
+                no_wait,
+                arguments: Table::read(from)?,
+            }
         }
         20 => {
             let (exchange, bits) = (from.short_text()?, from.octet()?);
@@ -277,8 +289,16 @@ fn queue(method: u16, from: &mut Reader) -> Result<Option<Method>, Malformed> {
     Ok(Some(match method {
         10 => {
             let bits = from.octet()?;
-            let (passive, exclusive, auto_delete, no_wait) = (bit(bits, 0), bit(bits, 2), bit(bits, 3), bit(bits, 4));
-            Method::DeclareQueue { queue, passive, exclusive, auto_delete, no_wait, arguments: Table::read(from)? }
+            let [passive, durable, exclusive, auto_delete, no_wait] = [0, 1, 2, 3, 4].map(|place| bit(bits, place));
+            Method::DeclareQueue {
+                queue,
+                passive,
+                durable,
+                exclusive,
+                auto_delete,
+                no_wait,
+                arguments: Table::read(from)?,
+            }
         }
         20 => {
             let (exchange, routing_key, no_wait) = (from.short_text()?, from.short_text()?, bit(from.octet()?, 0));

@@ -22,6 +22,10 @@ pub enum Reply {
     ConnectionOpened,
     CloseConnection(Closed),
     ConnectionClosed,
+    Blocked {
+        reason: String,
+    },
+    Unblocked,
     SecretUpdated,
     ChannelOpened,
     FlowSet {
@@ -130,6 +134,8 @@ impl Reply {
             Reply::ConnectionOpened => (10, 41),
             Reply::CloseConnection(_) => (10, 50),
             Reply::ConnectionClosed => (10, 51),
+            Reply::Blocked { .. } => (10, 60),
+            Reply::Unblocked => (10, 61),
             Reply::SecretUpdated => (10, 71),
             Reply::ChannelOpened => (20, 11),
             Reply::FlowSet { .. } => (20, 21),
@@ -186,6 +192,7 @@ impl Reply {
                 into.put_u16(closed.cause.class);
                 into.put_u16(closed.cause.method);
             }
+            Reply::Blocked { reason } => put_short_bytes(into, reason.as_bytes()),
             Reply::FlowSet { active } => into.put_u8((*active).into()),
             Reply::QueueDeclared { queue, messages, consumers } => {
                 put_short_bytes(into, queue.as_bytes());
@@ -218,6 +225,7 @@ impl Reply {
                 into.put_u8((*multiple).into());
             }
             Reply::ConnectionClosed
+            | Reply::Unblocked
             | Reply::SecretUpdated
             | Reply::ChannelClosed
             | Reply::ExchangeDeclared

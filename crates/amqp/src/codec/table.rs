@@ -99,6 +99,11 @@ fn check_entries(entries: &mut Reader, depth: usize) -> Result<(), Malformed> {
 }
 
 impl Entry {
+    /// What it takes in its table, in bytes.
+    pub fn bytes(&self) -> usize {
+        self.raw.len()
+    }
+
     fn read(reader: &mut Reader, depth: usize) -> Result<Entry, Malformed> {
         let before = reader.rest().clone();
         let name = reader.short_bytes()?;
@@ -151,18 +156,26 @@ impl Value {
         Some(std::str::from_utf8(text).ok()?.to_owned())
     }
 
-    /// The value as a text, if it is a single one: what headers of the API hold. None of bytes, and of a text that is not UTF-8.
-    pub fn as_header(&self) -> Option<String> {
-        Some(match self {
-            Value::Bool(value) => value.to_string(),
-            Value::Integer(value) => value.to_string(),
-            Value::Float(value) => value.to_string(),
-            Value::Decimal(digits, 0) => digits.to_string(),
-            Value::Decimal(digits, places) => (f64::from(*digits) / 10_f64.powi((*places).into())).to_string(),
-            Value::Timestamp(seconds) => seconds.to_string(),
-            Value::Text(_) => self.as_text()?,
-            Value::Bytes(_) | Value::Table(_) | Value::List(_) | Value::Nothing => return None,
-        })
+    fn write(&self, into: &mut BytesMut) {
+        match self {
+            Value::Bool(value) => into.put_slice(&[b't', (*value).into()]),
+            Value::Integer(value) => put_tagged(into, b'l', &value.to_be_bytes()),
+            Value::Float(value) => put_tagged(into, b'd', &value.to_be_bytes()),
+            Value::Decimal(digits, places) => {
+                into.put_slice(&[b'D', *places]);
+                into.put_i32(*digits);
+            }
+            Value::Timestamp(seconds) => put_tagged(into, b'T', &seconds.to_be_bytes()),
+            Value::Text(text) => put_sized(into, b'S', text),
+            Value::Bytes(bytes) => put_sized(into, b'x', bytes),
+            Value::Table(table) => put_sized(into, b'F', &table.0),
+            Value::List(items) => {
+                let mut list = BytesMut::new();
+                items.iter().for_each(|item| item.write(&mut list));
+                put_sized(into, b'A', &list);
+            }
+            Value::Nothing => into.put_u8(b'V'),
+        }
     }
 
     /// Its type, by the name that RabbitMQ's messages give it.
@@ -198,70 +211,58 @@ impl TableWriter {
         self.0.put_slice(&entry.raw);
     }
 
-    /// A text, `S`.
+    /// A value of any type. Integers have 64 bits, `l`, and so have floats, `d`.
+    pub fn value(&mut self, name: &str, value: &Value) {
+        put_short_bytes(&mut self.0, name.as_bytes());
+        value.write(&mut self.0);
+    }
+
+    /// A text.
     pub fn text(&mut self, name: &str, value: &str) {
-        self.name(name, b'S');
-        put_long_bytes(&mut self.0, value.as_bytes());
+        put_short_bytes(&mut self.0, name.as_bytes());
+        put_sized(&mut self.0, b'S', value.as_bytes());
     }
 
-    /// A truth value, `t`.
+    /// A truth value.
     pub fn flag(&mut self, name: &str, value: bool) {
-        self.name(name, b't');
-        self.0.put_u8(value.into());
+        self.value(name, &Value::Bool(value));
     }
 
-    /// An integer of 64 bits, `l`.
+    /// An integer.
     pub fn integer(&mut self, name: &str, value: i64) {
-        self.name(name, b'l');
-        self.0.put_i64(value);
+        self.value(name, &Value::Integer(value));
     }
 
-    /// No value, `V`.
-    pub fn nothing(&mut self, name: &str) {
-        self.name(name, b'V');
-    }
-
-    /// Seconds since the Unix epoch, `T`.
-    pub fn timestamp(&mut self, name: &str, seconds: u64) {
-        self.name(name, b'T');
-        self.0.put_u64(seconds);
-    }
-
-    /// A table, `F`.
+    /// A table.
     pub fn table(&mut self, name: &str, table: TableWriter) {
-        self.name(name, b'F');
-        put_long_bytes(&mut self.0, &table.0);
+        self.value(name, &Value::Table(table.finish()));
     }
 
-    /// A list of tables, `A` of `F`.
+    /// A list of tables.
     pub fn tables(&mut self, name: &str, tables: impl IntoIterator<Item = TableWriter>) {
-        self.list(name, tables.into_iter().map(|table| (b'F', table.0.freeze())));
+        self.value(name, &Value::List(tables.into_iter().map(|table| Value::Table(table.finish())).collect()));
     }
 
-    /// A list of texts, `A` of `S`.
+    /// A list of texts.
     pub fn texts<'a>(&mut self, name: &str, texts: impl IntoIterator<Item = &'a str>) {
-        self.list(name, texts.into_iter().map(|text| (b'S', Bytes::copy_from_slice(text.as_bytes()))));
+        let texts = texts.into_iter().map(|text| Value::Text(Bytes::copy_from_slice(text.as_bytes())));
+        self.value(name, &Value::List(texts.collect()));
     }
 
     /// What was written.
     pub fn finish(self) -> Table {
         Table(self.0.freeze())
     }
+}
 
-    fn list(&mut self, name: &str, items: impl Iterator<Item = (u8, Bytes)>) {
-        self.name(name, b'A');
-        let mut list = BytesMut::new();
-        for (kind, item) in items {
-            list.put_u8(kind);
-            put_long_bytes(&mut list, &item);
-        }
-        put_long_bytes(&mut self.0, &list);
-    }
+fn put_tagged(into: &mut BytesMut, tag: u8, bytes: &[u8]) {
+    into.put_u8(tag);
+    into.put_slice(bytes);
+}
 
-    fn name(&mut self, name: &str, kind: u8) {
-        put_short_bytes(&mut self.0, name.as_bytes());
-        self.0.put_u8(kind);
-    }
+fn put_sized(into: &mut BytesMut, tag: u8, bytes: &[u8]) {
+    into.put_u8(tag);
+    put_long_bytes(into, bytes);
 }
 
 /// What is longer than 255 bytes is cut.
@@ -288,8 +289,8 @@ mod tests {
         let mut writer = TableWriter::default();
         writer.text("b", "text");
         writer.integer("a", -7);
-        writer.timestamp("at", 9);
-        writer.nothing("none");
+        writer.value("at", &Value::Timestamp(9));
+        writer.value("none", &Value::Nothing);
         writer.table("inner", inner);
         writer.texts("keys", ["x", "y"]);
         let table = writer.finish();

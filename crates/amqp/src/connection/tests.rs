@@ -87,7 +87,7 @@ impl Client {
 #[test]
 fn a_client_logs_in_agrees_on_terms_and_opens_a_channel() {
     let mut client = Client::greeted();
-    let proof = Proof { user: "ada".into(), password: "secret".into() };
+    let proof = Proof::Password { user: "ada".into(), password: "secret".into() };
     assert_eq!(client.say([start_ok("PLAIN", b"\0ada\0secret")]), [Event::LogIn(proof)]);
     let mut events = Vec::new();
     client.0.logged_in(Ok(()), &mut events);
@@ -108,7 +108,7 @@ fn a_password_may_also_come_in_a_table() {
     let mut bytes = BytesMut::new();
     Properties { headers: Some(table.finish()), ..Properties::default() }.write(&mut bytes);
     // Without the flags, and the length, that stand before it there.
-    let expected = Proof { user: "ada".into(), password: "secret".into() };
+    let expected = Proof::Password { user: "ada".into(), password: "secret".into() };
     assert_eq!(proof("AMQPLAIN", bytes.freeze().slice(6..)), Ok(expected));
     assert!(proof("PLAIN", "secret".into()).is_err());
     assert_eq!(proof("GSSAPI", "".into()).unwrap_err().code, Code::CommandInvalid);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use anyhow::{Context, ensure};
 use clap::Args;
-use dwell_amqp::{Cluster, Door};
+use dwell_amqp::{Cluster, Door, DoorOptions, Identity};
 use dwell_server::Config;
 use dwell_transport::{Tcp, Transport};
 use prometheus::Registry;
@@ -20,6 +20,9 @@ pub struct AmqpArguments {
     /// Where to listen for clients that speak AMQP 0-9-1
     #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:5672")]
     listen: SocketAddr,
+    /// The product and the version that clients are told, by which some of them choose what they ask for
+    #[arg(long, value_name = "\"PRODUCT VERSION\"", default_value = Identity::DEFAULT)]
+    identity: Identity,
     /// Listen beyond loopback, without TLS: whoever listens on the way reads passwords and messages
     #[arg(long)]
     allow_insecure: bool,
@@ -37,7 +40,13 @@ pub async fn run(global: &GlobalArguments, arguments: AmqpArguments) -> anyhow::
     let way = Arc::new(move |_| options.clone());
     let cluster = Cluster { addresses: global.server.clone(), way };
     let stopping = CancellationToken::new();
-    let door = Door::new(cluster, Config::default().body_bytes_max, &Registry::new(), stopping.clone())?;
+    let options = DoorOptions {
+        body_bytes_max: Config::default().body_bytes_max,
+        identity: arguments.identity,
+        // The cluster would have to take this process's word for it.
+        takes_certificates: false,
+    };
+    let door = Door::new(options, &Registry::new(), stopping.clone())?;
     let incoming = Tcp::default().listen(address).await.with_context(|| format!("cannot listen on {address}"))?;
     output::line(format!("AMQP 0-9-1 at {address}, for the cluster at {}", global.server.join(",")))?;
     let ending = async {
@@ -45,6 +54,6 @@ pub async fn run(global: &GlobalArguments, arguments: AmqpArguments) -> anyhow::
         stopping.cancel();
         told
     };
-    let ((), told) = tokio::join!(door.serve(incoming), ending);
+    let ((), told) = tokio::join!(door.serve(incoming, cluster), ending);
     Ok(told?)
 }

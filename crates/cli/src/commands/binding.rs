@@ -1,7 +1,9 @@
 //! `dwell binding`: adds, removes and lists bindings of exchanges.
 
+use std::collections::BTreeMap;
+
 use clap::{Args, Subcommand};
-use dwell_client::{Binding, Destination};
+use dwell_client::{Binding, Destination, HeaderType};
 use serde_json::{Value, json};
 
 use super::message::parse_header;
@@ -46,6 +48,9 @@ struct OneBinding {
     /// Of a headers exchange: what messages must have; may be given several times
     #[arg(long = "header", value_name = "KEY=VALUE", value_parser = parse_header)]
     headers: Vec<(String, String)>,
+    /// The type that one of those must have, such as text or integer; void with an empty value asks for any value
+    #[arg(long = "header-type", value_name = "KEY=TYPE", value_parser = parse_type)]
+    header_types: Vec<(String, HeaderType)>,
     /// Of a headers exchange: one of the headers is enough
     #[arg(long)]
     match_any: bool,
@@ -59,6 +64,7 @@ impl OneBinding {
         };
         binding.routing_key = self.key;
         binding.headers = self.headers.into_iter().collect();
+        binding.header_types = self.header_types.into_iter().collect();
         binding.match_any = self.match_any;
         binding
     }
@@ -113,8 +119,25 @@ fn destination(binding: &Binding) -> String {
 }
 
 fn headers(binding: &Binding) -> String {
-    let headers = binding.headers.iter().map(|(key, value)| format!("{key}={value}"));
+    let headers = binding.headers.iter().map(|(key, value)| match binding.header_types.get(key) {
+        Some(kind) => format!("{key}={value} ({})", type_name(*kind)),
+        None => format!("{key}={value}"),
+    });
     headers.collect::<Vec<_>>().join(if binding.match_any { " or " } else { " and " })
+}
+
+/// What the names of types begin with in the API.
+const TYPE_PREFIX: &str = "HEADER_TYPE_";
+
+fn type_name(kind: HeaderType) -> String {
+    kind.as_str_name().trim_start_matches(TYPE_PREFIX).to_lowercase()
+}
+
+fn parse_type(text: &str) -> Result<(String, HeaderType), String> {
+    let (key, name) = parse_header(text)?;
+    let kind = HeaderType::from_str_name(&format!("{TYPE_PREFIX}{}", name.to_uppercase()));
+    let known = "text, integer, float, decimal, boolean, timestamp, bytes, list, table or void";
+    Ok((key, kind.ok_or_else(|| format!("the type must be {known}, not `{name}`"))?))
 }
 
 fn describe(binding: &Binding) -> String {
@@ -126,12 +149,14 @@ fn to_json(binding: &Binding) -> Value {
         Destination::Queue(queue) => (Some(queue), None),
         Destination::Exchange(exchange) => (None, Some(exchange)),
     };
+    let header_types: BTreeMap<_, _> = binding.header_types.iter().map(|(key, kind)| (key, type_name(*kind))).collect();
     json!({
         "exchange": binding.exchange,
         "queue": queue,
         "to_exchange": to_exchange,
         "routing_key": binding.routing_key,
         "headers": binding.headers,
+        "header_types": header_types,
         "match_any": binding.match_any,
     })
 }
@@ -145,6 +170,8 @@ mod tests {
         let binding = Binding::to_queue("x", "q").header("a", "1").header("b", "2");
         assert_eq!(headers(&binding), "a=1 and b=2");
         assert_eq!(headers(&binding.clone().match_any()), "a=1 or b=2");
+        let (key, kind) = parse_type("b=integer").unwrap();
+        assert_eq!(headers(&binding.clone().typed_header(key, kind, "2")), "a=1 and b=2 (integer)");
         assert_eq!(describe(&binding), "of x to queue q");
         assert_eq!(to_json(&binding)["to_exchange"], Value::Null);
     }

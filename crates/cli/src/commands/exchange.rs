@@ -29,6 +29,12 @@ enum ExchangeCommand {
         /// Delete it with the last binding from it
         #[arg(long)]
         auto_delete: bool,
+        /// Let nobody publish to it: only other exchanges, and dead letters, lead to it
+        #[arg(long)]
+        internal: bool,
+        /// Route delayed messages when they are due. Until then they wait in the queue EXCHANGE@delayed
+        #[arg(long)]
+        routes_when_due: bool,
     },
     /// List exchanges
     List {
@@ -74,8 +80,11 @@ impl From<KindArgument> for ExchangeKind {
 pub async fn run(global: &GlobalArguments, arguments: ExchangeArguments) -> anyhow::Result<()> {
     let client = global.client()?;
     match arguments.command {
-        ExchangeCommand::Declare { exchange, kind, alternate, auto_delete } => {
-            let mut settings = ExchangeSettings::new(kind.into()).auto_delete(auto_delete);
+        ExchangeCommand::Declare { exchange, kind, alternate, auto_delete, internal, routes_when_due } => {
+            let mut settings = ExchangeSettings::new(kind.into())
+                .auto_delete(auto_delete)
+                .internal(internal)
+                .routes_when_due(routes_when_due);
             if let Some(alternate) = alternate {
                 settings = settings.alternate(alternate);
             }
@@ -107,7 +116,7 @@ fn print_list(format: Output, exchanges: &[Exchange]) -> anyhow::Result<()> {
     for exchange in exchanges {
         table.add_row([
             exchange.name.clone(),
-            format!("{}{}", kind_name(exchange.kind()), if exchange.auto_delete { ", auto-delete" } else { "" }),
+            kind_with_flags(exchange),
             exchange.bindings.to_string(),
             exchange.alternate.clone(),
             show_ms(exchange.created_at_ms),
@@ -115,6 +124,16 @@ fn print_list(format: Output, exchanges: &[Exchange]) -> anyhow::Result<()> {
         ]);
     }
     output::print_table(&table)
+}
+
+fn kind_with_flags(exchange: &Exchange) -> String {
+    let flags = [
+        ("auto-delete", exchange.auto_delete),
+        ("internal", exchange.internal),
+        ("routes when due", exchange.routes_when_due),
+    ];
+    let set = flags.into_iter().filter_map(|(name, is_set)| is_set.then_some(name));
+    std::iter::once(kind_name(exchange.kind())).chain(set).collect::<Vec<_>>().join(", ")
 }
 
 fn kind_name(kind: ExchangeKind) -> &'static str {
@@ -133,6 +152,8 @@ fn to_json(exchange: &Exchange) -> Value {
         "kind": kind_name(exchange.kind()),
         "alternate": exchange.alternate,
         "auto_delete": exchange.auto_delete,
+        "internal": exchange.internal,
+        "routes_when_due": exchange.routes_when_due,
         "bindings": exchange.bindings,
         "created_at_ms": exchange.created_at_ms,
         "problems": exchange.problems,

@@ -35,6 +35,8 @@ pub(super) struct Attachment {
     pub(super) session_timeout_ms: i64,
     pub(super) priority: i32,
     pub(super) exclusive: bool,
+    pub(super) keeper: bool,
+    pub(super) cancelled: bool,
 }
 
 pub(super) struct Driver {
@@ -169,12 +171,14 @@ impl Driver {
             namespace: String::new(),
             queue: self.attachment.queue.clone(),
             consumer_id: self.attachment.consumer_id.clone(),
-            // Nobody attaches without any.
-            credit: self.attachment.credit.max(1),
+            // No consumer attaches without any: so a server that knows no keepers refuses one.
+            credit: if self.attachment.keeper { 0 } else { self.attachment.credit.max(1) },
             session_timeout_ms: self.attachment.session_timeout_ms,
             holding: self.link.holding(),
             priority: self.attachment.priority,
             exclusive: self.attachment.exclusive,
+            keeper: self.attachment.keeper,
+            cancelled: self.attachment.cancelled,
         };
         let mut stream = self.core.consumer_streams.attach(&self.core, connection, attach, self.link.clone());
         let attached = match stream.response().await? {
@@ -185,7 +189,7 @@ impl Driver {
         if self.attachment.exclusive && !attached.exclusive {
             return Err(Status::failed_precondition("the server is too old for exclusive consumers"));
         }
-        self.credit_changed = self.attachment.credit == 0;
+        self.credit_changed = self.attachment.credit == 0 && !self.attachment.keeper;
         self.link.lost(&attached.lost);
         self.settling.lost(&self.link, &attached.lost);
         Ok(stream)
@@ -215,7 +219,8 @@ impl Driver {
         }
         // Nothing more is to be sent.
         let mut said_all = false;
-        let mut commands = Vec::with_capacity(STRIDE);
+        // It grows with what comes: many consumers are idle.
+        let mut commands = Vec::new();
         loop {
             if !said_all {
                 said_all = self.send(&stream);
@@ -253,6 +258,10 @@ impl Driver {
                 self.attachment.credit = credit;
                 self.credit_changed = true;
             }
+            Command::Cancel => {
+                (self.attachment.credit, self.attachment.cancelled) = (0, true);
+                self.credit_changed = true;
+            }
             Command::Close(answer) => self.closing = Some(answer),
         }
     }
@@ -261,8 +270,8 @@ impl Driver {
     fn send(&mut self, stream: &ConsumerStream) -> bool {
         if std::mem::take(&mut self.credit_changed) {
             // Before the settlements, which bring others up to it.
-            let credit = self.attachment.credit;
-            stream.send(Request::Credit(v1::SetCredit { credit: credit.max(1), no_more: credit == 0 }));
+            let (credit, cancel) = (self.attachment.credit, self.attachment.cancelled);
+            stream.send(Request::Credit(v1::SetCredit { credit: credit.max(1), no_more: credit == 0, cancel }));
         }
         self.link.take_dropped().into_iter().for_each(|lease| self.settling.push(Settle::give_back(lease)));
         self.settling.requests().into_iter().for_each(|request| stream.send(request));

@@ -143,6 +143,11 @@ impl Link {
         self.reader.wake();
     }
 
+    /// See [`Link::end`].
+    pub(super) fn has_ended(&self) -> bool {
+        self.state.lock().ended
+    }
+
     /// What the consumer ended with.
     pub(super) fn take_end(&self) -> Option<Error> {
         self.state.lock().end.take()

@@ -159,9 +159,13 @@ fn request(request_id: u64, settles: &[Settle]) -> Option<Request> {
             let reason = reason.as_deref().unwrap_or_default().to_owned();
             Request::Nack(v1::SettleNack { request_id, leases, delay_ms: *delay_ms, reason, ..Default::default() })
         }
-        Settlement::GiveBack => {
-            Request::Nack(v1::SettleNack { request_id, leases, untried: true, ..Default::default() })
-        }
+        Settlement::GiveBack { delay_ms } => Request::Nack(v1::SettleNack {
+            request_id,
+            leases,
+            delay_ms: *delay_ms,
+            untried: true,
+            ..Default::default()
+        }),
         Settlement::Reject { reason } => {
             let reason = reason.to_string();
             Request::Nack(v1::SettleNack { request_id, leases, reject: true, reason, ..Default::default() })

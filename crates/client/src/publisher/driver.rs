@@ -7,7 +7,7 @@ use std::time::Duration;
 use dwell_proto::v1;
 use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt, TryFutureExt, TryStreamExt, stream};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, Interval, MissedTickBehavior};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status};
@@ -42,7 +42,11 @@ pub(super) struct Driver {
     /// What the last attempt failed with.
     reason: String,
     /// The server's message, if that was for want of something that the cluster is short of.
-    exhausted: Option<String>,
+    exhausted: watch::Sender<Option<String>>,
+    /// See [`crate::PublisherOptions::waits_for_room`].
+    waits_for_room: bool,
+    /// For that, nothing is given up before this time.
+    patient_until: Option<Instant>,
 }
 
 /// What a stream brings.
@@ -63,7 +67,13 @@ enum End {
 }
 
 impl Driver {
-    pub(super) fn new(core: Arc<Core>, producer_id: String, submissions: mpsc::Receiver<Request>) -> Driver {
+    pub(super) fn new(
+        core: Arc<Core>,
+        producer_id: String,
+        waits_for_room: bool,
+        submissions: mpsc::Receiver<Request>,
+        exhausted: watch::Sender<Option<String>>,
+    ) -> Driver {
         Driver {
             core,
             submissions,
@@ -74,7 +84,9 @@ impl Driver {
             moved: false,
             is_accepted: false,
             reason: "nothing was tried".into(),
-            exhausted: None,
+            exhausted,
+            waits_for_room,
+            patient_until: None,
         }
     }
 
@@ -124,14 +136,25 @@ impl Driver {
     /// A failure that is no watermark's is what the messages that are given up are told.
     fn failed_with(&mut self, reason: String) {
         self.reason = reason;
-        self.exhausted = None;
+        self.set_exhausted(None);
+    }
+
+    /// Those who watch are told when it begins and ends, and not of each new figure.
+    fn set_exhausted(&mut self, message: Option<String>) {
+        if message.is_some() && self.waits_for_room {
+            self.patient_until = Some(Instant::now() + self.core.options.retry_deadline);
+        }
+        self.exhausted.send_if_modified(|told| std::mem::replace(told, message).is_some() != told.is_some());
     }
 
     /// True if everything that was sent has been given up.
     fn expire(&mut self) -> bool {
         let now = Instant::now();
+        if self.patient_until.is_some_and(|until| now < until) && !self.submissions.is_closed() {
+            return false;
+        }
         let sent = self.core.gave_up(true, self.reason.clone());
-        let unsent = match &self.exhausted {
+        let unsent = match &*self.exhausted.borrow() {
             Some(message) => Error::ResourceExhausted(message.clone()),
             None => self.core.gave_up(false, self.reason.clone()),
         };
@@ -230,7 +253,7 @@ impl Driver {
                 Ok(()) => {
                     self.backoff.reset();
                     self.moved = false;
-                    self.exhausted = None;
+                    self.set_exhausted(None);
                     None
                 }
                 Err(Interruption::Transient(reason)) => {
@@ -240,8 +263,8 @@ impl Driver {
                 }
                 Err(Interruption::Exhausted(message)) => {
                     self.core.directory.not_ready(&connection.address);
-                    self.failed_with(format!("{}: {message}", connection.address));
-                    self.exhausted = Some(message);
+                    self.reason = format!("{}: {message}", connection.address);
+                    self.set_exhausted(Some(message));
                     Some(End::Failed(None))
                 }
             },

@@ -193,7 +193,12 @@ impl Writer {
                 in_order: false,
                 begun: None,
             }),
-            _ => Command::SetCredit(SetCredit { consumer, attachment, credit: 1 + self.random.below(5) as u32 }),
+            _ => Command::SetCredit(SetCredit {
+                consumer,
+                attachment,
+                credit: 1 + self.random.below(5) as u32,
+                cancel: false,
+            }),
         }
     }
 

@@ -129,11 +129,21 @@ impl CompactPublish {
 }
 
 impl PublishMessage {
-    /// True if two messages differ in their bodies and headers at most.
+    /// True if two messages differ in their bodies and headers, with their types, at most.
     pub(super) fn is_alike(&self, other: &PublishMessage) -> bool {
         let PublishMessage {
             routing_key,
-            content: Content { body: _, headers: _, content_type, correlation_id, reply_to, message_id, properties },
+            content:
+                Content {
+                    body: _,
+                    headers: _,
+                    header_types: _,
+                    content_type,
+                    correlation_id,
+                    reply_to,
+                    message_id,
+                    properties,
+                },
             priority,
             delay_ms,
             deliver_at_ms,
@@ -166,13 +176,23 @@ impl PublishMessage {
 
     /// The same message with another body.
     fn with_body(&self, body: Bytes) -> PublishMessage {
-        let Content { body: _, headers, content_type, correlation_id, reply_to, message_id, properties } =
-            &self.content;
+        let Content {
+            body: _,
+            headers,
+            header_types: _,
+            content_type,
+            correlation_id,
+            reply_to,
+            message_id,
+            properties,
+        } = &self.content;
         PublishMessage {
             routing_key: copy(&self.routing_key),
             content: Content {
                 body,
                 headers: headers.clone(),
+                // Those that are shared have no headers.
+                header_types: Default::default(),
                 content_type: copy(content_type),
                 correlation_id: copy(correlation_id),
                 reply_to: copy(reply_to),

@@ -52,6 +52,12 @@ pub struct Attach {
     /// [`super::FORMAT_OF_RETRIES`].
     #[prost(bool, tag = "11")]
     pub is_new_client: bool,
+    /// It is the queue's keeper, and no consumer: it is given nothing, and the queue goes when its session ends. A queue has one at most.
+    #[prost(bool, tag = "12")]
+    pub keeper: bool,
+    /// It comes back as one that is [cancelled](SetCredit::cancel).
+    #[prost(bool, tag = "13")]
+    pub cancelled: bool,
 }
 
 impl Attach {
@@ -93,6 +99,9 @@ pub struct SetCredit {
     /// How many messages it may hold; 0: nothing more comes.
     #[prost(uint32, tag = "3")]
     pub credit: u32,
+    /// From now on it only settles what it holds: it is given nothing, is not counted, and is neither exclusive nor the active one.
+    #[prost(bool, tag = "4")]
+    pub cancel: bool,
 }
 
 /// Leases ready messages to nobody in particular.
@@ -145,7 +154,7 @@ pub struct Nack {
     /// With `reject`: what the dead letters are to say of it. Empty: nothing.
     #[prost(string, tag = "10")]
     pub reason: String,
-    /// They were not tried: back to their old positions at once, and nothing is counted but that they were given back.
+    /// They were not tried: back to their old positions at once, or after `delay_ms`, and nothing is counted but that they were given back.
     #[prost(bool, tag = "11")]
     pub untried: bool,
 }

@@ -79,6 +79,8 @@ fn without_body(message: &PublishMessage) -> PublishMessage {
     // Bodies may be large: they are not copied.
     let mut rest = message.clone();
     rest.content.body = Bytes::new();
+    // They are left out while a member is too old for them, and a request may come again when none is.
+    rest.content.header_types.clear();
     for header in TRACE_HEADERS {
         rest.content.headers.remove(header);
     }

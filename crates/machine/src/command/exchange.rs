@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use super::HeaderType;
+
 /// Makes an exchange, or confirms that it exists with these settings.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct DeclareExchange {
@@ -20,6 +22,23 @@ pub struct DeclareExchange {
     /// It goes with the last binding from it. One that has had none stays.
     #[prost(bool, tag = "5")]
     pub auto_delete: bool,
+    /// Nobody may publish to it. Other exchanges, and queues with their dead letters, may lead to it.
+    #[prost(bool, tag = "6")]
+    pub internal: bool,
+    /// What is published to it for later waits in its [holding queue](holding_queue), and is routed when it is due.
+    #[prost(bool, tag = "7")]
+    pub routes_when_due: bool,
+    /// See [`super::DeclareQueue::declared_with`].
+    #[prost(string, tag = "8")]
+    pub declared_with: String,
+}
+
+/// What the names of holding queues end with.
+pub const HOLDING_QUEUE_SUFFIX: &str = "@delayed";
+
+/// The name of the queue in which messages wait that an exchange routes when they are due.
+pub fn holding_queue(exchange: &str) -> String {
+    format!("{exchange}{HOLDING_QUEUE_SUFFIX}")
 }
 
 /// How an exchange chooses among its bindings.
@@ -68,6 +87,9 @@ pub struct Binding {
     /// Of a headers exchange: one match is enough.
     #[prost(bool, tag = "6")]
     pub match_any: bool,
+    /// Of some of `headers`: the type that the message's must have. The others are compared as texts, whatever their types.
+    #[prost(btree_map = "string, enumeration(HeaderType)", tag = "7")]
+    pub header_types: BTreeMap<String, i32>,
 }
 
 /// What can be bound to an exchange.

@@ -5,13 +5,13 @@
 //! overlook, raises [`COMMAND_FORMAT`], and declares the new number here.
 
 use super::{
-    Attach, Command, DeclareExchange, DeclareQueue, Publish, PublishMessage, QueueSettings, Revise, ReviseById,
-    Transact, UpdateQueue,
+    Attach, Command, DeclareExchange, DeclareQueue, HeaderType, Publish, PublishMessage, QueueSettings, Revise,
+    ReviseById, Transact, Unbind, UpdateQueue,
 };
 use crate::machine::Machine;
 
 /// The newest format of commands that this node understands, and announces to the others.
-pub const COMMAND_FORMAT: u32 = 13;
+pub const COMMAND_FORMAT: u32 = 14;
 
 /// Since this format a queue remembers how its messages ended, and messages their `dedupe_id`; digests and numbers of
 /// revisions came with it.
@@ -57,6 +57,11 @@ pub const FORMAT_OF_PARTS: u32 = 12;
 /// fewer copies.
 pub const FORMAT_OF_RETRIES: u32 = 13;
 
+/// Since this format a queue may have a keeper, and a limit on the bytes that are ready; an exchange may be internal, or route messages when
+/// they are due; both remember what another protocol declared them with; headers have types; what is given back may wait; and a message
+/// keeps its further keys.
+pub const FORMAT_OF_KEEPERS: u32 = 14;
+
 /// What nodes understand that announce nothing: those from before there were announcements.
 pub const COMMAND_FORMAT_UNANNOUNCED: u32 = 1;
 
@@ -65,6 +70,7 @@ impl Command {
     pub fn format(&self) -> u32 {
         match self {
             Command::Identify(identify) if identify.format > 2 => identify.format,
+            _ if self.is_of_keepers() => FORMAT_OF_KEEPERS,
             Command::Publish(publish) | Command::Transact(Transact { publish, .. })
                 if publish.messages.iter().any(|message| message.aim.is_some()) =>
             {
@@ -156,10 +162,55 @@ impl Command {
         }
     }
 
+    /// Whether nodes before [`FORMAT_OF_KEEPERS`] would overlook something of it.
+    fn is_of_keepers(&self) -> bool {
+        match self {
+            Command::Publish(publish) | Command::Transact(Transact { publish, .. }) => {
+                publish.messages.iter().any(|message| !message.content.header_types.is_empty())
+            }
+            Command::DeclareSchedule(declare) => !declare.definition.message.content.header_types.is_empty(),
+            Command::Bind(binding) | Command::Unbind(Unbind { binding }) => !binding.header_types.is_empty(),
+            Command::DeclareQueue(declare) => declare.settings.ready_bytes_max > 0 || !declare.declared_with.is_empty(),
+            Command::UpdateQueue(update) => update.fields.iter().any(|field| field == "ready_bytes_max"),
+            Command::DeclareExchange(declare) => {
+                declare.internal || declare.routes_when_due || !declare.declared_with.is_empty()
+            }
+            Command::Attach(attach) => attach.keeper || attach.cancelled,
+            Command::SetCredit(set) => set.cancel,
+            Command::Nack(nack) => nack.untried && nack.delay_ms > 0,
+            _ => false,
+        }
+    }
+
+    /// The same without what came with [`FORMAT_OF_KEEPERS`] and can be done without: no message is lost for want of it. The API tells
+    /// which that is.
+    pub fn without_refinements(mut self) -> Command {
+        match &mut self {
+            Command::Publish(publish) | Command::Transact(Transact { publish, .. }) => {
+                publish.messages.iter_mut().for_each(|message| message.content.header_types.clear());
+            }
+            Command::Bind(binding) | Command::Unbind(Unbind { binding }) => {
+                // Without its type, one that asks for any value would ask for the empty one.
+                binding.header_types.retain(|_, kind| *kind == HeaderType::Void as i32);
+            }
+            Command::DeclareSchedule(declare) => declare.definition.message.content.header_types.clear(),
+            Command::DeclareQueue(declare) => declare.declared_with.clear(),
+            Command::SetCredit(set) => set.cancel = false,
+            Command::DeclareExchange(declare) => {
+                (declare.internal, declare.routes_when_due) = (false, false);
+                declare.declared_with.clear();
+            }
+            _ => {}
+        }
+        self
+    }
+
     /// Its name, for people.
     pub fn name(&self) -> &'static str {
         match self {
-            _ if matches!(self.format(), FORMAT_OF_DOORS | FORMAT_OF_AIMS) => "do what other protocols need",
+            _ if matches!(self.format(), FORMAT_OF_DOORS | FORMAT_OF_AIMS) || self.is_of_keepers() => {
+                "do what other protocols need"
+            }
             Command::Identify(_) => "identify the cluster",
             Command::PutUser(_) => "change a user",
             Command::DeleteQueue(_) => "delete a queue with what is held of it",

@@ -88,6 +88,11 @@ pub struct Aim {
 }
 
 impl PublishMessage {
+    /// What it is routed by beside its own key.
+    pub(crate) fn further_keys(&self) -> &[String] {
+        self.aim.as_ref().map_or(&[], |aim| &aim.further_keys)
+    }
+
     /// Whether nodes before [`super::FORMAT_OF_DOORS`] would overlook something of it.
     pub(crate) fn is_of_a_door(&self) -> bool {
         self.independent || !self.content.properties.is_empty()
@@ -118,18 +123,51 @@ pub struct Content {
     /// What another protocol carries beside the body, as it came. Not a slice of the log entry, which it would hold.
     #[prost(bytes = "vec", tag = "7")]
     pub properties: Vec<u8>,
+    /// Of those of `headers` that are no texts: what they are.
+    #[prost(btree_map = "string, enumeration(HeaderType)", tag = "8")]
+    pub header_types: BTreeMap<String, i32>,
+}
+
+/// What the text of a header stands for. The machine compares types, and does not look whether a text is of one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, prost::Enumeration)]
+#[repr(i32)]
+#[allow(missing_docs, reason = "the API tells what their texts are")]
+pub enum HeaderType {
+    /// In a binding: any type.
+    Unspecified = 0,
+    Text = 1,
+    Integer = 2,
+    Float = 3,
+    Decimal = 4,
+    Boolean = 5,
+    Timestamp = 6,
+    Bytes = 7,
+    List = 8,
+    Table = 9,
+    /// It has no value. In a binding: any value, of any type.
+    Void = 10,
 }
 
 impl Content {
-    /// Of the headers' names and values together, and of the properties, in bytes.
+    /// Of the headers' names and values together, of their types, and of the properties, in bytes.
     pub fn headers_bytes(&self) -> usize {
         let headers = self.headers.iter().map(|(name, value)| name.len() + value.len());
-        headers.sum::<usize>() + self.properties.len()
+        let types = self.header_types.keys().map(|name| name.len() + 1);
+        headers.chain(types).sum::<usize>() + self.properties.len()
     }
 
     /// Of all texts beside the headers together, and of the properties, in bytes.
     pub(crate) fn texts_bytes(&self) -> usize {
-        let Content { body: _, headers: _, content_type, correlation_id, reply_to, message_id, properties } = self;
+        let Content {
+            body: _,
+            headers: _,
+            header_types: _,
+            content_type,
+            correlation_id,
+            reply_to,
+            message_id,
+            properties,
+        } = self;
         content_type.len() + correlation_id.len() + reply_to.len() + message_id.len() + properties.len()
     }
 
@@ -140,7 +178,7 @@ impl Content {
 
     /// What a copy takes in memory that shares the body, in bytes, about.
     pub(crate) fn copy_bytes(&self) -> usize {
-        self.headers_bytes() + self.headers.len() * crate::limits::HEADER_BYTES
+        self.headers_bytes() + (self.headers.len() + self.header_types.len()) * crate::limits::HEADER_BYTES
     }
 }
 

@@ -12,6 +12,10 @@ pub struct DeclareQueue {
     /// The user who declares it; empty: nobody is told apart.
     #[prost(string, tag = "3")]
     pub owner: String,
+    /// What another protocol declares it with that no setting stands for. If it has one, and is declared with another one, that is refused.
+    /// Empty: nothing is said, and nothing compared.
+    #[prost(string, tag = "4")]
+    pub declared_with: String,
 }
 
 /// A queue's settings, with the defaults filled in by the front end. What is 0 or absent is off.
@@ -74,6 +78,9 @@ pub struct QueueSettings {
     /// `messages_max` is of ready messages alone.
     #[prost(bool, tag = "19")]
     pub limits_ready: bool,
+    /// Most bytes that the bodies of its ready messages have together.
+    #[prost(uint64, tag = "20")]
+    pub ready_bytes_max: u64,
 }
 
 impl QueueSettings {
@@ -83,6 +90,11 @@ impl QueueSettings {
     /// Whether nodes before [`super::FORMAT_OF_DOORS`] would overlook something of them.
     pub(crate) fn are_of_a_door(&self) -> bool {
         self.auto_delete || self.idle_discards || self.limits_ready
+    }
+
+    /// Whether the queue can be full.
+    pub(crate) fn has_limit(&self) -> bool {
+        self.messages_max > 0 || self.bytes_max > 0 || self.ready_bytes_max > 0
     }
 
     /// How often a message may come back. `None`: without limit.

@@ -47,6 +47,9 @@ pub struct MessageRecord {
     /// By which others are known as its duplicates; empty: it has none, or came before these were kept here.
     #[prost(string, tag = "20")]
     pub dedupe_id: String,
+    /// What it is routed by beside `routing_key`, if it is routed again. Nobody is shown them.
+    #[prost(string, repeated, tag = "21")]
+    pub further_keys: Vec<String>,
 }
 
 /// How often, when and why a message died in a queue.
@@ -137,6 +140,9 @@ pub(crate) struct Ticket {
     /// What its headers count in the queue's size, beside [`Self::bytes`]. 0 if it was stored when they did not count.
     #[prost(uint64, tag = "24")]
     pub headers_bytes: u64,
+    /// It never becomes ready: when it is due, its exchange routes it. See [`crate::passing`].
+    #[prost(bool, tag = "25")]
+    pub passes_on: bool,
 }
 
 impl Ticket {
@@ -219,6 +225,9 @@ pub(crate) struct DeathRecord {
     pub ticket: Ticket,
     #[prost(enumeration = "DeathReason", tag = "2")]
     pub reason: i32,
+    /// It did not die, and `reason` says nothing: it is due, and passed on.
+    #[prost(bool, tag = "5")]
+    pub is_passed_on: bool,
     /// What the consumer said that rejected it.
     #[prost(string, tag = "3")]
     pub explanation: String,

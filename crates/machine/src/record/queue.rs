@@ -110,6 +110,12 @@ pub(crate) struct QueueRecord {
     /// Deaths of its messages that are left to later release steps. Once deleted, it is not swept before they are worked off.
     #[prost(uint64, tag = "44")]
     pub deaths_postponed: u64,
+    /// See [`crate::DeclareQueue::declared_with`].
+    #[prost(string, tag = "45")]
+    pub declared_with: String,
+    /// Of the bodies of its ready messages. Counted only while it has a limit on them.
+    #[prost(uint64, tag = "46")]
+    pub ready_bytes: u64,
 }
 
 /// Messages of a queue, by state.
@@ -178,6 +184,12 @@ pub struct Totals {
     /// Messages that were redriven to other queues.
     #[prost(uint64, tag = "22")]
     pub redriven: u64,
+    /// Messages that waited here for their exchange, and went on to some queue when they were due.
+    #[prost(uint64, tag = "23")]
+    pub passed_on: u64,
+    /// Those for which it found none then.
+    #[prost(uint64, tag = "24")]
+    pub unroutable: u64,
 }
 
 /// The ready messages of one priority.

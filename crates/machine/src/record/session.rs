@@ -39,6 +39,12 @@ pub(crate) struct ConsumerRecord {
     /// See [`crate::Attach::exclusive`].
     #[prost(bool, tag = "12")]
     pub exclusive: bool,
+    /// See [`crate::Attach::keeper`].
+    #[prost(bool, tag = "13")]
+    pub keeper: bool,
+    /// See [`crate::SetCredit::cancel`].
+    #[prost(bool, tag = "14")]
+    pub cancelled: bool,
 }
 
 /// A row of [`crate::Table::Producers`].
@@ -151,6 +157,7 @@ pub(crate) enum RefusalKind {
     NothingToDo = 6,
     TooMuchRouting = 7,
     TooMuchCopying = 8,
+    ExchangeIsInternal = 9,
 }
 
 /// A row of [`crate::Table::Leases`].

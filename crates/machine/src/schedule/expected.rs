@@ -89,14 +89,15 @@ impl Machine {
 
     fn publishes_to(&self, schedule: &Schedule, queue_id: u64, looks: &mut usize) -> bool {
         let message = &schedule.row.definition.message;
-        if schedule.row.paused {
+        if schedule.row.paused || self.topology.declaration(&message.exchange).is_some_and(|exchange| exchange.internal)
+        {
             return false;
         }
         // The index has found it by the name of the queue.
         message.exchange.is_empty()
             || self
                 .topology
-                .route(&message.exchange, &[&message.routing_key], &message.content.headers, looks)
+                .route(&message.exchange, &[&message.routing_key], (&message.content).into(), looks)
                 .is_ok_and(|queues| queues.contains(&queue_id))
     }
 }

@@ -2,8 +2,9 @@
 
 use dwell_machine::{Content, Death, DeathReason, MessageRecord, RevisionOutcome, limits::DEATHS_MAX};
 
-use crate::publish::expiry;
-use crate::reference::{Dead, Reference};
+use crate::publish::{earliest, expiry};
+use crate::reference::{Dead, Message, Reference};
+use crate::routing::keys;
 
 impl Reference {
     /// True if a message's time is over, whether or not it may expire where it stands.
@@ -24,25 +25,62 @@ impl Reference {
             DeathReason::Expired => RevisionOutcome::Expired,
             DeathReason::Rejected | DeathReason::DeliveryLimit | DeathReason::Overflow => RevisionOutcome::Discarded,
         };
+        self.go_on(sequence, end, Some(reason));
+    }
+
+    /// Takes a message away that is due, for its exchange to route it.
+    pub fn leave_holding_queue(&mut self, sequence: u64) {
+        self.go_on(sequence, RevisionOutcome::Gone, None);
+    }
+
+    fn go_on(&mut self, sequence: u64, end: RevisionOutcome, reason: Option<DeathReason>) {
         let message = self.take_away(sequence, end);
         let queue = self.queue(message.queue);
         let (name, settings) = (queue.name.clone(), queue.settings.clone());
         self.deaths.push_back(Dead { message, reason, explanation: String::new(), name, settings });
     }
 
+    /// Stores a message in the queues that its exchange finds now.
+    fn pass_on(&mut self, message: &Message) {
+        let record = &message.record;
+        let targets = self.route(&record.exchange, &keys(&record.routing_key, &record.further_keys), &record.content);
+        let targets = targets.unwrap_or_default();
+        let totals = self.totals(message.queue);
+        totals.passed_on += u64::from(!targets.is_empty());
+        totals.unroutable += u64::from(targets.is_empty());
+        for queue in targets {
+            let settings = &self.queue(queue).settings;
+            let ttl_ms = earliest([record.ttl_ms, settings.message_ttl_ms]);
+            let copy = MessageRecord {
+                priority: record.priority.min(settings.priority_max.unwrap_or(255)),
+                ready_at_ms: self.now_ms,
+                expires_at_ms: expiry(self.now_ms, ttl_ms, record.expire_at_ms),
+                ttl_ms,
+                dedupe_id: String::new(),
+                ..record.clone()
+            };
+            self.push_out_for(queue, &copy.content, copy.priority);
+            self.admit(queue, copy, None);
+        }
+    }
+
     /// Publishes a dead message again, if there is a place for it.
     pub fn bury(&mut self, dead: &Dead) {
+        let Some(reason) = dead.reason else { return self.pass_on(&dead.message) };
         let Some(letter) = &dead.settings.dead_letter else { return };
         let record = &dead.message.record;
         let came_with = if record.exchange.is_empty() { &dead.name } else { &record.routing_key };
         let kept_key = if self.has_budgets && letter.exchange.is_empty() { &dead.name } else { came_with };
         let routing_key = letter.routing_key.as_ref().unwrap_or(kept_key).clone();
+        let keeps_keys = letter.routing_key.is_none() && !letter.exchange.is_empty();
+        let further_keys = if keeps_keys { record.further_keys.clone() } else { Vec::new() };
         // Without the exchange it has nowhere to go.
-        let targets = self.route(&letter.exchange, &[&routing_key], &record.content.headers).unwrap_or_default();
+        let targets =
+            self.route(&letter.exchange, &keys(&routing_key, &further_keys), &record.content).unwrap_or_default();
 
         let present = Death {
             queue: dead.name.clone(),
-            reason: dead.reason.into(),
+            reason: reason.into(),
             exchange: record.exchange.clone(),
             routing_key: came_with.clone(),
             count: 1,
@@ -76,9 +114,10 @@ impl Reference {
                 dedupe_id: String::new(),
                 shared_body: 0,
                 deaths: deaths.clone(),
+                further_keys: further_keys.clone(),
             };
             if self.remembers {
-                self.push_out_for(queue, self.size_of(&copy.content), copy.priority);
+                self.push_out_for(queue, &copy.content, copy.priority);
             }
             self.admit(queue, copy, Some(first.clone()));
             stored += 1;

@@ -18,6 +18,8 @@ pub enum Return {
     Close,
     /// The client gave it back, or never began it: that is no try.
     InOrder,
+    /// The same, for later.
+    Untried { delay_ms: u64 },
     /// Its consumer, with rules, did not come back.
     Death,
 }
@@ -46,6 +48,7 @@ impl Reference {
 
     pub fn nack(&mut self, nack: &Nack) -> Result<Reply, Refusal> {
         let how = match nack.untried {
+            true if nack.delay_ms > 0 => Return::Untried { delay_ms: nack.delay_ms },
             true => Return::InOrder,
             false => Return::Nack { delay_ms: nack.delay_ms, immediate: nack.immediate },
         };
@@ -58,7 +61,7 @@ impl Reference {
             } else {
                 this.give_back(sequence, how);
             }
-            if let Some(dead) = this.deaths.get_mut(deaths).filter(|dead| dead.reason != DeathReason::Expired) {
+            if let Some(dead) = this.deaths.get_mut(deaths).filter(|dead| dead.reason != Some(DeathReason::Expired)) {
                 dead.explanation.clone_from(&nack.reason);
             }
         })?;
@@ -108,15 +111,16 @@ impl Reference {
     /// Ends a lease without an acknowledgement.
     pub fn give_back(&mut self, sequence: u64, how: Return) {
         let now_ms = self.now_ms;
+        let is_try = !matches!(how, Return::InOrder | Return::Untried { .. });
         let message = self.message(sequence);
-        message.delivery_count += u32::from(how != Return::InOrder);
-        message.given_back += u32::from(how == Return::InOrder);
+        message.delivery_count += u32::from(is_try);
+        message.given_back += u32::from(!is_try);
         let (queue, delivery_count) = (message.queue, message.delivery_count);
         self.totals(queue).returned += 1;
-        self.totals(queue).given_back += u64::from(how == Return::InOrder);
+        self.totals(queue).given_back += u64::from(!is_try);
         let delivery_limit = self.queue(queue).settings.delivery_limit;
         let tries_max = if delivery_limit == QueueSettings::TRIED_ONCE { 1 } else { delivery_limit + 1 };
-        if how != Return::InOrder && delivery_limit > 0 && delivery_count >= tries_max {
+        if is_try && delivery_limit > 0 && delivery_count >= tries_max {
             self.totals(queue).exhausted += 1;
             self.die(sequence, DeathReason::DeliveryLimit);
             return;
@@ -125,7 +129,7 @@ impl Reference {
             self.message(sequence).alone = true;
         }
         let delay_ms = match how {
-            Return::Nack { delay_ms: delay_ms @ 1.., .. } => delay_ms,
+            Return::Nack { delay_ms: delay_ms @ 1.., .. } | Return::Untried { delay_ms } => delay_ms,
             Return::Nack { immediate: true, .. } | Return::Close | Return::InOrder => 0,
             Return::Nack { .. } | Return::Timeout | Return::Death => self.backoff_ms(queue, delivery_count),
         };
@@ -169,6 +173,11 @@ impl Reference {
         self.is_time_being_set = false;
         while let Some((at_ms, timer)) = self.timers().into_iter().filter(|due| due.0 <= now_ms).min() {
             match timer {
+                Timer::Release { sequence, .. } if self.messages[&sequence].passes_on => {
+                    self.released_due_ms.push(self.messages[&sequence].ready_at_ms);
+                    self.leave_holding_queue(sequence);
+                    self.work_off();
+                }
                 Timer::Release { queue, sequence } => {
                     // Also if it came so late that the message expired meanwhile: that is an expiry like the next.
                     self.released_due_ms.push(self.messages[&sequence].ready_at_ms);

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dwell_machine::{
-    Death, DeathReason, FirstState, MessageRecord, Overflow, ProducerSequence, Publish, PublishMessage, PublishResult,
-    Refusal, Reply, RevisionOutcome, RoutedCopy, Transact,
+    Content, Death, DeathReason, FirstState, MessageRecord, Overflow, ProducerSequence, Publish, PublishMessage,
+    PublishResult, Refusal, Reply, RevisionOutcome, RoutedCopy, Transact,
     limits::{DEDUPE_ENTRIES_MAX, DEDUPE_WINDOW_MS_DEFAULT, OVERFLOW_STEP_MAX, PRODUCER_WINDOW},
 };
 
@@ -118,6 +118,12 @@ impl Reference {
     }
 
     fn store(&mut self, message: &PublishMessage, targets: &BTreeSet<u64>, admission: Admission) -> PublishResult {
+        let holds = self.exchanges.get(&message.exchange).is_some_and(|exchange| exchange.routes_when_due);
+        let holding = self.find(&format!("{}@delayed", message.exchange)).ok().filter(|_| holds);
+        let held = holding
+            .filter(|queue| self.known(*queue, &message.dedupe_id).is_some())
+            .map(|queue| BTreeSet::from([queue]));
+        let targets = held.as_ref().unwrap_or(targets);
         if targets.is_empty() {
             return PublishResult::Unroutable;
         }
@@ -138,9 +144,7 @@ impl Reference {
         }
         let (mut rejected, mut full) = (None, BTreeSet::new());
         for &queue in targets.iter().filter(|queue| !known.contains_key(queue)) {
-            if !self.find_room(queue, self.size_of(&message.content), message.priority)
-                && admission == Admission::IfItFits
-            {
+            if !self.find_room(queue, &message.content, message.priority) && admission == Admission::IfItFits {
                 let result = rejected_by(self, queue);
                 if !message.independent {
                     return result;
@@ -198,6 +202,7 @@ impl Reference {
             exchange => (exchange.to_owned(), message.routing_key.clone()),
         };
         let ttl_ms = earliest([message.ttl_ms, settings.message_ttl_ms]);
+        let keeps_keys = self.keeps_keys && !exchange.is_empty();
         let record = MessageRecord {
             content: message.content.clone(),
             priority: message.priority.min(settings.priority_max.unwrap_or(255)),
@@ -212,6 +217,7 @@ impl Reference {
             shared_body: 0,
             deaths: Vec::new(),
             dedupe_id: if self.remembers { message.dedupe_id.clone() } else { String::new() },
+            further_keys: message.aim.iter().filter(|_| keeps_keys).flat_map(|aim| aim.further_keys.clone()).collect(),
         };
         let sequence = self.last_sequence + 1;
         if !message.dedupe_id.is_empty() {
@@ -222,7 +228,10 @@ impl Reference {
             let until_ms = (!message.unique).then_some(now_ms + window_ms);
             self.dedupe.insert((queue, message.dedupe_id.clone()), (sequence, until_ms));
         }
-        self.admit(queue, record, None)
+        let passes_on = self.holding_queue(message).is_some();
+        self.admit(queue, record, None);
+        self.messages.entry(sequence).and_modify(|stored| stored.passes_on = passes_on);
+        sequence
     }
 
     /// Takes a message into a queue.
@@ -246,6 +255,7 @@ impl Reference {
             alone,
             place,
             first_death,
+            passes_on: false,
         };
         self.messages.insert(sequence, message);
         if self.is_over(sequence) {
@@ -257,31 +267,33 @@ impl Reference {
         sequence
     }
 
-    pub fn fits(&self, queue: u64, messages: u64, bytes: u64) -> bool {
+    pub fn fits(&self, queue: u64, content: &Content) -> bool {
         let settings = &self.queue(queue).settings;
         let counted = if settings.limits_ready { self.counts(queue).ready } else { self.total(queue) };
-        let messages = counted + messages;
-        let bytes = self.counts(queue).bytes + bytes;
+        let messages = counted + 1;
+        let bytes = self.counts(queue).bytes + self.size_of(content);
         (settings.messages_max == 0 || messages <= settings.messages_max)
             && (settings.bytes_max == 0 || bytes <= settings.bytes_max)
+            && !self.has_too_much_ready(queue, content.body.len())
     }
 
     /// Pushes others out of a full queue as its policy allows. False if the message still does not fit.
-    pub fn find_room(&mut self, queue: u64, bytes: u64, priority: u32) -> bool {
-        let bytes_max = self.queue(queue).settings.bytes_max;
-        let can_never_fit = bytes_max != 0 && bytes > bytes_max;
-        !can_never_fit && self.push_out_for(queue, bytes, priority)
+    pub fn find_room(&mut self, queue: u64, content: &Content, priority: u32) -> bool {
+        let settings = &self.queue(queue).settings;
+        let can_never_fit = (1..self.size_of(content)).contains(&settings.bytes_max)
+            || (1..content.body.len() as u64).contains(&settings.ready_bytes_max);
+        !can_never_fit && self.push_out_for(queue, content, priority)
     }
 
     /// The same for a message that is stored in any case, or whose size is no matter.
-    pub fn push_out_for(&mut self, queue: u64, bytes: u64, priority: u32) -> bool {
+    pub fn push_out_for(&mut self, queue: u64, content: &Content, priority: u32) -> bool {
         let settings = self.queue(queue).settings.clone();
         let priority = priority.min(settings.priority_max.unwrap_or(255));
         if settings.overflow() == Overflow::Reject {
-            return self.fits(queue, 1, bytes);
+            return self.fits(queue, content);
         }
         for _ in 0..OVERFLOW_STEP_MAX {
-            if self.fits(queue, 1, bytes) {
+            if self.fits(queue, content) {
                 return true;
             }
             let order =
@@ -301,7 +313,7 @@ impl Reference {
                 self.allow_wake(queue);
             }
         }
-        self.fits(queue, 1, bytes)
+        self.fits(queue, content)
     }
 
     /// Messages and bytes that the acknowledgements of a transaction take from each queue, if all leases are held.
@@ -335,6 +347,7 @@ impl Reference {
                 targets.contains(&queue) && self.known(queue, &message.dedupe_id).is_none()
             };
             let coming = messages.iter().zip(routes).filter(|(message, targets)| comes(message, targets));
+            let bodies = coming.clone().map(|(message, _)| message.content.body.len()).sum();
             let sizes: Vec<u64> = coming.map(|(message, _)| self.size_of(&message.content)).collect();
             let (messages_gone, bytes_gone) = acknowledged.get(&queue).copied().unwrap_or_default();
             let counted =
@@ -342,7 +355,8 @@ impl Reference {
             let total = counted + sizes.len() as u64;
             let bytes = self.counts(queue).bytes - bytes_gone + sizes.iter().sum::<u64>();
             let is_full = (settings.messages_max != 0 && total > settings.messages_max)
-                || (settings.bytes_max != 0 && bytes > settings.bytes_max);
+                || (settings.bytes_max != 0 && bytes > settings.bytes_max)
+                || self.has_too_much_ready(queue, bodies);
             if settings.overflow() == Overflow::Reject && !sizes.is_empty() && is_full {
                 return Err(Refusal::QueueFull { queue: name.clone() });
             }

@@ -14,7 +14,7 @@ use crate::reference::{Message, Place, Queue, Reference};
 const PRIORITY_MAX: u64 = 255;
 
 /// Each setting's name and value, in the order of their tags.
-fn listed(settings: &QueueSettings) -> [(&'static str, String); 19] {
+fn listed(settings: &QueueSettings) -> [(&'static str, String); 20] {
     [
         ("lease_timeout_ms", settings.lease_timeout_ms.to_string()),
         ("delivery_limit", settings.delivery_limit.to_string()),
@@ -35,13 +35,22 @@ fn listed(settings: &QueueSettings) -> [(&'static str, String); 19] {
         ("auto_delete", settings.auto_delete.to_string()),
         ("idle_discards", settings.idle_discards.to_string()),
         ("limits_ready", settings.limits_ready.to_string()),
+        ("ready_bytes_max", settings.ready_bytes_max.to_string()),
     ]
+}
+
+/// Whether both say what they are declared with, and not the same.
+pub fn differ(there: &str, asked: &str) -> bool {
+    ![asked, ""].contains(&there) && !asked.is_empty()
 }
 
 impl Reference {
     pub fn declare(&mut self, declare: &DeclareQueue) -> Result<Reply, Refusal> {
         let now_ms = self.now_ms;
         if let Some(queue) = self.queues.iter_mut().find(|queue| queue.name == declare.queue) {
+            if differ(&queue.declared_with, &declare.declared_with) {
+                return Err(Refusal::QueueDiffers { queue: declare.queue.clone(), field: "declared_with" });
+            }
             let (there, asked) = (listed(&queue.settings), listed(&declare.settings));
             if queue.declared.as_ref() != Some(&declare.settings)
                 && let Some((there, _)) = there.iter().zip(&asked).find(|(there, asked)| there != asked)
@@ -57,6 +66,7 @@ impl Reference {
             name: declare.queue.clone(),
             settings: declare.settings.clone(),
             declared: None,
+            declared_with: declare.declared_with.clone(),
             created_at_ms: now_ms,
             totals: Totals::default(),
             last_served: 0,
@@ -114,7 +124,7 @@ impl Reference {
 
     pub fn delete(&mut self, delete: &DeleteQueue) -> Result<Reply, Refusal> {
         let id = self.find(&delete.queue)?;
-        let (messages, consumers) = (self.total(id), self.consumer_count(id));
+        let (messages, consumers) = (self.total(id), self.taker_count(id));
         if delete.if_empty && messages > 0 {
             return Err(Refusal::QueueNotEmpty { queue: delete.queue.clone(), messages });
         }
@@ -131,7 +141,9 @@ impl Reference {
 
     /// Takes a queue from sight, with all that is its.
     pub fn remove_queue(&mut self, id: u64) {
-        for (&consumer, session) in self.consumers.iter().filter(|(_, session)| session.queue == id) {
+        let mut sessions: Vec<_> = self.consumers.iter().filter(|(_, session)| session.queue == id).collect();
+        sessions.sort_by_key(|(_, session)| session.keeper);
+        for (&consumer, session) in sessions {
             if session.session_deadline_ms.is_none() {
                 let (attachment, reason) = (session.attachment, CloseReason::QueueDeleted);
                 self.effects.push(Effect::CloseConsumer { consumer, attachment, reason });
@@ -150,7 +162,8 @@ impl Reference {
 
     /// When a queue is to be deleted because nobody used it.
     pub fn idle_at_ms(&self, queue: &Queue) -> Option<u64> {
-        let is_idle = queue.settings.idle_ttl_ms > 0 && self.consumer_count(queue.id) == 0;
+        let is_idle =
+            queue.settings.idle_ttl_ms > 0 && self.consumer_count(queue.id) == 0 && self.keeper(queue.id).is_none();
         is_idle.then_some(queue.last_used_ms + queue.settings.idle_ttl_ms)
     }
 
@@ -314,6 +327,8 @@ impl Reference {
         let takes = |key: u64| {
             let (consumer, held) = (&self.consumers[&key], self.held_by(key));
             consumer.queue == id
+                && !consumer.keeper
+                && !consumer.cancelled
                 && consumer.session_deadline_ms.is_none()
                 && (held.len() as u64) < consumer.credit
                 && (held.is_empty() || !idle && !self.messages[&held[0]].alone)

@@ -16,6 +16,7 @@ pub struct Queue {
     pub settings: QueueSettings,
     /// What it was declared with, from when it is updated.
     pub declared: Option<QueueSettings>,
+    pub declared_with: String,
     pub created_at_ms: u64,
     pub totals: Totals,
     /// The consumer that got the last lease.
@@ -61,13 +62,16 @@ pub struct Message {
     pub size: u64,
     /// Where, why and by which exchange it died for the first time.
     pub first_death: Option<Death>,
+    /// It waits for its exchange to route it.
+    pub passes_on: bool,
 }
 
 /// A message that died and is to become a dead letter.
 #[derive(Debug, Clone)]
 pub struct Dead {
     pub message: Message,
-    pub reason: DeathReason,
+    /// None: it is passed on.
+    pub reason: Option<DeathReason>,
     /// What the consumer said that rejected it.
     pub explanation: String,
     /// Its queue's, which may be gone when the death is worked off.
@@ -91,6 +95,8 @@ pub struct Consumer {
     pub tried_through: Option<u64>,
     pub priority: i32,
     pub exclusive: bool,
+    pub keeper: bool,
+    pub cancelled: bool,
 }
 
 /// A producer that was not forgotten.
@@ -161,6 +167,8 @@ pub struct Reference {
     pub remembers_declarations: bool,
     /// A command of format 13 was applied: a redrive pushes nothing out.
     pub has_retry_rules: bool,
+    /// A command of format 14 was applied: messages keep their further keys.
+    pub keeps_keys: bool,
     /// A command of format 6 was applied: without a key, dead letters for the default exchange stay with their queue, and headers
     /// count as bodies do.
     pub has_budgets: bool,
@@ -218,6 +226,7 @@ impl Reference {
         self.remembers_declarations |= command.format() >= 9;
         self.has_budgets |= command.format() >= 6;
         self.has_retry_rules |= command.format() >= 13;
+        self.keeps_keys |= command.format() >= 14;
         match command {
             Command::DeclareQueue(declare) => self.declare(declare),
             Command::UpdateQueue(update) => self.update(update),
@@ -255,7 +264,7 @@ impl Reference {
     }
 
     /// Works off the deaths and lets the queues deliver, until neither is left to do.
-    fn work_off(&mut self) {
+    pub fn work_off(&mut self) {
         loop {
             while let Some(dead) = self.deaths.pop_front() {
                 self.bury(&dead);
@@ -314,7 +323,8 @@ impl Reference {
     /// What a message with this content counts in a queue's size, if it comes now.
     pub fn size_of(&self, content: &Content) -> u64 {
         let headers: usize = content.headers.iter().map(|(name, value)| name.len() + value.len()).sum();
-        (content.body.len() + if self.has_budgets { headers } else { 0 }) as u64
+        let types: usize = content.header_types.keys().map(|name| name.len() + 1).sum();
+        (content.body.len() + if self.has_budgets { headers + types } else { 0 }) as u64
     }
 
     /// A queue's messages by state.
@@ -344,7 +354,27 @@ impl Reference {
 
     /// How many consumers a queue has.
     pub fn consumer_count(&self, queue: u64) -> u64 {
-        self.consumers.values().filter(|consumer| consumer.queue == queue).count() as u64
+        self.consumers.values().filter(|consumer| consumer.queue == queue && !consumer.keeper).count() as u64
+    }
+
+    /// Those of them that are not cancelled.
+    pub fn taker_count(&self, queue: u64) -> u64 {
+        self.consumers
+            .values()
+            .filter(|consumer| consumer.queue == queue && !consumer.keeper && !consumer.cancelled)
+            .count() as u64
+    }
+
+    /// A queue's keeper, with its key.
+    pub fn keeper(&self, queue: u64) -> Option<(&u64, &Consumer)> {
+        self.consumers.iter().find(|(_, consumer)| consumer.queue == queue && consumer.keeper)
+    }
+
+    /// True if the bodies of a queue's ready messages are too many with so many bytes more.
+    pub fn has_too_much_ready(&self, queue: u64, more: usize) -> bool {
+        let ready = self.messages.values().filter(|message| message.queue == queue && message.place == Place::Ready);
+        let bytes = ready.map(|message| message.record.content.body.len()).sum::<usize>() + more;
+        (1..bytes as u64).contains(&self.queue(queue).settings.ready_bytes_max)
     }
 
     /// Messages leased to a consumer, by sequence.

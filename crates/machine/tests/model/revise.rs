@@ -125,11 +125,10 @@ impl Reference {
     /// Moves a message to another queue, if there is room, as it came there before if it goes back.
     fn redrive(&mut self, sequence: u64, target: u64, goes_back: bool) -> bool {
         let Message { record, queue, ready_at_ms, first_death, .. } = self.messages[&sequence].clone();
-        let size = self.size_of(&record.content);
         let has_room = if self.has_retry_rules {
-            self.fits(target, 1, size)
+            self.fits(target, &record.content)
         } else {
-            self.find_room(target, size, record.priority)
+            self.find_room(target, &record.content, record.priority)
         };
         if !has_room {
             return false;
@@ -157,6 +156,7 @@ impl Reference {
             shared_body: 0,
             deaths,
             dedupe_id: String::new(),
+            further_keys: Vec::new(),
         };
         self.admit(target, moved, first_death);
         true
@@ -214,7 +214,10 @@ impl Reference {
         if self.is_over(sequence) {
             self.expire(sequence);
         } else if self.messages[&sequence].ready_at_ms <= now_ms {
-            self.become_ready(sequence);
+            match self.messages[&sequence].passes_on {
+                true => self.leave_holding_queue(sequence),
+                false => self.become_ready(sequence),
+            }
         }
     }
 }

@@ -1,15 +1,20 @@
 //! The reference machine's rules for exchanges, bindings and routes.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use dwell_machine::{
-    Aim, Binding, DeclareExchange, DeleteExchange, DestinationKind, ExchangeKind, PublishMessage, Refusal, Reply,
-    limits::TARGETS_MAX,
+    Aim, Binding, Content, DeclareExchange, DeclareQueue, DeleteExchange, DestinationKind, ExchangeKind, HeaderType,
+    PublishMessage, QueueSettings, Refusal, Reply,
+    limits::{HOLDING_QUEUE_IDLE_MS, TARGETS_MAX},
 };
 
+use crate::queues::differ;
 use crate::reference::Reference;
 
-type Headers = BTreeMap<String, String>;
+/// All that a message goes by.
+pub fn keys<'a>(first: &'a str, further: &'a [String]) -> Vec<&'a str> {
+    std::iter::once(first).chain(further.iter().map(String::as_str)).collect()
+}
 
 impl Reference {
     pub fn declare_exchange(&mut self, declare: &DeclareExchange) -> Result<Reply, Refusal> {
@@ -21,10 +26,49 @@ impl Reference {
             if there.alternate != declare.alternate {
                 return Err(Refusal::ExchangeDiffers { exchange, field: "alternate" });
             }
+            if differ(&there.declared_with, &declare.declared_with) {
+                return Err(Refusal::ExchangeDiffers { exchange, field: "declared_with" });
+            }
+            if there.routes_when_due && declare.routes_when_due {
+                self.hold_for(&exchange, 0);
+            }
             return Ok(Reply::ExchangeDeclared { created: false });
+        }
+        if declare.routes_when_due {
+            self.hold_for(&exchange, 0);
         }
         self.exchanges.insert(exchange, declare.clone());
         Ok(Reply::ExchangeDeclared { created: true })
+    }
+
+    /// Makes an exchange's holding queue, unless it is there, and says for how long that may be idle. Nobody else touches these here.
+    fn hold_for(&mut self, exchange: &str, idle_ttl_ms: u64) {
+        let queue = format!("{exchange}@delayed");
+        let settings =
+            QueueSettings { lease_timeout_ms: 30_000, dedupe_window_ms: 300_000, ..QueueSettings::default() };
+        // Refused if it is there, and idles.
+        let _ = self.declare(&DeclareQueue {
+            queue: queue.clone(),
+            settings,
+            declared_with: "holding queue".into(),
+            owner: String::new(),
+        });
+        let now_ms = self.now_ms;
+        let queue = self.queue_mut(self.find(&queue).expect("it was just declared"));
+        (queue.settings.idle_ttl_ms, queue.last_used_ms) = (idle_ttl_ms, now_ms);
+    }
+
+    /// Where a message waits for its exchange to route it, if it does.
+    pub fn holding_queue(&self, message: &PublishMessage) -> Option<u64> {
+        let is_for_later =
+            if message.deliver_at_ms > 0 { message.deliver_at_ms > self.now_ms } else { message.delay_ms > 0 };
+        let holds = self.exchange_of(message)?.routes_when_due && is_for_later;
+        holds.then(|| self.find(&format!("{}@delayed", message.exchange)).expect("it came with its exchange"))
+    }
+
+    /// The one that routes a message.
+    fn exchange_of(&self, message: &PublishMessage) -> Option<&DeclareExchange> {
+        self.exchanges.get(&message.exchange).filter(|_| message.aim.as_ref().is_none_or(|aim| aim.queue.is_empty()))
     }
 
     pub fn delete_exchange(&mut self, delete: &DeleteExchange) -> Result<Reply, Refusal> {
@@ -39,7 +83,9 @@ impl Reference {
     }
 
     fn remove_exchange(&mut self, exchange: &str) {
-        self.exchanges.remove(exchange);
+        if self.exchanges.remove(exchange).is_some_and(|gone| gone.routes_when_due) {
+            self.hold_for(exchange, HOLDING_QUEUE_IDLE_MS);
+        }
         self.unbind_where(|binding| {
             let leads_to = binding.destination_kind == DestinationKind::Exchange as i32;
             binding.exchange == exchange || leads_to && binding.destination == exchange
@@ -91,22 +137,25 @@ impl Reference {
     /// The queues of each message, if the command may go on.
     pub fn routes(&self, messages: &[PublishMessage]) -> Result<Vec<BTreeSet<u64>>, Refusal> {
         let route = |message: &PublishMessage| {
+            if self.exchange_of(message).is_some_and(|exchange| exchange.internal) {
+                return Err(Refusal::ExchangeIsInternal { exchange: message.exchange.clone() });
+            }
+            if let Some(queue) = self.holding_queue(message) {
+                return Ok([queue].into());
+            }
             let (further_keys, queue) = match message.aim.as_deref() {
                 Some(Aim { further_keys, queue }) => (&further_keys[..], &**queue),
                 None => (&[][..], ""),
             };
             let (exchange, keys) = match queue {
-                "" => (
-                    &*message.exchange,
-                    [&message.routing_key].into_iter().chain(further_keys).map(|key| &**key).collect(),
-                ),
+                "" => (&*message.exchange, keys(&message.routing_key, further_keys)),
                 queue => ("", vec![queue]),
             };
-            let headers = &message.content.headers;
-            let targets = match self.route(exchange, &keys, headers) {
+            let content = &message.content;
+            let targets = match self.route(exchange, &keys, content) {
                 // Those names that are queues' are so still.
                 Err(_) if message.independent => {
-                    keys.iter().filter_map(|key| self.route(exchange, &[key], headers).ok()).flatten().collect()
+                    keys.iter().filter_map(|key| self.route(exchange, &[key], content).ok()).flatten().collect()
                 }
                 targets => targets?,
             };
@@ -123,7 +172,7 @@ impl Reference {
     }
 
     /// The queues that a message reaches.
-    pub fn route(&self, exchange: &str, keys: &[&str], headers: &Headers) -> Result<BTreeSet<u64>, Refusal> {
+    pub fn route(&self, exchange: &str, keys: &[&str], content: &Content) -> Result<BTreeSet<u64>, Refusal> {
         if exchange.is_empty() {
             return keys.iter().map(|key| self.find(key)).collect();
         }
@@ -136,7 +185,7 @@ impl Reference {
                 continue;
             }
             let leads = |binding: &&Binding| {
-                binding.exchange == name && keys.iter().any(|key| matches(exchange, binding, key, headers))
+                binding.exchange == name && keys.iter().any(|key| matches(exchange, binding, key, content))
             };
             let found: Vec<&Binding> = self.bindings.values().filter(leads).collect();
             if found.is_empty() {
@@ -154,8 +203,14 @@ impl Reference {
     }
 }
 
-fn matches(exchange: &DeclareExchange, binding: &Binding, key: &str, headers: &Headers) -> bool {
-    let has = |(name, value): (&String, &String)| headers.get(name) == Some(value);
+fn matches(exchange: &DeclareExchange, binding: &Binding, key: &str, content: &Content) -> bool {
+    let has = |(name, value): (&String, &String)| {
+        let own_type = content.header_types.get(name).copied().unwrap_or(HeaderType::Text.into());
+        match binding.header_types.get(name) {
+            Some(asked) if *asked == HeaderType::Void as i32 => content.headers.contains_key(name),
+            asked => content.headers.get(name) == Some(value) && asked.is_none_or(|asked| *asked == own_type),
+        }
+    };
     match exchange.kind() {
         ExchangeKind::Direct => binding.routing_key == key,
         ExchangeKind::Fanout => true,

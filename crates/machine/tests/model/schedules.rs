@@ -147,7 +147,9 @@ impl Reference {
             (true, ..) => FiringOutcome::Skipped,
             (_, "", false) => FiringOutcome::Stored,
             (_, "", true) => FiringOutcome::Duplicate,
-            (_, problem, _) if problem.ends_with("is full") => FiringOutcome::Rejected,
+            (_, problem, _) if problem.ends_with("is full") || problem.contains("is internal") => {
+                FiringOutcome::Rejected
+            }
             _ => FiringOutcome::Unroutable,
         };
         self.fired.push(outcome);

@@ -21,7 +21,14 @@ impl Reference {
             return Err(Refusal::ConsumerOfAnotherQueue { consumer_id, queue: other });
         }
         let own_key = existing.as_ref().map(|(key, _)| *key);
-        let mut others = self.consumers.iter().filter(|(key, other)| other.queue == queue && Some(**key) != own_key);
+        let changes_role = existing.as_ref().is_some_and(|(_, before)| before.keeper != attach.keeper);
+        if changes_role || attach.keeper && self.keeper(queue).is_some_and(|(key, _)| Some(*key) != own_key) {
+            return Err(Refusal::QueueIsKept { queue: attach.queue.clone() });
+        }
+        let is_company = |other: &Consumer| {
+            other.queue == queue && !other.keeper && !attach.keeper && !other.cancelled && !attach.cancelled
+        };
+        let mut others = self.consumers.iter().filter(|(key, other)| is_company(other) && Some(**key) != own_key);
         if others.any(|(_, other)| attach.exclusive || other.exclusive) {
             return Err(Refusal::QueueInExclusiveUse { queue: attach.queue.clone() });
         }
@@ -52,6 +59,8 @@ impl Reference {
             tried_through: None,
             priority: attach.priority,
             exclusive: attach.exclusive,
+            keeper: attach.keeper,
+            cancelled: attach.cancelled,
         };
         self.consumers.insert(consumer, session);
         self.renew_deadlines(consumer);
@@ -121,9 +130,17 @@ impl Reference {
     }
 
     pub fn set_credit(&mut self, set: &SetCredit) -> Reply {
-        if let Some(consumer) = self.consumers.get_mut(&set.consumer).filter(|at| at.attachment == set.attachment) {
+        if let Some(consumer) = self
+            .consumers
+            .get_mut(&set.consumer)
+            .filter(|at| at.attachment == set.attachment && at.session_deadline_ms.is_none())
+        {
             consumer.credit = set.credit.into();
+            consumer.cancelled |= set.cancel;
             let queue = consumer.queue;
+            if set.cancel {
+                self.elect(queue);
+            }
             self.dispatch(queue);
         }
         Reply::Done
@@ -131,10 +148,13 @@ impl Reference {
 
     /// Where one consumer gets everything: makes it the one that came first, if there is none.
     fn elect(&mut self, queue: u64) {
-        let attached = |consumer: &Consumer| consumer.queue == queue && consumer.session_deadline_ms.is_none();
+        let attached = |consumer: &Consumer| {
+            consumer.queue == queue && consumer.session_deadline_ms.is_none() && !consumer.keeper && !consumer.cancelled
+        };
         let first = self.consumers.iter().find(|(_, consumer)| attached(consumer)).map(|(key, _)| *key);
+        let has_none = self.consumers.get(&self.queue(queue).active_consumer).is_none_or(|active| active.cancelled);
         let queue = self.queue_mut(queue);
-        if queue.settings.single_active_consumer && queue.active_consumer == 0 {
+        if queue.settings.single_active_consumer && has_none {
             queue.active_consumer = first.unwrap_or(0);
         }
     }
@@ -156,7 +176,7 @@ impl Reference {
             let has_tried = !gone.left_in_order && gone.tried_through.is_none_or(|last| token <= last);
             self.give_back(*sequence, if has_tried { how } else { Return::InOrder });
         }
-        if self.queue(gone.queue).settings.auto_delete && self.consumer_count(gone.queue) == 0 {
+        if gone.keeper || self.queue(gone.queue).settings.auto_delete && self.consumer_count(gone.queue) == 0 {
             self.remove_queue(gone.queue);
             return;
         }

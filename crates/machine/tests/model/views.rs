@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dwell_machine::{
-    Binding, Browse, Content, DeclareExchange, Filter, FiringRecord, MessageRecord, MessageState, MessageView,
-    PublishMessage, RevisionOutcome, Table,
+    Binding, Browse, Content, DeclareExchange, Filter, FiringRecord, Keeper, MessageRecord, MessageState, MessageView,
+    PublishMessage, RevisionOutcome, Table, holding_queue,
     limits::{ENDINGS_KEPT_MIN, ENDINGS_PER_ROW, SCHEDULE_KEPT_MS},
     read_message,
 };
@@ -30,6 +30,9 @@ impl Pair {
         prop_assert_eq!(self.machine.now_ms(), self.reference.now_ms, "machine time");
         for name in QUEUES {
             self.compare_queue(name)?;
+        }
+        for exchange in EXCHANGES {
+            self.compare_queue(&holding_queue(exchange))?;
         }
         self.compare_listing()?;
         self.compare_exchanges()?;
@@ -67,7 +70,10 @@ impl Pair {
         prop_assert_eq!(self.machine.queue_name(view.id), Some(name));
         prop_assert_eq!(view.counts, self.reference.counts(expected.id), "counts of {}", name);
         prop_assert_eq!(view.totals, expected.totals, "totals of {}", name);
-        prop_assert_eq!(view.consumers, self.reference.consumer_count(expected.id), "consumers of {}", name);
+        prop_assert_eq!(view.consumers, self.reference.taker_count(expected.id), "consumers of {}", name);
+        let is_away = self.reference.keeper(expected.id).map(|(_, keeper)| keeper.session_deadline_ms.is_some());
+        prop_assert_eq!(view.keeper.map(|keeper| keeper == Keeper::Away), is_away, "keeper of {}", name);
+        prop_assert_eq!(&view.declared_with, &expected.declared_with, "what {} was declared with", name);
         self.compare_forecast(expected)?;
         for filter in self.filters() {
             for state in [MessageState::Scheduled, MessageState::Ready, MessageState::Leased] {
@@ -131,7 +137,8 @@ impl Pair {
     /// How many firings will have made a message ready in the queue by then.
     fn firings_within(&self, queue: &Queue, until_ms: u64) -> u64 {
         let reaches = |message: &PublishMessage| {
-            let routes = self.reference.routes(std::slice::from_ref(message));
+            // A firing is told where it arrives, not in a holding queue.
+            let routes = self.reference.routes(&[PublishMessage { delay_ms: 0, deliver_at_ms: 0, ..message.clone() }]);
             routes.is_ok_and(|routes| routes[0].contains(&queue.id))
         };
         let going = self.reference.schedules.values().filter(|schedule| reaches(&schedule.definition.message));
@@ -241,7 +248,7 @@ impl Pair {
         expected.sort();
         let mut listed = names("", None, 2);
         if let [_, last] = listed.as_slice() {
-            let rest = names("", Some(last), 2);
+            let rest = names("", Some(last), 9);
             listed.extend(rest);
         }
         prop_assert_eq!(&listed, &expected, "queues in pages");
@@ -263,6 +270,9 @@ impl Pair {
                 kind: view.kind.into(),
                 alternate: view.alternate,
                 auto_delete: view.auto_delete,
+                internal: view.internal,
+                routes_when_due: view.routes_when_due,
+                declared_with: view.declared_with,
                 ..Default::default()
             };
             prop_assert_eq!(&declared, &self.reference.exchanges[&view.name], "exchange");

@@ -11,8 +11,9 @@ use crate::script::{Words, message, number, producer};
 
 /// Reads one command:
 ///
-/// - `declare-exchange NAME direct|topic|fanout|headers [alternate=NAME] [auto_delete]`, `delete-exchange NAME [if_unused]`
-/// - `bind EXCHANGE queue|exchange NAME [key=KEY] [headers=NAME:VALUE,...] [any]`, and `unbind` alike
+/// - `declare-exchange NAME direct|topic|fanout|headers [alternate=NAME] [auto_delete] [internal] [when_due] [with=WORD]`,
+///   `delete-exchange NAME [if_unused]`
+/// - `bind EXCHANGE queue|exchange NAME [key=KEY] [headers=NAME:VALUE,...] [types=NAME:TYPE,...] [any]`, and `unbind` alike
 /// - `recall`, `expire` and `reschedule QUEUE [revoke] SEQUENCE... [delay=MS] [deliver_at=MS] [producer=ID/SEQUENCE]`;
 ///   instead of sequences `id=ID [after=SEQUENCE]`, or `matching [scheduled] [ready] [leased] [headers=NAME:VALUE,...] [from=MS]
 ///   [before=MS] [priority_min=N] [priority_max=N]`
@@ -89,7 +90,18 @@ fn declare_exchange(words: &mut Words) -> Result<Command, String> {
     };
     let alternate = words.text("alternate").unwrap_or_default();
     let (kind, auto_delete) = (kind.into(), words.flag("auto_delete"));
-    Ok(Command::DeclareExchange(DeclareExchange { exchange, kind, alternate, auto_delete, ..Default::default() }))
+    let (internal, routes_when_due) = (words.flag("internal"), words.flag("when_due"));
+    let declared_with = words.text("with").unwrap_or_default();
+    Ok(Command::DeclareExchange(DeclareExchange {
+        exchange,
+        kind,
+        alternate,
+        auto_delete,
+        internal,
+        routes_when_due,
+        declared_with,
+        ..Default::default()
+    }))
 }
 
 fn binding(words: &mut Words) -> Result<Binding, String> {
@@ -100,6 +112,7 @@ fn binding(words: &mut Words) -> Result<Binding, String> {
         kind => return Err(format!("`{kind}` is no kind of destination")),
     };
     Ok(Binding {
+        header_types: words.header_types()?,
         exchange,
         destination_kind: destination_kind.into(),
         destination: words.next("destination")?.into(),

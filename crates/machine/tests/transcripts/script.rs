@@ -6,7 +6,7 @@ use std::str::FromStr;
 use bytes::Bytes;
 use dwell_machine::{
     Ack, Aim, Attach, Backoff, BackoffKind, COMMAND_FORMAT, Command, Content, DeadLetter, DeclareQueue, DeleteQueue,
-    Detach, DetachAll, Extend, Identify, Lease, Nack, Overflow, ProducerSequence, Publish, PublishMessage,
+    Detach, DetachAll, Extend, HeaderType, Identify, Lease, Nack, Overflow, ProducerSequence, Publish, PublishMessage,
     QueueSettings, Receive, Release, SetCredit, SetMachineTime, Transact, UpdateQueue,
 };
 
@@ -69,7 +69,27 @@ impl<'a> Words<'a> {
 
     /// `NAME:VALUE,NAME:VALUE`.
     pub fn headers(&mut self) -> Result<BTreeMap<String, String>, String> {
-        let text = self.pairs.remove("headers").unwrap_or_default();
+        self.named("headers")
+    }
+
+    /// `NAME:TYPE,NAME:TYPE`, of some of the types.
+    pub fn header_types(&mut self) -> Result<BTreeMap<String, i32>, String> {
+        let known = [
+            ("text", HeaderType::Text),
+            ("integer", HeaderType::Integer),
+            ("float", HeaderType::Float),
+            ("void", HeaderType::Void),
+        ];
+        let typed = |(name, given): (String, String)| {
+            let (_, kind) =
+                known.into_iter().find(|(word, _)| *word == given).ok_or(format!("`{given}` is no type"))?;
+            Ok((name, kind.into()))
+        };
+        self.named("types")?.into_iter().map(typed).collect()
+    }
+
+    fn named(&mut self, key: &str) -> Result<BTreeMap<String, String>, String> {
+        let text = self.pairs.remove(key).unwrap_or_default();
         let header = |pair: &str| {
             let (name, value) = pair.split_once(':').ok_or_else(|| format!("`{pair}` is not NAME:VALUE"))?;
             Ok((name.to_owned(), value.to_owned()))
@@ -109,19 +129,19 @@ fn lease(text: &str) -> Result<Lease, String> {
 /// - `declare QUEUE [SETTING...]`: `lease_timeout=MS`, `delivery_limit=N`, `tried_once`, `default_delay=MS`, `ttl=MS`, `idle=MS`,
 ///   `messages_max=N`, `bytes_max=N`, `overflow=reject|drop|dead-letter`, `dead_letter=[EXCHANGE]/[KEY]`,
 ///   `priority_max=N`, `dedupe=MS`, `backoff=fixed|linear|exponential/BASE/CAP`, `aging=MS`, `single`, `paused`, `auto_delete`,
-///   `idle_discards`, `limits_ready`
+///   `idle_discards`, `limits_ready`, `ready_bytes_max=N`; and `with=WORD`, what it is declared with
 /// - `update QUEUE FIELD [SETTING...]`: one field, by its full name
 /// - `delete QUEUE [if_empty] [if_unused] [if_none_waits]`
 /// - `publish QUEUE BODY [copies=N] [priority=N] [delay=MS] [deliver_at=MS] [ttl=MS] [expire_at=MS]
 ///   [producer=ID/SEQUENCE] [exchange=NAME] [dedupe=ID] [group=NAME] [id=ID] [headers=NAME:VALUE,...] [mandatory]
-///   [immediate] [unique] [independent] [further=KEY,...] [only=QUEUE]`: with an exchange, the queue is the routing key
+///   [immediate] [unique] [independent] [further=KEY,...] [only=QUEUE] [types=NAME:TYPE,...]`: with an exchange, the queue is the routing key
 /// - `transact QUEUE SEQUENCE/TOKEN... then QUEUE BODY ...`: acknowledges, and publishes as `publish` does
-/// - `attach QUEUE CONSUMER [credit=N] [session_timeout=MS] [lasting] [priority=N] [exclusive] [new_client]
+/// - `attach QUEUE CONSUMER [credit=N] [session_timeout=MS] [lasting] [priority=N] [exclusive] [new_client] [keeper] [cancelled]
 ///   [SEQUENCE/TOKEN...]`: the leases are
 ///   those it holds
 /// - `detach CONSUMER [attachment=N] [in_order] [begun=TOKEN]`, `close CONSUMER [attachment=N] [in_order]`: the stream
 ///   breaks, or the client leaves it; the client closes
-/// - `credit CONSUMER N`
+/// - `credit CONSUMER N [cancel]`
 /// - `receive QUEUE [max=N] [lease_timeout=MS]`
 /// - `ack QUEUE SEQUENCE/TOKEN...`, `nack QUEUE [reject] [immediate] [untried] SEQUENCE/TOKEN... [delay=MS] [reason=WORD]`,
 ///   `extend QUEUE SEQUENCE/TOKEN... [lease_timeout=MS]`
@@ -151,7 +171,7 @@ pub fn parse(line: &str, names: &mut Names) -> Result<Command, String> {
         "credit" => {
             let (consumer, attachment) = session(&mut words, names)?;
             let credit = number(words.next("credit")?)?;
-            Command::SetCredit(SetCredit { consumer, attachment, credit })
+            Command::SetCredit(SetCredit { consumer, attachment, credit, cancel: words.flag("cancel") })
         }
         "receive" => Command::Receive(Receive {
             queue: words.next("queue")?.into(),
@@ -202,6 +222,7 @@ fn declare(words: &mut Words) -> Result<Command, String> {
     Ok(Command::DeclareQueue(DeclareQueue {
         queue: words.next("queue")?.into(),
         settings: settings(words)?,
+        declared_with: words.text("with").unwrap_or_default(),
         ..Default::default()
     }))
 }
@@ -238,6 +259,7 @@ fn settings(words: &mut Words) -> Result<QueueSettings, String> {
         auto_delete: words.flag("auto_delete"),
         idle_discards: words.flag("idle_discards"),
         limits_ready: words.flag("limits_ready"),
+        ready_bytes_max: words.number("ready_bytes_max", 0)?,
     })
 }
 
@@ -261,6 +283,7 @@ pub fn message(words: &mut Words) -> Result<PublishMessage, String> {
         content: Content {
             body: Bytes::from(words.next("body")?.to_owned()),
             headers: words.headers()?,
+            header_types: words.header_types()?,
             message_id: words.text("id").unwrap_or_default(),
             ..Content::default()
         },
@@ -326,6 +349,8 @@ fn attach(words: &mut Words, names: &mut Names) -> Result<Command, String> {
         rules: u32::from(words.flag("lasting")),
         exclusive: words.flag("exclusive"),
         is_new_client: words.flag("new_client"),
+        keeper: words.flag("keeper"),
+        cancelled: words.flag("cancelled"),
         priority: words.number("priority", 0)?,
         holding: words.leases()?,
         attachment: names.last_attachment,

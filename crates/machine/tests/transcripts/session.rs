@@ -224,6 +224,8 @@ impl Session {
             ("dead letters lost", queue.totals.dead_letters_lost),
             ("given back", queue.totals.given_back),
             ("redriven", queue.totals.redriven),
+            ("passed on", queue.totals.passed_on),
+            ("unroutable", queue.totals.unroutable),
         ];
         let totals = totals.into_iter().chain(rarer.into_iter().filter(|(_, count)| *count > 0));
         let totals: Vec<String> = totals.map(|(what, count)| format!("{what} {count}")).collect();

@@ -39,7 +39,8 @@ impl Client {
     /// The command that an op stands for now.
     pub fn command(&mut self, op: &Op, clock_ms: u64) -> Command {
         match op {
-            Op::Declare { queue, settings } => Command::DeclareQueue(DeclareQueue {
+            Op::Declare { queue, settings, declared_with } => Command::DeclareQueue(DeclareQueue {
+                declared_with: (*declared_with).into(),
                 queue: QUEUES[*queue].into(),
                 settings: settings.clone(),
                 ..Default::default()
@@ -71,7 +72,18 @@ impl Client {
                 messages: (0..*messages).map(|number| flood_message(*queue, number, *spread_ms, *ttl_ms)).collect(),
                 producer: None,
             }),
-            Op::Attach { queue, consumer, credit, session_timeout_ms, holding, rules, priority, exclusive } => {
+            Op::Attach {
+                queue,
+                consumer,
+                credit,
+                session_timeout_ms,
+                holding,
+                rules,
+                priority,
+                exclusive,
+                keeper,
+                cancelled,
+            } => {
                 self.last_attachment += 1;
                 Command::Attach(Attach {
                     queue: QUEUES[*queue].into(),
@@ -83,6 +95,8 @@ impl Client {
                     rules: *rules,
                     priority: *priority,
                     exclusive: *exclusive,
+                    keeper: *keeper,
+                    cancelled: *cancelled,
                     ..Default::default()
                 })
             }
@@ -91,9 +105,9 @@ impl Client {
                 let begun = begun.map(|back| self.open.iter().rev().nth(back).map_or(0, |(_, lease)| lease.token));
                 Command::Detach(Detach { consumer, attachment, close: *close, in_order: *in_order, begun })
             }
-            Op::SetCredit { consumer, stale, credit } => {
+            Op::SetCredit { consumer, stale, credit, cancel } => {
                 let (consumer, attachment) = self.session(*consumer, *stale);
-                Command::SetCredit(SetCredit { consumer, attachment, credit: *credit })
+                Command::SetCredit(SetCredit { consumer, attachment, credit: *credit, cancel: *cancel })
             }
             Op::Receive { queue, messages_max, lease_timeout_ms } => Command::Receive(Receive {
                 queue: QUEUES[*queue].into(),

@@ -1,7 +1,8 @@
 //! What commands are made of.
 
 use dwell_machine::{
-    Backoff, Binding, DeadLetter, DeclareExchange, DestinationKind, ExchangeKind, Filter, Lease, QueueSettings,
+    Backoff, Binding, DeadLetter, DeclareExchange, DestinationKind, ExchangeKind, Filter, HeaderType, Lease,
+    QueueSettings,
 };
 use proptest::prelude::*;
 
@@ -72,11 +73,11 @@ pub fn messages() -> impl Strategy<Value = NewMessage> {
         1 => prop::sample::select(&QUEUES[..]).prop_map(|queue| ("", queue)),
     ];
     let demands = (prop::bool::weighted(0.1), prop::bool::weighted(0.2), aim);
-    (destinations(), demands, (0_usize..4, 0_usize..3), priority, when, names).prop_map(
+    (destinations(), demands, (0_usize..4, 0_usize..3, prop::bool::weighted(0.03)), priority, when, names).prop_map(
         |(
             (exchange, routing_key),
             (mandatory, independent, (further_key, only)),
-            (bytes, kind),
+            (bytes, kind, is_typed),
             priority,
             when,
             names,
@@ -93,6 +94,7 @@ pub fn messages() -> impl Strategy<Value = NewMessage> {
                 only,
                 bytes,
                 kind,
+                is_typed,
                 priority,
                 delay_ms,
                 immediate,
@@ -135,7 +137,8 @@ pub fn settings() -> impl Strategy<Value = QueueSettings> {
         rarely(&[90]),
     );
     let delivery_limit = prop_oneof![8 => 0_u32..3, 1 => Just(QueueSettings::TRIED_ONCE)];
-    let limits = (delivery_limit, rarely(&[1, 2, 4]), rarely(&[2, 5]), 0_i32..3);
+    let limits =
+        (delivery_limit, rarely(&[1, 2, 4]), rarely(&[2, 5]), 0_i32..3, prop_oneof![9 => Just(0_u64), 1 => 2_u64..6]);
     let priorities = (prop_oneof![3 => Just(None), 1 => Just(Some(0_u32)), 1 => Just(Some(10))], rarely(&[30]));
     let letters = (dead_letters(), backoffs());
     let delivery = (prop::bool::weighted(0.15), prop::bool::weighted(0.05));
@@ -144,7 +147,7 @@ pub fn settings() -> impl Strategy<Value = QueueSettings> {
         |(times, limits, priorities, letters, delivery, ends)| {
             let (lease_timeout_ms, default_delay_ms, message_ttl_ms, idle_ttl_ms, dedupe_window_ms, work_timeout_ms) =
                 times;
-            let (delivery_limit, messages_max, bytes_max, overflow) = limits;
+            let (delivery_limit, messages_max, bytes_max, overflow, ready_bytes_max) = limits;
             QueueSettings {
                 lease_timeout_ms,
                 delivery_limit,
@@ -162,6 +165,7 @@ pub fn settings() -> impl Strategy<Value = QueueSettings> {
                 auto_delete: ends.0,
                 idle_discards: ends.1,
                 limits_ready: ends.2,
+                ready_bytes_max,
                 backoff: letters.1,
                 aging_ms: priorities.1,
                 work_timeout_ms,
@@ -180,12 +184,19 @@ pub fn fields() -> impl Strategy<Value = Vec<&'static str>> {
     ]
 }
 
+pub fn declared_with() -> impl Strategy<Value = &'static str> {
+    prop_oneof![18 => Just(""), 1 => Just("durable"), 1 => Just("transient")]
+}
+
 pub fn exchanges() -> impl Strategy<Value = DeclareExchange> {
     let kinds = [ExchangeKind::Direct, ExchangeKind::Topic, ExchangeKind::Fanout, ExchangeKind::Headers];
     let alternate = prop::sample::select(&["", "", "east", "west", "nowhere"][..]);
-    let auto_delete = prop::bool::weighted(0.3);
-    (0_usize..2, prop::sample::select(kinds.to_vec()), alternate, auto_delete).prop_map(
-        |(exchange, kind, alternate, auto_delete)| DeclareExchange {
+    let flags = (prop::bool::weighted(0.3), prop::bool::weighted(0.05), prop::bool::weighted(0.2));
+    (0_usize..2, prop::sample::select(kinds.to_vec()), alternate, flags, declared_with()).prop_map(
+        |(exchange, kind, alternate, (auto_delete, internal, routes_when_due), declared_with)| DeclareExchange {
+            internal,
+            routes_when_due,
+            declared_with: declared_with.into(),
             exchange: EXCHANGES[exchange].into(),
             kind: kind.into(),
             alternate: alternate.into(),
@@ -202,8 +213,18 @@ pub fn bindings() -> impl Strategy<Value = Binding> {
         2 => prop::sample::select(&EXCHANGES[..2]).prop_map(|exchange| (DestinationKind::Exchange, exchange)),
     ];
     let headers = prop::sample::select(vec![vec![], vec![("kind", "1")], vec![("kind", "1"), ("size", "2")]]);
-    (exchange, destination, prop::sample::select(&KEYS[..]), headers, any::<bool>()).prop_map(
-        |(exchange, (destination_kind, destination), routing_key, headers, match_any)| Binding {
+    let kind = prop::option::weighted(
+        0.15,
+        prop::sample::select(&[HeaderType::Text, HeaderType::Integer, HeaderType::Void][..]),
+    );
+    (exchange, destination, prop::sample::select(&KEYS[..]), headers, any::<bool>(), kind).prop_map(
+        |(exchange, (destination_kind, destination), routing_key, headers, match_any, kind)| Binding {
+            header_types: headers
+                .first()
+                .zip(kind)
+                .map(|((name, _), kind)| ((*name).to_owned(), kind.into()))
+                .into_iter()
+                .collect(),
             exchange: exchange.into(),
             destination_kind: destination_kind.into(),
             destination: destination.into(),

@@ -10,7 +10,7 @@ use super::{CONSUMERS, Clock, LeasePick, LeasePicks, Op, Step, clocks};
 /// by [`Step::Settle`], because one that does not do all that is due leaves things open that it need not.
 pub fn floods() -> impl Strategy<Value = Vec<Step>> {
     let settings = QueueSettings { lease_timeout_ms: 150, delivery_limit: 3, ..QueueSettings::default() };
-    let declare = move |queue| Op::Declare { queue, settings: settings.clone() };
+    let declare = move |queue| Op::Declare { declared_with: "", queue, settings: settings.clone() };
     let begin = Step::Entry { clock: Clock::Forward(0), ops: vec![declare(0), declare(1)] };
     let newest = || (1_usize..200).prop_map(|count| LeasePicks { queue: None, picks: vec![LeasePick::Newest(count)] });
     let op = prop_oneof![
@@ -21,7 +21,7 @@ pub fn floods() -> impl Strategy<Value = Vec<Step>> {
         }),
         2 => (0_usize..2, 0..CONSUMERS.len(), 1_u32..200).prop_map(|(queue, consumer, credit)| {
             let holding = vec![LeasePick::Newest(20)];
-            Op::Attach { queue, consumer, credit, session_timeout_ms: 150, holding, rules: 0, priority: 0, exclusive: false }
+            Op::Attach { queue, consumer, credit, session_timeout_ms: 150, holding, rules: 0, priority: 0, exclusive: false, keeper: false, cancelled: false }
         }),
         1 => (0..CONSUMERS.len(), any::<bool>())
             .prop_map(|(consumer, close)| Op::Detach { consumer, stale: false, close, in_order: close, begun: None }),

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use dwell_machine::{
-    Aim, Content, Dates, ExpireNow, Filter, Interval, Pattern, PublishMessage, Recall, Recurrence, Reschedule,
-    Revision, ScheduleDefinition,
+    Aim, Content, Dates, ExpireNow, Filter, HeaderType, Interval, Pattern, PublishMessage, Recall, Recurrence,
+    Reschedule, Revision, ScheduleDefinition,
 };
 
 use super::{NewFilter, NewMessage, NewRevision, NewSchedule, QUEUES};
@@ -39,6 +39,10 @@ pub fn publish_message(message: &NewMessage, clock_ms: u64) -> PublishMessage {
         content: Content {
             body: Bytes::from(vec![b'x'; message.bytes]),
             headers,
+            header_types: (message.is_typed && message.kind > 0)
+                .then(|| ("kind".into(), HeaderType::Integer.into()))
+                .into_iter()
+                .collect(),
             content_type: "text/plain".into(),
             message_id: message.message_id.into(),
             ..Content::default()

@@ -64,6 +64,7 @@ impl Clock {
 pub enum Op {
     Declare {
         queue: usize,
+        declared_with: &'static str,
         settings: QueueSettings,
     },
     Update {
@@ -102,6 +103,8 @@ pub enum Op {
         rules: u32,
         priority: i32,
         exclusive: bool,
+        keeper: bool,
+        cancelled: bool,
     },
     Detach {
         consumer: usize,
@@ -115,6 +118,7 @@ pub enum Op {
         consumer: usize,
         stale: bool,
         credit: u32,
+        cancel: bool,
     },
     Receive {
         queue: usize,
@@ -204,6 +208,8 @@ pub struct NewMessage {
     pub bytes: usize,
     /// Value of a header; 0: it has none.
     pub kind: usize,
+    /// That header is an integer.
+    pub is_typed: bool,
     pub priority: u32,
     pub delay_ms: u64,
     pub immediate: bool,
@@ -317,8 +323,8 @@ pub fn steps() -> impl Strategy<Value = Vec<Step>> {
         east.exchange = EXCHANGES[0].into();
         west.exchange = EXCHANGES[1].into();
         let mut ops = vec![
-            Op::Declare { queue: 0, settings: first },
-            Op::Declare { queue: 1, settings: second },
+            Op::Declare { declared_with: "", queue: 0, settings: first },
+            Op::Declare { declared_with: "", queue: 1, settings: second },
             Op::DeclareExchange(east),
             Op::DeclareExchange(west),
         ];

@@ -4,8 +4,8 @@ use dwell_machine::{DeclareSchedule, Permission, PutUser, PutUserWhen, RemoveUse
 use proptest::prelude::*;
 
 use super::domains::{
-    bindings, exchanges, fields, filters, lease_pick, lease_picks, message_picks, messages, producers, revisions,
-    schedules, settings, times,
+    bindings, declared_with, exchanges, fields, filters, lease_pick, lease_picks, message_picks, messages, producers,
+    revisions, schedules, settings, times,
 };
 use super::{CONSUMERS, EXCHANGES, MESSAGE_IDS, Op, QUEUES, SCHEDULES};
 
@@ -37,7 +37,8 @@ pub fn ops() -> impl Strategy<Value = Op> {
 
 fn about_queues() -> impl Strategy<Value = Op> {
     prop_oneof![
-        3 => (queues(), settings()).prop_map(|(queue, settings)| Op::Declare { queue, settings }),
+        3 => (queues(), settings(), declared_with())
+            .prop_map(|(queue, settings, declared_with)| Op::Declare { queue, settings, declared_with }),
         3 => (queues(), settings(), fields())
             .prop_map(|(queue, settings, fields)| Op::Update { queue, settings, fields }),
         1 => (queues(), any::<bool>(), any::<bool>(), any::<bool>())
@@ -59,7 +60,7 @@ fn about_messages() -> impl Strategy<Value = Op> {
 fn about_consumers() -> impl Strategy<Value = Op> {
     let consumers = || 0..CONSUMERS.len();
     let credit = prop_oneof![2 => Just(1_u32), 2 => Just(2), 2 => Just(5)];
-    let company = (prop_oneof![3 => Just(0), 1 => -1..3], rarely());
+    let company = (prop_oneof![3 => Just(0), 1 => -1..3], rarely(), prop::bool::weighted(0.08));
     let settling = prop_oneof![
         6 => lease_picks().prop_map(|leases| Op::Ack { leases }),
         6 => (lease_picks(), times(150), rejections(), any::<bool>(), rarely())
@@ -69,13 +70,14 @@ fn about_consumers() -> impl Strategy<Value = Op> {
         2 => (lease_picks(), times(300)).prop_map(|(leases, lease_timeout_ms)| Op::Extend { leases, lease_timeout_ms }),
     ];
     prop_oneof![
-        5 => (queues(), consumers(), credit.clone(), 100_u64..250, prop::collection::vec(lease_pick(), 0..4), 0_u32..2, company)
-            .prop_map(|(queue, consumer, credit, session_timeout_ms, holding, rules, (priority, exclusive))| {
-                Op::Attach { queue, consumer, credit, session_timeout_ms, holding, rules, priority, exclusive }
+        5 => (queues(), consumers(), credit.clone(), 100_u64..250, prop::collection::vec(lease_pick(), 0..4), 0_u32..2, company, rarely())
+            .prop_map(|(queue, consumer, credit, session_timeout_ms, holding, rules, (priority, exclusive, keeper), cancelled)| {
+                Op::Attach { queue, consumer, credit, session_timeout_ms, holding, rules, priority, exclusive, keeper, cancelled }
             }),
         3 => (consumers(), rarely(), any::<bool>(), any::<bool>(), prop::option::weighted(0.7, 0_usize..6))
             .prop_map(|(consumer, stale, close, in_order, begun)| Op::Detach { consumer, stale, close, in_order, begun }),
-        2 => (consumers(), rarely(), prop_oneof![1 => Just(0), 5 => credit]).prop_map(|(consumer, stale, credit)| Op::SetCredit { consumer, stale, credit }),
+        2 => (consumers(), rarely(), prop_oneof![1 => Just(0), 5 => credit], prop::bool::weighted(0.2))
+            .prop_map(|(consumer, stale, credit, cancel)| Op::SetCredit { consumer, stale, credit, cancel }),
         4 => (queues(), 1_u32..4, times(200)).prop_map(|(queue, messages_max, lease_timeout_ms)| {
             Op::Receive { queue, messages_max, lease_timeout_ms }
         }),

@@ -65,7 +65,8 @@ static TABLE: LazyLock<HashMap<TypeId, Row>> = LazyLock::new(|| {
         row::<v1::PublishRequest>(|it| targets(&it.messages)),
         row::<v1::PublishStreamRequest>(|it| it.publish.as_ref().map_or(vec![User], |it| targets(&it.messages))),
         // What a consumer asks for later is of its queue alone.
-        row::<v1::Attach>(|it| vec![Read(&it.queue)]),
+        // With its keeper a queue goes.
+        row::<v1::Attach>(|it| vec![if it.keeper { Configure(&it.queue) } else { Read(&it.queue) }]),
         row::<v1::ReceiveRequest>(|it| vec![Read(&it.queue)]),
         row::<v1::AckRequest>(|it| vec![Read(&it.queue)]),
         row::<v1::NackRequest>(|it| vec![Read(&it.queue)]),

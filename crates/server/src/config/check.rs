@@ -49,6 +49,7 @@ impl Config {
         self.check_order(&mut problems);
         self.check_tls(&mut problems);
         self.check_authentication(&mut problems);
+        self.check_amqp(&mut problems);
         let endpoint = self.otlp_endpoint().map(traces::collector).transpose();
         problems.extend(endpoint.err().map(|problem| Problem::new("otlp_endpoint", problem)));
         problems
@@ -63,6 +64,15 @@ impl Config {
             (!limits.contains(&value)).then(|| Problem::new(setting.key, problem()))
         };
         SETTINGS.iter().filter_map(outside).collect()
+    }
+
+    fn check_amqp(&self, problems: &mut Vec<Problem>) {
+        if let Err(error) = self.amqp_identity.parse::<dwell_amqp::Identity>() {
+            problems.push(Problem::new("amqp_identity", error.to_string()));
+        }
+        if self.amqp_login_by_certificate && self.client_tls_ca_file.is_none() {
+            problems.push(Problem::new("amqp_login_by_certificate", "is of no use without `client_tls_ca_file`"));
+        }
     }
 
     fn check_members(&self, problems: &mut Vec<Problem>) {

@@ -54,6 +54,14 @@ pub(super) const SETTINGS: &[Setting] = &[
         r#""127.0.0.1:5672""#,
         "Where to listen for clients that speak AMQP 0-9-1, as RabbitMQ's do: amqp.md. With TLS if clients have it. None: nowhere.",
     ),
+    text(
+        "amqp_identity",
+        "The product and the version that those clients are told. Celery lets tasks with an ETA hold up no others only with a RabbitMQ before 4.",
+    ),
+    text(
+        "amqp_login_by_certificate",
+        "Offer those clients the mechanism EXTERNAL: the common name of a client's certificate is its user. Some then choose it though they have a password. Needs `client_tls_ca_file`.",
+    ),
     text("peer_address", "Where to listen for the other nodes (gRPC)."),
     text("http_address", "Where to serve metrics and health (HTTP, without TLS)."),
     file(

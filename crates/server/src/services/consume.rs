@@ -339,6 +339,14 @@ impl ConsumerStream {
         {
             consumer.begun = consumer.begun.max(request.begun);
         }
+        let settles = matches!(
+            request.request,
+            Some(ConsumerRequest::Ack(_) | ConsumerRequest::Nack(_) | ConsumerRequest::Extend(_))
+        );
+        // It may have no right to read.
+        if settles && self.consumers.get(&number).is_some_and(|consumer| consumer.keeper) {
+            return Err(refused("consumer", format!("{number} is a keeper, and has no leases")));
+        }
         match request.request {
             Some(ConsumerRequest::Attach(attach)) => return self.attach(number, attach, request.begun),
             Some(ConsumerRequest::Ack(ack)) => self.ack(number, ack).await,
@@ -372,6 +380,7 @@ impl ConsumerStream {
         attach.attachment = rand::random();
         attach.is_new_client = attach.holding.is_empty() && begun.unwrap_or(0) == 0;
         attach.rules = self.services.attach_rules();
+        attach.cancelled &= self.services.group.proposer.understands(dwell_machine::FORMAT_OF_KEEPERS);
         attach.priority = self.services.known_priority(attach.priority);
         if attach.consumer_id.is_empty() {
             attach.consumer_id = format!("{:032x}", rand::random::<u128>());
@@ -380,10 +389,10 @@ impl ConsumerStream {
         self.subscription.add(attachment_id);
         self.numbers.insert(attachment_id, number);
         let (queue, consumer_id, exclusive) = (attach.queue.clone(), attach.consumer_id.clone(), attach.exclusive);
-        let (holding, phase) = (Holding::of(&attach), Phase::Attaching { early: Vec::new() });
+        let (holding, phase, keeper) = (Holding::of(&attach), Phase::Attaching { early: Vec::new() }, attach.keeper);
         let (attachment, outcome) = self.services.attach(self.asker.clone(), attach);
         let consumer =
-            StreamConsumer { queue, consumer_id, attachment_id, attachment, exclusive, holding, begun, phase };
+            StreamConsumer { queue, consumer_id, attachment_id, attachment, exclusive, keeper, holding, begun, phase };
         self.consumers.insert(number, consumer);
         self.last_failure = None;
         let attaching = outcome.map(move |outcome| {
@@ -464,7 +473,12 @@ impl ConsumerStream {
         if let Some(consumer) = self.consumers.get_mut(&number) {
             consumer.attachment.note_credit(credit);
         }
-        let command = Command::SetCredit(SetCredit { consumer, attachment, credit });
+        let command = self.services.understood(Command::SetCredit(SetCredit {
+            consumer,
+            attachment,
+            credit,
+            cancel: set.cancel,
+        }));
         // Handed over here: an ack that the client sends afterwards brings no more than the new credit allows.
         let pending = self.services.group.proposer.submit(command, Hurry::Now).await;
         let services = self.services.clone();

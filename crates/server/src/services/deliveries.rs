@@ -97,6 +97,7 @@ impl Parts {
                 reply_to: content.reply_to,
                 message_id: content.message_id,
                 properties: content.properties.into(),
+                header_types: content.header_types,
                 priority: record.priority,
             },
             published_at_ms: signed(record.published_at_ms),

@@ -26,7 +26,7 @@ impl v1::exchanges_server::Exchanges for Services {
         let asker = asker_of(&request);
         let command = validate::declare_exchange(request.into_inner()).map_err(RequestError::from)?;
         let exchange = command.exchange.clone();
-        let command = self.of_asker(&asker, Command::DeclareExchange(command));
+        let command = self.of_asker(&asker, self.understood(Command::DeclareExchange(command)));
         let Reply::ExchangeDeclared { created } = self.propose(command).await? else {
             return Err(RequestError::UnexpectedReply.into());
         };
@@ -60,7 +60,7 @@ impl v1::exchanges_server::Exchanges for Services {
     #[tracing::instrument(skip_all)]
     async fn bind(&self, request: Request<v1::BindRequest>) -> Result<Response<v1::BindResponse>, Status> {
         let command = checked_binding(&request.get_ref().namespace, request.get_ref().binding.clone())?;
-        let Reply::Bound { created } = self.propose(Command::Bind(command.clone())).await? else {
+        let Reply::Bound { created } = self.propose(self.understood(Command::Bind(command.clone()))).await? else {
             return Err(RequestError::UnexpectedReply.into());
         };
         let warnings = self.warnings(move |_, inspector| Some(inspector.binding(&command))).await?;
@@ -70,7 +70,7 @@ impl v1::exchanges_server::Exchanges for Services {
     #[tracing::instrument(skip_all)]
     async fn unbind(&self, request: Request<v1::UnbindRequest>) -> Result<Response<v1::UnbindResponse>, Status> {
         let binding = checked_binding(&request.get_ref().namespace, request.get_ref().binding.clone())?;
-        match self.propose(Command::Unbind(Unbind { binding })).await? {
+        match self.propose(self.understood(Command::Unbind(Unbind { binding }))).await? {
             Reply::Unbound { existed } => Ok(Response::new(v1::UnbindResponse { existed })),
             _ => Err(RequestError::UnexpectedReply.into()),
         }
@@ -162,6 +162,9 @@ fn exchange_of((exchange, problems): (ExchangeView, Vec<String>)) -> v1::Exchang
         problems,
         owner: exchange.owner,
         auto_delete: exchange.auto_delete,
+        internal: exchange.internal,
+        routes_when_due: exchange.routes_when_due,
+        declared_with: exchange.declared_with,
     }
 }
 
@@ -176,6 +179,7 @@ fn binding_of(binding: Binding) -> v1::Binding {
         routing_key: binding.routing_key,
         headers: binding.headers,
         match_any: binding.match_any,
+        header_types: binding.header_types,
     }
 }
 
@@ -192,6 +196,7 @@ mod tests {
                 routing_key: "a.*".into(),
                 headers: [("color".to_owned(), "red".to_owned())].into(),
                 match_any: true,
+                header_types: [("color".to_owned(), v1::HeaderType::Text.into())].into(),
             };
             assert_eq!(binding_of(validate::binding(Some(given.clone())).unwrap()), given);
         }

@@ -159,7 +159,7 @@ impl Services {
         let admitted = self.watermarks.admit(party(), size_of(&command.publish.messages));
         let in_flight = admitted.map_err(RequestError::from)?;
         let routing_keys = routing_keys(&command.publish.messages);
-        let command = self.of_asker(asker, self.with_digest(Command::Transact(command)));
+        let command = self.of_asker(asker, self.with_digest(self.understood(Command::Transact(command))));
         let settling = self.traces.settling(&command);
         let reply = self.commit(command).await;
         drop(in_flight);
@@ -182,7 +182,7 @@ impl Services {
         let command = validate::publish(request, &self.limits, self.clock.now_ms())?;
         let in_flight = self.watermarks.admit(party(), size_of(&command.messages))?;
         let routing_keys = routing_keys(&command.messages);
-        let command = self.of_asker(asker, self.with_digest(Command::Publish(command)));
+        let command = self.of_asker(asker, self.with_digest(self.understood(Command::Publish(command))));
         Ok((command, routing_keys, in_flight))
     }
 

@@ -34,7 +34,9 @@ use dwell_consensus::clock::ClusterClock;
 use dwell_consensus::group::{Consistency, Group};
 use dwell_consensus::leadership::Tenure;
 use dwell_consensus::proposer::{Hurry, ProposeError};
-use dwell_machine::{Command, FORMAT_OF_BUDGETS, FORMAT_OF_OUTCOMES, FORMAT_OF_RUNS, Nack, Refusal, Reply};
+use dwell_machine::{
+    Command, FORMAT_OF_BUDGETS, FORMAT_OF_KEEPERS, FORMAT_OF_OUTCOMES, FORMAT_OF_RUNS, Nack, Refusal, Reply,
+};
 use dwell_proto::metadata;
 use tonic::metadata::MetadataMap;
 use tonic::{Code, Status};
@@ -136,6 +138,20 @@ impl Services {
             Asker::User(user) if self.group.proposer.understands(FORMAT_OF_BUDGETS) => command.of_user(user),
             _ => command,
         }
+    }
+
+    /// A command without what can be done without, while a member may not know it.
+    fn understood(&self, command: Command) -> Command {
+        let proposer = &self.group.proposer;
+        let is_kept_whole = match &command {
+            _ if proposer.understands(FORMAT_OF_KEEPERS) => true,
+            // It would be a plain one for good. That is not done for a member that has only not been heard yet.
+            Command::DeclareExchange(declare) if declare.internal || declare.routes_when_due => {
+                !proposer.is_too_new(&command)
+            }
+            command => proposer.is_understood(command),
+        };
+        if is_kept_whole { command } else { command.without_refinements() }
     }
 
     /// The reason of a nack, or none while a member may not know of those: no message is to come back for it.

@@ -1,7 +1,7 @@
 //! `dwell.v1.Queues`.
 
 use dwell_consensus::group::Consistency;
-use dwell_machine::{Command, Counts, DeclareQueue, DeleteQueue, Inspector, QueueView, Refusal, Reply, Totals};
+use dwell_machine::{Command, Counts, DeclareQueue, DeleteQueue, Inspector, Keeper, QueueView, Refusal, Reply, Totals};
 use dwell_proto::v1;
 use tonic::{Request, Response, Status};
 
@@ -75,8 +75,10 @@ impl Services {
         validate::namespace(&request.namespace)?;
         validate::name("queue", &request.queue)?;
         let settings = validate::queue_settings(request.settings)?;
-        let command = DeclareQueue { queue: request.queue.clone(), settings, ..Default::default() };
-        let command = self.of_asker(asker, Command::DeclareQueue(command));
+        validate::declared_with(&request.declared_with)?;
+        let (queue, declared_with) = (request.queue.clone(), request.declared_with);
+        let command = DeclareQueue { queue, settings, declared_with, ..Default::default() };
+        let command = self.of_asker(asker, self.understood(Command::DeclareQueue(command)));
         let Reply::QueueDeclared { created } = self.propose(command).await? else {
             return Err(RequestError::UnexpectedReply);
         };
@@ -138,6 +140,11 @@ impl Services {
 }
 
 fn queue_of((queue, problems): (QueueView, Vec<String>)) -> v1::Queue {
+    let keeper = match queue.keeper {
+        None => v1::Keeper::Unspecified,
+        Some(Keeper::Attached) => v1::Keeper::Attached,
+        Some(Keeper::Away) => v1::Keeper::Away,
+    };
     v1::Queue {
         name: queue.name,
         settings: Some(settings_of(queue.settings)),
@@ -147,6 +154,8 @@ fn queue_of((queue, problems): (QueueView, Vec<String>)) -> v1::Queue {
         totals: Some(totals_of(queue.totals)),
         problems,
         owner: queue.owner,
+        declared_with: queue.declared_with,
+        keeper: keeper.into(),
     }
 }
 
@@ -172,5 +181,7 @@ fn totals_of(totals: Totals) -> v1::QueueTotals {
         dead_letters_lost: totals.dead_letters_lost,
         given_back: totals.given_back,
         redriven: totals.redriven,
+        passed_on: totals.passed_on,
+        unroutable: totals.unroutable,
     }
 }

@@ -161,7 +161,7 @@ impl Services {
     /// same then: a rolling upgrade should not keep anybody from making schedules.
     async fn propose_schedule(&self, asker: &Asker, command: DeclareSchedule) -> Result<Reply, RequestError> {
         let old = command.in_first_format();
-        let command = self.of_asker(asker, Command::DeclareSchedule(Box::new(command)));
+        let command = self.of_asker(asker, self.understood(Command::DeclareSchedule(Box::new(command))));
         match (self.propose(command).await, old) {
             (Err(RequestError::Propose(ProposeError::NotUnderstood(_))), Some(old)) => {
                 self.propose(Command::DeclareSchedule(Box::new(old))).await

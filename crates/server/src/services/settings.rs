@@ -34,6 +34,7 @@ pub(super) fn settings_of(settings: QueueSettings) -> v1::QueueSettings {
         auto_delete: settings.auto_delete,
         idle_discards: settings.idle_discards,
         limits_ready: settings.limits_ready,
+        ready_bytes_max: settings.ready_bytes_max,
     }
 }
 
@@ -117,6 +118,7 @@ mod tests {
             auto_delete: true,
             idle_discards: true,
             limits_ready: true,
+            ready_bytes_max: 77,
         };
         assert_eq!(shown_as_declared(settings.clone()), settings);
     }

@@ -17,16 +17,23 @@ pub fn attach(attach: v1::Attach) -> Checked<machine::Attach> {
     let session_timeout_ms =
         timeout("attach.session_timeout_ms", attach.session_timeout_ms, SESSION_TIMEOUT_MS_DEFAULT)?;
     count("attach.holding", attach.holding.len(), 0, SETTLE_LEASES_MAX)?;
+    let credit = match (attach.keeper, attach.credit) {
+        (false, asked) => credit("attach.credit", asked)?,
+        (true, 0) => 0,
+        (true, asked) => return invalid("attach.credit", format!("must be 0 for a keeper, not {asked}")),
+    };
     Ok(machine::Attach {
         queue: attach.queue,
         consumer_id: attach.consumer_id,
-        credit: credit("attach.credit", attach.credit)?,
+        credit,
         session_timeout_ms,
         holding: attach.holding.into_iter().map(lease).collect(),
         attachment: 0,
         rules: 0,
         priority: attach.priority,
         exclusive: attach.exclusive,
+        keeper: attach.keeper,
+        cancelled: attach.cancelled,
         ..Default::default()
     })
 }

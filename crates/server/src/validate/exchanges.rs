@@ -1,22 +1,31 @@
 //! Exchanges and bindings.
 
 use dwell_machine as machine;
+use dwell_machine::limits::NAME_BYTES_MAX;
 use dwell_proto::v1;
 use dwell_proto::v1::binding::Destination;
 
-use super::{Checked, headers, invalid, name, namespace, optional_name, text, under};
+use super::{Checked, declared_with, header_types, headers, invalid, name, namespace, optional_name, text, under};
 
 /// A declaration of an exchange.
 pub fn declare_exchange(request: v1::DeclareExchangeRequest) -> Checked<machine::DeclareExchange> {
     namespace(&request.namespace)?;
     name("exchange", &request.exchange)?;
     optional_name("alternate", &request.alternate)?;
+    declared_with(&request.declared_with)?;
+    let (bytes, bytes_max) = (request.exchange.len(), NAME_BYTES_MAX - machine::HOLDING_QUEUE_SUFFIX.len());
+    if request.routes_when_due && bytes > bytes_max {
+        return invalid("exchange", format!("must have at most {bytes_max} bytes with `routes_when_due`, not {bytes}"));
+    }
     let kind = kind(request.kind)?.into();
     Ok(machine::DeclareExchange {
         exchange: request.exchange,
         kind,
         alternate: request.alternate,
         auto_delete: request.auto_delete,
+        internal: request.internal,
+        routes_when_due: request.routes_when_due,
+        declared_with: request.declared_with,
         ..Default::default()
     })
 }
@@ -53,6 +62,7 @@ fn checked_binding(binding: v1::Binding) -> Checked<machine::Binding> {
     };
     text("routing_key", &binding.routing_key)?;
     headers("headers", &binding.headers)?;
+    header_types("header_types", &binding.header_types, &binding.headers)?;
     Ok(machine::Binding {
         exchange: binding.exchange,
         destination_kind: destination_kind.into(),
@@ -60,6 +70,7 @@ fn checked_binding(binding: v1::Binding) -> Checked<machine::Binding> {
         routing_key: binding.routing_key,
         headers: binding.headers,
         match_any: binding.match_any,
+        header_types: binding.header_types,
     })
 }
 
@@ -99,6 +110,34 @@ mod tests {
             "`binding.destination` must be set: `queue` or `to_exchange`"
         );
         assert_eq!(problem(v1::Binding::default()), "`binding.exchange` must have 1 to 255 bytes, not 0");
+    }
+
+    #[test]
+    fn a_type_is_of_a_header_that_is_there_and_means_the_same_in_the_machine() {
+        let typed = |text: &str, name: &str, kind: i32| v1::Binding {
+            headers: [("size".to_owned(), text.to_owned())].into(),
+            header_types: [(name.to_owned(), kind)].into(),
+            ..to_queue()
+        };
+        assert_eq!(problem(typed("5", "colour", 2)), "`binding.header_types` must have only keys that `headers` has");
+        assert!(problem(typed("5", "size", 11)).ends_with("0 to 10, not 11"));
+        assert!(problem(typed("5", "size", v1::HeaderType::Void.into())).ends_with("has no value, and it has one"));
+        for kind in 0..=10 {
+            assert!(binding(Some(typed("", "size", kind))).is_ok());
+            let names = (v1::HeaderType::try_from(kind).unwrap(), machine::HeaderType::try_from(kind).unwrap());
+            assert_eq!(format!("{:?}", names.0), format!("{:?}", names.1));
+        }
+    }
+
+    #[test]
+    fn the_name_of_an_exchange_leaves_room_for_that_of_its_holding_queue() {
+        let declare = |bytes| {
+            let (exchange, routes_when_due) = ("e".repeat(bytes), true);
+            declare_exchange(v1::DeclareExchangeRequest { exchange, kind: 1, routes_when_due, ..Default::default() })
+        };
+        assert!(declare(247).is_ok());
+        let refused = declare(248).unwrap_err().to_string();
+        assert_eq!(refused, "`exchange` must have at most 247 bytes with `routes_when_due`, not 248");
     }
 
     #[test]

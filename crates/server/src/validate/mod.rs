@@ -37,6 +37,7 @@ use std::collections::BTreeMap;
 
 use dwell_machine::limits::{HEADERS_BYTES_MAX, HEADERS_MAX, HORIZON_MS, NAME_BYTES_MAX};
 use dwell_machine::limits::{TIMEOUT_MS_MAX, TIMEOUT_MS_MIN};
+use dwell_proto::v1;
 
 use crate::status::Invalid;
 
@@ -109,6 +110,26 @@ fn headers(field: &str, headers: &BTreeMap<String, String>) -> Checked<()> {
         return invalid(field, format!("must have at most {HEADERS_BYTES_MAX} bytes, not {bytes}"));
     }
     Ok(())
+}
+
+/// Checks the types of some of these headers. The machine's have the same numbers.
+fn header_types(field: &str, types: &BTreeMap<String, i32>, headers: &BTreeMap<String, String>) -> Checked<()> {
+    for (name, kind) in types {
+        let Some(text) = headers.get(name) else { return invalid(field, "must have only keys that `headers` has") };
+        match v1::HeaderType::try_from(*kind) {
+            Ok(v1::HeaderType::Void) if !text.is_empty() => {
+                return invalid(field, format!("says that `{name}` has no value, and it has one"));
+            }
+            Ok(_) => {}
+            Err(_) => return invalid(field, format!("must have one of the types for `{name}`, 0 to 10, not {kind}")),
+        }
+    }
+    Ok(())
+}
+
+/// Checks what another protocol declares something with.
+pub fn declared_with(declared_with: &str) -> Checked<()> {
+    text("declared_with", declared_with)
 }
 
 /// Checks that a number lies within its limits.

@@ -7,7 +7,10 @@ use dwell_machine::limits::{
 use dwell_proto::v1;
 use dwell_proto::v1::timing::Visible;
 
-use super::{Checked, Limits, count, headers, invalid, name, namespace, optional_time, priority, text, time, within};
+use super::{
+    Checked, Limits, count, header_types, headers, invalid, name, namespace, optional_time, priority, text, time,
+    within,
+};
 use super::{settle, under};
 
 /// A publish command.
@@ -138,6 +141,7 @@ fn content(message: v1::Message, limits: &Limits) -> Checked<machine::Content> {
     text("message.reply_to", &message.reply_to)?;
     text("message.message_id", &message.message_id)?;
     headers("message.headers", &message.headers)?;
+    header_types("message.header_types", &message.header_types, &message.headers)?;
     if message.properties.len() > PROPERTIES_BYTES_MAX {
         let size = message.properties.len();
         return invalid("message.properties", format!("must have at most {PROPERTIES_BYTES_MAX} bytes, not {size}"));
@@ -150,6 +154,7 @@ fn content(message: v1::Message, limits: &Limits) -> Checked<machine::Content> {
         reply_to: message.reply_to,
         message_id: message.message_id,
         properties: message.properties.into(),
+        header_types: message.header_types,
     })
 }
 

@@ -289,7 +289,7 @@ pub fn requests() -> Vec<(Bytes, Convert)> {
             ..Default::default()
         }),
         Request::Extend(v1::SettleExtend { request_id: 1, leases: leases(), lease_timeout_ms: 1000 }),
-        Request::Credit(v1::SetCredit { credit: 5, no_more: true }),
+        Request::Credit(v1::SetCredit { credit: 5, no_more: true, cancel: true }),
     ] {
         add(v1::ConsumeRequest { request: Some(request), consumer: 7, begun: Some(3) }.encode_to_vec(), as_consume);
     }
@@ -301,8 +301,12 @@ pub fn requests() -> Vec<(Bytes, Convert)> {
         ..Default::default()
     };
     add(received.encode_to_vec(), as_receive);
-    let declared =
-        v1::DeclareQueueRequest { namespace: namespace(), queue: "r".to_owned(), settings: Some(settings()) };
+    let declared = v1::DeclareQueueRequest {
+        namespace: namespace(),
+        queue: "r".to_owned(),
+        settings: Some(settings()),
+        declared_with: "classic".into(),
+    };
     add(declared.encode_to_vec(), as_declare_queue);
     let fields = ["delivery_limit", "dead_letter", "backoff", "aging_ms"].map(str::to_owned).into();
     let updated = v1::UpdateQueueRequest { namespace: namespace(), queue: queue(), settings: Some(settings()), fields };
@@ -313,6 +317,9 @@ pub fn requests() -> Vec<(Bytes, Convert)> {
         kind: 2,
         alternate: "a".to_owned(),
         auto_delete: true,
+        internal: true,
+        routes_when_due: true,
+        declared_with: "topic".into(),
     };
     add(exchange.encode_to_vec(), as_declare_exchange);
     let binding = v1::Binding {
@@ -321,6 +328,7 @@ pub fn requests() -> Vec<(Bytes, Convert)> {
         routing_key: "a.*.#".to_owned(),
         headers: BTreeMap::from([("k".to_owned(), "v".to_owned())]),
         match_any: true,
+        header_types: BTreeMap::from([("k".to_owned(), 1)]),
     };
     add(v1::BindRequest { binding: Some(binding), ..Default::default() }.encode_to_vec(), as_bind);
     let time = || Some(v1::NewTime { visible: Some(v1::new_time::Visible::DeliverAtMs(SOON_MS)) });

@@ -10,7 +10,7 @@ use dwell_proto::v1;
 use super::{Checked, count, invalid, name, namespace, optional_name, priority, text, timeout, under, within};
 
 /// How many settings a queue has.
-const SETTINGS: usize = 20;
+const SETTINGS: usize = 21;
 /// The machine's name for two of them, which say the same in other words.
 const DELIVERY_LIMIT: &str = "delivery_limit";
 
@@ -59,6 +59,7 @@ fn copy(field: &str, from: &v1::QueueSettings, to: &mut v1::QueueSettings) -> bo
         "auto_delete" => to.auto_delete = from.auto_delete,
         "idle_discards" => to.idle_discards = from.idle_discards,
         "limits_ready" => to.limits_ready = from.limits_ready,
+        "ready_bytes_max" => to.ready_bytes_max = from.ready_bytes_max,
         _ => return false,
     }
     true
@@ -88,6 +89,7 @@ fn all(settings: v1::QueueSettings) -> Checked<machine::QueueSettings> {
         auto_delete: settings.auto_delete,
         idle_discards: settings.idle_discards,
         limits_ready: settings.limits_ready,
+        ready_bytes_max: settings.ready_bytes_max,
     })
 }
 
@@ -318,7 +320,7 @@ mod tests {
     #[test]
     fn an_update_names_at_least_one_setting_and_none_that_there_is_not() {
         let none = v1::QueueSettings::default;
-        assert_eq!(updated(none(), &[]).unwrap_err(), "`fields` must be 1 to 20, not 0");
+        assert_eq!(updated(none(), &[]).unwrap_err(), "`fields` must be 1 to 21, not 0");
         assert_eq!(
             updated(none(), &["paused", "color"]).unwrap_err(),
             "`fields[1]` must name a setting of a queue, not `color`"

@@ -33,11 +33,8 @@ pub fn nack(queue: String, nack: v1::SettleNack) -> Checked<machine::Nack> {
     if reject && delay_ms.is_some() {
         return invalid("delay_ms", "must be unset with `reject`");
     }
-    if untried && (reject || delay_ms.is_some()) {
-        return invalid(
-            "untried",
-            "needs `reject` and `delay_ms` to be unset: the message goes back to where it stood",
-        );
+    if untried && reject {
+        return invalid("untried", "needs `reject` to be unset: the message goes back to its queue");
     }
     let delay = delay_ms.map(|delay_ms| within("delay_ms", delay_ms, 0, HORIZON_MS)).transpose()?;
     Ok(machine::Nack {
@@ -101,7 +98,8 @@ mod tests {
             nack("q".into(), v1::SettleNack { leases, delay_ms, reject, untried: true, ..Default::default() })
         };
         assert!(untried(None, false).unwrap().untried);
-        assert!(untried(None, true).is_err() && untried(Some(0), false).is_err());
+        assert!(untried(None, true).is_err());
+        assert_eq!(untried(Some(7), false).unwrap().delay_ms, 7);
     }
 
     #[test]

@@ -64,7 +64,7 @@ async fn first_requests(checks: &mut Checks, client: &mut RawClient) {
     let nothing = RawConsumer::open(&mut client.messages, None).await;
     checks.refused("consume, first request is nothing", nothing, Code::InvalidArgument, "request");
     for (what, request) in [
-        ("credit", Request::Credit(SetCredit { credit: 1, no_more: false })),
+        ("credit", Request::Credit(SetCredit { credit: 1, ..SetCredit::default() })),
         ("close", Request::Close(CloseConsumer {})),
         ("detach", Request::Detach(DetachConsumer {})),
     ] {
@@ -115,7 +115,7 @@ async fn identities(checks: &mut Checks, client: &mut RawClient) {
 async fn credit(checks: &mut Checks, client: &mut RawClient) {
     for credit in [0, 10_001, 1_000_000_000] {
         let mut consumer = client.attach(attach("")).await.unwrap();
-        consumer.send(Request::Credit(SetCredit { credit, no_more: false })).await.unwrap();
+        consumer.send(Request::Credit(SetCredit { credit, ..SetCredit::default() })).await.unwrap();
         let what = format!("consume, credit set to {credit}");
         checks.refused(&what, consumer.next().await, Code::InvalidArgument, "credit");
     }

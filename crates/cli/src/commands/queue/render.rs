@@ -1,6 +1,6 @@
 //! Queues, for people and for programs.
 
-use dwell_client::{BackoffKind, DeclaredQueueSettings, Overflow, Queue};
+use dwell_client::{BackoffKind, DeclaredQueueSettings, Keeper, Overflow, Queue};
 use serde_json::{Value, json};
 
 use crate::arguments::Output;
@@ -55,6 +55,8 @@ fn rows(queue: &Queue) -> Vec<(&'static str, String)> {
         ("declared at", show_ms(queue.created_at_ms)),
     ];
     rows.extend((!queue.owner.is_empty()).then(|| ("declared by", queue.owner.clone())));
+    rows.extend((!queue.declared_with.is_empty()).then(|| ("declared with", queue.declared_with.clone())));
+    rows.extend(keeper_name(queue).map(|keeper| ("keeper", keeper.to_owned())));
     rows.extend(queue.problems.iter().map(|problem| ("problem", problem.clone())));
     rows.extend(settings_rows(&queue.settings.clone().unwrap_or_default()));
     let totals = queue.totals.unwrap_or_default();
@@ -74,6 +76,8 @@ fn rows(queue: &Queue) -> Vec<(&'static str, String)> {
         ("dead letters lost", totals.dead_letters_lost),
         ("given back", totals.given_back),
         ("redriven", totals.redriven),
+        ("passed on", totals.passed_on),
+        ("unroutable", totals.unroutable),
     ];
     rows.extend(totals.into_iter().filter(|(_, count)| *count > 0).map(|(name, count)| (name, count.to_string())));
     rows
@@ -84,7 +88,7 @@ fn settings_rows(settings: &DeclaredQueueSettings) -> Vec<(&'static str, String)
     let duration = |milliseconds: i64| (milliseconds != 0).then(|| show_duration_ms(milliseconds));
     let number = |number: u64| (number != 0).then(|| number.to_string());
     let flag = |set: bool| set.then(|| "yes".to_owned());
-    let limited = settings.messages_max > 0 || settings.bytes_max > 0;
+    let limited = settings.messages_max > 0 || settings.bytes_max > 0 || settings.ready_bytes_max > 0;
     let attempts = match (settings.attempts_max, settings.delivery_limit) {
         (0, 0) => "none".to_owned(),
         // An older server tells of the delivery limit alone.
@@ -123,6 +127,7 @@ fn settings_rows(settings: &DeclaredQueueSettings) -> Vec<(&'static str, String)
         ("messages max", number(settings.messages_max)),
         ("limits ready", flag(settings.limits_ready)),
         ("bytes max", number(settings.bytes_max)),
+        ("ready bytes max", number(settings.ready_bytes_max)),
         ("overflow", limited.then(|| overflow_name(settings.overflow()).to_owned())),
         ("priority max", settings.priority_max.filter(|max| *max < 255).map(|max| max.to_string())),
         ("dedupe window", duration(settings.dedupe_window_ms)),
@@ -141,6 +146,14 @@ fn backoff_name(kind: BackoffKind) -> &'static str {
     }
 }
 
+fn keeper_name(queue: &Queue) -> Option<&'static str> {
+    match queue.keeper() {
+        Keeper::Unspecified => None,
+        Keeper::Attached => Some("attached"),
+        Keeper::Away => Some("away"),
+    }
+}
+
 fn overflow_name(overflow: Overflow) -> &'static str {
     match overflow {
         Overflow::Reject | Overflow::Unspecified => "reject",
@@ -156,6 +169,8 @@ fn to_json(queue: &Queue) -> Value {
         "created_at_ms": queue.created_at_ms,
         "problems": queue.problems,
         "owner": queue.owner,
+        "declared_with": queue.declared_with,
+        "keeper": keeper_name(queue),
     });
     add_counts(&mut value, &queue.counts.unwrap_or_default());
     add_settings(&mut value, &queue.settings.clone().unwrap_or_default());
@@ -176,6 +191,8 @@ fn to_json(queue: &Queue) -> Value {
         "dead_letters_lost": totals.dead_letters_lost,
         "given_back": totals.given_back,
         "redriven": totals.redriven,
+        "passed_on": totals.passed_on,
+        "unroutable": totals.unroutable,
     });
     value
 }
@@ -211,6 +228,7 @@ fn add_settings(value: &mut Value, settings: &DeclaredQueueSettings) {
     value["auto_delete"] = json!(settings.auto_delete);
     value["idle_discards"] = json!(settings.idle_discards);
     value["limits_ready"] = json!(settings.limits_ready);
+    value["ready_bytes_max"] = json!(settings.ready_bytes_max);
 }
 
 #[cfg(test)]

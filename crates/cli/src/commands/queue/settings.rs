@@ -48,6 +48,9 @@ pub struct SettingsArguments {
     #[arg(long, action = ArgAction::Set, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     #[arg(value_name = "true|false")]
     limits_ready: Option<bool>,
+    /// Most bytes that the bodies of its ready messages have together; 0: without limit, the default
+    #[arg(long, value_name = "BYTES")]
+    ready_bytes_max: Option<u64>,
     /// Most bytes of bodies and headers it holds; 0: without limit, the default
     #[arg(long, value_name = "BYTES")]
     bytes_max: Option<u64>,
@@ -132,6 +135,7 @@ impl SettingsArguments {
         let settings = apply(settings, self.auto_delete, QueueSettings::auto_delete);
         let settings = apply(settings, self.messages_max, QueueSettings::messages_max);
         let settings = apply(settings, self.limits_ready, QueueSettings::limits_ready);
+        let settings = apply(settings, self.ready_bytes_max, QueueSettings::ready_bytes_max);
         let settings = apply(settings, self.bytes_max, QueueSettings::bytes_max);
         let settings = apply(settings, self.overflow.map(Overflow::from), QueueSettings::overflow);
         let settings = apply(settings, self.priority_max, QueueSettings::priority_max);

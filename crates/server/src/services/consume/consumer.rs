@@ -14,6 +14,7 @@ pub(super) struct StreamConsumer {
     pub(super) attachment_id: u64,
     pub(super) attachment: Attachment,
     pub(super) exclusive: bool,
+    pub(super) keeper: bool,
     pub(super) holding: Holding,
     /// The newest token that the client has begun to work on, if it tells.
     pub(super) begun: Option<u64>,

@@ -12,7 +12,7 @@ from dwell.fake.queue import Queue, Refused
 from dwell.v1 import queues_pb2
 from dwell.wire import methods
 
-_UNKNOWN = ("aging_ms", "work_timeout_ms", "single_active_consumer", "limits_ready")
+_UNKNOWN = ("aging_ms", "work_timeout_ms", "single_active_consumer", "limits_ready", "ready_bytes_max")
 
 
 def _checked(settings: queues_pb2.QueueSettings) -> queues_pb2.QueueSettings:

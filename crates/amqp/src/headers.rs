@@ -1,0 +1,130 @@
+//! Values of tables as headers of the API, which are texts with a type, and back.
+//!
+//! Two values have the same text and type where RabbitMQ's headers exchanges take them for equal: integers of all widths, floats of both,
+//! and bytes and texts.
+
+use std::collections::BTreeMap;
+
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use bytes::Bytes;
+use dwell_client::HeaderType;
+
+use crate::codec::{Entry, Value};
+
+/// A larger list or table, in bytes with its name, is no header of the API: nobody routes by it, and it would be stored twice.
+pub const COMPOUND_BYTES_MAX: usize = 1024;
+/// Reasons of death that RabbitMQ calls otherwise: ours, and its.
+const REASONS: [(&str, &str); 2] = [("delivery-limit", "delivery_limit"), ("overflow", "maxlen")];
+
+/// What an entry is as a header. None of a list or a table that is too large.
+pub fn header_of(entry: &Entry) -> Option<(HeaderType, String)> {
+    let is_compound = matches!(entry.value, Value::List(_) | Value::Table(_));
+    (!is_compound || entry.bytes() <= COMPOUND_BYTES_MAX).then(|| typed_text(&entry.value))
+}
+
+fn typed_text(value: &Value) -> (HeaderType, String) {
+    match value {
+        Value::Bool(value) => (HeaderType::Boolean, value.to_string()),
+        Value::Integer(value) => (HeaderType::Integer, value.to_string()),
+        Value::Float(value) => (HeaderType::Float, value.to_string()),
+        Value::Decimal(digits, places) => {
+            (HeaderType::Decimal, (f64::from(*digits) / 10_f64.powi((*places).into())).to_string())
+        }
+        Value::Timestamp(seconds) => (HeaderType::Timestamp, seconds.to_string()),
+        Value::Text(bytes) | Value::Bytes(bytes) => match std::str::from_utf8(bytes) {
+            Ok(text) => (HeaderType::Text, text.to_owned()),
+            Err(_) => (HeaderType::Bytes, BASE64_STANDARD.encode(bytes)),
+        },
+        Value::List(_) => (HeaderType::List, json(value).to_string()),
+        Value::Table(_) => (HeaderType::Table, json(value).to_string()),
+        Value::Nothing => (HeaderType::Void, String::new()),
+    }
+}
+
+fn json(value: &Value) -> serde_json::Value {
+    match value {
+        Value::Bool(value) => (*value).into(),
+        Value::Integer(value) => (*value).into(),
+        Value::Float(value) => (*value).into(),
+        Value::List(items) => items.iter().map(json).collect(),
+        Value::Table(table) => {
+            let named =
+                table.entries().map(|entry| (String::from_utf8_lossy(&entry.name).into_owned(), json(&entry.value)));
+            named.collect::<BTreeMap<_, _>>().into_iter().collect()
+        }
+        Value::Nothing => serde_json::Value::Null,
+        other => typed_text(other).1.into(),
+    }
+}
+
+/// What a header of the API is in a table. Decimals, lists and tables stay texts, as does a text that is not what its type says.
+pub fn value_of(kind: HeaderType, text: &str) -> Value {
+    let typed = match kind {
+        HeaderType::Integer => text.parse().ok().map(Value::Integer),
+        HeaderType::Float => text.parse().ok().map(Value::Float),
+        HeaderType::Boolean => text.parse().ok().map(Value::Bool),
+        HeaderType::Timestamp => text.parse().ok().map(Value::Timestamp),
+        HeaderType::Bytes => BASE64_STANDARD.decode(text).ok().map(|bytes| Value::Bytes(bytes.into())),
+        HeaderType::Void => Some(Value::Nothing),
+        HeaderType::Unspecified | HeaderType::Text | HeaderType::Decimal | HeaderType::List | HeaderType::Table => None,
+    };
+    typed.unwrap_or_else(|| Value::Text(Bytes::copy_from_slice(text.as_bytes())))
+}
+
+/// A reason of death, as RabbitMQ calls it.
+pub fn rabbitmqs_reason(value: &str) -> &str {
+    REASONS.into_iter().find(|(ours, _)| *ours == value).map_or(value, |(_, theirs)| theirs)
+}
+
+/// The other way round: for bindings, which see a dead letter's headers as they are stored.
+pub fn stored_reason(value: &str) -> &str {
+    REASONS.into_iter().find(|(_, theirs)| *theirs == value).map_or(value, |(ours, _)| ours)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::codec::TableWriter;
+
+    fn of(value: &Value) -> Option<(HeaderType, String)> {
+        let mut table = TableWriter::default();
+        table.value("h", value);
+        header_of(&table.finish().entries().next().unwrap())
+    }
+
+    #[test]
+    fn a_single_value_comes_back_as_it_was() {
+        let values = [
+            Value::Bool(true),
+            Value::Integer(-5),
+            Value::Float(1.5),
+            Value::Timestamp(7),
+            Value::Text("tea".into()),
+            Value::Bytes(Bytes::from_static(&[0xff, 0])),
+            Value::Nothing,
+        ];
+        for value in values {
+            let (kind, text) = of(&value).unwrap();
+            assert_eq!(value_of(kind, &text), value);
+        }
+        assert_eq!(value_of(HeaderType::Integer, "five"), Value::Text("five".into()));
+    }
+
+    #[test]
+    fn values_are_equal_by_their_class() {
+        assert_eq!(of(&Value::Bytes("5".into())), of(&Value::Text("5".into())));
+        assert_ne!(of(&Value::Integer(5)), of(&Value::Text("5".into())));
+        assert_ne!(of(&Value::Integer(5)), of(&Value::Float(5.0)));
+    }
+
+    #[test]
+    fn lists_and_tables_are_json_unless_they_are_large() {
+        let mut table = TableWriter::default();
+        table.texts("b", ["x"]);
+        table.integer("a", 1);
+        let list = Value::List(vec![Value::Table(table.finish()), Value::Nothing]);
+        assert_eq!(of(&list), Some((HeaderType::List, r#"[{"a":1,"b":["x"]},null]"#.to_owned())));
+        assert_eq!(of(&Value::List(vec![Value::Nothing; COMPOUND_BYTES_MAX])), None);
+    }
+}
