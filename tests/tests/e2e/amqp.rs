@@ -1,5 +1,9 @@
 //! Programs that were written for RabbitMQ, by a client of others' making.
 
+mod certificates;
+mod delays;
+mod topology;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -7,6 +11,7 @@ use dwell_client::{
     BrowseOptions, Client, ClientOptions, ConsumeOptions, MessageState, Permission, PublishMessage, RevisionOutcome,
     Target,
 };
+use dwell_local_cluster::LocalNode;
 use dwell_tests::environment::{READY_TIMEOUT, TestCluster, until};
 use futures::StreamExt as _;
 use lapin::options::{
@@ -25,8 +30,12 @@ async fn connect(address: &str, user: &str) -> lapin::Result<Connection> {
 /// A channel whose publishes are confirmed, through a node that does not lead.
 async fn channel_of_a_follower(cluster: &TestCluster) -> (Connection, Channel) {
     let leader = cluster.leader(READY_TIMEOUT).await.unwrap();
-    let follower = cluster.nodes().iter().find(|node| node.id() != leader).unwrap();
-    let connection = connect(&follower.amqp_address(), "guest:guest").await.unwrap();
+    channel_of(cluster.nodes().iter().find(|node| node.id() != leader).unwrap()).await
+}
+
+/// The same through this node.
+pub async fn channel_of(node: &LocalNode) -> (Connection, Channel) {
+    let connection = connect(&node.amqp_address(), "guest:guest").await.unwrap();
     let channel = connection.create_channel().await.unwrap();
     channel.confirm_select(ConfirmSelectOptions::default()).await.unwrap();
     (connection, channel)
@@ -41,8 +50,36 @@ async fn declare(channel: &Channel, queue: &str, arguments: &[(&str, AMQPValue)]
     channel.queue_declare(queue.into(), QueueDeclareOptions::durable(), table(arguments)).await.unwrap();
 }
 
+fn text(text: &str) -> AMQPValue {
+    AMQPValue::LongString(text.into())
+}
+
+async fn bind(channel: &Channel, queue: &str, exchange: &str, key: &str, arguments: &[(&str, AMQPValue)]) {
+    let options = QueueBindOptions::default();
+    channel.queue_bind(queue.into(), exchange.into(), key.into(), options, table(arguments)).await.unwrap();
+}
+
+/// How many messages are.
+async fn ready(channel: &Channel, queue: &str) -> lapin::Result<u32> {
+    let passive = QueueDeclareOptions { passive: true, ..QueueDeclareOptions::default() };
+    Ok(channel.queue_declare(queue.into(), passive, FieldTable::default()).await?.message_count())
+}
+
+async fn consume(channel: &Channel, queue: &str, options: BasicConsumeOptions) -> lapin::Consumer {
+    channel.basic_consume(queue.into(), "".into(), options, FieldTable::default()).await.unwrap()
+}
+
+/// The next so many, by a consumer of its own that leaves them unacknowledged.
+async fn take(channel: &Channel, queue: &str, count: usize) -> Vec<lapin::message::Delivery> {
+    let mut consumer = consume(channel, queue, BasicConsumeOptions::default()).await;
+    let taking = consumer.by_ref().take(count).map(Result::unwrap).collect();
+    let taken = tokio::time::timeout(READY_TIMEOUT, taking).await.unwrap();
+    channel.basic_cancel(consumer.tag(), Default::default()).await.unwrap();
+    taken
+}
+
 /// True if it is confirmed.
-async fn publish(channel: &Channel, queue: &str, body: &str, properties: BasicProperties) -> bool {
+pub async fn publish(channel: &Channel, queue: &str, body: &str, properties: BasicProperties) -> bool {
     publish_to(channel, "", queue, body, properties).await
 }
 
@@ -60,9 +97,7 @@ async fn a_connection_outlives_the_leader_and_nothing_confirmed_is_lost() {
     declare(&channel, "orders", &[]).await;
     let consuming = connection.create_channel().await.unwrap();
     consuming.basic_qos(50, BasicQosOptions::default()).await.unwrap();
-    let consumer =
-        consuming.basic_consume("orders".into(), "".into(), BasicConsumeOptions::default(), FieldTable::default());
-    let mut consumer = consumer.await.unwrap();
+    let mut consumer = consume(&consuming, "orders", BasicConsumeOptions::default()).await;
     let consumed = tokio::spawn(async move {
         let mut seen = BTreeMap::new();
         while seen.len() < MESSAGES {
@@ -88,7 +123,6 @@ async fn a_connection_outlives_the_leader_and_nothing_confirmed_is_lost() {
 async fn messages_with_times_of_their_own_become_dead_letters_in_the_order_of_those() {
     let cluster = TestCluster::start(&[]).await.unwrap();
     let (_connection, channel) = channel_of_a_follower(&cluster).await;
-    let text = |text: &str| AMQPValue::LongString(text.into());
     declare(&channel, "work", &[]).await;
     let letters = [("x-dead-letter-exchange", text("")), ("x-dead-letter-routing-key", text("work"))];
     declare(&channel, "parked", &letters).await;
@@ -97,9 +131,7 @@ async fn messages_with_times_of_their_own_become_dead_letters_in_the_order_of_th
         publish(&channel, "parked", expiration, BasicProperties::default().with_expiration(expiration.into()))
     });
     assert_eq!(futures::future::join_all(publishes).await, [true; 3]);
-    let consumer =
-        channel.basic_consume("work".into(), "".into(), BasicConsumeOptions::default(), FieldTable::default());
-    let deliveries: Vec<_> = consumer.await.unwrap().take(3).map(Result::unwrap).collect().await;
+    let deliveries = take(&channel, "work", 3).await;
     let bodies: Vec<_> = deliveries.iter().map(|delivery| std::str::from_utf8(&delivery.data).unwrap()).collect();
     assert_eq!(bodies, ["1000", "4000", "7000"]);
     let headers = deliveries[0].properties.headers().as_ref().unwrap().inner();

@@ -12,6 +12,8 @@ use dwell_tests::workload::{ConsumerTask, Consumption, Production, wait_until_dr
 use tempfile::TempDir;
 use tokio::task::JoinHandle;
 
+use crate::amqp;
+
 const QUEUE: &str = "disks";
 const DISK_BYTES: u64 = 384 << 20;
 const WATERMARK_BYTES: u64 = 64 << 20;
@@ -43,6 +45,7 @@ impl Cluster {
         options = options.with_environment("DWELL_DISK_FREE_WATERMARK_BYTES", watermark_bytes.to_string());
         options.environment.extend(STEADY.map(|(name, value)| (name.into(), value.into())));
         options.ready_timeout = READY_TIMEOUT;
+        options.amqp = true;
         let mut disks = Vec::new();
         for id in 1..=3 {
             disks.push(SmallDisk::mount(&directory.path().join(format!("node-{id}/data")), disk_bytes).unwrap()?);
@@ -182,6 +185,28 @@ async fn a_disk_that_runs_short_refuses_publishes_and_nothing_else() {
     }
     assert_eq!(cluster.leader().await, leader, "nobody had to end");
     load.finish("disk short, and freed").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_publisher_by_amqp_is_blocked_while_a_disk_is_short_and_loses_nothing() {
+    let Some(cluster) = Cluster::start(WATERMARK_BYTES).await else { return };
+    let (client, leader) = (cluster.client(), cluster.leader().await);
+    client.declare_queue("held", QueueSettings::default()).await.unwrap();
+    let (connection, channel) = amqp::channel_of(cluster.node(leader % 3 + 1)).await;
+    cluster.disk(leader).leave_free(WATERMARK_BYTES / 2).unwrap();
+    until("the leader knows of it", async || {
+        metric(cluster.node(leader), "dwell_watermark_reached{watermark=\"disk\"} 1").await
+    })
+    .await;
+    let freeing = async {
+        until("the publisher is told", async || connection.status().blocked()).await;
+        assert_eq!(client.queue_counts("held").await.unwrap().ready, 0);
+        cluster.disk(leader).free().unwrap();
+    };
+    let (is_confirmed, ()) = tokio::join!(amqp::publish(&channel, "held", "patient", Default::default()), freeing);
+    assert!(is_confirmed);
+    until("it is told that it is over", async || !connection.status().blocked()).await;
+    assert_eq!(client.queue_counts("held").await.unwrap().ready, 1);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
