@@ -1,9 +1,10 @@
-//! What must hold, one module for each invariant.
+//! What must hold, one module for each invariant, and one for all of them as clients of AMQP can tell them.
 //!
 //! A call whose outcome is unknown happened or did not: whatever fits either is no violation. What the servers say of
 //! themselves (the due times, deadlines and counts that come with deliveries) is held against what clients asked for and
 //! saw, and against itself.
 
+mod amqp;
 mod atomic;
 mod clock;
 mod digests;
@@ -23,7 +24,7 @@ use std::fmt;
 use serde::Serialize;
 
 use crate::facts::Facts;
-use crate::history::History;
+use crate::history::{Call, History};
 
 pub use self::summary::{Distribution, Outage, Recovery, Summary};
 
@@ -158,11 +159,12 @@ impl Report {
 /// Judges a history.
 pub fn check_all(history: &History) -> Report {
     let facts = Facts::of(history);
-    let violations = Invariant::ALL.iter().flat_map(|invariant| invariant.check(history, &facts)).collect();
-    Report { violations, unchecked: unchecked(&facts), summary: Summary::of(history, &facts) }
+    let violations = Invariant::ALL.iter().flat_map(|invariant| invariant.check(history, &facts));
+    let violations = violations.chain(amqp::check(history, &facts)).collect();
+    Report { violations, unchecked: unchecked(history, &facts), summary: Summary::of(history, &facts) }
 }
 
-fn unchecked(facts: &Facts<'_>) -> Vec<String> {
+fn unchecked(history: &History, facts: &Facts<'_>) -> Vec<String> {
     let mut unchecked = Vec::new();
     if facts.queues.is_empty() {
         unchecked.push("nothing was declared: the history begins in the middle".to_owned());
@@ -173,6 +175,9 @@ fn unchecked(facts: &Facts<'_>) -> Vec<String> {
     }
     for queue in facts.queues.keys().filter(|queue| !facts.read.contains_key(*queue)) {
         unchecked.push(format!("queue {queue} was not read at the end: losses in it are not judged"));
+    }
+    if facts.calls.iter().any(|call| matches!(call.call, Call::Amqp(_))) && !amqp::is_drained(history) {
+        unchecked.push("the queues of AMQP's clients were not emptied: losses in them are not judged".to_owned());
     }
     unchecked
 }

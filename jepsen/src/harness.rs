@@ -1,6 +1,7 @@
 //! The harness: a cluster of server processes, each with its own network, disk and clock, and the faults that it is
 //! put through.
 
+mod amqp;
 mod clock;
 mod cluster;
 mod command;
@@ -17,6 +18,7 @@ mod sandbox;
 mod service;
 mod usage;
 
+pub use self::amqp::ClusterDoors;
 pub use self::cluster::{Cluster, ClusterOptions, NodeView, Recovery};
 pub use self::error::HarnessError;
 pub use self::events::{Event, EventKind, Events};

@@ -4,6 +4,7 @@
 //! may or may not have). In difference to Jepsen's processes, one of these may have several calls under way: an answer
 //! names the call that it completes.
 
+pub mod amqp;
 mod edn;
 mod recorder;
 
@@ -11,6 +12,7 @@ use std::io::{BufRead, Write};
 
 use serde::{Deserialize, Serialize};
 
+use self::amqp::AmqpCall;
 pub use self::recorder::{Invocation, Recorder};
 
 /// The queue whose consumer is always there: by its messages the broker's own lateness is told.
@@ -94,6 +96,10 @@ pub enum Function {
     DeclareSchedule,
     StopSchedule,
     Browse,
+    AmqpPublish,
+    AmqpReceive,
+    AmqpSettle,
+    AmqpRecall,
     Topology,
     StartFault,
     StopFault,
@@ -103,6 +109,7 @@ pub enum Function {
     Started,
     Digest,
     Healed,
+    AmqpDrained,
 }
 
 impl Function {
@@ -120,6 +127,10 @@ impl Function {
             Function::DeclareSchedule => "declare-schedule",
             Function::StopSchedule => "stop-schedule",
             Function::Browse => "browse",
+            Function::AmqpPublish => "amqp-publish",
+            Function::AmqpReceive => "amqp-receive",
+            Function::AmqpSettle => "amqp-settle",
+            Function::AmqpRecall => "amqp-recall",
             Function::Topology => "topology",
             Function::StartFault => "start-fault",
             Function::StopFault => "stop-fault",
@@ -129,6 +140,7 @@ impl Function {
             Function::Started => "started",
             Function::Digest => "digest",
             Function::Healed => "healed",
+            Function::AmqpDrained => "amqp-drained",
         }
     }
 }
@@ -235,6 +247,8 @@ pub enum Call {
         /// The queue.
         queue: String,
     },
+    /// Through an AMQP door.
+    Amqp(AmqpCall),
 }
 
 impl Call {
@@ -252,6 +266,10 @@ impl Call {
             Call::DeclareSchedule(_) => Function::DeclareSchedule,
             Call::StopSchedule { .. } => Function::StopSchedule,
             Call::Browse { .. } => Function::Browse,
+            Call::Amqp(AmqpCall::Publish { .. }) => Function::AmqpPublish,
+            Call::Amqp(AmqpCall::Receive { .. }) => Function::AmqpReceive,
+            Call::Amqp(AmqpCall::Settle { .. }) => Function::AmqpSettle,
+            Call::Amqp(AmqpCall::Recall { .. }) => Function::AmqpRecall,
         }
     }
 }
@@ -380,6 +398,13 @@ pub enum Answer {
     },
     /// Everything that stands in the queue.
     Found(Vec<Found>),
+    /// A delivery by AMQP.
+    Arrived {
+        /// What its body says.
+        message: u64,
+        /// As it is marked.
+        redelivered: bool,
+    },
 }
 
 /// What became of one published message.
@@ -529,6 +554,8 @@ pub enum Deed {
     },
     /// All faults are healed, and none will come: from here on, the workload finishes.
     Healed,
+    /// The queues of AMQP's clients are empty, and these have left.
+    AmqpDrained,
 }
 
 impl Deed {
@@ -544,6 +571,7 @@ impl Deed {
             Deed::Started { .. } => Function::Started,
             Deed::Digest { .. } => Function::Digest,
             Deed::Healed => Function::Healed,
+            Deed::AmqpDrained => Function::AmqpDrained,
         }
     }
 }

@@ -211,6 +211,11 @@ impl Cluster {
         self.members().into_iter().filter_map(|id| self.node(id).ok()).map(Node::client_address).collect()
     }
 
+    /// Where the members' AMQP doors are.
+    pub fn amqp_addresses(&self) -> Vec<String> {
+        self.members().into_iter().filter_map(|id| self.node(id).ok()).map(Node::amqp_address).collect()
+    }
+
     /// The harness's own: no history tells of its calls.
     pub(crate) fn client(&self) -> &Client {
         &self.client

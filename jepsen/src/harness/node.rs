@@ -22,6 +22,7 @@ use crate::harness::namespace::NamespaceThread;
 const CLIENT_PORT: u16 = 7600;
 const PEER_PORT: u16 = 7601;
 const HTTP_PORT: u16 = 7602;
+const AMQP_PORT: u16 = 5672;
 /// How often an ending process is looked at.
 const REAP_INTERVAL: Duration = Duration::from_millis(5);
 /// A process that takes longer to end than this hangs.
@@ -119,6 +120,10 @@ impl Node {
         format!("{}:{HTTP_PORT}", self.address)
     }
 
+    pub(crate) fn amqp_address(&self) -> String {
+        format!("{}:{AMQP_PORT}", self.address)
+    }
+
     pub(crate) fn data_directory(&self) -> PathBuf {
         match &self.disk {
             Some(disk) => disk.lock().path().join("data"),
@@ -181,6 +186,7 @@ impl Node {
         }
         // Its network is the harness's own.
         command.env("DWELL_ALLOW_INSECURE", "true");
+        command.env("DWELL_AMQP_ADDRESS", self.amqp_address());
         command.envs(server.environment.iter().map(|(name, value)| (name, value)));
         command.envs(self.clock.environment());
         command

@@ -103,6 +103,11 @@ impl Recorder {
         self.deed(Deed::Clock { node: node.into(), error_ms, drift_ppm });
     }
 
+    /// The queues of AMQP's clients are empty for good.
+    pub fn amqp_drained(&self) {
+        self.deed(Deed::AmqpDrained);
+    }
+
     /// The true time of day is this. Once is enough.
     pub fn time_of_day(&self, unix_ms: i64) {
         self.deed(Deed::TimeOfDay { unix_ms });

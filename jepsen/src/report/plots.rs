@@ -110,7 +110,7 @@ pub(super) fn rate(history: &History) -> Result<String, ReportError> {
 
 /// True of calls that do not wait for messages.
 fn measured(call: &CallFacts<'_>) -> bool {
-    call.call.function() != Function::Receive
+    !matches!(call.call.function(), Function::Receive | Function::AmqpReceive | Function::AmqpSettle)
 }
 
 fn draw(

@@ -172,6 +172,12 @@ impl Actor {
     }
 }
 
+/// True if it is certain that nothing is in a queue, in whatever state.
+pub(super) async fn is_empty(client: &Client, queue: &str) -> bool {
+    let counts = client.queue_counts(queue).await;
+    counts.is_ok_and(|counts| counts.scheduled == 0 && counts.ready == 0 && counts.leased == 0)
+}
+
 /// True if it is certain that nothing was done.
 fn is_refusal(error: &Error) -> bool {
     matches!(

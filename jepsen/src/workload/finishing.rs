@@ -8,7 +8,7 @@ use rand::RngExt;
 use tokio::time::{Instant, sleep};
 
 use super::Workload;
-use super::actor::{Actor, delivered, schedule_due_ms};
+use super::actor::{Actor, delivered, is_empty, schedule_due_ms};
 use super::topology::{PRIORITIES, queues, schedules};
 use crate::history::{Answer, Call, Found, Publication, Recorder, Settlement, State};
 
@@ -102,11 +102,6 @@ async fn receive(actor: &Actor, queue: &str, messages_max: u32, deadline: Instan
         Answer::Received(deliveries.iter().map(delivered).collect())
     });
     received.await.unwrap_or_default()
-}
-
-async fn is_empty(client: &Client, queue: &str) -> bool {
-    let counts = client.queue_counts(queue).await;
-    counts.is_ok_and(|counts| counts.scheduled == 0 && counts.ready == 0 && counts.leased == 0)
 }
 
 /// Publishes a handful with priorities into an empty queue, and takes one after the other.

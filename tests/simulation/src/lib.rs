@@ -5,6 +5,7 @@
 //! wall clocks, the network, and the disk under the log. Everything random follows from one seed, also what the
 //! standard library and others take from the operating system, so the same seed gives the same run.
 
+mod amqp;
 pub mod changes;
 pub mod clock;
 pub mod disk;

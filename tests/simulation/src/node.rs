@@ -19,6 +19,7 @@ use crate::network::SimulatedNetwork;
 /// Port for clients, on every node's own address.
 const CLIENT_PORT: u16 = 7600;
 const PEER_PORT: u16 = 7601;
+const AMQP_PORT: u16 = 5672;
 
 /// Small, so that snapshots are made, the log is purged, and followers that were away need a snapshot.
 const SNAPSHOT_LOG_ENTRIES: u64 = 150;
@@ -63,6 +64,11 @@ pub fn member(id: u64) -> Member {
         peer_address: format!("{}:{PEER_PORT}", host_name(id)),
         client_address: format!("{}:{CLIENT_PORT}", host_name(id)),
     }
+}
+
+/// Where a node's AMQP door is.
+pub fn amqp_address(id: u64) -> String {
+    format!("{}:{AMQP_PORT}", host_name(id))
 }
 
 /// A client of these nodes.
@@ -191,6 +197,7 @@ impl SimulatedNode {
             data_dir: self.directory.clone(),
             client_address: ([0, 0, 0, 0], CLIENT_PORT).into(),
             peer_address: ([0, 0, 0, 0], PEER_PORT).into(),
+            amqp_address: Some(([0, 0, 0, 0], AMQP_PORT).into()),
             members: self.members.clone(),
             join: self.members.is_empty(),
             state_memory_bytes: STATE_MEMORY_BYTES,

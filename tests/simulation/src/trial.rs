@@ -20,6 +20,7 @@ use rand::{RngExt, SeedableRng};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
+use crate::amqp::SimulatedDoors;
 use crate::changes::Changes;
 use crate::clock::true_time_of_day_ms;
 use crate::disk::Behaviour;
@@ -146,11 +147,11 @@ impl Trial {
         world.follow(&plan, Duration::ZERO)?;
         let (begun, has_begun) = watch::channel(false);
         let (healed, is_healed) = watch::channel(false);
-        let workload = Workload::new(random.random(), LOAD, PROCESSES, RATE);
+        let hosts: Vec<u64> = (1..=nodes + changes.added()).collect();
+        let workload = Workload::new(random.random(), LOAD, PROCESSES, RATE, Arc::new(SimulatedDoors(hosts.clone())));
         let epilogue = self.epilogue.or(Epilogue::draw(&mut random).filter(|_| self.faults));
         let clients =
             Clients { workload, epilogue, recorder: recorder.clone(), changes: changes.clone(), begun, is_healed };
-        let hosts = (1..=nodes + changes.added()).collect();
         let failure = Arc::new(Mutex::new(None));
         let ended = failure.clone();
         world.clients(async move {

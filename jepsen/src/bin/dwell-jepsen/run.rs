@@ -10,6 +10,7 @@ use anyhow::Context as _;
 use clap::ValueEnum as _;
 use dwell_client::{Client, ClientOptions};
 use dwell_jepsen::checkers::check_all;
+use dwell_jepsen::harness::ClusterDoors;
 use dwell_jepsen::harness::{
     Cluster, ClusterOptions, Event, EventKind, Events, Fault, NodeId, Pace, Plan, Sandbox, Selection,
 };
@@ -178,7 +179,8 @@ impl Act {
         let PlannedRun { name, seed, time_limit, directory, .. } = planned;
         let (seed, time_limit) = (*seed, *time_limit);
         let Act { selection, mut not_run, plan } = self;
-        let workload = Workload::new(seed, time_limit, common.processes, common.rate);
+        let workload =
+            Workload::new(seed, time_limit, common.processes, common.rate, Arc::new(ClusterDoors(cluster.clone())));
         let clients = clients(cluster)?;
         workload.prepare(&clients[0], recorder).await.context("cannot declare the workload's queues")?;
         let load_end = Instant::now() + time_limit;

@@ -2,10 +2,12 @@
 //! and more.
 
 use std::convert::Infallible;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use dwell_jepsen::growth::{Sample, judge, plot};
+use dwell_jepsen::harness::ClusterDoors;
 use dwell_jepsen::harness::{Cluster, Fault, Pace, Sandbox, Selection};
 use dwell_jepsen::history::Recorder;
 use dwell_jepsen::workload::Workload;
@@ -63,7 +65,8 @@ pub async fn soak(arguments: &SoakArguments, sandbox: &Sandbox) -> anyhow::Resul
                 std::fs::remove_dir_all(&planned.directory).with_context(cannot_remove)?;
             }
             outcomes.push(outcome);
-            let workload = Workload::new(seed, ROUND, common.processes, common.rate);
+            let workload =
+                Workload::new(seed, ROUND, common.processes, common.rate, Arc::new(ClusterDoors(cluster.clone())));
             workload.remove(&clients(&cluster)?[0]).await.context("cannot delete the workload's queues")?;
         }
         anyhow::Ok(outcomes)

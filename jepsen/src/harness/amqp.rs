@@ -1,0 +1,111 @@
+//! The doors of real nodes, by lapin.
+
+use std::io;
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+use futures::{FutureExt as _, StreamExt as _, TryFutureExt as _};
+use lapin::options::{BasicAckOptions, BasicPublishOptions, BasicRejectOptions};
+use lapin::protocol::constants::REPLY_SUCCESS;
+use lapin::{Connection, ConnectionProperties};
+
+use crate::harness::cluster::Cluster;
+use crate::history::amqp::Verdict;
+use crate::workload::amqp::{Arrival, Channel, Doors, Envelope, HEARTBEAT_S, PREFETCH, Purpose};
+
+/// The doors of those who are members of a cluster when one is asked for.
+#[derive(Debug)]
+pub struct ClusterDoors(pub Arc<Cluster>);
+
+impl Doors for ClusterDoors {
+    fn open(&self, choice: usize, purpose: Purpose) -> BoxFuture<'_, io::Result<Box<dyn Channel>>> {
+        let opening = async move {
+            let addresses = self.0.amqp_addresses();
+            let address = addresses.iter().cycle().nth(choice).ok_or(io::ErrorKind::NotFound)?;
+            let opened = Opened::at(address, purpose).await.map_err(io::Error::other)?;
+            Ok(Box::new(opened) as Box<dyn Channel>)
+        };
+        opening.boxed()
+    }
+}
+
+struct Opened {
+    consumer: Option<lapin::Consumer>,
+    channel: lapin::Channel,
+    _connection: ClosedWhenDropped,
+}
+
+/// lapin may keep a connection that is dropped while a call is under way, and its consumer then holds messages for ever.
+struct ClosedWhenDropped(Arc<Connection>);
+
+impl Drop for ClosedWhenDropped {
+    fn drop(&mut self) {
+        let connection = self.0.clone();
+        tokio::spawn(async move { connection.close(REPLY_SUCCESS, "".into()).await });
+    }
+}
+
+impl Opened {
+    async fn at(address: &str, purpose: Purpose) -> lapin::Result<Opened> {
+        let uri = format!("amqp://guest:guest@{address}/%2f?heartbeat={HEARTBEAT_S}&connection_timeout=1000");
+        let connection = ClosedWhenDropped(Arc::new(Connection::connect(&uri, ConnectionProperties::default()).await?));
+        let channel = connection.0.create_channel().await?;
+        let mut consumer = None;
+        match purpose {
+            Purpose::Confirms => channel.confirm_select(Default::default()).await?,
+            Purpose::Transactions => channel.tx_select().await?,
+            Purpose::Consuming(queue) => {
+                channel.basic_qos(PREFETCH, Default::default()).await?;
+                let consuming = channel.basic_consume(queue.into(), "".into(), Default::default(), Default::default());
+                consumer = Some(consuming.await?);
+            }
+        }
+        Ok(Opened { consumer, channel, _connection: connection })
+    }
+}
+
+impl Channel for Opened {
+    fn publish(&mut self, envelopes: Vec<Envelope>) -> BoxFuture<'_, io::Result<()>> {
+        let publishing = async move {
+            let mut confirms = Vec::new();
+            for Envelope { exchange, routing_key, properties, body } in envelopes {
+                let options = BasicPublishOptions::default();
+                let sent = self.channel.basic_publish(exchange.into(), routing_key.into(), options, &body, properties);
+                confirms.push(sent.await.map_err(io::Error::other)?);
+            }
+            for confirm in confirms {
+                let confirmation = confirm.await.map_err(io::Error::other)?;
+                if self.channel.status().confirm() && !confirmation.is_ack() {
+                    return Err(io::Error::other("it was not confirmed"));
+                }
+            }
+            Ok(())
+        };
+        publishing.boxed()
+    }
+
+    fn end_transaction(&mut self, commit: bool) -> BoxFuture<'_, io::Result<()>> {
+        let ending =
+            async move { if commit { self.channel.tx_commit().await } else { self.channel.tx_rollback().await } };
+        ending.map_err(io::Error::other).boxed()
+    }
+
+    fn receive(&mut self) -> BoxFuture<'_, io::Result<Arrival>> {
+        let receiving = async move {
+            let consumer = self.consumer.as_mut().ok_or(io::ErrorKind::Unsupported)?;
+            let delivery = consumer.next().await.ok_or(io::ErrorKind::UnexpectedEof)?.map_err(io::Error::other)?;
+            Ok(Arrival { tag: delivery.delivery_tag, redelivered: delivery.redelivered, body: delivery.data.into() })
+        };
+        receiving.boxed()
+    }
+
+    fn settle(&mut self, tag: u64, verdict: Verdict) -> BoxFuture<'_, io::Result<()>> {
+        let settling = async move {
+            match verdict {
+                Verdict::Ack => self.channel.basic_ack(tag, BasicAckOptions::default()).await,
+                _ => self.channel.basic_reject(tag, BasicRejectOptions { requeue: verdict == Verdict::Requeue }).await,
+            }
+        };
+        settling.map_err(io::Error::other).boxed()
+    }
+}
