@@ -27,6 +27,8 @@ pub struct Assignment {
     pub addresses: Vec<String>,
     /// Make the queues first.
     pub declare: bool,
+    /// Of AMQP: messages are delayed by `x-delay` in a delayed exchange, not by their TTL in a queue.
+    pub by_header: bool,
     /// The load.
     pub spec: LoadSpec,
 }

@@ -8,8 +8,10 @@ use tempfile::TempDir;
 use crate::arguments::{QuickArguments, RATE, RunArguments};
 use crate::results::{self, Line, Outcome, Results};
 use crate::systems::Kind;
-use crate::workloads::{Backlog, Contestant, Failover, Fault, Group, Throughput, Workload, delays};
+use crate::workloads::{Backlog, Contestant, Failover, Fault, Group, Idle, Throughput, Workload, delays};
 
+/// Of (f).
+const IDLE_CONNECTIONS: usize = 5000;
 /// How long `quick` publishes, or messages fall due, each time.
 const QUICK_SECONDS: f64 = 4.0;
 /// Messages that stand in the queue of `quick`, or are pending.
@@ -63,6 +65,7 @@ fn workloads_of(group: Group, arguments: &RunArguments) -> Vec<Workload> {
             let failover = |fault| Workload::Failover(Failover { fault, times: arguments.faults });
             [Fault::Kill, Fault::Freeze, Fault::Cut].map(failover).into()
         }
+        Group::F => vec![Workload::Idle(Idle { connections: IDLE_CONNECTIONS })],
     }
 }
 

@@ -3,6 +3,7 @@
 mod backlog;
 pub mod delays;
 pub mod failover;
+mod idle;
 mod measure;
 mod throughput;
 
@@ -19,6 +20,7 @@ use crate::systems::{Cluster, Kind, Programs};
 pub use self::backlog::Backlog;
 pub use self::delays::{Lateness, Operations};
 pub use self::failover::{Failover, Fault};
+pub use self::idle::Idle;
 pub use self::throughput::Throughput;
 
 /// Producers and unconfirmed messages of each.
@@ -49,6 +51,8 @@ pub enum Group {
     D,
     /// Failover.
     E,
+    /// Idle connections of AMQP.
+    F,
 }
 
 /// Who is measured.
@@ -88,6 +92,8 @@ pub enum Workload {
     Operations(Operations),
     /// (e).
     Failover(Failover),
+    /// (f).
+    Idle(Idle),
 }
 
 impl Workload {
@@ -99,6 +105,7 @@ impl Workload {
             Workload::Lateness(workload) => workload.name(),
             Workload::Operations(workload) => workload.name(),
             Workload::Failover(workload) => workload.name(),
+            Workload::Idle(workload) => workload.name(),
         }
     }
 
@@ -108,6 +115,7 @@ impl Workload {
             Workload::Throughput(_) | Workload::Backlog(_) | Workload::Failover(_) => true,
             Workload::Lateness(workload) => workload.takes_part(kind),
             Workload::Operations(workload) => workload.takes_part(kind),
+            Workload::Idle(_) => Idle::takes_part(kind),
         }
     }
 
@@ -119,6 +127,7 @@ impl Workload {
             Workload::Lateness(workload) => workload.measure(contestant, directory).await,
             Workload::Operations(workload) => workload.measure(contestant, directory).await,
             Workload::Failover(workload) => workload.measure(contestant, directory).await,
+            Workload::Idle(workload) => workload.measure(contestant, directory).await,
         }
     }
 }
@@ -157,7 +166,7 @@ fn queue_names(count: u32) -> Vec<String> {
 /// A load over all nodes of a cluster, by way of so many queues, which are made first.
 fn load(cluster: &Cluster, queues: u32, produce: Produce, consume: Option<Consume>) -> Assignment {
     let spec = LoadSpec { run: rand::random(), queues: queue_names(queues), produce: Some(produce), consume };
-    Assignment { system: cluster.kind, addresses: cluster.addresses(), declare: true, spec }
+    Assignment { system: cluster.kind, addresses: cluster.addresses(), declare: true, by_header: false, spec }
 }
 
 /// Consumes one queue as most workloads do.

@@ -1,5 +1,6 @@
 //! AMQP 0-9-1, to RabbitMQ or to Dwell: quorum queues, publisher confirms, manual acknowledgement.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
@@ -11,12 +12,16 @@ use lapin::options::{
     QueueDeclareOptions,
 };
 use lapin::types::{AMQPValue, FieldTable};
-use lapin::{BasicProperties, Channel, Connection, ConnectionProperties};
+use lapin::{BasicProperties, Channel, Connection, ConnectionProperties, ExchangeKind};
 
 use crate::load::Assignment;
 
 /// Delayed messages wait in the queue of this name, which nobody consumes, until their TTL ends.
 const DELAY_SUFFIX: &str = ".delay";
+/// The exchange where messages wait that are delayed by a header.
+const DELAYED_EXCHANGE: &str = "bench-delayed";
+/// Of a consumer that gets nothing.
+const IDLE_PREFETCH: u16 = 10;
 /// A persistent message.
 const PERSISTENT: u8 = 2;
 
@@ -27,6 +32,7 @@ pub struct AmqpDriver {
     /// Connections go to all nodes in turn. With one queue they go to the first, where it is declared and led.
     spread: bool,
     delayed: bool,
+    by_header: bool,
     next: AtomicUsize,
 }
 
@@ -39,6 +45,7 @@ impl AmqpDriver {
             consuming: Vec::new(),
             spread: spec.queues.len() > 1,
             delayed: spec.produce.as_ref().is_some_and(|produce| produce.due.is_some()),
+            by_header: assignment.by_header,
             next: AtomicUsize::new(0),
         };
         let consumers = spec.consume.as_ref().map_or(0, |consume| consume.consumers.max(spec.queues.len() as u32));
@@ -51,25 +58,67 @@ impl AmqpDriver {
 
     async fn connection(&self) -> anyhow::Result<Connection> {
         let number = if self.spread { self.next.fetch_add(1, Ordering::Relaxed) } else { 0 };
-        let address = &self.addresses[number % self.addresses.len()];
-        let uri = format!("amqp://guest:guest@{address}/%2f");
-        Ok(Connection::connect(&uri, ConnectionProperties::default()).await?)
+        connect(&self.addresses[number % self.addresses.len()], "").await
     }
+}
 
-    async fn declare_queue(&self, channel: &Channel, queue: &str, further: &[(&str, AMQPValue)]) -> anyhow::Result<()> {
-        let mut arguments = FieldTable::default();
-        let text = |text: &str| AMQPValue::LongString(text.into());
-        arguments.insert("x-queue-type".into(), text("quorum"));
-        arguments.insert("x-quorum-initial-group-size".into(), AMQPValue::LongInt(3));
-        if self.spread {
-            arguments.insert("x-queue-leader-locator".into(), text("balanced"));
-        }
-        for (name, value) in further {
-            arguments.insert((*name).into(), value.clone());
-        }
-        channel.queue_declare(queue.into(), QueueDeclareOptions::durable(), arguments).await?;
-        Ok(())
+async fn connect(address: &str, query: &str) -> anyhow::Result<Connection> {
+    Ok(Connection::connect(&format!("amqp://guest:guest@{address}/%2f{query}"), ConnectionProperties::default())
+        .await?)
+}
+
+fn text(text: &str) -> AMQPValue {
+    AMQPValue::LongString(text.into())
+}
+
+fn table<'a>(entries: impl IntoIterator<Item = (&'a str, AMQPValue)>) -> FieldTable {
+    entries.into_iter().map(|(name, value)| (name.into(), value)).collect::<BTreeMap<_, _>>().into()
+}
+
+async fn declare_queue(
+    channel: &Channel,
+    queue: &str,
+    spread: bool,
+    further: &[(&str, AMQPValue)],
+) -> anyhow::Result<()> {
+    let quorum = [("x-queue-type", text("quorum")), ("x-quorum-initial-group-size", AMQPValue::LongInt(3))];
+    let locator = spread.then(|| ("x-queue-leader-locator", text("balanced")));
+    let arguments = table(quorum.into_iter().chain(locator).chain(further.iter().cloned()));
+    channel.queue_declare(queue.into(), QueueDeclareOptions::durable(), arguments).await?;
+    Ok(())
+}
+
+async fn bind_to_delayed_exchange(channel: &Channel, queue: &str) -> anyhow::Result<()> {
+    let (kind, arguments) =
+        (ExchangeKind::Custom("x-delayed-message".to_owned()), table([("x-delayed-type", text("direct"))]));
+    channel.exchange_declare(DELAYED_EXCHANGE.into(), kind, Default::default(), arguments).await?;
+    Ok(channel.queue_bind(queue.into(), DELAYED_EXCHANGE.into(), queue.into(), Default::default(), table([])).await?)
+}
+
+/// Declares queues for [`idle_connection`]s.
+pub async fn declare_idle_queues(address: &str, queues: &[String]) -> anyhow::Result<()> {
+    let connection = connect(address, "").await?;
+    let channel = connection.create_channel().await?;
+    for queue in queues {
+        declare_queue(&channel, queue, true, &[]).await?;
     }
+    Ok(connection.close(200, "".into()).await?)
+}
+
+/// A connection with a channel, and a consumer of a queue.
+pub async fn idle_connection(address: &str, queue: &str) -> anyhow::Result<(Connection, AmqpConsumer)> {
+    // lapin keeps room for 64 frames in each connection: of the usual size that is 8 MiB.
+    let connection = connect(address, "?frame_max=8192").await?;
+    let consumer = consume(&connection, queue, IDLE_PREFETCH).await?;
+    Ok((connection, consumer))
+}
+
+async fn consume(connection: &Connection, queue: &str, prefetch: u16) -> anyhow::Result<AmqpConsumer> {
+    let channel = connection.create_channel().await?;
+    channel.basic_qos(prefetch, BasicQosOptions::default()).await?;
+    let options = BasicConsumeOptions::default();
+    let stream = channel.basic_consume(queue.into(), "".into(), options, FieldTable::default()).await?;
+    Ok(AmqpConsumer { stream, _channel: channel })
 }
 
 impl Driver for AmqpDriver {
@@ -80,16 +129,17 @@ impl Driver for AmqpDriver {
         let connection = self.connection().await?;
         let channel = connection.create_channel().await?;
         for queue in queues {
-            self.declare_queue(&channel, queue, &[]).await?;
-            if self.delayed {
-                let text = |text: &str| AMQPValue::LongString(text.into());
+            declare_queue(&channel, queue, self.spread, &[]).await?;
+            if self.by_header {
+                bind_to_delayed_exchange(&channel, queue).await?;
+            } else if self.delayed {
                 let further = [
                     ("x-dead-letter-exchange", text("")),
                     ("x-dead-letter-routing-key", text(queue)),
                     ("x-dead-letter-strategy", text("at-least-once")),
                     ("x-overflow", text("reject-publish")),
                 ];
-                self.declare_queue(&channel, &format!("{queue}{DELAY_SUFFIX}"), &further).await?;
+                declare_queue(&channel, &format!("{queue}{DELAY_SUFFIX}"), self.spread, &further).await?;
             }
         }
         connection.close(200, "".into()).await?;
@@ -100,22 +150,18 @@ impl Driver for AmqpDriver {
         let connection = self.connection().await?;
         let channel = connection.create_channel().await?;
         channel.confirm_select(ConfirmSelectOptions::default()).await?;
-        Ok(AmqpProducer { channel, _connection: connection })
+        Ok(AmqpProducer { channel, by_header: self.by_header, _connection: connection })
     }
 
     async fn consumer(&self, queue: &str, number: u32, credit: u32) -> anyhow::Result<AmqpConsumer> {
-        let connection = &self.consuming[number as usize % self.consuming.len()];
-        let channel = connection.create_channel().await?;
-        channel.basic_qos(u16::try_from(credit)?, BasicQosOptions::default()).await?;
-        let options = BasicConsumeOptions::default();
-        let stream = channel.basic_consume(queue.into(), "".into(), options, FieldTable::default()).await?;
-        Ok(AmqpConsumer { stream, _channel: channel })
+        consume(&self.consuming[number as usize % self.consuming.len()], queue, u16::try_from(credit)?).await
     }
 }
 
 /// Publishes over a channel of its own connection.
 pub struct AmqpProducer {
     channel: Channel,
+    by_header: bool,
     _connection: Connection,
 }
 
@@ -124,14 +170,20 @@ impl Producer for AmqpProducer {
 
     async fn send(&mut self, queue: &str, body: Bytes, due_ms: Option<u64>) -> anyhow::Result<Self::Confirm> {
         let mut properties = BasicProperties::default().with_delivery_mode(PERSISTENT);
-        let mut key = queue.to_owned();
+        let (mut exchange, mut key) = ("", queue.to_owned());
         if let Some(due_ms) = due_ms {
-            let ttl_ms = (due_ms * 1000).saturating_sub(now_us()).div_ceil(1000);
-            properties = properties.with_expiration(ttl_ms.to_string().into());
-            key.push_str(DELAY_SUFFIX);
+            let delay_ms = (due_ms * 1000).saturating_sub(now_us()).div_ceil(1000);
+            if self.by_header {
+                properties =
+                    properties.with_headers(table([("x-delay", AMQPValue::LongLongInt(delay_ms.try_into()?))]));
+                exchange = DELAYED_EXCHANGE;
+            } else {
+                properties = properties.with_expiration(delay_ms.to_string().into());
+                key.push_str(DELAY_SUFFIX);
+            }
         }
         let options = BasicPublishOptions::default();
-        let confirm = self.channel.basic_publish("".into(), key.into(), options, &body, properties).await?;
+        let confirm = self.channel.basic_publish(exchange.into(), key.into(), options, &body, properties).await?;
         let confirmed = async move {
             let confirmation = confirm.await?;
             anyhow::ensure!(confirmation.is_ack(), "not acknowledged: {confirmation:?}");

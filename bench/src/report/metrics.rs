@@ -1,7 +1,7 @@
 //! The order in which numbers are shown: what is done in a second, how long it takes, what it costs.
 
 /// How names begin, in the order in which they are shown. Those with a longer one belong to it.
-const BEGINNINGS: [&str; 35] = [
+const BEGINNINGS: [&str; 36] = [
     "messages_per_second",
     "fill_messages",
     "drain_messages",
@@ -34,6 +34,7 @@ const BEGINNINGS: [&str; 35] = [
     "memory_after",
     "memory_restarted",
     "memory_peak",
+    "memory_per_connection",
     "written",
     "publishes_failed",
     "received_again",

@@ -33,12 +33,13 @@ const DELAYS_SECONDS: [(u64, u64); 2] = [(5, 15), (10, 10)];
 
 /// All of (d): at these depths, with so many due in one second, and falling due at a rate for so long.
 pub fn workloads(pending: &[u64], burst: u64, seconds: f64) -> Vec<Workload> {
-    let delays = |(seconds_min, seconds_max)| {
+    let delays = |(seconds_min, seconds_max), by_header| {
         // So long that messages fall due for `seconds` while others are published.
         let seconds = seconds + seconds_max as f64;
-        Timing::Delays { per_second: DELAYED_PER_SECOND, seconds, seconds_min, seconds_max }
+        Timing::Delays { per_second: DELAYED_PER_SECOND, seconds, seconds_min, seconds_max, by_header }
     };
-    let mut timings: Vec<Timing> = DELAYS_SECONDS.map(delays).into();
+    let mut timings: Vec<Timing> = DELAYS_SECONDS.map(|bounds| delays(bounds, false)).into();
+    timings.push(delays(DELAYS_SECONDS[0], true));
     timings.push(Timing::Burst { messages: burst });
     let alone = timings.into_iter().map(|timing| Lateness { timing, pending: Pending::NONE });
     let mut workloads: Vec<Workload> = alone.map(Workload::Lateness).collect();
@@ -128,7 +129,7 @@ mod tests {
     fn every_workload_has_a_name_of_its_own() {
         let names: std::collections::BTreeSet<String> =
             workloads(&[1_000_000, 10_000_000], 1_000_000, 8.0).iter().map(Workload::name).collect();
-        assert_eq!(names.len(), 3 + 2 * 3, "{names:?}");
+        assert_eq!(names.len(), 4 + 2 * 3, "{names:?}");
     }
 
     #[test]

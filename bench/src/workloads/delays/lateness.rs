@@ -45,6 +45,8 @@ pub enum Timing {
         seconds_min: u64,
         /// The longest.
         seconds_max: u64,
+        /// See [`crate::load::Assignment::by_header`]. RabbitMQ needs a plugin for that, which is not there.
+        by_header: bool,
     },
 }
 
@@ -63,9 +65,10 @@ impl Lateness {
         let timing = match self.timing {
             Timing::Rate { per_second, .. } => format!("{} due/s", short(per_second)),
             Timing::Burst { messages } => format!("{} due in one second", short(messages)),
-            Timing::Delays { per_second, seconds_min, seconds_max, .. } => {
+            Timing::Delays { per_second, seconds_min, seconds_max, by_header, .. } => {
+                let how = if by_header { " by x-delay" } else { "" };
                 let longest = if seconds_min == seconds_max { String::new() } else { format!("-{seconds_max}") };
-                format!("{seconds_min}{longest} s delays at {per_second}/s")
+                format!("{seconds_min}{longest} s delays{how} at {per_second}/s")
             }
         };
         let pending = if self.pending.messages == 0 { String::new() } else { format!(", {}", self.pending.name()) };
@@ -74,7 +77,11 @@ impl Lateness {
 
     /// Whether it can be measured of a system.
     pub fn takes_part(&self, kind: Kind) -> bool {
-        kind == Kind::Dwell || matches!(self.timing, Timing::Delays { .. }) && has_delays(kind)
+        match self.timing {
+            Timing::Delays { by_header: true, .. } => kind == Kind::DwellAmqp,
+            Timing::Delays { .. } => has_delays(kind),
+            _ => kind == Kind::Dwell,
+        }
     }
 
     /// Measures it.
@@ -92,7 +99,8 @@ impl Lateness {
 impl Timing {
     /// How late messages come in a cluster that runs.
     pub(super) async fn measure(self, cluster: &Cluster) -> anyhow::Result<Outcome> {
-        let due = load(cluster, 1, self.produce(), Some(consume()));
+        let mut due = load(cluster, 1, self.produce(), Some(consume()));
+        due.by_header = matches!(self, Timing::Delays { by_header: true, .. });
         let (measured, bystander) = futures::try_join!(measure(cluster, &due), self.bystander(cluster))?;
         let mut outcome = self.outcome(&measured)?;
         latency(&mut outcome, "other_queue_confirm", bystander);
@@ -138,7 +146,7 @@ impl Timing {
         match self {
             Timing::Rate { per_second, seconds } => before_due((per_second as f64 * seconds).round() as u64, seconds),
             Timing::Burst { messages } => before_due(messages, 1.0),
-            Timing::Delays { per_second, seconds, seconds_min, seconds_max } => {
+            Timing::Delays { per_second, seconds, seconds_min, seconds_max, .. } => {
                 let due = Due::After { ms_min: seconds_min * 1000, ms_max: seconds_max * 1000 };
                 produce(Until::Seconds(seconds), Some(per_second as f64), due)
             }
@@ -166,7 +174,8 @@ mod tests {
     use super::super::Spread;
     use super::*;
 
-    const DELAYS: Timing = Timing::Delays { per_second: 1000, seconds: 8.0, seconds_min: 5, seconds_max: 15 };
+    const DELAYS: Timing =
+        Timing::Delays { per_second: 1000, seconds: 8.0, seconds_min: 5, seconds_max: 15, by_header: false };
 
     fn lateness(timing: Timing) -> Lateness {
         Lateness { timing, pending: Pending::NONE }
@@ -179,7 +188,8 @@ mod tests {
         assert_eq!(beside.name(), "d: 10k due/s, 1m pending, uniform, 100 B");
         assert_eq!(lateness(Timing::Burst { messages: 1_000_000 }).name(), "d: 1m due in one second, 100 B");
         assert_eq!(lateness(DELAYS).name(), "d: 5-15 s delays at 1000/s, 100 B");
-        let equal = Timing::Delays { per_second: 1000, seconds: 8.0, seconds_min: 10, seconds_max: 10 };
+        let equal =
+            Timing::Delays { per_second: 1000, seconds: 8.0, seconds_min: 10, seconds_max: 10, by_header: false };
         assert_eq!(lateness(equal).name(), "d: 10 s delays at 1000/s, 100 B");
     }
 

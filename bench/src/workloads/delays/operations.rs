@@ -16,7 +16,8 @@ use crate::usage::Usage;
 /// Messages that are browsed, and then rescheduled or recalled: a tenth of those that are pending, but at most so many.
 const BROWSED_MAX: u64 = 100_000;
 /// What falls due beside those that are pending.
-const DUE_MEANWHILE: Timing = Timing::Delays { per_second: 1000, seconds: 10.0, seconds_min: 5, seconds_max: 5 };
+const DUE_MEANWHILE: Timing =
+    Timing::Delays { per_second: 1000, seconds: 10.0, seconds_min: 5, seconds_max: 5, by_header: false };
 /// A node that does not serve by then will not.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(600);
 
