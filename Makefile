@@ -37,13 +37,14 @@ run: setup ## the main job: three servers, delayed messages, the leader killed i
 	$(BUILT)/failover-demo
 
 # All is compiled before any test runs. Unit tests and those of clients wait half of their time, so they run side by side.
-test: setup jepsen-setup check build ## check, all unit tests, the clients of sdks/, and the end-to-end tests with real server processes
+test: setup jepsen-setup check build ## check, all unit tests, the clients of sdks/, the end-to-end tests with real server processes, and those of two of RabbitMQ's clients
 	$(TEST) --no-run
 	$(E2E_PROGRAM) --no-run
 	$(MAKE) --jobs=2 unit sdks
 	$(MAKE) e2e
+	$(MAKE) amqp-suites-short
 
-test-deep: setup faults fuzz instructions deploy-check amqp-suites-short ## what takes longer: simulated and real clusters with faults, fuzzing, counted instructions, what is in deploy/, RabbitMQ's clients
+test-deep: setup faults fuzz instructions deploy-check ## what takes longer: simulated and real clusters with faults, fuzzing, counted instructions, what is in deploy/
 
 unit: setup jepsen-setup ## the tests of all crates, without servers
 	$(TEST) --no-fail-fast -- --test-threads=$(UNIT_AT_ONCE)
