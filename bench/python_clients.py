@@ -1,12 +1,15 @@
 #!/usr/bin/env python3
 """Dwell's Python client and Celery on it, beside RabbitMQ's clients with quorum queues: one node each, started here.
 
-    apt-get install rabbitmq-server          its service need not run
+    apt-get install rabbitmq-server          its service need not run; `epmd` has to be on the PATH
     pip install sdks/python sdks/celery pytest pika==1.5.2 aio-pika==10.2.1
-    DWELL_BINARY=target/release/dwell bench/python_clients.py [--rounds 3] [WORDS OF A ROW ...]
+    DWELL_BINARY=target/release/dwell bench/python_clients.py [--rabbitmq DIRECTORY] [--rounds 3] [WORDS OF A ROW ...]
 
 Producer and consumer are a process each. The time runs from when both are connected until the consumer has had all messages and is
 closed. Prints the medians of the rounds: messages a second, and the processor time that the two take for a message.
+
+"import and connect" is in new processes, five a round: from before the import to the answer of a first call. Python's own start is not
+counted.
 """
 
 from __future__ import annotations
@@ -34,6 +37,18 @@ from dwell.testing import DevServer
 BROKERS = ("dwell", "rabbitmq")
 MEMORY, ETA_TASKS = "Celery, memory of ETA tasks", 10_000
 LATENESS = "Celery, worker killed"
+START, STARTS_A_ROUND = "import and connect", 5
+FIRST_CALLS = {
+    "dwell": "import dwell; dwell.connect().queue(queue).describe()",
+    "rabbitmq": "import pika; connection = pika.BlockingConnection(pika.URLParameters(os.environ['AMQP_URL']))\n"
+    "connection.channel().queue_declare(queue, passive=True)",
+}
+TIMED = """
+import os, sys, time
+queue, begun, before = sys.argv[1], time.perf_counter(), time.process_time()
+{}
+print(time.perf_counter() - begun, time.process_time() - before)
+"""
 
 
 class Row(NamedTuple):
@@ -77,7 +92,7 @@ def hear(process: subprocess.Popen[str], word: str) -> str:
 
 
 @contextmanager
-def rabbitmq() -> Iterator[None]:
+def rabbitmq(scripts: Path) -> Iterator[None]:
     with ExitStack() as taken:
         sockets = [taken.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(3)]
         port, peers, names = (str(one.getsockname()[1]) for one in sockets)
@@ -85,7 +100,7 @@ def rabbitmq() -> Iterator[None]:
         tempfile.TemporaryDirectory() as home,
         running(["epmd", "-address", "127.0.0.1", "-port", names]),
         running(
-            ["/usr/lib/rabbitmq/bin/rabbitmq-server"],
+            [str(scripts / "rabbitmq-server")],
             HOME=home,
             ERL_EPMD_PORT=names,
             RABBITMQ_NODENAME="bench@localhost",
@@ -147,14 +162,22 @@ def speed(row: Row, broker: str) -> tuple[float, float]:
         return row.messages / (time.perf_counter() - begun), processor_s / row.messages * 1e6
 
 
+def start_ms(broker: str, times: int) -> tuple[float, float]:
+    """The medians of the time, and of the processor time."""
+    command = [sys.executable, "-Wignore", "-c", TIMED.format(FIRST_CALLS[broker]), new_queue(broker)]
+    starts = [map(float, subprocess.check_output(command).split()) for _ in range(times)]
+    time_s, processor_s = map(median, zip(*starts, strict=True))
+    return time_s * 1000, processor_s * 1000
+
+
 def resident_kib(process: subprocess.Popen[str]) -> int:
     return int(Path(f"/proc/{process.pid}/smaps_rollup").read_text().partition("Anonymous:")[2].split()[0])
 
 
 def memory_kib(broker: str) -> int:
-    """What a worker grows by. A classic queue: from a quorum queue it takes no more than its prefetch, and then stands still."""
+    """What a worker grows by, with a classic queue and no limit to its prefetch."""
     queue = new_queue(broker, "classic")
-    with programs(broker, queue, 100, "celery_work", "celery_send", "celery_send") as (worker, first, last):
+    with programs(broker, queue, 100, "celery_take_all", "celery_send", "celery_send") as (worker, first, last):
         finish(worker, first)
         before = resident_kib(worker)
         with programs(broker, queue, ETA_TASKS, "celery_send_for_later") as (sender,):
@@ -183,13 +206,20 @@ def lateness() -> str:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
+    parser.add_argument("--rabbitmq", type=Path, default="/usr/lib/rabbitmq/bin", help="the directory of its scripts")
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("rows", nargs="*", default=[""])
     arguments = parser.parse_args()
+    if not (arguments.rabbitmq / "rabbitmq-server").is_file():
+        parser.error(f"there is no rabbitmq-server in {arguments.rabbitmq}: --rabbitmq says where it is")
     warnings.filterwarnings("ignore", "BlockingConnection")
     print(f"load before: {os.getloadavg()[0]:.1f}")
-    with DevServer(), rabbitmq():
+    with DevServer(), rabbitmq(arguments.rabbitmq):
         print(f"{'':30} {'Dwell':>18} {'RabbitMQ':>18}  ratio (of each round)")
+        if any(words in START for words in arguments.rows):
+            starts = (start_ms(broker, STARTS_A_ROUND * arguments.rounds) for broker in BROKERS)
+            figures = " ".join(f"{time_ms:7.0f} ms {processor_ms:4.0f} ms" for time_ms, processor_ms in starts)
+            print(f"{START:30} {figures}", flush=True)
         for row in ROWS:
             if any(words in row.name for words in arguments.rows):
                 rounds = [(*speed(row, "dwell"), *speed(row, "rabbitmq")) for _ in range(arguments.rounds)]

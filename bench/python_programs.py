@@ -218,7 +218,7 @@ def celery_send_for_soon() -> None:
     assert datetime.now(timezone.utc) < first, "this machine is too busy"
 
 
-def celery_work() -> None:
+def celery_work(prefetch_each: int = 64) -> None:
     """A pool of two processes, whose processor time is not counted. It goes on until it is killed."""
     from celery.signals import worker_ready
 
@@ -244,8 +244,14 @@ def celery_work() -> None:
         ThreadPoolExecutor().submit(watch)
         ready()
 
-    options = "--concurrency 2 --prefetch-multiplier 64 --without-mingle --without-gossip --loglevel ERROR"
+    app.conf.worker_prefetch_multiplier = prefetch_each
+    options = "--concurrency 2 --without-mingle --without-gossip --loglevel ERROR"
     app.worker_main(["--quiet", "worker", "--hostname", QUEUE, *options.split()])
+
+
+def celery_take_all() -> None:
+    """With RabbitMQ 4, Celery cannot raise its prefetch for tasks that wait: once they fill it, the worker stands still."""
+    celery_work(prefetch_each=0)
 
 
 if work := globals()[PROGRAM]():
