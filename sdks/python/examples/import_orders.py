@@ -8,18 +8,13 @@ import dwell
 async def main() -> None:
     async with dwell.aio.connect() as client:
         orders = await client.queue("imported").declare(dedupe_window="1d")
-        numbers = range(10_000)
-        stored = await asyncio.gather(
-            *(orders.publish({"order": number}, dedupe_id=f"order-{number}") for number in numbers)
-        )
-        print(sum(not one.duplicate for one in stored), "are new")
-        total = 0
+        publishes = (orders.publish({"order": number}, dedupe_id=f"order-{number}") for number in range(10_000))
+        print(sum(not stored.duplicate for stored in await asyncio.gather(*publishes)), "are new")
+        total, waiting = 0, (await orders.describe()).ready
         async with orders.consume(prefetch=500) as consumer:
-            async for message in consumer:
-                async with message:
+            for _ in range(waiting):
+                async with await anext(consumer) as message:
                     total += message.json()["order"]
-                if message.json()["order"] == numbers[-1]:
-                    break
         print("the sum is", total)
 
 

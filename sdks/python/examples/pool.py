@@ -18,8 +18,7 @@ def handle(message: dwell.Message) -> None:
 
 with dwell.connect() as client:
     dead = client.queue("dead-jobs").declare()
-    backoff = dwell.exponential("100ms", cap="1m")
-    jobs = client.queue("jobs").declare(attempts=5, backoff=backoff, dead_letters=dead)
+    jobs = client.queue("jobs").declare(attempts=5, backoff=dwell.exponential("100ms", cap="1m"), dead_letters=dead)
     jobs.publish_all([{"to": "ada"}, {"to": "ben"}, {}])
     dwell.run(handle, client=client)
     print(*(letter.deaths[0].explanation for letter in dead.browse()))

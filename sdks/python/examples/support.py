@@ -14,7 +14,7 @@ with dwell.connect() as client:
         print(f"{message.id}: {message.text()!r}, {message.state}")
 
     tomorrow = datetime.now(ZoneInfo("Europe/Vienna")) + timedelta(days=1)
-    if reminders.reschedule(id="r0", at=tomorrow.replace(hour=9)):
+    if reminders.reschedule(id="r0", at=tomorrow.replace(hour=9, minute=0, second=0)):
         print("r0 is moved to tomorrow at nine")
 
     print("would be gone:", reminders.recall_matching(headers={"customer": "42"}, dry_run=True).matched)

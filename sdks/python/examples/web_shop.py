@@ -7,10 +7,4 @@ with dwell.connect() as administrator:
     administrator.user("shop").add("correct horse", write="orders-.*")
 
 with dwell.connect(user="shop", password="correct horse") as shop:
-    orders = shop.queue("orders-eu")
-    orders.publish({"order": 7})
-    for forbidden in (orders.receive, orders.delete, lambda: orders.recall_matching(everything=True)):
-        try:
-            forbidden()
-        except dwell.PermissionDenied as error:
-            print(error)
+    print("stored as", shop.queue("orders-eu").publish({"order": 7}).handle)

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+import dwell
 from dwell.testing import DevServer
 
 _EXAMPLES = Path(__file__).parent.parent / "examples"
@@ -32,7 +33,6 @@ def run(name: str, *arguments: str) -> str:
         ("order_timeout.py", ["order 7 is paid, and shipped", "order 8 is cancelled"]),
         ("nightly.py", ["at 02:30", "next: None", "now, besides: stored"]),
         ("soon.py", ["30 timers, and 5 messages"]),
-        ("import_orders.py", ["10000 are new", "the sum is 49995000"]),
         ("support.py", ["r2: 'reminder 2', scheduled", "r0 is moved", "would be gone: 3", "are gone: 3"]),
         ("prices.py", ["a pear costs 4", "fruit: pears are cheap", "everything: the market burns\neverything: pears"]),
         ("watch.py", ["watched: 1 ready", "problem: "]),
@@ -42,6 +42,12 @@ def test_an_example_says_what_it_should(name: str, expected: list[str]) -> None:
     said = run(name)
     for words in expected:
         assert words in said
+
+
+@pytest.mark.usefixtures("dwell_server")
+def test_an_import_that_runs_again_stores_nothing_and_ends() -> None:
+    assert run("import_orders.py") == "10000 are new\nthe sum is 49995000\n"
+    assert run("import_orders.py") == "0 are new\nthe sum is 0\n"
 
 
 @pytest.mark.usefixtures("dwell_server")
@@ -65,6 +71,9 @@ def test_a_backup_is_whole(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> N
 
 def test_a_shop_may_only_publish() -> None:
     with DevServer(tls=True, users=True):
-        said = run("web_shop.py")
-    assert len(said.splitlines()) == 3
-    assert "orders-eu" in said
+        assert "stored as" in run("web_shop.py")
+        with dwell.connect(user="shop", password="correct horse") as shop:
+            orders = shop.queue("orders-eu")
+            for forbidden in (orders.receive, orders.delete, lambda: orders.recall_matching(everything=True)):
+                with pytest.raises(dwell.PermissionDenied, match="orders-eu"):
+                    forbidden()
