@@ -24,7 +24,8 @@ use tokio::signal::unix::{SignalKind, signal};
 use crate::arguments::{Arguments, Command};
 
 fn main() -> ExitCode {
-    let filter = tracing_subscriber::EnvFilter::try_from_default_env().unwrap_or_else(|_| "warn".into());
+    // lapin would tell of each of thousands of connections that its server has ended.
+    let filter = tracing_subscriber::EnvFilter::try_from_default_env().unwrap_or_else(|_| "warn,lapin=off".into());
     tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).init();
     let outcome = match Arguments::parse().command {
         // Without the threads of a runtime that it does not need.

@@ -28,7 +28,8 @@ fn main() -> ExitCode {
 }
 
 fn execute() -> anyhow::Result<bool> {
-    let filter = tracing_subscriber::EnvFilter::try_from_default_env().unwrap_or_else(|_| "warn".into());
+    // lapin takes each connection that breaks for an error. The history has them.
+    let filter = tracing_subscriber::EnvFilter::try_from_default_env().unwrap_or_else(|_| "warn,lapin=off".into());
     tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).init();
     let arguments = Arguments::parse();
     let command = match arguments.command {
