@@ -107,7 +107,7 @@ pub async fn declare_idle_queues(address: &str, queues: &[String]) -> anyhow::Re
 
 /// A connection with a channel, and a consumer of a queue.
 pub async fn idle_connection(address: &str, queue: &str) -> anyhow::Result<(Connection, AmqpConsumer)> {
-    // lapin keeps room for 64 frames in each connection: of the usual size that is 8 MiB.
+    // lapin's buffers grow with the frames: with those of the usual size an idle connection takes over 4 MiB.
     let connection = connect(address, "?frame_max=8192").await?;
     let consumer = consume(&connection, queue, IDLE_PREFETCH).await?;
     Ok((connection, consumer))

@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
 # lapin 4.12.3 (crates.io): src/io_loop.rs, `FRAMES_STORAGE`, and src/buffer.rs, `grow`.
 #
-# A connection keeps room for 32 frames in each direction, of the size that was agreed, and writes zeros to all of it when that size is
-# agreed. With the 128 KiB that RabbitMQ proposes, a connection that has never carried a message has 8 MiB resident: a thousand idle ones
-# take more memory in their client than in any broker. Asking for smaller frames, by `frame_max` in the URI, shrinks it in proportion.
+# A connection's buffers have room for 32 frames of the size that was agreed, and are filled with zeros when they grow to it. With the
+# 128 KiB that RabbitMQ proposes, a connection that has never carried a message has more than 4 MiB resident: 5000 idle ones take over
+# 20 GiB in their client. Asking for smaller frames, by `frame_max` in the URI, shrinks it.
 #
 # Needs cargo, python3 and Linux; no broker: a few lines here play one. Prints what it saw, and fails if that is not so any more.
 set -euo pipefail
@@ -67,5 +67,5 @@ threading.Thread(target=serve, daemon=True).start()
 uri = f"amqp://127.0.0.1:{server.getsockname()[1]}/%2f"
 usual, small = (int(subprocess.check_output(["target/debug/idle", uri + query], timeout=60)) for query in ["", "?frame_max=8192"])
 print(f"an idle connection: {usual} KiB with frames of 128 KiB, {small} KiB with frames of 8 KiB")
-assert usual > 7000 and small < 1500
+assert usual > 3500 and small < 1000
 PROGRAM
