@@ -16,6 +16,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "dwell/v1/schedules.proto",
         "dwell/v1/zones.proto",
         "dwell/v1/cluster.proto",
+        "dwell/v1/namespaces.proto",
         "dwell/v1/users.proto",
         "dwell/v1/time.proto",
         "dwell/v1/backups.proto",
@@ -35,6 +36,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .btree_map(".dwell.v1.Binding.headers")
         .btree_map(".dwell.v1.Binding.header_types")
         .btree_map(".dwell.v1.Filter.headers")
+        .btree_map(".dwell.v1.User.namespaces")
         .btree_map(".externalscaler.ScaledObjectRef.scalerMetadata")
         .skip_protoc_run()
         .compile_fds_with_config(descriptors, types)?;

@@ -29,6 +29,10 @@ pub const PEER_PORT: &str = "this port is for the nodes of the cluster among the
 
 /// Metadata keys of the client API.
 pub mod metadata {
+    /// On requests: the namespace that the call is for. Without it, [`crate::DEFAULT_NAMESPACE`].
+    pub const NAMESPACE: &str = "dwell-namespace";
+    /// Between nodes, on calls that are passed on: the Raft group that the namespace has where the call came in.
+    pub const GROUP: &str = "dwell-group";
     /// On responses: the leader's client address (host:port).
     pub const LEADER: &str = "dwell-leader";
     /// On UNAVAILABLE: milliseconds to wait before the next attempt.
@@ -49,3 +53,6 @@ pub mod metadata {
     /// See [`CONSISTENCY`].
     pub const CONSISTENCY_STALE: &str = "stale";
 }
+
+/// The namespace that is there from the start, and that a call is for which names none.
+pub const DEFAULT_NAMESPACE: &str = "default";

@@ -106,6 +106,7 @@ fn user_of(user: UserRecord) -> v1::User {
     };
     let proofs = user.proofs.map(|Proofs { password, token, certificate }| v1::Proofs { password, token, certificate });
     v1::User {
+        namespaces: Default::default(),
         name: user.name,
         administrator: user.administrator,
         has_password: !user.password_hash.is_empty(),
