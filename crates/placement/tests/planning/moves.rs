@@ -1,0 +1,134 @@
+//! Replicas go from node to node.
+
+use dwell_placement::NodeState::{Draining, Gone, Silent, Up};
+use dwell_placement::{Move, Reason};
+
+use crate::world::{GIB, World};
+
+fn reasons(moves: &[Move]) -> Vec<Reason> {
+    moves.iter().map(|next| next.reason).collect()
+}
+
+#[test]
+fn nodes_that_join_get_their_share_by_the_fewest_moves() {
+    let mut world = World::new("aaa");
+    world.create(10, 3);
+    world.join("aa");
+    assert_eq!(reasons(&world.settle()), [Reason::Count; 12]);
+    assert_eq!(world.held(), [6; 5]);
+}
+
+#[test]
+fn a_node_that_is_drained_or_gone_is_emptied() {
+    for (state, reason) in [(Draining, Reason::Draining), (Gone, Reason::Gone)] {
+        let mut world = World::new("aaaa");
+        world.create(8, 3);
+        world.set(2, state);
+        assert_eq!(reasons(&world.settle()), [reason; 6]);
+        assert_eq!(world.held(), [8, 0, 8, 8]);
+    }
+}
+
+#[test]
+fn nodes_that_are_not_known_are_replaced_one_by_one() {
+    let mut world = World::new("aaaaa");
+    world.put(&[1, 8, 2, 9, 3]);
+    assert_eq!(reasons(&world.settle()), [Reason::Gone; 2]);
+    assert_eq!(world.groups[0].nodes, [1, 2, 3, 4, 5]);
+}
+
+#[test]
+fn a_replica_stays_if_no_node_can_take_it() {
+    for state in [Draining, Gone] {
+        let mut world = World::new("aaa");
+        world.create(1, 3);
+        world.set(3, state);
+        assert_eq!(world.settle(), []);
+    }
+}
+
+#[test]
+fn the_more_urgent_goes_first() {
+    let mut world = World::new("aabbccc");
+    world.put(&[1, 2, 3]);
+    world.put(&[1, 3, 5]).replicas = 1;
+    world.put(&[1, 3, 6]);
+    world.put(&[1]).replicas = 3;
+    world.put(&[1, 3, 7]);
+    world.set(6, Draining);
+    world.set(7, Gone);
+    let mut reasons = reasons(&world.settle());
+    reasons.dedup();
+    let names: Vec<_> = reasons.into_iter().map(Reason::name).collect();
+    assert_eq!(names[..5], ["gone", "too_few_replicas", "draining", "too_many_replicas", "zones"]);
+}
+
+#[test]
+fn a_replica_outside_of_its_zones_is_brought_in() {
+    let mut world = World::new("ab");
+    world.put(&[1]).zones = vec!["b".into()];
+    assert_eq!(world.settle(), [Move { group_id: 0, nodes: vec![2], reason: Reason::Zones }]);
+}
+
+#[test]
+fn a_zone_of_one_node_keeps_a_replica_of_each_group() {
+    let mut world = World::new("aabbc");
+    world.create(6, 3);
+    assert_eq!(world.settle(), []);
+    assert_eq!(world.held(), [3, 3, 3, 3, 6]);
+}
+
+#[test]
+fn nothing_is_evened_out_while_a_node_is_silent() {
+    let mut world = World::new("aaaa");
+    world.create(8, 3);
+    world.join("a");
+    world.set(1, Silent);
+    assert_eq!(world.settle(), []);
+    world.set(1, Up);
+    assert_ne!(world.settle(), []);
+}
+
+#[test]
+fn a_move_holds_others_up_only_while_it_can_go_on() {
+    let mut world = World::new("aaaaa");
+    world.put(&[1, 2, 3]).is_moving = true;
+    world.put(&[1, 2, 9]);
+    let repair = Some(Move { group_id: 1, nodes: vec![1, 2, 4], reason: Reason::Gone });
+    assert_eq!(world.next_move(), None);
+    world.set(3, Draining);
+    assert_eq!(world.next_move(), None);
+    world.groups[0].leader = None;
+    assert_eq!(world.next_move(), repair);
+    world.groups[0].leader = Some(1);
+    world.set(3, Silent);
+    assert_eq!(world.next_move(), repair);
+    world.set(3, Gone);
+    assert_eq!(world.next_move(), Some(Move { group_id: 0, nodes: vec![1, 2, 4], reason: Reason::Gone }));
+}
+
+/// Two nodes with four groups each, of so many bytes on the first and on the second.
+fn two_nodes(first: u64, second: u64) -> World {
+    let mut world = World::new("aa");
+    for _ in 0..4 {
+        world.put(&[1]).bytes = first;
+        world.put(&[2]).bytes = second;
+    }
+    world
+}
+
+#[test]
+fn big_replicas_are_exchanged_for_small_ones() {
+    let mut world = two_nodes(GIB, 0);
+    assert_eq!(reasons(&world.settle()), [Reason::Bytes, Reason::Count, Reason::Bytes, Reason::Count]);
+    assert_eq!((world.held(), world.bytes()), (vec![4, 4], vec![2 * GIB, 2 * GIB]));
+}
+
+#[test]
+fn few_bytes_small_differences_and_one_giant_move_nothing() {
+    assert_eq!(two_nodes(1 << 20, 0).settle(), []);
+    assert_eq!(two_nodes(13 * GIB, 10 * GIB).settle(), []);
+    let mut world = two_nodes(GIB, GIB);
+    world.groups[0].bytes = u64::MAX;
+    assert_eq!(world.settle(), []);
+}

@@ -1,0 +1,150 @@
+//! A cluster that does at once what it is told, and checks each order.
+
+use dwell_placement::{Move, Node, NodeState, Placed, next_handover, next_move, place};
+
+pub const GIB: u64 = 1 << 30;
+
+#[derive(Clone, Debug)]
+pub struct World {
+    pub nodes: Vec<Node>,
+    pub groups: Vec<Placed>,
+}
+
+impl World {
+    /// A node for each letter, which is its zone. Ids count from 1.
+    pub fn new(zones: &str) -> Self {
+        let mut world = Self { nodes: Vec::new(), groups: Vec::new() };
+        world.join(zones);
+        world
+    }
+
+    pub fn join(&mut self, zones: &str) {
+        for zone in zones.chars() {
+            self.nodes.push(Node { id: self.nodes.len() as u64 + 1, zone: zone.into(), state: NodeState::Up });
+        }
+    }
+
+    pub fn set(&mut self, id: u64, state: NodeState) {
+        self.nodes[id as usize - 1].state = state;
+    }
+
+    pub fn state(&self, id: u64) -> NodeState {
+        self.nodes.get(id as usize - 1).map_or(NodeState::Gone, |node| node.state)
+    }
+
+    pub fn answers(&self, id: u64) -> bool {
+        matches!(self.state(id), NodeState::Up | NodeState::Draining)
+    }
+
+    /// A group on these nodes, led by the first. Ids count from 0.
+    pub fn put(&mut self, nodes: &[u64]) -> &mut Placed {
+        let at = self.groups.len();
+        let (group_id, leader) = (at as u64, Some(nodes[0]));
+        self.groups.push(Placed { group_id, replicas: nodes.len(), nodes: nodes.into(), leader, ..Placed::default() });
+        &mut self.groups[at]
+    }
+
+    pub fn create(&mut self, groups: usize, replicas: usize) {
+        for _ in 0..groups {
+            self.put(&place(&self.nodes, &self.groups, replicas, &[]).expect("there is room"));
+        }
+    }
+
+    /// Groups whose leader does not answer, or has left, elect another if they can.
+    pub fn elect(&mut self) {
+        for at in 0..self.groups.len() {
+            let group = &self.groups[at];
+            let voters: Vec<u64> = group.nodes.iter().copied().filter(|&id| self.answers(id)).collect();
+            let leader = group.leader.filter(|id| voters.contains(id)).or(voters.first().copied());
+            self.groups[at].leader = leader.filter(|_| voters.len() > group.nodes.len() / 2);
+        }
+    }
+
+    pub fn next_move(&self) -> Option<Move> {
+        next_move(&self.nodes, &self.groups)
+    }
+
+    /// Makes moves until there is none, and returns them.
+    pub fn settle(&mut self) -> Vec<Move> {
+        let mut moves = Vec::new();
+        self.elect();
+        while let Some(next) = self.next_move() {
+            self.carry_out(&next);
+            moves.push(next);
+            assert!(moves.len() < 1000, "it does not end: {:?}", &moves[990..]);
+        }
+        moves
+    }
+
+    pub fn carry_out(&mut self, next: &Move) {
+        let group = &self.groups[next.group_id as usize];
+        let added: Vec<_> = next.nodes.iter().filter(|id| !group.nodes.contains(id)).collect();
+        let removed: Vec<_> = group.nodes.iter().filter(|id| !next.nodes.contains(id)).collect();
+        assert!(group.leader.is_some());
+        assert_eq!(added.len().max(removed.len()), 1, "{next:?} of {group:?}");
+        assert_eq!(next.nodes.len() + removed.len(), group.nodes.len() + added.len(), "a node is named twice");
+        assert!(next.nodes.len() >= group.replicas.min(group.nodes.len()));
+        assert!(next.nodes.len() <= group.replicas.max(group.nodes.len()));
+        assert!(added.iter().all(|&&id| self.takers(group).any(|node| node.id == id)), "{next:?} of {group:?}");
+        assert!(removed.iter().all(|&&id| self.state(id) != NodeState::Silent));
+        self.groups[next.group_id as usize].nodes.clone_from(&next.nodes);
+        self.elect();
+    }
+
+    /// The nodes that could take one more replica of the group.
+    pub fn takers(&self, group: &Placed) -> impl Iterator<Item = &Node> {
+        self.nodes.iter().filter(|node| {
+            node.state == NodeState::Up
+                && !group.nodes.contains(&node.id)
+                && (group.zones.is_empty() || group.zones.contains(&node.zone))
+        })
+    }
+
+    /// All nodes hand over at once, round by round, until none wants to. Returns how many handovers were made.
+    ///
+    /// A node knows what it leads itself. What another leads, it hears `lag(own, other)` rounds late, and four at most.
+    pub fn spread_leaders(&mut self, lag: impl Fn(u64, u64) -> usize) -> usize {
+        let mut history = vec![self.leaders(); 5];
+        let mut handovers = 0;
+        while history.len() == 5 || history[history.len() - 6..].windows(2).any(|pair| pair[0] != pair[1]) {
+            assert!(history.len() < 300, "it does not end: {:?}", self.led());
+            let mut leaders = self.leaders();
+            for own in self.nodes.iter().map(|node| node.id) {
+                let mut view = self.groups.clone();
+                for (at, group) in view.iter_mut().enumerate().filter(|(_, group)| group.leader != Some(own)) {
+                    let claims = |id: u64| history[history.len() - 1 - lag(own, id)][at] == Some(id);
+                    group.leader = group.nodes.iter().copied().find(|&id| id != own && claims(id));
+                }
+                let Some(handover) = next_handover(own, &self.nodes, &view) else { continue };
+                let group = &self.groups[handover.group_id as usize];
+                assert!(group.leader == Some(own) && !group.is_moving && group.nodes.contains(&handover.to));
+                assert!(handover.to != own && self.state(handover.to) == NodeState::Up);
+                leaders[handover.group_id as usize] = Some(handover.to);
+                handovers += 1;
+            }
+            self.groups.iter_mut().zip(&leaders).for_each(|(group, &leader)| group.leader = leader);
+            history.push(leaders);
+        }
+        handovers
+    }
+
+    fn leaders(&self) -> Vec<Option<u64>> {
+        self.groups.iter().map(|group| group.leader).collect()
+    }
+
+    pub fn led(&self) -> Vec<u64> {
+        self.sum(|group, id| u64::from(group.leader == Some(id)))
+    }
+
+    pub fn held(&self) -> Vec<u64> {
+        self.sum(|group, id| u64::from(group.nodes.contains(&id)))
+    }
+
+    pub fn bytes(&self) -> Vec<u64> {
+        self.sum(|group, id| u64::from(group.nodes.contains(&id)) * group.bytes)
+    }
+
+    fn sum(&self, of: impl Fn(&Placed, u64) -> u64) -> Vec<u64> {
+        self.nodes.iter().map(|node| self.groups.iter().map(|group| of(group, node.id)).sum()).collect()
+    }
+}
