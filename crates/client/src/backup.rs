@@ -30,12 +30,13 @@ pub struct BackupStream {
 }
 
 impl Client {
-    /// Asks a member for all that the cluster has stored, with all that was confirmed before this call: this one, or the
+    /// Asks a member for all that this client's namespace has stored, with all that was confirmed before this call: this one, or the
     /// follower that is furthest, or the leader if there is none.
     ///
     /// Errors: [`Error::Unavailable`] without a leader; [`Error::NotFound`] if there is no such member;
     /// [`Error::ResourceExhausted`] if it makes backups already.
     pub async fn create_backup(&self, node_id: Option<u64>) -> Result<BackupStream, Error> {
+        self.check_namespace().await?;
         let status = self.leader_status().await?;
         let leader = address_of(&status, status.node_id)?;
         let address = match node_id {

@@ -17,6 +17,7 @@ use crate::directory::Directory;
 use crate::error::{Error, about_tls, innermost, is_broken_connection, is_refused_without_tls, is_transient};
 use crate::login::Login;
 use crate::options::ClientOptions;
+use crate::scope::Scope;
 
 /// How long a node may let a password wait after wrong ones.
 const PASSWORD_WAIT: Duration = Duration::from_secs(5);
@@ -25,6 +26,7 @@ const PASSWORD_WAIT: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 pub(crate) struct Core {
     pub(crate) options: ClientOptions,
+    pub(crate) scope: Scope,
     pub(crate) directory: Directory,
     pub(crate) connections: Connections,
     pub(crate) consumer_streams: SharedStreams,

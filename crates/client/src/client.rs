@@ -23,13 +23,14 @@ use crate::options::{ClientOptions, Consistency, ConsumeOptions, PublisherOption
 use crate::producers::Producers;
 use crate::published::Published;
 use crate::publisher::Publisher;
+use crate::scope::Scope;
 use crate::settings::QueueSettings;
 use crate::settle::UnarySettler;
 
 /// How much of a list is asked for at a time.
 pub(crate) const PAGE: u32 = 1000;
 
-/// A client of one cluster. Cloning it is cheap: clones share connections and what is known of the cluster.
+/// A client of one namespace of a cluster. Cloning it is cheap: clones share connections and what is known of the cluster.
 #[derive(Debug, Clone)]
 pub struct Client {
     pub(crate) core: Arc<Core>,
@@ -64,9 +65,30 @@ impl Client {
                 )));
             }
         }
-        let directory = Directory::new(addresses, options.follow_leader);
-        let core = Arc::new(Core { options, directory, connections, consumer_streams: Default::default() });
-        Ok(Client { core, producers: Arc::default(), publisher: Arc::default(), consistency: Consistency::default() })
+        Ok(Client::new(addresses, options, connections))
+    }
+
+    fn new(addresses: Vec<String>, options: ClientOptions, connections: Connections) -> Client {
+        let (scope, directory) = (Scope::new(&options.namespace), Directory::new(addresses, options.follow_leader));
+        let core = Arc::new(Core { options, scope, directory, connections, consumer_streams: Default::default() });
+        Client { core, producers: Arc::default(), publisher: Arc::default(), consistency: Consistency::default() }
+    }
+
+    /// A client of another namespace, with the same addresses, login and options. That one has another leader, so it has connections
+    /// of its own: keep it, and do not make one for each call. Whether the namespace exists shows with the first call.
+    pub fn within(&self, namespace: impl Into<String>) -> Client {
+        let options = self.core.options.clone().namespace(namespace);
+        let scope = Scope::new(&options.namespace);
+        if scope.name() == self.namespace() {
+            return self.clone();
+        }
+        let client = Client::new(self.core.directory.given(), options, self.core.connections.within(scope));
+        Client { consistency: self.consistency, ..client }
+    }
+
+    /// The namespace that its calls are for.
+    pub fn namespace(&self) -> &str {
+        self.core.scope.name()
     }
 
     /// The same client with another consistency of its reads: of what lists, describes, counts, gets, browses or
@@ -79,7 +101,7 @@ impl Client {
     pub async fn declare_queue(&self, queue: impl Into<String>, settings: QueueSettings) -> Result<Declared, Error> {
         let declared_with = settings.declared_with.clone();
         let (queue, settings) = (queue.into(), Some(settings.into_proto().0));
-        let message = v1::DeclareQueueRequest { namespace: String::new(), queue, settings, declared_with };
+        let message = v1::DeclareQueueRequest { namespace: self.core.scope.field(), queue, settings, declared_with };
         let outcome = self.core.call(Policy::DECLARE, |channel| {
             let request = message.clone();
             async move { queues(channel).declare_queue(request).await }
@@ -92,8 +114,12 @@ impl Client {
     /// [`Error::FailedPrecondition`] for `priority_max` and `single_active_consumer`, which stay as they were declared.
     pub async fn update_queue(&self, queue: impl Into<String>, settings: QueueSettings) -> Result<Vec<String>, Error> {
         let (settings, fields) = settings.into_proto();
-        let message =
-            v1::UpdateQueueRequest { namespace: String::new(), queue: queue.into(), settings: Some(settings), fields };
+        let message = v1::UpdateQueueRequest {
+            namespace: self.core.scope.field(),
+            queue: queue.into(),
+            settings: Some(settings),
+            fields,
+        };
         let outcome = self.core.call(Policy::WRITE, |channel| {
             let request = message.clone();
             async move { queues(channel).update_queue(request).await }
@@ -119,6 +145,7 @@ impl Client {
     }
 
     async fn delete_queue_if(&self, message: v1::DeleteQueueRequest) -> Result<u64, Error> {
+        let message = v1::DeleteQueueRequest { namespace: self.core.scope.field(), ..message };
         let outcome = self.core.call(Policy::WRITE, |channel| {
             let request = message.clone();
             async move { queues(channel).delete_queue(request).await }
@@ -128,7 +155,12 @@ impl Client {
 
     /// All queues whose names begin with `prefix`, by name.
     pub async fn list_queues(&self, prefix: impl Into<String>) -> Result<Vec<v1::Queue>, Error> {
-        let mut message = v1::ListQueuesRequest { prefix: prefix.into(), page_size: PAGE, ..Default::default() };
+        let mut message = v1::ListQueuesRequest {
+            namespace: self.core.scope.field(),
+            prefix: prefix.into(),
+            page_size: PAGE,
+            ..Default::default()
+        };
         let mut found = Vec::new();
         loop {
             let outcome = self.core.call(Policy::READ, |channel| {
@@ -146,7 +178,7 @@ impl Client {
 
     /// One queue with its settings and counts. Errors: [`Error::NotFound`].
     pub async fn describe_queue(&self, queue: impl Into<String>) -> Result<v1::Queue, Error> {
-        let message = v1::DescribeQueueRequest { namespace: String::new(), queue: queue.into() };
+        let message = v1::DescribeQueueRequest { namespace: self.core.scope.field(), queue: queue.into() };
         let outcome = self.core.call(Policy::READ, |channel| {
             let request = self.read_request(message.clone());
             async move { queues(channel).describe_queue(request).await }
@@ -156,7 +188,7 @@ impl Client {
 
     /// How many messages a queue holds, by state. Errors: [`Error::NotFound`].
     pub async fn queue_counts(&self, queue: impl Into<String>) -> Result<v1::QueueCounts, Error> {
-        let message = v1::GetQueueCountsRequest { namespace: String::new(), queue: queue.into() };
+        let message = v1::GetQueueCountsRequest { namespace: self.core.scope.field(), queue: queue.into() };
         let outcome = self.core.call(Policy::READ, |channel| {
             let request = self.read_request(message.clone());
             async move { messages(channel).get_queue_counts(request).await }
@@ -167,7 +199,7 @@ impl Client {
     /// What the server knows of a producer, above all the number that its next request must have: for a
     /// [`PublisherOptions::producer_id`] that was used before.
     pub async fn producer(&self, producer_id: impl Into<String>) -> Result<v1::GetProducerResponse, Error> {
-        let message = v1::GetProducerRequest { namespace: String::new(), producer_id: producer_id.into() };
+        let message = v1::GetProducerRequest { namespace: self.core.scope.field(), producer_id: producer_id.into() };
         let outcome = self.core.call(Policy::READ, |channel| {
             let request = self.read_request(message.clone());
             async move { messages(channel).get_producer(request).await }
@@ -227,7 +259,7 @@ impl Client {
     ) -> Result<Vec<Delivery>, Error> {
         let queue = queue.into();
         let message = v1::ReceiveRequest {
-            namespace: String::new(),
+            namespace: self.core.scope.field(),
             queue: queue.clone(),
             messages_max,
             wait_ms: milliseconds(wait),

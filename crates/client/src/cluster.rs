@@ -1,4 +1,6 @@
 //! Who belongs to the cluster, who leads it, and whether its nodes hold the same.
+//!
+//! Members are added to and removed from the cluster. Leader, status, digests and snapshots are those of the client's namespace.
 
 use std::time::Duration;
 
@@ -117,6 +119,7 @@ impl Client {
     }
 
     async fn transfer(&self, node_id: Option<u64>, from_node_id: Option<u64>) -> Result<u64, Error> {
+        self.check_namespace().await?;
         let policy = Policy { server_wait: CHANGE_WAIT, ..Policy::CHANGE };
         let outcome = self.core.call(policy, |channel| async move {
             let request = v1::TransferLeaderRequest { node_id, from_node_id };
@@ -205,6 +208,7 @@ impl Client {
     /// Lets the node at `address` make a snapshot of what it has applied, and waits until it is made. Asks that node once
     /// and no other.
     pub async fn make_snapshot(&self, address: &str) -> Result<v1::MakeSnapshotResponse, Error> {
+        self.check_namespace().await?;
         self.ask_node(address, SNAPSHOT_TIMEOUT, make_snapshot).await
     }
 
@@ -235,6 +239,7 @@ impl Client {
     /// Asks every member for the digest of all that it has stored, as of the same index of the log: they are equal, or
     /// the nodes do not hold the same. Errors: [`Error::Unavailable`] if there is no leader.
     pub async fn digest(&self) -> Result<ClusterDigest, Error> {
+        self.check_namespace().await?;
         let mut digest = self.digest_ahead(MARGINS[0]).await?;
         for margin in &MARGINS[1..] {
             if !digest.missed() {

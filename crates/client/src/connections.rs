@@ -15,6 +15,7 @@ use crate::error::{Error, innermost};
 use crate::line::{Line, LocalServices};
 use crate::login::Authorization;
 use crate::options::ClientOptions;
+use crate::scope::{Envelope, Scope};
 
 /// Largest request or response. The server's limit on a request is 32 MiB unless configured otherwise.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 128 * 1024 * 1024;
@@ -25,8 +26,8 @@ const CONNECTION_WINDOW_BYTES: u32 = 16 * 1024 * 1024;
 /// A node that hangs, or a cut network, breaks no connection: pings find it.
 const PING_INTERVAL: Duration = Duration::from_millis(300);
 
-/// What calls go through: each says whose it is.
-pub(crate) type Channel = InterceptedService<Line, Authorization>;
+/// What calls go through: each says whose it is, and for which namespace.
+pub(crate) type Channel = InterceptedService<Line, Envelope>;
 
 /// An open connection to one node.
 #[derive(Debug, Clone)]
@@ -65,7 +66,7 @@ pub(crate) struct Connections {
     /// A node that answers no ping for this long is given up: 700 ms by default. A busy machine may well need some hundred. The others
     /// find that their leader is silent, and have another one, in about the same time.
     ping_timeout: Duration,
-    authorization: Authorization,
+    envelope: Envelope,
     /// What it sends is for nobody else, and the transport does not hide it.
     is_secret: bool,
     open: Mutex<HashMap<String, Connection>>,
@@ -75,21 +76,25 @@ pub(crate) struct Connections {
 impl Connections {
     pub(crate) fn new(options: &ClientOptions) -> Result<Connections, Error> {
         let authorization = Authorization::new(options.login.as_ref())?;
+        let envelope = Envelope { authorization, scope: Scope::new(&options.namespace) };
         let is_secret = options.login.is_some() && !options.transport.is_secure() && !options.login_without_tls;
         let (transport, connect_timeout) = (options.transport.clone(), options.connect_timeout);
         let (open, next_id) = (Mutex::default(), AtomicU64::new(1));
         let ping_timeout = options.silence_max() / 2 - PING_INTERVAL;
         let local_services = options.local_services.clone();
-        Ok(Connections {
-            transport,
-            local_services,
-            connect_timeout,
-            ping_timeout,
-            authorization,
-            is_secret,
-            open,
-            next_id,
-        })
+        Ok(Connections { transport, local_services, connect_timeout, ping_timeout, envelope, is_secret, open, next_id })
+    }
+
+    /// None yet, made in the same way, for another namespace.
+    pub(crate) fn within(&self, scope: Scope) -> Connections {
+        Connections {
+            transport: self.transport.clone(),
+            local_services: self.local_services.clone(),
+            envelope: Envelope { authorization: self.envelope.authorization.clone(), scope },
+            open: Mutex::default(),
+            next_id: AtomicU64::new(1),
+            ..*self
+        }
     }
 
     /// How to reach `address`. Errors: [`Error::Address`]; [`Error::Tls`] if a login would be sent there for everybody to read.
@@ -109,7 +114,7 @@ impl Connections {
         if let Some(connection) = self.open.lock().get(address) {
             return Ok(connection.clone());
         }
-        let channel = InterceptedService::new(self.line(address).await?, self.authorization.clone());
+        let channel = InterceptedService::new(self.line(address).await?, self.envelope.clone());
         let (id, is_known) = (self.next_id.fetch_add(1, Ordering::Relaxed), Arc::default());
         let connection = Connection { address: address.to_owned(), channel, id, is_known };
         self.open.lock().insert(address.to_owned(), connection.clone());

@@ -66,6 +66,12 @@ impl Directory {
         self.state.lock().addresses.clone()
     }
 
+    /// The addresses that it was made with.
+    pub(crate) fn given(&self) -> Vec<String> {
+        let state = self.state.lock();
+        state.addresses[..state.given].to_vec()
+    }
+
     /// The leader's address, if it is known and to be followed.
     pub(crate) fn leader(&self) -> Option<String> {
         self.state.lock().leader.clone()

@@ -12,7 +12,7 @@ use crate::published::PublishOutcome;
 #[derive(Debug, Clone, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// The queue, exchange, schedule or message does not exist.
+    /// The namespace, queue, exchange, schedule or message does not exist.
     #[error("{0}")]
     NotFound(String),
     /// A value breaks a limit.
@@ -134,6 +134,17 @@ impl Error {
             Code::Aborted => Error::Displaced,
             code => Error::Server { code, message },
         }
+    }
+
+    /// True if it is the namespace that does not exist, and not something in it.
+    pub fn is_no_namespace(&self) -> bool {
+        // Only the words tell them apart.
+        matches!(self, Error::NotFound(message) if message.starts_with("there is no namespace "))
+    }
+
+    /// True if the server is too old to know the call.
+    pub fn is_unimplemented(&self) -> bool {
+        matches!(self, Error::Server { code: Code::Unimplemented, .. })
     }
 
     /// True if the request may have taken effect although no confirmation came.

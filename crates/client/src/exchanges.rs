@@ -195,7 +195,7 @@ impl Client {
         settings: ExchangeSettings,
     ) -> Result<Declared, Error> {
         let message = v1::DeclareExchangeRequest {
-            namespace: String::new(),
+            namespace: self.core.scope.field(),
             exchange: exchange.into(),
             kind: settings.kind.into(),
             alternate: settings.alternate,
@@ -216,7 +216,8 @@ impl Client {
     /// [`Error::FailedPrecondition`] if it is to be unused and has a binding; [`Error::Unknown`] if an answer was
     /// lost and the exchange is gone now.
     pub async fn delete_exchange(&self, exchange: impl Into<String>, if_unused: bool) -> Result<(), Error> {
-        let message = v1::DeleteExchangeRequest { namespace: String::new(), exchange: exchange.into(), if_unused };
+        let message =
+            v1::DeleteExchangeRequest { namespace: self.core.scope.field(), exchange: exchange.into(), if_unused };
         let outcome = self.core.call(Policy::WRITE, |channel| {
             let request = message.clone();
             async move { exchanges(channel).delete_exchange(request).await }
@@ -226,7 +227,12 @@ impl Client {
 
     /// The exchange of this name, if there is one.
     pub async fn find_exchange(&self, exchange: &str) -> Result<Option<v1::Exchange>, Error> {
-        let message = v1::ListExchangesRequest { prefix: exchange.to_owned(), page_size: 1, ..Default::default() };
+        let message = v1::ListExchangesRequest {
+            namespace: self.core.scope.field(),
+            prefix: exchange.to_owned(),
+            page_size: 1,
+            ..Default::default()
+        };
         let outcome = self.core.call(Policy::READ, |channel| {
             let request = self.read_request(message.clone());
             async move { exchanges(channel).list_exchanges(request).await }
@@ -237,7 +243,12 @@ impl Client {
 
     /// All exchanges whose names begin with `prefix`, by name.
     pub async fn list_exchanges(&self, prefix: impl Into<String>) -> Result<Vec<v1::Exchange>, Error> {
-        let mut message = v1::ListExchangesRequest { prefix: prefix.into(), page_size: PAGE, ..Default::default() };
+        let mut message = v1::ListExchangesRequest {
+            namespace: self.core.scope.field(),
+            prefix: prefix.into(),
+            page_size: PAGE,
+            ..Default::default()
+        };
         let mut found = Vec::new();
         loop {
             let outcome = self.core.call(Policy::READ, |channel| {
@@ -256,7 +267,7 @@ impl Client {
     /// Binds a queue or an exchange to an exchange, or finds it bound so. Errors: [`Error::NotFound`] if one of the two does
     /// not exist.
     pub async fn bind(&self, binding: Binding) -> Result<Declared, Error> {
-        let message = v1::BindRequest { namespace: String::new(), binding: Some(binding.into()) };
+        let message = v1::BindRequest { namespace: self.core.scope.field(), binding: Some(binding.into()) };
         let outcome = self.core.call(Policy::DECLARE, |channel| {
             let request = message.clone();
             async move { exchanges(channel).bind(request).await }
@@ -267,7 +278,7 @@ impl Client {
 
     /// Removes a binding, given exactly as it was bound. False if it was not there.
     pub async fn unbind(&self, binding: Binding) -> Result<bool, Error> {
-        let message = v1::UnbindRequest { namespace: String::new(), binding: Some(binding.into()) };
+        let message = v1::UnbindRequest { namespace: self.core.scope.field(), binding: Some(binding.into()) };
         let outcome = self.core.call(Policy::WRITE, |channel| {
             let request = message.clone();
             async move { exchanges(channel).unbind(request).await }
@@ -277,7 +288,12 @@ impl Client {
 
     /// The bindings of an exchange, or of all for an empty name, in the order of their making.
     pub async fn list_bindings(&self, exchange: impl Into<String>) -> Result<Vec<Binding>, Error> {
-        let mut message = v1::ListBindingsRequest { exchange: exchange.into(), page_size: PAGE, ..Default::default() };
+        let mut message = v1::ListBindingsRequest {
+            namespace: self.core.scope.field(),
+            exchange: exchange.into(),
+            page_size: PAGE,
+            ..Default::default()
+        };
         let mut found = Vec::new();
         loop {
             let outcome = self.core.call(Policy::READ, |channel| {

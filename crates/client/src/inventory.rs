@@ -72,8 +72,9 @@ impl Client {
     /// One message by its handle, with its state and history. Errors: [`Error::NotFound`] if there is no such queue, or
     /// the message is gone or never was.
     pub async fn get_message(&self, handle: &v1::Handle) -> Result<v1::StoredMessage, Error> {
+        self.core.scope.check_handle(&handle.namespace)?;
         let message = v1::GetMessageRequest {
-            namespace: handle.namespace.clone(),
+            namespace: self.core.scope.field(),
             queue: handle.queue.clone(),
             sequence: handle.sequence,
             ..Default::default()
@@ -99,7 +100,13 @@ impl Client {
             let (client, queue, message_id) = (client.clone(), queue.clone(), message_id.clone());
             async move {
                 let Some(after) = after else { return Ok::<_, Error>(None) };
-                let request = v1::GetMessageRequest { queue, message_id, after, ..Default::default() };
+                let request = v1::GetMessageRequest {
+                    namespace: client.core.scope.field(),
+                    queue,
+                    message_id,
+                    after,
+                    ..Default::default()
+                };
                 let page = match client.messages_by_id_page(request).await {
                     // The rest went meanwhile.
                     Err(Error::NotFound(_)) if after > 0 => return Ok(None),
@@ -134,7 +141,7 @@ impl Client {
     ) -> Result<v1::BrowseMessagesResponse, Error> {
         let (state, filter) = options.state_and_filter(state);
         let message = v1::BrowseMessagesRequest {
-            namespace: String::new(),
+            namespace: self.core.scope.field(),
             queue: queue.into(),
             state: state.into(),
             page_size: options.page_size,
@@ -179,7 +186,7 @@ impl Client {
         horizons: &[Duration],
     ) -> Result<v1::ForecastResponse, Error> {
         let horizons_ms = horizons.iter().copied().map(milliseconds).collect();
-        let message = v1::ForecastRequest { namespace: String::new(), queue: queue.into(), horizons_ms };
+        let message = v1::ForecastRequest { namespace: self.core.scope.field(), queue: queue.into(), horizons_ms };
         let outcome = self.core.call(Policy::READ, |channel| {
             let request = self.read_request(message.clone());
             async move { inventory(channel).forecast(request).await }

@@ -11,6 +11,8 @@
 //!   and the consumer goes on from [`Delivery::span_context`].
 //! * Where an outcome cannot be known, the error says so: [`Error::Timeout`] and [`Error::Unknown`].
 //!
+//! Its calls are for one namespace: [`ClientOptions::namespace`]. [`Client::within`] gives a client of another.
+//!
 //! ```no_run
 //! # async fn example() -> Result<(), dwell_client::Error> {
 //! use std::time::Duration;
@@ -50,11 +52,13 @@ mod keeper;
 mod line;
 mod login;
 mod message;
+mod namespaces;
 mod options;
 mod producers;
 mod published;
 mod publisher;
 mod schedules;
+mod scope;
 mod settings;
 mod settle;
 mod time;
@@ -69,16 +73,18 @@ pub use cluster::{ClusterDigest, NodeDigest};
 pub use consumer::Consumer;
 pub use declared::Declared;
 pub use delivery::Delivery;
+pub use dwell_proto::DEFAULT_NAMESPACE;
 pub use dwell_proto::v1::{
-    BackoffKind, BackupBegin, BackupChunk, BrowseMessagesResponse as BrowsePage, ClockStatus, Death, DeathReason,
-    DescribeScheduleResponse as ScheduleReport, DiskSpace, Due, DueTime, Exchange, ExchangeKind, Firing, FiringOutcome,
-    FirstState, ForecastResponse as Forecast, GetClusterStatusResponse as ClusterStatus,
+    BackoffKind, BackupBegin, BackupChunk, BrowseMessagesResponse as BrowsePage, ClockStatus,
+    CreateNamespaceResponse as NamespaceCreated, Death, DeathReason, DescribeScheduleResponse as ScheduleReport,
+    DiskSpace, Due, DueTime, Exchange, ExchangeKind, Firing, FiringOutcome, FirstState, ForecastResponse as Forecast,
+    GetClusterStatusResponse as ClusterStatus, GetPlacementResponse as Placement,
     GetProducerResponse as ProducerReport, GetStateDigestResponse as StateDigest, GetZonesResponse as Zones, Handle,
-    HeaderType, Keeper, LoadZonesResponse as ZonesLoaded, Member, Message, MessageState, Misfire, MovedSchedule,
-    Overflow, Permission, PreviewScheduleResponse as SchedulePreview, Proofs, Queue, QueueCounts,
-    QueueSettings as DeclaredQueueSettings, QueueTotals, RemoveUserResponse as UserRemoved, ReviseProgress, Schedule,
-    ScheduleDefinition as DeclaredScheduleDefinition, StoredMessage, User, ZoneRules, ZoneSource, clock_status,
-    schedule_definition::Recurrence,
+    HeaderType, Keeper, LoadZonesResponse as ZonesLoaded, Member, Message, MessageState, Misfire, Move, MovedSchedule,
+    Namespace, Overflow, Permission, PlacedNode, PreviewScheduleResponse as SchedulePreview, Proofs, Queue,
+    QueueCounts, QueueSettings as DeclaredQueueSettings, QueueTotals, Quotas, RemoveUserResponse as UserRemoved,
+    ReviseProgress, Schedule, ScheduleDefinition as DeclaredScheduleDefinition, StoredMessage, User, ZoneRules,
+    ZoneSource, clock_status, schedule_definition::Recurrence,
 };
 pub use dwell_transport::TlsFiles;
 pub use error::Error;
@@ -88,6 +94,7 @@ pub use keeper::QueueKeeper;
 pub use line::LocalServices;
 pub use login::{Login, Token};
 pub use message::PublishMessage;
+pub use namespaces::NamespaceSettings;
 /// The version whose current context is looked at: another one's is not seen.
 pub use opentelemetry;
 pub use options::{ClientOptions, Consistency, ConsumeOptions, PublisherOptions};

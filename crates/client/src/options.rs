@@ -19,6 +19,8 @@ const SILENCE_TIMEOUT_MAX: Duration = Duration::from_secs(365 * 86_400);
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct ClientOptions {
+    /// The namespace that the calls are for. Default: `default`.
+    pub namespace: String,
     /// For how long a call, a publish, or a reconnection of a consumer is tried. Default: 30 s.
     pub retry_deadline: Duration,
     /// For how long one connection attempt may take before another node is tried. Default: 500 ms.
@@ -46,6 +48,7 @@ pub struct ClientOptions {
 impl Default for ClientOptions {
     fn default() -> ClientOptions {
         ClientOptions {
+            namespace: dwell_proto::DEFAULT_NAMESPACE.to_owned(),
             retry_deadline: Duration::from_secs(30),
             connect_timeout: Duration::from_millis(500),
             attempt_timeout: Duration::from_secs(5),
@@ -60,6 +63,12 @@ impl Default for ClientOptions {
 }
 
 impl ClientOptions {
+    /// See [`ClientOptions::namespace`].
+    pub fn namespace(mut self, namespace: impl Into<String>) -> ClientOptions {
+        self.namespace = namespace.into();
+        self
+    }
+
     /// See [`ClientOptions::retry_deadline`].
     pub fn retry_deadline(mut self, deadline: Duration) -> ClientOptions {
         self.retry_deadline = deadline;

@@ -156,7 +156,7 @@ impl Client {
         replace: bool,
     ) -> Result<Declared, Error> {
         let definition = Some(definition.0);
-        let message = v1::DeclareScheduleRequest { namespace: String::new(), schedule, definition, replace };
+        let message = v1::DeclareScheduleRequest { namespace: self.core.scope.field(), schedule, definition, replace };
         let outcome = self.core.call(Policy::DECLARE, |channel| {
             let request = message.clone();
             async move { schedules(channel).declare_schedule(request).await }
@@ -168,7 +168,7 @@ impl Client {
     /// Deletes a schedule. Errors: [`Error::NotFound`]; [`Error::Unknown`] if an answer was lost and the schedule is
     /// gone now.
     pub async fn delete_schedule(&self, schedule: impl Into<String>) -> Result<(), Error> {
-        let message = v1::DeleteScheduleRequest { namespace: String::new(), schedule: schedule.into() };
+        let message = v1::DeleteScheduleRequest { namespace: self.core.scope.field(), schedule: schedule.into() };
         let outcome = self.core.call(Policy::WRITE, |channel| {
             let request = message.clone();
             async move { schedules(channel).delete_schedule(request).await }
@@ -178,7 +178,7 @@ impl Client {
 
     /// Stops a schedule from firing until it is resumed. Errors: [`Error::NotFound`].
     pub async fn pause_schedule(&self, schedule: impl Into<String>) -> Result<(), Error> {
-        let message = v1::PauseScheduleRequest { namespace: String::new(), schedule: schedule.into() };
+        let message = v1::PauseScheduleRequest { namespace: self.core.scope.field(), schedule: schedule.into() };
         let outcome = self.core.call(Policy::WRITE, |channel| {
             let request = message.clone();
             async move { schedules(channel).pause_schedule(request).await }
@@ -188,7 +188,7 @@ impl Client {
 
     /// Lets a schedule fire again, from the next due time on. Errors: [`Error::NotFound`].
     pub async fn resume_schedule(&self, schedule: impl Into<String>) -> Result<(), Error> {
-        let message = v1::ResumeScheduleRequest { namespace: String::new(), schedule: schedule.into() };
+        let message = v1::ResumeScheduleRequest { namespace: self.core.scope.field(), schedule: schedule.into() };
         let outcome = self.core.call(Policy::WRITE, |channel| {
             let request = message.clone();
             async move { schedules(channel).resume_schedule(request).await }
@@ -200,7 +200,7 @@ impl Client {
     /// [`Error::NotFound`]; [`Error::Unknown`] if the answer was lost: to repeat the call might publish it twice,
     /// which is left to the caller.
     pub async fn trigger_schedule(&self, schedule: impl Into<String>) -> Result<v1::Firing, Error> {
-        let message = v1::TriggerScheduleRequest { namespace: String::new(), schedule: schedule.into() };
+        let message = v1::TriggerScheduleRequest { namespace: self.core.scope.field(), schedule: schedule.into() };
         let outcome = self.core.call(Policy::ONCE, |channel| {
             let request = message.clone();
             async move { schedules(channel).trigger_schedule(request).await }
@@ -215,7 +215,8 @@ impl Client {
         schedule: impl Into<String>,
         next_max: u32,
     ) -> Result<v1::DescribeScheduleResponse, Error> {
-        let message = v1::DescribeScheduleRequest { namespace: String::new(), schedule: schedule.into(), next_max };
+        let message =
+            v1::DescribeScheduleRequest { namespace: self.core.scope.field(), schedule: schedule.into(), next_max };
         let outcome = self.core.call(Policy::READ, |channel| {
             let request = self.read_request(message.clone());
             async move { schedules(channel).describe_schedule(request).await }
@@ -225,7 +226,12 @@ impl Client {
 
     /// All schedules whose names begin with `prefix`, by name.
     pub async fn list_schedules(&self, prefix: impl Into<String>) -> Result<Vec<v1::Schedule>, Error> {
-        let mut message = v1::ListSchedulesRequest { prefix: prefix.into(), page_size: PAGE, ..Default::default() };
+        let mut message = v1::ListSchedulesRequest {
+            namespace: self.core.scope.field(),
+            prefix: prefix.into(),
+            page_size: PAGE,
+            ..Default::default()
+        };
         let mut found = Vec::new();
         loop {
             let outcome = self.core.call(Policy::READ, |channel| {

@@ -108,7 +108,8 @@ impl UnarySettler {
     async fn ack(&self, leases: Vec<v1::Lease>) -> Outcome<Vec<v1::Lease>> {
         let queue = &self.queue;
         let outcome = self.core.call(Policy::WRITE, |channel| {
-            let request = v1::AckRequest { namespace: String::new(), queue: queue.to_string(), leases: leases.clone() };
+            let request =
+                v1::AckRequest { namespace: self.core.scope.field(), queue: queue.to_string(), leases: leases.clone() };
             async move { messages(channel).ack(request).await }
         });
         outcome.await.map(|response| response.lost)
@@ -116,7 +117,8 @@ impl UnarySettler {
 
     async fn nack(&self, nack: v1::NackRequest) -> Outcome<Vec<v1::Lease>> {
         let outcome = self.core.call(Policy::WRITE, |channel| {
-            let request = v1::NackRequest { queue: self.queue.to_string(), ..nack.clone() };
+            let request =
+                v1::NackRequest { namespace: self.core.scope.field(), queue: self.queue.to_string(), ..nack.clone() };
             async move { messages(channel).nack(request).await }
         });
         outcome.await.map(|response| response.lost)
@@ -126,7 +128,7 @@ impl UnarySettler {
         let queue = &self.queue;
         let outcome = self.core.call(Policy::WRITE, |channel| {
             let (queue, leases) = (queue.to_string(), leases.clone());
-            let request = v1::ExtendRequest { namespace: String::new(), queue, leases, lease_timeout_ms };
+            let request = v1::ExtendRequest { namespace: self.core.scope.field(), queue, leases, lease_timeout_ms };
             async move { messages(channel).extend(request).await }
         });
         outcome.await.map(|response| response.lost)

@@ -1,6 +1,6 @@
 //! Consume, work, publish: in one step.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use dwell_proto::v1;
@@ -21,6 +21,8 @@ use crate::trace;
 pub struct Transaction {
     /// By queue.
     acks: BTreeMap<String, Vec<v1::Lease>>,
+    /// Those that the deliveries are of.
+    namespaces: BTreeSet<String>,
     messages: Vec<v1::PublishMessage>,
     /// Consumers that hold the leases.
     holders: Vec<(Arc<Link>, v1::Lease)>,
@@ -36,6 +38,7 @@ impl Transaction {
     /// queues.
     pub fn ack(mut self, delivery: &Delivery) -> Transaction {
         self.acks.entry(delivery.handle.queue.clone()).or_default().push(delivery.lease());
+        self.namespaces.insert(delivery.handle.namespace.clone());
         self.holders.extend(delivery.link().map(|link| (link, delivery.lease())));
         self
     }
@@ -50,14 +53,9 @@ impl Transaction {
         self
     }
 
-    fn into_request(self, producer: v1::ProducerSequence) -> v1::TransactRequest {
+    fn into_request(self, namespace: String, producer: v1::ProducerSequence) -> v1::TransactRequest {
         let acks = self.acks.into_iter().map(|(queue, leases)| v1::QueueLeases { queue, leases });
-        v1::TransactRequest {
-            namespace: String::new(),
-            acks: acks.collect(),
-            messages: self.messages,
-            producer: Some(producer),
-        }
+        v1::TransactRequest { namespace, acks: acks.collect(), messages: self.messages, producer: Some(producer) }
     }
 }
 
@@ -69,10 +67,11 @@ impl Client {
     /// message reaches no queue; [`Error::NotFound`]; [`Error::ResourceExhausted`] if a queue that rejects when it is
     /// full has no room; [`Error::InvalidArgument`]; [`Error::Unavailable`]. [`Error::Timeout`]: it may be done.
     pub async fn transact(&self, mut transaction: Transaction) -> Result<Vec<Published>, Error> {
+        transaction.namespaces.iter().try_for_each(|namespace| self.core.scope.check_handle(namespace))?;
         let holders = std::mem::take(&mut transaction.holders);
         let mut producer = self.producers.take(Instant::now());
         producer.sequence += 1;
-        let request = transaction.into_request(producer.clone());
+        let request = transaction.into_request(self.core.scope.field(), producer.clone());
         // A full queue may stay so for long.
         let policy = Policy { wait_when_exhausted: false, ..Policy::WRITE };
         let outcome = self.core.call(policy, |channel| {
@@ -94,7 +93,7 @@ mod tests {
     #[test]
     fn messages_of_a_transaction_must_reach_a_queue() {
         let transaction = Transaction::new().publish(PublishMessage::new("q", "body"));
-        let request = transaction.into_request(v1::ProducerSequence::default());
+        let request = transaction.into_request(String::new(), v1::ProducerSequence::default());
         assert!(request.messages[0].mandatory);
     }
 }

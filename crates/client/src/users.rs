@@ -9,7 +9,8 @@ use crate::connections::Channel;
 use crate::error::Error;
 
 impl Client {
-    /// Makes a user. Without a password it cannot log in by one; without `proofs` it may prove who it is in any other way. Errors: [`Error::AlreadyExists`]; [`Error::Unknown`] if
+    /// Makes a user of the cluster, with a permission in this client's namespace.
+    /// Without a password it cannot log in by one; without `proofs` it may prove who it is in any other way. Errors: [`Error::AlreadyExists`]; [`Error::Unknown`] if
     /// an answer was lost.
     pub async fn add_user(
         &self,
@@ -49,12 +50,22 @@ impl Client {
         .await
     }
 
-    async fn add(&self, message: v1::AddUserRequest) -> Result<(), Error> {
+    async fn add(&self, mut message: v1::AddUserRequest) -> Result<(), Error> {
+        // The request has no field for a namespace: its permission could come to hold in `default`.
+        let permission = message.permission.take_if(|_| !self.core.scope.is_default());
+        let permission = permission.filter(|permission| *permission != v1::Permission::default());
+        if permission.is_some() {
+            self.check_namespace().await?;
+        }
         let outcome = self.core.call(Policy::ONCE, |channel| {
             let request = message.clone();
             async move { users(channel).add_user(request).await }
         });
-        outcome.await.result.map(drop)
+        outcome.await.result?;
+        match permission {
+            Some(permission) => self.set_permission(message.user, permission).await,
+            None => Ok(()),
+        }
     }
 
     /// Removes a user, whose streams and sessions end, and tells how much of what it declared is left. Errors: [`Error::NotFound`]; [`Error::FailedPrecondition`] if it is the last
@@ -78,10 +89,13 @@ impl Client {
         outcome.await.result.map(drop)
     }
 
-    /// Says what a user may do from now on. Errors: [`Error::NotFound`]; [`Error::InvalidArgument`] if a pattern is none.
+    /// Says what a user may do in this client's namespace from now on. Errors: [`Error::NotFound`]; [`Error::InvalidArgument`] if a pattern is none.
     pub async fn set_permission(&self, user: impl Into<String>, permission: v1::Permission) -> Result<(), Error> {
-        let message =
-            v1::SetPermissionRequest { namespace: String::new(), user: user.into(), permission: Some(permission) };
+        let message = v1::SetPermissionRequest {
+            namespace: self.core.scope.field(),
+            user: user.into(),
+            permission: Some(permission),
+        };
         let outcome = self.core.call(Policy::WRITE, |channel| {
             let request = message.clone();
             async move { users(channel).set_permission(request).await }

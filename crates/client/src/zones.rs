@@ -11,6 +11,7 @@ use crate::error::Error;
 impl Client {
     /// Which edition of the time-zone database is in force, and which schedules moved when it came to be.
     pub async fn zones(&self) -> Result<v1::GetZonesResponse, Error> {
+        self.check_namespace().await?;
         let outcome = self.core.call(Policy::READ, |channel| {
             let request = self.read_request(v1::GetZonesRequest {});
             async move { zones(channel).get_zones(request).await }
@@ -26,6 +27,7 @@ impl Client {
         edition: impl Into<String>,
         rules: Vec<v1::ZoneRules>,
     ) -> Result<v1::LoadZonesResponse, Error> {
+        self.check_namespace().await?;
         let message = v1::LoadZonesRequest { edition: edition.into(), zones: rules };
         let outcome = self.core.call(Policy::WRITE, |channel| {
             let request = message.clone();

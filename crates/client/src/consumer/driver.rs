@@ -168,7 +168,7 @@ impl Driver {
 
     async fn attach_to(&mut self, connection: Connection) -> Result<ConsumerStream, Status> {
         let attach = v1::Attach {
-            namespace: String::new(),
+            namespace: self.core.scope.field(),
             queue: self.attachment.queue.clone(),
             consumer_id: self.attachment.consumer_id.clone(),
             // No consumer attaches without any: so a server that knows no keepers refuses one.

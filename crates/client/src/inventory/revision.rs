@@ -68,7 +68,11 @@ impl Client {
     /// [`Error::NotFound`] for the queue; [`Error::Timeout`]: it may be done. [`Error::Unknown`] only while a server of
     /// the cluster is too old to repeat its answer.
     pub async fn recall(&self, target: Target) -> Result<Revision, Error> {
-        let message = v1::RecallRequest { namespace: String::new(), target: Some(target.into_proto()), producer: None };
+        let message = v1::RecallRequest {
+            namespace: self.core.scope.field(),
+            target: Some(target.into_proto(&self.core.scope)?),
+            producer: None,
+        };
         let attempt = |channel, producer| {
             let request = v1::RecallRequest { producer, ..message.clone() };
             async move { inventory(channel).recall(request).await }
@@ -79,8 +83,8 @@ impl Client {
     /// Gives messages another due time. Errors: as [`Client::recall`].
     pub async fn reschedule(&self, target: Target, time: NewTime) -> Result<Revision, Error> {
         let message = v1::RescheduleRequest {
-            namespace: String::new(),
-            target: Some(target.into_proto()),
+            namespace: self.core.scope.field(),
+            target: Some(target.into_proto(&self.core.scope)?),
             time: Some(time.into_proto()),
             producer: None,
         };
@@ -93,8 +97,11 @@ impl Client {
 
     /// Lets messages expire at once. Errors: as [`Client::recall`].
     pub async fn expire_now(&self, target: Target) -> Result<Revision, Error> {
-        let message =
-            v1::ExpireNowRequest { namespace: String::new(), target: Some(target.into_proto()), producer: None };
+        let message = v1::ExpireNowRequest {
+            namespace: self.core.scope.field(),
+            target: Some(target.into_proto(&self.core.scope)?),
+            producer: None,
+        };
         let attempt = |channel, producer| {
             let request = v1::ExpireNowRequest { producer, ..message.clone() };
             async move { inventory(channel).expire_now(request).await }
@@ -132,7 +139,7 @@ impl Client {
     /// [`Error::InvalidArgument`] if there is no condition, and the selection is not of all.
     pub async fn recall_matching(&self, selection: Selection) -> Result<Revising, Error> {
         let (selection, count_only) = selection.into_proto();
-        let message = v1::RecallMatchingRequest { namespace: String::new(), selection, count_only };
+        let message = v1::RecallMatchingRequest { namespace: self.core.scope.field(), selection, count_only };
         let outcome = self.core.call(Policy::WRITE, |channel| {
             let request = message.clone();
             async move { inventory(channel).recall_matching(request).await }
@@ -144,7 +151,7 @@ impl Client {
     pub async fn reschedule_matching(&self, selection: Selection, time: NewTime) -> Result<Revising, Error> {
         let (selection, count_only) = selection.into_proto();
         let time = Some(time.into_proto());
-        let message = v1::RescheduleMatchingRequest { namespace: String::new(), selection, time, count_only };
+        let message = v1::RescheduleMatchingRequest { namespace: self.core.scope.field(), selection, time, count_only };
         let outcome = self.core.call(Policy::WRITE, |channel| {
             let request = message.clone();
             async move { inventory(channel).reschedule_matching(request).await }
@@ -155,7 +162,7 @@ impl Client {
     /// Lets the messages of a queue that match expire at once, as [`Client::recall_matching`] withdraws them.
     pub async fn expire_matching(&self, selection: Selection) -> Result<Revising, Error> {
         let (selection, count_only) = selection.into_proto();
-        let message = v1::ExpireMatchingRequest { namespace: String::new(), selection, count_only };
+        let message = v1::ExpireMatchingRequest { namespace: self.core.scope.field(), selection, count_only };
         let outcome = self.core.call(Policy::WRITE, |channel| {
             let request = message.clone();
             async move { inventory(channel).expire_matching(request).await }
@@ -175,7 +182,8 @@ impl Client {
     pub async fn redrive_matching(&self, selection: Selection, to: Option<&str>) -> Result<Revising, Error> {
         let (selection, count_only) = selection.into_proto();
         let to_queue = to.unwrap_or_default().to_owned();
-        let message = v1::RedriveMatchingRequest { namespace: String::new(), selection, count_only, to_queue };
+        let message =
+            v1::RedriveMatchingRequest { namespace: self.core.scope.field(), selection, count_only, to_queue };
         let outcome = self.core.call(Policy::WRITE, |channel| {
             let request = message.clone();
             async move { inventory(channel).redrive_matching(request).await }

@@ -6,45 +6,56 @@ use dwell_proto::v1;
 use dwell_proto::v1::new_time::Visible;
 use dwell_proto::v1::target::By;
 
+use crate::error::Error;
 use crate::message::{milliseconds, since_epoch_ms};
+use crate::scope::Scope;
 
 /// Certain messages of a queue.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Target(v1::Target);
+pub struct Target {
+    target: v1::Target,
+    /// Of the handle that it was made of; empty otherwise.
+    namespace: String,
+}
 
 impl Target {
-    /// The message that this handle names.
+    /// The message that this handle names. A client of another namespace refuses it.
     pub fn handle(handle: &v1::Handle) -> Target {
-        Target::sequences(handle.queue.clone(), [handle.sequence])
+        Target { namespace: handle.namespace.clone(), ..Target::sequences(handle.queue.clone(), [handle.sequence]) }
     }
 
     /// The messages of a queue whose handles have these sequences. 1 to 1000.
     pub fn sequences(queue: impl Into<String>, sequences: impl IntoIterator<Item = u64>) -> Target {
         let sequences = v1::Sequences { sequences: sequences.into_iter().collect() };
-        Target(v1::Target { queue: queue.into(), by: Some(By::Sequences(sequences)), revoke: false, after: 0 })
+        Target::new(queue.into(), By::Sequences(sequences))
     }
 
     /// All messages of a queue with this [`PublishMessage::message_id`](crate::PublishMessage::message_id); at most
     /// 1000 at a time.
     pub fn message_id(queue: impl Into<String>, message_id: impl Into<String>) -> Target {
-        Target(v1::Target { queue: queue.into(), by: Some(By::MessageId(message_id.into())), revoke: false, after: 0 })
+        Target::new(queue.into(), By::MessageId(message_id.into()))
+    }
+
+    fn new(queue: String, by: By) -> Target {
+        Target { target: v1::Target { queue, by: Some(by), revoke: false, after: 0 }, namespace: String::new() }
     }
 
     /// Leased messages too: their leases are cut, and their consumers' acknowledgements answer that they are lost.
     pub fn revoke(mut self) -> Target {
-        self.0.revoke = true;
+        self.target.revoke = true;
         self
     }
 
     /// By message id: only messages with greater sequences than this. To go on after an answer that says
     /// [`has_more`](super::Revision::has_more), the sequence of its last message.
     pub fn after(mut self, sequence: u64) -> Target {
-        self.0.after = sequence;
+        self.target.after = sequence;
         self
     }
 
-    pub(super) fn into_proto(self) -> v1::Target {
-        self.0
+    pub(super) fn into_proto(self, scope: &Scope) -> Result<v1::Target, Error> {
+        scope.check_handle(&self.namespace)?;
+        Ok(self.target)
     }
 }
 

@@ -102,6 +102,11 @@ impl Backlog {
         Some(request)
     }
 
+    /// Fails all that waits.
+    pub(super) fn fail(&mut self, error: &Error) {
+        std::mem::take(self).requests.into_iter().for_each(|request| request.fail(error));
+    }
+
     /// Fails what waited past its deadline.
     pub(super) fn expire(&mut self, now: Instant, error: &Error) {
         let before = self.requests.len();

@@ -74,12 +74,13 @@ impl Driver {
         submissions: mpsc::Receiver<Request>,
         exhausted: watch::Sender<Option<String>>,
     ) -> Driver {
+        let window = Window::new(core.scope.field(), producer_id);
         Driver {
             core,
             submissions,
             accepting: true,
             backlog: Backlog::default(),
-            window: Window::new(producer_id),
+            window,
             backoff: Backoff::default(),
             moved: false,
             is_accepted: false,
@@ -282,9 +283,19 @@ impl Driver {
         if is_transient(status) || status.code() == Code::ResourceExhausted {
             self.core.failed(connection, status);
         } else {
-            self.window.blame(&Error::from_status(status), self.is_accepted);
+            self.refused(&Error::from_status(status));
         }
         End::Failed(retry_after(status.metadata()))
+    }
+
+    fn refused(&mut self, error: &Error) {
+        if !error.is_no_namespace() {
+            return self.window.blame(error, self.is_accepted);
+        }
+        // No request is to blame: asked one by one, with pauses, most would only learn that their time is up.
+        self.take_submitted();
+        self.window.fail(error);
+        self.backlog.fail(error);
     }
 
     /// A node that confirms nothing for long, and breaks nothing either, is tried no further.

@@ -31,6 +31,8 @@ const PRODUCER_IDLE_MAX: Duration = Duration::from_secs(12 * 60 * 60);
 
 #[derive(Debug)]
 pub(super) struct Window {
+    /// For the field of the requests.
+    namespace: String,
     /// The producer's id without the count of its renewals.
     producer: String,
     renewals: u64,
@@ -78,8 +80,9 @@ pub(super) enum Interruption {
 }
 
 impl Window {
-    pub(super) fn new(producer: String) -> Window {
+    pub(super) fn new(namespace: String, producer: String) -> Window {
         Window {
+            namespace,
             producer,
             renewals: 0,
             next_number: 1,
@@ -168,7 +171,7 @@ impl Window {
         };
         let ends_if_refused = entry.request.shared_exchange().is_some();
         let publish = v1::PublishRequest {
-            namespace: String::new(),
+            namespace: self.namespace.clone(),
             messages: entry.request.messages.clone(),
             producer: Some(v1::ProducerSequence { producer_id, sequence: entry.number, ends_if_refused }),
         };
@@ -242,6 +245,13 @@ impl Window {
             // Nothing was read of it.
             self.on_wire = 0;
         }
+    }
+
+    /// Tells all the same: none of it can be stored, or is any more.
+    pub(super) fn fail(&mut self, error: &Error) {
+        self.take_back();
+        self.on_wire = 0;
+        self.returned.drain(..).chain(self.collected.drain(..)).for_each(|request| request.fail(error));
     }
 
     /// Tells those who waited too long. True if nobody waits for anything sent any more: then it is forgotten.
@@ -404,7 +414,7 @@ mod tests {
     /// for want of room. One waits for a second, the other for `patience`.
     fn refused_for_want_of_room(unanswered_streams: usize, patience: Duration) -> (Window, [Answered; 2]) {
         let (outbound, mut wire) = mpsc::channel(WINDOW);
-        let (mut backlog, mut window) = (Backlog::default(), Window::new("p".into()));
+        let (mut backlog, mut window) = (Backlog::default(), Window::new(String::new(), "p".into()));
         let answers = [Duration::from_secs(1), patience].map(|patience| {
             let (answer, answered) = oneshot::channel();
             backlog.push(submission_answered(answer, patience));
@@ -469,7 +479,7 @@ mod tests {
         let refused = Error::Unauthenticated("the token has ended".into());
         for was_accepted in [false, true] {
             let (outbound, _wire) = mpsc::channel(WINDOW);
-            let (mut backlog, mut window) = (Backlog::default(), Window::new("p".into()));
+            let (mut backlog, mut window) = (Backlog::default(), Window::new(String::new(), "p".into()));
             let (answer, mut answered) = oneshot::channel();
             backlog.push(submission_answered(answer, Duration::from_secs(60)));
             backlog.push(submission());
@@ -488,7 +498,7 @@ mod tests {
     #[test]
     fn numbers_are_not_given_again_after_two_refusals_of_which_the_first_may_have_taken_its_own() {
         let (outbound, mut wire) = mpsc::channel(WINDOW);
-        let (mut backlog, mut window) = (Backlog::default(), Window::new("p".into()));
+        let (mut backlog, mut window) = (Backlog::default(), Window::new(String::new(), "p".into()));
         (0..3).for_each(|_| backlog.push(submission()));
         window.send(&mut backlog, &outbound, Instant::now());
         for code in [Code::InvalidArgument, Code::InvalidArgument, Code::FailedPrecondition] {
@@ -503,7 +513,7 @@ mod tests {
     fn a_producer_that_the_server_may_have_forgotten_begins_anew_once_nothing_is_unconfirmed() {
         let (outbound, mut wire) = mpsc::channel(WINDOW);
         let mut backlog = Backlog::default();
-        let mut window = Window::new("p".into());
+        let mut window = Window::new(String::new(), "p".into());
         let mut publish_at = |window: &mut Window, at| {
             backlog.push(submission());
             window.send(&mut backlog, &outbound, at);

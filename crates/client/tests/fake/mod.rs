@@ -77,6 +77,8 @@ pub struct Script {
     pub declared: Vec<String>,
     /// Consistency metadata of the reads.
     pub consistencies: Vec<Option<String>>,
+    /// The namespace that each ListQueues call names: in its metadata, and in its request.
+    pub namespaces: Vec<(Option<String>, String)>,
     /// The leases of each Ack call.
     pub acknowledged: Vec<Vec<v1::Lease>>,
     /// The answers to Ack calls; then nothing is lost.
@@ -317,6 +319,8 @@ impl Queues for Service {
         request: Request<v1::ListQueuesRequest>,
     ) -> Result<Response<v1::ListQueuesResponse>, Status> {
         self.note_consistency(&request);
+        let named = request.metadata().get(metadata::NAMESPACE).map(|value| value.to_str().unwrap().to_owned());
+        self.script.lock().namespaces.push((named, request.get_ref().namespace.clone()));
         let (name, next) = if request.get_ref().page_token.is_empty() { ("a", "more") } else { ("b", "") };
         let queue = v1::Queue { name: name.into(), ..Default::default() };
         self.respond(v1::ListQueuesResponse { queues: vec![queue], next_page_token: next.into() })

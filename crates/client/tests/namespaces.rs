@@ -1,0 +1,82 @@
+//! A client of a namespace against a scripted node.
+#![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
+
+mod fake;
+
+use std::time::Duration;
+
+use dwell_client::{Client, ConsumeOptions, Error, PublishMessage, PublisherOptions, Target, Transaction};
+use fake::{FakeNode, delivery, patient};
+use tonic::Status;
+
+fn client(node: &FakeNode) -> Client {
+    Client::connect_with([&node.address], patient()).unwrap()
+}
+
+#[tokio::test]
+async fn a_namespace_is_named_in_metadata_and_request_and_default_in_neither() {
+    let node = FakeNode::start().await;
+    let shop = client(&node).within("shop");
+    shop.list_queues("").await.unwrap();
+    shop.within("default").list_queues("").await.unwrap();
+    let (named, unnamed) = ((Some("shop".to_owned()), "shop".to_owned()), (None, String::new()));
+    assert_eq!(node.script.lock().namespaces, [named.clone(), named, unnamed.clone(), unnamed]);
+    let refused = shop.within("a shop").list_queues("").await;
+    assert!(matches!(refused, Err(Error::InvalidArgument(_))), "{refused:?}");
+}
+
+#[tokio::test]
+async fn messages_of_another_namespace_are_refused() {
+    let node = FakeNode::start().await;
+    let (default, shop) = (client(&node), client(&node).within("shop"));
+    let handle = delivery(1, 1).handle.unwrap();
+    let received = default.receive("q", 1, Duration::ZERO).await.unwrap();
+    let errors = [
+        shop.recall(Target::handle(&handle)).await.unwrap_err(),
+        shop.get_message(&handle).await.unwrap_err(),
+        shop.transact(Transaction::new().ack(&received[0])).await.unwrap_err(),
+    ];
+    for error in errors {
+        assert_eq!(error.to_string(), "the message is of namespace `default`, and the call is for `shop`");
+    }
+}
+
+#[tokio::test]
+async fn a_server_of_before_namespaces_is_not_asked_what_it_would_do_to_default() {
+    let node = FakeNode::start().await;
+    let shop = client(&node).within("shop");
+    let errors = [
+        shop.load_zones("2030a", Vec::new()).await.unwrap_err(),
+        shop.create_backup(None).await.unwrap_err(),
+        shop.transfer_leader(Some(2)).await.unwrap_err(),
+    ];
+    for error in errors {
+        assert_eq!(error.to_string(), "the server is too old for namespaces");
+    }
+}
+
+#[tokio::test]
+async fn publishers_and_consumers_are_told_at_once_that_their_namespace_is_gone() {
+    let mut node = FakeNode::start().await;
+    let shop = client(&node).within("shop");
+    let gone = || Status::not_found("there is no namespace `shop`");
+    let publisher = shop.publisher(PublisherOptions::default());
+    let mut confirms = Vec::new();
+    for _ in 0..200 {
+        confirms.push(publisher.publish(vec![PublishMessage::new("q", "body")]).await.unwrap());
+    }
+    let mut session = node.publish_session().await;
+    assert_eq!(session.request().await.publish.unwrap().namespace, "shop");
+    session.fail(gone()).await;
+    for confirm in confirms {
+        assert!(confirm.await.unwrap_err().is_no_namespace());
+    }
+
+    let refusing = async {
+        let (session, attach) = node.consume_session().await;
+        assert_eq!(attach.namespace, "shop");
+        session.fail(gone()).await;
+    };
+    let (consumer, ()) = tokio::join!(shop.consume("q", ConsumeOptions::default()), refusing);
+    assert!(consumer.unwrap_err().is_no_namespace());
+}
