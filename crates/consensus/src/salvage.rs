@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 
-use dwell_machine::{Effect, Machine, Released, found_anew};
+use dwell_machine::{Effect, Machine, Released, change_identity};
 use dwell_storage::log::GroupLogs;
 use dwell_storage::state::StateStore;
 use futures::StreamExt;
@@ -119,7 +119,7 @@ impl Remains {
         let applied = encode_applied(Some(&last), &StoredMembership::new(Some(last), membership));
         let mut store = state.into_store();
         blocking::in_place(|| {
-            found_anew(&mut store, cluster_id, [node_id].into()).map_err(io::Error::other)?;
+            change_identity(&mut store, cluster_id, [node_id].into()).map_err(io::Error::other)?;
             store.commit(&applied)?;
             store.flush()?;
             // The one that there is would tell a new member of the old cluster.

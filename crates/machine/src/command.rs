@@ -10,6 +10,7 @@ mod digest;
 mod exchange;
 mod format;
 mod message;
+mod namespace;
 mod owner;
 mod queue;
 mod revision;
@@ -28,6 +29,7 @@ pub use consumer::*;
 pub use exchange::*;
 pub use format::*;
 pub use message::*;
+pub use namespace::*;
 pub use queue::*;
 pub use revision::*;
 pub use schedule::*;
@@ -58,7 +60,8 @@ pub struct Stamp {
     /// Milliseconds since the Unix epoch.
     pub at_ms: u64,
     /// How often machine time had been set before `at_ms` was read. If it was set once more meanwhile, `at_ms` says nothing:
-    /// a leader that has not applied that yet would undo it. `None`: it counts in any case.
+    /// a leader that has not applied that yet would undo it. If it was set less often here, it is set to `at_ms`: so the groups of
+    /// namespaces follow the first one. `None`: it counts in any case.
     pub settings: Option<u64>,
 }
 
@@ -135,7 +138,7 @@ pub struct Envelope {
     /// Absent if it is of a kind that only a newer node knows.
     #[prost(
         oneof = "Command",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 40, 41"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 40, 41, 42, 43, 44, 45, 46, 47"
     )]
     pub command: Option<Command>,
     /// The same, written in another way.
@@ -215,4 +218,16 @@ pub enum Command {
     RedriveMatching(RedriveMatching),
     #[prost(message, tag = "41")]
     FireSchedules(FireSchedules),
+    #[prost(message, tag = "42")]
+    CreateNamespace(CreateNamespace),
+    #[prost(message, tag = "43")]
+    UpdateNamespace(UpdateNamespace),
+    #[prost(message, tag = "44")]
+    DeleteNamespace(DeleteNamespace),
+    #[prost(message, tag = "45")]
+    PlaceNamespace(PlaceNamespace),
+    #[prost(message, tag = "46")]
+    SettleNamespace(SettleNamespace),
+    #[prost(message, tag = "47")]
+    DrainNode(DrainNode),
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use crate::command::Identify;
 use crate::key;
 use crate::limits::HOLDERS_MAX;
-use crate::machine::{Machine, Step};
+use crate::machine::{Machine, Step, read_catalog, read_users};
 use crate::migrate::LAYOUT;
 use crate::record::{self, MetaRecord};
 use crate::reply::Reply;
@@ -41,12 +41,29 @@ impl Machine {
     }
 }
 
+/// Makes the rows of a backup those of a new cluster, as [`change_identity`] does. The other namespaces are not in the backup: so
+/// the catalog is emptied, but for which ids it gave out, and the permissions for them go.
+///
+/// # Errors
+/// As [`change_identity`].
+pub fn found_anew(store: &mut impl Store, cluster_id: u64, holders: BTreeSet<u64>) -> Result<(), StoreError> {
+    change_identity(store, cluster_id, holders)?;
+    let (mut catalog, users) = (read_catalog(store)?, read_users(store)?);
+    catalog.clear(store);
+    for mut user in users.into_values().filter(|user| !user.namespaces.is_empty()) {
+        user.namespaces.clear();
+        store.put(Table::Users, user.name.as_bytes(), record::encode(&user));
+    }
+    Ok(())
+}
+
 /// Makes rows that were another cluster's those of a new one, with its id and the nodes that hold its data. All else stays,
-/// machine time included. No machine may be open on the rows.
+/// machine time and the catalog included: a node removes the replicas that the catalog says are deleted. No machine may be open on
+/// the rows.
 ///
 /// # Errors
 /// [`StoreError::Corrupt`] if the rows have a layout that this version does not know, or are not readable.
-pub fn found_anew(store: &mut impl Store, cluster_id: u64, holders: BTreeSet<u64>) -> Result<(), StoreError> {
+pub fn change_identity(store: &mut impl Store, cluster_id: u64, holders: BTreeSet<u64>) -> Result<(), StoreError> {
     let meta: MetaRecord = match store.get(Table::Meta, key::META)? {
         Some(value) => record::decode(Table::Meta, value)?,
         None => MetaRecord { layout: LAYOUT, ..MetaRecord::default() },

@@ -184,3 +184,18 @@ pub const REPLAN_STEP_MAX: usize = 100;
 
 /// Most nodes that are remembered to hold, or to have held, data of the cluster.
 pub const HOLDERS_MAX: usize = 1000;
+
+/// Most namespaces besides `default`: their catalog is held in memory.
+pub const NAMESPACES_MAX: usize = 1000;
+/// Longest name of a namespace, in bytes.
+pub const NAMESPACE_NAME_BYTES_MAX: usize = 63;
+/// Most zones that a namespace may be confined to.
+pub const NAMESPACE_ZONES_MAX: usize = 16;
+/// Most nodes that a namespace is placed on at a time.
+pub const NAMESPACE_NODES_MAX: usize = 16;
+/// Longest address of a namespace's founder, in bytes.
+pub const ADDRESS_BYTES_MAX: usize = 1024;
+/// Most nodes that are being drained, or were and are still noted so.
+pub const DRAINING_MAX: usize = 1000;
+/// Most permissions for namespaces besides `default`, of all users together: they are held in memory, with compiled patterns.
+pub const NAMESPACE_PERMISSIONS_MAX: usize = 10_000;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use rustc_hash::FxHashMap;
 
+use crate::catalog::Catalog;
 use crate::command::{
     Binding, COMMAND_FORMAT, Command, FORMAT_OF_BUDGETS, FORMAT_OF_IMPORTS, FORMAT_OF_KEEPERS, FORMAT_OF_LETTERS,
     FORMAT_OF_OUTCOMES, FORMAT_OF_PARTS, FORMAT_OF_RETRIES, FORMAT_OF_TURNS, Stamp,
@@ -75,6 +76,7 @@ pub struct Machine {
     pub(crate) schedule_targets: ScheduleTargets,
     pub(crate) line: Line,
     pub(crate) users: BTreeMap<String, UserRecord>,
+    pub(crate) catalog: Catalog,
     /// By which schedules are due.
     pub(crate) zones: Arc<ZoneDatabase>,
     /// How they came to be in force, without the zones themselves; none if they never were renewed.
@@ -118,7 +120,8 @@ impl Machine {
             schedule_names: BTreeMap::new(),
             schedule_targets: ScheduleTargets::default(),
             line: Line::default(),
-            users: BTreeMap::new(),
+            users: read_users(store)?,
+            catalog: read_catalog(store)?,
             zones: ZoneDatabase::original(),
             renewal: None,
         };
@@ -140,11 +143,6 @@ impl Machine {
         for_each_row(store, Table::Schedules, |row_key, value| {
             let id = id_of(Table::Schedules, row_key)?;
             machine.restore_schedule(id, record::decode(Table::Schedules, value)?);
-            Ok(())
-        })?;
-        for_each_row(store, Table::Users, |_, value| {
-            let user: UserRecord = record::decode(Table::Users, value)?;
-            machine.users.insert(user.name.clone(), user);
             Ok(())
         })?;
         for (consumer_key, consumer) in &machine.consumers {
@@ -249,7 +247,8 @@ impl Machine {
         commands: Vec<Command>,
     ) -> Result<Applied, StoreError> {
         let stamp = stamp.into();
-        if stamp.settings.is_none_or(|settings| settings == self.time_settings()) {
+        let other_settings = stamp.settings.filter(|settings| *settings != self.time_settings());
+        if other_settings.is_none() {
             self.meta.now_ms = self.meta.now_ms.max(stamp.at_ms);
         }
         let mut step = Step {
@@ -270,6 +269,9 @@ impl Machine {
             endings_read: None,
         };
         step.migrate()?;
+        if let Some(settings) = other_settings {
+            step.follow_setting(stamp.at_ms, settings);
+        }
         step.applied.replies.reserve(commands.len());
         step.applied.costs.reserve(commands.len());
         for command in commands {
@@ -494,6 +496,12 @@ impl<S: Store> Step<'_, S> {
             Command::SetMachineTime(command) => Ok(self.set_machine_time(&command)),
             Command::RenewZones(command) => Ok(self.renew_zones(command)),
             Command::RedriveMatching(command) => self.redrive_matching(&command),
+            Command::CreateNamespace(command) => Ok(self.create_namespace(command).unwrap_or_else(Reply::Refused)),
+            Command::UpdateNamespace(command) => Ok(self.update_namespace(command).unwrap_or_else(Reply::Refused)),
+            Command::DeleteNamespace(command) => Ok(self.delete_namespace(&command).unwrap_or_else(Reply::Refused)),
+            Command::PlaceNamespace(command) => Ok(self.place_namespace(command).unwrap_or_else(Reply::Refused)),
+            Command::SettleNamespace(command) => Ok(self.settle_namespace(command).unwrap_or_else(Reply::Refused)),
+            Command::DrainNode(command) => Ok(self.drain_node(command).unwrap_or_else(Reply::Refused)),
         }
     }
 
@@ -534,6 +542,23 @@ impl<S: Store> Step<'_, S> {
     pub fn queue(&mut self, id: u64) -> &mut Queue {
         self.machine.changing(id).expect("an id taken from the machine's own tables names a queue")
     }
+}
+
+/// All users, by name.
+pub(crate) fn read_users(store: &impl StoreRead) -> Result<BTreeMap<String, UserRecord>, StoreError> {
+    let mut users = BTreeMap::new();
+    for_each_row(store, Table::Users, |_, value| {
+        let user: UserRecord = record::decode(Table::Users, value)?;
+        users.insert(user.name.clone(), user);
+        Ok(())
+    })?;
+    Ok(users)
+}
+
+pub(crate) fn read_catalog(store: &impl StoreRead) -> Result<Catalog, StoreError> {
+    let mut catalog = Catalog::default();
+    for_each_row(store, Table::Catalog, |row_key, value| catalog.restore(id_of(Table::Catalog, row_key)?, value))?;
+    Ok(catalog)
 }
 
 /// Goes through all rows of a table, a page at a time.

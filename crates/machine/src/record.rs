@@ -1,6 +1,7 @@
 //! Values as they are stored: protobuf with a version byte in front.
 
 mod message;
+mod namespace;
 mod queue;
 mod session;
 mod time;
@@ -12,6 +13,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use prost::Message;
 
 pub use message::*;
+pub use namespace::*;
 pub use queue::*;
 pub(crate) use session::*;
 pub(crate) use time::*;

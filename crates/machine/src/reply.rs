@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::command::Lease;
-use crate::record::{FiringRecord, MessageRecord, MovedSchedule};
+use crate::record::{FiringRecord, MessageRecord, MovedSchedule, NamespaceRecord};
 use crate::schedule::FiringOutcome;
 
 /// Everything that came of one log entry.
@@ -142,6 +142,18 @@ pub enum Reply {
         moved_count: u64,
         /// The first of them, by name.
         moved: Vec<MovedSchedule>,
+    },
+    /// To the making or changing of a namespace.
+    Namespace {
+        /// As it is now.
+        record: Box<NamespaceRecord>,
+        /// False if it was there already.
+        created: bool,
+    },
+    /// To a deletion of a namespace.
+    NamespaceDeleted {
+        /// False if it was not there.
+        deleted: bool,
     },
     /// Of commands with nothing to tell but that they were done.
     Done,
@@ -367,6 +379,24 @@ pub enum Refusal {
          schedule first"
     )]
     ZoneInUse { schedule: String, time_zone: String },
+    #[error("there is no namespace `{namespace}`")]
+    NamespaceNotFound { namespace: String },
+    #[error("no namespace has the group {group_id}")]
+    GroupNotFound { group_id: u64 },
+    #[error("namespace `{namespace}` exists with other `{field}`")]
+    NamespaceDiffers { namespace: String, field: &'static str },
+    #[error("namespace `default` is on all members, and can be neither changed nor deleted")]
+    DefaultNamespace,
+    #[error("`{field}` {problem}")]
+    BadNamespace { field: &'static str, problem: String },
+    #[error("namespace `{namespace}` is in epoch {epoch} of its placement, not in {expected}: look at it again")]
+    PlacedMeanwhile { namespace: String, epoch: u64, expected: u64 },
+    #[error("there are {limit} namespaces besides `default`, the limit")]
+    TooManyNamespaces { limit: usize },
+    #[error("{limit} nodes are being drained, the limit")]
+    TooManyDraining { limit: usize },
+    #[error("the users have {limit} permissions for namespaces besides `default` together, the limit")]
+    TooManyPermissions { limit: usize },
 }
 
 impl Refusal {
@@ -396,6 +426,8 @@ pub enum Effect {
     Fired { outcome: FiringOutcome },
     /// Who there is, or what somebody may do, is another than before. For every node, not only the leader.
     UsersChanged,
+    /// The catalog of namespaces is another than before. For every node, not only the leader.
+    CatalogChanged,
 }
 
 /// Why a stream is ended from this side.

@@ -29,22 +29,7 @@ impl<S: Store> Step<'_, S> {
             return Reply::Refused(refusal);
         }
         let (before_ms, after_ms) = (self.now_ms(), command.at_ms);
-        let mut time = match self.machine.meta.time.take() {
-            Some(time) => time,
-            None => self.first_setting(),
-        };
-        time.settings += 1;
-        let shift_ms = i128::from(time.shift_ms) + i128::from(after_ms) - i128::from(before_ms);
-        time.shift_ms = i64::try_from(shift_ms).unwrap_or(if shift_ms < 0 { i64::MIN } else { i64::MAX });
-        if after_ms < before_ms {
-            time.replan_from = u64::from(!self.machine.schedules.is_empty());
-            (time.before_ms, time.after_ms) = (before_ms, after_ms);
-        }
-        self.machine.meta.time = Some(time);
-        self.machine.meta.now_ms = after_ms;
-        if after_ms < before_ms {
-            self.open_the_past(after_ms);
-        }
+        self.set_time(after_ms, command.expected_settings.saturating_add(1));
         let queues = || self.machine.queues.values().filter(|queue| !queue.deleted);
         Reply::MachineTimeSet(TimeSet {
             before_ms,
@@ -54,6 +39,47 @@ impl<S: Store> Step<'_, S> {
             dedupe_ids: queues().map(|queue| queue.dedupe_entries).sum(),
             schedules: if after_ms < before_ms { self.machine.schedules.len() as u64 } else { 0 },
         })
+    }
+
+    /// Takes note of an entry that was stamped after another number of settings than this machine knows of.
+    ///
+    /// Fewer: its time is from before the last one, and says nothing. More: time was set in the first group, by whose clock all
+    /// groups stamp, and is set here now. That never happens in the first group itself, whose stamps count what it has applied.
+    #[cold]
+    pub fn follow_setting(&mut self, at_ms: u64, settings: u64) {
+        if settings < self.machine.time_settings() || !(1..=SET_TIME_MS_MAX).contains(&at_ms) {
+            return;
+        }
+        if self.now_ms() == 0 {
+            // Elapsed time would begin at 0, which stands for "never" in the rows.
+            self.machine.meta.now_ms = at_ms;
+        }
+        self.set_time(at_ms, settings);
+    }
+
+    fn set_time(&mut self, after_ms: u64, settings: u64) {
+        let before_ms = self.now_ms();
+        let mut time = match self.machine.meta.time.take() {
+            Some(time) => time,
+            None => self.first_setting(),
+        };
+        time.settings = settings;
+        let shift_ms = i128::from(time.shift_ms) + i128::from(after_ms) - i128::from(before_ms);
+        time.shift_ms = i64::try_from(shift_ms).unwrap_or(if shift_ms < 0 { i64::MIN } else { i64::MAX });
+        if time.replan_from != 0 {
+            // A setting that is followed cannot wait for the one before. To schedules that are not planned yet the two are one.
+            (time.before_ms, time.after_ms) = (time.before_ms.max(before_ms), after_ms);
+        } else if after_ms < before_ms {
+            (time.before_ms, time.after_ms) = (before_ms, after_ms);
+        }
+        if after_ms < before_ms {
+            time.replan_from = u64::from(!self.machine.schedules.is_empty());
+        }
+        self.machine.meta.time = Some(time);
+        self.machine.meta.now_ms = after_ms;
+        if after_ms < before_ms {
+            self.open_the_past(after_ms);
+        }
     }
 
     fn check_setting(&self, command: &SetMachineTime) -> Result<(), Refusal> {

@@ -73,11 +73,13 @@ pub enum Table {
     Windows = 24,
     /// Queue and number → how some of its messages ended. Empty until a command of format 5 is applied.
     Endings = 25,
+    /// Group → namespace; and under 0 the last id given out, with the draining nodes. Empty until one of these is needed.
+    Catalog = 26,
 }
 
 impl Table {
     /// Every table.
-    pub const ALL: [Table; 25] = [
+    pub const ALL: [Table; 26] = [
         Table::Meta,
         Table::Queues,
         Table::Consumers,
@@ -103,10 +105,11 @@ impl Table {
         Table::Zones,
         Table::Windows,
         Table::Endings,
+        Table::Catalog,
     ];
 
     /// Above the greatest tag.
-    pub const TAGS_END: usize = 26;
+    pub const TAGS_END: usize = 27;
 
     /// True if a key of this table is never put again before it was deleted. A log-structured store can then
     /// drop the pair without carrying a tombstone down (RocksDB's single delete).

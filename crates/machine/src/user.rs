@@ -3,8 +3,8 @@
 
 use std::ops::Bound;
 
-use crate::command::{PutUser, PutUserWhen, RemoveUser};
-use crate::limits::USERS_MAX;
+use crate::command::{FORMAT_OF_NAMESPACES, Permission, PutUser, PutUserWhen, RemoveUser};
+use crate::limits::{NAMESPACE_PERMISSIONS_MAX, USERS_MAX};
 use crate::machine::{Machine, Step};
 use crate::owner::Good;
 use crate::record::{self, UserRecord};
@@ -26,6 +26,7 @@ impl<S: Store> Step<'_, S> {
 
     fn changed_user(&self, command: PutUser) -> Result<UserRecord, Refusal> {
         let (users, when) = (&self.machine.users, command.when());
+        let namespace = command.other_namespace().map(str::to_owned);
         let mut user = match (users.get(&command.user), when) {
             (_, PutUserWhen::First) if !users.is_empty() => return Err(Refusal::NotTheFirstUser),
             (Some(user), PutUserWhen::Existing) => user.clone(),
@@ -43,9 +44,26 @@ impl<S: Store> Step<'_, S> {
             user.password_hash = password_hash;
             user.passwords += 1;
         }
-        user.permission = command.permission.unwrap_or(user.permission);
+        match namespace {
+            None => user.permission = command.permission.unwrap_or(user.permission),
+            Some(namespace) => self.machine.permit(&mut user, namespace, command.permission)?,
+        }
         user.proofs = command.proofs.or(user.proofs);
         Ok(user)
+    }
+
+    /// Takes from all users what they may do in a namespace.
+    pub fn revoke_permissions_for(&mut self, namespace: &str) {
+        let mut is_changed = false;
+        for user in self.machine.users.values_mut() {
+            if user.namespaces.remove(namespace).is_some() {
+                self.store.put(Table::Users, user.name.as_bytes(), record::encode(&*user));
+                is_changed = true;
+            }
+        }
+        if is_changed {
+            self.effect(Effect::UsersChanged);
+        }
     }
 
     pub fn remove_user(&mut self, command: &RemoveUser) -> Reply {
@@ -80,7 +98,31 @@ impl Machine {
 
     /// True if what this user has made is left behind: there is no such user any more.
     pub(crate) fn is_gone(&self, owner: &str) -> bool {
-        !owner.is_empty() && !self.users.contains_key(owner)
+        !owner.is_empty() && !self.users.contains_key(owner) && !self.has_users_elsewhere()
+    }
+
+    /// True in the group of a namespace: what it holds has owners, of whom only the first group knows. That one never loses
+    /// its last administrator.
+    fn has_users_elsewhere(&self) -> bool {
+        self.users.is_empty() && self.meta.command_format >= FORMAT_OF_NAMESPACES
+    }
+
+    /// Notes in a user's record what it may do in a namespace besides `default`. What allows nothing takes no room.
+    fn permit(&self, user: &mut UserRecord, namespace: String, permission: Option<Permission>) -> Result<(), Refusal> {
+        if self.catalog.get(&namespace).is_none() {
+            return Err(Refusal::NamespaceNotFound { namespace });
+        }
+        let Some(permission) = permission else { return Ok(()) };
+        if permission.is_empty() {
+            user.namespaces.remove(&namespace);
+            return Ok(());
+        }
+        let given: usize = self.users.values().map(|user| user.namespaces.len()).sum();
+        if given >= NAMESPACE_PERMISSIONS_MAX && !user.namespaces.contains_key(&namespace) {
+            return Err(Refusal::TooManyPermissions { limit: NAMESPACE_PERMISSIONS_MAX });
+        }
+        user.namespaces.insert(namespace, permission);
+        Ok(())
     }
 
     /// Without an administrator nobody could make another one.

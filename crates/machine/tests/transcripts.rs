@@ -1,17 +1,21 @@
 //! Scenarios that anyone can read: what was asked of the machine, and beside it what came of it.
 //!
 //! A transcript is a file of blocks. A block is one or more lines of input, a line `----`, and the outcome, up
-//! to the next empty line. The commands of a block are one log entry, which a leading `@TIME` stamps; see
-//! [`script::parse`] for them. A block may instead be one of these, which do not reach the machine's log:
+//! to the next empty line. The commands of a block are one log entry, which a leading `@TIME` stamps, or
+//! `@TIME/SETTINGS` with how often the cluster's time had been set; see [`script::parse`] for them. A block may instead be one of these, which do not reach the machine's log:
 //!
 //! - `show QUEUE`: its counts and totals
 //! - `schedule NAME`: its next due time and its firings
+//! - `catalog`: the namespaces, the draining nodes, and who may read what in which namespace
+//! - `usage`: what all queues hold together
 //! - `next`: when the machine next wants a release pulse
 //! - `restart`: opens the machine anew from its store
 //! - `rows`: how many rows the store holds, by table
 //!
 //! `UPDATE_TRANSCRIPTS=1` rewrites the outcomes; read the difference before believing it.
 
+#[path = "transcripts/catalog.rs"]
+mod catalog;
 #[path = "transcripts/plans.rs"]
 mod plans;
 #[path = "transcripts/script.rs"]

@@ -67,6 +67,8 @@ pub struct Hub {
     metrics: HubMetrics,
     /// Notified when there may be other users than before.
     users_changed: Arc<Notify>,
+    /// Notified when the catalog of namespaces may be another than before.
+    catalog_changed: Arc<Notify>,
 }
 
 /// A stream's end of the hub; takes its consumers with it when it is dropped.
@@ -80,8 +82,8 @@ pub struct Subscription {
 impl Hub {
     /// A hub without streams.
     pub fn new(clock: ClusterClock, metrics: HubMetrics) -> Arc<Hub> {
-        let (attachments, waiters, leads, users_changed) = Default::default();
-        Arc::new(Hub { attachments, waiters, clock, leads, metrics, users_changed })
+        let (attachments, waiters, leads, users_changed, catalog_changed) = Default::default();
+        Arc::new(Hub { attachments, waiters, clock, leads, metrics, users_changed, catalog_changed })
     }
 
     /// Ends all streams whenever the leadership changes.
@@ -101,6 +103,11 @@ impl Hub {
     /// Notified when there may be other users than before, on every node.
     pub fn users_changed(&self) -> Arc<Notify> {
         self.users_changed.clone()
+    }
+
+    /// Notified when the catalog of namespaces may be another than before, on every node. For one waiter.
+    pub fn catalog_changed(&self) -> Arc<Notify> {
+        self.catalog_changed.clone()
     }
 
     /// How long each queue's messages take.
@@ -210,6 +217,7 @@ impl EffectSink for Hub {
                 }
                 Effect::CloseConsumer { attachment, reason, .. } => self.close(attachment, reason),
                 Effect::UsersChanged => self.users_changed.notify_one(),
+                Effect::CatalogChanged => self.catalog_changed.notify_one(),
                 Effect::Wake { queue } => {
                     if let Some(waiter) = self.waiters.lock().get(&queue) {
                         waiter.notify_one();
@@ -228,6 +236,7 @@ impl EffectSink for Hub {
 
     fn replaced(&self) {
         self.users_changed.notify_one();
+        self.catalog_changed.notify_one();
     }
 }
 

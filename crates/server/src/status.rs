@@ -154,11 +154,14 @@ fn code_of(refusal: &Refusal) -> Code {
         Refusal::QueueNotFound { .. }
         | Refusal::ExchangeNotFound { .. }
         | Refusal::ScheduleNotFound { .. }
+        | Refusal::NamespaceNotFound { .. }
+        | Refusal::GroupNotFound { .. }
         | Refusal::UserNotFound { .. } => Code::NotFound,
         Refusal::QueueDiffers { .. }
         | Refusal::ExchangeDiffers { .. }
         | Refusal::ScheduleDiffers { .. }
         | Refusal::QueueIsKept { .. }
+        | Refusal::NamespaceDiffers { .. }
         | Refusal::UserExists { .. } => Code::AlreadyExists,
         Refusal::ExchangeIsInternal { .. } => Code::PermissionDenied,
         Refusal::SettingUnknown { .. }
@@ -169,6 +172,7 @@ fn code_of(refusal: &Refusal) -> Code {
         | Refusal::NothingToDo
         | Refusal::BadCursor
         | Refusal::TimeOutOfRange { .. }
+        | Refusal::BadNamespace { .. }
         | Refusal::BadZones { .. }
         | Refusal::BadRecurrence { .. } => Code::InvalidArgument,
         Refusal::QueueFull { .. }
@@ -180,6 +184,9 @@ fn code_of(refusal: &Refusal) -> Code {
         | Refusal::TooManyLeases { .. }
         | Refusal::DefinitionsTooLarge { .. }
         | Refusal::ShareUsedUp { .. }
+        | Refusal::TooManyNamespaces { .. }
+        | Refusal::TooManyDraining { .. }
+        | Refusal::TooManyPermissions { .. }
         | Refusal::TooManyUsers { .. } => Code::ResourceExhausted,
         Refusal::QueueNotEmpty { .. }
         | Refusal::MessagesWait { .. }
@@ -197,11 +204,12 @@ fn code_of(refusal: &Refusal) -> Code {
         | Refusal::QueueInExclusiveUse { .. }
         | Refusal::NotTheFirstUser
         | Refusal::LastAdministrator { .. }
+        | Refusal::DefaultNamespace
         | Refusal::TimeWasSet { .. }
         | Refusal::TimeElsewhere { .. }
         | Refusal::ZonesNotNewer { .. }
         | Refusal::ZoneInUse { .. } => Code::FailedPrecondition,
-        Refusal::TimeBeingSet => Code::Aborted,
+        Refusal::TimeBeingSet | Refusal::PlacedMeanwhile { .. } => Code::Aborted,
     }
 }
 

@@ -11,7 +11,7 @@ use super::{
 use crate::machine::Machine;
 
 /// The newest format of commands that this node understands, and announces to the others.
-pub const COMMAND_FORMAT: u32 = 14;
+pub const COMMAND_FORMAT: u32 = 15;
 
 /// Since this format a queue remembers how its messages ended, and messages their `dedupe_id`; digests and numbers of
 /// revisions came with it.
@@ -61,6 +61,9 @@ pub const FORMAT_OF_RETRIES: u32 = 13;
 /// they are due; both remember what another protocol declared them with; headers have types; what is given back may wait; and a message
 /// keeps its further keys.
 pub const FORMAT_OF_KEEPERS: u32 = 14;
+
+/// Since this format there are namespaces besides `default`: their catalog, permissions for them, and machines that keep no users.
+pub const FORMAT_OF_NAMESPACES: u32 = 15;
 
 /// What nodes understand that announce nothing: those from before there were announcements.
 pub const COMMAND_FORMAT_UNANNOUNCED: u32 = 1;
@@ -113,6 +116,7 @@ impl Command {
                 FORMAT_OF_BUDGETS
             }
             Command::DeclareSchedule(declare) if !declare.owner.is_empty() => FORMAT_OF_BUDGETS,
+            Command::PutUser(put) if put.other_namespace().is_some() => FORMAT_OF_NAMESPACES,
             Command::PutUser(put) if put.has_imported_password() => FORMAT_OF_IMPORTS,
             Command::PutUser(put) if !put.is_of_the_first_format() => FORMAT_OF_BUDGETS,
             Command::DeclareSchedule(declare) if declare.definition.message.unique => FORMAT_OF_OUTCOMES,
@@ -159,6 +163,12 @@ impl Command {
             Command::RenewZones(_) => 4,
             Command::RedriveMatching(_) => FORMAT_OF_LETTERS,
             Command::FireSchedules(_) => FORMAT_OF_TURNS,
+            Command::CreateNamespace(_)
+            | Command::UpdateNamespace(_)
+            | Command::DeleteNamespace(_)
+            | Command::PlaceNamespace(_)
+            | Command::SettleNamespace(_)
+            | Command::DrainNode(_) => FORMAT_OF_NAMESPACES,
         }
     }
 
@@ -212,7 +222,13 @@ impl Command {
                 "do what other protocols need"
             }
             Command::Identify(_) => "identify the cluster",
+            Command::PutUser(put) if put.other_namespace().is_some() => "give a permission for a namespace",
             Command::PutUser(_) => "change a user",
+            Command::CreateNamespace(_) => "create a namespace",
+            Command::UpdateNamespace(_) => "change a namespace",
+            Command::DeleteNamespace(_) => "delete a namespace",
+            Command::PlaceNamespace(_) | Command::SettleNamespace(_) => "move a namespace",
+            Command::DrainNode(_) => "drain a node",
             Command::DeleteQueue(_) => "delete a queue with what is held of it",
             Command::Attach(_) => "let a consumer go before others, or be the only one",
             Command::RemoveUser(_) => "remove a user",

@@ -1,5 +1,7 @@
 //! Commands about users and what they may do.
 
+use super::namespace::DEFAULT_NAMESPACE;
+
 /// Makes a user, or changes what is given of one.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct PutUser {
@@ -22,9 +24,17 @@ pub struct PutUser {
     /// Unset: as it was; a new user may prove itself in any way.
     #[prost(message, optional, tag = "6")]
     pub proofs: Option<Proofs>,
+    /// Where `permission` holds; empty: in `default`. Refused if there is no such namespace.
+    #[prost(string, tag = "7")]
+    pub namespace: String,
 }
 
 impl PutUser {
+    /// The namespace that it names, unless that is `default`.
+    pub(crate) fn other_namespace(&self) -> Option<&str> {
+        Some(self.namespace.as_str()).filter(|name| !matches!(*name, "" | DEFAULT_NAMESPACE))
+    }
+
     /// Whether nodes before [`super::FORMAT_OF_IMPORTS`] could not verify the password: the hashes that they know begin with `$`.
     pub(crate) fn has_imported_password(&self) -> bool {
         self.password_hash.as_ref().is_some_and(|hash| !hash.is_empty() && !hash.starts_with('$'))
@@ -48,7 +58,7 @@ pub enum PutUserWhen {
     First = 2,
 }
 
-/// What a user may do in the namespace: regular expressions, each to match a whole name. An empty one matches nothing.
+/// What a user may do in a namespace: regular expressions, each to match a whole name. An empty one matches nothing.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Permission {
     /// What it may declare, change and delete.
@@ -64,6 +74,13 @@ pub struct Permission {
     /// the rule before this had a pattern of its own.
     #[prost(string, optional, tag = "4")]
     pub recall: Option<String>,
+}
+
+impl Permission {
+    /// True if it allows nothing.
+    pub(crate) fn is_empty(&self) -> bool {
+        [&self.configure, &self.write, &self.read].into_iter().chain(&self.recall).all(String::is_empty)
+    }
 }
 
 /// In which ways a user may prove who it is.

@@ -130,7 +130,7 @@ pub struct Counts {
     /// Held by consumers.
     #[prost(uint64, tag = "3")]
     pub leased: u64,
-    /// Body bytes of all of them.
+    /// Of the bodies of all of them, and since [`crate::FORMAT_OF_BUDGETS`] of their headers.
     #[prost(uint64, tag = "4")]
     pub bytes: u64,
 }

@@ -1,5 +1,7 @@
 //! Rows about users.
 
+use std::collections::BTreeMap;
+
 use prost::Message;
 
 use crate::command::{Permission, Proofs};
@@ -16,7 +18,7 @@ pub struct UserRecord {
     /// May change the cluster and the users.
     #[prost(bool, tag = "3")]
     pub administrator: bool,
-    /// What it may do in the namespace.
+    /// What it may do in `default`.
     #[prost(message, required, tag = "4")]
     pub permission: Permission,
     /// Machine time of its making.
@@ -28,4 +30,7 @@ pub struct UserRecord {
     /// In which ways it may prove who it is; absent: in any.
     #[prost(message, optional, tag = "7")]
     pub proofs: Option<Proofs>,
+    /// What it may do in other namespaces, by their names; in one that is not here, nothing.
+    #[prost(btree_map = "string, message", tag = "8")]
+    pub namespaces: BTreeMap<String, Permission>,
 }

@@ -252,7 +252,9 @@ impl Pair {
                     effects.push(Effect::Deliver { consumer: *consumer, attachment: *attachment, delivery });
                 }
                 Effect::Fired { outcome } => fired.push(*outcome),
-                Effect::CloseConsumer { .. } | Effect::UsersChanged => effects.push(effect.clone()),
+                Effect::CloseConsumer { .. } | Effect::UsersChanged | Effect::CatalogChanged => {
+                    effects.push(effect.clone())
+                }
             }
         }
         prop_assert_eq!(&effects, &expected.effects, "effects");

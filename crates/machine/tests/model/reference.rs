@@ -257,6 +257,12 @@ impl Reference {
             Command::Identify(_) => Ok(Reply::Done),
             Command::FireSchedules(_) => panic!("too few schedules are generated for a line"),
             Command::RenewZones(_) => panic!("renewals are not generated, as cron patterns are not"),
+            Command::CreateNamespace(_)
+            | Command::UpdateNamespace(_)
+            | Command::DeleteNamespace(_)
+            | Command::PlaceNamespace(_)
+            | Command::SettleNamespace(_)
+            | Command::DrainNode(_) => panic!("the catalog has a model of its own"),
             Command::PutUser(put) => self.put_user(put),
             Command::RemoveUser(remove) => self.remove_user(remove),
             Command::SetMachineTime(set) => self.set_machine_time(set),

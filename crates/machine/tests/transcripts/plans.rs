@@ -7,6 +7,7 @@ use dwell_machine::{
     ScheduleDefinition, Unbind,
 };
 
+use crate::catalog;
 use crate::script::{Words, message, number, producer};
 
 /// Reads one command:
@@ -22,8 +23,9 @@ use crate::script::{Words, message, number, producer};
 ///   [anchor=MS]`, `dates=MS,MS...` or `cron=FIELD_FIELD... [zone=NAME]`; `start=MS`, `end=MS`, `jitter=MS`,
 ///   `misfire_after=MS`, `misfires=N`
 /// - `first-user NAME`, `add-user NAME`, `change-user NAME`, each with `[hash=TEXT] [administrator=true|false]
-///   [configure=PATTERN] [write=PATTERN] [read=PATTERN]`, and `remove-user NAME`
+///   [configure=PATTERN] [write=PATTERN] [read=PATTERN] [in=NAMESPACE]`, and `remove-user NAME`
 /// - `delete-schedule NAME`, `pause NAME`, `resume NAME`, `trigger NAME`
+/// - the commands about namespaces: see [`catalog::parse`]
 pub fn parse(verb: &str, words: &mut Words) -> Result<Command, String> {
     let control = |words: &mut Words, control: ScheduleControl| {
         let schedule = words.next("schedule")?.into();
@@ -53,7 +55,7 @@ pub fn parse(verb: &str, words: &mut Words) -> Result<Command, String> {
         "add-user" => put_user(PutUserWhen::New, words),
         "change-user" => put_user(PutUserWhen::Existing, words),
         "remove-user" => Ok(Command::RemoveUser(RemoveUser { user: words.next("user")?.into() })),
-        verb => Err(format!("`{verb}` is not a command")),
+        verb => catalog::parse(verb, words),
     }
 }
 
@@ -75,6 +77,7 @@ fn put_user(when: PutUserWhen, words: &mut Words) -> Result<Command, String> {
         password_hash,
         administrator,
         permission,
+        namespace: words.text("in").unwrap_or_default(),
         ..Default::default()
     }))
 }

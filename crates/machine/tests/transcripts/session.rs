@@ -6,10 +6,11 @@ use std::sync::Arc;
 
 use dwell_machine::{
     Applied, CloseReason, Command, Death, Delivery, Effect, FiringRecord, FirstState, Lease, Machine, MemoryStore,
-    PublishResult, Reply, Stayed, Table, TimeSet, read_message,
+    PublishResult, Reply, Stamp, Stayed, Table, TimeSet, read_message,
 };
 
-use crate::script::{Names, parse};
+use crate::catalog;
+use crate::script::{Names, number, parse};
 
 /// Lists longer than this are printed as a count and their ends.
 const LISTED_MAX: usize = 9;
@@ -18,7 +19,7 @@ const LISTED_MAX: usize = 9;
 pub struct Session {
     machine: Machine,
     store: MemoryStore,
-    clock_ms: u64,
+    stamp: Stamp,
     names: Names,
     /// Consumer key to id.
     ids: BTreeMap<u64, String>,
@@ -32,7 +33,7 @@ impl Session {
         Ok(Self {
             machine: open(&store)?,
             store,
-            clock_ms: 0,
+            stamp: 0.into(),
             names: Names::default(),
             ids: BTreeMap::new(),
             bodies: BTreeMap::new(),
@@ -45,6 +46,8 @@ impl Session {
         match (words.as_slice(), input.len()) {
             (["show", queue], 1) => self.show(queue),
             (["schedule", name], 1) => Ok(self.schedule(name)),
+            (["catalog"], 1) => Ok(catalog::show(&self.machine)),
+            (["usage"], 1) => Ok(format!("{:?}\n", self.machine.usage())),
             (["next"], 1) => Ok(self.next()),
             (["rows"], 1) => Ok(self.rows()),
             (["restart"], 1) => {
@@ -58,13 +61,16 @@ impl Session {
     fn entry(&mut self, input: &[String]) -> Result<String, String> {
         let mut first = input[0].as_str();
         if let Some((time, rest)) = first.strip_prefix('@').and_then(|stamped| stamped.split_once(' ')) {
-            self.clock_ms = time.parse().map_err(|_| format!("`{time}` is not a time"))?;
+            self.stamp = match time.split_once('/') {
+                Some((at_ms, settings)) => Stamp { at_ms: number(at_ms)?, settings: Some(number(settings)?) },
+                None => number::<u64>(time)?.into(),
+            };
             first = rest;
         }
         let lines = std::iter::once(first).chain(input[1..].iter().map(String::as_str));
         (self.names.now_ms, self.names.time_settings) = (self.machine.now_ms(), self.machine.time_settings());
         let commands = lines.map(|line| parse(line, &mut self.names)).collect::<Result<Vec<Command>, _>>()?;
-        let applied = self.machine.apply(&mut self.store, self.clock_ms, commands.clone());
+        let applied = self.machine.apply(&mut self.store, self.stamp, commands.clone());
         let applied = applied.map_err(|error| error.to_string())?;
         self.learn(&commands, &applied);
         self.print(&applied)
@@ -147,6 +153,11 @@ impl Session {
             Reply::ZonesRenewed { previous_edition, moved_count, .. } => {
                 format!("zones renewed from {previous_edition}, {moved_count} schedules moved")
             }
+            Reply::Namespace { record, created } => {
+                format!("{} {}", if *created { "created" } else { "there is" }, catalog::describe(record))
+            }
+            Reply::NamespaceDeleted { deleted: true } => "namespace deleted".into(),
+            Reply::NamespaceDeleted { deleted: false } => "namespace was not there".into(),
             Reply::Done => String::new(),
             Reply::Refused(refusal) => format!("refused: {refusal}"),
         })
@@ -166,6 +177,7 @@ impl Session {
             }
             Effect::Fired { outcome } => format!("a firing: {}", outcome.name()),
             Effect::UsersChanged => "users changed".to_owned(),
+            Effect::CatalogChanged => "catalog changed".to_owned(),
             Effect::Wake { queue } => format!("wake {}", self.machine.queue_name(*queue).unwrap_or("a deleted queue")),
         })
     }

@@ -45,6 +45,7 @@ impl FirstUser {
             permission: Some(Permission { configure: ALL.into(), write: ALL.into(), read: ALL.into(), recall: None }),
             // Whoever gets a token or a certificate with its name is no administrator by that.
             proofs: Some(Proofs { password: true, ..Proofs::default() }),
+            namespace: String::new(),
         };
         loop {
             if leadership.wait_for(|leadership| leadership.is_local).await.is_err() {

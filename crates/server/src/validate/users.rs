@@ -53,6 +53,7 @@ pub fn add_user(request: v1::AddUserRequest) -> Checked<(PutUser, Option<Secret>
         administrator: Some(request.administrator),
         permission: Some(permission(request.permission)?),
         proofs: request.proofs.map(|given| proofs(Some(given))).transpose()?,
+        namespace: String::new(),
     };
     Ok((put, secret))
 }

@@ -54,6 +54,7 @@ impl Family {
             | Table::Schedules
             | Table::Users
             | Table::Zones
+            | Table::Catalog
             // One row of a queue is overwritten again and again.
             | Table::Endings => Family::Default,
         }
