@@ -247,3 +247,25 @@ async fn the_vote_survives_the_loss_of_the_log_and_the_highest_that_is_found_cou
     assert_eq!(store.read_vote().await.unwrap(), Some(vote(4, 2, false)));
     assert_eq!(log.kept_votes(1).unwrap().unwrap().len(), 2);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_group_that_was_erased_begins_anew_with_its_vote() {
+    let root = tempfile::tempdir().unwrap();
+    let options = LogOptions { votes_directory: Some(root.path().join("votes")), ..LogOptions::default() };
+    let log = Log::open(&root.path().join("log"), options).unwrap();
+    let mut store = LogStore::open(log.clone(), 2).unwrap();
+    store.save_vote(&vote(3, 1, true)).await.unwrap();
+    append(&mut store, entries(3, 0..10)).await;
+    store.save_committed(Some(log_id_of(3, 1, 9))).await.unwrap();
+    store.purge(log_id_of(3, 1, 4)).await.unwrap();
+    let (written, erased) = tokio::sync::oneshot::channel();
+    log.erase(2, |result| written.send(result).unwrap()).unwrap();
+    erased.await.unwrap().unwrap();
+
+    let mut store = LogStore::open(log, 2).unwrap();
+    assert_eq!(store.read_vote().await.unwrap(), Some(vote(3, 1, true)));
+    assert_eq!(store.read_committed().await.unwrap(), None);
+    assert_eq!(store.get_log_state().await.unwrap().last_log_id, None);
+    append(&mut store, entries(4, 0..2)).await;
+    assert_eq!(store.try_get_log_entries(..).await.unwrap(), entries(4, 0..2));
+}

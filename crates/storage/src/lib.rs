@@ -6,6 +6,7 @@ mod durable;
 pub mod enrolment;
 pub mod log;
 pub mod recovery;
+pub mod replicas;
 mod sealed;
 pub mod snapshot;
 pub mod state;

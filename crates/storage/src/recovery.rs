@@ -257,11 +257,7 @@ impl DataDirectory {
 
     fn remove(&self, name: &str) -> Result<(), DataDirectoryError> {
         let path = self.root.join(name);
-        match fs::remove_file(&path) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(failed(&path)(error)),
-            _ => {}
-        }
-        durable::sync_directory(&self.root).map_err(failed(&self.root))
+        durable::remove_file(&path).map_err(failed(&path))
     }
 }
 

@@ -55,6 +55,8 @@ struct GroupLog {
     purged: Option<(u64, Bytes)>,
     entries: BTreeMap<u64, LogEntry>,
     values: BTreeMap<Vec<u8>, Bytes>,
+    /// Kept besides in the values, and longer.
+    vote: Option<Bytes>,
 }
 
 #[derive(Clone)]
@@ -69,6 +71,9 @@ enum ChangeKind {
     Truncate(u64),
     Purge(u64, Bytes),
     Put(Vec<u8>, Bytes),
+    PutVote(Vec<u8>, Bytes),
+    ForgetVote,
+    Erase,
 }
 
 impl Disk {
@@ -218,6 +223,12 @@ fn apply(groups: &mut Groups, change: Change) {
             }
         }
         ChangeKind::Put(key, value) => drop(log.values.insert(key, value)),
+        ChangeKind::PutVote(key, vote) => {
+            log.vote = Some(vote.clone());
+            log.values.insert(key, vote);
+        }
+        ChangeKind::ForgetVote => log.vote = None,
+        ChangeKind::Erase => *log = GroupLog { vote: log.vote.take(), ..GroupLog::default() },
     }
 }
 
@@ -278,12 +289,20 @@ impl GroupLogs for SimulatedLogs {
         Ok(())
     }
 
-    fn put_vote(&self, group: u64, key: &[u8], vote: Bytes, written: Written) -> Result<(), LogError> {
-        self.push(group, ChangeKind::Put(key.to_vec(), vote), Some(written))
+    fn erase(&self, group: u64, written: Written) -> Result<(), LogError> {
+        self.push(group, ChangeKind::Erase, Some(written))
     }
 
-    fn kept_votes(&self, _: u64) -> Result<Option<Vec<Bytes>>, LogError> {
-        Ok(None)
+    fn forget_vote(&self, group: u64) -> Result<(), LogError> {
+        self.push(group, ChangeKind::ForgetVote, Some(Box::new(|_| {})))
+    }
+
+    fn put_vote(&self, group: u64, key: &[u8], vote: Bytes, written: Written) -> Result<(), LogError> {
+        self.push(group, ChangeKind::PutVote(key.to_vec(), vote), Some(written))
+    }
+
+    fn kept_votes(&self, group: u64) -> Result<Option<Vec<Bytes>>, LogError> {
+        Ok(Some(self.look(group, |log| log.vote.clone().map_or_else(Vec::new, |vote| vec![vote; 2]))))
     }
 
     fn put_lazily(&self, group: u64, key: &[u8], value: Bytes) -> Result<(), LogError> {

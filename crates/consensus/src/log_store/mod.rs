@@ -119,13 +119,14 @@ fn open_vote(log: &dyn GroupLogs, group: GroupId) -> io::Result<Option<Vote>> {
             }
         };
     }
-    let is_kept = in_log == highest && kept.len() == 2 && kept.iter().all(|vote| Some(*vote) == highest);
-    if let Some(vote) = highest
-        && !is_kept
-    {
+    let Some(vote) = highest else { return Ok(None) };
+    if kept != [vote, vote] {
         let (written, wait) = waiter();
         log.put_vote(group, KEY_VOTE, codec::encode_vote(&vote), written)?;
         futures::executor::block_on(wait)?;
+    } else if in_log != highest {
+        // As after the log was erased. It is on disk twice, so nobody need wait.
+        log.put_lazily(group, KEY_VOTE, codec::encode_vote(&vote))?;
     }
     Ok(highest)
 }

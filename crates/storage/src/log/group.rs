@@ -178,6 +178,11 @@ impl GroupState {
         self.entries = self.entries.take().filter(|entries| !entries.is_empty());
     }
 
+    /// Notes that nothing is there any more, as if the group had never been written.
+    pub fn erase(&mut self) {
+        *self = GroupState { removals: self.removals + 1, ..GroupState::default() };
+    }
+
     /// Forgets what is on disk now: everything of requests up to `number`.
     pub fn written(&mut self, number: u64) {
         while self.unwritten.front().is_some_and(|(request, _)| *request <= number) {

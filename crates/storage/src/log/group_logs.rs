@@ -29,6 +29,10 @@ pub trait GroupLogs: Send + Sync + 'static {
     fn purge(&self, group: u64, index: u64, note: Bytes) -> Result<(), LogError>;
     /// See [`Log::clean`].
     fn clean(&self, group: u64) -> Result<(), LogError>;
+    /// See [`Log::erase`].
+    fn erase(&self, group: u64, written: Written) -> Result<(), LogError>;
+    /// See [`Log::forget_vote`].
+    fn forget_vote(&self, group: u64) -> Result<(), LogError>;
     /// See [`Log::put_vote`].
     fn put_vote(&self, group: u64, key: &[u8], vote: Bytes, written: Written) -> Result<(), LogError>;
     /// See [`Log::kept_votes`].
@@ -72,6 +76,14 @@ impl GroupLogs for Log {
 
     fn clean(&self, group: u64) -> Result<(), LogError> {
         Log::clean(self, group)
+    }
+
+    fn erase(&self, group: u64, written: Written) -> Result<(), LogError> {
+        Log::erase(self, group, written)
+    }
+
+    fn forget_vote(&self, group: u64) -> Result<(), LogError> {
+        Log::forget_vote(self, group)
     }
 
     fn put_vote(&self, group: u64, key: &[u8], vote: Bytes, written: Written) -> Result<(), LogError> {

@@ -37,7 +37,7 @@ pub use self::entry::LogEntry;
 pub use self::error::LogError;
 pub use self::group_logs::{GroupLogs, Written};
 pub use self::options::LogOptions;
-pub use self::votes::read_votes;
+pub use self::votes::{are_votes_lost, read_votes};
 
 use self::group::{Group, KEY_CALLER, KEY_PURGED, KEY_TRUNCATED, Located};
 use self::identity::Identity;
@@ -69,6 +69,10 @@ struct Shared {
     engine: Arc<Engine>,
     queue: Queue,
     groups: RwLock<HashMap<u64, Arc<Group>>>,
+    /// Held while old files are cleaned up.
+    cleaning: Mutex<()>,
+    /// Held while votes are written: groups share files, and one that is half written looks damaged.
+    voting: RwLock<()>,
     metrics: LogMetrics,
 }
 
@@ -104,11 +108,14 @@ impl Log {
         // Not before: who sets a damaged log aside opens another one, with the same registry.
         let metrics = LogMetrics::register(&options.registry)?;
         let queue = Queue::new(metrics.write_queue.clone());
-        let shared = Arc::new(Shared { engine: Arc::new(engine), queue, groups: RwLock::new(groups), metrics });
+        let (engine, groups) = (Arc::new(engine), RwLock::new(groups));
+        let shared =
+            Arc::new(Shared { engine, queue, groups, cleaning: Mutex::new(()), voting: RwLock::new(()), metrics });
         // One waiting wake-up is enough: it is only looked at when the cleaner is done.
         let (compacted, wake) = mpsc::sync_channel(1);
         let batch_bytes_max = options.batch_bytes_max;
-        let writer = Writer { shared: shared.clone(), stamp, mark, votes, compacted, batch_bytes_max };
+        let writer =
+            Writer { shared: shared.clone(), stamp, mark, votes, compacted, batch_bytes_max, erased: Vec::new() };
         let cleaner = Cleaner { shared: shared.clone(), compacted: wake };
         let (reads, requests) = mpsc::channel();
         let reader = Reader { shared: shared.clone(), requests };
@@ -241,6 +248,38 @@ impl Log {
         Ok(())
     }
 
+    /// Removes a group's entries, its purged position and its values; they are gone for readers when this returns, and
+    /// the group may begin anew at any position. `written` is called when they cannot come back. On an error `written`
+    /// is not called.
+    ///
+    /// The kept copies of the vote stay: a node that is given the group again must not vote twice in a term.
+    pub fn erase(
+        &self,
+        group: u64,
+        written: impl FnOnce(Result<(), LogError>) + Send + 'static,
+    ) -> Result<(), LogError> {
+        let group = self.shared.group(group)?;
+        let mut groups = self.shared.groups.write();
+        let mut state = group.lock();
+        let changes = vec![Change::Erase];
+        self.shared.queue.push(Request { group: group.id, changes, written: Some(Box::new(written)), room: None })?;
+        state.erase();
+        // Held by the map and by this call. Whoever else holds it must go on with the one that later calls find.
+        if Arc::strong_count(&group) == 2 {
+            groups.remove(&group.id);
+        }
+        Ok(())
+    }
+
+    /// Removes the kept copies of the vote of a group that will never be again. That goes on when this returns, and is
+    /// done before any later write is answered: call it before [`Log::erase`] to hear of both.
+    pub fn forget_vote(&self, group: u64) -> Result<(), LogError> {
+        let written: Written = Box::new(|_| {});
+        let changes = vec![Change::ForgetVote];
+        self.shared.queue.push(Request { group, changes, written: Some(written), room: None })?;
+        Ok(())
+    }
+
     /// Stores a value of a group under `key`; it is readable when this returns. `written` is called when it
     /// is on disk, and then so is everything that was changed before. On an error `written` is not called.
     pub fn put(
@@ -270,6 +309,7 @@ impl Log {
     /// none are kept.
     pub fn kept_votes(&self, group: u64) -> Result<Option<Vec<Bytes>>, LogError> {
         let Some(directory) = &self.options.votes_directory else { return Ok(None) };
+        let _voting = self.shared.voting.read();
         read_votes(directory, group).map(Some).map_err(|error| LogError::open(directory, error))
     }
 

@@ -19,8 +19,12 @@ pub(super) enum Change {
     Put(Vec<u8>, Vec<u8>),
     /// The group's vote, to be kept besides in the log, and before it is there.
     KeepVote(Vec<u8>),
+    /// The kept copies of the group's vote go.
+    ForgetVote,
     /// Entries below this position are not needed any more.
     Compact(u64),
+    /// All entries and keys of the group go.
+    Erase,
 }
 
 /// Changes that are written together, and who waits for them.
@@ -39,7 +43,7 @@ impl Request {
             Change::Append(entries) => entries.iter().map(LogEntry::weight).sum(),
             Change::Put(key, value) => key.len() + value.len(),
             Change::KeepVote(vote) => vote.len(),
-            Change::Compact(_) => size_of::<u64>(),
+            Change::ForgetVote | Change::Compact(_) | Change::Erase => size_of::<u64>(),
         };
         self.changes.iter().map(change).sum()
     }

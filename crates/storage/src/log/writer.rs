@@ -1,5 +1,6 @@
 //! The thread that writes: one fsync for everything that waited, over all groups.
 
+use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender};
@@ -29,6 +30,8 @@ pub(super) struct Writer {
     /// Wakes the [`Cleaner`].
     pub compacted: SyncSender<()>,
     pub batch_bytes_max: usize,
+    /// Groups that were erased, and of which the [`Cleaner`] may still be copying entries.
+    pub erased: Vec<u64>,
 }
 
 impl Writer {
@@ -59,8 +62,10 @@ impl Writer {
     fn write(&mut self, batch: &mut LogBatch, requests: &mut [Request]) -> Result<(), LogError> {
         let number = self.mark.batch() + 1;
         let mut entries_count = 0;
+        self.keep_votes(requests).map_err(|error| LogError::failed(format!("keeping votes: {error}")))?;
+        // raft-engine panics if entries that it has copied meet those of a group that has begun anew meanwhile.
+        let cleaning = self.begins_anew(requests).then(|| self.shared.cleaning.lock());
         for request in requests {
-            self.keep_votes(request)?;
             entries_count += add(batch, request).map_err(LogError::failed)?;
         }
         // The stamp comes last, so that the record ends with it.
@@ -73,6 +78,9 @@ impl Writer {
         let bytes = catch_unwind(AssertUnwindSafe(|| self.shared.engine.write(batch, true)))
             .map_err(|panic| LogError::failed(panic_message(&*panic)))?
             .map_err(LogError::failed)?;
+        if !self.erased.is_empty() && (cleaning.is_some() || self.shared.cleaning.try_lock().is_some()) {
+            self.erased.clear();
+        }
         // Before anybody is answered.
         self.mark.advance(number).map_err(|error| LogError::failed(format!("marking a batch as durable: {error}")))?;
         timer.observe_duration();
@@ -81,17 +89,40 @@ impl Writer {
         Ok(())
     }
 
-    fn keep_votes(&mut self, request: &Request) -> Result<(), LogError> {
+    /// All votes of a batch together: when a node dies, all groups that it led vote at once.
+    fn keep_votes(&mut self, requests: &[Request]) -> io::Result<()> {
         let Some(votes) = &mut self.votes else { return Ok(()) };
-        for change in &request.changes {
-            if let Change::KeepVote(vote) = change {
-                votes.write(request.group, vote).map_err(|error| {
-                    LogError::failed(format!("keeping the vote of group {}: {error}", request.group))
-                })?;
+        for (group, change) in changes(requests) {
+            match change {
+                Change::KeepVote(vote) => votes.set(group, vote)?,
+                Change::ForgetVote => votes.forget(group),
+                _ => {}
             }
         }
-        Ok(())
+        if !votes.is_stale() {
+            return Ok(());
+        }
+        let _voting = self.shared.voting.write();
+        votes.write()
     }
+
+    /// Notes the groups that are erased, and answers whether one that was is appended to.
+    fn begins_anew(&mut self, requests: &[Request]) -> bool {
+        let mut begins_anew = false;
+        for (group, change) in changes(requests) {
+            match change {
+                Change::Erase => self.erased.push(group),
+                Change::Append(_) => begins_anew |= self.erased.contains(&group),
+                _ => {}
+            }
+        }
+        begins_anew
+    }
+}
+
+/// The changes of some requests, in order, each with its group.
+fn changes(requests: &[Request]) -> impl Iterator<Item = (u64, &Change)> {
+    requests.iter().flat_map(|request| request.changes.iter().map(|change| (request.group, change)))
 }
 
 /// Adds a request to the batch and returns how many entries it had.
@@ -105,7 +136,8 @@ fn add(batch: &mut LogBatch, request: &mut Request) -> raft_engine::Result<usize
             }
             Change::Put(key, value) => batch.put(request.group, std::mem::take(key), std::mem::take(value))?,
             // Not in the log.
-            Change::KeepVote(_) => {}
+            Change::KeepVote(_) | Change::ForgetVote => {}
+            Change::Erase => batch.add_command(request.group, Command::Clean),
             Change::Compact(index) => batch.add_command(request.group, Command::Compact { index: *index }),
         }
     }
@@ -113,7 +145,7 @@ fn add(batch: &mut LogBatch, request: &mut Request) -> raft_engine::Result<usize
 }
 
 fn is_compact(change: &Change) -> bool {
-    matches!(change, Change::Compact(_))
+    matches!(change, Change::Compact(_) | Change::Erase)
 }
 
 /// Recycles or deletes log files that nothing refers to any more. Apart from the writer, since raft-engine
@@ -127,7 +159,9 @@ pub(super) struct Cleaner {
 impl Cleaner {
     pub fn run(self) {
         while self.compacted.recv().is_ok() {
+            let cleaning = self.shared.cleaning.lock();
             let cleaned = catch_unwind(AssertUnwindSafe(|| self.shared.engine.purge_expired_files()));
+            drop(cleaning);
             let error = match cleaned {
                 Ok(Ok(heavy_groups)) => {
                     if !heavy_groups.is_empty() {
