@@ -1,5 +1,6 @@
 //! What a call is for, as far as its path tells.
 
+use dwell_proto::externalscaler::external_scaler_server;
 use http::Request;
 use tonic::body::Body;
 use tonic::server::NamedService;
@@ -18,6 +19,11 @@ pub fn service_of(request: &Request<Body>) -> &str {
 /// True for the path of calls that last as long as the client likes, with a request after the other.
 pub fn is_stream(path: &str) -> bool {
     matches!(path.rsplit('/').next().unwrap_or_default(), "PublishStream" | "Consume")
+}
+
+/// True for the path of KEDA's calls. They name their namespace in the request.
+pub fn is_of_a_scaler(path: &str) -> bool {
+    path.split('/').nth(1) == Some(external_scaler_server::SERVICE_NAME)
 }
 
 /// True for the path of calls that are answered with messages that somebody else may hold a moment later.

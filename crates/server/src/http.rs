@@ -1,5 +1,6 @@
 //! The HTTP port: metrics and health.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
@@ -20,7 +21,8 @@ use hyper_util::service::TowerToHyperService;
 use prometheus::Registry;
 use tokio::net::TcpListener;
 
-use crate::metrics::{self, QueueTimes};
+use crate::metrics::{QueueTimes, Replica, Scraper};
+use crate::namespace::Namespace;
 use crate::stop::Stopping;
 
 /// How far behind the commit index a node may be and still be called ready, in log entries.
@@ -56,12 +58,14 @@ pub async fn serve(listener: TcpListener, door: Door, routes: Router) {
 /// What the routes tell of.
 #[derive(Clone)]
 pub struct Node {
-    /// The namespace's group.
+    /// The system group.
     pub group: Group,
     /// The node's metrics.
     pub registry: Registry,
     /// Those of each queue's messages.
     pub queue_times: QueueTimes,
+    /// Those of the other namespaces that are on this node now.
+    pub replicas: Arc<dyn Fn() -> Vec<Replica> + Send + Sync>,
     /// Closed while the node recovers.
     pub gate: RecoveryGate,
     /// Whether it stops.
@@ -70,8 +74,9 @@ pub struct Node {
 
 /// The routes `/metrics`, `/healthz`, `/readyz` and `/enrolment`.
 pub fn router(node: Node) -> Router {
+    let scraper = Arc::new(Scraper::default());
     Router::new()
-        .route("/metrics", get(metrics))
+        .route("/metrics", get(move |node| metrics(node, scraper.clone())))
         .route("/healthz", get(healthz))
         .route("/readyz", get(readyz))
         // Asked by nodes that look for their place in a cluster: one that serves has found its own.
@@ -79,8 +84,10 @@ pub fn router(node: Node) -> Router {
         .with_state(node)
 }
 
-async fn metrics(State(node): State<Node>) -> Response {
-    match metrics::render(&node.group, &node.registry, &node.queue_times).await {
+async fn metrics(State(node): State<Node>, scraper: Arc<Scraper>) -> Response {
+    let Node { group, registry, queue_times, replicas, .. } = node;
+    let system = Replica { namespace: Namespace::default(), group, registry, queue_times };
+    match scraper.render(&system, || replicas()).await {
         Ok(text) => ([(CONTENT_TYPE, prometheus::TEXT_FORMAT)], text).into_response(),
         Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
     }

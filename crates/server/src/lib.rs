@@ -16,6 +16,7 @@ mod http;
 mod hub;
 mod known_hosts;
 mod metrics;
+mod namespace;
 mod node;
 mod process;
 mod processors;

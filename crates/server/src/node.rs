@@ -51,6 +51,7 @@ use crate::http;
 use crate::hub::Hub;
 use crate::known_hosts::ClusterHosts;
 use crate::metrics::{self, HubMetrics, PublishMetrics};
+use crate::namespace::Namespace;
 use crate::process::ProcessCollector;
 use crate::recovery::{Recovery, RecoveryError, Stores};
 use crate::services::{Backups, SCALER_REQUEST_BYTES_MAX, Scaler, Services};
@@ -248,6 +249,7 @@ async fn run_here(config: Config) -> Result<(), ServerError> {
         group: group.clone(),
         registry: node.registry.clone(),
         queue_times: node.services.hub.queue_times(),
+        replicas: Arc::new(Vec::new),
         gate: node.recovery.gate.clone(),
         stopping: stopping.clone(),
     });
@@ -329,6 +331,7 @@ impl Node {
         let amqp = AmqpDoor::new(&config, amqp_incoming, &stopping, &registry)?;
         let traces = Traces::start(&config, &registry)?;
         let services = Services {
+            namespace: Namespace::default(),
             group,
             hub,
             clock,
@@ -341,7 +344,7 @@ impl Node {
             under_way,
             traces,
         };
-        let scaler = Scaler::new(services.clone(), recovery.gate.clone(), &registry)?;
+        let scaler = Scaler::new(services.clone(), recovery.gate.clone(), |_| None, &registry)?;
         if let Some(first_user) = first_user {
             tokio::spawn(first_user.make(services.clone()));
         }

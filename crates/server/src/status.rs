@@ -14,6 +14,7 @@ use dwell_proto::metadata;
 use tonic::{Code, Status};
 
 use crate::access::PasswordError;
+use crate::namespace::{Quota, QuotaReached};
 use crate::stop::Stopping;
 use crate::watermarks::Exhausted;
 
@@ -67,6 +68,21 @@ pub enum RequestError {
     /// A watermark is reached.
     #[error(transparent)]
     Exhausted(#[from] Exhausted),
+    /// The namespace holds as much as it may.
+    #[error(transparent)]
+    Quota(#[from] QuotaReached),
+    /// The catalog has no such namespace, as far as this node knows.
+    #[error("there is no namespace `{namespace}`")]
+    NoNamespace {
+        /// Its name.
+        namespace: String,
+    },
+    /// What this node answers by itself is asked of a namespace that is on others.
+    #[error("this node has no replica of namespace `{namespace}`: ask one that has")]
+    NoReplica {
+        /// Its name.
+        namespace: String,
+    },
     /// There is no snapshot.
     #[error(transparent)]
     Snapshot(#[from] SnapshotError),
@@ -119,8 +135,12 @@ impl From<RequestError> for Status {
         let code = match &error {
             RequestError::Invalid(_) => Code::InvalidArgument,
             RequestError::Refused(refusal) => code_of(refusal),
-            RequestError::MessageNotFound { .. } | RequestError::MessageIdNotFound { .. } => Code::NotFound,
+            RequestError::MessageNotFound { .. }
+            | RequestError::MessageIdNotFound { .. }
+            | RequestError::NoNamespace { .. } => Code::NotFound,
             RequestError::Exhausted(reached) => return exhausted(reached),
+            RequestError::Quota(reached) if reached.quota == Quota::Queues => Code::ResourceExhausted,
+            RequestError::Quota(reached) => return exhausted_for(reached.to_string(), RETRY_EXHAUSTED_MS),
             // A member that has said nothing yet is asked again soon: the call may be repeated.
             RequestError::Propose(ProposeError::NotUnderstood(refused)) if refused.announcement.is_some() => {
                 Code::FailedPrecondition
@@ -129,7 +149,10 @@ impl From<RequestError> for Status {
             RequestError::TooManyWatched { .. } => Code::ResourceExhausted,
             RequestError::Password(PasswordError::Busy) => Code::ResourceExhausted,
             RequestError::Password(PasswordError::Hash(_)) => Code::Internal,
-            RequestError::Propose(_) | RequestError::Read(_) | RequestError::CatchingUp { .. } => {
+            RequestError::Propose(_)
+            | RequestError::Read(_)
+            | RequestError::CatchingUp { .. }
+            | RequestError::NoReplica { .. } => {
                 return unavailable(error.to_string());
             }
             RequestError::Membership(reason) => return membership_status(reason),

@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dwell_proto::DEFAULT_NAMESPACE;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::time::Instant;
@@ -31,6 +32,8 @@ pub struct Deed<'a> {
     pub user: &'a Arc<str>,
     pub is_administrator: bool,
     pub from: &'a str,
+    /// Of the service that answered.
+    pub namespace: &'a str,
     pub method: &'a str,
     pub on: &'a [String],
     pub outcome: Code,
@@ -45,7 +48,7 @@ impl Audit {
     }
 
     fn line_of(&self, deed: &Deed<'_>) -> Option<Value> {
-        let Deed { user, is_administrator, from, method, on, outcome } = *deed;
+        let Deed { user, is_administrator, from, namespace, method, on, outcome } = *deed;
         let (field, left_out) = match outcome {
             Code::Ok if is_administrator => ("acts_left_out", 0),
             Code::Ok => ("acts_left_out", self.done.note(user, DONE_LINES_MAX)?),
@@ -53,6 +56,9 @@ impl Audit {
         };
         let outcome = format!("{outcome:?}");
         let mut line = json!({ "user": **user, "from": from, "method": method, "on": on, "outcome": outcome });
+        if namespace != DEFAULT_NAMESPACE {
+            line["namespace"] = namespace.into();
+        }
         if left_out > 0 {
             line[field] = left_out.into();
         }
@@ -88,6 +94,7 @@ mod tests {
                 user: &user.into(),
                 is_administrator,
                 from: "10.0.0.7:1",
+                namespace: "shop",
                 method: "/m",
                 on: &[],
                 outcome,
@@ -96,6 +103,7 @@ mod tests {
         assert_eq!((0..1000).filter_map(|_| line("eve", Code::PermissionDenied)).count(), 100);
         assert!(line("eve", Code::Ok).is_some() && line("ann", Code::PermissionDenied).is_some());
         assert_eq!(["eve", "root"].map(|user| (0..1500).filter_map(|_| line(user, Code::Ok)).count()), [999, 1500]);
+        assert_eq!(line("root", Code::Ok).unwrap()["namespace"], "shop");
         tokio::time::advance(INTERVAL).await;
         assert_eq!(line("eve", Code::Ok).unwrap()["acts_left_out"], 501);
         assert_eq!(line("eve", Code::NotFound).unwrap()["failures_left_out"], 900);

@@ -5,7 +5,7 @@ use std::task::{Context, Poll};
 use std::time::SystemTime;
 
 use dwell_proto::metadata;
-use dwell_proto::v1::users_server::UsersServer;
+use dwell_proto::v1::{namespaces_server, users_server};
 use dwell_transport::Remote;
 use futures::future::{BoxFuture, OptionFuture};
 use http::header::AUTHORIZATION;
@@ -13,7 +13,6 @@ use http::{HeaderMap, HeaderValue, Request, Response};
 use prometheus::IntCounter;
 use tonic::Status;
 use tonic::body::Body;
-use tonic::server::NamedService;
 use tower::{Layer, Service};
 
 use super::directory::Changed;
@@ -21,7 +20,6 @@ use super::token::KeyInUse;
 use super::{Access, Identified};
 use crate::asker::name_address;
 use crate::called::{is_for_everybody, service_of};
-use crate::services::Services;
 use crate::status::unavailable;
 
 /// Lets in who proves to be a user, and says who it is.
@@ -67,7 +65,7 @@ where
         // Nodes say so to each other; a client does not.
         request.headers_mut().remove(metadata::CALLER);
         request.headers_mut().remove(metadata::CALLER_ADDRESS);
-        let guard = match &self.access.0 {
+        let guard = match &self.access.guard {
             Some(guard) if !is_for_everybody(&request) => guard.clone(),
             _ => return Box::pin(self.inner.call(request)),
         };
@@ -83,8 +81,8 @@ where
             if let Err(status) = name_caller(&mut request, &user.record.name) {
                 return Ok(status.into_http());
             }
-            // The one service that changes what is looked at: who changes himself is to get his answer.
-            if service_of(&request) == <UsersServer<Services> as NamedService>::NAME {
+            // These change what is looked at, since permissions go with their namespace: who changes himself is to get his answer.
+            if [users_server::SERVICE_NAME, namespaces_server::SERVICE_NAME].contains(&service_of(&request)) {
                 return inner.call(request).await;
             }
             let mut changed: BoxFuture<'static, Changed> = Box::pin(end_of(guard.directory.changed(user), until, key));

@@ -5,8 +5,8 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use dwell_proto::metadata;
 use dwell_proto::request::checked;
+use dwell_proto::{DEFAULT_NAMESPACE, metadata};
 use futures::future::BoxFuture;
 use http::{HeaderMap, Request, Response};
 use parking_lot::Mutex;
@@ -15,11 +15,14 @@ use tonic::server::NamedService;
 use tonic::{Code, Extensions, Status};
 use tower::Service;
 
+use super::Access;
 use super::audit::Deed;
 use super::needs::{Need, needs_of, shown};
-use super::{Access, Guard};
-use crate::called::is_stream;
+use super::rights::Rights;
+use crate::called::{is_of_a_scaler, is_stream};
 use crate::requests_end::RequestsEnd;
+use crate::status::RequestError;
+use crate::validate;
 
 /// A service that answers only what the caller may ask.
 #[derive(Clone)]
@@ -53,24 +56,27 @@ where
     }
 
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
-        let is_stream = is_stream(request.uri().path());
+        let (is_stream, is_of_a_scaler) = (is_stream(request.uri().path()), is_of_a_scaler(request.uri().path()));
         if is_stream {
             request = RequestsEnd::watch(request);
         }
         let caller = match Caller::named_in(request.headers_mut(), &self.access) {
-            Ok(Some(caller)) => caller,
-            Ok(None) => return Box::pin(self.inner.call(request)),
+            Ok(caller) => caller,
             Err(status) => return Box::pin(std::future::ready(Ok(status.into_http()))),
         };
-        if is_stream {
-            // One request that is refused is not to end the others' stream: its service judges and answers each.
+        // One request that is refused is not to end the others' stream: its service judges and answers each. The scaler judges
+        // in the namespace that it finds in the request.
+        if is_stream || is_of_a_scaler {
             request.extensions_mut().insert(caller);
             return Box::pin(self.inner.call(request));
+        }
+        if caller.access.guard.is_none() {
+            return Box::pin(checked(Box::new(move |request| caller.may(request)), self.inner.call(request)));
         }
         let method = request.uri().path().to_owned();
         let act = Act::default();
         let (judge, noted) = (caller.clone(), act.clone());
-        let judge = move |request: &dyn Any| judge.judge(request, &noted);
+        let judge = move |request: &dyn Any| judge.judge(request, Some(&noted));
         let call = checked(Box::new(judge), self.inner.call(request));
         Box::pin(async move {
             let response = call.await;
@@ -88,53 +94,60 @@ pub struct Caller {
     user: Arc<str>,
     /// Where the call came in from, for people.
     address: Arc<str>,
-    /// `None`: nobody is told apart, and everybody may do everything.
-    guard: Option<Arc<Guard>>,
+    access: Access,
 }
 
 impl Caller {
-    /// Of a call that is a stream, by what the gate has noted. Its service asks [`Caller::may`] for each request.
-    pub fn of(extensions: &Extensions, access: &Access) -> Result<Caller, Status> {
-        match (extensions.get::<Caller>(), &access.0) {
-            (Some(caller), _) => Ok(caller.clone()),
-            (None, None) => Ok(Caller { user: "".into(), address: "".into(), guard: None }),
-            (None, Some(_)) => Err(Status::unauthenticated("the call came past the gate")),
-        }
+    /// Of a stream or a scaler's call, by what the gate has noted. Its service asks [`Caller::may`] for each request.
+    pub fn of(extensions: &Extensions) -> Result<Caller, Status> {
+        extensions.get::<Caller>().cloned().ok_or_else(|| Status::unauthenticated("the call came past the gate"))
     }
 
-    /// Takes from the metadata what the node that was called has put there. `None`: nobody is told apart.
-    fn named_in(headers: &mut HeaderMap, access: &Access) -> Result<Option<Caller>, Status> {
+    /// The same one, by its permission in this namespace.
+    pub fn within(self, namespace: &str) -> Caller {
+        Caller { access: self.access.within(namespace), ..self }
+    }
+
+    /// Takes from the metadata what the node that was called has put there.
+    fn named_in(headers: &mut HeaderMap, access: &Access) -> Result<Caller, Status> {
         let user = headers.remove(metadata::CALLER);
         let address = headers.remove(metadata::CALLER_ADDRESS);
-        let Some(guard) = access.0.clone() else { return Ok(None) };
+        if access.guard.is_none() {
+            return Ok(Caller { user: Arc::default(), address: Arc::default(), access: access.clone() });
+        }
         let user = user.as_ref().and_then(|user| user.to_str().ok());
         let user = user.ok_or_else(|| Status::unauthenticated("the call came without its user"))?;
         let address = address.as_ref().and_then(|address| address.to_str().ok()).unwrap_or_default();
-        Ok(Some(Caller { user: user.into(), address: address.into(), guard: Some(guard) }))
+        Ok(Caller { user: user.into(), address: address.into(), access: access.clone() })
     }
 
     /// Whether the user may make this request: as things are now, and not as they were when the call began.
-    /// Errors: UNAUTHENTICATED if there is no such user any more; PERMISSION_DENIED says what is lacking.
+    /// Errors: INVALID_ARGUMENT if it names another namespace; UNAUTHENTICATED if there is no such user any more;
+    /// PERMISSION_DENIED says what is lacking.
     pub fn may(&self, request: &dyn Any) -> Result<(), Status> {
-        self.judge(request, &Act::default())
+        self.judge(request, None)
     }
 
-    fn judge(&self, request: &dyn Any, act: &Act) -> Result<(), Status> {
-        let Some(guard) = &self.guard else { return Ok(()) };
+    fn judge(&self, request: &dyn Any, act: Option<&Act>) -> Result<(), Status> {
+        let namespace = &*self.access.namespace;
+        validate::namespace_field(request, namespace).map_err(RequestError::from)?;
+        let Some(guard) = &self.access.guard else { return Ok(()) };
         let needs = needs_of(request).ok_or_else(|| Status::permission_denied("nobody may make this request"))?;
-        if let Some(on) = administered(&needs) {
-            *act.lock() = Some(on);
+        if let Some(act) = act {
+            *act.lock() = administered(&needs);
         }
         let name = &*self.user;
         let user = guard.directory.find(name);
         let user = user.ok_or_else(|| Status::unauthenticated(format!("there is no user `{name}`")))?;
-        match needs.iter().find(|need| !user.may(need)) {
-            None => Ok(()),
-            Some(lacking) => {
-                guard.metrics.denied.inc();
-                Err(Status::permission_denied(format!("user `{name}` lacks {lacking}")))
-            }
-        }
+        let rights = Rights::of(&user.record, namespace, &guard.patterns);
+        let Some(lacking) = needs.iter().find(|need| !rights.cover(need)) else { return Ok(()) };
+        guard.metrics.denied.inc();
+        let place = match lacking {
+            Need::Administrator(_) => String::new(),
+            _ if namespace == DEFAULT_NAMESPACE => String::new(),
+            _ => format!(" in namespace `{namespace}`"),
+        };
+        Err(Status::permission_denied(format!("user `{name}` lacks {lacking}{place}")))
     }
 }
 
@@ -154,11 +167,11 @@ fn administered(needs: &[Need<'_>]) -> Option<Vec<String>> {
 fn write_down(caller: &Caller, method: &str, on: &[String], response: &Response<Body>) {
     // A call that fails is answered with headers alone.
     let outcome = Status::from_header_map(response.headers()).map_or(Code::Ok, |status| status.code());
-    if let Some(guard) = &caller.guard {
+    if let Some(guard) = &caller.access.guard {
         // One who is gone has removed himself.
         let is_administrator = guard.directory.find(&caller.user).is_none_or(|user| user.record.administrator);
-        let (user, from) = (&caller.user, &*caller.address);
-        guard.audit.write_down(&Deed { user, is_administrator, from, method, on, outcome });
+        let (user, from, namespace) = (&caller.user, &*caller.address, &*caller.access.namespace);
+        guard.audit.write_down(&Deed { user, is_administrator, from, namespace, method, on, outcome });
     }
 }
 

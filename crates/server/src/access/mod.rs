@@ -4,7 +4,8 @@
 //!   clients say there themselves is taken away. It ends the responses to users that are not what they were.
 //! - [`Gated`] stands around each service, at the client port and at the peer port, where nodes pass on the calls of
 //!   their clients. It checks every request, those that come later in a stream too, against the table of [`needs`].
-//! - [`Directory`] holds the users as this node has applied them, with their patterns compiled.
+//!   It also refuses a request whose field `namespace` names another one than the service is of.
+//! - [`Directory`] holds the users as this node has applied them, and [`Patterns`] those of their patterns that are in use.
 
 mod audit;
 mod authenticate;
@@ -14,7 +15,9 @@ mod gate;
 mod metrics;
 mod needs;
 mod password;
+mod patterns;
 mod refusals;
+mod rights;
 mod token;
 mod turns;
 
@@ -23,45 +26,56 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime};
 
 use dwell_consensus::group::Group;
-use dwell_proto::metadata;
+use dwell_proto::{DEFAULT_NAMESPACE, metadata};
 use dwell_transport::{CertificateName, Remote};
 use http::HeaderMap;
 use http::header::AUTHORIZATION;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tonic::Status;
 
 pub use self::authenticate::Authenticate;
-pub use self::directory::compile;
 pub use self::first::FirstUser;
 pub use self::gate::{Caller, Gated};
 pub use self::metrics::AccessMetrics;
 pub use self::password::{PasswordError, RabbitMqHash, Secret, hash};
+pub use self::patterns::compile;
 pub use self::token::{KeysError, TokenSettings, Tokens};
 
 use self::audit::Audit;
 use self::directory::{Directory, User};
 use self::needs::{Need, shown};
 use self::password::{Passwords, Proof};
+use self::patterns::Patterns;
 use self::refusals::Refusals;
+use self::rights::Rights;
 use self::token::KeyInUse;
 use crate::asker::{Asker, address_of};
 
 /// How often the file with the keys for tokens is looked at.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
+/// How long this node may take to apply what it knows to be committed, when its users are to be current.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Whether users are told apart, and how; cheap to clone.
 #[derive(Clone)]
-pub struct Access(Option<Arc<Guard>>);
+pub struct Access {
+    /// Where requests are judged.
+    namespace: Arc<str>,
+    /// `None`: nobody is told apart, and everybody may do everything.
+    guard: Option<Arc<Guard>>,
+}
 
 /// What it takes to tell users apart.
 struct Guard {
     directory: Directory,
+    patterns: Patterns,
     passwords: Passwords,
     refusals: Refusals,
     audit: Audit,
     /// `None`: no tokens are taken.
     tokens: Option<Tokens>,
     metrics: AccessMetrics,
+    /// The system group, which has the users.
     group: Group,
 }
 
@@ -77,30 +91,53 @@ struct Identified {
 impl Access {
     /// Everybody may do everything.
     pub fn off() -> Access {
-        Access(None)
+        Access { namespace: DEFAULT_NAMESPACE.into(), guard: None }
     }
 
     /// Users must prove who they are. `changed` is notified when there may be other users than before.
     pub async fn on(tokens: Option<Tokens>, metrics: AccessMetrics, group: Group, changed: Arc<Notify>) -> Access {
         let (directory, passwords) = (Directory::default(), Passwords::new(metrics.verified.clone()));
-        let (refusals, audit) = (Refusals::default(), Audit::default());
-        let guard = Arc::new(Guard { directory, passwords, refusals, audit, tokens, metrics, group });
+        let (patterns, refusals, audit) = Default::default();
+        let guard = Arc::new(Guard { directory, patterns, passwords, refusals, audit, tokens, metrics, group });
         guard.directory.refresh(&guard.group).await;
         tokio::spawn(follow(Arc::downgrade(&guard), changed));
         if guard.tokens.is_some() {
             tokio::spawn(reload_keys(Arc::downgrade(&guard)));
         }
-        Access(Some(guard))
+        Access { guard: Some(guard), ..Access::off() }
+    }
+
+    /// The same users, by their permissions in this namespace.
+    pub fn within(&self, namespace: &str) -> Access {
+        Access { namespace: namespace.into(), guard: self.guard.clone() }
     }
 
     /// True if there is such a user and he may write there, or if nobody is told apart.
     pub fn may_write(&self, user: &str, name: &str) -> bool {
-        self.0.as_ref().is_none_or(|guard| guard.directory.find(user).is_some_and(|user| user.may(&Need::Write(name))))
+        let Some(guard) = &self.guard else { return true };
+        let Some(user) = guard.directory.find(user) else { return false };
+        Rights::of(&user.record, &self.namespace, &guard.patterns).cover(&Need::Write(name))
+    }
+
+    /// Marked as changed whenever this node has taken in other users than before. `None` if nobody is told apart.
+    pub fn changes(&self) -> Option<watch::Receiver<()>> {
+        self.guard.as_ref().map(|guard| guard.directory.changes())
+    }
+
+    /// Takes in the users, and tells whether they are current: this node hears the system group's leader, and has applied all
+    /// that it knows of.
+    pub async fn catch_up(&self) -> bool {
+        let Some(guard) = &self.guard else { return true };
+        let hears_leader = guard.group.hears_leader().await;
+        let known = guard.group.status().committed_index;
+        let applied = guard.group.raft.wait(Some(CATCH_UP_TIMEOUT)).applied_index_at_least(Some(known), "users").await;
+        guard.directory.refresh(&guard.group).await;
+        hears_leader && applied.is_ok() && !guard.directory.is_empty()
     }
 
     /// Takes in at once what has just been applied here, so that who changed it sees it.
     pub async fn refresh(&self) {
-        if let Some(guard) = &self.0 {
+        if let Some(guard) = &self.guard {
             guard.directory.refresh(&guard.group).await;
         }
     }

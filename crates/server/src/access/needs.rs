@@ -138,6 +138,14 @@ static TABLE: LazyLock<HashMap<TypeId, Row>> = LazyLock::new(|| {
         row::<v1::RemoveMemberRequest>(|_| vec![Administrator("")]),
         row::<v1::TransferLeaderRequest>(|_| vec![Administrator("")]),
         row::<v1::SetMachineTimeRequest>(|_| vec![Administrator("machine time")]),
+        // Namespaces. Their names and counts are no secret among users, as those of queues are not.
+        row::<v1::CreateNamespaceRequest>(|it| vec![Administrator(&it.name)]),
+        row::<v1::UpdateNamespaceRequest>(|it| vec![Administrator(&it.name)]),
+        row::<v1::DeleteNamespaceRequest>(|it| vec![Administrator(&it.name)]),
+        row::<v1::DescribeNamespaceRequest>(|_| vec![User]),
+        row::<v1::ListNamespacesRequest>(|_| vec![User]),
+        row::<v1::DrainNodeRequest>(|_| vec![Administrator("")]),
+        row::<v1::GetPlacementRequest>(|_| vec![Administrator("")]),
         // Scalers look at queues.
         row::<externalscaler::ScaledObjectRef>(scaled),
         row::<externalscaler::GetMetricsRequest>(|it| it.scaled_object_ref.as_ref().map_or(vec![User], scaled)),

@@ -243,7 +243,7 @@ mod tests {
     #[tokio::test]
     async fn a_password_is_answered_at_once_only_at_an_address_that_has_shown_it() {
         let password_hash = hash_now(b"correct horse").unwrap();
-        let user = User::new(UserRecord { password_hash, ..UserRecord::default() });
+        let user = User { record: UserRecord { password_hash, ..UserRecord::default() } };
         let passwords = Passwords::new(IntGauge::new("verified", "How many").unwrap());
         let verify = |host, pause| {
             passwords.verify(Some(&user), "correct horse".into(), Asker::Address([10, 0, 0, host].into()), pause)

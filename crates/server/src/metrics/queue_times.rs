@@ -52,30 +52,52 @@ impl QueueTimes {
         }
     }
 
-    /// The queues that have something to tell.
+    /// The queues that have something to tell, the oldest first.
     pub fn queues(&self) -> Vec<u64> {
-        self.0.lock().keys().copied().collect()
+        let mut queues: Vec<u64> = self.0.lock().keys().copied().collect();
+        queues.sort_unstable();
+        queues
     }
 
-    /// What there is to tell, and forgets queues without a name: they are gone.
-    pub fn collect(&self, names: &FxHashMap<u64, String>) -> Vec<MetricFamily> {
-        let mut queues = self.0.lock();
-        queues.retain(|queue, _| names.contains_key(queue));
-        let family = |name: &str, help: &str, of: fn(&Times) -> &Spread| {
-            let spreads = queues.iter().filter_map(|(queue, times)| Some((names.get(queue)?, of(times))));
-            let metrics = spreads.filter(|(_, spread)| spread.count > 0).map(|(name, spread)| spread.metric(name));
+    /// Adds what there is to tell, and forgets queues without a name: they are gone, or not shown.
+    pub(super) fn collect(&self, namespace: &str, names: &FxHashMap<u64, String>, into: &mut Histograms) {
+        self.0.lock().retain(|queue, times| {
+            let Some(name) = names.get(queue) else { return false };
+            for (spread, metrics) in [(&times.lateness, &mut into.lateness), (&times.wait, &mut into.wait)] {
+                metrics.extend((spread.count > 0).then(|| spread.metric(namespace, name)));
+            }
+            true
+        });
+    }
+
+    /// Of a namespace whose queues are not shown.
+    pub(super) fn forget(&self) {
+        *self.0.lock() = FxHashMap::default();
+    }
+}
+
+/// The series of one scrape, of all namespaces.
+#[derive(Default)]
+pub(super) struct Histograms {
+    lateness: Vec<Metric>,
+    wait: Vec<Metric>,
+}
+
+impl Histograms {
+    pub fn into_families(self) -> Vec<MetricFamily> {
+        let family = |name: &str, help: &str, metrics| {
             let mut family = MetricFamily::default();
             family.set_name(name.to_owned());
             family.set_help(help.to_owned());
             family.set_field_type(MetricType::HISTOGRAM);
-            family.set_metric(metrics.collect());
+            family.set_metric(metrics);
             family
         };
         let lateness = "From due to released, of the scheduled messages of a queue, while this node led.";
         let wait = "From ready to delivered for the first time, of the messages of a queue, while this node led.";
         let families = [
-            family("dwell_queue_release_lateness_seconds", lateness, |times| &times.lateness),
-            family("dwell_queue_wait_seconds", wait, |times| &times.wait),
+            family("dwell_queue_release_lateness_seconds", lateness, self.lateness),
+            family("dwell_queue_wait_seconds", wait, self.wait),
         ];
         families.into_iter().filter(|family| !family.get_metric().is_empty()).collect()
     }
@@ -94,7 +116,7 @@ impl Spread {
         self.sum_ms = self.sum_ms.saturating_add(took_ms);
     }
 
-    fn metric(&self, queue: &str) -> Metric {
+    fn metric(&self, namespace: &str, queue: &str) -> Metric {
         let mut cumulative = 0;
         let buckets = BOUNDS_MS.iter().zip(self.within).map(|(bound_ms, within)| {
             cumulative += within;
@@ -107,10 +129,13 @@ impl Spread {
         histogram.set_bucket(buckets.collect());
         histogram.set_sample_count(self.count);
         histogram.set_sample_sum(self.sum_ms as f64 / 1000.0);
-        let mut label = LabelPair::default();
-        label.set_name("queue".to_owned());
-        label.set_value(queue.to_owned());
-        let mut metric = Metric::from_label(vec![label]);
+        let labels = [("namespace", namespace), ("queue", queue)].map(|(name, value)| {
+            let mut label = LabelPair::default();
+            label.set_name(name.to_owned());
+            label.set_value(value.to_owned());
+            label
+        });
+        let mut metric = Metric::from_label(labels.into());
         metric.set_histogram(histogram);
         metric
     }
@@ -125,7 +150,9 @@ mod tests {
     fn text(times: &QueueTimes, names: &[(u64, &str)]) -> String {
         let names = names.iter().map(|(queue, name)| (*queue, (*name).to_owned())).collect();
         let mut text = Vec::new();
-        TextEncoder::new().encode(&times.collect(&names), &mut text).unwrap();
+        let mut histograms = Histograms::default();
+        times.collect("shop", &names, &mut histograms);
+        TextEncoder::new().encode(&histograms.into_families(), &mut text).unwrap();
         String::from_utf8(text).unwrap()
     }
 
@@ -138,12 +165,12 @@ mod tests {
         times.released(&[Released { queue: 2, due_ms: 10 }], 60);
         let told = text(&times, &[(1, "a"), (2, "b")]);
         for line in [
-            "dwell_queue_wait_seconds_bucket{queue=\"a\",le=\"0.01\"} 1",
-            "dwell_queue_wait_seconds_bucket{queue=\"a\",le=\"100\"} 1",
-            "dwell_queue_wait_seconds_bucket{queue=\"a\",le=\"+Inf\"} 2",
-            "dwell_queue_release_lateness_seconds_bucket{queue=\"b\",le=\"0.01\"} 0",
-            "dwell_queue_release_lateness_seconds_bucket{queue=\"b\",le=\"0.1\"} 1",
-            "dwell_queue_release_lateness_seconds_sum{queue=\"b\"} 0.05",
+            "dwell_queue_wait_seconds_bucket{namespace=\"shop\",queue=\"a\",le=\"0.01\"} 1",
+            "dwell_queue_wait_seconds_bucket{namespace=\"shop\",queue=\"a\",le=\"100\"} 1",
+            "dwell_queue_wait_seconds_bucket{namespace=\"shop\",queue=\"a\",le=\"+Inf\"} 2",
+            "dwell_queue_release_lateness_seconds_bucket{namespace=\"shop\",queue=\"b\",le=\"0.01\"} 0",
+            "dwell_queue_release_lateness_seconds_bucket{namespace=\"shop\",queue=\"b\",le=\"0.1\"} 1",
+            "dwell_queue_release_lateness_seconds_sum{namespace=\"shop\",queue=\"b\"} 0.05",
         ] {
             assert!(told.lines().any(|told| told == line), "{line}\nis not in\n{told}");
         }

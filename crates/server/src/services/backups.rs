@@ -80,6 +80,11 @@ impl Backups {
         Ok(Backups { services, metrics, running: Arc::new(Semaphore::new(BACKUPS_MAX)) })
     }
 
+    /// Those of another namespace. They count among the node's backups, and in its metrics.
+    pub fn within(&self, services: Services) -> Backups {
+        Backups { services, metrics: self.metrics.clone(), running: self.running.clone() }
+    }
+
     async fn run(self, index_min: u64, parts: Parts, _permit: OwnedSemaphorePermit) {
         let begun = Instant::now();
         let sent = tokio::select! {
@@ -88,14 +93,15 @@ impl Backups {
             () = self.services.stopping.draining() => Err(BackupError::Stopped),
         };
         let (duration, now_ms) = (begun.elapsed(), self.services.clock.wall_ms());
+        let namespace = self.services.namespace.name();
         match sent {
             Ok(Sent { index, bytes }) => {
                 self.metrics.completed(now_ms, duration, bytes);
-                tracing::info!(index, bytes, ?duration, "backup sent");
+                tracing::info!(namespace, index, bytes, ?duration, "backup sent");
             }
             Err(error) => {
                 self.metrics.failed(now_ms);
-                tracing::warn!(%error, ?duration, "backup failed");
+                tracing::warn!(namespace, %error, ?duration, "backup failed");
                 // Whoever asked may be gone, or take nothing.
                 let told = parts.send(Err(RequestError::from(error).into()));
                 let _ = tokio::time::timeout(STALL_LIMIT, told).await;
@@ -108,7 +114,8 @@ impl Backups {
         let snapshot = self.services.group.snapshot_covering(index_min, SNAPSHOT_TIMEOUT).await?;
         let covered = covered(&snapshot).map_err(std::io::Error::other)?;
         let (index, bytes) = (covered.index, snapshot.length());
-        tracing::info!(index, bytes, files = snapshot.files().len(), "sending a backup");
+        let namespace = self.services.namespace.name();
+        tracing::info!(namespace, index, bytes, files = snapshot.files().len(), "sending a backup");
         hand_over(parts, Part::Begin(self.begin(&snapshot, covered, begun_at_ms))).await?;
         for file in snapshot.files() {
             self.send_file(&snapshot, file, parts).await?;

@@ -438,9 +438,10 @@ impl ConsumerStream {
             }
         };
         let consumer_id = consumer.consumer_id.clone();
-        tracing::debug!(queue = consumer.queue, consumer_id, resumed, "consumer attached");
+        let queue = consumer.queue.clone();
         let early = consumer.attached(machine_consumer);
         let exclusive = consumer.exclusive;
+        tracing::debug!(namespace = self.services.namespace.name(), queue, consumer_id, resumed, "consumer attached");
         let response = v1::Attached { consumer_id, resumed, lost: leases_of(lost), exclusive };
         self.batch.push(number, ConsumerResponse::Attached(response));
         if self.said_all {

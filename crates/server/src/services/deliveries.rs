@@ -6,8 +6,8 @@ use dwell_machine::{Death, DeathReason, Delivery, MessageRecord, MessageState, M
 use dwell_proto::v1;
 
 use super::{Services, signed};
+use crate::namespace::Namespace;
 use crate::status::RequestError;
-use crate::validate::NAMESPACE;
 
 impl Services {
     /// The delivery as it is sent, which it is then. `None` if the message is gone by now: its lease timed out, and the
@@ -23,16 +23,16 @@ impl Services {
             },
         };
         // The body's bytes are not copied, whoever else holds the record.
-        let delivery = delivery_of(queue, &delivery, Arc::unwrap_or_clone(record));
-        self.traces.delivered(&delivery);
+        let delivery = delivery_of(&self.namespace, queue, &delivery, Arc::unwrap_or_clone(record));
+        self.traces.delivered(self.group.group_id, &delivery);
         Ok(Some(delivery))
     }
 }
 
-fn delivery_of(queue: &str, delivery: &Delivery, record: MessageRecord) -> v1::Delivery {
+fn delivery_of(namespace: &Namespace, queue: &str, delivery: &Delivery, record: MessageRecord) -> v1::Delivery {
     let parts = Parts::of(queue, record);
     v1::Delivery {
-        handle: Some(handle_of(queue, delivery.sequence)),
+        handle: Some(handle_of(namespace, queue, delivery.sequence)),
         token: delivery.token,
         message: Some(parts.message),
         delivery_count: delivery.delivery_count,
@@ -48,10 +48,10 @@ fn delivery_of(queue: &str, delivery: &Delivery, record: MessageRecord) -> v1::D
 }
 
 /// A message where it stands in a queue.
-pub(super) fn stored_message_of(queue: &str, view: MessageView) -> v1::StoredMessage {
+pub(super) fn stored_message_of(namespace: &Namespace, queue: &str, view: MessageView) -> v1::StoredMessage {
     let parts = Parts::of(queue, view.record);
     v1::StoredMessage {
-        handle: Some(handle_of(queue, view.sequence)),
+        handle: Some(handle_of(namespace, queue, view.sequence)),
         state: state_of(view.state).into(),
         message: Some(parts.message),
         body_bytes: view.body_bytes,
@@ -69,8 +69,8 @@ pub(super) fn stored_message_of(queue: &str, view: MessageView) -> v1::StoredMes
 }
 
 /// A message's handle.
-pub(super) fn handle_of(queue: &str, sequence: u64) -> v1::Handle {
-    v1::Handle { namespace: NAMESPACE.to_owned(), queue: queue.to_owned(), sequence }
+pub(super) fn handle_of(namespace: &Namespace, queue: &str, sequence: u64) -> v1::Handle {
+    v1::Handle { namespace: namespace.name().to_owned(), queue: queue.to_owned(), sequence }
 }
 
 /// What a delivery and a stored message tell alike.
@@ -157,7 +157,7 @@ mod tests {
             deadline_ms: 6,
             message: None,
         };
-        delivery_of("orders", &delivery, record)
+        delivery_of(&Namespace::default(), "orders", &delivery, record)
     }
 
     #[test]

@@ -18,16 +18,22 @@ use crate::validate;
 
 #[tonic::async_trait]
 impl v1::exchanges_server::Exchanges for Services {
-    #[tracing::instrument(skip_all, fields(exchange = %request.get_ref().exchange))]
+    #[tracing::instrument(skip_all, fields(namespace = self.namespace.name(), exchange = %request.get_ref().exchange))]
     async fn declare_exchange(
         &self,
         request: Request<v1::DeclareExchangeRequest>,
     ) -> Result<Response<v1::DeclareExchangeResponse>, Status> {
         let asker = asker_of(&request);
         let command = validate::declare_exchange(request.into_inner()).map_err(RequestError::from)?;
-        let exchange = command.exchange.clone();
+        let (exchange, has_queue) = (command.exchange.clone(), command.routes_when_due);
         let command = self.of_asker(&asker, self.understood(Command::DeclareExchange(command)));
-        let Reply::ExchangeDeclared { created } = self.propose(command).await? else {
+        let reply = if has_queue {
+            let name = exchange.clone();
+            self.propose_queue(command, move |machine| machine.exchange(&name).is_some()).await?
+        } else {
+            self.propose(command).await?
+        };
+        let Reply::ExchangeDeclared { created } = reply else {
             return Err(RequestError::UnexpectedReply.into());
         };
         let look = move |machine: &Machine, inspector: &mut Inspector<'_>| {
@@ -36,19 +42,19 @@ impl v1::exchanges_server::Exchanges for Services {
         Ok(Response::new(v1::DeclareExchangeResponse { created, warnings: self.warnings(look).await? }))
     }
 
-    #[tracing::instrument(skip_all, fields(exchange = %request.get_ref().exchange))]
+    #[tracing::instrument(skip_all, fields(namespace = self.namespace.name(), exchange = %request.get_ref().exchange))]
     async fn delete_exchange(
         &self,
         request: Request<v1::DeleteExchangeRequest>,
     ) -> Result<Response<v1::DeleteExchangeResponse>, Status> {
         let request = request.into_inner();
-        check(&request.namespace, &request.exchange)?;
+        check(&request.exchange)?;
         let command = DeleteExchange { exchange: request.exchange, if_unused: request.if_unused };
         self.done(Command::DeleteExchange(command)).await?;
         Ok(Response::new(v1::DeleteExchangeResponse {}))
     }
 
-    #[tracing::instrument(skip_all)]
+    #[tracing::instrument(skip_all, fields(namespace = self.namespace.name()))]
     async fn list_exchanges(
         &self,
         request: Request<v1::ListExchangesRequest>,
@@ -57,9 +63,9 @@ impl v1::exchanges_server::Exchanges for Services {
         Ok(Response::new(self.page_of_exchanges(consistency, request.into_inner()).await?))
     }
 
-    #[tracing::instrument(skip_all)]
+    #[tracing::instrument(skip_all, fields(namespace = self.namespace.name()))]
     async fn bind(&self, request: Request<v1::BindRequest>) -> Result<Response<v1::BindResponse>, Status> {
-        let command = checked_binding(&request.get_ref().namespace, request.get_ref().binding.clone())?;
+        let command = checked_binding(request.into_inner().binding)?;
         let Reply::Bound { created } = self.propose(self.understood(Command::Bind(command.clone()))).await? else {
             return Err(RequestError::UnexpectedReply.into());
         };
@@ -67,16 +73,16 @@ impl v1::exchanges_server::Exchanges for Services {
         Ok(Response::new(v1::BindResponse { created, warnings }))
     }
 
-    #[tracing::instrument(skip_all)]
+    #[tracing::instrument(skip_all, fields(namespace = self.namespace.name()))]
     async fn unbind(&self, request: Request<v1::UnbindRequest>) -> Result<Response<v1::UnbindResponse>, Status> {
-        let binding = checked_binding(&request.get_ref().namespace, request.get_ref().binding.clone())?;
+        let binding = checked_binding(request.into_inner().binding)?;
         match self.propose(self.understood(Command::Unbind(Unbind { binding }))).await? {
             Reply::Unbound { existed } => Ok(Response::new(v1::UnbindResponse { existed })),
             _ => Err(RequestError::UnexpectedReply.into()),
         }
     }
 
-    #[tracing::instrument(skip_all, fields(exchange = %request.get_ref().exchange))]
+    #[tracing::instrument(skip_all, fields(namespace = self.namespace.name(), exchange = %request.get_ref().exchange))]
     async fn list_bindings(
         &self,
         request: Request<v1::ListBindingsRequest>,
@@ -92,7 +98,6 @@ impl Services {
         consistency: Consistency,
         request: v1::ListExchangesRequest,
     ) -> Result<v1::ListExchangesResponse, RequestError> {
-        validate::namespace(&request.namespace)?;
         let page_size = validate::page_size(request.page_size)?;
         let after = after(request.page_token);
         let exchanges = self
@@ -116,7 +121,6 @@ impl Services {
         consistency: Consistency,
         request: v1::ListBindingsRequest,
     ) -> Result<v1::ListBindingsResponse, RequestError> {
-        validate::namespace(&request.namespace)?;
         let page_size = validate::page_size(request.page_size)?;
         let exchange = (!request.exchange.is_empty()).then_some(request.exchange);
         if let Some(exchange) = &exchange {
@@ -136,13 +140,11 @@ impl Services {
     }
 }
 
-fn check(namespace: &str, exchange: &str) -> Result<(), RequestError> {
-    validate::namespace(namespace)?;
+fn check(exchange: &str) -> Result<(), RequestError> {
     Ok(validate::name("exchange", exchange)?)
 }
 
-fn checked_binding(namespace: &str, binding: Option<v1::Binding>) -> Result<Binding, RequestError> {
-    validate::namespace(namespace)?;
+fn checked_binding(binding: Option<v1::Binding>) -> Result<Binding, RequestError> {
     Ok(validate::binding(binding)?)
 }
 

@@ -17,16 +17,15 @@ type Progress = ReceiverStream<Result<v1::ReviseProgress, Status>>;
 
 #[tonic::async_trait]
 impl v1::inventory_server::Inventory for Services {
-    #[tracing::instrument(skip_all, fields(queue = queue_of(&request.get_ref().target)))]
+    #[tracing::instrument(skip_all, fields(namespace = self.namespace.name(), queue = queue_of(&request.get_ref().target)))]
     async fn recall(&self, request: Request<v1::RecallRequest>) -> Result<Response<v1::ReviseResponse>, Status> {
         let asker = asker_of(&request);
         let request = request.into_inner();
         let revision = Revision::Recall(Recall {});
-        let namespace = &request.namespace;
-        Ok(Response::new(self.revise_named(&asker, namespace, request.target, request.producer, revision).await?))
+        Ok(Response::new(self.revise_named(&asker, request.target, request.producer, revision).await?))
     }
 
-    #[tracing::instrument(skip_all, fields(queue = queue_of(&request.get_ref().target)))]
+    #[tracing::instrument(skip_all, fields(namespace = self.namespace.name(), queue = queue_of(&request.get_ref().target)))]
     async fn reschedule(
         &self,
         request: Request<v1::RescheduleRequest>,
@@ -34,33 +33,33 @@ impl v1::inventory_server::Inventory for Services {
         let asker = asker_of(&request);
         let request = request.into_inner();
         let revision = self.reschedule_revision(request.time)?;
-        let namespace = &request.namespace;
-        Ok(Response::new(self.revise_named(&asker, namespace, request.target, request.producer, revision).await?))
+        Ok(Response::new(self.revise_named(&asker, request.target, request.producer, revision).await?))
     }
 
-    #[tracing::instrument(skip_all, fields(queue = queue_of(&request.get_ref().target)))]
+    #[tracing::instrument(skip_all, fields(namespace = self.namespace.name(), queue = queue_of(&request.get_ref().target)))]
     async fn expire_now(&self, request: Request<v1::ExpireNowRequest>) -> Result<Response<v1::ReviseResponse>, Status> {
         let asker = asker_of(&request);
         let request = request.into_inner();
         let revision = Revision::ExpireNow(ExpireNow {});
-        let namespace = &request.namespace;
-        Ok(Response::new(self.revise_named(&asker, namespace, request.target, request.producer, revision).await?))
+        Ok(Response::new(self.revise_named(&asker, request.target, request.producer, revision).await?))
     }
 
     type RecallMatchingStream = Progress;
 
     #[tracing::instrument(skip_all, fields(
+        namespace = self.namespace.name(),
         queue = selected_queue_of(&request.get_ref().selection, &request.get_ref().count_only),
     ))]
     async fn recall_matching(&self, request: Request<v1::RecallMatchingRequest>) -> Result<Response<Progress>, Status> {
         let request = request.into_inner();
         let revision = Revision::Recall(Recall {});
-        Ok(Response::new(self.revise_selected(&request.namespace, request.selection, request.count_only, revision)?))
+        Ok(Response::new(self.revise_selected(request.selection, request.count_only, revision)?))
     }
 
     type RescheduleMatchingStream = Progress;
 
     #[tracing::instrument(skip_all, fields(
+        namespace = self.namespace.name(),
         queue = selected_queue_of(&request.get_ref().selection, &request.get_ref().count_only),
     ))]
     async fn reschedule_matching(
@@ -69,23 +68,25 @@ impl v1::inventory_server::Inventory for Services {
     ) -> Result<Response<Progress>, Status> {
         let request = request.into_inner();
         let revision = self.reschedule_revision(request.time)?;
-        Ok(Response::new(self.revise_selected(&request.namespace, request.selection, request.count_only, revision)?))
+        Ok(Response::new(self.revise_selected(request.selection, request.count_only, revision)?))
     }
 
     type ExpireMatchingStream = Progress;
 
     #[tracing::instrument(skip_all, fields(
+        namespace = self.namespace.name(),
         queue = selected_queue_of(&request.get_ref().selection, &request.get_ref().count_only),
     ))]
     async fn expire_matching(&self, request: Request<v1::ExpireMatchingRequest>) -> Result<Response<Progress>, Status> {
         let request = request.into_inner();
         let revision = Revision::ExpireNow(ExpireNow {});
-        Ok(Response::new(self.revise_selected(&request.namespace, request.selection, request.count_only, revision)?))
+        Ok(Response::new(self.revise_selected(request.selection, request.count_only, revision)?))
     }
 
     type RedriveMatchingStream = Progress;
 
     #[tracing::instrument(skip_all, fields(
+        namespace = self.namespace.name(),
         queue = selected_queue_of(&request.get_ref().selection, &request.get_ref().count_only),
         to = %request.get_ref().to_queue,
     ))]
@@ -96,7 +97,11 @@ impl v1::inventory_server::Inventory for Services {
         Ok(Response::new(self.redrive_selected(request.into_inner())?))
     }
 
-    #[tracing::instrument(skip_all, fields(queue = %request.get_ref().queue, sequence = request.get_ref().sequence))]
+    #[tracing::instrument(skip_all, fields(
+        namespace = self.namespace.name(),
+        queue = %request.get_ref().queue,
+        sequence = request.get_ref().sequence,
+    ))]
     async fn get_message(
         &self,
         request: Request<v1::GetMessageRequest>,
@@ -106,7 +111,7 @@ impl v1::inventory_server::Inventory for Services {
         Ok(Response::new(self.stored_messages(look, request.into_inner()).await?))
     }
 
-    #[tracing::instrument(skip_all, fields(queue = %request.get_ref().queue))]
+    #[tracing::instrument(skip_all, fields(namespace = self.namespace.name(), queue = %request.get_ref().queue))]
     async fn browse_messages(
         &self,
         request: Request<v1::BrowseMessagesRequest>,
@@ -116,7 +121,7 @@ impl v1::inventory_server::Inventory for Services {
         Ok(Response::new(self.page_of_messages(look, request.into_inner()).await?))
     }
 
-    #[tracing::instrument(skip_all, fields(queue = %request.get_ref().queue))]
+    #[tracing::instrument(skip_all, fields(namespace = self.namespace.name(), queue = %request.get_ref().queue))]
     async fn forecast(&self, request: Request<v1::ForecastRequest>) -> Result<Response<v1::ForecastResponse>, Status> {
         let look = self.look(consistency(request.metadata())).await;
         Ok(Response::new(self.forecast_of(look, request.into_inner()).await?))
@@ -151,9 +156,10 @@ impl Services {
             return Err(Refusal::QueueNotFound { queue }.into());
         }
         match message? {
-            Some(view) => {
-                Ok(v1::GetMessageResponse { message: Some(stored_message_of(&queue, view)), ..Default::default() })
-            }
+            Some(view) => Ok(v1::GetMessageResponse {
+                message: Some(stored_message_of(&self.namespace, &queue, view)),
+                ..Default::default()
+            }),
             None => Err(RequestError::MessageNotFound { queue, sequence }),
         }
     }
@@ -168,7 +174,7 @@ impl Services {
         let (name, id) = (queue.clone(), message_id.clone());
         let found = look.at(move |machine, store| machine.messages_by_id(store, &name, &id, after)).await?;
         let Some(found) = found? else { return Err(Refusal::QueueNotFound { queue }.into()) };
-        let mut messages = found.messages.into_iter().map(|view| stored_message_of(&queue, view));
+        let mut messages = found.messages.into_iter().map(|view| stored_message_of(&self.namespace, &queue, view));
         match messages.next() {
             None => Err(RequestError::MessageIdNotFound { queue, message_id }),
             first => {
@@ -187,7 +193,7 @@ impl Services {
         let queue = browse.queue.clone();
         let page = look.at(move |machine, store| machine.browse(store, &browse)).await???;
         Ok(v1::BrowseMessagesResponse {
-            messages: page.messages.into_iter().map(|view| stored_message_of(&queue, view)).collect(),
+            messages: page.messages.into_iter().map(|view| stored_message_of(&self.namespace, &queue, view)).collect(),
             next_page_token: page.next.unwrap_or_default(),
         })
     }

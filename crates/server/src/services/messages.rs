@@ -13,6 +13,7 @@ use super::{Services, accepted, consistency, signed};
 use crate::access::Caller;
 use crate::asker::{Asker, party};
 use crate::metrics::PublishMetrics;
+use crate::namespace::Namespace;
 use crate::requests_end::RequestsEnd;
 use crate::status::RequestError;
 use crate::validate;
@@ -23,11 +24,11 @@ const MESSAGE_BYTES: usize = 512;
 
 #[tonic::async_trait]
 impl v1::messages_server::Messages for Services {
-    #[tracing::instrument(skip_all, fields(messages = request.get_ref().messages.len()))]
+    #[tracing::instrument(skip_all, fields(namespace = self.namespace.name(), messages = request.get_ref().messages.len()))]
     async fn publish(&self, request: Request<v1::PublishRequest>) -> Result<Response<v1::PublishResponse>, Status> {
         let asker = asker_of(&request);
         let request = request.into_inner();
-        let publishing = self.traces.publishing(&request.messages);
+        let publishing = self.traces.publishing(self.namespace.name(), &request.messages);
         let results = self.publish_messages(&asker, request).await.map_err(Status::from);
         if let Some(publishing) = publishing {
             publishing.answered(results.as_deref());
@@ -41,7 +42,7 @@ impl v1::messages_server::Messages for Services {
         &self,
         request: Request<Streaming<v1::PublishStreamRequest>>,
     ) -> Result<Response<Self::PublishStreamStream>, Status> {
-        let caller = Caller::of(request.extensions(), &self.access)?;
+        let caller = Caller::of(request.extensions())?;
         let asker = asker_of(&request);
         Ok(Response::new(self.open_publish_stream(caller, asker, request.into_inner())))
     }
@@ -52,7 +53,7 @@ impl v1::messages_server::Messages for Services {
         &self,
         request: Request<Streaming<v1::ConsumeRequest>>,
     ) -> Result<Response<Self::ConsumeStream>, Status> {
-        let caller = Caller::of(request.extensions(), &self.access)?;
+        let caller = Caller::of(request.extensions())?;
         let requests_end = request.extensions().get::<RequestsEnd>().cloned().unwrap_or_default();
         let asker = asker_of(&request);
         let passed_on_by = request.metadata().get(metadata::PASSED_ON_BY);
@@ -60,26 +61,24 @@ impl v1::messages_server::Messages for Services {
         Ok(Response::new(self.open_consume_stream(caller, request.into_inner(), requests_end, passed_on_by, asker)))
     }
 
-    #[tracing::instrument(skip_all, fields(queue = %request.get_ref().queue))]
+    #[tracing::instrument(skip_all, fields(namespace = self.namespace.name(), queue = %request.get_ref().queue))]
     async fn receive(&self, request: Request<v1::ReceiveRequest>) -> Result<Response<v1::ReceiveResponse>, Status> {
         self.under_way.check_room(asker_of(&request))?;
         let deliveries = self.receive_messages(request.into_inner()).await?;
         Ok(Response::new(v1::ReceiveResponse { deliveries }))
     }
 
-    #[tracing::instrument(skip_all, fields(queue = %request.get_ref().queue))]
+    #[tracing::instrument(skip_all, fields(namespace = self.namespace.name(), queue = %request.get_ref().queue))]
     async fn ack(&self, request: Request<v1::AckRequest>) -> Result<Response<v1::AckResponse>, Status> {
         let request = request.into_inner();
-        check_namespace(&request.namespace)?;
         let command = validate::ack(request.queue, request.leases).map_err(RequestError::from)?;
         let lost = self.settle(Command::Ack(command)).await?;
         Ok(Response::new(v1::AckResponse { lost }))
     }
 
-    #[tracing::instrument(skip_all, fields(queue = %request.get_ref().queue))]
+    #[tracing::instrument(skip_all, fields(namespace = self.namespace.name(), queue = %request.get_ref().queue))]
     async fn nack(&self, request: Request<v1::NackRequest>) -> Result<Response<v1::NackResponse>, Status> {
         let request = request.into_inner();
-        check_namespace(&request.namespace)?;
         let v1::NackRequest { namespace: _, queue, leases, delay_ms, reject, reason, untried } = request;
         let reason = self.known_reason(reason, reject);
         let nack = v1::SettleNack { request_id: 0, leases, delay_ms, reject, reason, untried };
@@ -88,10 +87,9 @@ impl v1::messages_server::Messages for Services {
         Ok(Response::new(v1::NackResponse { lost }))
     }
 
-    #[tracing::instrument(skip_all, fields(queue = %request.get_ref().queue))]
+    #[tracing::instrument(skip_all, fields(namespace = self.namespace.name(), queue = %request.get_ref().queue))]
     async fn extend(&self, request: Request<v1::ExtendRequest>) -> Result<Response<v1::ExtendResponse>, Status> {
         let request = request.into_inner();
-        check_namespace(&request.namespace)?;
         let command =
             validate::extend(request.queue, request.leases, request.lease_timeout_ms).map_err(RequestError::from)?;
         let lost = self.settle(Command::Extend(command)).await?;
@@ -99,13 +97,14 @@ impl v1::messages_server::Messages for Services {
     }
 
     #[tracing::instrument(skip_all, fields(
+        namespace = self.namespace.name(),
         queues = request.get_ref().acks.len(),
         messages = request.get_ref().messages.len(),
     ))]
     async fn transact(&self, request: Request<v1::TransactRequest>) -> Result<Response<v1::TransactResponse>, Status> {
         let asker = asker_of(&request);
         let request = request.into_inner();
-        let publishing = self.traces.publishing(&request.messages);
+        let publishing = self.traces.publishing(self.namespace.name(), &request.messages);
         let results = self.transact_messages(&asker, request).await;
         if let Some(publishing) = publishing {
             publishing.answered(results.as_deref());
@@ -113,7 +112,7 @@ impl v1::messages_server::Messages for Services {
         Ok(Response::new(v1::TransactResponse { results: results? }))
     }
 
-    #[tracing::instrument(skip_all, fields(producer = %request.get_ref().producer_id))]
+    #[tracing::instrument(skip_all, fields(namespace = self.namespace.name(), producer = %request.get_ref().producer_id))]
     async fn get_producer(
         &self,
         request: Request<v1::GetProducerRequest>,
@@ -122,14 +121,14 @@ impl v1::messages_server::Messages for Services {
         Ok(Response::new(self.producer(consistency, &asker, request.into_inner()).await?))
     }
 
-    #[tracing::instrument(skip_all, fields(queue = %request.get_ref().queue))]
+    #[tracing::instrument(skip_all, fields(namespace = self.namespace.name(), queue = %request.get_ref().queue))]
     async fn get_queue_counts(
         &self,
         request: Request<v1::GetQueueCountsRequest>,
     ) -> Result<Response<v1::GetQueueCountsResponse>, Status> {
         let consistency = consistency(request.metadata());
         let request = request.into_inner();
-        let queue = self.describe(consistency, &request.namespace, request.queue).await?;
+        let queue = self.describe(consistency, request.queue).await?;
         Ok(Response::new(v1::GetQueueCountsResponse { counts: Some(counts_of(queue.counts)) }))
     }
 }
@@ -145,9 +144,9 @@ impl Services {
         asker: &Asker,
         request: v1::PublishRequest,
     ) -> Result<Vec<v1::PublishResult>, RequestError> {
-        let (command, routing_keys, _in_flight) = self.publish_command(asker, request)?;
+        let (command, routing_keys, _in_flight) = self.publish_command(asker, request).await?;
         let reply = self.commit(command).await?;
-        publish_results(&routing_keys, reply, &self.published)
+        publish_results(&self.namespace, &routing_keys, reply, &self.published)
     }
 
     async fn transact_messages(
@@ -156,14 +155,15 @@ impl Services {
         request: v1::TransactRequest,
     ) -> Result<Vec<v1::PublishResult>, Status> {
         let command = validate::transact(request, &self.limits, self.clock.now_ms()).map_err(RequestError::from)?;
+        self.check_quotas_of(asker, &command.publish).await?;
         let admitted = self.watermarks.admit(party(), size_of(&command.publish.messages));
         let in_flight = admitted.map_err(RequestError::from)?;
         let routing_keys = routing_keys(&command.publish.messages);
         let command = self.of_asker(asker, self.with_digest(self.understood(Command::Transact(command))));
-        let settling = self.traces.settling(&command);
+        let settling = self.traces.settling(self.group.group_id, &command);
         let reply = self.commit(command).await;
         drop(in_flight);
-        let results = reply.and_then(|reply| publish_results(&routing_keys, reply, &self.published));
+        let results = reply.and_then(|reply| publish_results(&self.namespace, &routing_keys, reply, &self.published));
         let results = results.map_err(Status::from);
         if let Some(settling) = settling {
             // All of it is done, or nothing: no lease is lost alone.
@@ -174,12 +174,13 @@ impl Services {
 
     /// The command of a publish request, the routing key of each of its messages, for the handles, and what is to be kept
     /// until it is committed.
-    pub(super) fn publish_command(
+    pub(super) async fn publish_command(
         &self,
         asker: &Asker,
         request: v1::PublishRequest,
     ) -> Result<(Command, Vec<String>, InFlight), RequestError> {
         let command = validate::publish(request, &self.limits, self.clock.now_ms())?;
+        self.check_quotas_of(asker, &command).await?;
         let in_flight = self.watermarks.admit(party(), size_of(&command.messages))?;
         let routing_keys = routing_keys(&command.messages);
         let command = self.of_asker(asker, self.with_digest(self.understood(Command::Publish(command))));
@@ -192,7 +193,6 @@ impl Services {
         asker: &Asker,
         request: v1::GetProducerRequest,
     ) -> Result<v1::GetProducerResponse, RequestError> {
-        validate::namespace(&request.namespace)?;
         validate::name("producer_id", &request.producer_id)?;
         let producer_id = match asker {
             Asker::User(user) => of_user(user, &request.producer_id),
@@ -212,7 +212,7 @@ impl Services {
     }
 
     pub(super) async fn settle(&self, command: Command) -> Result<Vec<v1::Lease>, Status> {
-        let settling = self.traces.settling(&command);
+        let settling = self.traces.settling(self.group.group_id, &command);
         let lost = match self.propose(command).await {
             Ok(Reply::Settled { lost }) => Ok(leases_of(lost)),
             Ok(_) => Err(RequestError::UnexpectedReply.into()),
@@ -225,10 +225,6 @@ impl Services {
     }
 }
 
-fn check_namespace(namespace: &str) -> Result<(), RequestError> {
-    Ok(validate::namespace(namespace)?)
-}
-
 fn size_of(messages: &[PublishMessage]) -> usize {
     messages.iter().map(|message| message.content.size() + MESSAGE_BYTES).sum()
 }
@@ -239,6 +235,7 @@ fn routing_keys(messages: &[PublishMessage]) -> Vec<String> {
 
 /// What became of the messages of a publish command or a transaction.
 pub(super) fn publish_results(
+    namespace: &Namespace,
     routing_keys: &[String],
     reply: Reply,
     metrics: &PublishMetrics,
@@ -247,7 +244,7 @@ pub(super) fn publish_results(
         return Err(RequestError::UnexpectedReply);
     };
     let results = routing_keys.iter().zip(results).map(|(routing_key, result)| {
-        let result = result_of(routing_key, result, duplicate);
+        let result = result_of(namespace, routing_key, result, duplicate);
         metrics.count(&result);
         result
     });
@@ -255,10 +252,10 @@ pub(super) fn publish_results(
 }
 
 /// `repeated`: the command was applied before, and this is its first outcome.
-fn result_of(routing_key: &str, result: PublishResult, repeated: bool) -> v1::PublishResult {
+fn result_of(namespace: &Namespace, routing_key: &str, result: PublishResult, repeated: bool) -> v1::PublishResult {
     match result {
         PublishResult::Stored { sequence } => v1::PublishResult {
-            handle: Some(handle_of(routing_key, sequence)),
+            handle: Some(handle_of(namespace, routing_key, sequence)),
             duplicate: repeated,
             outcome: v1::PublishOutcome::Stored.into(),
             ..Default::default()
@@ -266,7 +263,7 @@ fn result_of(routing_key: &str, result: PublishResult, repeated: bool) -> v1::Pu
         PublishResult::Routed(copies) => {
             let is_stored = copies.iter().any(|copy| copy.first.is_none());
             let outcome = if is_stored { v1::PublishOutcome::Stored } else { v1::PublishOutcome::Duplicate };
-            let mut copies = copies.into_iter().map(copy_of);
+            let mut copies = copies.into_iter().map(|copy| copy_of(namespace, copy));
             let first = copies.next();
             v1::PublishResult {
                 duplicate: repeated || first.as_ref().is_some_and(|first| first.duplicate),
@@ -286,7 +283,7 @@ fn result_of(routing_key: &str, result: PublishResult, repeated: bool) -> v1::Pu
     }
 }
 
-fn copy_of(copy: RoutedCopy) -> v1::PublishCopy {
+fn copy_of(namespace: &Namespace, copy: RoutedCopy) -> v1::PublishCopy {
     let first_state = match copy.first {
         None => v1::FirstState::Unspecified,
         Some(FirstState::Scheduled) => v1::FirstState::Scheduled,
@@ -295,7 +292,7 @@ fn copy_of(copy: RoutedCopy) -> v1::PublishCopy {
         Some(FirstState::Gone) => v1::FirstState::Gone,
     };
     v1::PublishCopy {
-        handle: Some(handle_of(&copy.queue, copy.sequence)),
+        handle: Some(handle_of(namespace, &copy.queue, copy.sequence)),
         duplicate: copy.first.is_some(),
         first_state: first_state.into(),
     }
@@ -304,6 +301,10 @@ fn copy_of(copy: RoutedCopy) -> v1::PublishCopy {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn shop() -> Namespace {
+        Namespace::new("shop", Default::default())
+    }
 
     fn copy(queue: &str, sequence: u64, first: Option<FirstState>) -> RoutedCopy {
         RoutedCopy { queue: queue.into(), sequence, first }
@@ -320,43 +321,47 @@ mod tests {
 
     #[test]
     fn a_stored_message_is_answered_with_its_handle() {
-        let result = result_of("orders", PublishResult::Stored { sequence: 7 }, false);
+        let result = result_of(&shop(), "orders", PublishResult::Stored { sequence: 7 }, false);
         assert_eq!((result.outcome(), result.duplicate), (v1::PublishOutcome::Stored, false));
-        assert_eq!(result.handle, Some(handle_of("orders", 7)));
-        assert!(result_of("orders", PublishResult::Stored { sequence: 7 }, true).duplicate);
+        assert_eq!(result.handle, Some(v1::Handle { namespace: "shop".into(), queue: "orders".into(), sequence: 7 }));
+        assert!(result_of(&shop(), "orders", PublishResult::Stored { sequence: 7 }, true).duplicate);
     }
 
     #[test]
     fn a_routed_message_is_answered_with_all_its_copies_the_first_one_apart() {
         let copies = vec![copy("one", 7, None), copy("two", 3, Some(FirstState::Leased))];
-        let result = result_of("a.b", PublishResult::Routed(copies), false);
-        assert_eq!((&result.handle, result.duplicate), (&Some(handle_of("one", 7)), false));
+        let result = result_of(&shop(), "a.b", PublishResult::Routed(copies), false);
+        assert_eq!((&result.handle, result.duplicate), (&Some(handle_of(&shop(), "one", 7)), false));
         let first_state = v1::FirstState::Leased.into();
         assert_eq!(
             result.further,
-            [v1::PublishCopy { handle: Some(handle_of("two", 3)), duplicate: true, first_state }]
+            [v1::PublishCopy { handle: Some(handle_of(&shop(), "two", 3)), duplicate: true, first_state }]
         );
         assert_eq!((result.outcome(), result.first_state()), (v1::PublishOutcome::Stored, v1::FirstState::Unspecified));
     }
 
     #[test]
     fn a_message_that_every_queue_knows_by_its_dedupe_id_is_a_duplicate_and_the_first_ones_state_is_told() {
-        let result = result_of("one", PublishResult::Routed(vec![copy("one", 3, Some(FirstState::Gone))]), false);
-        assert_eq!((&result.handle, result.duplicate), (&Some(handle_of("one", 3)), true));
+        let result =
+            result_of(&shop(), "one", PublishResult::Routed(vec![copy("one", 3, Some(FirstState::Gone))]), false);
+        assert_eq!((&result.handle, result.duplicate), (&Some(handle_of(&shop(), "one", 3)), true));
         assert_eq!((result.outcome(), result.first_state()), (v1::PublishOutcome::Duplicate, v1::FirstState::Gone));
         assert_eq!(result.further, []);
         let copies = vec![copy("one", 3, Some(FirstState::Ready)), copy("two", 4, Some(FirstState::Scheduled))];
-        assert_eq!(result_of("a", PublishResult::Routed(copies), true).outcome(), v1::PublishOutcome::Duplicate);
+        assert_eq!(
+            result_of(&shop(), "a", PublishResult::Routed(copies), true).outcome(),
+            v1::PublishOutcome::Duplicate
+        );
         let copies = vec![copy("one", 3, Some(FirstState::Ready)), copy("two", 4, None)];
-        let result = result_of("a", PublishResult::Routed(copies), false);
+        let result = result_of(&shop(), "a", PublishResult::Routed(copies), false);
         assert_eq!((result.outcome(), result.duplicate), (v1::PublishOutcome::Stored, true));
     }
 
     #[test]
     fn what_was_not_stored_has_no_handle_and_says_why() {
-        let result = result_of("a.b", PublishResult::Unroutable, true);
+        let result = result_of(&shop(), "a.b", PublishResult::Unroutable, true);
         assert_eq!((result.outcome(), result.handle), (v1::PublishOutcome::Unroutable, None));
-        let result = result_of("a.b", PublishResult::Rejected { queue: "full".into() }, false);
+        let result = result_of(&shop(), "a.b", PublishResult::Rejected { queue: "full".into() }, false);
         assert_eq!((result.outcome(), result.handle), (v1::PublishOutcome::Rejected, None));
         assert_eq!(result.rejected_by, "full");
     }

@@ -13,6 +13,7 @@ mod messages;
 mod problems;
 mod publish_stream;
 mod queues;
+mod quotas;
 mod receive;
 mod revise;
 mod scaler;
@@ -45,6 +46,7 @@ use crate::access::Access;
 use crate::asker::{Asker, party};
 use crate::hub::Hub;
 use crate::metrics::PublishMetrics;
+use crate::namespace::Namespace;
 use crate::status::{RequestError, redirected};
 use crate::stop::Stopping;
 use crate::traces::Traces;
@@ -60,6 +62,8 @@ const PAGE_BYTES_MAX: usize = 1024 * 1024;
 /// What every service works with; cheap to clone.
 #[derive(Clone)]
 pub struct Services {
+    /// The namespace that is served.
+    pub namespace: Namespace,
     /// The namespace's group.
     pub group: Group,
     /// Where effects of applied entries arrive.
@@ -76,7 +80,7 @@ pub struct Services {
     pub announcer: Announcer,
     /// When publishes are refused.
     pub watermarks: Watermarks,
-    /// Who may do what.
+    /// Who may do what in the namespace: see [`Access::within`].
     pub access: Access,
     /// Room for requests and answers.
     pub under_way: UnderWay,
@@ -222,6 +226,12 @@ pub fn consistency(metadata: &MetadataMap) -> Consistency {
         Some(value) if value == metadata::CONSISTENCY_STALE => Consistency::Stale,
         _ => Consistency::Linearizable,
     }
+}
+
+/// The namespace that a call names, unchecked. For the services that are of the node, or of the cluster.
+fn named_namespace(metadata: &MetadataMap) -> Option<String> {
+    let named = metadata.get(metadata::NAMESPACE).filter(|named| !named.is_empty())?;
+    Some(String::from_utf8_lossy(named.as_bytes()).into_owned())
 }
 
 /// Times and durations are signed in the API, so that a negative one can be refused by name.

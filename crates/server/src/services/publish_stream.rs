@@ -125,8 +125,8 @@ impl Services {
         let request_id = request.request_id;
         caller.may(&request)?;
         let publish = request.publish.unwrap_or_default();
-        let publishing = self.traces.publishing(&publish.messages);
-        let (command, routing_keys, in_flight) = match self.publish_command(asker, publish) {
+        let publishing = self.traces.publishing(self.namespace.name(), &publish.messages);
+        let (command, routing_keys, in_flight) = match self.publish_command(asker, publish).await {
             Ok(command) => command,
             Err(error) => {
                 let status = error.into();
@@ -137,11 +137,11 @@ impl Services {
             }
         };
         let pending = self.group.proposer.submit_for(party(), command, Hurry::Now).await;
-        let metrics = self.published.clone();
+        let (namespace, metrics) = (self.namespace.clone(), self.published.clone());
         Ok(async move {
             let reply: Result<Reply, ProposeError> = pending.wait().await;
             drop(in_flight);
-            let results = publish_results(&routing_keys, reply.map_err(RequestError::from)?, &metrics);
+            let results = publish_results(&namespace, &routing_keys, reply.map_err(RequestError::from)?, &metrics);
             let results = results.map_err(Status::from);
             if let Some(publishing) = publishing {
                 publishing.answered(results.as_deref());

@@ -1,7 +1,9 @@
 //! `dwell.v1.Queues`.
 
 use dwell_consensus::group::Consistency;
-use dwell_machine::{Command, Counts, DeclareQueue, DeleteQueue, Inspector, Keeper, QueueView, Refusal, Reply, Totals};
+use dwell_machine::{
+    Command, Counts, DeclareQueue, DeleteQueue, Inspector, Keeper, Machine, QueueView, Refusal, Reply, Totals,
+};
 use dwell_proto::v1;
 use tonic::{Request, Response, Status};
 
@@ -15,7 +17,7 @@ use crate::validate;
 
 #[tonic::async_trait]
 impl v1::queues_server::Queues for Services {
-    #[tracing::instrument(skip_all, fields(queue = %request.get_ref().queue))]
+    #[tracing::instrument(skip_all, fields(namespace = self.namespace.name(), queue = %request.get_ref().queue))]
     async fn declare_queue(
         &self,
         request: Request<v1::DeclareQueueRequest>,
@@ -24,7 +26,7 @@ impl v1::queues_server::Queues for Services {
         Ok(Response::new(self.declare(&asker, request.into_inner()).await?))
     }
 
-    #[tracing::instrument(skip_all, fields(queue = %request.get_ref().queue))]
+    #[tracing::instrument(skip_all, fields(namespace = self.namespace.name(), queue = %request.get_ref().queue))]
     async fn update_queue(
         &self,
         request: Request<v1::UpdateQueueRequest>,
@@ -35,7 +37,7 @@ impl v1::queues_server::Queues for Services {
         Ok(Response::new(v1::UpdateQueueResponse { warnings: self.warnings_of_queue(queue).await? }))
     }
 
-    #[tracing::instrument(skip_all, fields(queue = %request.get_ref().queue))]
+    #[tracing::instrument(skip_all, fields(namespace = self.namespace.name(), queue = %request.get_ref().queue))]
     async fn delete_queue(
         &self,
         request: Request<v1::DeleteQueueRequest>,
@@ -44,7 +46,7 @@ impl v1::queues_server::Queues for Services {
         Ok(Response::new(self.delete(request).await?))
     }
 
-    #[tracing::instrument(skip_all)]
+    #[tracing::instrument(skip_all, fields(namespace = self.namespace.name()))]
     async fn list_queues(
         &self,
         request: Request<v1::ListQueuesRequest>,
@@ -53,14 +55,14 @@ impl v1::queues_server::Queues for Services {
         Ok(Response::new(self.list(consistency, request.into_inner()).await?))
     }
 
-    #[tracing::instrument(skip_all, fields(queue = %request.get_ref().queue))]
+    #[tracing::instrument(skip_all, fields(namespace = self.namespace.name(), queue = %request.get_ref().queue))]
     async fn describe_queue(
         &self,
         request: Request<v1::DescribeQueueRequest>,
     ) -> Result<Response<v1::DescribeQueueResponse>, Status> {
         let consistency = consistency(request.metadata());
         let request = request.into_inner();
-        let queue = self.describe(consistency, &request.namespace, request.queue).await?;
+        let queue = self.describe(consistency, request.queue).await?;
         let problems = self.warnings_of_queue(queue.name.clone()).await?;
         Ok(Response::new(v1::DescribeQueueResponse { queue: Some(queue_of((queue, problems))) }))
     }
@@ -72,14 +74,15 @@ impl Services {
         asker: &Asker,
         request: v1::DeclareQueueRequest,
     ) -> Result<v1::DeclareQueueResponse, RequestError> {
-        validate::namespace(&request.namespace)?;
         validate::name("queue", &request.queue)?;
         let settings = validate::queue_settings(request.settings)?;
         validate::declared_with(&request.declared_with)?;
         let (queue, declared_with) = (request.queue.clone(), request.declared_with);
         let command = DeclareQueue { queue, settings, declared_with, ..Default::default() };
         let command = self.of_asker(asker, self.understood(Command::DeclareQueue(command)));
-        let Reply::QueueDeclared { created } = self.propose(command).await? else {
+        let name = request.queue.clone();
+        let is_there = move |machine: &Machine| machine.queue(&name).is_some();
+        let Reply::QueueDeclared { created } = self.propose_queue(command, is_there).await? else {
             return Err(RequestError::UnexpectedReply);
         };
         Ok(v1::DeclareQueueResponse { created, warnings: self.warnings_of_queue(request.queue).await? })
@@ -90,7 +93,6 @@ impl Services {
     }
 
     async fn delete(&self, request: v1::DeleteQueueRequest) -> Result<v1::DeleteQueueResponse, RequestError> {
-        validate::namespace(&request.namespace)?;
         validate::name("queue", &request.queue)?;
         let v1::DeleteQueueRequest { queue, if_empty, if_unused, ignore_leased, .. } = request;
         let if_none_waits = if_empty && ignore_leased;
@@ -106,7 +108,6 @@ impl Services {
         consistency: Consistency,
         request: v1::ListQueuesRequest,
     ) -> Result<v1::ListQueuesResponse, RequestError> {
-        validate::namespace(&request.namespace)?;
         let page_size = validate::page_size(request.page_size)?;
         let after = after(request.page_token);
         let queues = self
@@ -125,13 +126,7 @@ impl Services {
         })
     }
 
-    pub(super) async fn describe(
-        &self,
-        consistency: Consistency,
-        namespace: &str,
-        queue: String,
-    ) -> Result<QueueView, RequestError> {
-        validate::namespace(namespace)?;
+    pub(super) async fn describe(&self, consistency: Consistency, queue: String) -> Result<QueueView, RequestError> {
         validate::name("queue", &queue)?;
         let name = queue.clone();
         let view = self.group.read(consistency, move |machine| machine.queue(&name)).await?;

@@ -15,6 +15,7 @@ use tonic::Status;
 use super::deliveries::handle_of;
 use super::{Services, accepted};
 use crate::asker::{Asker, on_behalf_of, party};
+use crate::namespace::Namespace;
 use crate::status::RequestError;
 use crate::validate::{self, Named, Selected};
 
@@ -29,12 +30,10 @@ impl Services {
     pub(super) async fn revise_named(
         &self,
         asker: &Asker,
-        namespace: &str,
         target: Option<v1::Target>,
         producer: Option<v1::ProducerSequence>,
         revision: Revision,
     ) -> Result<v1::ReviseResponse, RequestError> {
-        validate::namespace(namespace)?;
         let named = validate::target(target)?;
         let producer = validate::producer(producer)?;
         let (queue, numbered) = (named.queue.clone(), producer.is_some());
@@ -42,7 +41,7 @@ impl Services {
         let command = self.of_asker(asker, command(named, producer, revision).with_digest(self.digest_format()));
         match self.propose(command).await? {
             Reply::Revised { outcomes, has_more, duplicate } => Ok(v1::ReviseResponse {
-                revised: outcomes.into_iter().map(|outcome| revised_of(&queue, outcome)).collect(),
+                revised: outcomes.into_iter().map(|outcome| revised_of(&self.namespace, &queue, outcome)).collect(),
                 has_more,
                 duplicate,
                 numbered,
@@ -54,12 +53,10 @@ impl Services {
     /// Revises all messages that match, or in a dry run counts them, and reports after each step.
     pub(super) fn revise_selected(
         &self,
-        namespace: &str,
         selection: Option<v1::Selection>,
         count_only: Option<v1::Selection>,
         revision: Revision,
     ) -> Result<ReceiverStream<Result<v1::ReviseProgress, Status>>, RequestError> {
-        validate::namespace(namespace)?;
         let Selected { queue, filter, revoke, count_only } =
             validate::selection(selection, count_only, self.clock.now_ms())?;
         let revision = Some(revision);
@@ -171,7 +168,7 @@ fn command(named: Named, producer: Option<ProducerSequence>, revision: Revision)
     }
 }
 
-fn revised_of(queue: &str, (sequence, outcome): (u64, RevisionOutcome)) -> v1::Revised {
+fn revised_of(namespace: &Namespace, queue: &str, (sequence, outcome): (u64, RevisionOutcome)) -> v1::Revised {
     let outcome = match outcome {
         RevisionOutcome::Done => v1::RevisionOutcome::Done,
         RevisionOutcome::Leased => v1::RevisionOutcome::Leased,
@@ -184,6 +181,6 @@ fn revised_of(queue: &str, (sequence, outcome): (u64, RevisionOutcome)) -> v1::R
     };
     // By a message id that nothing is known of there is no sequence either.
     let is_unknown_id = sequence == 0 && outcome == v1::RevisionOutcome::Unknown;
-    let handle = (!is_unknown_id).then(|| handle_of(queue, sequence));
+    let handle = (!is_unknown_id).then(|| handle_of(namespace, queue, sequence));
     v1::Revised { handle, outcome: outcome.into() }
 }

@@ -5,6 +5,8 @@
 
 mod demand;
 
+use std::any::Any;
+use std::sync::Arc;
 use std::time::Duration;
 
 use dwell_consensus::group::Consistency;
@@ -24,7 +26,8 @@ use tokio::time::{Interval, MissedTickBehavior, interval};
 use tonic::{Code, Request, Response, Status};
 
 use self::demand::Demand;
-use super::{Services, signed};
+use super::{Services, named_namespace, signed};
+use crate::access::Caller;
 use crate::asker::{on_behalf_of, party};
 use crate::http::LAG_MAX;
 use crate::metrics::ScalerMetrics;
@@ -40,11 +43,15 @@ const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 /// Most queues that all streams of a node look at together, a queue that two of them look at twice. One user has half of them at most.
 const WATCHED_QUEUES_MAX: usize = 200;
 
+/// Finds this node's replica of a namespace.
+type Lookup = dyn Fn(&str) -> Option<(Services, RecoveryGate)> + Send + Sync;
+
 /// The service; cheap to clone.
 #[derive(Clone)]
 pub struct Scaler {
     services: Services,
     gate: RecoveryGate,
+    lookup: Arc<Lookup>,
     metrics: ScalerMetrics,
     /// The queues that streams look at.
     watched: Shares<Party>,
@@ -53,6 +60,7 @@ pub struct Scaler {
 /// A stream of [`ExternalScaler::stream_is_active`].
 struct Watch {
     scaler: Scaler,
+    namespace: String,
     scaling: Scaling,
     looks: Interval,
     /// What the other end knows.
@@ -62,11 +70,19 @@ struct Watch {
     _watched: Share<Party>,
 }
 
+/// This node's replica of a namespace.
+struct Replica {
+    services: Services,
+    /// While it is closed to elections the replica has lost its state, and answers nothing.
+    gate: RecoveryGate,
+}
+
 #[tonic::async_trait]
 impl ExternalScaler for Scaler {
     #[tracing::instrument(skip_all, fields(namespace = %request.get_ref().namespace, name = %request.get_ref().name))]
     async fn is_active(&self, request: Request<ScaledObjectRef>) -> Result<Response<IsActiveResponse>, Status> {
-        self.counted(self.answer_is_active(request.into_inner()).await)
+        let namespace = self.judged(&request, request.get_ref())?;
+        self.counted(self.answer_is_active(&namespace, request.into_inner()).await)
     }
 
     type StreamIsActiveStream = BoxStream<'static, Result<IsActiveResponse, Status>>;
@@ -76,7 +92,8 @@ impl ExternalScaler for Scaler {
         &self,
         request: Request<ScaledObjectRef>,
     ) -> Result<Response<Self::StreamIsActiveStream>, Status> {
-        self.counted(self.watch(request.into_inner()).map(Watch::into_stream))
+        let namespace = self.judged(&request, request.get_ref())?;
+        self.counted(self.watch(namespace, request.into_inner()).map(Watch::into_stream))
     }
 
     #[tracing::instrument(skip_all, fields(namespace = %request.get_ref().namespace, name = %request.get_ref().name))]
@@ -84,33 +101,77 @@ impl ExternalScaler for Scaler {
         &self,
         request: Request<ScaledObjectRef>,
     ) -> Result<Response<GetMetricSpecResponse>, Status> {
+        self.judged(&request, request.get_ref())?;
         self.counted(metric_spec(request.into_inner()))
     }
 
     #[tracing::instrument(skip_all, fields(metric = %request.get_ref().metric_name))]
     async fn get_metrics(&self, request: Request<GetMetricsRequest>) -> Result<Response<GetMetricsResponse>, Status> {
-        self.counted(self.answer_metrics(request.into_inner()).await)
+        let none = ScaledObjectRef::default();
+        let namespace = self.judged(&request, request.get_ref().scaled_object_ref.as_ref().unwrap_or(&none))?;
+        self.counted(self.answer_metrics(&namespace, request.into_inner()).await)
     }
 }
 
 impl Scaler {
-    /// Registers its metrics. While the gate is closed to elections this node has lost its state, and answers nothing.
-    pub fn new(services: Services, gate: RecoveryGate, registry: &Registry) -> Result<Scaler, prometheus::Error> {
+    /// Registers its metrics. `services` and `gate` are the system group's; `lookup` finds those of this node's replica of
+    /// another namespace.
+    pub fn new(
+        services: Services,
+        gate: RecoveryGate,
+        lookup: impl Fn(&str) -> Option<(Services, RecoveryGate)> + Send + Sync + 'static,
+        registry: &Registry,
+    ) -> Result<Scaler, prometheus::Error> {
         let metrics = ScalerMetrics::register(registry)?;
-        Ok(Scaler { services, gate, metrics, watched: Shares::new(WATCHED_QUEUES_MAX) })
+        Ok(Scaler { services, gate, lookup: Arc::new(lookup), metrics, watched: Shares::new(WATCHED_QUEUES_MAX) })
     }
 
-    async fn answer_is_active(&self, object: ScaledObjectRef) -> Result<IsActiveResponse, RequestError> {
+    /// The namespace that a request is about, if its user may ask that there.
+    fn judged<R: Any>(&self, request: &Request<R>, object: &ScaledObjectRef) -> Result<String, Status> {
+        let of_call = named_namespace(request.metadata());
+        let namespace = validate::scaled_namespace(object, of_call.as_deref());
+        let namespace = namespace.map_err(|error| self.unanswered(error.into()))?;
+        let namespace = namespace.unwrap_or(self.services.namespace.name());
+        Caller::of(request.extensions())?.within(namespace).may(request.get_ref())?;
+        Ok(namespace.to_owned())
+    }
+
+    async fn replica(&self, namespace: &str) -> Result<Replica, RequestError> {
+        if namespace == self.services.namespace.name() {
+            return Ok(Replica { services: self.services.clone(), gate: self.gate.clone() });
+        }
+        if let Some((services, gate)) = (self.lookup)(namespace) {
+            return Ok(Replica { services, gate });
+        }
+        let (name, namespace) = (namespace.to_owned(), namespace.to_owned());
+        let is_known =
+            self.services.group.read(Consistency::Stale, move |machine| machine.catalog().get(&name).is_some());
+        Err(if is_known.await? {
+            RequestError::NoReplica { namespace }
+        } else {
+            RequestError::NoNamespace { namespace }
+        })
+    }
+
+    async fn answer_is_active(
+        &self,
+        namespace: &str,
+        object: ScaledObjectRef,
+    ) -> Result<IsActiveResponse, RequestError> {
         let scaling = validate::scaling(object)?;
-        Ok(IsActiveResponse { result: self.needs_any(&scaling).await? })
+        Ok(IsActiveResponse { result: self.replica(namespace).await?.needs_any(&scaling).await? })
     }
 
-    async fn answer_metrics(&self, request: GetMetricsRequest) -> Result<GetMetricsResponse, RequestError> {
+    async fn answer_metrics(
+        &self,
+        namespace: &str,
+        request: GetMetricsRequest,
+    ) -> Result<GetMetricsResponse, RequestError> {
         if request.metric_name != METRIC_NAME {
             return Err(Invalid { field: "metricName".into(), problem: format!("must be `{METRIC_NAME}`") }.into());
         }
         let scaling = validate::scaling(request.scaled_object_ref.unwrap_or_default())?;
-        let messages = self.demand(&scaling).await?.messages(&scaling);
+        let messages = self.replica(namespace).await?.demand(&scaling).await?.messages(&scaling);
         let value = MetricValue {
             metric_name: METRIC_NAME.to_owned(),
             metric_value: signed(messages),
@@ -119,6 +180,34 @@ impl Scaler {
         Ok(GetMetricsResponse { metric_values: vec![value] })
     }
 
+    fn watch(&self, namespace: String, object: ScaledObjectRef) -> Result<Watch, RequestError> {
+        let scaling = validate::scaling(object)?;
+        let party = party();
+        let Some(watched) = self.watched.take(party, scaling.queues.len()) else {
+            self.services.under_way.count_refusal("watches");
+            return Err(RequestError::TooManyWatched { max: WATCHED_QUEUES_MAX });
+        };
+        let mut looks = interval(LOOK_INTERVAL);
+        looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        self.metrics.streams.inc();
+        Ok(Watch { scaler: self.clone(), namespace, scaling, looks, told: None, party, _watched: watched })
+    }
+
+    fn counted<T>(&self, answer: Result<T, RequestError>) -> Result<Response<T>, Status> {
+        let answer = answer.map_err(|error| self.unanswered(error))?;
+        self.metrics.count(Code::Ok);
+        Ok(Response::new(answer))
+    }
+
+    fn unanswered(&self, error: RequestError) -> Status {
+        let status = Status::from(error);
+        self.metrics.count(status.code());
+        tracing::debug!(%status, "a scaler was not answered");
+        status
+    }
+}
+
+impl Replica {
     /// What there is, and what becomes due within the lead time.
     ///
     /// Queue by queue, and not as of one entry: entries are applied in between, which otherwise would wait for all of it.
@@ -162,28 +251,6 @@ impl Scaler {
         }
         Ok(())
     }
-
-    fn watch(&self, object: ScaledObjectRef) -> Result<Watch, RequestError> {
-        let scaling = validate::scaling(object)?;
-        let party = party();
-        let Some(watched) = self.watched.take(party, scaling.queues.len()) else {
-            self.services.under_way.count_refusal("watches");
-            return Err(RequestError::TooManyWatched { max: WATCHED_QUEUES_MAX });
-        };
-        let mut looks = interval(LOOK_INTERVAL);
-        looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        self.metrics.streams.inc();
-        Ok(Watch { scaler: self.clone(), scaling, looks, told: None, party, _watched: watched })
-    }
-
-    fn counted<T>(&self, answer: Result<T, RequestError>) -> Result<Response<T>, Status> {
-        let answer = answer.map(Response::new).map_err(Status::from);
-        self.metrics.count(answer.as_ref().err().map_or(Code::Ok, Status::code));
-        if let Err(status) = &answer {
-            tracing::debug!(%status, "a scaler was not answered");
-        }
-        answer
-    }
 }
 
 impl Watch {
@@ -193,9 +260,7 @@ impl Watch {
             match watch.next_change().await {
                 Ok(Some(result)) => Some((Ok(IsActiveResponse { result }), Some(watch))),
                 Ok(None) => None,
-                Err(error) => {
-                    Some((watch.scaler.counted::<IsActiveResponse>(Err(error)).map(Response::into_inner), None))
-                }
+                Err(error) => Some((Err(watch.scaler.unanswered(error)), None)),
             }
         })
         .boxed()
@@ -209,7 +274,9 @@ impl Watch {
                 () = self.scaler.services.stopping.draining() => return Ok(None),
                 _ = self.looks.tick() => {}
             }
-            let is_active = on_behalf_of(self.party, self.scaler.needs_any(&self.scaling)).await?;
+            // Anew each time: it may have been moved away.
+            let replica = self.scaler.replica(&self.namespace).await?;
+            let is_active = on_behalf_of(self.party, replica.needs_any(&self.scaling)).await?;
             if self.told.replace(is_active) != Some(is_active) {
                 return Ok(Some(is_active));
             }

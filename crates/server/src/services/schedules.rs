@@ -23,7 +23,7 @@ use crate::validate;
 
 #[tonic::async_trait]
 impl v1::schedules_server::Schedules for Services {
-    #[tracing::instrument(skip_all, fields(schedule = %request.get_ref().schedule))]
+    #[tracing::instrument(skip_all, fields(namespace = self.namespace.name(), schedule = %request.get_ref().schedule))]
     async fn declare_schedule(
         &self,
         request: Request<v1::DeclareScheduleRequest>,
@@ -45,49 +45,50 @@ impl v1::schedules_server::Schedules for Services {
         Ok(Response::new(v1::DeclareScheduleResponse { created, warnings: self.warnings(look).await? }))
     }
 
-    #[tracing::instrument(skip_all, fields(schedule = %request.get_ref().schedule))]
+    #[tracing::instrument(skip_all, fields(namespace = self.namespace.name(), schedule = %request.get_ref().schedule))]
     async fn delete_schedule(
         &self,
         request: Request<v1::DeleteScheduleRequest>,
     ) -> Result<Response<v1::DeleteScheduleResponse>, Status> {
         let request = request.into_inner();
-        check(&request.namespace, &request.schedule)?;
+        check(&request.schedule)?;
         self.done(Command::DeleteSchedule(DeleteSchedule { schedule: request.schedule })).await?;
         Ok(Response::new(v1::DeleteScheduleResponse {}))
     }
 
-    #[tracing::instrument(skip_all, fields(schedule = %request.get_ref().schedule))]
+    #[tracing::instrument(skip_all, fields(namespace = self.namespace.name(), schedule = %request.get_ref().schedule))]
     async fn pause_schedule(
         &self,
         request: Request<v1::PauseScheduleRequest>,
     ) -> Result<Response<v1::PauseScheduleResponse>, Status> {
         let request = request.into_inner();
-        check(&request.namespace, &request.schedule)?;
+        check(&request.schedule)?;
         self.done(control(request.schedule, ScheduleControl::Pause)).await?;
         Ok(Response::new(v1::PauseScheduleResponse {}))
     }
 
-    #[tracing::instrument(skip_all, fields(schedule = %request.get_ref().schedule))]
+    #[tracing::instrument(skip_all, fields(namespace = self.namespace.name(), schedule = %request.get_ref().schedule))]
     async fn resume_schedule(
         &self,
         request: Request<v1::ResumeScheduleRequest>,
     ) -> Result<Response<v1::ResumeScheduleResponse>, Status> {
         let request = request.into_inner();
-        check(&request.namespace, &request.schedule)?;
+        check(&request.schedule)?;
         self.check_may_fire(&request.schedule).await?;
         self.done(control(request.schedule, ScheduleControl::Resume)).await?;
         Ok(Response::new(v1::ResumeScheduleResponse {}))
     }
 
-    #[tracing::instrument(skip_all, fields(schedule = %request.get_ref().schedule))]
+    #[tracing::instrument(skip_all, fields(namespace = self.namespace.name(), schedule = %request.get_ref().schedule))]
     async fn trigger_schedule(
         &self,
         request: Request<v1::TriggerScheduleRequest>,
     ) -> Result<Response<v1::TriggerScheduleResponse>, Status> {
         let request = request.into_inner();
-        check(&request.namespace, &request.schedule)?;
+        check(&request.schedule)?;
         self.check_may_fire(&request.schedule).await?;
         // It publishes.
+        self.namespace.admit_publish().map_err(|reached| self.over_quota(reached))?;
         let _in_flight = self.watermarks.admit(party(), 0).map_err(RequestError::from)?;
         match self.propose(control(request.schedule, ScheduleControl::Trigger)).await? {
             Reply::Triggered { firing } => {
@@ -97,14 +98,14 @@ impl v1::schedules_server::Schedules for Services {
         }
     }
 
-    #[tracing::instrument(skip_all, fields(schedule = %request.get_ref().schedule))]
+    #[tracing::instrument(skip_all, fields(namespace = self.namespace.name(), schedule = %request.get_ref().schedule))]
     async fn describe_schedule(
         &self,
         request: Request<v1::DescribeScheduleRequest>,
     ) -> Result<Response<v1::DescribeScheduleResponse>, Status> {
         let consistency = consistency(request.metadata());
         let request = request.into_inner();
-        check(&request.namespace, &request.schedule)?;
+        check(&request.schedule)?;
         let next_max = validate::next_max(request.next_max, 0).map_err(RequestError::from)?;
         let mut view = self
             .schedule_view(consistency, &request.schedule)
@@ -128,7 +129,7 @@ impl v1::schedules_server::Schedules for Services {
         }))
     }
 
-    #[tracing::instrument(skip_all)]
+    #[tracing::instrument(skip_all, fields(namespace = self.namespace.name()))]
     async fn list_schedules(
         &self,
         request: Request<v1::ListSchedulesRequest>,
@@ -137,7 +138,7 @@ impl v1::schedules_server::Schedules for Services {
         Ok(Response::new(self.page_of_schedules(consistency, request.into_inner()).await?))
     }
 
-    #[tracing::instrument(skip_all)]
+    #[tracing::instrument(skip_all, fields(namespace = self.namespace.name()))]
     async fn preview_schedule(
         &self,
         request: Request<v1::PreviewScheduleRequest>,
@@ -183,7 +184,7 @@ impl Services {
     /// interval, what it counts from already. Declared again, it is the same schedule then.
     async fn anchor_ms(&self, request: &v1::DeclareScheduleRequest, now_ms: u64) -> Result<u64, RequestError> {
         let Some(every_ms) = unanchored(request) else { return Ok(now_ms) };
-        check(&request.namespace, &request.schedule)?;
+        check(&request.schedule)?;
         let existing = self.schedule_view(Consistency::Linearizable, &request.schedule).await?;
         Ok(existing.and_then(|view| anchor_of(&view.definition, every_ms)).unwrap_or(now_ms))
     }
@@ -231,7 +232,6 @@ impl Services {
         consistency: Consistency,
         request: v1::ListSchedulesRequest,
     ) -> Result<v1::ListSchedulesResponse, RequestError> {
-        validate::namespace(&request.namespace)?;
         let page_size = validate::page_size(request.page_size)?;
         let after = after(request.page_token);
         let schedules = self
@@ -251,8 +251,7 @@ impl Services {
     }
 }
 
-fn check(namespace: &str, schedule: &str) -> Result<(), RequestError> {
-    validate::namespace(namespace)?;
+fn check(schedule: &str) -> Result<(), RequestError> {
     Ok(validate::name("schedule", schedule)?)
 }
 

@@ -1,10 +1,11 @@
 //! `dwell.v1.Users`.
 
-use dwell_machine::{Command, Proofs, PutUser, RemoveUser, Reply, UserRecord};
+use dwell_machine::{Command, Permission, Proofs, PutUser, RemoveUser, Reply, UserRecord};
 use dwell_proto::v1;
+use prost::Message as _;
 use tonic::{Request, Response, Status};
 
-use super::{Page, Services, after, consistency, signed};
+use super::{Page, Services, after, consistency, named_namespace, signed};
 use crate::access::{Secret, hash};
 use crate::status::RequestError;
 use crate::validate;
@@ -13,7 +14,8 @@ use crate::validate;
 impl v1::users_server::Users for Services {
     #[tracing::instrument(skip_all, fields(user = %request.get_ref().user))]
     async fn add_user(&self, request: Request<v1::AddUserRequest>) -> Result<Response<v1::AddUserResponse>, Status> {
-        let (put, secret) = validate::add_user(request.into_inner()).map_err(RequestError::from)?;
+        let of_call = named_namespace(request.metadata());
+        let (put, secret) = validate::add_user(request.into_inner(), of_call).map_err(RequestError::from)?;
         // What an earlier user of this name has left is not to fire again.
         self.pause_forbidden(&put.user).await?;
         self.put_user(put, secret).await?;
@@ -52,10 +54,14 @@ impl v1::users_server::Users for Services {
         &self,
         request: Request<v1::SetPermissionRequest>,
     ) -> Result<Response<v1::SetPermissionResponse>, Status> {
-        let put = validate::set_permission(request.into_inner()).map_err(RequestError::from)?;
-        let user = put.user.clone();
+        let of_call = named_namespace(request.metadata());
+        let put = validate::set_permission(request.into_inner(), of_call).map_err(RequestError::from)?;
+        let (user, is_of_default) = (put.user.clone(), put.namespace.is_empty());
         self.put_user(put, None).await?;
-        self.pause_forbidden(&user).await?;
+        // The leaders of other namespaces see to theirs when they hear of it.
+        if is_of_default {
+            self.pause_forbidden(&user).await?;
+        }
         Ok(Response::new(v1::SetPermissionResponse {}))
     }
 
@@ -79,7 +85,7 @@ impl v1::users_server::Users for Services {
         let page_size = validate::page_size(request.page_size).map_err(RequestError::from)?;
         let after = after(request.page_token);
         let users = self.group.read(consistency, move |machine| machine.users(after.as_deref(), page_size + 1));
-        let page = Page::of(users.await.map_err(RequestError::from)?, page_size);
+        let page = Page::of_large(users.await.map_err(RequestError::from)?, page_size, UserRecord::encoded_len);
         let next_page_token = page.last().map(|user| user.name.clone()).unwrap_or_default();
         let users = page.items.into_iter().map(user_of).collect();
         Ok(Response::new(v1::ListUsersResponse { users, next_page_token }))
@@ -97,20 +103,18 @@ impl Services {
     }
 }
 
+fn permission_of(Permission { configure, write, read, recall }: Permission) -> v1::Permission {
+    v1::Permission { configure, write, read, recall }
+}
+
 fn user_of(user: UserRecord) -> v1::User {
-    let permission = v1::Permission {
-        configure: user.permission.configure,
-        write: user.permission.write,
-        read: user.permission.read,
-        recall: user.permission.recall,
-    };
     let proofs = user.proofs.map(|Proofs { password, token, certificate }| v1::Proofs { password, token, certificate });
     v1::User {
-        namespaces: Default::default(),
+        namespaces: user.namespaces.into_iter().map(|(name, given)| (name, permission_of(given))).collect(),
         name: user.name,
         administrator: user.administrator,
         has_password: !user.password_hash.is_empty(),
-        permission: Some(permission),
+        permission: Some(permission_of(user.permission)),
         created_at_ms: signed(user.created_at_ms),
         proofs,
     }

@@ -16,6 +16,7 @@ use super::{Tracer, Traces};
 /// The sampled messages of a request. Dropped without an answer, they are told of as of unknown outcome.
 pub struct Publishing {
     tracer: Arc<Tracer>,
+    namespace: String,
     started: SystemTime,
     messages: Vec<Sampled>,
 }
@@ -33,7 +34,7 @@ type Problem = Option<(&'static str, String)>;
 
 impl Traces {
     /// Looks which messages of a request are sampled. None if none is.
-    pub fn publishing(&self, messages: &[v1::PublishMessage]) -> Option<Box<Publishing>> {
+    pub fn publishing(&self, namespace: &str, messages: &[v1::PublishMessage]) -> Option<Box<Publishing>> {
         let tracer = self.0.as_ref()?;
         // It is not checked yet, and a request with more is refused.
         let messages = messages.iter().take(PUBLISH_MESSAGES_MAX).enumerate();
@@ -42,7 +43,12 @@ impl Traces {
         if messages.is_empty() {
             return None;
         }
-        Some(Box::new(Publishing { tracer: tracer.clone(), started: SystemTime::now(), messages }))
+        Some(Box::new(Publishing {
+            tracer: tracer.clone(),
+            namespace: namespace.to_owned(),
+            started: SystemTime::now(),
+            messages,
+        }))
     }
 }
 
@@ -64,6 +70,7 @@ impl Publishing {
             self.tracer.exporter.export(Span {
                 parent,
                 operation: Operation::Publish,
+                namespace: self.namespace.clone(),
                 destination,
                 started: self.started,
                 ended,

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::SystemTime;
 
+use dwell_consensus::types::GroupId;
 use dwell_machine::{Command, Lease};
 use dwell_proto::v1;
 use tonic::Status;
@@ -21,14 +22,14 @@ pub struct Settling {
 
 impl Traces {
     /// Looks which messages a command settles are sampled. None if none is.
-    pub fn settling(&self, command: &Command) -> Option<Box<Settling>> {
+    pub fn settling(&self, group: GroupId, command: &Command) -> Option<Box<Settling>> {
         let tracer = self.0.as_ref()?;
         let mut known = tracer.leases.lock();
         if known.is_empty() {
             return None;
         }
         let mut take = |leases: &[Lease]| -> Vec<(Lease, Leased)> {
-            leases.iter().filter_map(|lease| known.take(lease).map(|leased| (*lease, leased))).collect()
+            leases.iter().filter_map(|lease| known.take(group, lease).map(|leased| (*lease, leased))).collect()
         };
         let (operation, leases) = match command {
             Command::Ack(ack) => (Operation::Ack, take(&ack.leases)),
@@ -66,6 +67,7 @@ impl Settling {
                 parent: leased.message.clone(),
                 operation: self.operation,
                 attributes: vec![message_id(&leased.handle), own("attempt", leased.attempt)],
+                namespace: leased.handle.namespace,
                 destination: leased.handle.queue,
                 started: self.started,
                 ended,

@@ -60,6 +60,7 @@ pub(super) struct Span {
     /// Which the message was published in.
     pub parent: SpanContext,
     pub operation: Operation,
+    pub namespace: String,
     /// The queue, or the exchange that a message is published to.
     pub destination: String,
     pub started: SystemTime,
@@ -73,12 +74,13 @@ pub(super) struct Span {
 impl Span {
     /// With an id of its own.
     pub fn into_data(self) -> SpanData {
-        let Span { parent, operation, destination, started, ended, mut attributes, links, error } = self;
+        let Span { parent, operation, namespace, destination, started, ended, mut attributes, links, error } = self;
         let name = format!("{} {destination}", operation.name());
         attributes.push(KeyValue::new("messaging.system", "dwell"));
         attributes.push(KeyValue::new("messaging.operation.name", operation.name()));
         attributes.extend(operation.kind().map(|kind| KeyValue::new("messaging.operation.type", kind)));
         attributes.push(KeyValue::new("messaging.destination.name", destination));
+        attributes.push(own("namespace", namespace));
         attributes.extend(error.iter().map(|(kind, _)| KeyValue::new("error.type", *kind)));
         let status = error.map_or(Status::Unset, |(_, description)| Status::error(description));
         let id = SpanId::from(rand::random_range(1..=u64::MAX));

@@ -109,9 +109,9 @@ fn attribute(span: &SpanData, key: &str) -> String {
 #[test]
 fn without_a_collector_nothing_is_looked_at() {
     let traces = Traces::default();
-    assert!(traces.publishing(&[message(Some(PARENT))]).is_none());
-    traces.delivered(&delivery(1, 1));
-    assert!(traces.settling(&ack(&[(1, 1)])).is_none());
+    assert!(traces.publishing("default", &[message(Some(PARENT))]).is_none());
+    traces.delivered(1, &delivery(1, 1));
+    assert!(traces.settling(1, &ack(&[(1, 1)])).is_none());
 }
 
 #[tokio::test]
@@ -119,11 +119,11 @@ async fn a_message_that_carries_no_sampled_context_has_no_spans() {
     let collector = Collector::new(1);
     let (traces, registry) = collector.traces();
     let parents = [None, Some(UNSAMPLED), Some("nonsense"), Some("")];
-    assert!(traces.publishing(&parents.map(message)).is_none());
+    assert!(traces.publishing("default", &parents.map(message)).is_none());
     for parent in parents {
-        traces.delivered(&v1::Delivery { message: Some(content(parent)), ..delivery(1, 1) });
+        traces.delivered(1, &v1::Delivery { message: Some(content(parent)), ..delivery(1, 1) });
     }
-    assert!(traces.settling(&ack(&[(1, 1)])).is_none());
+    assert!(traces.settling(1, &ack(&[(1, 1)])).is_none());
     assert_eq!(collector.spans(&traces).await, []);
     assert_eq!(counted(&registry), [0, 0, 0]);
 }
@@ -137,7 +137,7 @@ async fn each_sampled_message_of_a_request_has_a_span_that_says_what_became_of_i
     by_exchange.message.as_mut().unwrap().headers.insert(TRACESTATE.into(), "vendor=1".into());
     let messages = [message(None), message(Some(PARENT)), by_exchange];
     let unroutable = v1::PublishResult { outcome: v1::PublishOutcome::Unroutable.into(), ..Default::default() };
-    traces.publishing(&messages).unwrap().answered(Ok(&[stored(1), stored(2), unroutable]));
+    traces.publishing("default", &messages).unwrap().answered(Ok(&[stored(1), stored(2), unroutable]));
 
     let spans = collector.spans(&traces).await;
     assert_eq!(names(&spans), ["publish orders", "publish events"]);
@@ -164,8 +164,8 @@ async fn a_publish_that_is_refused_or_never_answered_has_a_span_that_says_so() {
     let collector = Collector::new(1);
     let (traces, _) = collector.traces();
     let status = tonic::Status::not_found("queue `orders` does not exist");
-    traces.publishing(&[message(Some(PARENT))]).unwrap().answered(Err(&status));
-    drop(traces.publishing(&[message(Some(PARENT))]));
+    traces.publishing("default", &[message(Some(PARENT))]).unwrap().answered(Err(&status));
+    drop(traces.publishing("default", &[message(Some(PARENT))]));
     let spans = collector.spans(&traces).await;
     let errors: Vec<String> = spans.iter().map(|span| attribute(span, "error.type")).collect();
     assert_eq!(errors, ["NOT_FOUND", "unknown"]);
@@ -182,7 +182,7 @@ async fn spans_of_a_request_that_nobody_has_checked_yet_are_small() {
     let content = large.message.as_mut().unwrap();
     content.correlation_id = large.exchange.clone();
     content.headers.insert(TRACESTATE.into(), format!("vendor={}", "x".repeat(600)));
-    drop(traces.publishing(&vec![large; 1001]));
+    drop(traces.publishing("default", &vec![large; 1001]));
     let spans = collector.spans(&traces).await;
     assert_eq!(spans.len(), 1000, "a request has no more messages");
     for span in spans {
@@ -196,10 +196,10 @@ async fn spans_of_a_request_that_nobody_has_checked_yet_are_small() {
 async fn a_delayed_message_has_spans_of_its_delay_its_delivery_and_its_settlement() {
     let collector = Collector::new(1);
     let (traces, _) = collector.traces();
-    traces.delivered(&delivery(7, 40));
-    let settling = traces.settling(&ack(&[(7, 40), (8, 41)])).unwrap();
+    traces.delivered(1, &delivery(7, 40));
+    let settling = traces.settling(1, &ack(&[(7, 40), (8, 41)])).unwrap();
     settling.answered(Ok(&[]));
-    assert!(traces.settling(&ack(&[(7, 40)])).is_none(), "it is settled");
+    assert!(traces.settling(1, &ack(&[(7, 40)])).is_none(), "it is settled");
 
     let spans = collector.spans(&traces).await;
     assert_eq!(names(&spans), ["delay orders", "deliver orders", "ack orders"]);
@@ -217,19 +217,19 @@ async fn a_delayed_message_has_spans_of_its_delay_its_delivery_and_its_settlemen
 async fn a_message_that_comes_back_is_delivered_again_in_the_same_trace_and_its_delay_is_told_once() {
     let collector = Collector::new(1);
     let (traces, _) = collector.traces();
-    traces.delivered(&delivery(7, 40));
+    traces.delivered(1, &delivery(7, 40));
     // To a consumer that has attached again.
-    traces.delivered(&delivery(7, 40));
+    traces.delivered(1, &delivery(7, 40));
     let nack = |reject| {
         let leases = vec![Lease { sequence: 7, token: if reject { 41 } else { 40 } }];
         Command::Nack(Nack { queue: "orders".into(), leases, reject, ..Default::default() })
     };
-    traces.settling(&nack(false)).unwrap().answered(Ok(&[]));
-    traces.delivered(&v1::Delivery { delivery_count: 1, ..delivery(7, 41) });
+    traces.settling(1, &nack(false)).unwrap().answered(Ok(&[]));
+    traces.delivered(1, &v1::Delivery { delivery_count: 1, ..delivery(7, 41) });
     let lost = v1::Lease { sequence: 7, token: 41 };
-    traces.settling(&nack(true)).unwrap().answered(Ok(&[lost]));
+    traces.settling(1, &nack(true)).unwrap().answered(Ok(&[lost]));
     let dead = v1::Delivery { deaths: vec![v1::Death::default()], ..delivery(9, 42) };
-    traces.delivered(&dead);
+    traces.delivered(1, &dead);
 
     let spans = collector.spans(&traces).await;
     let wanted = [
@@ -256,12 +256,35 @@ async fn leases_that_are_never_settled_are_forgotten_in_time() {
         handle: handle(1),
         attempt: 1,
     };
+    leases.insert(2, 0, leased.clone());
     for token in 0..20_000 {
-        leases.insert(token, leased.clone());
+        leases.insert(1, token, leased.clone());
     }
-    assert!(leases.take(&Lease { sequence: 1, token: 0 }).is_none());
-    assert!(leases.take(&Lease { sequence: 2, token: 19_999 }).is_none(), "another message's");
-    assert!(leases.take(&Lease { sequence: 1, token: 19_999 }).is_some());
+    assert!(leases.take(1, &Lease { sequence: 1, token: 0 }).is_none());
+    assert!(leases.take(1, &Lease { sequence: 2, token: 19_999 }).is_none(), "another message's");
+    assert!(leases.take(1, &Lease { sequence: 1, token: 19_999 }).is_some());
+    assert!(leases.take(2, &Lease { sequence: 1, token: 0 }).is_some(), "those of a quiet namespace stay");
+}
+
+#[tokio::test]
+async fn leases_of_two_namespaces_with_the_same_token_are_told_apart() {
+    let collector = Collector::new(1);
+    let (traces, _) = collector.traces();
+    let handle = Some(v1::Handle { namespace: "shop".into(), ..handle(7) });
+    traces.delivered(1, &delivery(7, 40));
+    traces.delivered(2, &v1::Delivery { handle, ..delivery(7, 40) });
+    assert!(traces.settling(3, &ack(&[(7, 40)])).is_none());
+    for group in [1, 2] {
+        traces.settling(group, &ack(&[(7, 40)])).unwrap().answered(Ok(&[]));
+    }
+    drop(traces.publishing("shop", &[message(Some(PARENT))]));
+    let spans = collector.spans(&traces).await;
+    let of = |namespace: &str| -> Vec<&str> {
+        let its = spans.iter().filter(|span| attribute(span, "messaging.dwell.namespace") == namespace);
+        its.map(|span| &*span.name).collect()
+    };
+    assert_eq!(of("default"), ["delay orders", "deliver orders", "ack orders"]);
+    assert_eq!(of("shop"), ["delay orders", "deliver orders", "ack orders", "publish orders"]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -270,7 +293,7 @@ async fn a_collector_that_hangs_costs_dropped_spans_and_nothing_else() {
     let (traces, registry) = collector.traces();
     let messages = vec![message(Some(PARENT)); 1000];
     for _ in 0..20 {
-        traces.publishing(&messages).unwrap().answered(Ok(&[]));
+        traces.publishing("default", &messages).unwrap().answered(Ok(&[]));
     }
     let dropped = counted(&registry)[2];
     assert_eq!(dropped, 20_000 - 8192);
@@ -281,7 +304,7 @@ async fn a_collector_that_hangs_costs_dropped_spans_and_nothing_else() {
     let spans = collector.spans(&traces).await;
     assert_eq!(counted(&registry), [spans.len() as u64, 512, dropped]);
     assert_eq!(spans.len(), 8192 - 512);
-    traces.publishing(&messages[..1]).unwrap().answered(Ok(&[]));
+    traces.publishing("default", &messages[..1]).unwrap().answered(Ok(&[]));
     assert_eq!(counted(&registry)[2], dropped + 1, "after the end");
 }
 
@@ -289,10 +312,10 @@ async fn a_collector_that_hangs_costs_dropped_spans_and_nothing_else() {
 async fn spans_that_a_collector_refuses_are_counted_and_a_node_that_stops_waits_for_no_hanging_one() {
     let collector = Collector { refuses: true, ..Collector::new(1) };
     let (traces, registry) = collector.traces();
-    traces.publishing(&[message(Some(PARENT))]).unwrap().answered(Ok(&[stored(1)]));
+    traces.publishing("default", &[message(Some(PARENT))]).unwrap().answered(Ok(&[stored(1)]));
     tokio::time::sleep(Duration::from_secs(2)).await;
     assert_eq!(counted(&registry), [0, 1, 0]);
-    traces.publishing(&[message(Some(PARENT))]).unwrap().answered(Ok(&[stored(2)]));
+    traces.publishing("default", &[message(Some(PARENT))]).unwrap().answered(Ok(&[stored(2)]));
     let before = tokio::time::Instant::now();
     traces.flush().await;
     assert_eq!(before.elapsed(), Duration::from_secs(2));

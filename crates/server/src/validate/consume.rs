@@ -7,11 +7,10 @@ use dwell_machine::limits::{
 use dwell_proto::v1;
 
 use super::settle::lease;
-use super::{Checked, count, invalid, name, namespace, optional_name, timeout, within};
+use super::{Checked, count, invalid, name, optional_name, timeout, within};
 
 /// An attach command, but for the attachment, the rules, and a consumer id that the server makes.
 pub fn attach(attach: v1::Attach) -> Checked<machine::Attach> {
-    namespace(&attach.namespace)?;
     name("attach.queue", &attach.queue)?;
     optional_name("attach.consumer_id", &attach.consumer_id)?;
     let session_timeout_ms =
@@ -48,7 +47,6 @@ pub fn credit(field: &str, credit: u32) -> Checked<u32> {
 
 /// A receive command, but for the bytes that it takes, and how long to wait.
 pub fn receive(request: v1::ReceiveRequest) -> Checked<(machine::Receive, u64)> {
-    namespace(&request.namespace)?;
     name("queue", &request.queue)?;
     within("messages_max", request.messages_max.into(), 1, RECEIVE_MESSAGES_MAX.into())?;
     let wait_ms = within("wait_ms", request.wait_ms, 0, RECEIVE_WAIT_MS_MAX)?;

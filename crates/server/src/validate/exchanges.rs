@@ -5,11 +5,10 @@ use dwell_machine::limits::NAME_BYTES_MAX;
 use dwell_proto::v1;
 use dwell_proto::v1::binding::Destination;
 
-use super::{Checked, declared_with, header_types, headers, invalid, name, namespace, optional_name, text, under};
+use super::{Checked, declared_with, header_types, headers, invalid, name, optional_name, text, under};
 
 /// A declaration of an exchange.
 pub fn declare_exchange(request: v1::DeclareExchangeRequest) -> Checked<machine::DeclareExchange> {
-    namespace(&request.namespace)?;
     name("exchange", &request.exchange)?;
     optional_name("alternate", &request.alternate)?;
     declared_with(&request.declared_with)?;

@@ -6,9 +6,7 @@ use dwell_proto::v1;
 use dwell_proto::v1::new_time::Visible;
 use dwell_proto::v1::target::By;
 
-use super::{
-    Checked, count, headers, invalid, name, namespace, optional_time, page_size, priority, time, under, within,
-};
+use super::{Checked, count, headers, invalid, name, optional_time, page_size, priority, time, under, within};
 
 /// Certain messages of a queue.
 #[derive(Debug, PartialEq)]
@@ -101,7 +99,6 @@ fn selected(selection: v1::Selection, now_ms: u64) -> Checked<Selected> {
 
 /// Selects messages to redrive, or for a dry run to count them: what they are, and whether they are only counted.
 pub fn redrive(request: v1::RedriveMatchingRequest, now_ms: u64) -> Checked<(machine::RedriveMatching, bool)> {
-    namespace(&request.namespace)?;
     let Selected { queue, mut filter, revoke, count_only } = selection(request.selection, request.count_only, now_ms)?;
     if revoke {
         let field = if count_only { "count_only.revoke" } else { "selection.revoke" };
@@ -174,7 +171,6 @@ pub fn new_time(time_given: Option<v1::NewTime>, now_ms: u64) -> Checked<machine
 
 /// Checks which messages are asked for, by sequence or by their own id.
 pub fn wanted(request: &v1::GetMessageRequest) -> Checked<Wanted> {
-    namespace(&request.namespace)?;
     name("queue", &request.queue)?;
     super::text("message_id", &request.message_id)?;
     match (request.sequence, &request.message_id[..]) {
@@ -187,7 +183,6 @@ pub fn wanted(request: &v1::GetMessageRequest) -> Checked<Wanted> {
 
 /// Checks a browse.
 pub fn browse(request: v1::BrowseMessagesRequest, now_ms: u64) -> Checked<machine::Browse> {
-    namespace(&request.namespace)?;
     name("queue", &request.queue)?;
     let given = request.filter.unwrap_or_default();
     let state = browsed_state(request.state, &given.states)?;
@@ -213,7 +208,6 @@ fn browsed_state(given: i32, of_filter: &[i32]) -> Checked<machine::MessageState
 
 /// Checks a forecast; its horizons.
 pub fn forecast(request: &v1::ForecastRequest) -> Checked<Vec<u64>> {
-    namespace(&request.namespace)?;
     name("queue", &request.queue)?;
     count("horizons_ms", request.horizons_ms.len(), 0, HORIZONS_MAX)?;
     let horizons = request.horizons_ms.iter().enumerate();

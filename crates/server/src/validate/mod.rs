@@ -9,6 +9,7 @@ mod exchanges;
 mod hostile_bytes;
 mod inventory;
 mod membership;
+mod namespaces;
 mod publish;
 #[cfg(any(test, feature = "fuzz"))]
 pub mod requests;
@@ -24,8 +25,9 @@ pub use consume::{attach, credit, receive};
 pub use exchanges::{binding, declare_exchange};
 pub use inventory::{Named, Selected, Wanted, browse, forecast, new_time, redrive, selection, target, wanted};
 pub use membership::{add_member, node_id};
+pub use namespaces::{create_namespace, namespace_field, namespace_name, update_namespace};
 pub use publish::{producer, publish, transact};
-pub use scaling::{Scaling, scaling};
+pub use scaling::{Scaling, scaled_namespace, scaling};
 pub use schedules::{declare_schedule, next_max, preview};
 pub use settings::{queue_settings, update_queue};
 pub use settle::{ack, extend, nack};
@@ -41,8 +43,6 @@ use dwell_proto::v1;
 
 use crate::status::Invalid;
 
-/// The only namespace there is so far.
-pub const NAMESPACE: &str = "default";
 /// Page size of a listing, where the request does not say.
 const PAGE_SIZE_DEFAULT: u32 = 100;
 const PAGE_SIZE_MAX: u32 = 1000;
@@ -63,14 +63,6 @@ fn invalid<T>(field: &str, problem: impl Into<String>) -> Checked<T> {
 /// Puts the path of what was checked before the fields that it found wrong.
 fn under<T>(path: impl std::fmt::Display, checked: Checked<T>) -> Checked<T> {
     checked.map_err(|error| Invalid { field: format!("{path}.{}", error.field), ..error })
-}
-
-/// Checks a namespace's name.
-pub fn namespace(name: &str) -> Checked<()> {
-    if name.is_empty() || name == NAMESPACE {
-        return Ok(());
-    }
-    invalid("namespace", format!("must be empty or `{NAMESPACE}`"))
 }
 
 /// Checks the name of a queue, consumer, producer, exchange or schedule.

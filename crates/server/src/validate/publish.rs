@@ -8,14 +8,12 @@ use dwell_proto::v1;
 use dwell_proto::v1::timing::Visible;
 
 use super::{
-    Checked, Limits, count, header_types, headers, invalid, name, namespace, optional_time, priority, text, time,
-    within,
+    Checked, Limits, count, header_types, headers, invalid, name, optional_time, priority, text, time, within,
 };
 use super::{settle, under};
 
 /// A publish command.
 pub fn publish(request: v1::PublishRequest, limits: &Limits, now_ms: u64) -> Checked<machine::Publish> {
-    namespace(&request.namespace)?;
     count("messages", request.messages.len(), 1, PUBLISH_MESSAGES_MAX)?;
     let producer = producer(request.producer)?;
     Ok(machine::Publish { messages: messages(request.messages, limits, now_ms)?, producer })
@@ -23,7 +21,6 @@ pub fn publish(request: v1::PublishRequest, limits: &Limits, now_ms: u64) -> Che
 
 /// A transaction.
 pub fn transact(request: v1::TransactRequest, limits: &Limits, now_ms: u64) -> Checked<machine::Transact> {
-    namespace(&request.namespace)?;
     if request.acks.is_empty() && request.messages.is_empty() {
         return invalid("acks", "must not be empty if `messages` is");
     }

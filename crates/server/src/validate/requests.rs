@@ -77,7 +77,6 @@ fn as_receive(bytes: Bytes) -> Result<Option<Command>, Refused> {
 
 fn as_declare_queue(bytes: Bytes) -> Result<Option<Command>, Refused> {
     let request = decode::<v1::DeclareQueueRequest>(bytes)?;
-    namespace(&request.namespace)?;
     name("queue", &request.queue)?;
     let settings = queue_settings(request.settings)?;
     Ok(Some(Command::DeclareQueue(dwell_machine::DeclareQueue {

@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dwell_machine::limits::HORIZON_MS;
 use dwell_proto::externalscaler::ScaledObjectRef;
+use dwell_proto::metadata;
 
-use super::{Checked, count, invalid, name, under};
+use super::{Checked, count, invalid, name, namespace_name, under};
 
 /// Most queues of one scaled object.
 const QUEUES_MAX: usize = 16;
@@ -19,7 +20,8 @@ const LEAD_TIME: &str = "leadTime";
 const MESSAGES_PER_REPLICA: &str = "messagesPerReplica";
 const ACTIVATION_MESSAGES: &str = "activationMessages";
 const COUNT_LEASED: &str = "countLeased";
-const KEYS: [&str; 5] = [QUEUE, LEAD_TIME, MESSAGES_PER_REPLICA, ACTIVATION_MESSAGES, COUNT_LEASED];
+const NAMESPACE: &str = "namespace";
+const KEYS: [&str; 6] = [QUEUE, LEAD_TIME, MESSAGES_PER_REPLICA, ACTIVATION_MESSAGES, COUNT_LEASED, NAMESPACE];
 /// KEDA passes on what the metadata says to KEDA itself: where the scaler is, and how to connect to it.
 const KEYS_FOR_KEDA: [&str; 6] = ["scalerAddress", "enableTLS", "unsafeSsl", "caCert", "tlsClientCert", "tlsClientKey"];
 /// KEDA has filled such a key's value in, from the environment of the workers.
@@ -43,6 +45,20 @@ pub struct Scaling {
 /// Checks the metadata of a scaled object.
 pub fn scaling(object: ScaledObjectRef) -> Checked<Scaling> {
     under("scalerMetadata", checked(&object.scaler_metadata))
+}
+
+/// The namespace that the queues are in: by the key, or else as the call names it. The object's own `namespace` is Kubernetes'.
+pub fn scaled_namespace<'a>(object: &'a ScaledObjectRef, of_call: Option<&'a str>) -> Checked<Option<&'a str>> {
+    let field = format!("scalerMetadata.{NAMESPACE}");
+    let given = under("scalerMetadata", by_key(&object.scaler_metadata))?.get(NAMESPACE).copied();
+    match (given.filter(|given| !given.is_empty()), of_call) {
+        (Some(given), Some(of_call)) if given != of_call => {
+            invalid(&field, format!("is `{}`, and the call is for namespace `{}`", shown(given), shown(of_call)))
+        }
+        (Some(given), _) => namespace_name(&field, given).map(|()| Some(given)),
+        (None, Some(of_call)) => namespace_name(metadata::NAMESPACE, of_call).map(|()| Some(of_call)),
+        (None, None) => Ok(None),
+    }
 }
 
 fn checked(metadata: &BTreeMap<String, String>) -> Checked<Scaling> {
@@ -176,7 +192,7 @@ mod tests {
             (
                 "leadtime",
                 "5m",
-                "is none of the keys queue, leadTime, messagesPerReplica, activationMessages, countLeased",
+                "is none of the keys queue, leadTime, messagesPerReplica, activationMessages, countLeased, namespace",
             ),
             ("queueFromEnv", "other", ""),
         ] {
@@ -193,6 +209,22 @@ mod tests {
         let missing = given(&[("queue", "q")]).unwrap_err();
         assert_eq!(missing, "`scalerMetadata.messagesPerReplica` must be set");
         assert_eq!(given(&[]).unwrap_err(), "`scalerMetadata.queue` must be set");
+    }
+
+    #[test]
+    fn the_namespace_is_named_by_a_key_or_by_the_call_and_never_by_kubernetes() {
+        let of = |key: &str, value: &str, of_call| {
+            let scaler_metadata = [(key.to_owned(), value.to_owned())].into();
+            let object = ScaledObjectRef { namespace: "pods".into(), scaler_metadata, ..Default::default() };
+            scaled_namespace(&object, of_call).map(|name| name.unwrap_or("-").to_owned()).map_err(|it| it.to_string())
+        };
+        assert_eq!(of("queue", "q", None).unwrap(), "-");
+        assert_eq!(of("queue", "q", Some("shop")).unwrap(), "shop");
+        assert_eq!(of("namespaceFromEnv", " shop", None).unwrap(), "shop");
+        assert_eq!(of("namespace", "shop", Some("shop")).unwrap(), "shop");
+        let other = of("namespace", "shop", Some("bank")).unwrap_err();
+        assert_eq!(other, "`scalerMetadata.namespace` is `shop`, and the call is for namespace `bank`");
+        assert!(of("namespace", "a b", None).is_err());
     }
 
     #[test]

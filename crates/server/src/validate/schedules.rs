@@ -9,7 +9,7 @@ use dwell_proto::v1;
 use dwell_proto::v1::schedule_definition::Recurrence;
 
 use super::publish::publish_message;
-use super::{Checked, Limits, count, invalid, name, namespace, optional_time, text, time, under, within};
+use super::{Checked, Limits, count, invalid, name, optional_time, text, time, under, within};
 use crate::status::Invalid;
 
 /// Used where a cron schedule names no time zone.
@@ -27,7 +27,6 @@ pub fn declare_schedule(
     now_ms: u64,
     anchor_ms: u64,
 ) -> Checked<machine::DeclareSchedule> {
-    namespace(&request.namespace)?;
     name("schedule", &request.schedule)?;
     let mut given = request.definition.unwrap_or_default();
     let Some(message) = given.message.take() else { return invalid("definition.message", "must be set") };

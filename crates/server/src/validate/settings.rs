@@ -7,7 +7,7 @@ use dwell_machine::limits::{
 };
 use dwell_proto::v1;
 
-use super::{Checked, count, invalid, name, namespace, optional_name, priority, text, timeout, under, within};
+use super::{Checked, count, invalid, name, optional_name, priority, text, timeout, under, within};
 
 /// How many settings a queue has.
 const SETTINGS: usize = 21;
@@ -21,7 +21,6 @@ pub fn queue_settings(settings: Option<v1::QueueSettings>) -> Checked<machine::Q
 
 /// An update command. Only the settings that it names are looked at.
 pub fn update_queue(request: v1::UpdateQueueRequest) -> Checked<machine::UpdateQueue> {
-    namespace(&request.namespace)?;
     name("queue", &request.queue)?;
     count("fields", request.fields.len(), 1, SETTINGS)?;
     let given = request.settings.unwrap_or_default();

@@ -2,9 +2,9 @@
 
 use dwell_machine::limits::NAME_BYTES_MAX;
 use dwell_machine::{Permission, Proofs, PutUser, PutUserWhen};
-use dwell_proto::v1;
+use dwell_proto::{DEFAULT_NAMESPACE, metadata, v1};
 
-use super::{Checked, invalid, namespace, under};
+use super::{Checked, invalid, namespace_name, under};
 use crate::access::{RabbitMqHash, Secret, compile};
 
 const PASSWORD_BYTES_MIN: usize = 8;
@@ -42,8 +42,8 @@ pub fn password(field: &str, password: &str) -> Checked<()> {
     Ok(())
 }
 
-/// Checks a user that is to be made. Its password, if it has one, is still to be hashed.
-pub fn add_user(request: v1::AddUserRequest) -> Checked<(PutUser, Option<Secret>)> {
+/// Checks a user that is to be made, with a permission in the namespace that the call names. Its password, if it has one, is still to be hashed.
+pub fn add_user(request: v1::AddUserRequest, of_call: Option<String>) -> Checked<(PutUser, Option<Secret>)> {
     user_name("user", &request.user)?;
     let secret = first_secret(&request.user, request.password, &request.rabbitmq_password_hash)?;
     let put = PutUser {
@@ -53,7 +53,7 @@ pub fn add_user(request: v1::AddUserRequest) -> Checked<(PutUser, Option<Secret>
         administrator: Some(request.administrator),
         permission: Some(permission(request.permission)?),
         proofs: request.proofs.map(|given| proofs(Some(given))).transpose()?,
-        namespace: String::new(),
+        namespace: place(metadata::NAMESPACE, of_call)?,
     };
     Ok((put, secret))
 }
@@ -84,12 +84,21 @@ pub fn set_password(request: v1::SetPasswordRequest) -> Checked<(PutUser, String
     Ok((put, request.password))
 }
 
-/// Checks another permission for a user.
-pub fn set_permission(request: v1::SetPermissionRequest) -> Checked<PutUser> {
-    namespace(&request.namespace)?;
+/// Checks another permission for a user. It holds where the request says, or else in the namespace that the call names.
+pub fn set_permission(request: v1::SetPermissionRequest, of_call: Option<String>) -> Checked<PutUser> {
+    let namespace = match request.namespace {
+        named if named.is_empty() => place(metadata::NAMESPACE, of_call)?,
+        named => place("namespace", Some(named))?,
+    };
     user_name("user", &request.user)?;
     let permission = Some(permission(request.permission)?);
-    Ok(PutUser { user: request.user, when: PutUserWhen::Existing.into(), permission, ..PutUser::default() })
+    Ok(PutUser { user: request.user, when: PutUserWhen::Existing.into(), permission, namespace, ..PutUser::default() })
+}
+
+/// Where a permission holds, as a command says it: `default` is empty, as members of earlier versions know it.
+fn place(field: &str, named: Option<String>) -> Checked<String> {
+    let Some(named) = named.filter(|named| named != DEFAULT_NAMESPACE) else { return Ok(String::new()) };
+    namespace_name(field, &named).map(|()| named)
 }
 
 /// Checks other ways for a user to prove who it is.
@@ -154,12 +163,25 @@ mod tests {
                 rabbitmq_password_hash: hash.into(),
                 ..Default::default()
             };
-            add_user(request).map(|(_, secret)| secret.is_some()).map_err(|error| error.field)
+            add_user(request, None).map(|(_, secret)| secret.is_some()).map_err(|error| error.field)
         };
         let hash = "A".repeat(48);
         assert_eq!([of("", ""), of("12345678", ""), of("", &hash)], [Ok(false), Ok(true), Ok(true)]);
         let expected = Err("rabbitmq_password_hash".into());
         assert_eq!([of("12345678", &hash), of("", "AAAA")], [expected.clone(), expected]);
+    }
+
+    #[test]
+    fn a_permission_holds_where_the_request_says_or_else_where_the_call_does() {
+        let of = |named: &str, of_call: Option<&str>| {
+            let request = v1::SetPermissionRequest { user: "a".into(), namespace: named.into(), permission: None };
+            set_permission(request, of_call.map(str::to_owned)).map(|put| put.namespace).map_err(|error| error.field)
+        };
+        assert_eq!([of("", None), of("default", Some("shop"))], [Ok(String::new()), Ok(String::new())]);
+        assert_eq!([of("", Some("shop")), of("bank", Some("shop"))], [Ok("shop".into()), Ok("bank".into())]);
+        assert_eq!([of("a b", None), of("", Some("a b"))], [Err("namespace".into()), Err("dwell-namespace".into())]);
+        let new = v1::AddUserRequest { user: "a".into(), ..Default::default() };
+        assert_eq!(add_user(new, Some("shop".into())).unwrap().0.namespace, "shop");
     }
 
     #[test]
@@ -197,8 +219,8 @@ mod tests {
         let permission = v1::Permission { read: "(".into(), ..Default::default() };
         let request =
             v1::AddUserRequest { user: "a".into(), permission: Some(permission.clone()), ..Default::default() };
-        assert_eq!(add_user(request).err().unwrap().field, "permission.read");
+        assert_eq!(add_user(request, None).err().unwrap().field, "permission.read");
         let request = v1::SetPermissionRequest { user: "a".into(), permission: Some(permission), ..Default::default() };
-        assert_eq!(set_permission(request).unwrap_err().field, "permission.read");
+        assert_eq!(set_permission(request, None).unwrap_err().field, "permission.read");
     }
 }

@@ -50,7 +50,7 @@ impl ConsumerStream {
         };
         match command {
             Ok(command) => {
-                let settling = self.services.traces.settling(&command);
+                let settling = self.services.traces.settling(self.services.group.group_id, &command);
                 let pending = self.services.group.proposer.submit(command, hurry).await;
                 let settlement = settlement(request_id, pending, settling);
                 self.settling_leases += leases;
