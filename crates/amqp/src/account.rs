@@ -1,6 +1,6 @@
 //! Users of the API behind the connections.
 //!
-//! Connections of one user with one password share a client, and with it the streams to the cluster: what many of them say travels
+//! Connections of one user with one password, in one namespace, share a client, and with it the streams to the cluster: what many of them say travels
 //! together, and an idle connection costs next to nothing.
 
 use std::collections::HashMap;
@@ -31,13 +31,27 @@ pub struct Account {
     pub publisher: Publisher,
     /// What the user has logged in with, if it was no password.
     token: Option<Token>,
+    /// The same login in other namespaces, by their names.
+    elsewhere: Mutex<HashMap<String, Weak<Account>>>,
 }
 
 impl Account {
     fn new(user: String, client: Client, token: Option<Token>) -> Arc<Account> {
         // Clients of RabbitMQ expect to be held up at a watermark, and not refused.
         let publisher = client.publisher(PublisherOptions::default().waits_for_room(true));
-        Arc::new(Account { user, client, publisher, token })
+        Arc::new(Account { user, client, publisher, token, elsewhere: Mutex::default() })
+    }
+
+    /// The same login in another namespace: the one that is open, or a new one. It is shared for as long as this one is kept.
+    pub fn within(&self, namespace: &str) -> Arc<Account> {
+        let mut elsewhere = self.elsewhere.lock();
+        elsewhere.retain(|_, account| account.strong_count() > 0);
+        if let Some(account) = elsewhere.get(namespace).and_then(Weak::upgrade) {
+            return account;
+        }
+        let account = Account::new(self.user.clone(), self.client.within(namespace), self.token.clone());
+        elsewhere.insert(namespace.to_owned(), Arc::downgrade(&account));
+        account
     }
 }
 

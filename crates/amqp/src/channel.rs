@@ -372,6 +372,7 @@ impl Channel {
                 Arrival::TooLate(delivery) => self.settling.settle([delivery], Verdict::GiveBack(None)),
                 Arrival::Ended(None) => {}
                 Arrival::Ended(Some((_, error @ Error::Unauthenticated(_)))) => return Err(error.into()),
+                Arrival::Ended(Some((_, error))) if error.is_no_namespace() => return Err(error.into()),
                 // Clients come back by themselves when they lose their connection, and seldom when they lose a consumer.
                 Arrival::Ended(Some((_, error @ (Error::Unavailable { .. } | Error::Timeout { .. })))) => {
                     return Err(Failure::new(Code::ConnectionForced, error.to_string()));

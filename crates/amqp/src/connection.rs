@@ -7,9 +7,11 @@ use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 
 use bytes::{Bytes, BytesMut};
+use dwell_client::DEFAULT_NAMESPACE;
 
 use crate::codec::{Frame, FrameKind, Method, MethodError, MethodId, Properties, Reply, Table, Value};
 use crate::failure::{Code, Failure};
+use crate::vhost::{self, namespace_of};
 
 /// What the server offers, and the most that it takes.
 pub const CHANNELS_MAX: u16 = 2047;
@@ -88,6 +90,9 @@ pub enum Event {
     Send(u16, Reply),
     /// It is to be found out whether this is a user: answered by [`Connection::logged_in`].
     LogIn(Proof),
+    /// It is to be found out whether the user may open a virtual host other than `/`: answered by [`Connection::entered`].
+    #[allow(missing_docs, reason = "the names say it")]
+    Enter { vhost: String, namespace: String },
     /// A user who has logged in has another password, or token, from now on: answered by [`Connection::renewed`].
     Renew(Bytes),
     /// A channel begins.
@@ -122,6 +127,8 @@ enum Stage {
     LoggingIn,
     Tuning,
     Opening,
+    /// By this method.
+    Entering(MethodId),
     Open,
     /// This side has closed it, and waits for the client to have heard of it.
     Closing,
@@ -208,6 +215,19 @@ impl Connection {
         }
     }
 
+    /// The user is in the virtual host, or why not.
+    pub fn entered(&mut self, answer: Result<(), Failure>, events: &mut Vec<Event>) {
+        // The client may have gone on without waiting.
+        let Stage::Entering(id) = self.stage else { return };
+        match answer {
+            Ok(()) => {
+                self.stage = Stage::Open;
+                events.push(Event::Send(0, Reply::ConnectionOpened));
+            }
+            Err(failure) => self.close(&failure.caused_by(id), events),
+        }
+    }
+
     /// The new secret was taken, or why not.
     pub fn renewed(&mut self, answer: Result<(), Failure>, events: &mut Vec<Event>) {
         match answer {
@@ -277,12 +297,12 @@ impl Connection {
                 self.tune(channel_max, frame_max, heartbeat_s).map_err(|failure| failure.caused_by(id))?;
             }
             (Stage::Opening, Method::OpenConnection { vhost }) => {
-                if !is_the_vhost(&vhost) {
-                    let reason = format!("vhost {vhost} not found");
-                    return Err(Failure::new(Code::NotAllowed, reason).caused_by(id));
+                self.stage = Stage::Entering(id);
+                match namespace_of(&vhost).map(str::to_owned) {
+                    Some(namespace) if namespace == DEFAULT_NAMESPACE => self.entered(Ok(()), events),
+                    Some(namespace) => events.push(Event::Enter { vhost, namespace }),
+                    None => self.entered(Err(vhost::not_found(&vhost)), events),
                 }
-                self.stage = Stage::Open;
-                events.push(Event::Send(0, Reply::ConnectionOpened));
             }
             (Stage::Open, Method::UpdateSecret { secret }) => events.push(Event::Renew(secret)),
             _ => {
@@ -478,11 +498,6 @@ impl ContentHeader {
         let size = payload.try_get_u64().map_err(short)?;
         Ok(ContentHeader { class, size, properties: Properties::read(payload)? })
     }
-}
-
-/// There is one so far.
-fn is_the_vhost(name: &str) -> bool {
-    matches!(name, "/" | "" | "default")
 }
 
 fn unreadable(error: MethodError) -> Failure {

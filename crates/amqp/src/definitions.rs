@@ -9,7 +9,7 @@ use serde_json::{Map, Value};
 
 use crate::arguments::{ExchangeFlags, QueueFlags, exchange_settings, predeclared, queue_settings, with_arguments};
 use crate::codec::{self, Table, TableWriter};
-use crate::failure::Failure;
+use crate::failure::{Failure, in_vhost};
 
 /// What to make of a virtual host, in this order.
 #[derive(Debug, Default)]
@@ -80,6 +80,7 @@ const PLACEMENT: [&str; 6] = ["ha-", "queue-", "initial-", "target-", "dead-lett
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 struct File {
+    vhosts: Vec<Named>,
     users: Vec<User>,
     permissions: Vec<Granted>,
     topic_permissions: Vec<Granted>,
@@ -88,6 +89,11 @@ struct File {
     queues: Vec<Queue>,
     exchanges: Vec<Exchange>,
     bindings: Vec<BindingEntry>,
+}
+
+#[derive(Debug, Deserialize)]
+struct Named {
+    name: String,
 }
 
 #[derive(Debug, Deserialize)]
@@ -204,6 +210,16 @@ struct BindingEntry {
 }
 
 impl Definitions {
+    /// The virtual hosts that a file names, in order. Errors: the text is no such file.
+    pub fn vhosts(text: &str) -> Result<Vec<String>, serde_json::Error> {
+        let File { vhosts, queues, exchanges, permissions, .. } = serde_json::from_str(text)?;
+        let mut named: BTreeSet<String> = vhosts.into_iter().map(|vhost| vhost.name).collect();
+        named.extend(queues.into_iter().filter_map(|queue| queue.vhost));
+        named.extend(exchanges.into_iter().filter_map(|exchange| exchange.vhost));
+        named.extend(permissions.into_iter().filter_map(|granted| granted.vhost));
+        Ok(named.into_iter().collect())
+    }
+
     /// Of one virtual host. Errors: the text is no such file.
     pub fn read(text: &str, vhost: &str) -> Result<Definitions, serde_json::Error> {
         let file: File = serde_json::from_str(text)?;
@@ -214,6 +230,7 @@ impl Definitions {
         definitions.add_bindings(&file, vhost);
         definitions.add_users(&file, vhost);
         definitions.remark_others(&file, vhost);
+        definitions.remarks.iter_mut().for_each(|remark| *remark = in_vhost(remark, vhost));
         Ok(definitions)
     }
 
@@ -319,7 +336,10 @@ impl Definitions {
                 continue;
             }
             if granted.is_none() && !administrator {
-                self.remark(format!("user {name} is left out: it may do nothing in this virtual host"));
+                // Otherwise it comes with another virtual host.
+                if file.permissions.iter().all(|granted| granted.user != *name) {
+                    self.remark(format!("user {name} is left out: it may do nothing"));
+                }
                 continue;
             }
             let is_known = password_hash.is_empty() || hashing_algorithm.is_empty() || hashing_algorithm == SHA_256;
@@ -339,11 +359,6 @@ impl Definitions {
     fn remark_others(&mut self, file: &File, vhost: &str) {
         for parameter in file.parameters.iter().filter(|parameter| is_in(&parameter.vhost, vhost)) {
             self.remark(format!("{} {} is left out", parameter.component, parameter.name));
-        }
-        let named = file.queues.iter().map(|queue| &queue.vhost).chain(file.exchanges.iter().map(|one| &one.vhost));
-        let others: BTreeSet<&String> = named.flatten().filter(|other| *other != vhost).collect();
-        for other in others {
-            self.remark(format!("virtual host {other} is left out: a cluster has one"));
         }
     }
 }
@@ -480,6 +495,11 @@ mod tests {
         let billing = queues.iter().find(|queue| queue.name == "billing").unwrap();
         assert_eq!(billing.policy, None);
         assert!(queues.iter().any(|queue| queue.name == "short" && queue.auto_delete));
+    }
+
+    #[test]
+    fn a_file_names_its_virtual_hosts() {
+        assert_eq!(Definitions::vhosts(EXPORTED).unwrap(), ["/", "other"]);
     }
 
     #[test]

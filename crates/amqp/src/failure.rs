@@ -73,11 +73,21 @@ impl Failure {
         Failure { cause, ..self }
     }
 
+    /// The same in this virtual host.
+    pub fn in_vhost(self, vhost: &str) -> Failure {
+        Failure { reason: in_vhost(&self.reason, vhost), ..self }
+    }
+
     /// As the client is told of it.
     pub fn closed(&self) -> Closed {
         let text = format!("{} - {}", self.code.name(), self.reason);
         Closed { code: self.code as u16, text, cause: self.cause }
     }
+}
+
+/// A reason as it reads in this virtual host. Those who find a failure do not know where they are, and write `/`.
+pub fn in_vhost(reason: &str, vhost: &str) -> String {
+    reason.replace(" in vhost '/'", &format!(" in vhost '{vhost}'"))
 }
 
 impl From<Malformed> for Failure {
@@ -90,6 +100,7 @@ impl From<Error> for Failure {
     /// What a call of the API comes to. The texts of refusals are the server's, and name the field and its limit.
     fn from(error: Error) -> Failure {
         let code = match &error {
+            _ if error.is_no_namespace() => Code::ConnectionForced,
             Error::NotFound(_) => Code::NotFound,
             Error::PermissionDenied(_) => Code::AccessRefused,
             Error::Unauthenticated(_) => Code::ConnectionForced,

@@ -31,6 +31,7 @@ mod publishing;
 mod session;
 mod socket;
 mod unsettled;
+mod vhost;
 
 use std::sync::Arc;
 
@@ -45,10 +46,12 @@ pub use self::account::Way;
 pub use self::failure::{Code, Failure};
 pub use self::identity::{Identity, NoIdentity};
 pub use self::publishing::imported_message;
+pub use self::vhost::namespace_of;
 
 use self::account::Accounts;
 use self::metrics::Metrics;
 use self::session::Shared;
+use self::vhost::Seats;
 
 /// Where the cluster is, and how it is reached.
 pub struct Cluster {
@@ -91,6 +94,7 @@ impl Door {
         let Door { options, metrics, stopping } = self;
         let shared = Shared {
             accounts: Accounts::new(cluster.addresses, cluster.way),
+            seats: Seats::default(),
             server_properties: options.identity.server_properties(),
             body_bytes_max: options.body_bytes_max as u64,
             takes_certificates: options.takes_certificates,

@@ -25,6 +25,7 @@ use crate::failure::{Code, Failure};
 use crate::metrics::{Counted, Dropped, Metrics};
 use crate::outbox::Outbox;
 use crate::socket::{CHUNKS, Reader, is_greeted, write};
+use crate::vhost::{Seat, Seats};
 
 /// From the first byte to an open connection.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -47,6 +48,8 @@ const MECHANISMS_WITH_CERTIFICATE: &str = "PLAIN AMQPLAIN EXTERNAL";
 pub struct Shared {
     /// Users that have logged in.
     pub accounts: Accounts,
+    /// The connections of each namespace.
+    pub seats: Seats,
     /// What clients are told first.
     pub server_properties: Table,
     /// Larger bodies are refused.
@@ -89,7 +92,19 @@ struct Session {
 struct Login {
     account: Arc<Account>,
     exclusive: ExclusiveQueues,
+    /// None in `/`.
+    entered: Option<Entered>,
     _counted: Counted,
+}
+
+/// What a connection has of another virtual host.
+struct Entered {
+    /// As the client calls it.
+    vhost: String,
+    /// Given up before the client hears that its connection is closed: it may open the next one at once.
+    seat: Option<Seat>,
+    /// That it has logged in to, by which further connections find the one of the namespace.
+    _first_account: Arc<Account>,
 }
 
 /// Serves a client until one side leaves.
@@ -257,6 +272,7 @@ impl Session {
                 return self.send(number, &reply).await;
             }
             Event::LogIn(proof) => Box::pin(self.log_in(proof)).await,
+            Event::Enter { vhost, namespace } => Box::pin(self.enter(vhost, &namespace)).await,
             Event::Renew(secret) => Box::pin(self.renew(&secret)).await,
             Event::Begin(number) => self.begin(number),
             Event::Do(number, command) => self.pass_on(number, command).await,
@@ -323,7 +339,7 @@ impl Session {
             Ok(account) => {
                 let exclusive = ExclusiveQueues::new(account.client.clone());
                 let _counted = Counted::new(&self.shared.metrics.connections);
-                self.login = Some(Login { account, exclusive, _counted });
+                self.login = Some(Login { account, exclusive, entered: None, _counted });
                 self.opened = Instant::now();
                 Ok(())
             }
@@ -336,6 +352,18 @@ impl Session {
             }
         };
         self.connection.logged_in(answer, &mut self.events);
+    }
+
+    async fn enter(&mut self, vhost: String, namespace: &str) {
+        let Some(login) = &mut self.login else { return };
+        let account = login.account.within(namespace);
+        let seat = self.shared.seats.enter(&account.client, &account.user, &vhost).await;
+        let answer = seat.inspect_err(|failure| self.shared.metrics.closed(failure)).map(|seat| {
+            login.exclusive = ExclusiveQueues::new(account.client.clone());
+            let _first_account = std::mem::replace(&mut login.account, account);
+            login.entered = Some(Entered { vhost, seat: Some(seat), _first_account });
+        });
+        self.connection.entered(answer, &mut self.events);
     }
 
     async fn renew(&mut self, secret: &[u8]) {
@@ -382,7 +410,9 @@ impl Session {
 
     fn channel_ended(&mut self, number: u16, failure: Option<Failure>) {
         let is_awaited = self.leaving.remove(&number);
-        match failure {
+        let entered = self.login.as_ref().and_then(|login| login.entered.as_ref());
+        let vhost = entered.map_or("/", |entered| &entered.vhost);
+        match failure.map(|failure| failure.in_vhost(vhost)) {
             // The client has closed it before it heard of the failure. It is told all the same: a publish may be lost.
             Some(failure) if is_awaited && !failure.code.closes_connection() => {
                 self.shared.metrics.closed(&failure);
@@ -406,7 +436,8 @@ impl Session {
             tracing::warn!(client = ?self.from, "messages of an AMQP client are left to its session timeout");
             self.working.shutdown().await;
         }
-        if let Some(login) = &self.login {
+        if let Some(login) = &mut self.login {
+            login.entered.iter_mut().for_each(|entered| entered.seat = None);
             // Those that are left go after their keepers' session timeout.
             let _ = timeout(LEAVING_TIMEOUT, login.exclusive.delete()).await;
         }

@@ -143,7 +143,7 @@ impl Channel {
                 // The login has ended: nothing will be stored any more, and a client that connects anew may have another one.
                 | Error::Unauthenticated(_)),
             ) => Err(error.into()),
-            Err(_) if about.number > 0 => Ok(false),
+            Err(error) if about.number > 0 && !error.is_no_namespace() => Ok(false),
             // Without confirms there is no other way to say that it may be lost.
             Err(error) => Err(error.into()),
         }

@@ -141,7 +141,7 @@ impl Channel {
             Ok(there) => Ok(Some(there)),
             // Who may only write there is not told how much there is.
             Err(Error::PermissionDenied(_)) => Ok(Some(named(queue))),
-            Err(Error::NotFound(_)) => Ok(None),
+            Err(error @ Error::NotFound(_)) if !error.is_no_namespace() => Ok(None),
             Err(error) => Err(error.into()),
         }
     }
@@ -247,7 +247,7 @@ pub(super) fn random_name() -> String {
 /// Why something was not done to a queue, as RabbitMQ says it.
 pub(super) fn of_queue(queue: &str, error: Error) -> Failure {
     match error {
-        Error::NotFound(_) => not_found(queue),
+        Error::NotFound(_) if !error.is_no_namespace() => not_found(queue),
         error => error.into(),
     }
 }

@@ -101,6 +101,31 @@ fn a_client_logs_in_agrees_on_terms_and_opens_a_channel() {
 }
 
 #[test]
+fn another_virtual_host_is_open_when_the_cluster_has_said_so() {
+    let opening = |vhost| {
+        let mut client = Client::greeted();
+        client.say([start_ok("PLAIN", b"\0ada\0secret")]);
+        client.0.logged_in(Ok(()), &mut Vec::new());
+        let events = client.say([method(0, 10, 31, &NO_TERMS), open_connection(vhost)]);
+        (client, events)
+    };
+    let (mut client, mut events) = opening("/shop");
+    assert!(!client.0.is_open());
+    client.0.entered(Ok(()), &mut events);
+    let enter = Event::Enter { vhost: "/shop".into(), namespace: "shop".into() };
+    assert_eq!(events, [enter, Event::Send(0, Reply::ConnectionOpened)]);
+
+    let (mut hasty, _) = opening("shop");
+    assert_eq!(hasty.is_closed_for(open(1)), Some(504));
+    hasty.0.entered(Ok(()), &mut events);
+    assert!(!hasty.0.is_open());
+
+    let (_, events) = opening("a/b");
+    let [Event::Send(0, Reply::CloseConnection(closed))] = &events[..] else { panic!("{events:?}") };
+    assert_eq!((closed.code, &*closed.text), (530, "NOT_ALLOWED - vhost a/b not found"));
+}
+
+#[test]
 fn a_password_may_also_come_in_a_table() {
     let mut table = TableWriter::default();
     table.text("LOGIN", "ada");
