@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
-use dwell_client::{Client, ClientOptions, Consistency, Error, TlsFiles};
+use dwell_client::{Client, ClientOptions, Consistency, DEFAULT_NAMESPACE, Error, TlsFiles};
 use dwell_server::{ConfigOverrides, Member};
 
 use crate::bench::arguments::BenchArguments;
@@ -19,6 +19,7 @@ use crate::commands::dev::DevArguments;
 use crate::commands::exchange::ExchangeArguments;
 use crate::commands::import::ImportArguments;
 use crate::commands::inventory::{BrowseArguments, ForecastArguments, GetArguments};
+use crate::commands::namespace::NamespaceArguments;
 use crate::commands::permission::PermissionArguments;
 use crate::commands::pod::PodArguments;
 use crate::commands::publish::{self, PublishArguments};
@@ -64,6 +65,9 @@ pub struct GlobalArguments {
         default_value = "127.0.0.1:7600"
     )]
     pub server: Vec<String>,
+    /// The namespace whose queues, exchanges, schedules and permissions are meant [default: default]
+    #[arg(long, global = true, help_heading = GLOBAL_HEADING, env = "DWELL_NAMESPACE", value_name = "NAME")]
+    namespace: Option<String>,
     /// How to print: for people, or one JSON value a line
     #[arg(long, global = true, help_heading = GLOBAL_HEADING, value_enum, default_value = "table")]
     pub output: Output,
@@ -139,6 +143,21 @@ const CALL_DEADLINE: Duration = Duration::from_secs(10);
 const STREAM_DEADLINE: Duration = Duration::from_secs(30);
 
 impl GlobalArguments {
+    /// The namespace, if one is named.
+    pub fn named_namespace(&self) -> Option<&str> {
+        self.namespace.as_deref().filter(|namespace| !namespace.is_empty())
+    }
+
+    /// The namespace that calls are for.
+    pub fn namespace(&self) -> &str {
+        self.named_namespace().unwrap_or(DEFAULT_NAMESPACE)
+    }
+
+    /// The same without a namespace, for what is about the cluster itself.
+    pub fn of_cluster(&self) -> GlobalArguments {
+        GlobalArguments { namespace: None, ..self.clone() }
+    }
+
     /// A client of the cluster, for single calls.
     pub fn client(&self) -> Result<Client, Error> {
         Client::connect_with(&self.server, self.options(CALL_DEADLINE)?)
@@ -155,7 +174,8 @@ impl GlobalArguments {
     }
 
     fn options(&self, deadline: Duration) -> Result<ClientOptions, Error> {
-        let options = ClientOptions::default().retry_deadline(self.timeout.unwrap_or(deadline));
+        let options =
+            ClientOptions::default().namespace(self.namespace()).retry_deadline(self.timeout.unwrap_or(deadline));
         let options = match self.tls.files(&self.server) {
             Some(files) => options.tls(files)?,
             None => options,
@@ -232,6 +252,8 @@ pub enum Command {
     Dev(DevArguments),
     /// Let clients of RabbitMQ in to a cluster that is elsewhere. Nodes can do so themselves: `dwell server --amqp-address`
     Amqp(AmqpArguments),
+    /// Make, change, list, describe and delete namespaces: each has queues of its own, and a leader of its own
+    Namespace(NamespaceArguments),
     /// Declare, change, list, describe and delete queues
     Queue(QueueArguments),
     /// Declare, list and delete exchanges
@@ -268,7 +290,7 @@ pub enum Command {
     Schedule(ScheduleArguments),
     /// Show and renew the time zones by which schedules are due
     Zones(ZonesArguments),
-    /// Look at the cluster, add and remove members, move the leadership, compare the nodes
+    /// Look at the cluster, add, drain and remove members, move the leadership, compare the nodes
     Cluster(ClusterArguments),
     /// Make, list and remove users, and give them passwords. For administrators
     User(UserArguments),

@@ -12,6 +12,7 @@ pub mod filter;
 pub mod import;
 pub mod inventory;
 pub mod message;
+pub mod namespace;
 pub mod permission;
 pub mod pod;
 pub mod publish;
@@ -34,16 +35,17 @@ use crate::logging::{self, LogFormat};
 
 /// Runs the command.
 pub async fn run(arguments: Arguments) -> anyhow::Result<()> {
-    let global = &arguments.global;
+    let (global, of_cluster) = (&arguments.global, &arguments.global.of_cluster());
     if !matches!(arguments.command, Command::Server(_) | Command::Pod(_)) {
         logging::start(LogFormat::Text, "warn");
     }
     // Each boxed by itself: as one state machine with room for all, they take the compiler far longer.
     let running: LocalBoxFuture<'_, anyhow::Result<()>> = match arguments.command {
         Command::Server(arguments) => Box::pin(server::run(arguments)),
-        Command::Pod(arguments) => Box::pin(pod::run(global, arguments)),
+        Command::Pod(arguments) => Box::pin(pod::run(of_cluster, arguments)),
         Command::Dev(arguments) => Box::pin(dev::run(arguments)),
-        Command::Amqp(arguments) => Box::pin(amqp::run(global, arguments)),
+        Command::Amqp(arguments) => Box::pin(amqp::run(of_cluster, arguments)),
+        Command::Namespace(arguments) => Box::pin(namespace::run(of_cluster, arguments)),
         Command::Queue(arguments) => Box::pin(queue::run(global, arguments)),
         Command::Exchange(arguments) => Box::pin(exchange::run(global, arguments)),
         Command::Binding(arguments) => Box::pin(binding::run(global, arguments)),

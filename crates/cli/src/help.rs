@@ -6,7 +6,7 @@ use crate::arguments::{Arguments, GLOBAL_HEADING};
 
 /// In place of the options that every command takes.
 const ELSEWHERE: &str =
-    "Options of every command (--server, --output, --timeout, those of login and TLS): dwell --help";
+    "Options of every command (--server, --namespace, --output, --timeout, those of login and TLS): dwell --help";
 
 /// The command line. The help of each command ends with its own options: those of every command stand in `dwell --help`.
 pub fn command_line() -> Command {

@@ -9,6 +9,9 @@ pub fn next_step(error: &anyhow::Error) -> Option<&'static str> {
     let step = match error.downcast_ref::<Error>()? {
         Error::NotFound(message) => missing(message),
         Error::AlreadyExists(message) => exists(message),
+        Error::FailedPrecondition(message) if ["namespace", "replica"].iter().any(|word| message.contains(word)) => {
+            "Nothing was done. `dwell namespace list` and `dwell cluster moves` show how things stand."
+        }
         Error::FailedPrecondition(_) => "Nothing was done. `dwell queue describe QUEUE` shows how things stand.",
         Error::InvalidArgument(_) => "Nothing was done. The command's --help names the limits.",
         Error::Unroutable(_) => {
@@ -64,6 +67,9 @@ fn missing(message: &str) -> &'static str {
         return "`dwell browse QUEUE` shows the messages of a queue.";
     }
     match Kind::of_message(message) {
+        Some(Kind::Namespace) => {
+            "`dwell namespace list` shows the namespaces there are, `dwell namespace create NAME` makes one."
+        }
         Some(Kind::Queue) => "`dwell queue list` shows the queues there are, `dwell queue declare QUEUE` makes one.",
         Some(Kind::Exchange) => {
             "`dwell exchange list` shows the exchanges there are, `dwell exchange declare EXCHANGE` makes one."
@@ -82,6 +88,9 @@ fn missing(message: &str) -> &'static str {
 /// By what is there.
 fn exists(message: &str) -> &'static str {
     match Kind::of_message(message) {
+        Some(Kind::Namespace) => {
+            "`dwell namespace describe` shows how it was made; `dwell namespace update` changes its replicas."
+        }
         Some(Kind::Queue) => {
             "`dwell queue describe` shows how it was declared. Declare it so, or change it with `dwell queue update`, or \
              delete it first."

@@ -5,6 +5,7 @@ mod bench;
 mod commands;
 #[cfg(test)]
 mod deployed;
+mod emptying;
 mod failure;
 mod help;
 mod hint;

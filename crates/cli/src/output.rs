@@ -62,6 +62,15 @@ pub fn print_table(table: &Table) -> anyhow::Result<()> {
     line(text.join("\n"))
 }
 
+/// Some bytes for people, in a unit of which there is at least one.
+pub fn bytes_text(bytes: u64) -> String {
+    let units = [("TiB", 1_u64 << 40), ("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)];
+    match units.iter().find(|(_, unit)| bytes >= *unit) {
+        Some((name, unit)) => format!("{:.1} {name}", bytes as f64 / *unit as f64),
+        None => format!("{bytes} B"),
+    }
+}
+
 /// A body for people: its text, or what it is instead.
 pub fn body_text(body: &[u8]) -> String {
     match std::str::from_utf8(body) {
@@ -81,6 +90,12 @@ pub fn body_json(body: &[u8]) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn bytes_are_shown_in_a_unit_that_fits() {
+        let texts = [0, 1023, 1536, 512 << 20, 3 << 40].map(bytes_text);
+        assert_eq!(texts, ["0 B", "1023 B", "1.5 KiB", "512.0 MiB", "3.0 TiB"]);
+    }
 
     #[test]
     fn a_body_takes_one_line() {

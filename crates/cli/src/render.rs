@@ -1,6 +1,6 @@
-//! Messages and what happened to them, for people and for programs.
+//! What several commands show, for people and for programs.
 
-use dwell_client::{Death, DeathReason, Handle, Message, MessageState, QueueCounts, StoredMessage};
+use dwell_client::{Death, DeathReason, Handle, Message, MessageState, Move, QueueCounts, StoredMessage};
 use serde_json::{Value, json};
 
 use crate::output;
@@ -142,6 +142,25 @@ pub fn add_counts(value: &mut Value, counts: &QueueCounts) {
     value["ready"] = json!(counts.ready);
     value["leased"] = json!(counts.leased);
     value["bytes"] = json!(counts.bytes);
+}
+
+/// Numbers of nodes in one line.
+pub fn nodes_text(node_ids: &[u64]) -> String {
+    if node_ids.is_empty() {
+        return "none".to_owned();
+    }
+    node_ids.iter().map(u64::to_string).collect::<Vec<_>>().join(", ")
+}
+
+/// A move of a namespace, as JSON.
+pub fn move_json(moved: &Move) -> Value {
+    json!({
+        "namespace": moved.namespace,
+        "from_node_ids": moved.from_node_ids,
+        "to_node_ids": moved.to_node_ids,
+        "began_at_ms": moved.began_at_ms,
+        "bytes": moved.bytes,
+    })
 }
 
 #[cfg(test)]

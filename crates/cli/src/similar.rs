@@ -12,10 +12,13 @@ const PATIENCE: Duration = Duration::from_secs(1);
 const ALIKE: f64 = 0.6;
 /// No more are shown.
 const SHOWN_MAX: usize = 3;
+/// How the server begins to say that a namespace is missing.
+const NO_NAMESPACE: &str = "there is no namespace `";
 
 /// What a cluster has by name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
+    Namespace,
     Queue,
     Exchange,
     Schedule,
@@ -25,7 +28,11 @@ pub enum Kind {
 impl Kind {
     /// By the word that the server's messages begin with.
     pub fn of_message(message: &str) -> Option<Kind> {
+        if message.starts_with(NO_NAMESPACE) {
+            return Some(Kind::Namespace);
+        }
         match message.split(' ').next()? {
+            "namespace" => Some(Kind::Namespace),
             "queue" => Some(Kind::Queue),
             "exchange" => Some(Kind::Exchange),
             "schedule" => Some(Kind::Schedule),
@@ -59,6 +66,9 @@ pub fn question(similar: &[String]) -> Option<String> {
 
 /// What the server says is missing: ``queue `q` does not exist``.
 fn missing(message: &str) -> Option<(Kind, &str)> {
+    if let Some(quoted) = message.strip_prefix(NO_NAMESPACE) {
+        return Some((Kind::Namespace, quoted.strip_suffix('`')?));
+    }
     let kind = Kind::of_message(message)?;
     let (_, quoted) = message.split_once(" `")?;
     Some((kind, quoted.strip_suffix("` does not exist")?))
@@ -66,6 +76,7 @@ fn missing(message: &str) -> Option<(Kind, &str)> {
 
 async fn list(client: &Client, kind: Kind) -> Result<Vec<String>, Error> {
     Ok(match kind {
+        Kind::Namespace => client.list_namespaces().await?.into_iter().map(|namespace| namespace.name).collect(),
         Kind::Queue => client.list_queues("").await?.into_iter().map(|queue| queue.name).collect(),
         Kind::Exchange => client.list_exchanges("").await?.into_iter().map(|exchange| exchange.name).collect(),
         Kind::Schedule => client.list_schedules("").await?.into_iter().map(|schedule| schedule.name).collect(),

@@ -177,8 +177,8 @@ pub struct Effective {
 }
 
 /// Variables of Dwell's other programs, which are not meant for a server.
-const OTHER_VARIABLES: [&str; 5] =
-    ["DWELL_SERVER", "DWELL_BINARY", "DWELL_TLS_CA", "DWELL_TLS_CERTIFICATE", "DWELL_TLS_KEY"];
+const OTHER_VARIABLES: [&str; 6] =
+    ["DWELL_SERVER", "DWELL_NAMESPACE", "DWELL_BINARY", "DWELL_TLS_CA", "DWELL_TLS_CERTIFICATE", "DWELL_TLS_KEY"];
 
 impl Default for Config {
     fn default() -> Self {

@@ -1,6 +1,7 @@
 //! `dwell cluster`: looks at the cluster, and says who belongs to it.
 
 mod disk;
+mod placement;
 mod salvage;
 mod time;
 
@@ -24,7 +25,7 @@ pub struct ClusterArguments {
 
 #[derive(Debug, Subcommand)]
 enum ClusterCommand {
-    /// Show every node's own view: who leads, and how far its log is
+    /// Show every node's own view: who leads, and how far its log is. With --namespace, of that one's replicas
     Status,
     /// Make a node a voting member, once it has caught up. It must run, started with --join. Safe to repeat
     Add {
@@ -41,7 +42,11 @@ enum ClusterCommand {
         #[arg(long, value_name = "DURATION", value_parser = parse_duration, default_value = "30s")]
         wait: Duration,
     },
-    /// Remove a member, running or not. A leader hands over first. Safe to repeat
+    /// Move the replicas of all namespaces away from a node, before it is removed, and wait for that. Safe to repeat
+    Drain(placement::DrainArguments),
+    /// Show what each node holds of the namespaces other than `default`, and what is being moved
+    Moves,
+    /// Remove a member, running or not; drain one that runs before. A leader hands over first. Safe to repeat
     Remove {
         /// The node's number, not to be used again
         #[arg(value_name = "ID")]
@@ -71,7 +76,7 @@ pub async fn run(global: &GlobalArguments, arguments: ClusterArguments) -> anyho
     match arguments.command {
         ClusterCommand::Status => status(global).await,
         ClusterCommand::Add { node_id, peer_address, client_address, wait } => {
-            let changed = global.client()?.add_member(node_id, peer_address, client_address, wait).await?;
+            let changed = global.of_cluster().client()?.add_member(node_id, peer_address, client_address, wait).await?;
             let text = if changed { "is a member now" } else { "was a member already" };
             output::say(
                 global.output,
@@ -79,8 +84,10 @@ pub async fn run(global: &GlobalArguments, arguments: ClusterArguments) -> anyho
                 json!({ "node_id": node_id, "changed": changed }),
             )
         }
+        ClusterCommand::Drain(arguments) => placement::drain(&global.of_cluster(), arguments).await,
+        ClusterCommand::Moves => placement::moves(&global.of_cluster()).await,
         ClusterCommand::Remove { node_id } => {
-            let changed = global.client()?.remove_member(node_id).await?;
+            let changed = global.of_cluster().client()?.remove_member(node_id).await?;
             let text =
                 if changed { "is no member any more: stop it, and never use its number again" } else { "is no member" };
             output::say(
@@ -95,7 +102,7 @@ pub async fn run(global: &GlobalArguments, arguments: ClusterArguments) -> anyho
         }
         ClusterCommand::Snapshot { node_id } => snapshot(global, node_id).await,
         ClusterCommand::Digest => digest(global).await,
-        ClusterCommand::Time(arguments) => time::run(global, arguments).await,
+        ClusterCommand::Time(arguments) => time::run(&global.of_cluster(), arguments).await,
         ClusterCommand::Salvage(arguments) => salvage::run(global, arguments).await,
     }
 }

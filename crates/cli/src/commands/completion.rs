@@ -55,6 +55,7 @@ fn kind_of(argument: &str) -> Option<Kind> {
     match argument {
         "queue" | "dead_letter_key" => Some(Kind::Queue),
         "exchange" | "to_exchange" | "alternate" | "dead_letter_exchange" => Some(Kind::Exchange),
+        "namespace" => Some(Kind::Namespace),
         "schedule" => Some(Kind::Schedule),
         _ => None,
     }

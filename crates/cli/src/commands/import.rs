@@ -1,15 +1,18 @@
 //! `dwell import`: brings over what another broker has.
 
 mod drain;
+mod plan;
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use anyhow::Context as _;
 use clap::{Args, Subcommand};
 use dwell_amqp::definitions::{Definitions, ImportedQueue, ImportedUser};
-use dwell_client::{Client, Error};
+use dwell_client::{Client, DEFAULT_NAMESPACE, Error, NamespaceSettings, Permission};
 use serde_json::json;
 
+use self::plan::Plan;
 use crate::arguments::{GlobalArguments, Output};
 use crate::output;
 
@@ -24,7 +27,7 @@ pub struct ImportArguments {
 
 #[derive(Debug, Subcommand)]
 enum Broker {
-    /// Make the exchanges, queues, bindings and users of a RabbitMQ; then, with `--drain`, move its messages. Again is fine: what is there
+    /// Make the virtual hosts of a RabbitMQ as namespaces, with their exchanges, queues, bindings and users; then, with `--drain`, move its messages. Again is fine: what is there
     /// stays as it is
     Rabbitmq(RabbitMqArguments),
 }
@@ -34,9 +37,12 @@ struct RabbitMqArguments {
     /// What `rabbitmqctl export_definitions FILE`, or the management API, has written
     #[arg(long, value_name = "FILE")]
     definitions: PathBuf,
-    /// Which of its virtual hosts
-    #[arg(long, value_name = "NAME", default_value = "/")]
-    vhost: String,
+    /// Only this virtual host: to the namespace of its name, or to --namespace [default: all; with --drain, that of the URI]
+    #[arg(long, value_name = "NAME")]
+    vhost: Option<String>,
+    /// On how many nodes the namespaces are that are made: 1, 3 or 5 [default: 3, or 1 if the cluster has fewer nodes]
+    #[arg(long, value_name = "COUNT")]
+    replicas: Option<u32>,
     /// Say what would not be taken over, or otherwise, and do nothing
     #[arg(long)]
     dry_run: bool,
@@ -52,28 +58,70 @@ struct RabbitMqArguments {
 }
 
 pub async fn run(global: &GlobalArguments, arguments: ImportArguments) -> anyhow::Result<()> {
-    let Broker::Rabbitmq(RabbitMqArguments { definitions: file, vhost, dry_run, drain }) = arguments.broker;
+    let Broker::Rabbitmq(RabbitMqArguments { definitions: file, vhost, replicas, dry_run, drain }) = arguments.broker;
     let text = std::fs::read_to_string(&file).with_context(|| format!("cannot read {}", file.display()))?;
-    let definitions = Definitions::read(&text, &vhost)
-        .with_context(|| format!("{} has no definitions of RabbitMQ", file.display()))?;
-    if dry_run {
-        return tell_plan(global.output, &definitions);
+    let unread = || format!("{} has no definitions of RabbitMQ", file.display());
+    let vhost = match (vhost, &drain) {
+        (None, Some(uri)) => Some(drain::vhost_of(uri)?),
+        (vhost, _) => vhost,
+    };
+    let named = Definitions::vhosts(&text).with_context(unread)?;
+    let Plan { pairs, left_out } = Plan::new(&named, vhost.as_deref(), global.named_namespace())?;
+    let cluster = (!dry_run).then(|| global.of_cluster().streaming_client()).transpose()?;
+    let (format, mut made, mut told) = (global.output, Tally::default(), BTreeSet::new());
+    for (vhost, namespace) in &pairs {
+        let mut definitions = Definitions::read(&text, vhost).with_context(unread)?;
+        // Users are the cluster's: what is said of one is said once.
+        definitions.remarks.retain(|remark| !remark.starts_with("user ") || told.insert(remark.clone()));
+        if drain.is_none() && (pairs.len() > 1 || namespace != DEFAULT_NAMESPACE) {
+            let value = json!({ "vhost": vhost, "namespace": namespace });
+            output::say(format, format!("virtual host {vhost}, as namespace {namespace}"), value)?;
+        }
+        match (&cluster, &drain) {
+            (None, _) => tell_plan(format, &definitions)?,
+            (Some(cluster), Some(uri)) => {
+                drain::run(format, &cluster.within(namespace), uri, &definitions.queues).await?
+            }
+            (Some(cluster), None) => {
+                prepare(cluster, namespace, replicas).await.with_context(|| format!("namespace {namespace}"))?;
+                import(&cluster.within(namespace), definitions, format, &mut made).await?;
+            }
+        }
     }
-    let client = global.streaming_client()?;
-    if let Some(uri) = drain {
-        return drain::run(global.output, &client, &uri, &definitions.queues).await;
+    tell_remarks(format, &left_out)?;
+    anyhow::ensure!(made.refused.is_empty(), "{} things were refused: see above", made.refused.len());
+    Ok(())
+}
+
+/// Sees to it that the namespace is there, and can take what is imported. One that is there stays as it is.
+async fn prepare(cluster: &Client, namespace: &str, replicas: Option<u32>) -> anyhow::Result<()> {
+    const TOO_OLD: &str = "the cluster is too old for this: upgrade all nodes first";
+    if namespace == DEFAULT_NAMESPACE {
+        anyhow::ensure!(cluster.leader_status().await?.command_format >= FORMAT_OF_IMPORTS, TOO_OLD);
+        return Ok(());
     }
-    let command_format = client.leader_status().await?.command_format;
-    anyhow::ensure!(command_format >= FORMAT_OF_IMPORTS, "the cluster is too old for this: upgrade all nodes first");
+    match cluster.describe_namespace(namespace).await {
+        Ok(_) => return Ok(()),
+        Err(Error::NotFound(_)) => {}
+        Err(error) if error.is_unimplemented() => anyhow::bail!(TOO_OLD),
+        Err(error) => return Err(error.into()),
+    }
+    let settings = replicas.into_iter().fold(NamespaceSettings::default(), NamespaceSettings::replicas);
+    cluster.create_namespace(namespace, settings).await?;
+    Ok(())
+}
+
+/// Makes what one virtual host has, in the client's namespace.
+async fn import(client: &Client, definitions: Definitions, format: Output, made: &mut Tally) -> anyhow::Result<()> {
     let Definitions { exchanges, queues, bindings, users, mut remarks } = definitions;
-    let mut made = Tally::default();
+    let refused_before = made.refused.len();
     for (name, settings) in exchanges {
         let declared = client.declare_exchange(&name, settings).await.map(|declared| declared.created);
         made.note(format!("exchange {name}"), declared)?;
     }
-    made.tell(global.output, "exchanges")?;
+    made.tell(format, "exchanges")?;
     for queue in &queues {
-        let imported = import_queue(&client, queue).await;
+        let imported = import_queue(client, queue).await;
         if queue.policy.is_some() && matches!(imported, Ok(false)) {
             remarks.push(format!(
                 "queue {}: was there already, and keeps its settings, whatever its policy says",
@@ -82,25 +130,46 @@ pub async fn run(global: &GlobalArguments, arguments: ImportArguments) -> anyhow
         }
         made.note(format!("queue {}", queue.name), imported)?;
     }
-    made.tell(global.output, "queues")?;
+    made.tell(format, "queues")?;
     for binding in bindings {
         let name = format!("a binding of {}", binding.exchange);
         made.note(name, client.bind(binding).await.map(|declared| declared.created))?;
     }
-    made.tell(global.output, "bindings")?;
+    made.tell(format, "bindings")?;
+    import_users(client, users, made, &mut remarks).await?;
+    made.tell(format, "users")?;
+    remarks.extend_from_slice(&made.refused[refused_before..]);
+    tell_remarks(format, &remarks)
+}
+
+/// One that is there already gets its permission in a namespace other than `default` where it has none: it may have come with
+/// another virtual host.
+async fn import_users(
+    client: &Client,
+    users: Vec<ImportedUser>,
+    made: &mut Tally,
+    remarks: &mut Vec<String>,
+) -> anyhow::Result<()> {
+    let mut without_permission = BTreeSet::new();
+    if client.namespace() != DEFAULT_NAMESPACE && !users.is_empty() {
+        let there = client.list_users().await?.into_iter();
+        without_permission
+            .extend(there.filter(|user| !user.namespaces.contains_key(client.namespace())).map(|user| user.name));
+    }
     for user in users {
         let name = user.name.clone();
-        let imported = import_user(&client, user).await;
-        if matches!(imported, Ok(false)) {
-            remarks.push(format!("user {name}: was there already, and keeps its password and what it may do"));
-        }
+        let imported = if without_permission.contains(&name) && user.permission != Permission::default() {
+            remarks.push(format!("user {name}: was there already, keeps its password, and gets its permission here"));
+            client.set_permission(&name, user.permission).await.map(|()| false)
+        } else {
+            let imported = import_user(client, user).await;
+            if matches!(imported, Ok(false)) {
+                remarks.push(format!("user {name}: was there already, and keeps its password and what it may do"));
+            }
+            imported
+        };
         made.note(format!("user {name}"), imported)?;
     }
-    made.tell(global.output, "users")?;
-    let refused = std::mem::take(&mut made.refused);
-    remarks.extend(refused.iter().cloned());
-    tell_remarks(global.output, &remarks)?;
-    anyhow::ensure!(refused.is_empty(), "{} things were refused: see above", refused.len());
     Ok(())
 }
 

@@ -45,7 +45,7 @@ pub async fn get(global: &GlobalArguments, arguments: GetArguments) -> anyhow::R
         }
         return Ok(());
     }
-    let handle = target::handle(&arguments.queue, arguments.sequence.as_ref())?;
+    let handle = target::handle(global.namespace(), &arguments.queue, arguments.sequence.as_ref())?;
     show(global.output, &client.get_message(&handle).await?)
 }
 

@@ -16,7 +16,7 @@ pub struct PermissionArguments {
 
 #[derive(Debug, Subcommand)]
 enum PermissionCommand {
-    /// Say what a user may do, instead of what it might before
+    /// Say what a user may do in the namespace, instead of what it might before
     Set {
         /// The user's name
         name: String,
@@ -25,7 +25,7 @@ enum PermissionCommand {
     },
     /// List users, with what they may do
     List,
-    /// Take away all that a user may do with queues, exchanges and schedules
+    /// Take away all that a user may do with queues, exchanges and schedules of the namespace
     Clear {
         /// The user's name
         name: String,
@@ -64,6 +64,7 @@ pub async fn run(global: &GlobalArguments, arguments: PermissionArguments) -> an
         PermissionCommand::Clear { name } => (name, Permission::default()),
     };
     client.set_permission(&name, permission).await?;
-    let value = json!({ "user": name, "permission_set": true });
-    output::say(global.output, format!("user {name}: may do that from now on"), value)
+    let value = json!({ "user": name, "namespace": client.namespace(), "permission_set": true });
+    let place = global.named_namespace().map(|namespace| format!(" in {namespace}")).unwrap_or_default();
+    output::say(global.output, format!("user {name}: may do that{place} from now on"), value)
 }

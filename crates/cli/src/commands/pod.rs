@@ -36,7 +36,7 @@ enum PodCommand {
         #[arg(long, value_name = "DURATION", value_parser = parse_duration, default_value = "5s")]
         wait: Duration,
     },
-    /// Remove the members in pods that are to go, before they are scaled away. Safe to repeat
+    /// Drain and remove the members in pods that are to go, before they are scaled away. Safe to repeat
     Prune {
         /// How many pods are to stay: dwell-0 up to that, without it
         #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
@@ -78,7 +78,7 @@ pub async fn run(global: &GlobalArguments, arguments: PodArguments) -> anyhow::R
         PodCommand::Prune { replicas, host } => {
             logging::start(LogFormat::Text, "warn");
             let client = global.streaming_client()?;
-            pod::remove_from(&client, &host, replicas, |pod::Removed { ordinal, node_id }| {
+            pod::remove_from(&client, &host, replicas, global.output, |pod::Removed { ordinal, node_id }| {
                 let text = format!("node {node_id} of pod {ordinal} is no member any more");
                 output::say(global.output, text, json!({ "ordinal": ordinal, "node_id": node_id }))
             })

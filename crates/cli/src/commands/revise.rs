@@ -120,7 +120,7 @@ enum Which {
 }
 
 impl WhichArguments {
-    fn which(&self) -> anyhow::Result<Which> {
+    fn which(&self, namespace: &str) -> anyhow::Result<Which> {
         if let Some(message_id) = &self.message_id {
             return Ok(Which::These(self.revoking(Target::message_id(&self.queue, message_id), Target::revoke)));
         }
@@ -131,7 +131,7 @@ impl WhichArguments {
         if self.dry_run {
             bail!("--dry-run counts what a filter chooses: give conditions such as --header KEY=VALUE, or --all");
         }
-        let (queue, sequences) = target::sequences(&self.queue, &self.sequences)?;
+        let (queue, sequences) = target::sequences(namespace, &self.queue, &self.sequences)?;
         Ok(Which::These(self.revoking(Target::sequences(queue, sequences), Target::revoke)))
     }
 
@@ -216,7 +216,7 @@ pub async fn redrive(global: &GlobalArguments, arguments: RedriveArguments) -> a
 }
 
 async fn run(global: &GlobalArguments, which: &WhichArguments, change: Change) -> anyhow::Result<()> {
-    let (which, dry_run) = (which.which()?, which.dry_run);
+    let (which, dry_run) = (which.which(global.namespace())?, which.dry_run);
     let client = global.client()?;
     match which {
         Which::These(target) => these(global.output, &client, target, change).await,
@@ -389,7 +389,7 @@ mod tests {
 
     fn parse(line: &str) -> anyhow::Result<Which> {
         let words = ["line", "--delay", "5s"].into_iter().chain(line.split_whitespace());
-        Line::try_parse_from(words)?.reschedule.which.which()
+        Line::try_parse_from(words)?.reschedule.which.which("default")
     }
 
     #[test]

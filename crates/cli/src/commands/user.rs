@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use anyhow::Context as _;
 use clap::{Args, Subcommand, ValueEnum};
-use dwell_client::{Client, Error, Permission, Proofs, User, UserRemoved};
+use dwell_client::{Client, DEFAULT_NAMESPACE, Error, Permission, Proofs, User, UserRemoved};
 use serde_json::{Value, json};
 
 use crate::arguments::{GlobalArguments, Output};
@@ -21,7 +21,7 @@ pub struct UserArguments {
 
 #[derive(Debug, Subcommand)]
 enum UserCommand {
-    /// Make a user
+    /// Make a user of the cluster. The patterns hold in the namespace
     Add {
         /// Its name: letters, digits and . _ @ - : /
         name: String,
@@ -43,7 +43,7 @@ enum UserCommand {
     Remove {
         /// Its name
         name: String,
-        /// Delete what it declared as well: schedules, exchanges, and queues with their messages. Needs the permission to configure
+        /// Delete what it declared in the namespace as well: schedules, exchanges, and queues with their messages. Needs the permission to configure
         /// those. Also for a user that was removed before
         #[arg(long)]
         purge: bool,
@@ -189,27 +189,39 @@ async fn delete_declared(client: &Client, owner: &str) -> Result<[usize; 3], Err
     Ok([queues, exchanges, schedules])
 }
 
-/// Prints users, and what they may do.
+/// Prints users, and what they may do: in a table, a row for each namespace.
 pub fn print_list(format: Output, users: &[User]) -> anyhow::Result<()> {
     if format == Output::Json {
         return users.iter().try_for_each(|user| output::line(to_json(user)));
     }
-    let mut table =
-        output::table(&["user", "administrator", "configure", "write", "read", "recall", "proofs", "made at"]);
+    let mut table = output::table(&[
+        "user",
+        "administrator",
+        "namespace",
+        "configure",
+        "write",
+        "read",
+        "recall",
+        "proofs",
+        "made at",
+    ]);
     for user in users {
-        let Permission { configure, write, read, recall } = user.permission.clone().unwrap_or_default();
-        let recall = recall.unwrap_or_else(|| write.clone());
-        let administrator = if user.administrator { "yes" } else { "no" }.to_owned();
-        table.add_row([
-            user.name.clone(),
-            administrator,
-            configure,
-            write,
-            read,
-            recall,
-            proof_names(user).join(" "),
-            show_ms(user.created_at_ms),
-        ]);
+        let in_default = user.permission.clone().unwrap_or_default();
+        let others = user.namespaces.iter().map(|(namespace, permission)| (namespace.as_str(), permission));
+        for (namespace, permission) in std::iter::once((DEFAULT_NAMESPACE, &in_default)).chain(others) {
+            let Permission { configure, write, read, recall } = permission;
+            table.add_row([
+                user.name.as_str(),
+                if user.administrator { "yes" } else { "no" },
+                namespace,
+                configure,
+                write,
+                read,
+                recall.as_ref().unwrap_or(write),
+                &proof_names(user).join(" "),
+                &show_ms(user.created_at_ms),
+            ]);
+        }
     }
     output::print_table(&table)
 }
@@ -222,17 +234,24 @@ fn proof_names(user: &User) -> Vec<&'static str> {
     named.into_iter().filter_map(|(is_one, name)| is_one.then_some(name)).collect()
 }
 
+/// What it may do in `default` stands at the top.
 fn to_json(user: &User) -> Value {
-    let permission = user.permission.clone().unwrap_or_default();
+    let mut value = permission_json(&user.permission.clone().unwrap_or_default());
+    value["user"] = json!(user.name);
+    value["administrator"] = json!(user.administrator);
+    value["has_password"] = json!(user.has_password);
+    value["proofs"] = json!(proof_names(user));
+    value["created_at_ms"] = json!(user.created_at_ms);
+    value["namespaces"] =
+        user.namespaces.iter().map(|(name, permission)| (name, permission_json(permission))).collect();
+    value
+}
+
+fn permission_json(permission: &Permission) -> Value {
     json!({
-        "user": user.name,
-        "administrator": user.administrator,
-        "has_password": user.has_password,
         "configure": permission.configure,
         "write": permission.write,
         "read": permission.read,
         "recall": permission.recall.as_ref().unwrap_or(&permission.write),
-        "proofs": proof_names(user),
-        "created_at_ms": user.created_at_ms,
     })
 }

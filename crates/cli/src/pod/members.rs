@@ -5,6 +5,8 @@ use std::time::Duration;
 use dwell_client::{Client, ClusterStatus, Error};
 
 use super::place::{HostTemplate, Place};
+use crate::arguments::Output;
+use crate::emptying;
 
 /// How long one call may wait for this node to catch up; it is repeated.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(600);
@@ -51,16 +53,51 @@ pub struct Removed {
     pub node_id: u64,
 }
 
-/// Removes the members in pods from `replicas` on, the last pod's first, and tells of each. Members elsewhere stay.
+/// Drains and removes the members in pods from `replicas` on, the last pod's first, and tells of each. Members elsewhere stay.
 pub async fn remove_from(
     client: &Client,
     hosts: &HostTemplate,
     replicas: u32,
+    format: Output,
     mut tell: impl FnMut(Removed) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
-    for (ordinal, node_id) in leaving(&client.leader_status().await?, hosts, replicas) {
+    let leaving = leaving(&client.leader_status().await?, hosts, replicas);
+    let node_ids: Vec<u64> = leaving.iter().map(|(_, node_id)| *node_id).collect();
+    drain(client, &node_ids, format).await?;
+    for (ordinal, node_id) in leaving {
         client.remove_member(node_id).await?;
         tell(Removed { ordinal, node_id })?;
+    }
+    Ok(())
+}
+
+/// Has the replicas of namespaces moved away from these nodes, and waits for that. If one cannot be drained, none is.
+async fn drain(client: &Client, node_ids: &[u64], format: Output) -> anyhow::Result<()> {
+    let nodes = match client.placement().await {
+        Ok(placement) => placement.nodes,
+        Err(error) if error.is_unimplemented() => return Ok(()),
+        Err(error) => return Err(error.into()),
+    };
+    // Without namespaces some members may be too old for it.
+    if nodes.iter().all(|node| node.replicas == 0) {
+        return Ok(());
+    }
+    // All before any is waited for, so that nothing is moved to one that is to go.
+    let to_drain: Vec<u64> = nodes
+        .iter()
+        .filter(|node| node_ids.contains(&node.node_id) && !node.draining)
+        .map(|node| node.node_id)
+        .collect();
+    for (done, node_id) in to_drain.iter().enumerate() {
+        if let Err(error) = client.drain_node(*node_id).await {
+            for node_id in &to_drain[..done] {
+                client.cancel_drain(*node_id).await?;
+            }
+            return Err(error.into());
+        }
+    }
+    for node_id in node_ids {
+        emptying::wait(client, *node_id, format).await?;
     }
     Ok(())
 }

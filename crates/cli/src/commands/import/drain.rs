@@ -14,6 +14,7 @@ use lapin::options::{
     BasicAckOptions, BasicCancelOptions, BasicConsumeOptions, BasicGetOptions, BasicQosOptions, QueueDeclareOptions,
 };
 use lapin::types::FieldTable;
+use lapin::uri::AMQPUri;
 use lapin::{Acker, Channel, Connection, ConnectionProperties};
 use serde_json::json;
 
@@ -26,6 +27,12 @@ const WINDOW: u16 = 32;
 const QUIET: Duration = Duration::from_millis(500);
 /// How often it is said how far it is.
 const TOLD_EVERY: Duration = Duration::from_secs(2);
+
+/// The virtual host that a URI names. The error does not show it: it has the password in it.
+pub fn vhost_of(uri: &str) -> anyhow::Result<String> {
+    let uri: AMQPUri = uri.parse().map_err(|_| anyhow!("--drain must be amqp://USER:PASSWORD@HOST:PORT/VHOST"))?;
+    Ok(if uri.vhost.is_empty() { "/".to_owned() } else { uri.vhost })
+}
 
 /// Moves all of them, queue by queue, in their order. What was not acknowledged when it breaks off is there still, and may be here
 /// twice after another time. A queue that cannot be emptied keeps the rest, and the others go on. Errors: some kept messages, or one of the
