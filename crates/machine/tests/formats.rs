@@ -15,6 +15,8 @@ mod golden;
 mod imports;
 #[path = "formats/keepers.rs"]
 mod keepers;
+#[path = "formats/namespaces.rs"]
+mod namespaces;
 #[path = "formats/owned.rs"]
 mod owned;
 #[path = "formats/parts.rs"]

@@ -25,11 +25,28 @@ type Row = (Table, Bytes, Bytes);
 
 static ENTRIES: LazyLock<Vec<Bytes>> = LazyLock::new(|| {
     let log = |name| golden::entries(&std::fs::read_to_string(golden::path(name)).unwrap());
-    ["log-v1.txt", "log-v2.txt", "log-v3.txt", "log-v4.txt", "log-v4-zones.txt", "log-v7-runs.txt"].map(log).concat()
+    [
+        "log-v1.txt",
+        "log-v2.txt",
+        "log-v3.txt",
+        "log-v4.txt",
+        "log-v4-zones.txt",
+        "log-v7-runs.txt",
+        "log-v15-namespaces.txt",
+    ]
+    .map(log)
+    .concat()
 });
 static STORES: LazyLock<Vec<MemoryStore>> = LazyLock::new(|| {
-    let names =
-        ["rows-v1.txt", "rows-v2-of-log-v1.txt", "rows-v2.txt", "rows-v3.txt", "rows-v4.txt", "rows-v4-zones.txt"];
+    let names = [
+        "rows-v1.txt",
+        "rows-v2-of-log-v1.txt",
+        "rows-v2.txt",
+        "rows-v3.txt",
+        "rows-v4.txt",
+        "rows-v4-zones.txt",
+        "rows-v15-namespaces.txt",
+    ];
     names.map(golden::rows).into()
 });
 /// All rows of the stores, by table.
@@ -239,7 +256,7 @@ proptest! {
 /// The end of time has no moment after it.
 #[test]
 fn every_command_can_be_applied_at_the_end_of_time() {
-    for log in ["log-v1.txt", "log-v2.txt", "log-v3.txt", "log-v4-zones.txt"] {
+    for log in ["log-v1.txt", "log-v2.txt", "log-v3.txt", "log-v4-zones.txt", "log-v15-namespaces.txt"] {
         let mut store = MemoryStore::default();
         let mut machine = Machine::open(&store).unwrap();
         for entry in golden::entries(&std::fs::read_to_string(golden::path(log)).unwrap()) {

@@ -19,6 +19,7 @@ pub fn page(queue: &str, state: MessageState, cursor: &Bytes, limit: usize) -> B
 
 /// Asks for everything that people are shown.
 pub fn look_around(machine: &Machine, store: &MemoryStore) -> Result<(), StoreError> {
+    machine.usage();
     machine.exchanges("", None, 100);
     machine.bindings(None, 0).map(Iterator::count);
     for schedule in machine.schedules("", None, 100) {

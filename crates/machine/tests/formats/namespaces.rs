@@ -1,0 +1,72 @@
+//! What came with version 15: the catalog of namespaces, and permissions for them.
+
+use dwell_machine::*;
+
+use crate::{START_MS, apply_all, check_written_log, golden, tables_of};
+
+const QUOTAS: Quotas = Quotas { queues: 10, messages: 1000, bytes: 1 << 20, connections: 5 };
+
+fn log() -> Vec<(u64, Vec<Command>)> {
+    let founder = |node_id| Founder {
+        node_id,
+        peer_address: format!("node-{node_id}:7401"),
+        client_address: format!("node-{node_id}:7400"),
+    };
+    let create = |name: &str| {
+        let (zones, founders) = (vec!["east".into(), "west".into()], [2, 1, 3].map(founder).into());
+        Command::CreateNamespace(CreateNamespace { name: name.into(), replicas: 3, zones, quotas: QUOTAS, founders })
+    };
+    let permit = |namespace: &str, when: PutUserWhen| {
+        let permission = Some(Permission { read: "orders".into(), ..Permission::default() });
+        let (user, namespace, when) = ("ann".into(), namespace.into(), when.into());
+        Command::PutUser(PutUser { user, when, permission, namespace, ..PutUser::default() })
+    };
+    let update = UpdateNamespace {
+        name: "shop".into(),
+        replicas: Some(5),
+        queues_max: Some(0),
+        messages_max: Some(2000),
+        bytes_max: Some(1 << 30),
+        connections_max: Some(6),
+    };
+    let place =
+        |epoch, nodes: [u64; 3]| Command::PlaceNamespace(PlaceNamespace { group_id: 2, epoch, nodes: nodes.into() });
+    vec![
+        (START_MS, vec![Command::Identify(Identify { cluster_id: 7, holders: vec![1], format: 15 })]),
+        (START_MS, vec![create("shop"), create("trial")]),
+        (START_MS + 1, vec![permit("shop", PutUserWhen::First), permit("trial", PutUserWhen::Existing)]),
+        (START_MS + 2, vec![Command::UpdateNamespace(update), place(0, [2, 1, 4])]),
+        (START_MS + 3, vec![Command::SettleNamespace(SettleNamespace { group_id: 2, epoch: 1 })]),
+        (START_MS + 4, vec![Command::DrainNode(DrainNode { node_id: 1, cancel: false }), place(1, [2, 5, 4])]),
+        (START_MS + 5, vec![Command::DrainNode(DrainNode { node_id: 3, cancel: true })]),
+        (START_MS + 6, vec![Command::DeleteNamespace(DeleteNamespace { name: "trial".into() })]),
+    ]
+}
+
+#[test]
+fn namespaces_are_read_and_lead_to_the_rows_of_version_15() {
+    check_written_log("log-v15-namespaces.txt", "rows-v15-namespaces.txt", log(), Batch::encode_compact);
+    assert!(log().iter().flat_map(|(_, commands)| commands).all(|command| command.format() == 15));
+    let machine = Machine::open(&golden::rows("rows-v15-namespaces.txt")).unwrap();
+    let (catalog, shop) = (machine.catalog(), machine.catalog().get("shop").unwrap());
+    assert_eq!((&shop.nodes[..], &shop.joining[..], &shop.leaving[..]), (&[2, 5, 4][..], &[5][..], &[1][..]));
+    assert_eq!((shop.epoch, shop.replicas, shop.quotas.messages), (2, 5, 2000));
+    assert!(catalog.is_deleted(3) && catalog.is_draining(1));
+    assert_eq!(machine.user("ann").unwrap().namespaces.keys().collect::<Vec<_>>(), ["shop"]);
+}
+
+#[test]
+fn a_permission_for_default_is_for_older_members_too() {
+    let put = |namespace: &str| Command::PutUser(PutUser { namespace: namespace.into(), ..PutUser::default() });
+    assert_eq!(["", "default", "shop"].map(|namespace| put(namespace).format()), [3, 3, 15]);
+}
+
+#[test]
+fn a_cluster_that_has_no_namespaces_has_no_rows_of_them() {
+    let adopt = Command::Identify(Identify { cluster_id: 7, holders: vec![1], format: 15 });
+    let delete = Command::DeleteNamespace(DeleteNamespace { name: "shop".into() });
+    let undrain = Command::DrainNode(DrainNode { node_id: 1, cancel: true });
+    let mut store = apply_all(&[Batch::encode(START_MS, [adopt, delete, undrain])]);
+    found_anew(&mut store, 8, [1].into()).unwrap();
+    assert_eq!(tables_of(&store), [Table::Meta]);
+}
