@@ -10,7 +10,7 @@ use bytes::Bytes;
 use dwell_consensus::codec::{decode_entry, encode_entry, log_id_of, vote};
 use dwell_consensus::log_store::{LogStore, REPLICATE_BYTES_MAX};
 use dwell_consensus::types::{Entry, NodeAddress, Proposal, TypeConfig};
-use dwell_storage::log::{Log, LogOptions};
+use dwell_storage::log::{GroupLogs, Log, LogOptions};
 use futures::TryStreamExt;
 use openraft::alias::OneshotReceiverOf;
 use openraft::storage::{IOFlushed, RaftLogReader, RaftLogStorage};
@@ -268,4 +268,17 @@ async fn a_group_that_was_erased_begins_anew_with_its_vote() {
     assert_eq!(store.get_log_state().await.unwrap().last_log_id, None);
     append(&mut store, entries(4, 0..2)).await;
     assert_eq!(store.try_get_log_entries(..).await.unwrap(), entries(4, 0..2));
+}
+
+#[tokio::test]
+async fn a_tail_that_was_released_takes_no_memory_and_its_entries_are_still_read() {
+    let directory = tempfile::tempdir().unwrap();
+    let log = open_log(directory.path(), 1 << 20);
+    let mut store = LogStore::open(log.clone(), 1).unwrap();
+    append(&mut store, entries(1, 0..10)).await;
+    assert!(log.tail_budget().bytes() > 0);
+    store.tail_release().release();
+    assert_eq!(log.tail_budget().bytes(), 0);
+    append(&mut store, entries(1, 10..12)).await;
+    assert_eq!(store.try_get_log_entries(..).await.unwrap(), entries(1, 0..12));
 }

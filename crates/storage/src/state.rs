@@ -37,7 +37,7 @@ use crate::damage::DamagedPart;
 use crate::durable;
 use crate::snapshot::{Catalog, Snapshot, SnapshotBuilder};
 use overlay::{Overlay, layered};
-use writer::Writer;
+use writer::Seat;
 
 const FIRST_GENERATION: u64 = 1;
 /// Where a group's snapshots are, beside its databases.
@@ -55,7 +55,7 @@ pub struct StateStore {
     committed: Arc<Committed>,
     overlay: Overlay,
     snapshots: Arc<Catalog>,
-    writer: Writer,
+    seat: Seat,
 }
 
 impl StateStore {
@@ -71,8 +71,9 @@ impl StateStore {
         }
         let snapshots = Arc::new(Catalog::open(&directory.join(SNAPSHOTS), resources.damage())?);
         let database = Arc::new(database);
-        let committed = Arc::new(Committed::new(database.clone(), resources.unwritten_bytes_max()));
-        let writer = Writer::start(committed.clone(), resources.damage().clone()).map_err(StateError::io(directory))?;
+        let node_bytes = resources.writer().unwritten_bytes().clone();
+        let committed = Arc::new(Committed::new(database.clone(), resources.unwritten_bytes_max(), node_bytes));
+        let seat = resources.writer().join(committed.clone()).map_err(StateError::io(directory))?;
         Ok(StateStore {
             directory: directory.to_path_buf(),
             resources: resources.clone(),
@@ -81,7 +82,7 @@ impl StateStore {
             committed,
             overlay: Overlay::new(),
             snapshots,
-            writer,
+            seat,
         })
     }
 
@@ -96,8 +97,9 @@ impl StateStore {
     /// earlier commit.
     pub fn commit(&mut self, applied: &[u8]) -> Result<(), StateError> {
         let committed = self.committed.commit(&mut self.overlay, applied);
-        if self.reported(committed)? {
-            self.writer.wake();
+        self.seat.note_commit(self.reported(committed)?);
+        if self.seat.is_full() {
+            self.reported(self.committed.write_out())?;
         }
         Ok(())
     }
@@ -107,9 +109,10 @@ impl StateStore {
         self.committed.read().unwritten_bytes()
     }
 
-    /// True while rows are on their way to the database. Only then can a commit have to wait for the disk.
+    /// True while rows are on their way to the database, or the node's groups have many that wait. Only then can a commit
+    /// have to wait for the disk.
     pub fn is_writing(&self) -> bool {
-        self.committed.read().is_writing()
+        self.committed.read().is_writing() || self.seat.is_crowded()
     }
 
     /// Makes everything committed durable.

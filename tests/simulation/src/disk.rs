@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dwell_storage::log::{Extent, GroupLogs, LogEntry, LogError, Written};
+use dwell_storage::log::{Extent, GroupLogs, LogEntry, LogError, TailBudget, Written};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
@@ -138,13 +138,15 @@ impl Disk {
             queued: Notify::new(),
         });
         tokio::spawn(write(Arc::downgrade(&shared)));
-        Arc::new(SimulatedLogs { shared })
+        // Small, so that older entries are read back.
+        Arc::new(SimulatedLogs { shared, tail_budget: Arc::new(TailBudget::new(16 << 10)) })
     }
 }
 
 /// The logs of one process.
 struct SimulatedLogs {
     shared: Arc<Shared>,
+    tail_budget: Arc<TailBudget>,
 }
 
 struct Shared {
@@ -252,9 +254,8 @@ impl SimulatedLogs {
 }
 
 impl GroupLogs for SimulatedLogs {
-    fn tail_bytes_max(&self) -> usize {
-        // Small, so that older entries are read back.
-        16 << 10
+    fn tail_budget(&self) -> Arc<TailBudget> {
+        self.tail_budget.clone()
     }
 
     fn used_bytes(&self) -> u64 {

@@ -12,6 +12,7 @@
 //!   without harm: the state machine then replays to an older position before the leader tells it of the
 //!   newer one, and entries that a snapshot covers are there once more.
 
+mod shared_tail;
 mod tail;
 
 use std::cmp::Ordering;
@@ -28,7 +29,8 @@ use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-use self::tail::Tail;
+use self::shared_tail::SharedTail;
+pub use self::shared_tail::TailRelease;
 use crate::codec;
 use crate::types::{Entry, GroupId, LogId, TypeConfig, Vote};
 
@@ -52,7 +54,7 @@ pub struct LogStore {
 
 /// What is asked for often, decoded.
 struct Shared {
-    tail: Tail,
+    tail: Arc<SharedTail>,
     vote: Option<Vote>,
     committed: Option<LogId>,
     purged: Option<LogId>,
@@ -72,13 +74,18 @@ impl LogStore {
         // Empty where None was saved.
         let committed = log.get(group, KEY_COMMITTED)?.filter(|bytes| !bytes.is_empty());
         let shared = Shared {
-            tail: Tail::new(log.tail_bytes_max()),
+            tail: SharedTail::new(log.tail_budget()),
             vote: open_vote(&*log, group)?,
             committed: committed.map(codec::decode_log_id).transpose()?,
             purged,
             last,
         };
         Ok(Self { log, group, shared: Arc::new(Mutex::new(shared)) })
+    }
+
+    /// What frees the recent entries that are kept in memory.
+    pub fn tail_release(&self) -> TailRelease {
+        TailRelease { tail: Arc::downgrade(&self.shared.lock().tail) }
     }
 
     /// Entries of `range` that are there, from the tail or from disk.

@@ -21,6 +21,19 @@ impl Tail {
         Self { entries: VecDeque::new(), bytes: 0, bytes_max }
     }
 
+    /// What its entries take in memory, about.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Forgets the oldest entries until at most `bytes` are left, and frees the places that they had.
+    pub fn shrink_to(&mut self, bytes: usize) {
+        while self.bytes > bytes {
+            self.pop_front();
+        }
+        self.entries.shrink_to(2 * self.entries.len());
+    }
+
     /// Notes what was appended. Entries that are there from its position on are replaced.
     pub fn append(&mut self, entries: Vec<Entry>) {
         let Some(first) = entries.first().map(|entry| entry.log_id.index) else { return };

@@ -1,11 +1,12 @@
 //! What consensus needs of a node's logs.
 
 use std::ops::Range;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
 
-use super::{Extent, Log, LogEntry, LogError};
+use super::{Extent, Log, LogEntry, LogError, TailBudget};
 
 /// Called once when a change is on disk or can never be. Must not block.
 pub type Written = Box<dyn FnOnce(Result<(), LogError>) + Send>;
@@ -13,8 +14,8 @@ pub type Written = Box<dyn FnOnce(Result<(), LogError>) + Send>;
 /// The Raft logs of a node's groups. [`Log`] keeps them on disk and says what each call promises; a simulation
 /// brings its own.
 pub trait GroupLogs: Send + Sync + 'static {
-    /// Bytes of recent entries that a group may keep decoded.
-    fn tail_bytes_max(&self) -> usize;
+    /// What the groups may keep decoded of their recent entries. The same one at each call.
+    fn tail_budget(&self) -> Arc<TailBudget>;
     /// See [`Log::used_bytes`].
     fn used_bytes(&self) -> u64;
     /// See [`Log::idle_bytes`].
@@ -46,8 +47,8 @@ pub trait GroupLogs: Send + Sync + 'static {
 }
 
 impl GroupLogs for Log {
-    fn tail_bytes_max(&self) -> usize {
-        self.options().tail_bytes_max
+    fn tail_budget(&self) -> Arc<TailBudget> {
+        self.tail_budget.clone()
     }
 
     fn used_bytes(&self) -> u64 {

@@ -17,6 +17,7 @@ mod options;
 mod queue;
 mod reader;
 mod tail;
+mod tail_budget;
 mod votes;
 mod writer;
 
@@ -37,6 +38,7 @@ pub use self::entry::LogEntry;
 pub use self::error::LogError;
 pub use self::group_logs::{GroupLogs, Written};
 pub use self::options::LogOptions;
+pub use self::tail_budget::{TailBudget, TailHolder};
 pub use self::votes::{are_votes_lost, read_votes};
 
 use self::group::{Group, KEY_CALLER, KEY_PURGED, KEY_TRUNCATED, Located};
@@ -59,6 +61,7 @@ pub struct Log {
     shared: Arc<Shared>,
     room: Arc<Semaphore>,
     options: LogOptions,
+    tail_budget: Arc<TailBudget>,
     /// None only while the log is dropped: without it the reading thread ends.
     reads: Option<mpsc::Sender<ReadRequest>>,
     threads: Mutex<Vec<JoinHandle<()>>>,
@@ -125,7 +128,8 @@ impl Log {
             spawn("log-cleaner", move || cleaner.run()).map_err(|error| LogError::open(directory, error))?,
         ];
         let room = Arc::new(Semaphore::new(options.queue_bytes_max.min(Semaphore::MAX_PERMITS)));
-        Ok(Arc::new(Self { shared, room, options, reads: Some(reads), threads: Mutex::new(threads) }))
+        let tail_budget = Arc::new(TailBudget::new(options.tail_bytes_max));
+        Ok(Arc::new(Self { shared, room, options, tail_budget, reads: Some(reads), threads: Mutex::new(threads) }))
     }
 
     /// What the log was opened with.

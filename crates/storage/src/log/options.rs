@@ -25,7 +25,7 @@ pub struct LogOptions {
     pub batch_bytes_max: usize,
     /// Appends wait while this much is queued for the disk.
     pub queue_bytes_max: usize,
-    /// How much of the recent log each group's reader may keep decoded in memory.
+    /// How much of the recent log each group's reader may keep decoded in memory; all together three times as much.
     pub tail_bytes_max: usize,
     /// Where the votes are kept besides in the log: outside of its directory. None: nowhere.
     pub votes_directory: Option<PathBuf>,

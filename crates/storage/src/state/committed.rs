@@ -9,6 +9,7 @@
 //! milliseconds, and is read from here until it is written.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use dwell_machine::{RowKey, Table};
@@ -16,6 +17,7 @@ use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard};
 
 use super::database::Database;
 use super::overlay::{Overlay, Pending, layered};
+use super::writer::Held;
 
 /// The state of a group as of the last commit, shared by the thread that commits with readers and writers of the
 /// database.
@@ -36,6 +38,9 @@ pub(crate) struct Layers {
     unwritten: Overlay,
     /// The record of the last commit, if there are any in `unwritten`.
     applied: Option<Bytes>,
+    /// What all groups of the node have that their databases do not, in bytes, and how much of it is counted for this one.
+    node_bytes: Arc<AtomicUsize>,
+    counted_bytes: usize,
 }
 
 /// Some commits, and the record of the last of them.
@@ -46,8 +51,9 @@ struct Commits {
 }
 
 impl Committed {
-    pub fn new(database: Arc<Database>, unwritten_bytes_max: usize) -> Committed {
-        Committed { writing: Mutex::new(()), layers: RwLock::new(Layers::new(database)), unwritten_bytes_max }
+    pub fn new(database: Arc<Database>, unwritten_bytes_max: usize, node_bytes: Arc<AtomicUsize>) -> Committed {
+        let layers = RwLock::new(Layers::new(database, node_bytes));
+        Committed { writing: Mutex::new(()), layers, unwritten_bytes_max }
     }
 
     /// The state as it is now, for as long as the guard lives: nothing is committed meanwhile.
@@ -64,6 +70,7 @@ impl Committed {
         let unwritten_bytes = {
             let mut layers = self.layers.write();
             layers.unwritten.absorb(writes);
+            layers.count();
             layers.applied = Some(Bytes::copy_from_slice(applied));
             let unwritten_bytes = layers.unwritten.bytes();
             if unwritten_bytes < self.unwritten_bytes_max {
@@ -116,7 +123,7 @@ impl Committed {
         };
         if let Some(Commits { writes, applied }) = leaving {
             database.write(&writes, &applied)?;
-            self.layers.write().leaving = None;
+            self.layers.write().forget_leaving();
             // The last of it goes here, and not under the lock.
             drop(writes);
         }
@@ -126,15 +133,58 @@ impl Committed {
     /// Goes over to another database, and forgets what the one before does not have.
     pub(super) fn replace(&self, database: Arc<Database>) {
         let _writing = self.writing.lock();
-        let replaced = std::mem::replace(&mut *self.layers.write(), Layers::new(database));
+        let layers = Layers::new(database, self.read().node_bytes.clone());
+        let replaced = std::mem::replace(&mut *self.layers.write(), layers);
         // Closing the old database may take a while: not under the lock.
         drop(replaced);
     }
 }
 
+impl Held for Committed {
+    fn unwritten_bytes(&self) -> usize {
+        self.read().unwritten_bytes()
+    }
+
+    fn write_due(&self) -> Result<(), rocksdb::Error> {
+        self.write_leaving()
+    }
+
+    fn write_everything(&self) -> Result<(), rocksdb::Error> {
+        self.write_out().map(drop)
+    }
+
+    fn memtable_bytes(&self) -> usize {
+        let database = self.read().database.clone();
+        database.memtable_bytes()
+    }
+
+    fn begin_flush(&self) -> Result<(), rocksdb::Error> {
+        let database = self.read().database.clone();
+        database.begin_flush()
+    }
+}
+
+impl Drop for Layers {
+    fn drop(&mut self) {
+        self.node_bytes.fetch_sub(self.counted_bytes, Ordering::Relaxed);
+    }
+}
+
 impl Layers {
-    fn new(database: Arc<Database>) -> Layers {
-        Layers { database, leaving: None, unwritten: Overlay::new(), applied: None }
+    fn new(database: Arc<Database>, node_bytes: Arc<AtomicUsize>) -> Layers {
+        Layers { database, leaving: None, unwritten: Overlay::new(), applied: None, node_bytes, counted_bytes: 0 }
+    }
+
+    /// Brings the node's sum up to date.
+    fn count(&mut self) {
+        let bytes = self.unwritten_bytes();
+        self.node_bytes.fetch_add(bytes.wrapping_sub(self.counted_bytes), Ordering::Relaxed);
+        self.counted_bytes = bytes;
+    }
+
+    fn forget_leaving(&mut self) {
+        self.leaving = None;
+        self.count();
     }
 
     pub fn database(&self) -> &Arc<Database> {
@@ -198,7 +248,7 @@ mod tests {
     fn committed(directory: &tempfile::TempDir) -> Committed {
         let resources = StateResources::new(StateOptions::default()).unwrap();
         let database = Database::open(directory.path(), &resources, true).unwrap();
-        Committed::new(Arc::new(database), BYTES_MAX)
+        Committed::new(Arc::new(database), BYTES_MAX, Arc::default())
     }
 
     /// Commits a row of some bytes, and answers whether what waits is to be written.

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bytes::Bytes;
 use dwell_machine::Table;
 use rocksdb::checkpoint::Checkpoint;
+use rocksdb::properties::CUR_SIZE_ACTIVE_MEM_TABLE;
 use rocksdb::{
     ColumnFamily, ColumnFamilyDescriptor, CompactOptions, DB, DBRawIterator, FlushOptions, Options, ReadOptions,
     WriteBatch, WriteOptions,
@@ -127,6 +128,19 @@ impl Database {
     pub fn flush(&self) -> Result<(), rocksdb::Error> {
         let families = Family::ALL.map(|family| self.family(family));
         self.db.flush_cfs_opt(&families, &FlushOptions::default())
+    }
+
+    /// Has that done in the background.
+    pub fn begin_flush(&self) -> Result<(), rocksdb::Error> {
+        let mut options = FlushOptions::default();
+        options.set_wait(false);
+        self.db.flush_cfs_opt(&Family::ALL.map(|family| self.family(family)), &options)
+    }
+
+    /// What a flush would free.
+    pub fn memtable_bytes(&self) -> usize {
+        let bytes = |family| self.db.property_int_value_cf(self.family(family), CUR_SIZE_ACTIVE_MEM_TABLE).ok()?;
+        Family::ALL.into_iter().filter_map(bytes).sum::<u64>() as usize
     }
 
     /// Gives the room of deleted rows back, where there are enough of them to be worth it. What was written before is

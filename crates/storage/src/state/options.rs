@@ -1,12 +1,20 @@
 //! How RocksDB is set up, and what the databases of a node share.
 
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
 use rocksdb::{
-    BlockBasedIndexType, BlockBasedOptions, Cache, DBCompressionType, Env, LogLevel, LruCacheOptions, Options,
-    WriteBufferManager,
+    BlockBasedIndexType, BlockBasedOptions, Cache, DBCompressionType, Env, InfoLogger, LogLevel, LruCacheOptions,
+    Options, WriteBufferManager,
 };
 
 use super::family::Family;
+use super::writer::Writer;
 use crate::damage::DamageSignal;
+
+/// Memtables grow by this. Whole blocks count as memory in use, and RocksDB's 1 MiB would be 3 GiB for a thousand groups that
+/// have written a few rows.
+const MEMTABLE_BLOCK_BYTES: usize = 32 << 10;
 
 /// Settings of a node's state storage.
 #[derive(Debug, Clone)]
@@ -16,6 +24,9 @@ pub struct StateOptions {
     pub memory_bytes: usize,
     /// Most files that the database of one group keeps open.
     pub open_files_max: i32,
+    /// Files for the databases of all groups. RocksDB has no limit over several, so a database gets at most its share of these
+    /// among those that are open by then, and keeps it. None gets fewer than 20.
+    pub shared_open_files: i32,
     /// Most flushes and compactions at a time, over all groups.
     pub background_jobs: i32,
     /// Messages from this size on go to blob files, where a compaction of their keys leaves them alone.
@@ -32,11 +43,21 @@ impl Default for StateOptions {
         StateOptions {
             memory_bytes: 256 << 20,
             open_files_max: 512,
+            shared_open_files: 8192,
             background_jobs: 2,
             blob_bytes_min: 4 << 10,
             compacts: true,
             damage: DamageSignal::default(),
         }
+    }
+}
+
+impl StateOptions {
+    /// How much of what is committed may wait in memory, for each group, before it is written to its database. The more,
+    /// the longer a message may wait for its consumer without costing a write: 16 MiB hold what is under way with thousands
+    /// of small messages in flight, or hundreds of large ones. Small beside the memtables that it goes to, so that these keep to their bound.
+    fn unwritten_bytes_max(&self) -> usize {
+        (self.memory_bytes / 16).min(16 << 20)
     }
 }
 
@@ -47,6 +68,8 @@ pub struct StateMemory {
     pub block_cache_bytes: usize,
     /// In memtables.
     pub memtable_bytes: usize,
+    /// In rows that are committed, and that the databases do not have yet.
+    pub unwritten_bytes: usize,
 }
 
 /// What the databases of all groups of a node share, so that their memory is bounded together.
@@ -56,6 +79,7 @@ pub struct StateResources {
     cache: Cache,
     write_buffers: WriteBufferManager,
     env: Env,
+    writer: Arc<Writer>,
 }
 
 impl StateResources {
@@ -70,19 +94,27 @@ impl StateResources {
         // not stalled at the limit (a stall would hold up the apply of every group): it only hastens flushes.
         let write_buffers =
             WriteBufferManager::new_write_buffer_manager_with_cache(options.memory_bytes / 2, false, cache.clone());
-        Ok(StateResources { options, cache, write_buffers, env: Env::new()? })
+        let writer = Writer::new(options.unwritten_bytes_max(), write_buffers.clone(), options.damage.clone());
+        Ok(StateResources { options, cache, write_buffers, env: Env::new()?, writer: Arc::new(writer) })
     }
 
     /// Memory in use now.
     pub fn memory(&self) -> StateMemory {
-        StateMemory { block_cache_bytes: self.cache.get_usage(), memtable_bytes: self.write_buffers.get_usage() }
+        StateMemory {
+            block_cache_bytes: self.cache.get_usage(),
+            memtable_bytes: self.write_buffers.get_usage(),
+            unwritten_bytes: self.writer.unwritten_bytes().load(Ordering::Relaxed),
+        }
     }
 
-    /// How much of what is committed may wait in memory, for each group, before it is written to its database. The more,
-    /// the longer a message may wait for its consumer without costing a write: 16 MiB hold what is under way with thousands
-    /// of small messages in flight, or hundreds of large ones. Small beside the memtables that it goes to, so that these keep to their bound.
+    /// See [`StateOptions::unwritten_bytes_max`].
     pub(super) fn unwritten_bytes_max(&self) -> usize {
-        (self.options.memory_bytes / 16).min(16 << 20)
+        self.options.unwritten_bytes_max()
+    }
+
+    /// What writes the rows of all groups.
+    pub(super) fn writer(&self) -> &Writer {
+        &self.writer
     }
 
     /// Where damage is reported.
@@ -106,7 +138,12 @@ impl StateResources {
         options.set_atomic_flush(true);
         options.set_paranoid_checks(true);
         options.set_max_background_jobs(self.options.background_jobs);
-        options.set_max_open_files(self.options.open_files_max);
+        options.set_max_open_files(self.open_files_max());
+        // What follows is paid by every group, idle or not. Otherwise: 15 threads for each family at every start, 64 shards for a
+        // handful of files, 4 MiB of disk for a manifest of some KiB.
+        options.set_max_file_opening_threads(1);
+        options.set_table_cache_num_shard_bits(2);
+        options.set_manifest_preallocation_size(16 << 10);
         // Only one thread writes a group's state: what makes concurrent writers fast costs a lone one.
         options.set_allow_concurrent_memtable_write(false);
         options.set_enable_write_thread_adaptive_yield(false);
@@ -117,10 +154,16 @@ impl StateResources {
         options.set_skip_stats_update_on_db_open(true);
         options.set_stats_dump_period_sec(0);
         options.set_stats_persist_period_sec(0);
+        // Into the node's log, and not into an open file for each group.
         options.set_log_level(LogLevel::Warn);
-        options.set_max_log_file_size(4 << 20);
-        options.set_keep_log_file_num(2);
+        options.set_info_logger(InfoLogger::new_callback_logger(LogLevel::Warn, log));
         options
+    }
+
+    /// Of a database that is opened now.
+    fn open_files_max(&self) -> i32 {
+        let databases = i32::try_from(self.writer.members_count() + 1).unwrap_or(i32::MAX);
+        self.options.open_files_max.min(self.options.shared_open_files / databases)
     }
 
     /// Options of a column family.
@@ -130,6 +173,7 @@ impl StateResources {
         // Several may wait: the write buffer manager bounds the sum.
         options.set_write_buffer_size(if family == Family::Messages { 64 << 20 } else { 32 << 20 });
         options.set_max_write_buffer_number(4);
+        options.set_arena_block_size(MEMTABLE_BLOCK_BYTES);
         options.set_disable_auto_compactions(!self.options.compacts);
         options.set_target_file_size_base(32 << 20);
         options.set_max_bytes_for_level_base(128 << 20);
@@ -179,5 +223,15 @@ impl StateResources {
             options.set_optimize_filters_for_memory(true);
         }
         options
+    }
+}
+
+/// One level lower than RocksDB has it: it warns of every write that it slows down, and what fails is reported by who called.
+fn log(level: LogLevel, message: &str) {
+    match level {
+        LogLevel::Error | LogLevel::Fatal => tracing::warn!("RocksDB: {message}"),
+        LogLevel::Warn => tracing::info!("RocksDB: {message}"),
+        // All options, at every start.
+        LogLevel::Debug | LogLevel::Info | LogLevel::Header => {}
     }
 }

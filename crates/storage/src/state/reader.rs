@@ -8,6 +8,9 @@ use super::committed::Committed;
 use super::{StateError, scan};
 use crate::damage::{DamageSignal, DamagedPart};
 
+/// What an idle group may keep in memtables: a block for each family. Less is not worth the files and syncs of a flush.
+const RESTING_BYTES_MAX: usize = 128 << 10;
+
 /// Reads what was committed, from any thread, while the state goes on. Each read sees the newest commit, of the
 /// newest snapshot if one was installed meanwhile.
 ///
@@ -32,8 +35,21 @@ impl StateReader {
         if !self.compacts {
             return Ok(());
         }
-        let compacted = self.committed.write_out().and_then(|database| database.compact());
-        compacted.map_err(|error| {
+        self.reported(self.committed.write_out().and_then(|database| database.compact()))
+    }
+
+    /// Frees the memory of a group that has gone idle: what waits goes to the database, and to its files if it is more than a
+    /// little. Blocks, while the state goes on.
+    pub fn rest(&self) -> Result<(), StateError> {
+        let database = self.reported(self.committed.write_out())?;
+        if database.memtable_bytes() > RESTING_BYTES_MAX {
+            self.reported(database.flush())?;
+        }
+        Ok(())
+    }
+
+    fn reported<T>(&self, result: Result<T, rocksdb::Error>) -> Result<T, StateError> {
+        result.map_err(|error| {
             let error = StateError::from(error);
             if error.is_damage() {
                 self.damage.report(DamagedPart::State, &error);
