@@ -19,6 +19,8 @@ spec:
         # The service for clients, in the form NAME.NAMESPACE: it leads to nodes that are ready.
         scalerAddress: dwell.dwell.svc.cluster.local:7600
         queue: renderings
+        # Dwell's namespace that the queue is in, not Kubernetes'.
+        namespace: default
         messagesPerReplica: "10"
         # As long as a worker takes to start, with its machine, and pollingInterval.
         leadTime: 3m

@@ -108,11 +108,13 @@ tests:
         values: 1+0x40
       - series: 'up{job="dwell", cluster="fires", instance="2"}'
         values: 1+0x40
-      - series: 'dwell_queue_consumers{job="dwell", cluster="fires", instance="2", queue="a"}'
+      - series: 'dwell_queue_consumers{job="dwell", cluster="fires", instance="2", namespace="default", queue="a"}'
         values: 1+0x40
       - series: 'up{job="dwell", cluster="holds", instance="1"}'
         values: 1+0x40
       - series: 'up{job="dwell", cluster="holds", instance="2"}'
+        values: 1+0x40
+      - series: 'dwell_queue_consumers{job="dwell", cluster="holds", instance="2", namespace="shop", queue="a"}'
         values: 1+0x40
     promql_expr_test:
       - expr: ALERTS{alertname="DwellStateSilent", alertstate="firing"}
@@ -705,88 +707,88 @@ tests:
   # A node that was restarted has lost the last hundred until it has replayed its log.
   - interval: 15s
     input_series:
-      - series: 'dwell_queue_dead_lettered_total{job="dwell", cluster="fires", instance="1", queue="a"}'
+      - series: 'dwell_queue_dead_lettered_total{job="dwell", cluster="fires", instance="1", namespace="default", queue="a"}'
         values: 0+3x80
-      - series: 'dwell_queue_dead_lettered_total{job="dwell", cluster="fires", instance="2", queue="a"}'
+      - series: 'dwell_queue_dead_lettered_total{job="dwell", cluster="fires", instance="2", namespace="default", queue="a"}'
         values: 0+3x80
-      - series: 'dwell_queue_dead_lettered_total{job="dwell", cluster="holds", instance="1", queue="a"}'
+      - series: 'dwell_queue_dead_lettered_total{job="dwell", cluster="holds", instance="1", namespace="default", queue="a"}'
         values: 1000+0x40 900+0x5 1000+0x35
-      - series: 'dwell_queue_dead_lettered_total{job="dwell", cluster="holds", instance="2", queue="a"}'
+      - series: 'dwell_queue_dead_lettered_total{job="dwell", cluster="holds", instance="2", namespace="default", queue="a"}'
         values: 1000+0x80
     promql_expr_test:
       - expr: ALERTS{alertname="DwellDeadLettersRise", alertstate="firing"}
         eval_time: 16m
         exp_samples:
-          - labels: ALERTS{alertname="DwellDeadLettersRise", alertstate="firing", cluster="fires", job="dwell", queue="a", severity="warning"}
+          - labels: ALERTS{alertname="DwellDeadLettersRise", alertstate="firing", cluster="fires", job="dwell", namespace="default", queue="a", severity="warning"}
             value: 1
 
   # Some dead letters do not hide what is dropped beside them; and what expires is dropped as well.
   - interval: 15s
     input_series:
-      - series: 'dwell_queue_expired_total{job="dwell", cluster="fires", instance="1", queue="a"}'
+      - series: 'dwell_queue_expired_total{job="dwell", cluster="fires", instance="1", namespace="default", queue="a"}'
         values: 0+0x80
-      - series: 'dwell_queue_exhausted_total{job="dwell", cluster="fires", instance="1", queue="a"}'
+      - series: 'dwell_queue_exhausted_total{job="dwell", cluster="fires", instance="1", namespace="default", queue="a"}'
         values: 0+0x80
-      - series: 'dwell_queue_rejected_total{job="dwell", cluster="fires", instance="1", queue="a"}'
+      - series: 'dwell_queue_rejected_total{job="dwell", cluster="fires", instance="1", namespace="default", queue="a"}'
         values: 0+2x80
-      - series: 'dwell_queue_overflowed_total{job="dwell", cluster="fires", instance="1", queue="a"}'
+      - series: 'dwell_queue_overflowed_total{job="dwell", cluster="fires", instance="1", namespace="default", queue="a"}'
         values: 0+0x80
-      - series: 'dwell_queue_dead_lettered_total{job="dwell", cluster="fires", instance="1", queue="a"}'
+      - series: 'dwell_queue_dead_lettered_total{job="dwell", cluster="fires", instance="1", namespace="default", queue="a"}'
         values: 0+1x80
-      - series: 'dwell_queue_dead_letters_lost_total{job="dwell", cluster="fires", instance="1", queue="a"}'
+      - series: 'dwell_queue_dead_letters_lost_total{job="dwell", cluster="fires", instance="1", namespace="default", queue="a"}'
         values: 0+0x80
-      - series: 'dwell_queue_expired_total{job="dwell", cluster="fires", instance="1", queue="b"}'
+      - series: 'dwell_queue_expired_total{job="dwell", cluster="fires", instance="1", namespace="default", queue="b"}'
         values: 0+1x80
-      - series: 'dwell_queue_exhausted_total{job="dwell", cluster="fires", instance="1", queue="b"}'
+      - series: 'dwell_queue_exhausted_total{job="dwell", cluster="fires", instance="1", namespace="default", queue="b"}'
         values: 0+0x80
-      - series: 'dwell_queue_rejected_total{job="dwell", cluster="fires", instance="1", queue="b"}'
+      - series: 'dwell_queue_rejected_total{job="dwell", cluster="fires", instance="1", namespace="default", queue="b"}'
         values: 0+0x80
-      - series: 'dwell_queue_overflowed_total{job="dwell", cluster="fires", instance="1", queue="b"}'
+      - series: 'dwell_queue_overflowed_total{job="dwell", cluster="fires", instance="1", namespace="default", queue="b"}'
         values: 0+0x80
-      - series: 'dwell_queue_dead_lettered_total{job="dwell", cluster="fires", instance="1", queue="b"}'
+      - series: 'dwell_queue_dead_lettered_total{job="dwell", cluster="fires", instance="1", namespace="default", queue="b"}'
         values: 0+0x80
-      - series: 'dwell_queue_dead_letters_lost_total{job="dwell", cluster="fires", instance="1", queue="b"}'
+      - series: 'dwell_queue_dead_letters_lost_total{job="dwell", cluster="fires", instance="1", namespace="default", queue="b"}'
         values: 0+0x80
-      - series: 'dwell_queue_expired_total{job="dwell", cluster="holds", instance="1", queue="a"}'
+      - series: 'dwell_queue_expired_total{job="dwell", cluster="holds", instance="1", namespace="default", queue="a"}'
         values: 0+2x80
-      - series: 'dwell_queue_exhausted_total{job="dwell", cluster="holds", instance="1", queue="a"}'
+      - series: 'dwell_queue_exhausted_total{job="dwell", cluster="holds", instance="1", namespace="default", queue="a"}'
         values: 0+0x80
-      - series: 'dwell_queue_rejected_total{job="dwell", cluster="holds", instance="1", queue="a"}'
+      - series: 'dwell_queue_rejected_total{job="dwell", cluster="holds", instance="1", namespace="default", queue="a"}'
         values: 0+1x80
-      - series: 'dwell_queue_overflowed_total{job="dwell", cluster="holds", instance="1", queue="a"}'
+      - series: 'dwell_queue_overflowed_total{job="dwell", cluster="holds", instance="1", namespace="default", queue="a"}'
         values: 0+0x80
-      - series: 'dwell_queue_dead_lettered_total{job="dwell", cluster="holds", instance="1", queue="a"}'
+      - series: 'dwell_queue_dead_lettered_total{job="dwell", cluster="holds", instance="1", namespace="default", queue="a"}'
         values: 0+2x80
-      - series: 'dwell_queue_dead_letters_lost_total{job="dwell", cluster="holds", instance="1", queue="a"}'
+      - series: 'dwell_queue_dead_letters_lost_total{job="dwell", cluster="holds", instance="1", namespace="default", queue="a"}'
         values: 0+1x80
     promql_expr_test:
       - expr: ALERTS{alertname="DwellMessagesDropped", alertstate="firing"}
         eval_time: 16m
         exp_samples:
-          - labels: ALERTS{alertname="DwellMessagesDropped", alertstate="firing", cluster="fires", job="dwell", queue="a", severity="warning"}
+          - labels: ALERTS{alertname="DwellMessagesDropped", alertstate="firing", cluster="fires", job="dwell", namespace="default", queue="a", severity="warning"}
             value: 1
-          - labels: ALERTS{alertname="DwellMessagesDropped", alertstate="firing", cluster="fires", job="dwell", queue="b", severity="warning"}
+          - labels: ALERTS{alertname="DwellMessagesDropped", alertstate="firing", cluster="fires", job="dwell", namespace="default", queue="b", severity="warning"}
             value: 1
 
   - interval: 15s
     input_series:
-      - series: 'dwell_queue_dead_letters_lost_total{job="dwell", cluster="fires", instance="1", queue="a"}'
+      - series: 'dwell_queue_dead_letters_lost_total{job="dwell", cluster="fires", instance="1", namespace="default", queue="a"}'
         values: 0+0x40 1+0x40
-      - series: 'dwell_queue_dead_letters_lost_total{job="dwell", cluster="holds", instance="1", queue="a"}'
+      - series: 'dwell_queue_dead_letters_lost_total{job="dwell", cluster="holds", instance="1", namespace="default", queue="a"}'
         values: 7+0x80
     promql_expr_test:
       - expr: ALERTS{alertname="DwellDeadLettersLost", alertstate="firing"}
         eval_time: 16m
         exp_samples:
-          - labels: ALERTS{alertname="DwellDeadLettersLost", alertstate="firing", cluster="fires", job="dwell", queue="a", severity="warning"}
+          - labels: ALERTS{alertname="DwellDeadLettersLost", alertstate="firing", cluster="fires", job="dwell", namespace="default", queue="a", severity="warning"}
             value: 1
 
   # Full for a moment only.
   - interval: 15s
     input_series:
-      - series: 'dwell_queue_refused_total{job="dwell", cluster="fires", instance="1", queue="a"}'
+      - series: 'dwell_queue_refused_total{job="dwell", cluster="fires", instance="1", namespace="default", queue="a"}'
         values: 0+5x60
-      - series: 'dwell_queue_refused_total{job="dwell", cluster="holds", instance="1", queue="a"}'
+      - series: 'dwell_queue_refused_total{job="dwell", cluster="holds", instance="1", namespace="default", queue="a"}'
         values: 0+0x5 9+0x55
     promql_expr_test:
       - expr: ALERTS{alertname="DwellQueueFull", alertstate="firing"}
@@ -795,40 +797,45 @@ tests:
       - expr: ALERTS{alertname="DwellQueueFull", alertstate="firing"}
         eval_time: 11m
         exp_samples:
-          - labels: ALERTS{alertname="DwellQueueFull", alertstate="firing", cluster="fires", job="dwell", queue="a", severity="warning"}
+          - labels: ALERTS{alertname="DwellQueueFull", alertstate="firing", cluster="fires", job="dwell", namespace="default", queue="a", severity="warning"}
             value: 1
 
   # Few are ready; consumers that hold their credit; receive calls.
   - interval: 15s
     input_series:
-      - series: 'dwell_raft_is_leader{job="dwell", cluster="fires", instance="1"}'
+      - series: 'dwell_namespace_is_leader{job="dwell", cluster="fires", instance="1", namespace="default"}'
         values: 1+0x140
-      - series: 'dwell_raft_is_leader{job="dwell", cluster="holds", instance="1"}'
+      - series: 'dwell_namespace_is_leader{job="dwell", cluster="holds", instance="1", namespace="default"}'
         values: 1+0x140
-      - series: 'dwell_queue_messages{job="dwell", cluster="fires", instance="1", queue="a", state="ready"}'
+      - series: 'dwell_queue_messages{job="dwell", cluster="fires", instance="1", namespace="default", queue="a", state="ready"}'
         values: 2000+0x140
-      - series: 'dwell_queue_consumers{job="dwell", cluster="fires", instance="1", queue="a"}'
+      - series: 'dwell_queue_consumers{job="dwell", cluster="fires", instance="1", namespace="default", queue="a"}'
         values: 0+0x140
-      - series: 'dwell_queue_delivered_total{job="dwell", cluster="fires", instance="1", queue="a"}'
+      - series: 'dwell_queue_delivered_total{job="dwell", cluster="fires", instance="1", namespace="default", queue="a"}'
         values: 50+0x140
-      - series: 'dwell_queue_messages{job="dwell", cluster="holds", instance="1", queue="few", state="ready"}'
+      - series: 'dwell_queue_messages{job="dwell", cluster="holds", instance="1", namespace="default", queue="few", state="ready"}'
         values: 500+0x140
-      - series: 'dwell_queue_consumers{job="dwell", cluster="holds", instance="1", queue="few"}'
+      - series: 'dwell_queue_consumers{job="dwell", cluster="holds", instance="1", namespace="default", queue="few"}'
         values: 0+0x140
-      - series: 'dwell_queue_delivered_total{job="dwell", cluster="holds", instance="1", queue="few"}'
+      - series: 'dwell_queue_delivered_total{job="dwell", cluster="holds", instance="1", namespace="default", queue="few"}'
         values: 50+0x140
-      - series: 'dwell_queue_messages{job="dwell", cluster="holds", instance="1", queue="consumed", state="ready"}'
+      - series: 'dwell_queue_messages{job="dwell", cluster="holds", instance="1", namespace="default", queue="consumed", state="ready"}'
         values: 2000+0x140
-      - series: 'dwell_queue_consumers{job="dwell", cluster="holds", instance="1", queue="consumed"}'
+      - series: 'dwell_queue_consumers{job="dwell", cluster="holds", instance="1", namespace="default", queue="consumed"}'
         values: 2+0x140
-      - series: 'dwell_queue_delivered_total{job="dwell", cluster="holds", instance="1", queue="consumed"}'
+      - series: 'dwell_queue_delivered_total{job="dwell", cluster="holds", instance="1", namespace="default", queue="consumed"}'
         values: 50+0x140
-      - series: 'dwell_queue_messages{job="dwell", cluster="holds", instance="1", queue="received", state="ready"}'
+      - series: 'dwell_queue_messages{job="dwell", cluster="holds", instance="1", namespace="default", queue="received", state="ready"}'
         values: 2000+0x140
-      - series: 'dwell_queue_consumers{job="dwell", cluster="holds", instance="1", queue="received"}'
+      - series: 'dwell_queue_consumers{job="dwell", cluster="holds", instance="1", namespace="default", queue="received"}'
         values: 0+0x140
-      - series: 'dwell_queue_delivered_total{job="dwell", cluster="holds", instance="1", queue="received"}'
+      - series: 'dwell_queue_delivered_total{job="dwell", cluster="holds", instance="1", namespace="default", queue="received"}'
         values: 50+7x140
+      # Of the same name in another namespace, which another node leads: its consumers are of no help.
+      - series: 'dwell_namespace_is_leader{job="dwell", cluster="fires", instance="2", namespace="shop"}'
+        values: 1+0x140
+      - series: 'dwell_queue_consumers{job="dwell", cluster="fires", instance="2", namespace="shop", queue="a"}'
+        values: 2+0x140
     promql_expr_test:
       - expr: ALERTS{alertname="DwellQueueUnattended", alertstate="firing"}
         eval_time: 14m45s
@@ -836,30 +843,30 @@ tests:
       - expr: ALERTS{alertname="DwellQueueUnattended", alertstate="firing"}
         eval_time: 32m
         exp_samples:
-          - labels: ALERTS{alertname="DwellQueueUnattended", alertstate="firing", cluster="fires", job="dwell", queue="a", severity="warning"}
+          - labels: ALERTS{alertname="DwellQueueUnattended", alertstate="firing", cluster="fires", job="dwell", namespace="default", queue="a", severity="warning"}
             value: 1
 
   - interval: 15s
     input_series:
-      - series: 'dwell_raft_is_leader{job="dwell", cluster="fires", instance="1"}'
+      - series: 'dwell_namespace_is_leader{job="dwell", cluster="fires", instance="1", namespace="default"}'
         values: 1+0x280
-      - series: 'dwell_raft_is_leader{job="dwell", cluster="holds", instance="1"}'
+      - series: 'dwell_namespace_is_leader{job="dwell", cluster="holds", instance="1", namespace="default"}'
         values: 1+0x280
-      - series: 'dwell_queue_messages{job="dwell", cluster="fires", instance="1", queue="a", state="ready"}'
+      - series: 'dwell_queue_messages{job="dwell", cluster="fires", instance="1", namespace="default", queue="a", state="ready"}'
         values: 20000+10x280
-      - series: 'dwell_queue_consumers{job="dwell", cluster="fires", instance="1", queue="a"}'
+      - series: 'dwell_queue_consumers{job="dwell", cluster="fires", instance="1", namespace="default", queue="a"}'
         values: 3+0x280
-      - series: 'dwell_queue_messages{job="dwell", cluster="holds", instance="1", queue="shrinks", state="ready"}'
+      - series: 'dwell_queue_messages{job="dwell", cluster="holds", instance="1", namespace="default", queue="shrinks", state="ready"}'
         values: 90000-10x280
-      - series: 'dwell_queue_consumers{job="dwell", cluster="holds", instance="1", queue="shrinks"}'
+      - series: 'dwell_queue_consumers{job="dwell", cluster="holds", instance="1", namespace="default", queue="shrinks"}'
         values: 3+0x280
-      - series: 'dwell_queue_messages{job="dwell", cluster="holds", instance="1", queue="small", state="ready"}'
+      - series: 'dwell_queue_messages{job="dwell", cluster="holds", instance="1", namespace="default", queue="small", state="ready"}'
         values: 100+10x280
-      - series: 'dwell_queue_consumers{job="dwell", cluster="holds", instance="1", queue="small"}'
+      - series: 'dwell_queue_consumers{job="dwell", cluster="holds", instance="1", namespace="default", queue="small"}'
         values: 3+0x280
-      - series: 'dwell_queue_messages{job="dwell", cluster="holds", instance="1", queue="unattended", state="ready"}'
+      - series: 'dwell_queue_messages{job="dwell", cluster="holds", instance="1", namespace="default", queue="unattended", state="ready"}'
         values: 20000+10x280
-      - series: 'dwell_queue_consumers{job="dwell", cluster="holds", instance="1", queue="unattended"}'
+      - series: 'dwell_queue_consumers{job="dwell", cluster="holds", instance="1", namespace="default", queue="unattended"}'
         values: 0+0x280
     promql_expr_test:
       - expr: ALERTS{alertname="DwellBacklogGrows", alertstate="firing"}
@@ -868,28 +875,28 @@ tests:
       - expr: ALERTS{alertname="DwellBacklogGrows", alertstate="firing"}
         eval_time: 65m
         exp_samples:
-          - labels: ALERTS{alertname="DwellBacklogGrows", alertstate="firing", cluster="fires", job="dwell", queue="a", severity="warning"}
+          - labels: ALERTS{alertname="DwellBacklogGrows", alertstate="firing", cluster="fires", job="dwell", namespace="default", queue="a", severity="warning"}
             value: 1
 
   - interval: 15s
     input_series:
-      - series: 'dwell_queue_returned_total{job="dwell", cluster="fires", instance="1", queue="a"}'
+      - series: 'dwell_queue_returned_total{job="dwell", cluster="fires", instance="1", namespace="default", queue="a"}'
         values: 0+8x140
-      - series: 'dwell_queue_given_back_total{job="dwell", cluster="fires", instance="1", queue="a"}'
+      - series: 'dwell_queue_given_back_total{job="dwell", cluster="fires", instance="1", namespace="default", queue="a"}'
         values: 0+1x140
-      - series: 'dwell_queue_delivered_total{job="dwell", cluster="fires", instance="1", queue="a"}'
+      - series: 'dwell_queue_delivered_total{job="dwell", cluster="fires", instance="1", namespace="default", queue="a"}'
         values: 0+10x140
-      - series: 'dwell_queue_returned_total{job="dwell", cluster="holds", instance="1", queue="a"}'
+      - series: 'dwell_queue_returned_total{job="dwell", cluster="holds", instance="1", namespace="default", queue="a"}'
         values: 0+8x140
-      - series: 'dwell_queue_given_back_total{job="dwell", cluster="holds", instance="1", queue="a"}'
+      - series: 'dwell_queue_given_back_total{job="dwell", cluster="holds", instance="1", namespace="default", queue="a"}'
         values: 0+0x140
-      - series: 'dwell_queue_delivered_total{job="dwell", cluster="holds", instance="1", queue="a"}'
+      - series: 'dwell_queue_delivered_total{job="dwell", cluster="holds", instance="1", namespace="default", queue="a"}'
         values: 0+100x140
-      - series: 'dwell_queue_returned_total{job="dwell", cluster="closes", instance="1", queue="a"}'
+      - series: 'dwell_queue_returned_total{job="dwell", cluster="closes", instance="1", namespace="default", queue="a"}'
         values: 0+8x140
-      - series: 'dwell_queue_given_back_total{job="dwell", cluster="closes", instance="1", queue="a"}'
+      - series: 'dwell_queue_given_back_total{job="dwell", cluster="closes", instance="1", namespace="default", queue="a"}'
         values: 0+7x140
-      - series: 'dwell_queue_delivered_total{job="dwell", cluster="closes", instance="1", queue="a"}'
+      - series: 'dwell_queue_delivered_total{job="dwell", cluster="closes", instance="1", namespace="default", queue="a"}'
         values: 0+10x140
     promql_expr_test:
       - expr: ALERTS{alertname="DwellDeliveriesReturn", alertstate="firing"}
@@ -898,7 +905,7 @@ tests:
       - expr: ALERTS{alertname="DwellDeliveriesReturn", alertstate="firing"}
         eval_time: 32m
         exp_samples:
-          - labels: ALERTS{alertname="DwellDeliveriesReturn", alertstate="firing", cluster="fires", job="dwell", queue="a", severity="warning"}
+          - labels: ALERTS{alertname="DwellDeliveriesReturn", alertstate="firing", cluster="fires", job="dwell", namespace="default", queue="a", severity="warning"}
             value: 1
 
   - interval: 15s

@@ -21,33 +21,33 @@ groups:
         expr: |
           histogram_quantile(0.99, sum by (job, cluster, le) (rate(dwell_release_lateness_seconds_bucket[5m])))
       - record: queue:dwell_queue_delivered_total:max
-        expr: max by (job, cluster, queue) (dwell_queue_delivered_total)
+        expr: max by (job, cluster, namespace, queue) (dwell_queue_delivered_total)
       # Given back in order is not tried.
       - record: queue:dwell_queue_tries_failed:max
-        expr: max by (job, cluster, queue) (dwell_queue_returned_total - dwell_queue_given_back_total)
+        expr: max by (job, cluster, namespace, queue) (dwell_queue_returned_total - dwell_queue_given_back_total)
       # Of one node, and so of one moment: the differences never go back. What was to be a dead letter and got lost is counted apart.
       - record: queue:dwell_queue_dropped:max
         expr: |
-          max by (job, cluster, queue) (
+          max by (job, cluster, namespace, queue) (
             dwell_queue_expired_total + dwell_queue_exhausted_total + dwell_queue_rejected_total + dwell_queue_overflowed_total
             - dwell_queue_dead_lettered_total - dwell_queue_dead_letters_lost_total
           )
       - record: queue:dwell_queue_dead_letters_lost_total:max
-        expr: max by (job, cluster, queue) (dwell_queue_dead_letters_lost_total)
+        expr: max by (job, cluster, namespace, queue) (dwell_queue_dead_letters_lost_total)
       - record: queue:dwell_queue_dead_lettered_total:max
-        expr: max by (job, cluster, queue) (dwell_queue_dead_lettered_total)
+        expr: max by (job, cluster, namespace, queue) (dwell_queue_dead_lettered_total)
       - record: queue:dwell_queue_refused_total:max
-        expr: max by (job, cluster, queue) (dwell_queue_refused_total)
-      # As the leader has it: a follower may be behind.
+        expr: max by (job, cluster, namespace, queue) (dwell_queue_refused_total)
+      # As its namespace's leader has it: a follower may be behind.
       - record: queue:dwell_queue_ready:leader
         expr: |
-          max by (job, cluster, queue) (
-            dwell_queue_messages{state="ready"} and on (job, cluster, instance) dwell_raft_is_leader == 1
+          max by (job, cluster, namespace, queue) (
+            dwell_queue_messages{state="ready"} and on (job, cluster, instance, namespace) dwell_namespace_is_leader == 1
           )
       - record: queue:dwell_queue_consumers:leader
         expr: |
-          max by (job, cluster, queue) (
-            dwell_queue_consumers and on (job, cluster, instance) dwell_raft_is_leader == 1
+          max by (job, cluster, namespace, queue) (
+            dwell_queue_consumers and on (job, cluster, instance, namespace) dwell_namespace_is_leader == 1
           )
 
   - name: dwell-nodes
@@ -95,11 +95,12 @@ groups:
           description: For five minutes the node has known no leader, had more than 1000 entries to apply, or recovered from damage.
           runbook_url: docs/operations.md#dwellnodenotready
 
+      # Only `default` is on every node.
       - alert: DwellStateSilent
         expr: |
           up{job="dwell"} == 1
-          unless on (job, cluster, instance) dwell_queue_consumers
-          and on (job, cluster) dwell_queue_consumers
+          unless on (job, cluster, instance) dwell_queue_consumers{namespace="default"}
+          and on (job, cluster) dwell_queue_consumers{namespace="default"}
         for: 5m
         labels:
           severity: warning
@@ -438,7 +439,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Messages of Dwell's queue {{ $labels.queue }} become dead letters
+          summary: Messages of Dwell's queue {{ $labels.namespace }}/{{ $labels.queue }} become dead letters
           description: "{{ $value | humanize }} of them within 15 minutes: expired, rejected, returned too often, or displaced."
           runbook_url: docs/operations.md#dwelldeadlettersrise
 
@@ -447,7 +448,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Dead letters of Dwell's queue {{ $labels.queue }} are lost
+          summary: Dead letters of Dwell's queue {{ $labels.namespace }}/{{ $labels.queue }} are lost
           description: >-
             {{ $value | humanize }} messages within 15 minutes were to become dead letters and were dropped: where the queue sends
             them there is no queue, or only such as they have been in.
@@ -458,7 +459,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Dwell drops messages of the queue {{ $labels.queue }}
+          summary: Dwell drops messages of the queue {{ $labels.namespace }}/{{ $labels.queue }}
           description: >-
             {{ $value | humanize }} messages within 15 minutes expired, were rejected, returned too often, or displaced, and were not to
             become dead letters.
@@ -470,7 +471,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Dwell's queue {{ $labels.queue }} is full
+          summary: Dwell's queue {{ $labels.namespace }}/{{ $labels.queue }} is full
           description: "{{ $value | humanize }} messages were refused within five minutes, because the queue is at its limit."
           runbook_url: docs/operations.md#dwellqueuefull
 
@@ -484,7 +485,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Nobody consumes from Dwell's queue {{ $labels.queue }}
+          summary: Nobody consumes from Dwell's queue {{ $labels.namespace }}/{{ $labels.queue }}
           description: "{{ $value | humanize }} messages are ready, there is no consumer, and nothing was received for 15 minutes."
           runbook_url: docs/operations.md#dwellqueueunattended
 
@@ -497,7 +498,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: The consumers of Dwell's queue {{ $labels.queue }} do not keep up
+          summary: The consumers of Dwell's queue {{ $labels.namespace }}/{{ $labels.queue }} do not keep up
           description: "{{ $value | humanize }} messages are ready, more than half an hour ago."
           runbook_url: docs/operations.md#dwellbackloggrows
 
@@ -510,7 +511,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Consumers of Dwell's queue {{ $labels.queue }} return what they get
+          summary: Consumers of Dwell's queue {{ $labels.namespace }}/{{ $labels.queue }} return what they get
           description: Of what was delivered within 15 minutes more than half came back, {{ $value | humanize }} messages.
           runbook_url: docs/operations.md#dwelldeliveriesreturn
 

@@ -20,6 +20,8 @@ spec:
   endpoints:
     - port: http
       path: /metrics
+      # `namespace` is Dwell's where a series has one, and Kubernetes' elsewhere.
+      honorLabels: true
       interval: {{ .Values.metrics.serviceMonitor.interval }}
       relabelings:
         # The alerts ask for the job by this name, and for the nodes of a cluster by that.
