@@ -36,6 +36,7 @@ mod recall_races;
 mod rolling_restart;
 mod schedule_failover;
 mod snapshot_catch_up;
+mod tenants;
 mod tls;
 mod traces;
 mod users;

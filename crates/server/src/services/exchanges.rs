@@ -3,7 +3,7 @@
 use dwell_consensus::group::Consistency;
 use dwell_machine::{
     Binding, Command, DeleteExchange, DestinationKind, ExchangeKind, ExchangeView, Inspector, Machine, Refusal, Reply,
-    Unbind,
+    Unbind, holding_queue,
 };
 use dwell_proto::v1;
 use dwell_proto::v1::binding::Destination;
@@ -28,8 +28,7 @@ impl v1::exchanges_server::Exchanges for Services {
         let (exchange, has_queue) = (command.exchange.clone(), command.routes_when_due);
         let command = self.of_asker(&asker, self.understood(Command::DeclareExchange(command)));
         let reply = if has_queue {
-            let name = exchange.clone();
-            self.propose_queue(command, move |machine| machine.exchange(&name).is_some()).await?
+            self.propose_queue(command, holding_queue(&exchange)).await?
         } else {
             self.propose(command).await?
         };

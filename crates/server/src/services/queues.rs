@@ -1,9 +1,7 @@
 //! `dwell.v1.Queues`.
 
 use dwell_consensus::group::Consistency;
-use dwell_machine::{
-    Command, Counts, DeclareQueue, DeleteQueue, Inspector, Keeper, Machine, QueueView, Refusal, Reply, Totals,
-};
+use dwell_machine::{Command, Counts, DeclareQueue, DeleteQueue, Inspector, Keeper, QueueView, Refusal, Reply, Totals};
 use dwell_proto::v1;
 use tonic::{Request, Response, Status};
 
@@ -80,9 +78,7 @@ impl Services {
         let (queue, declared_with) = (request.queue.clone(), request.declared_with);
         let command = DeclareQueue { queue, settings, declared_with, ..Default::default() };
         let command = self.of_asker(asker, self.understood(Command::DeclareQueue(command)));
-        let name = request.queue.clone();
-        let is_there = move |machine: &Machine| machine.queue(&name).is_some();
-        let Reply::QueueDeclared { created } = self.propose_queue(command, is_there).await? else {
+        let Reply::QueueDeclared { created } = self.propose_queue(command, request.queue.clone()).await? else {
             return Err(RequestError::UnexpectedReply);
         };
         Ok(v1::DeclareQueueResponse { created, warnings: self.warnings_of_queue(request.queue).await? })

@@ -36,16 +36,13 @@ impl Services {
         Ok(known.is_some_and(|known| number.sequence <= known.last_sequence))
     }
 
-    /// Commits a declaration that makes a queue unless `is_there`. Under a quota queues are made one at a time, so that the
+    /// Commits a declaration that makes this queue unless it is there. Under a quota queues are made one at a time, so that the
     /// count is exact.
-    pub(super) async fn propose_queue(
-        &self,
-        command: Command,
-        is_there: impl Fn(&Machine) -> bool + Clone + Send + 'static,
-    ) -> Result<Reply, RequestError> {
+    pub(super) async fn propose_queue(&self, command: Command, queue: String) -> Result<Reply, RequestError> {
         if self.namespace.limit(Quota::Queues) == 0 {
             return self.propose(command).await;
         }
+        let is_there = move |machine: &Machine| machine.queue(&queue).is_some();
         // Should it be deleted meanwhile, it gets its own place back: no other one is made until then.
         let shared = self.namespace.declaring().read().await;
         if self.group.read(Consistency::Linearizable, is_there.clone()).await? {
