@@ -9,18 +9,20 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use dwell_machine::{COMMAND_FORMAT, COMMAND_FORMAT_UNANNOUNCED, Command, FORMAT_OF_OUTCOMES, Identify, Reply};
+use dwell_machine::{
+    COMMAND_FORMAT, COMMAND_FORMAT_UNANNOUNCED, Command, FORMAT_OF_NAMESPACES, FORMAT_OF_OUTCOMES, Identify, Reply,
+};
 use dwell_proto::peer as wire;
 use futures::future::join_all;
 use openraft::async_runtime::watch::WatchReceiver;
 use parking_lot::Mutex;
+use tokio::time::Instant;
 use tonic::{Code, Status};
 
 use crate::clock::{Circumstances, ClusterClock, Reading};
 use crate::group::Group;
 use crate::peer::PeerLinks;
 use crate::proposer::Hurry;
-use crate::renewal::ZoneRenewal;
 use crate::state_machine::StateMachine;
 use crate::types::{NodeAddress, NodeId, Raft};
 
@@ -40,6 +42,7 @@ pub struct Announcer {
     pub version: String,
     /// The newest format of commands that it understands.
     pub command_format: u32,
+    zone: String,
     exhausted: Arc<Mutex<Option<String>>>,
     clock: Option<ClusterClock>,
 }
@@ -47,12 +50,23 @@ pub struct Announcer {
 impl Announcer {
     /// Of a server of this version, which understands commands up to this format, and says nothing of its clocks.
     pub fn new(version: impl Into<String>, command_format: u32) -> Announcer {
-        Announcer { version: version.into(), command_format, exhausted: Arc::default(), clock: None }
+        Announcer {
+            version: version.into(),
+            command_format,
+            zone: String::new(),
+            exhausted: Arc::default(),
+            clock: None,
+        }
     }
 
     /// Says besides what these clocks show.
     pub fn with_clock(self, clock: ClusterClock) -> Announcer {
         Announcer { clock: Some(clock), ..self }
+    }
+
+    /// Says besides where the node stands.
+    pub fn in_zone(self, zone: String) -> Announcer {
+        Announcer { zone, ..self }
     }
 
     /// Says from now on why the node should not be given more to store, or that nothing is in the way.
@@ -74,6 +88,7 @@ impl Announcer {
             exhausted: self.exhausted.lock().clone().unwrap_or_default(),
             clock: self.clock.as_ref().map(|clock| clock.reading().into()),
             founding: founding.unwrap_or(0),
+            zone: self.zone.clone(),
         }
     }
 }
@@ -85,7 +100,7 @@ impl Default for Announcer {
 }
 
 /// What a member said last.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Announcement {
     /// Of its server; none if it is from before there were announcements.
     pub version: Option<String>,
@@ -97,6 +112,8 @@ pub struct Announcement {
     pub exhausted: Option<String>,
     /// If it has no data: a number that it has drawn at its start.
     pub founding: Option<u64>,
+    /// Where it stands; empty if it does not say.
+    pub zone: String,
 }
 
 impl From<wire::AnnounceResponse> for Announcement {
@@ -107,6 +124,7 @@ impl From<wire::AnnounceResponse> for Announcement {
             cluster_id: Some(response.cluster_id).filter(|id| *id != 0),
             exhausted: Some(response.exhausted).filter(|reason| !reason.is_empty()),
             founding: Some(response.founding).filter(|number| *number != 0),
+            zone: response.zone,
         }
     }
 }
@@ -114,19 +132,18 @@ impl From<wire::AnnounceResponse> for Announcement {
 impl Announcement {
     /// Of a node that does not know the question.
     fn of_old_node() -> Announcement {
-        let command_format = COMMAND_FORMAT_UNANNOUNCED;
-        Announcement { version: None, command_format, cluster_id: None, exhausted: None, founding: None }
+        Announcement { command_format: COMMAND_FORMAT_UNANNOUNCED, ..Announcement::default() }
     }
 }
 
 /// A member is too old for a command, or is not known not to be.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("to {command} takes command format {needs}, and {}", why(*.node_id, .announcement.as_ref()))]
+#[error("to {command} takes command format {needs}, and {}", why(*.node_id, .announcement.as_deref()))]
 pub struct NotUnderstood {
     /// The member.
     pub node_id: NodeId,
     /// What it said; none if it has not been heard of yet.
-    pub announcement: Option<Announcement>,
+    pub announcement: Option<Box<Announcement>>,
     /// What is to be done.
     pub command: &'static str,
     /// The format that it takes.
@@ -147,13 +164,27 @@ fn why(node_id: NodeId, announcement: Option<&Announcement>) -> String {
 #[derive(Debug, Clone, Default)]
 pub struct Announcements {
     heard: Arc<Mutex<BTreeMap<NodeId, Announcement>>>,
-    /// How many questions in a row each has not answered.
-    silences: Arc<Mutex<BTreeMap<NodeId, u32>>>,
+    /// How many questions in a row each has not answered, and since when.
+    silences: Arc<Mutex<BTreeMap<NodeId, (u32, Instant)>>>,
     /// The newest format that the state shows to be understood by all members, whether or not they answer now.
     applied: Arc<AtomicU32>,
+    /// Of a namespace's group: the same of the system group.
+    system_applied: Option<Arc<AtomicU32>>,
 }
 
 impl Announcements {
+    /// For a namespace's group, of those of the system group. Each of its leaders begins with the format that the cluster has
+    /// come to, which is that of namespaces at least.
+    pub(crate) fn for_namespace(&self) -> Announcements {
+        let applied = Arc::new(AtomicU32::new(FORMAT_OF_NAMESPACES));
+        Announcements { applied, system_applied: Some(self.applied.clone()), ..self.clone() }
+    }
+
+    /// For how long a member has not answered; none if it answered the last question.
+    pub fn silence_of(&self, node_id: NodeId) -> Option<Duration> {
+        self.silences.lock().get(&node_id).map(|(_, since)| since.elapsed())
+    }
+
     /// What a member said last; none if it has not been heard of since this node was started.
     pub fn of(&self, node_id: NodeId) -> Option<Announcement> {
         self.heard.lock().get(&node_id).cloned()
@@ -184,7 +215,7 @@ impl Announcements {
         for node_id in members {
             let announcement = heard.get(&node_id);
             if announcement.is_none_or(|said| said.command_format < needs) {
-                let announcement = announcement.cloned();
+                let announcement = announcement.cloned().map(Box::new);
                 return Err(NotUnderstood { node_id, announcement, command: command.name(), needs });
             }
         }
@@ -230,7 +261,7 @@ impl Announcements {
     /// Raft itself would say so at each heartbeat.
     fn note_silence(&self, node_id: NodeId, status: &Status) {
         let mut silences = self.silences.lock();
-        let silence = silences.entry(node_id).or_default();
+        let (silence, _) = silences.entry(node_id).or_insert((0, Instant::now()));
         *silence = silence.saturating_add(1);
         if *silence == SILENCES_TOLD {
             tracing::warn!(node_id, reason = status.message(), "a member does not answer");
@@ -238,7 +269,7 @@ impl Announcements {
     }
 
     fn note_answer(&self, node_id: NodeId) {
-        if self.silences.lock().remove(&node_id).is_some_and(|silence| silence >= SILENCES_TOLD) {
+        if self.silences.lock().remove(&node_id).is_some_and(|(silence, _)| silence >= SILENCES_TOLD) {
             tracing::info!(node_id, "a member answers again");
         }
     }
@@ -253,6 +284,9 @@ impl Announcements {
 
     /// The newest format that all members are known to understand, if the state does not show that yet.
     pub(crate) fn format_to_adopt(&self, raft: &Raft) -> Option<u32> {
+        if let Some(system_applied) = &self.system_applied {
+            return Some(system_applied.load(Ordering::Relaxed).max(FORMAT_OF_NAMESPACES));
+        }
         let common = self.common_format(members(raft).into_iter().map(|(node_id, _)| node_id));
         // What came before did not change what other commands mean.
         (common >= FORMAT_OF_OUTCOMES && !self.has_applied(common)).then_some(common)
@@ -339,7 +373,6 @@ fn circumstances(raft: &Raft) -> Circumstances {
 /// notes who holds its data. Runs until the group stops.
 pub(crate) async fn run(group: Group, announcer: Announcer) {
     let mut leadership = group.leadership.clone();
-    let mut zones = ZoneRenewal::default();
     loop {
         let Ok(Applied { cluster_id, holders, command_format }) = applied(&group.raft).await else { return };
         group.announcements.record_applied(command_format);
@@ -351,7 +384,7 @@ pub(crate) async fn run(group: Group, announcer: Announcer) {
         if leads {
             let proposing = async {
                 identify(&group, cluster_id, &holders).await;
-                zones.offer(&group).await;
+                group.renew_zones().await;
                 catch_up(&group).await;
             };
             // An entry waits for the clocks to agree, and they do so by these questions.

@@ -193,7 +193,7 @@ mod tests {
     use super::*;
 
     fn said(cluster_id: Option<u64>, founding: Option<u64>) -> Said {
-        Ok(Announcement { version: None, command_format: 5, cluster_id, exhausted: None, founding })
+        Ok(Announcement { command_format: 5, cluster_id, founding, ..Announcement::default() })
     }
 
     fn of<const N: usize>(all: [Said; N]) -> Result<BTreeMap<NodeId, u64>, Obstacle> {

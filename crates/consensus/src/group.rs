@@ -14,21 +14,26 @@ use openraft::{RaftLogReader as _, ReadPolicy};
 use prometheus::Registry;
 use tokio::sync::watch;
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 
 use crate::announcements::{self, Announcements, Announcer};
+use crate::blocking;
 use crate::clock::ClusterClock;
 use crate::founding::{self, Founding};
 use crate::identity::ClusterIdentity;
 use crate::leadership::{self, Leadership};
-use crate::log_store::LogStore;
+use crate::log_store::{LogStore, TailRelease};
 use crate::membership;
 use crate::options::{RaftOptions, raft_config};
 use crate::peer::{PeerLinks, PeerNetwork};
 use crate::proposer::Proposer;
 use crate::recovery::RecoveryGate;
+use crate::renewal::ZoneRenewal;
+use crate::reports::Reports;
+use crate::rest::Rest;
 use crate::state_machine::{ApplyObserver, StateMachine};
 use crate::timer;
-use crate::types::{GroupId, LogId, NodeAddress, NodeId, Raft};
+use crate::types::{DEFAULT_GROUP, GroupId, LogId, NodeAddress, NodeId, Raft};
 
 /// How often it is looked whether Raft still runs.
 const WATCH_INTERVAL: std::time::Duration = std::time::Duration::from_secs(1);
@@ -49,9 +54,6 @@ pub struct GroupOptions {
     pub node_id: NodeId,
     /// The group.
     pub group_id: GroupId,
-    /// The first membership, for a group that has none yet: the same list on every node, which are all needed then (see
-    /// [`crate::founding`]). Empty: the node waits until it is made a member.
-    pub members: BTreeMap<NodeId, NodeAddress>,
     /// The node's logs.
     pub logs: Arc<dyn GroupLogs>,
     /// The group's state.
@@ -68,8 +70,6 @@ pub struct GroupOptions {
     pub effects: Arc<dyn EffectSink>,
     /// Which cluster the node's data is of.
     pub identity: ClusterIdentity,
-    /// What the node says of itself.
-    pub announcer: Announcer,
 }
 
 /// Why a group did not start.
@@ -140,6 +140,18 @@ pub struct Group {
     pub founding: Founding,
     /// When Raft had read what there was.
     pub(crate) started: Instant,
+    /// What the nodes say of the groups of namespaces.
+    pub reports: Reports,
+    /// Closed to elections while this node lacks what it had.
+    pub gate: RecoveryGate,
+    /// Whether it rests.
+    pub rest: Rest,
+    tail: TailRelease,
+    pub(crate) zone_renewal: Arc<tokio::sync::Mutex<ZoneRenewal>>,
+    /// Cancelled when it is stopped.
+    pub(crate) ended: CancellationToken,
+    /// Counts the clones. The last field, so that it is let go after the stores.
+    pub(crate) life: Arc<()>,
 }
 
 /// A group as this node sees it.
@@ -175,19 +187,47 @@ pub enum Consistency {
 }
 
 impl Group {
-    /// Opens the stores, starts Raft and, on the leader, the timer service.
-    pub fn start(options: GroupOptions, registry: &Registry) -> BoxFuture<'_, Result<Group, GroupError>> {
+    /// Starts the system group: Raft over its stores and, on the leader, the timer service.
+    ///
+    /// `members` are the first membership, for a group that has none yet: the same list on every node, which are all needed then
+    /// (see [`crate::founding`]). Empty: the node waits until it is made a member. `announcer` is what the node says of itself.
+    pub fn start(
+        options: GroupOptions,
+        members: BTreeMap<NodeId, NodeAddress>,
+        announcer: Announcer,
+        registry: &Registry,
+    ) -> BoxFuture<'_, Result<Group, GroupError>> {
         // Boxed, openraft's core is compiled with this crate, beside the server's, and not with each crate that awaits this.
-        Box::pin(Group::start_here(options, registry))
+        Box::pin(async move {
+            let reports = Reports::new(options.identity.fresh());
+            let group = Group::open(options, Announcements::default(), reports, registry).await?;
+            tokio::spawn(announcements::run(group.clone(), announcer));
+            // A node that recovers is a member of a group that there is.
+            if !group.gate.is_recovering() {
+                founding::begin(&group, members).await?;
+            }
+            Ok(group)
+        })
     }
 
-    async fn start_here(options: GroupOptions, registry: &Registry) -> Result<Group, GroupError> {
+    /// What all groups begin with.
+    pub(crate) async fn open(
+        options: GroupOptions,
+        announcements: Announcements,
+        reports: Reports,
+        registry: &Registry,
+    ) -> Result<Group, GroupError> {
+        let is_system = options.group_id == DEFAULT_GROUP;
         let (next_wake, next_wake_ms) = watch::channel(None);
         let (schedules_wait, any_in_line) = watch::channel(false);
         let clock = options.clock;
-        let observer = Arc::new(Observer { next_wake, schedules_wait, effects: options.effects, clock: clock.clone() });
+        let told = if is_system { Told::Time(clock.clone()) } else { Told::Format(announcements.clone()) };
+        let life = Arc::new(());
+        let observer =
+            Arc::new(Observer { next_wake, schedules_wait, effects: options.effects, told, _life: life.clone() });
         let reader = options.state.reader();
         let mut log_store = LogStore::open(options.logs.clone(), options.group_id)?;
+        let tail = log_store.tail_release();
         let mut state_machine = StateMachine::open(options.state, observer, registry)?;
         // A vote is on disk before anything of its term is applied. openraft relies on that, and does not look.
         let applied = state_machine.applied_state().await?.0.map_or(0, |applied| applied.leader_id.term);
@@ -204,7 +244,7 @@ impl Group {
         let mut config = raft_config(&options.raft).map_err(|error| GroupError::Options(error.to_string()))?;
         let is_recovering = options.gate.is_recovering();
         let identity = options.identity;
-        if last_log_id.is_none() && !state_machine.has_applied() && !is_recovering {
+        if is_system && last_log_id.is_none() && !state_machine.has_applied() && !is_recovering {
             identity.began_empty();
         }
         let network = options.network.identified(identity.clone());
@@ -214,36 +254,48 @@ impl Group {
             .await
             .map_err(|error| GroupError::Raft(error.to_string()))?;
         let started = Instant::now();
-        let leadership = leadership::watch(&raft, &identity);
-        let announcements = Announcements::default();
-        let proposer = Proposer::start(raft.clone(), clock.clone(), announcements.clone(), registry)?;
-        tokio::spawn(timer::run(proposer.clone(), clock.clone(), next_wake_ms, leadership.clone()));
-        tokio::spawn(timer::fire_schedules(proposer.clone(), any_in_line, leadership.clone()));
-        tokio::spawn(membership::complete_changes(raft.clone(), leadership.clone()));
-        let node_id = options.node_id;
-        let (group_id, logs) = (options.group_id, options.logs);
+        let rest = Rest::of(&raft);
+        let leadership = leadership::watch(&raft, &identity, rest.clone());
+        let proposer = Proposer::start(raft.clone(), rest.clone(), clock.clone(), announcements.clone(), registry)?;
         let group = Group {
-            node_id,
-            group_id,
-            raft,
-            logs,
+            node_id: options.node_id,
+            group_id: options.group_id,
+            raft: raft.clone(),
+            logs: options.logs,
             links,
-            proposer,
+            proposer: proposer.clone(),
             reader,
-            leadership,
+            leadership: leadership.clone(),
             identity,
             announcements,
-            clock,
+            clock: clock.clone(),
             founding: Founding::default(),
             started,
+            reports,
+            gate: options.gate,
+            rest,
+            tail,
+            zone_renewal: Arc::default(),
+            ended: CancellationToken::new(),
+            life,
         };
-        tokio::spawn(group.clone().bound_log(options.raft.snapshot_log_bytes));
-        tokio::spawn(announcements::run(group.clone(), options.announcer));
-        // A node that recovers is a member of a group that there is.
-        if !is_recovering {
-            founding::begin(&group, options.members).await?;
-        }
+        group.spawn(timer::run(proposer.clone(), clock, next_wake_ms, leadership.clone()));
+        group.spawn(timer::fire_schedules(proposer, any_in_line, leadership.clone()));
+        group.spawn(membership::complete_changes(raft, leadership));
         Ok(group)
+    }
+
+    /// True for the group that keeps what belongs to the cluster, and `default`.
+    pub fn is_system(&self) -> bool {
+        self.group_id == DEFAULT_GROUP
+    }
+
+    /// Lets the group rest, and gives the memory that it has for being fast to those that work.
+    pub(crate) fn begin_rest(&self) {
+        self.rest.begin();
+        self.tail.release();
+        let group = self.clone();
+        self.spawn(async move { drop(blocking::apart(move || group.reader.rest()).await) });
     }
 
     /// The group as this node sees it.
@@ -336,12 +388,25 @@ struct Observer {
     next_wake: watch::Sender<Option<u64>>,
     schedules_wait: watch::Sender<bool>,
     effects: Arc<dyn EffectSink>,
-    clock: ClusterClock,
+    told: Told,
+    /// The state machine has the observer, and lets go of it after its store.
+    _life: Arc<()>,
+}
+
+/// Who is told of what is applied.
+enum Told {
+    /// The node has one clock, which goes by the system group.
+    Time(ClusterClock),
+    /// A namespace has no rounds of announcements in which its format would be looked at.
+    Format(Announcements),
 }
 
 impl Observer {
     fn look_at(&self, machine: &Machine) {
-        self.clock.applied(machine.now_ms(), machine.time_settings());
+        match &self.told {
+            Told::Time(clock) => clock.applied(machine.now_ms(), machine.time_settings()),
+            Told::Format(announcements) => announcements.record_applied(machine.command_format_applied()),
+        }
         let next_wake_ms = machine.next_wake_ms();
         self.next_wake.send_if_modified(|current| std::mem::replace(current, next_wake_ms) != next_wake_ms);
         let any_in_line = machine.has_schedules_in_line();

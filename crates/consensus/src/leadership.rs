@@ -6,8 +6,10 @@ use openraft::async_runtime::watch::WatchReceiver;
 use openraft::{Instant as _, RaftMetrics};
 use tokio::sync::watch;
 use tokio::time::Instant;
+use tracing::Instrument as _;
 
 use crate::identity::ClusterIdentity;
+use crate::rest::Rest;
 use crate::types::{NodeAddress, NodeId, Raft, TypeConfig};
 
 /// How often a leader looks whether a majority answers it.
@@ -29,14 +31,15 @@ pub struct Leadership {
 
 /// Follows openraft's metrics; the receiver holds the current state. A node of another cluster is not the leader here, even if it
 /// was taken for it before it said what it is.
-pub(crate) fn watch(raft: &Raft, identity: &ClusterIdentity) -> watch::Receiver<Leadership> {
+pub(crate) fn watch(raft: &Raft, identity: &ClusterIdentity, rest: Rest) -> watch::Receiver<Leadership> {
     let mut metrics = raft.server_metrics();
     let mut foreign = identity.foreign();
     let own_id = *raft.node_id();
     let (sender, receiver) = watch::channel(Leadership::default());
     let (progress, patience) = (raft.metrics(), silence_max(raft));
-    tokio::spawn(async move {
-        // Of which term it leads, and since when.
+    let mut resting = rest.watch();
+    let following = async move {
+        // Of which term it leads, and since when it has been awake in it.
         let mut elected = None;
         loop {
             let silence = silence_of_majority(&progress.borrow_watched());
@@ -50,8 +53,9 @@ pub(crate) fn watch(raft: &Raft, identity: &ClusterIdentity) -> watch::Receiver<
                 });
                 let is_local = metrics.state == openraft::ServerState::Leader && metrics.current_leader == Some(own_id);
                 let term = metrics.vote.leader_id.term;
-                elected =
-                    is_local.then(|| elected.filter(|(of, _)| *of == term).unwrap_or_else(|| (term, Instant::now())));
+                let is_awake = !resting.is_resting();
+                elected = (is_local && is_awake)
+                    .then(|| elected.filter(|(of, _)| *of == term).unwrap_or_else(|| (term, Instant::now())));
                 let is_cut_off = elected.is_some_and(|(_, at)| at.elapsed() >= patience)
                     && silence.is_none_or(|silence| silence >= patience);
                 Leadership { term, leader: leader.filter(|_| !is_cut_off), is_local, is_cut_off }
@@ -61,19 +65,22 @@ pub(crate) fn watch(raft: &Raft, identity: &ClusterIdentity) -> watch::Receiver<
                 if changed {
                     tracing::info!(term = leadership.term, leader = ?leadership.leader, cut_off = leadership.is_cut_off, "leadership changed");
                     *current = leadership;
+                    rest.wake();
                 }
                 changed
             });
             let is_over = tokio::select! {
                 changed = WatchReceiver::changed(&mut metrics) => changed.is_err(),
                 changed = foreign.changed() => changed.is_err(),
+                () = resting.changed() => false,
                 () = tokio::time::sleep(QUORUM_INTERVAL), if elected.is_some() => false,
             };
             if is_over || sender.is_closed() {
                 return;
             }
         }
-    });
+    };
+    tokio::spawn(following.in_current_span());
     receiver
 }
 

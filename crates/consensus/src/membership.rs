@@ -251,8 +251,26 @@ impl Group {
         }
     }
 
+    /// True if these are the voters, at the addresses that `address_of` knows, nobody else is a member, and all that is committed.
+    pub fn has_voters<'a>(&self, voters: &[NodeId], address_of: impl Fn(NodeId) -> Option<&'a NodeAddress>) -> bool {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let membership = &metrics.membership_config;
+        let [present] = membership.get_joint_config().as_slice() else { return false };
+        let is_wanted = |(node_id, address): (&NodeId, &NodeAddress)| {
+            voters.contains(node_id) && address_of(*node_id).is_none_or(|known| known == address)
+        };
+        present.len() == voters.len()
+            && membership.nodes().all(is_wanted)
+            && metrics.committed_membership_config.log_id() == membership.log_id()
+    }
+
     /// The members as the leader sees them; an error if this node does not lead.
     pub(crate) fn members(&self) -> Result<Members, MembershipError> {
+        if self.leadership.borrow().is_local {
+            // Who answers shows by heartbeats.
+            self.rest.wake();
+        }
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let (Some(heartbeats), Some(replication)) = (&metrics.heartbeat, &metrics.replication) else {

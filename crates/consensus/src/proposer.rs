@@ -27,6 +27,7 @@ use self::pending::{ITEM_WEIGHT, Pending, ReplySender};
 use self::turns::Turn;
 use crate::announcements::{Announcements, NotUnderstood, members};
 use crate::clock::ClusterClock;
+use crate::rest::Rest;
 use crate::types::{Proposal, Raft, Replies, TypeConfig};
 
 /// Commands that may wait for a batch: see [`Queues::new`].
@@ -58,6 +59,7 @@ impl Proposer {
     /// Starts the task that makes log entries. `announcements` tell which commands the members understand.
     pub fn start(
         raft: Raft,
+        rest: Rest,
         clock: ClusterClock,
         announcements: Announcements,
         registry: &Registry,
@@ -66,6 +68,7 @@ impl Proposer {
         let (queues, batches) = Queues::new(QUEUE_COMMANDS_MAX);
         let worker = Worker {
             raft: raft.clone(),
+            rest,
             clock,
             announcements: announcements.clone(),
             metrics,
@@ -141,6 +144,7 @@ type LeaderId = openraft::impls::leader_id_adv::LeaderId<u64, u64>;
 
 struct Worker {
     raft: Raft,
+    rest: Rest,
     clock: ClusterClock,
     announcements: Announcements,
     metrics: Metrics,
@@ -226,6 +230,7 @@ impl Worker {
             self.answer(callers, Err(ProposeError::NotLeader));
             return None;
         };
+        self.rest.wake_to_write().await;
         let leader_id = *leader.leader_id();
         let introduces = (self.introduced != Some(leader_id)).then_some(leader_id);
         self.introducing = introduces.is_some();

@@ -42,30 +42,66 @@ pub enum ReclaimError {
     Snapshot(#[from] SnapshotError),
 }
 
+/// Gives back what deleted rows, old snapshots and the log behind them take on the disk of a node with these groups, as far as
+/// that is worth it. For a disk that runs short, again and again: what is put off at one time is done at the next.
+pub async fn reclaim(groups: &[Group]) -> Result<(), ReclaimError> {
+    let mut outcome = Ok(());
+    for group in groups {
+        outcome = outcome.and(group.reclaim_state().await);
+    }
+    outcome.and(shrink_log(groups, 0).await)
+}
+
+/// Keeps the log of a node's groups below `limit` bytes, about.
+pub async fn bound_log(system: &Group, groups: impl Fn() -> Vec<Group>, limit: u64) {
+    loop {
+        tokio::time::sleep(LOG_SIZE_INTERVAL).await;
+        if system.logs.used_bytes() > limit
+            && let Err(error) = shrink_log(&groups(), limit).await
+        {
+            tracing::warn!(%error, "the log has grown large, and was not purged");
+        }
+    }
+}
+
+/// Purges a log that takes more than `limit` bytes, and more than it takes at any rate.
+async fn shrink_log(groups: &[Group], limit: u64) -> Result<(), ReclaimError> {
+    let Some(Group { logs, group_id, .. }) = groups.first() else { return Ok(()) };
+    let (used, limit) = (logs.used_bytes(), limit.max(logs.idle_bytes()));
+    if used <= limit {
+        return Ok(());
+    }
+    let (mut outcome, mut purging) = (Ok(()), Vec::new());
+    for group in groups {
+        match group.purge_log(limit as f64 / used as f64).await {
+            Ok(purge_index) => purging.push((group, purge_index)),
+            // The others' part is given back all the same.
+            Err(error) => outcome = Err(error.into()),
+        }
+    }
+    let until = Instant::now() + PURGE_TIMEOUT;
+    for (group, purge_index) in purging {
+        while group.status().purged_index < purge_index && Instant::now() < until {
+            tokio::time::sleep(PURGE_LOOK_INTERVAL).await;
+        }
+    }
+    logs.clean(*group_id)?;
+    // The files go a little later.
+    while logs.used_bytes() > limit && Instant::now() < until {
+        tokio::time::sleep(PURGE_LOOK_INTERVAL).await;
+    }
+    outcome
+}
+
 impl Group {
-    /// Gives back what deleted rows, old snapshots and the log behind them take on this node's disk, as far as that is worth
-    /// it. For a disk that runs short, again and again: what is put off at one time is done at the next.
-    pub async fn reclaim(&self) -> Result<(), ReclaimError> {
+    async fn reclaim_state(&self) -> Result<(), ReclaimError> {
         let reader = self.reader.clone();
         let compacted = blocking::apart(move || reader.compact()).await;
         compacted.map_err(|error| SnapshotError::Stopped(error.to_string()))??;
         if self.is_snapshot_stale().await? {
             self.make_snapshot(SNAPSHOT_TIMEOUT).await?;
         }
-        self.shrink_log(0).await
-    }
-
-    /// Keeps the log below `limit` bytes, about.
-    pub(crate) async fn bound_log(self, limit: u64) {
-        loop {
-            tokio::time::sleep(LOG_SIZE_INTERVAL).await;
-            if self.status().failure.is_some() {
-                return;
-            }
-            if let Err(error) = self.shrink_log(limit).await {
-                tracing::warn!(%error, "the log has grown large, and was not purged");
-            }
-        }
+        Ok(())
     }
 
     /// Whether much of the newest snapshot is in files that only it has.
@@ -84,19 +120,16 @@ impl Group {
         }))
     }
 
-    /// Purges a log that takes more than `limit` bytes, and more than it takes at any rate, behind a snapshot, which is made if
-    /// the newest one is too old. The entries that are kept are for followers that were away for a short time.
-    async fn shrink_log(&self, limit: u64) -> Result<(), ReclaimError> {
-        let (used, limit) = (self.logs.used_bytes(), limit.max(self.logs.idle_bytes()));
-        if used <= limit {
-            return Ok(());
-        }
+    /// Has the group's entries purged, of which the log has room for the part `room`, behind a snapshot, which is made if the newest
+    /// one is too old. Those that are kept are for followers that were away for a short time. Answers up to which index.
+    async fn purge_log(&self, room: f64) -> Result<u64, SnapshotError> {
         let GroupStatus { last_log_index, applied_index, mut snapshot_index, purged_index, .. } = self.status();
         // An entry may be small or large: their number is judged by what they take.
         let entries = last_log_index.saturating_sub(purged_index);
-        let kept = (entries as f64 * limit as f64 / used as f64) as u64 / PART_KEPT;
+        let kept = (entries as f64 * room) as u64 / PART_KEPT;
         if applied_index > snapshot_index + kept {
-            tracing::info!(used, applied_index, snapshot_index, "the log has grown large: making a snapshot");
+            let group_id = self.group_id;
+            tracing::info!(group_id, applied_index, snapshot_index, "the log has grown large: making a snapshot");
             snapshot_index = self.cover_applied(SNAPSHOT_TIMEOUT).await?;
         }
         let purge_index = snapshot_index.saturating_sub(kept);
@@ -104,15 +137,6 @@ impl Group {
             let purging = self.raft.trigger().purge_log(purge_index).await;
             purging.map_err(|error| SnapshotError::Stopped(error.to_string()))?;
         }
-        let until = Instant::now() + PURGE_TIMEOUT;
-        while self.status().purged_index < purge_index && Instant::now() < until {
-            tokio::time::sleep(PURGE_LOOK_INTERVAL).await;
-        }
-        self.logs.clean(self.group_id)?;
-        // The files go a little later.
-        while self.logs.used_bytes() > limit && Instant::now() < until {
-            tokio::time::sleep(PURGE_LOOK_INTERVAL).await;
-        }
-        Ok(())
+        Ok(purge_index)
     }
 }

@@ -8,6 +8,7 @@ use tokio::time::Instant;
 
 use crate::announcements::members;
 use crate::group::{Consistency, Group};
+use crate::leadership::Tenure;
 use crate::proposer::Hurry;
 
 /// Schedules that the log names as moved.
@@ -22,9 +23,35 @@ pub(crate) struct ZoneRenewal {
     refused: Option<(String, Instant)>,
 }
 
+impl Group {
+    /// Proposes the zones of the build, if they are wanted and this node leads. The system group's leader does so again and again.
+    /// They are 220 KB, so a namespace's does only when they are first needed.
+    pub async fn renew_zones(&self) {
+        if self.leadership.borrow().is_local {
+            self.zone_renewal.lock().await.offer(self).await;
+        }
+    }
+
+    /// Has each leader of a namespace renew the zones, once they have been needed.
+    pub(crate) async fn keep_zones_new(self) {
+        let mut leadership = self.leadership.clone();
+        while leadership.wait_for(|now| now.is_local).await.is_ok() {
+            let mut tenure = Tenure::current(&leadership);
+            self.level().await;
+            let are_used = self.read(Consistency::Stale, |machine| machine.zones_view().source.is_some()).await;
+            if are_used.unwrap_or(false) {
+                self.renew_zones().await;
+            }
+            tenure.ended().await;
+            if leadership.has_changed().is_err() {
+                return;
+            }
+        }
+    }
+}
+
 impl ZoneRenewal {
-    /// Proposes the zones of the build, if they are wanted. Called again and again while this node leads.
-    pub(crate) async fn offer(&mut self, group: &Group) {
+    async fn offer(&mut self, group: &Group) {
         if self.refused.as_ref().is_some_and(|(_, at)| at.elapsed() < RETRY_INTERVAL) {
             return;
         }

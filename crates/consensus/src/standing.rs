@@ -16,8 +16,12 @@ use crate::leadership::{silence_max, silence_of_majority};
 use crate::types::{NodeId, Raft};
 
 impl Group {
-    /// How long ago this leader has heard of another member last; none if it does not lead, or has not heard of it yet.
+    /// How long ago this leader has heard of another node last; none if it does not lead, or has not heard of it yet.
     pub fn silence_of(&self, node_id: NodeId) -> Option<Duration> {
+        if !self.is_system() {
+            // It may have no replica, and the group may rest.
+            return self.reports.silence_of(node_id);
+        }
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let heard = metrics.heartbeat.as_ref()?.get(&node_id)?.as_ref()?;
@@ -28,6 +32,9 @@ impl Group {
     /// gone, or be cut off, for long where no majority is left to elect another; and a node that starts knows who led before. Raft
     /// that does not answer here is given the benefit of the doubt.
     pub async fn hears_leader(&self) -> bool {
+        if self.rest.is_resting() {
+            return true;
+        }
         let patience = silence_max(&self.raft);
         if self.leadership.borrow().is_local {
             // Votes are not enough: openraft refuses writes until a majority has answered the one whom it has elected.

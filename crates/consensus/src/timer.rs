@@ -26,7 +26,7 @@ pub(crate) async fn run(
     mut next_wake_ms: watch::Receiver<Option<u64>>,
     mut leadership: watch::Receiver<Leadership>,
 ) {
-    let mut introduced_term = None;
+    let mut pulsed_in = None;
     loop {
         let (leads, term) = {
             let leadership = leadership.borrow_and_update();
@@ -35,7 +35,9 @@ pub(crate) async fn run(
         let wake_at_ms = *next_wake_ms.borrow_and_update();
         // The first pulse of a leadership goes out at once: it makes the entry that detaches the former
         // leader's consumers, even if nobody else proposes anything.
-        let pulse_now = leads && introduced_term != Some(term);
+        // So does the first one after machine time was set: a namespace's machine learns of that by an entry.
+        let era = (term, clock.settings());
+        let pulse_now = leads && pulsed_in != Some(era);
         let sleep = match (leads, wake_at_ms) {
             _ if pulse_now => Duration::ZERO,
             (true, Some(wake_at_ms)) => Duration::from_millis(wake_at_ms.saturating_sub(clock.now_ms())).min(SLEEP_MAX),
@@ -56,7 +58,7 @@ pub(crate) async fn run(
             continue;
         }
         match proposer.propose(Command::Release(Release {})).await {
-            Ok(_) => introduced_term = Some(term),
+            Ok(_) => pulsed_in = Some(era),
             Err(error) => {
                 tracing::debug!(%error, "release pulse did not get through");
                 tokio::time::sleep(RETRY_PAUSE).await;

@@ -11,7 +11,7 @@ pub type NodeId = u64;
 /// Identifies a Raft group, one for each namespace.
 pub type GroupId = u64;
 
-/// The group of the namespace `default`.
+/// The system group, of which all nodes are members: it keeps what belongs to the cluster, and the namespace `default`.
 pub const DEFAULT_GROUP: GroupId = 1;
 
 /// Where a member is reached; part of the replicated membership.

@@ -1,6 +1,7 @@
 //! What a call is for, as far as its path tells.
 
 use dwell_proto::externalscaler::external_scaler_server;
+use dwell_proto::v1;
 use http::Request;
 use tonic::body::Body;
 use tonic::server::NamedService;
@@ -29,4 +30,22 @@ pub fn is_of_a_scaler(path: &str) -> bool {
 /// True for the path of calls that are answered with messages that somebody else may hold a moment later.
 pub fn shows_leases(path: &str) -> bool {
     matches!(path.rsplit('/').next().unwrap_or_default(), "Consume" | "Receive")
+}
+
+/// True for the path of calls that are answered by the group of the namespace that they name. The others are the cluster's, or the
+/// node's.
+pub fn is_of_namespace(path: &str) -> bool {
+    let Some((service, method)) = path.trim_start_matches('/').split_once('/') else { return false };
+    match service {
+        v1::messages_server::SERVICE_NAME
+        | v1::queues_server::SERVICE_NAME
+        | v1::exchanges_server::SERVICE_NAME
+        | v1::inventory_server::SERVICE_NAME
+        | v1::schedules_server::SERVICE_NAME
+        | v1::zones_server::SERVICE_NAME
+        | v1::backups_server::SERVICE_NAME
+        | v1::cluster_server::SERVICE_NAME => true,
+        v1::membership_server::SERVICE_NAME => method == "TransferLeader",
+        _ => false,
+    }
 }

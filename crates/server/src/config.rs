@@ -47,6 +47,12 @@ pub struct Config {
     pub members: Vec<Member>,
     /// Start without members, and wait to be added to a cluster. A node that belongs to one already ignores it.
     pub join: bool,
+    /// Where this node stands: the replicas of a namespace are spread over zones. Empty: nowhere in particular.
+    pub zone: String,
+    /// How long a node may be silent before its replicas are made anew on others, in milliseconds. 0: for ever.
+    pub replace_node_after_ms: u64,
+    /// Hand leaderships of namespaces to nodes that have fewer.
+    pub balance_leaders: bool,
     /// TLS for clients: the certificate with those between it and its authority, in PEM. With it the key, too.
     pub client_tls_certificate_file: Option<PathBuf>,
     /// The private key of that certificate, in PEM.
@@ -194,6 +200,9 @@ impl Default for Config {
             http_address: ([127, 0, 0, 1], 7602).into(),
             members: Vec::new(),
             join: false,
+            zone: String::new(),
+            replace_node_after_ms: 600_000,
+            balance_leaders: true,
             client_tls_certificate_file: None,
             client_tls_key_file: None,
             client_tls_ca_file: None,
@@ -297,6 +306,11 @@ impl Config {
         let address =
             |member: &Member| NodeAddress { peer: member.peer_address.clone(), client: member.client_address.clone() };
         self.members.iter().map(|member| (member.node_id, address(member))).collect()
+    }
+
+    /// How long a node may be silent before it is replaced; none: for ever.
+    pub(crate) fn replace_node_after(&self) -> Option<Duration> {
+        Some(Duration::from_millis(self.replace_node_after_ms)).filter(|after| !after.is_zero())
     }
 
     /// Where traces of messages are exported to.

@@ -5,6 +5,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, ready};
 
 use dwell_consensus::group::Group;
@@ -20,6 +21,8 @@ pub struct Fences {
     group: Group,
     standstills: Standstills,
     broken: IntCounter,
+    /// Deliveries of other groups than the system group have passed this node.
+    has_namespaces: AtomicBool,
 }
 
 /// That of one connection.
@@ -45,7 +48,12 @@ impl Fences {
         let help = "Connections of consumers that this node has broken because it stood still";
         let broken = IntCounter::new("dwell_connections_fenced_total", help)?;
         registry.register(Box::new(broken.clone()))?;
-        Ok(Fences { group, standstills: Standstills::watch(), broken })
+        Ok(Fences { group, standstills: Standstills::watch(), broken, has_namespaces: AtomicBool::new(false) })
+    }
+
+    /// From now on a connection may carry deliveries of any group. Nobody leads them all, so each standstill breaks it.
+    pub fn note_namespace(&self) {
+        self.has_namespaces.store(true, Ordering::Release);
     }
 
     /// For a connection that has carried no deliveries so far.
@@ -59,8 +67,8 @@ impl Fences {
 
     fn leads_still(&self, term: u64) -> BoxFuture<'static, bool> {
         let mut standing = Standing::of(&self.group);
-        let is_same_term = self.term() == term;
-        async move { is_same_term && standing.confirm().await.is_ok() }.boxed()
+        let may_have_led = self.term() == term && !self.has_namespaces.load(Ordering::Acquire);
+        async move { may_have_led && standing.confirm().await.is_ok() }.boxed()
     }
 }
 

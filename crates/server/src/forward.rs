@@ -1,4 +1,4 @@
-//! Any node serves any call: one that does not lead passes it, streams included, to the leader.
+//! Any node serves any call: one that does not lead the call's namespace passes it, streams included, to the one that does.
 //!
 //! The call is forwarded as it came, as an HTTP/2 exchange, so there is nothing here for each rpc. It goes to
 //! the leader's peer port, where the same services stand without this layer: a call is forwarded at most once. There it is
@@ -6,6 +6,7 @@
 
 mod lines;
 mod requests;
+mod target;
 
 use std::collections::HashMap;
 use std::error::Error;
@@ -15,18 +16,19 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use axum::middleware::Next;
-use dwell_consensus::group::Consistency;
-use dwell_consensus::identity::{ClusterId, ClusterIdentity};
+use dwell_consensus::group::{Consistency, Group};
+use dwell_consensus::identity::ClusterId;
 use dwell_consensus::leadership::{Leadership, Tenure};
-use dwell_consensus::types::{NodeAddress, NodeId};
+use dwell_consensus::types::NodeAddress;
+use dwell_machine::FORMAT_OF_OUTCOMES;
 use dwell_proto::{metadata, v1};
 use dwell_shares::{Share, Shares};
 use dwell_transport::{Remote, Transport, connect_lazily};
-use futures::future::BoxFuture;
+use futures::TryFutureExt as _;
+use futures::future::{BoxFuture, Either};
 use http::{HeaderMap, HeaderValue, Request, Response};
 use http_body_util::BodyExt as _;
 use parking_lot::Mutex;
-use tokio::sync::watch;
 use tonic::body::Body;
 use tonic::metadata::MetadataMap;
 use tonic::server::NamedService;
@@ -37,6 +39,8 @@ use tower::{Layer, Service, ServiceExt};
 
 use self::lines::{Lines, Seat};
 use self::requests::PassedRequests;
+pub use self::target::Targets;
+use self::target::{Here, Target};
 use crate::asker::{Asker, name_address};
 use crate::called::{is_for_everybody, is_stream, service_of, shows_leases};
 use crate::deadline::Deadline;
@@ -44,7 +48,6 @@ use crate::fence::Fences;
 use crate::services::{Services, consistency};
 use crate::status::{redirected, unavailable};
 use crate::stop::Stopping;
-use crate::under_way::UnderWay;
 
 /// How long a connection to the leader may take.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
@@ -65,15 +68,11 @@ const PARTING_TIME: Duration = Duration::from_secs(1);
 /// Puts [`Forward`] around the services of the client port.
 #[derive(Clone)]
 pub struct ForwardLayer {
-    node_id: NodeId,
-    identity: ClusterIdentity,
-    leadership: watch::Receiver<Leadership>,
+    targets: Targets,
     transport: Arc<dyn Transport>,
-    stopping: Stopping,
     fences: Arc<Fences>,
     /// By the leader's address.
     lines: Arc<Mutex<HashMap<String, Lines<Channel>>>>,
-    under_way: UnderWay,
     calls: Shares<Asker>,
 }
 
@@ -85,18 +84,9 @@ pub struct Forward<S> {
 }
 
 impl ForwardLayer {
-    /// Follows the group's leader.
-    pub fn new(
-        node_id: NodeId,
-        identity: ClusterIdentity,
-        leadership: watch::Receiver<Leadership>,
-        transport: Arc<dyn Transport>,
-        stopping: Stopping,
-        under_way: UnderWay,
-        fences: Arc<Fences>,
-    ) -> ForwardLayer {
-        let (lines, calls) = (Arc::default(), Shares::new(CALLS_MAX));
-        ForwardLayer { node_id, identity, leadership, transport, stopping, fences, lines, under_way, calls }
+    /// Follows the leaders of all groups.
+    pub fn new(targets: Targets, transport: Arc<dyn Transport>, fences: Arc<Fences>) -> ForwardLayer {
+        ForwardLayer { targets, transport, fences, lines: Arc::default(), calls: Shares::new(CALLS_MAX) }
     }
 
     /// A place on a connection to the leader, which is made when first used, and made again by itself after it broke.
@@ -117,8 +107,8 @@ impl ForwardLayer {
             .initial_stream_window_size(STREAM_WINDOW_BYTES)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES);
         let lines = Lines::new(|| connect_lazily(&endpoint, &self.transport));
-        // One leader at a time: the others' connections are let go.
-        known.clear();
+        let members = self.targets.services.overview.members();
+        known.retain(|peer, _| members.values().any(|member| member.peer == *peer));
         Ok(known.entry(address.peer.clone()).or_insert(lines).seat(asker))
     }
 }
@@ -145,7 +135,7 @@ where
         self.inner.poll_ready(context)
     }
 
-    fn call(&mut self, request: Request<Body>) -> Self::Future {
+    fn call(&mut self, mut request: Request<Body>) -> Self::Future {
         // The clone that was polled ready is the one to call.
         let ready = self.inner.clone();
         let mut inner = std::mem::replace(&mut self.inner, ready);
@@ -153,23 +143,35 @@ where
         if shows_leases(request.uri().path())
             && let Some(remote) = request.extensions().get::<Remote>()
         {
+            if target::names_namespace(request.headers()) {
+                layer.fences.note_namespace();
+            }
             remote.censorship.appoint(|| layer.fences.fence());
         }
         let deadline = Deadline::of(request.headers());
         let over_at = deadline.at();
         let answering = async move {
-            let asker = Asker::of(&request);
-            let open = match layer.under_way.open_call(asker.clone(), is_for_everybody(&request)) {
+            let (asker, under_way) = (Asker::of(&request), &layer.targets.services.under_way);
+            let open = match under_way.open_call(asker.clone(), is_for_everybody(&request)) {
                 Ok(open) => open,
                 Err(status) => return Ok(status.into_http()),
             };
-            let tenure = Tenure::current(&layer.leadership);
+            let Target { leadership: leaders, here, names_leader } = match layer.targets.find(&mut request).await {
+                Ok(target) => target,
+                Err(status) => return Ok(status.into_http()),
+            };
+            let tenure = Tenure::current(&leaders);
             let leadership = tenure.leadership().clone();
-            let mut response = if leadership.is_local || !needs_leader(&request) {
+            let is_here = !matches!(here, Here::Nothing) && (leadership.is_local || !needs_leader(&request));
+            let mut response = if is_here {
                 let is_stream = is_stream(request.uri().path());
-                let request = layer.under_way.receive(asker.clone(), is_stream, request);
-                let response = layer.under_way.call(&asker, over_at, inner.call(request.map(Body::new))).await?;
-                if is_stream { response } else { layer.under_way.answer(asker, response) }
+                let request = under_way.receive(asker.clone(), is_stream, request).map(Body::new);
+                let answering = match here {
+                    Here::Namespace(routes) => Either::Left(routes.oneshot(request).map_err(|never| match never {})),
+                    Here::System | Here::Nothing => Either::Right(inner.call(request)),
+                };
+                let response = under_way.call(&asker, over_at, answering).await?;
+                if is_stream { response } else { under_way.answer(asker, response) }
             } else {
                 match &leadership.leader {
                     Some((_, address)) => layer.forward(address, asker, request, tenure).await,
@@ -178,8 +180,8 @@ where
             };
             // As of now: it may have changed meanwhile, and an error sends the client to the one that is named. A node of another
             // cluster, which has refused the call, is not it.
-            if response.headers_mut().remove(metadata::CLUSTER).is_none() {
-                name_leader(&layer.leadership.borrow(), response.headers_mut());
+            if response.headers_mut().remove(metadata::CLUSTER).is_none() && names_leader {
+                name_leader(&leaders.borrow(), response.headers_mut());
             }
             Ok(response.map(|body| keeping(open, body)))
         };
@@ -197,8 +199,9 @@ impl ForwardLayer {
         mut request: Request<Body>,
         mut tenure: Tenure,
     ) -> Response<Body> {
+        let Services { group: system, stopping, under_way, .. } = &*self.targets.services;
         let Some(place) = self.calls.take(asker.clone(), 1) else {
-            self.under_way.count_refusal("calls");
+            under_way.count_refusal("calls");
             let told =
                 format!("this node passes on {CALLS_MAX} calls at a time, and of nobody more than are left for others");
             return Status::resource_exhausted(told).into_http();
@@ -207,20 +210,20 @@ impl ForwardLayer {
             Ok(seat) => seat,
             Err(status) => return status.into_http(),
         };
-        request.headers_mut().insert(metadata::PASSED_ON_BY, self.node_id.into());
+        request.headers_mut().insert(metadata::PASSED_ON_BY, system.node_id.into());
         // Without users, shares are those of the client's address at the leader too, and not of this node's.
         name_address(&mut request);
-        match named(self.identity.id()) {
+        match named(system.identity.id()) {
             Some(cluster) => drop(request.headers_mut().insert(metadata::CLUSTER, cluster)),
             None => drop(request.headers_mut().remove(metadata::CLUSTER)),
         }
         let (is_stream, shows_leases) = (is_stream(request.uri().path()), shows_leases(request.uri().path()));
         // Other calls are let come to their end.
-        let mut parting = is_stream.then(|| Parting { stopping: self.stopping.clone(), time: Duration::ZERO });
+        let mut parting = is_stream.then(|| Parting { stopping: stopping.clone(), time: Duration::ZERO });
         if let Some(parting) = parting.as_mut().filter(|_| shows_leases) {
             // That of consumers is ended by the leader, so that nothing of what they hold counts as tried.
             parting.time = PARTING_TIME;
-            request = request.map(|body| Body::new(PassedRequests::new(body, self.stopping.clone())));
+            request = request.map(|body| Body::new(PassedRequests::new(body, stopping.clone())));
         }
         let response = tokio::select! {
             response = seat.line().clone().oneshot(request) => response,
@@ -236,17 +239,14 @@ impl ForwardLayer {
 }
 
 /// Has the peer port answer only calls that a node has passed on. A client that was given the wrong port would be served for as
-/// long as its node leads, and past what stands before the client port. Until all members are known to mark what they pass on
-/// (`is_marked`), all is answered. Nor is a call answered that was passed on by a node of another cluster than `identity`'s: its
+/// long as its node leads, and past what stands before the client port. Until all members are known to mark what they pass on,
+/// all is answered. Nor is a call answered that was passed on by a node of another cluster: its
 /// client would store here what it means to store there.
-pub fn only_passed_on(
-    routes: Routes,
-    client_port: u16,
-    identity: ClusterIdentity,
-    under_way: UnderWay,
-    is_marked: impl Fn() -> bool + Clone + Send + Sync + 'static,
-) -> Routes {
+pub fn only_passed_on(routes: Routes, client_port: u16, targets: Targets) -> Routes {
     let judge = move |request: axum::extract::Request, next: Next| {
+        let Services { group: Group { identity, proposer, .. }, under_way, .. } = &*targets.services;
+        let is_marked = || proposer.understands(FORMAT_OF_OUTCOMES);
+        let of_namespace = targets.passed_on(&request);
         let is_answered = request.headers().contains_key(metadata::PASSED_ON_BY) || !is_marked();
         let own = named(Some(identity.id_as_leader()));
         let is_foreign = request.headers().get(metadata::CLUSTER).is_some_and(|meant| Some(meant) != own.as_ref());
@@ -260,7 +260,12 @@ pub fn only_passed_on(
             }
             if is_answered {
                 let answering = async {
-                    let Ok(response) = under_way.call(&asker, over_at, next.oneshot(request)).await;
+                    let answering = match of_namespace {
+                        Ok(None) => Either::Left(next.oneshot(request)),
+                        Ok(Some(routes)) => Either::Right(routes.into_axum_router().oneshot(request)),
+                        Err(status) => return status.into_http(),
+                    };
+                    let Ok(response) = under_way.call(&asker, over_at, answering).await;
                     if is_stream {
                         response
                     } else {
@@ -316,6 +321,7 @@ fn needs_leader(request: &Request<Body>) -> bool {
         <v1::users_server::UsersServer<Services> as NamedService>::NAME,
         <v1::time_server::TimeServer<Services> as NamedService>::NAME,
         <v1::zones_server::ZonesServer<Services> as NamedService>::NAME,
+        <v1::namespaces_server::NamespacesServer<Services> as NamedService>::NAME,
     ];
     let metadata = MetadataMap::from_headers(request.headers().clone());
     led.contains(&service_of(request)) && consistency(&metadata) == Consistency::Linearizable
@@ -421,6 +427,8 @@ impl http_body::Body for EndingBody {
 
 #[cfg(test)]
 mod tests {
+    use tokio::sync::watch;
+
     use super::*;
 
     fn request(path: &str) -> Request<Body> {

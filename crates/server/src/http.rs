@@ -23,6 +23,8 @@ use tokio::net::TcpListener;
 
 use crate::metrics::{QueueTimes, Replica, Scraper};
 use crate::namespace::Namespace;
+use crate::replicas::{self, Replicas};
+use crate::services::Services;
 use crate::stop::Stopping;
 
 /// How far behind the commit index a node may be and still be called ready, in log entries.
@@ -64,8 +66,8 @@ pub struct Node {
     pub registry: Registry,
     /// Those of each queue's messages.
     pub queue_times: QueueTimes,
-    /// Those of the other namespaces that are on this node now.
-    pub replicas: Arc<dyn Fn() -> Vec<Replica> + Send + Sync>,
+    /// The other namespaces that are on this node.
+    pub replicas: Replicas,
     /// Closed while the node recovers.
     pub gate: RecoveryGate,
     /// Whether it stops.
@@ -87,7 +89,12 @@ pub fn router(node: Node) -> Router {
 async fn metrics(State(node): State<Node>, scraper: Arc<Scraper>) -> Response {
     let Node { group, registry, queue_times, replicas, .. } = node;
     let system = Replica { namespace: Namespace::default(), group, registry, queue_times };
-    match scraper.render(&system, || replicas()).await {
+    let counted = |replica: &Arc<replicas::Replica>| {
+        let Services { namespace, group, hub, .. } = &replica.services;
+        let (namespace, group, registry) = (namespace.clone(), group.clone(), replica.registry.clone());
+        Replica { namespace, group, registry, queue_times: hub.queue_times() }
+    };
+    match scraper.render(&system, || replicas.watch().borrow().values().map(counted).collect()).await {
         Ok(text) => ([(CONTENT_TYPE, prometheus::TEXT_FORMAT)], text).into_response(),
         Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
     }
@@ -135,6 +142,13 @@ async fn readyz(State(node): State<Node>) -> (StatusCode, String) {
     let lag = status.committed_index.saturating_sub(status.applied_index);
     if lag > LAG_MAX {
         return (StatusCode::SERVICE_UNAVAILABLE, format!("{lag} log entries are still to be applied\n"));
+    }
+    let awaited = node.replicas.awaited();
+    if awaited > 0 {
+        return (
+            StatusCode::SERVICE_UNAVAILABLE,
+            format!("the replicas of {awaited} namespaces are still to catch up\n"),
+        );
     }
     (StatusCode::OK, format!("ready\n{}", clock_detail(&node.group.clock.status(), node.group.node_id)))
 }

@@ -2,6 +2,7 @@
 
 mod access;
 mod amqp;
+mod api;
 mod asker;
 pub mod backup;
 mod called;
@@ -12,15 +13,18 @@ mod fence;
 mod forward;
 #[cfg(feature = "fuzz")]
 pub mod fuzz;
+mod hosting;
 mod http;
 mod hub;
 mod known_hosts;
 mod metrics;
 mod namespace;
 mod node;
+mod overview;
 mod process;
 mod processors;
 mod recovery;
+mod replicas;
 mod requests_end;
 pub mod salvage;
 mod services;

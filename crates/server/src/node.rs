@@ -10,51 +10,42 @@ use dwell_consensus::clock::{Clock, ClockMetrics, ClusterClock, SystemClock};
 use dwell_consensus::group::{Group, GroupError, GroupOptions};
 use dwell_consensus::identity::{ClusterIdentity, IdentityError};
 use dwell_consensus::peer::{self, Groups, PeerLinks, PeerMetrics, PeerNetwork};
+use dwell_consensus::reclaim::bound_log;
 use dwell_consensus::salvage::SalvageError;
 use dwell_consensus::types::DEFAULT_GROUP;
-use dwell_machine::limits::HEADERS_BYTES_MAX;
-use dwell_machine::{COMMAND_FORMAT, FORMAT_OF_OUTCOMES};
-use dwell_proto::externalscaler::external_scaler_server::ExternalScalerServer;
-use dwell_proto::v1::backups_server::BackupsServer;
-use dwell_proto::v1::cluster_server::ClusterServer;
-use dwell_proto::v1::exchanges_server::ExchangesServer;
-use dwell_proto::v1::inventory_server::InventoryServer;
-use dwell_proto::v1::membership_server::MembershipServer;
-use dwell_proto::v1::messages_server::MessagesServer;
-use dwell_proto::v1::queues_server::QueuesServer;
-use dwell_proto::v1::schedules_server::SchedulesServer;
-use dwell_proto::v1::time_server::TimeServer;
-use dwell_proto::v1::users_server::UsersServer;
-use dwell_proto::v1::zones_server::ZonesServer;
+use dwell_machine::COMMAND_FORMAT;
 use dwell_storage::damage::Damage;
 use dwell_storage::log::GroupLogs;
 use dwell_storage::recovery::DataDirectory;
+use dwell_storage::replicas::ReplicaDirectories;
 use dwell_transport::{Incoming, Tcp, Transport};
 use futures::FutureExt as _;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, join_all};
 use prometheus::Registry;
 use tokio::net::TcpListener;
-use tonic::server::NamedService;
-use tonic::service::Routes;
+use tokio::task::JoinSet;
 use tonic::transport::Server;
 use tonic_health::ServingStatus;
-use tonic_health::server::HealthReporter;
 use tower::Layer as _;
 
-use crate::access::{Access, AccessMetrics, Authenticate, FirstUser, Gated, KeysError, Tokens};
+use crate::access::{Access, AccessMetrics, Authenticate, FirstUser, KeysError, Tokens};
 use crate::amqp::AmqpDoor;
+use crate::api::{self, report_health};
 use crate::config::Config;
 use crate::doors::Doors;
 use crate::fence::Fences;
-use crate::forward::{ForwardLayer, only_passed_on};
+use crate::forward::{ForwardLayer, Targets, only_passed_on};
+use crate::hosting::{self, Host, HostingMetrics};
 use crate::http;
 use crate::hub::Hub;
 use crate::known_hosts::ClusterHosts;
 use crate::metrics::{self, HubMetrics, PublishMetrics};
 use crate::namespace::Namespace;
+use crate::overview::Overview;
 use crate::process::ProcessCollector;
 use crate::recovery::{Recovery, RecoveryError, Stores};
-use crate::services::{Backups, SCALER_REQUEST_BYTES_MAX, Scaler, Services};
+use crate::replicas::Replicas;
+use crate::services::{Backups, Scaler, Services};
 use crate::stop::{Signals, Stopping};
 use crate::tls::TlsPorts;
 use crate::traces::{ExportError, Traces};
@@ -74,12 +65,6 @@ const STREAMS_PER_CONNECTION_MAX: u32 = 4096;
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 /// If it does not answer for so long it is gone: what its consumers hold returns after their session timeouts.
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(2);
-/// Room for framing and the small fields around bodies.
-const ENVELOPE_BYTES: usize = 64 * 1024;
-/// Largest request that has no message in it: the headers of a binding or a selection, and what is around them.
-const SMALL_REQUEST_BYTES_MAX: usize = HEADERS_BYTES_MAX + ENVELOPE_BYTES;
-/// Largest question about health, or about the API itself: the name of a service.
-const QUESTION_BYTES_MAX: usize = 1024;
 
 /// Why a node did not start, or stopped.
 #[derive(Debug, thiserror::Error)]
@@ -194,12 +179,12 @@ pub struct Node {
     config: Config,
     environment: Environment,
     registry: Registry,
-    groups: Groups,
     links: PeerLinks,
     recovery: Recovery,
     services: Services,
     scaler: Scaler,
-    backups: Backups,
+    host: Host,
+    hosting_metrics: HostingMetrics,
     amqp: AmqpDoor,
     fences: Arc<Fences>,
     client_incoming: Incoming,
@@ -240,7 +225,7 @@ async fn run_here(config: Config) -> Result<(), ServerError> {
     let group = node.group().clone();
     hosts.follow(&group);
     let stopping = node.services.stopping.clone();
-    let traces = node.services.traces.clone();
+    let (traces, replicas) = (node.services.traces.clone(), node.host.replicas.clone());
     node.registry.register(Box::new(ProcessCollector::new()?))?;
     node.registry.register(Box::new(doors.clone()))?;
     metrics::register_build(&node.registry)?;
@@ -249,21 +234,18 @@ async fn run_here(config: Config) -> Result<(), ServerError> {
         group: group.clone(),
         registry: node.registry.clone(),
         queue_times: node.services.hub.queue_times(),
-        replicas: Arc::new(Vec::new),
+        replicas: replicas.clone(),
         gate: node.recovery.gate.clone(),
         stopping: stopping.clone(),
     });
     let outcome = tokio::select! {
         served = node.serve() => served,
         () = http::serve(http_listener, doors.http, routes) => Ok(()),
-        () = stopping.on_signal(signals, &group, stop_timeout) => Ok(()),
+        () = stopping.on_signal(signals, || replicas.groups(), stop_timeout) => Ok(()),
     };
     tracing::info!("node is stopping");
     traces.flush().await;
-    // Nothing else need be flushed: what was confirmed is in the log. This closes the stores in order.
-    if let Err(error) = group.raft.shutdown().await {
-        tracing::warn!(%error, "Raft did not stop in order");
-    }
+    join_all(replicas.groups().iter().map(Group::stop)).await;
     outcome
 }
 
@@ -286,23 +268,24 @@ impl Node {
         let links = PeerLinks::over(environment.peer_transport.clone(), peer_metrics.clone());
         let Stores { logs, state, recovery } = Stores::open(&config, &environment, &registry)?;
         let snapshot_directory = state.snapshot_directory().to_owned();
+        let resources = state.resources().clone();
         let identity = identity_of(&config)?;
-        let announcer = Announcer::new(env!("CARGO_PKG_VERSION"), COMMAND_FORMAT).with_clock(clock.clone());
+        let raft = config.raft_options().on_disk(disk_bytes(&config.data_dir));
+        let announcer = Announcer::new(env!("CARGO_PKG_VERSION"), COMMAND_FORMAT);
+        let announcer = announcer.with_clock(clock.clone()).in_zone(config.zone.clone());
         let options = GroupOptions {
             node_id: config.node_id,
             group_id: DEFAULT_GROUP,
-            members: config.first_members(),
-            logs,
+            logs: logs.clone(),
             state,
             network: PeerNetwork::new(links.clone(), DEFAULT_GROUP, config.node_id),
-            raft: config.raft_options().on_disk(disk_bytes(&config.data_dir)),
+            raft: raft.clone(),
             gate: recovery.gate.clone(),
             clock: clock.clone(),
             effects: hub.clone(),
             identity: identity.clone(),
-            announcer: announcer.clone(),
         };
-        let started = Group::start(options, &registry).await;
+        let started = Group::start(options, config.first_members(), announcer.clone(), &registry).await;
         // Damage that is met on the way has been noted, and is the cause of whatever went wrong.
         if let (Err(_), Some(found)) = (&started, recovery.damage.damage()) {
             return Err(ServerError::Damaged(found));
@@ -310,9 +293,11 @@ impl Node {
         let group = started?;
         let groups = Groups::new(config.node_id, peer_metrics)
             .over(environment.peer_transport.clone())
-            .behind(recovery.gate.clone())
+            .reporting(group.reports.clone())
             .identified(identity, announcer.clone());
-        groups.insert(DEFAULT_GROUP, group.raft.clone(), snapshot_directory);
+        groups.insert(DEFAULT_GROUP, group.raft.clone(), snapshot_directory, group.gate.clone(), group.rest.clone());
+        let overview = Overview::start(group.clone(), hub.catalog_changed(), config.replace_node_after()).await;
+        let replicas = Replicas::new(overview.clone());
         hub.follow(group.leadership.clone());
         let limits = Limits { body_bytes_max: config.body_bytes_max };
         let published = PublishMetrics::register(&registry)?;
@@ -343,13 +328,27 @@ impl Node {
             access,
             under_way,
             traces,
+            overview,
         };
-        let scaler = Scaler::new(services.clone(), recovery.gate.clone(), |_| None, &registry)?;
+        let here = replicas.clone();
+        let lookup = move |name: &str| here.named(name).map(|it| (it.services.clone(), it.services.group.gate.clone()));
+        let scaler = Scaler::new(services.clone(), recovery.gate.clone(), lookup, &registry)?;
         if let Some(first_user) = first_user {
             tokio::spawn(first_user.make(services.clone()));
         }
         let fences = Arc::new(Fences::new(services.group.clone(), &registry)?);
-        let backups = Backups::new(services.clone(), &registry)?;
+        let host = Host {
+            services: services.clone(),
+            backups: Backups::new(services.clone(), &registry)?,
+            replicas,
+            groups,
+            logs,
+            resources,
+            directories: ReplicaDirectories::new(DataDirectory::new(&config.data_dir).groups()),
+            raft,
+            request_bytes_max: config.request_bytes_max,
+        };
+        let hosting_metrics = HostingMetrics::register(&registry)?;
         tracing::info!(
             node_id = config.node_id,
             client_address = %config.client_address,
@@ -362,12 +361,12 @@ impl Node {
             config,
             environment,
             registry,
-            groups,
             links,
             recovery,
             services,
             scaler,
-            backups,
+            host,
+            hosting_metrics,
             amqp,
             fences,
             client_incoming,
@@ -375,7 +374,7 @@ impl Node {
         })
     }
 
-    /// The group that the node takes part in.
+    /// The system group.
     pub fn group(&self) -> &Group {
         &self.services.group
     }
@@ -383,7 +382,9 @@ impl Node {
     /// From now on refuses publishes while memory or disk is short by this meter, and gives back what it can of the disk.
     pub fn keep_watermarks(&self, meter: Meter) {
         let Services { watermarks, announcer, group, .. } = self.services.clone();
-        tokio::spawn(watermarks.clone().keep_room(meter.clone(), self.config.data_dir.clone(), group.clone()));
+        let replicas = self.host.replicas.clone();
+        let groups = move || replicas.groups();
+        tokio::spawn(watermarks.clone().keep_room(meter.clone(), self.config.data_dir.clone(), groups));
         tokio::spawn(watermarks.watch(meter, group.node_id, announcer, group.announcements.clone()));
     }
 
@@ -396,12 +397,12 @@ impl Node {
         let Node {
             config,
             environment,
-            groups,
             links,
             recovery,
             services,
             scaler,
-            backups,
+            host,
+            hosting_metrics,
             amqp,
             fences,
             client_incoming,
@@ -410,42 +411,19 @@ impl Node {
         } = self;
         let group = services.group.clone();
         let stopping = services.stopping.clone();
-        let (reporter, health) = tonic_health::server::health_reporter();
-        // Anybody may ask, and need not say much.
-        let health = health.max_decoding_message_size(QUESTION_BYTES_MAX);
+        let for_clients = api::for_clients(&services, host.backups.clone(), scaler, config.request_bytes_max);
+        let (for_clients, reporter) = for_clients.map_err(|error| ServerError::Reflection(error.to_string()))?;
         report_health(&reporter, ServingStatus::Serving).await;
-        let reflection_error = |error: tonic_reflection::server::Error| ServerError::Reflection(error.to_string());
-        let reflection = api_description().build_v1().map_err(reflection_error)?;
-        let reflection = reflection.max_decoding_message_size(QUESTION_BYTES_MAX);
-        // What many tools ask still, Python's among them.
-        let reflection_alpha = api_description().build_v1alpha().map_err(reflection_error)?;
-        let reflection_alpha = reflection_alpha.max_decoding_message_size(QUESTION_BYTES_MAX);
-        let request_bytes_max = config.request_bytes_max + ENVELOPE_BYTES;
-        let for_clients = api(&services, request_bytes_max)
-            .add_service(Gated::new(
-                ClusterServer::new(services.clone()).max_decoding_message_size(SMALL_REQUEST_BYTES_MAX),
-                &services.access,
-            ))
-            .add_service(Gated::new(
-                BackupsServer::new(backups).max_decoding_message_size(SMALL_REQUEST_BYTES_MAX),
-                &services.access,
-            ))
-            .add_service(Gated::new(
-                ExternalScalerServer::new(scaler).max_decoding_message_size(SCALER_REQUEST_BYTES_MAX),
-                &services.access,
-            ))
-            .add_service(health)
-            .add_service(reflection)
-            .add_service(reflection_alpha);
-        let forward = ForwardLayer::new(
-            config.node_id,
-            group.identity.clone(),
-            group.leadership.clone(),
-            environment.peer_transport,
-            stopping.clone(),
-            services.under_way.clone(),
-            fences,
-        );
+        let (replicas, groups, log_bytes_max) =
+            (host.replicas.clone(), host.groups.clone(), host.raft.snapshot_log_bytes);
+        let targets = Targets { services: Arc::new(services.clone()), replicas: replicas.clone() };
+        let forward = ForwardLayer::new(targets.clone(), environment.peer_transport, fences);
+        group.spawn(hosting::tend(services.clone(), replicas.clone(), hosting_metrics, config.balance_leaders));
+        let system = group.clone();
+        group.spawn(async move { bound_log(&system, || replicas.groups(), log_bytes_max).await });
+        // A task of its own, which ends with the node.
+        let mut hosting = JoinSet::new();
+        hosting.spawn(host.run());
         // In this order, so that the leader is told whose a call is that is passed on.
         let layers = (Authenticate::layer(&services.access), forward);
         let local_services = LocalServices::new(layers.layer(for_clients.clone().prepare()));
@@ -463,15 +441,8 @@ impl Node {
         // The clients of AMQP give back what they have before the node ends.
         let client_servers = futures::future::try_join(client_server, amqp.serve(local_services).map(Ok));
         // Peers pass their clients' calls on, to be answered here without another hop.
-        let proposer = group.proposer.clone();
-        let is_marked = move || proposer.understands(FORMAT_OF_OUTCOMES);
-        let from_peers = only_passed_on(
-            api(&services, request_bytes_max),
-            config.client_address.port(),
-            group.identity.clone(),
-            services.under_way.clone(),
-            is_marked,
-        );
+        let of_leader = api::of_system_leader(&services, config.request_bytes_max);
+        let from_peers = only_passed_on(of_leader, config.client_address.port(), targets);
         let peer_server = peer::serve(peer_incoming, groups, from_peers, std::future::pending());
         let recovered = async {
             match recovery.complete(&config, &group, &links).await {
@@ -497,6 +468,7 @@ impl Node {
             served = client_servers => served.map(drop).map_err(ServerError::from),
             served = peer_server => served.map_err(ServerError::from),
             failure = group.stopped() => Err(ServerError::Stopped(failure)),
+            Some(failure) = hosting.join_next() => Err(ServerError::Stopped(failure.unwrap_or_else(|panic| panic.to_string()))),
         }
     }
 }
@@ -524,48 +496,4 @@ async fn listen(
 ) -> Result<Incoming, ServerError> {
     let listened = transport.listen(address).await;
     listened.map_err(|source| ServerError::Listen { address, purpose, source })
-}
-
-/// The services that the leader answers.
-fn api(services: &Services, request_bytes_max: usize) -> Routes {
-    let access = &services.access;
-    let messages = MessagesServer::new(services.clone()).max_decoding_message_size(request_bytes_max);
-    // A schedule holds a message, with its body.
-    let schedules = SchedulesServer::new(services.clone()).max_decoding_message_size(request_bytes_max);
-    let (queues, exchanges) = (QueuesServer::new(services.clone()), ExchangesServer::new(services.clone()));
-    let (inventory, users) = (InventoryServer::new(services.clone()), UsersServer::new(services.clone()));
-    let (membership, time) = (MembershipServer::new(services.clone()), TimeServer::new(services.clone()));
-    Routes::new(Gated::new(messages, access))
-        .add_service(Gated::new(queues.max_decoding_message_size(SMALL_REQUEST_BYTES_MAX), access))
-        .add_service(Gated::new(exchanges.max_decoding_message_size(SMALL_REQUEST_BYTES_MAX), access))
-        .add_service(Gated::new(inventory.max_decoding_message_size(SMALL_REQUEST_BYTES_MAX), access))
-        .add_service(Gated::new(membership.max_decoding_message_size(SMALL_REQUEST_BYTES_MAX), access))
-        .add_service(Gated::new(users.max_decoding_message_size(SMALL_REQUEST_BYTES_MAX), access))
-        .add_service(Gated::new(time.max_decoding_message_size(SMALL_REQUEST_BYTES_MAX), access))
-        .add_service(Gated::new(ZonesServer::new(services.clone()), access))
-        .add_service(Gated::new(schedules, access))
-}
-
-/// What reflection tells of.
-fn api_description() -> tonic_reflection::server::Builder<'static> {
-    tonic_reflection::server::Builder::configure()
-        .register_encoded_file_descriptor_set(dwell_proto::FILE_DESCRIPTOR_SET)
-        .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
-}
-
-/// Tells health checks of each service.
-async fn report_health(reporter: &HealthReporter, status: ServingStatus) {
-    let services = [
-        <MessagesServer<Services> as NamedService>::NAME,
-        <QueuesServer<Services> as NamedService>::NAME,
-        <ExchangesServer<Services> as NamedService>::NAME,
-        <InventoryServer<Services> as NamedService>::NAME,
-        <SchedulesServer<Services> as NamedService>::NAME,
-        <MembershipServer<Services> as NamedService>::NAME,
-        <ExternalScalerServer<Scaler> as NamedService>::NAME,
-        <BackupsServer<Backups> as NamedService>::NAME,
-    ];
-    for service in services {
-        reporter.set_service_status(service, status).await;
-    }
 }

@@ -81,7 +81,7 @@ pub enum RecoveryError {
 pub struct Stores {
     /// The logs of all groups.
     pub logs: Arc<dyn GroupLogs>,
-    /// The state of the one group.
+    /// The state of the system group. Those of namespaces share its resources.
     pub state: StateStore,
     /// Whether what is there is sound.
     pub recovery: Recovery,

@@ -9,7 +9,9 @@ use dwell_consensus::leadership::Tenure;
 use dwell_consensus::membership::MembershipError;
 use dwell_consensus::proposer::ProposeError;
 use dwell_consensus::snapshotting::SnapshotError;
+use dwell_machine::limits::NAME_BYTES_MAX;
 use dwell_machine::{Refusal, StoreError};
+use dwell_placement::PlacementError;
 use dwell_proto::metadata;
 use tonic::{Code, Status};
 
@@ -41,6 +43,29 @@ pub struct Invalid {
     pub problem: String,
 }
 
+/// Why a request cannot be done with the nodes as they are.
+#[derive(Debug, thiserror::Error)]
+pub enum NamespaceError {
+    /// Too few nodes, or none in a zone.
+    #[error("namespace `{name}` cannot be placed: {source}")]
+    NoRoom { name: String, source: PlacementError },
+    /// The same, without a node that is to be drained.
+    #[error("node {node_id} cannot be drained of namespace `{name}`: without it, {source}")]
+    NoRoomWithout { node_id: u64, name: String, source: PlacementError },
+    /// It is not in the cluster, or has no vote yet.
+    #[error("node {0} is no member")]
+    NotMember(u64),
+    /// Namespaces would be left with fewer replicas than they ask for.
+    #[error("node {node_id} holds replicas of {replicas} namespaces: drain it first (`dwell cluster drain {node_id}`)")]
+    NotDrained { node_id: u64, replicas: usize },
+    /// It is made, and takes no calls yet.
+    #[error("namespace `{name}` is made, and has no leader yet: most of the nodes {nodes:?} must run")]
+    Leaderless { name: String, nodes: Vec<u64> },
+    /// What is asked is one replica's own.
+    #[error("namespace `{name}` is not on this node: ask one of the nodes {nodes:?}")]
+    Elsewhere { name: String, nodes: Vec<u64> },
+}
+
 /// Anything a request can fail with.
 #[derive(Debug, thiserror::Error)]
 pub enum RequestError {
@@ -68,6 +93,9 @@ pub enum RequestError {
     /// A watermark is reached.
     #[error(transparent)]
     Exhausted(#[from] Exhausted),
+    /// The nodes do not allow it.
+    #[error(transparent)]
+    Namespace(#[from] NamespaceError),
     /// The namespace holds as much as it may.
     #[error(transparent)]
     Quota(#[from] QuotaReached),
@@ -130,6 +158,13 @@ pub enum RequestError {
     UnexpectedReply,
 }
 
+impl RequestError {
+    /// Of a name that may be anything that a client sent.
+    pub fn no_namespace(name: &str) -> RequestError {
+        RequestError::NoNamespace { namespace: beginning(name, NAME_BYTES_MAX).to_owned() }
+    }
+}
+
 impl From<RequestError> for Status {
     fn from(error: RequestError) -> Self {
         let code = match &error {
@@ -145,7 +180,9 @@ impl From<RequestError> for Status {
             RequestError::Propose(ProposeError::NotUnderstood(refused)) if refused.announcement.is_some() => {
                 Code::FailedPrecondition
             }
-            RequestError::ClocksDisagree => Code::FailedPrecondition,
+            RequestError::Namespace(NamespaceError::NotMember(_)) => Code::NotFound,
+            RequestError::Namespace(NamespaceError::Leaderless { .. }) => return unavailable(error.to_string()),
+            RequestError::Namespace(_) | RequestError::ClocksDisagree => Code::FailedPrecondition,
             RequestError::TooManyWatched { .. } => Code::ResourceExhausted,
             RequestError::Password(PasswordError::Busy) => Code::ResourceExhausted,
             RequestError::Password(PasswordError::Hash(_)) => Code::Internal,

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use dwell_consensus::group::Group;
 use dwell_consensus::membership::MembershipError;
+use futures::future::join_all;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
@@ -48,15 +49,15 @@ impl Stopping {
 
     /// Waits for a signal to stop, and prepares the node for its end. Resolves when it should end although calls may be
     /// under way: `patience` later, or with a second signal.
-    pub async fn on_signal(&self, mut signals: Signals, group: &Group, patience: Duration) {
+    pub async fn on_signal(&self, mut signals: Signals, groups: impl Fn() -> Vec<Group>, patience: Duration) {
         signals.received().await;
         tracing::info!("told to stop: handing over, and letting calls end");
         self.begun.cancel();
         let prepared = tokio::time::timeout(patience, async {
-            hand_over(group).await;
+            join_all(groups().iter().map(hand_over)).await;
             self.draining.cancel();
             // It may have been elected meanwhile, by another node that stops.
-            hand_over(group).await;
+            join_all(groups().iter().map(hand_over)).await;
             std::future::pending::<()>().await;
         });
         tokio::select! {
@@ -67,11 +68,14 @@ impl Stopping {
 }
 
 async fn hand_over(group: &Group) {
+    let group_id = group.group_id;
     match group.resign().await {
-        Ok(Some(leader)) => tracing::info!(leader, "handed the leadership over"),
+        Ok(Some(leader)) => tracing::info!(group_id, leader, "handed the leadership over"),
         Ok(None) => {}
-        Err(MembershipError::NoSuccessor(_)) => tracing::info!("there is nobody to hand the leadership over to"),
-        Err(error) => tracing::warn!(%error, "the leadership was not handed over"),
+        Err(MembershipError::NoSuccessor(_)) => {
+            tracing::info!(group_id, "there is nobody to hand the leadership over to")
+        }
+        Err(error) => tracing::warn!(group_id, %error, "the leadership was not handed over"),
     }
 }
 

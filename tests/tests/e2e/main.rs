@@ -32,6 +32,7 @@ mod kubernetes;
 mod leader_killed;
 mod membership;
 mod operating_system;
+mod placement;
 mod recall_races;
 mod rolling_restart;
 mod schedule_failover;

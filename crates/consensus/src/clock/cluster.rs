@@ -132,6 +132,11 @@ impl ClusterClock {
         Stamp { at_ms: at_us.unsigned_abs() / 1000, settings: Some(state.settings) }
     }
 
+    /// How often machine time has been set, as far as this node has applied the system group's log.
+    pub(crate) fn settings(&self) -> u64 {
+        self.state.lock().settings
+    }
+
     /// True when machine time is known.
     pub(crate) fn has_begun(&self) -> bool {
         *self.begun.borrow()

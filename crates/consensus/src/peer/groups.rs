@@ -18,6 +18,8 @@ use super::{PeerMetrics, history};
 use crate::announcements::{Announcer, members};
 use crate::identity::{ClusterIdentity, IdentityError, Purpose};
 use crate::recovery::RecoveryGate;
+use crate::reports::Reports;
+use crate::rest::Rest;
 use crate::types::{GroupId, NodeId, Raft, TypeConfig};
 
 /// The groups of a node; cheap to clone. Groups may come and go while the node serves its peers.
@@ -26,9 +28,9 @@ pub struct Groups {
     node: NodeId,
     metrics: PeerMetrics,
     transport: Arc<dyn Transport>,
-    gate: RecoveryGate,
     identity: ClusterIdentity,
     announcer: Announcer,
+    pub(super) reports: Reports,
     /// Why a call was refused last for where it comes from.
     refused: Arc<parking_lot::Mutex<String>>,
     groups: Arc<RwLock<BTreeMap<GroupId, Arc<PeerGroup>>>>,
@@ -43,6 +45,7 @@ pub(super) struct PeerGroup {
     pub(super) receiving: Mutex<()>,
     pub(super) succession: Succession,
     pub(super) gate: RecoveryGate,
+    pub(super) rest: Rest,
     identity: ClusterIdentity,
     announcer: Announcer,
 }
@@ -50,10 +53,10 @@ pub(super) struct PeerGroup {
 impl Groups {
     /// No groups yet, on this node, `node`.
     pub fn new(node: NodeId, metrics: PeerMetrics) -> Self {
-        let (transport, gate) = (Arc::new(Tcp::default()), RecoveryGate::default());
+        let (transport, reports) = (Arc::new(Tcp::default()), Reports::new(0));
         let (identity, announcer) = (ClusterIdentity::default(), Announcer::default());
         let (refused, groups) = (Arc::default(), Arc::default());
-        Self { node, metrics, transport, gate, identity, announcer, refused, groups }
+        Self { node, metrics, transport, identity, announcer, reports, refused, groups }
     }
 
     /// Reaches peers over another transport than TCP. Before groups are inserted.
@@ -61,9 +64,9 @@ impl Groups {
         Self { transport, ..self }
     }
 
-    /// Refuses votes while the node recovers. Before groups are inserted.
-    pub fn behind(self, gate: RecoveryGate) -> Self {
-        Self { gate, ..self }
+    /// Tells peers what this node says of the groups of namespaces.
+    pub fn reporting(self, reports: Reports) -> Self {
+        Self { reports, ..self }
     }
 
     /// Refuses calls from other clusters, and tells peers what this node is. Before groups are inserted.
@@ -71,14 +74,15 @@ impl Groups {
         Self { identity, announcer, ..self }
     }
 
-    /// Lets peers reach a group. Snapshots that they send are received in `snapshot_directory`.
-    pub fn insert(&self, group: GroupId, raft: Raft, snapshot_directory: PathBuf) {
-        let (transport, gate) = (self.transport.clone(), self.gate.clone());
-        let dead_leaders = self.metrics.dead_leaders.clone();
-        let succession = Succession::new(raft.clone(), self.node, dead_leaders, transport, gate.clone());
+    /// Lets peers reach a group. Snapshots that they send are received in `snapshot_directory`. Votes are refused while `gate`
+    /// is closed.
+    pub fn insert(&self, group: GroupId, raft: Raft, snapshot_directory: PathBuf, gate: RecoveryGate, rest: Rest) {
+        let (transport, dead_leaders) = (self.transport.clone(), self.metrics.dead_leaders.clone());
+        let succession = Succession::new(raft.clone(), self.node, dead_leaders, transport, gate.clone(), rest.clone());
         let receiving = Mutex::default();
         let (node, identity, announcer) = (self.node, self.identity.clone(), self.announcer.clone());
-        let peer_group = PeerGroup { node, raft, snapshot_directory, receiving, succession, gate, identity, announcer };
+        let peer_group =
+            PeerGroup { node, raft, snapshot_directory, receiving, succession, gate, rest, identity, announcer };
         self.groups.write().insert(group, Arc::new(peer_group));
     }
 

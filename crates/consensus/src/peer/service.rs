@@ -1,5 +1,7 @@
 //! The receiving side: what peers call.
 
+use std::time::Duration;
+
 use dwell_proto::peer as wire;
 use dwell_proto::peer::raft_server::{Raft as RaftService, RaftServer};
 use futures::StreamExt;
@@ -38,6 +40,10 @@ impl RaftService for PeerService {
         let group = self.groups.route(message.route.as_ref(), Purpose::Election)?;
         refuse_recovering(&group)?;
         let pre_vote = message.pre_vote;
+        if pre_vote && group.rest.is_resting() {
+            // In place of the lease, which ran out: one who alone does not hear the leader's node is not to depose it.
+            return Err(Status::unavailable(format!("the group rests, and node {} hears its leader", group.node)));
+        }
         let request = vote_request_from_wire(message, group.node)?;
         let answer = if pre_vote { group.raft.pre_vote(request).await } else { group.raft.vote(request).await };
         Ok(Response::new(vote_response_to_wire(&answer.map_err(stopped)?)))
@@ -99,6 +105,16 @@ impl RaftService for PeerService {
         let purpose = if request.founds { Purpose::Founding } else { Purpose::Other };
         let group = self.groups.route(request.route.as_ref(), purpose)?;
         Ok(Response::new(group.announce().await))
+    }
+
+    async fn report(&self, request: Request<wire::ReportRequest>) -> Result<Response<wire::ReportResponse>, Status> {
+        let wire::ReportRequest { route, known_version } = request.into_inner();
+        let group = self.groups.route(route.as_ref(), Purpose::Other)?;
+        let patience = Duration::from_millis(group.raft.config().heartbeat_interval * 2);
+        Ok(Response::new(match self.groups.reports.own_unless(known_version, patience).await {
+            Some((version, report)) => wire::ReportResponse { version, report: Some(wire::Report::clone(&report)) },
+            None => wire::ReportResponse { version: known_version.unwrap_or_default(), report: None },
+        }))
     }
 }
 

@@ -20,6 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dwell_transport::Transport;
+use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::TransferLeaderRequest;
 use parking_lot::Mutex;
@@ -29,6 +30,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::probe::{Verdict, probe};
 use crate::recovery::RecoveryGate;
+use crate::rest::Rest;
 use crate::types::{NodeId, Raft, Vote};
 
 /// How long the follower of the next rank waits for the one before it: for an election on a LAN, with an fsync
@@ -47,6 +49,7 @@ pub(super) struct Succession {
     dead_leaders: IntCounter,
     transport: Arc<dyn Transport>,
     gate: RecoveryGate,
+    rest: Rest,
     watch: Arc<Mutex<Watch>>,
 }
 
@@ -75,9 +78,10 @@ impl Succession {
         dead_leaders: IntCounter,
         transport: Arc<dyn Transport>,
         gate: RecoveryGate,
+        rest: Rest,
     ) -> Self {
         let watch = Watch { heard: Instant::now(), waiting: false, looking: None };
-        Self { raft, node, dead_leaders, transport, gate, watch: Arc::new(Mutex::new(watch)) }
+        Self { raft, node, dead_leaders, transport, gate, rest, watch: Arc::new(Mutex::new(watch)) }
     }
 
     /// A leader said something. Returns at once.
@@ -111,8 +115,8 @@ impl Succession {
                 sleep_until(heard + patience).await;
                 continue;
             }
-            let Some(suspect) = self.suspect() else {
-                // Started again when the next leader is heard of.
+            let Some(suspect) = self.suspect().filter(|_| !self.rest.is_resting()) else {
+                // Started again when a leader is heard of.
                 self.watch.lock().waiting = false;
                 return;
             };
@@ -127,7 +131,8 @@ impl Succession {
         let vote = metrics.vote;
         let leader = vote.leader_id.node_id;
         // A node that recovers must not lead.
-        if !vote.committed || leader == self.node || self.gate.is_recovering() {
+        if metrics.state == ServerState::Shutdown || !vote.committed || leader == self.node || self.gate.is_recovering()
+        {
             return None;
         }
         let rank = rank(metrics.membership_config.voter_ids(), leader, self.node)?;

@@ -7,6 +7,7 @@ use dwell_consensus::clock::{ClockMetrics, ClusterClock, SystemClock};
 use dwell_consensus::identity::ClusterIdentity;
 use dwell_consensus::peer::{PeerLinks, PeerMetrics};
 use dwell_consensus::proposer::{ProposeError, Proposer};
+use dwell_consensus::rest::Rest;
 use dwell_consensus::state_machine::StateMachine;
 use dwell_consensus::types::{DEFAULT_GROUP, NodeId};
 use dwell_machine::{
@@ -48,7 +49,8 @@ async fn a_new_command_is_not_proposed_before_the_oldest_member_understands_it()
     let announcements = Announcements::default();
     let raft = cluster.raft(1);
     let clock = ClusterClock::new(1, Arc::new(SystemClock), ClockMetrics::register(&registry).unwrap());
-    let proposer = Proposer::start(raft.clone(), clock.clone(), announcements.clone(), &registry).unwrap();
+    let proposer =
+        Proposer::start(raft.clone(), Rest::of(&raft), clock.clone(), announcements.clone(), &registry).unwrap();
     let identify = || Command::Identify(Identify { cluster_id: 7, holders: vec![1], format: 0 });
     let refused = async || match proposer.propose(identify()).await {
         Err(ProposeError::NotUnderstood(refused)) => refused,
@@ -105,11 +107,11 @@ async fn the_first_command_of_a_new_cluster_is_applied_by_the_newest_rules_that_
         command_format: COMMAND_FORMAT,
         cluster_id: None,
         exhausted: None,
-        founding: None,
+        ..Announcement::default()
     };
     announcements.record(1, own);
     let clock = ClusterClock::new(1, Arc::new(SystemClock), ClockMetrics::register(&registry).unwrap());
-    let proposer = Proposer::start(raft.clone(), clock, announcements, &registry).unwrap();
+    let proposer = Proposer::start(raft.clone(), Rest::of(&raft), clock, announcements, &registry).unwrap();
     let declared = proposer.propose(Command::DeclareSchedule(Box::new(daily()))).await.unwrap();
     assert_eq!(declared, Reply::ScheduleDeclared { created: true });
     let format = raft.with_state_machine(|state_machine: &mut StateMachine| {
@@ -132,7 +134,7 @@ async fn what_a_node_that_is_no_member_says_of_itself_is_new_once() {
         command_format: COMMAND_FORMAT,
         cluster_id: None,
         exhausted: None,
-        founding: None,
+        ..Announcement::default()
     };
     announcements.record(1, own.clone());
     announcements.record(2, own.clone());

@@ -11,6 +11,7 @@ use dwell_consensus::identity::ClusterIdentity;
 use dwell_consensus::options::{RaftOptions, raft_config};
 use dwell_consensus::peer::{Groups, PeerLinks, PeerMetrics, PeerNetwork, serve};
 use dwell_consensus::recovery::RecoveryGate;
+use dwell_consensus::rest::Rest;
 use dwell_consensus::types::{DEFAULT_GROUP, NodeAddress, NodeId, Raft, TypeConfig};
 use openraft::RaftMetrics;
 use openraft::async_runtime::WatchReceiver;
@@ -173,7 +174,7 @@ impl TestCluster {
         let metrics = PeerMetrics::new(&registry).unwrap();
         let identity = self.identities.get(&node).cloned().unwrap_or_default();
         let announcer = self.announcers.get(&node).cloned().unwrap_or_default();
-        let groups = Groups::new(node, metrics.clone()).behind(gate).identified(identity.clone(), announcer);
+        let groups = Groups::new(node, metrics.clone()).identified(identity.clone(), announcer);
         let start = async move {
             let (log_store, state_machine, snapshots, hold) = stores::open(&directory);
             let network = PeerNetwork::new(PeerLinks::new(metrics), DEFAULT_GROUP, node).identified(identity);
@@ -182,7 +183,7 @@ impl TestCluster {
         };
         let (raft, snapshots, hold) = runtime.spawn(start).await.unwrap();
         self.holds.push(hold);
-        groups.insert(DEFAULT_GROUP, raft.clone(), snapshots);
+        groups.insert(DEFAULT_GROUP, raft.clone(), snapshots, gate, Rest::of(&raft));
         let listener = self.listeners.remove(&node).unwrap();
         listener.set_nonblocking(true).unwrap();
         runtime.spawn(async move {

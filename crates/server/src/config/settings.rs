@@ -73,6 +73,19 @@ pub(super) const SETTINGS: &[Setting] = &[
         "join",
         "Start without members and wait for `dwell cluster add`; `--join`. `members` must be empty then. Ignored by a node that belongs to a cluster already.",
     ),
+    text(
+        "zone",
+        "Where this node stands, such as its rack. The replicas of a namespace are spread over zones: namespaces.md.",
+    ),
+    number(
+        "replace_node_after_ms",
+        0..=30 * 24 * HOUR_MS,
+        "How long a node may be silent before its replicas of namespaces are made anew on others. Longer than a restart takes. 0: never.",
+    ),
+    text(
+        "balance_leaders",
+        "Hand leaderships of namespaces to nodes that have fewer. Off, they stay where elections or operators put them.",
+    ),
     file(
         "client_tls_certificate_file",
         r#""/etc/dwell/tls/tls.crt""#,

@@ -27,6 +27,7 @@ impl v1::membership_server::Membership for Services {
     ) -> Result<Response<v1::RemoveMemberResponse>, Status> {
         let node_id = request.into_inner().node_id;
         validate::node_id("node_id", node_id).map_err(RequestError::from)?;
+        self.check_drained(node_id).await?;
         let changed = self.group.remove_member(node_id).await.map_err(RequestError::from)?;
         Ok(Response::new(v1::RemoveMemberResponse { changed }))
     }

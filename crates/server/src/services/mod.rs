@@ -5,11 +5,13 @@ mod cluster;
 mod consume;
 mod definitions;
 mod deliveries;
+mod elsewhere;
 mod exchanges;
 mod inventory;
 mod look;
 mod membership;
 mod messages;
+mod namespaces;
 mod problems;
 mod publish_stream;
 mod queues;
@@ -25,6 +27,7 @@ mod users;
 mod zones;
 
 pub use backups::Backups;
+pub use elsewhere::Elsewhere;
 pub use scaler::{SCALER_REQUEST_BYTES_MAX, Scaler};
 
 use std::sync::Arc;
@@ -47,6 +50,7 @@ use crate::asker::{Asker, party};
 use crate::hub::Hub;
 use crate::metrics::PublishMetrics;
 use crate::namespace::Namespace;
+use crate::overview::Overview;
 use crate::status::{RequestError, redirected};
 use crate::stop::Stopping;
 use crate::traces::Traces;
@@ -86,6 +90,8 @@ pub struct Services {
     pub under_way: UnderWay,
     /// Where traced messages are told of.
     pub traces: Traces,
+    /// Which namespaces there are, and where.
+    pub overview: Overview,
 }
 
 /// One page of a listing.

@@ -67,6 +67,9 @@ impl v1::zones_server::Zones for Services {
 impl Services {
     /// The time zones by which schedules are due, as far as this node has applied the log.
     pub(super) async fn zones(&self) -> Result<Arc<ZoneDatabase>, RequestError> {
+        if !self.namespace.is_default() {
+            self.group.renew_zones().await;
+        }
         Ok(self.group.read(Consistency::Stale, |machine| Arc::clone(machine.zones())).await?)
     }
 }

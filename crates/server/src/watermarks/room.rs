@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use dwell_consensus::blocking;
 use dwell_consensus::group::Group;
+use dwell_consensus::reclaim::reclaim;
 use dwell_storage::recovery::{DataDirectory, Space};
 
 use super::{Meter, Watermarks};
@@ -30,8 +31,8 @@ impl Watermarks {
     }
 
     /// Looks again and again what takes the disk, and gives back what nobody needs any more while it runs short.
-    pub async fn keep_room(self, meter: Meter, data_directory: PathBuf, group: Group) {
-        tokio::join!(self.look_at_disk(&meter, &data_directory), self.reclaim(&meter, &group));
+    pub async fn keep_room(self, meter: Meter, data_directory: PathBuf, groups: impl Fn() -> Vec<Group>) {
+        tokio::join!(self.look_at_disk(&meter, &data_directory), self.reclaim(&meter, groups));
     }
 
     async fn look_at_disk(&self, meter: &Meter, data_directory: &Path) {
@@ -47,11 +48,11 @@ impl Watermarks {
         }
     }
 
-    async fn reclaim(&self, meter: &Meter, group: &Group) {
+    async fn reclaim(&self, meter: &Meter, groups: impl Fn() -> Vec<Group>) {
         loop {
             let free = meter.read().await.disk_free_bytes;
             if free.is_some_and(|free| is_short(free, self.inner.limits.disk_free_bytes))
-                && let Err(error) = group.reclaim().await
+                && let Err(error) = reclaim(&groups()).await
             {
                 tracing::warn!(%error, "the disk runs short, and not all was given back that could be");
             }

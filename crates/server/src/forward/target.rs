@@ -1,0 +1,117 @@
+//! Which group a call is for, who leads it, and what can answer it here.
+
+use std::sync::Arc;
+
+use dwell_consensus::leadership::Leadership;
+use dwell_consensus::types::GroupId;
+use dwell_proto::v1::cluster_server;
+use dwell_proto::{DEFAULT_NAMESPACE, metadata};
+use http::{HeaderMap, Request};
+use tokio::sync::watch;
+use tonic::Status;
+use tonic::body::Body;
+use tonic::service::Routes;
+
+use crate::api;
+use crate::called::{is_of_namespace, service_of};
+use crate::replicas::Replicas;
+use crate::services::{Elsewhere, Services};
+use crate::status::{RequestError, unavailable};
+
+/// Where a call is answered.
+pub(super) struct Target {
+    /// Who leads its group.
+    pub leadership: watch::Receiver<Leadership>,
+    /// What there is of the group on this node.
+    pub here: Here,
+    /// The caller's own namespace has that leader.
+    pub names_leader: bool,
+}
+
+pub(super) enum Here {
+    /// The system group's services.
+    System,
+    /// A namespace's.
+    Namespace(Routes),
+    /// Nothing: the leader answers also what any replica could.
+    Nothing,
+}
+
+/// Finds the targets of calls; cheap to clone.
+#[derive(Clone)]
+pub struct Targets {
+    /// The system group's.
+    pub services: Arc<Services>,
+    /// The namespaces on this node.
+    pub replicas: Replicas,
+}
+
+/// True if a call names another namespace than `default`.
+pub(super) fn names_namespace(headers: &HeaderMap) -> bool {
+    named(headers).is_some()
+}
+
+/// The namespace that a call names, unless it is `default`.
+fn named(headers: &HeaderMap) -> Option<String> {
+    let name = headers.get(metadata::NAMESPACE).filter(|name| !name.is_empty() && *name != DEFAULT_NAMESPACE)?;
+    Some(String::from_utf8_lossy(name.as_bytes()).into_owned())
+}
+
+impl Targets {
+    /// Of a client's call, which is marked with its group. Errors: there is no such namespace, or no telling.
+    pub(super) async fn find(&self, request: &mut Request<Body>) -> Result<Target, Status> {
+        let Services { group: system, overview, access, .. } = &*self.services;
+        request.headers_mut().remove(metadata::GROUP);
+        let name = match named(request.headers()) {
+            Some(name) if is_of_namespace(request.uri().path()) => name,
+            name => {
+                let leadership = system.leadership.clone();
+                return Ok(Target { leadership, here: Here::System, names_leader: name.is_none() });
+            }
+        };
+        let record = match overview.catalog().get(&name) {
+            Some(record) => record.clone(),
+            None => {
+                // It may have been made a moment ago.
+                let catalog = overview.current().await;
+                let catalog = catalog.ok_or_else(|| unavailable("there is no leader to ask for the namespace"))?;
+                catalog.get(&name).cloned().ok_or_else(|| RequestError::no_namespace(&name))?
+            }
+        };
+        request.headers_mut().insert(metadata::GROUP, record.group_id.into());
+        let reported = system.reports.leadership(record.group_id);
+        let replica = self.replicas.get(record.group_id);
+        if let Some(replica) =
+            replica.filter(|it| knows_best(&it.services.group.leadership.borrow(), &reported.borrow()))
+        {
+            let leadership = replica.services.group.leadership.clone();
+            return Ok(Target { leadership, here: Here::Namespace(replica.routes.clone()), names_leader: true });
+        }
+        let here = if service_of(request) == cluster_server::SERVICE_NAME {
+            let elsewhere = Elsewhere { system: self.services.clone(), record, leadership: reported.borrow().clone() };
+            Here::Namespace(api::with_status(Routes::default(), elsewhere, access))
+        } else {
+            Here::Nothing
+        };
+        Ok(Target { leadership: reported, here, names_leader: true })
+    }
+
+    /// What answers a call that was passed on; none: the system group's services. Errors: its group is not on this node.
+    pub(super) fn passed_on<B>(&self, request: &Request<B>) -> Result<Option<Routes>, Status> {
+        let Some(name) = named(request.headers()).filter(|_| is_of_namespace(request.uri().path())) else {
+            return Ok(None);
+        };
+        let group_id = request.headers().get(metadata::GROUP).and_then(|id| id.to_str().ok()?.parse::<GroupId>().ok());
+        // Who does not say is too old to know of any.
+        let group_id = group_id.ok_or_else(|| RequestError::no_namespace(&name))?;
+        let replica = self.replicas.get(group_id).filter(|replica| replica.services.namespace.name() == name);
+        let replica =
+            replica.ok_or_else(|| unavailable("the call was passed on to a node that has not got the namespace"))?;
+        Ok(Some(replica.routes.clone()))
+    }
+}
+
+/// Whether a replica knows its leader as well as the nodes' reports do. One that has just come, or is leaving, does not.
+fn knows_best(own: &Leadership, reported: &Leadership) -> bool {
+    reported.leader.is_none() || own.leader.is_some() && own.term >= reported.term
+}

@@ -1,0 +1,26 @@
+//! Metrics of placing and moving.
+
+use prometheus::{IntCounter, IntCounterVec, IntGauge, Opts, Registry};
+
+/// Cheap to clone.
+#[derive(Clone)]
+pub struct HostingMetrics {
+    pub(super) moves: IntCounterVec,
+    pub(super) handovers: IntCounter,
+    pub(super) resting: IntGauge,
+}
+
+impl HostingMetrics {
+    /// Errors: they are registered already.
+    pub fn register(registry: &Registry) -> Result<HostingMetrics, prometheus::Error> {
+        let help = "Moves of namespaces that this node has begun as the cluster's leader, by their reason.";
+        let moves = IntCounterVec::new(Opts::new("dwell_moves_total", help), &["reason"])?;
+        let help = "Leaderships of namespaces that this node has handed to one that had fewer.";
+        let handovers = IntCounter::new("dwell_handovers_total", help)?;
+        let resting = IntGauge::new("dwell_replicas_resting", "Replicas of namespaces that rest: without heartbeats.")?;
+        registry.register(Box::new(moves.clone()))?;
+        registry.register(Box::new(handovers.clone()))?;
+        registry.register(Box::new(resting.clone()))?;
+        Ok(HostingMetrics { moves, handovers, resting })
+    }
+}

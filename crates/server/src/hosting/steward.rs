@@ -1,0 +1,148 @@
+//! Looks after the replicas that run, in one loop for all of them: one that rests costs a glance.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use dwell_consensus::group::Group;
+use dwell_consensus::membership::MembershipError;
+use dwell_consensus::reports::{Heard, Lead, Report};
+use dwell_consensus::resting::Resting;
+use dwell_consensus::types::{GroupId, NodeAddress, NodeId};
+use dwell_machine::{NamespaceRecord, Usage};
+use tokio::time::Instant;
+
+use super::metrics::HostingMetrics;
+use crate::overview::Overview;
+use crate::replicas::Replicas;
+use crate::services::Services;
+
+/// How often the replicas that are awake are looked at.
+const INTERVAL: Duration = Duration::from_millis(100);
+/// How often those that rest are, while nobody says anything new.
+const RESTING_INTERVAL: Duration = Duration::from_secs(1);
+/// For so long after its start a node is given nothing: it has to catch up, and may be started again at once.
+const ARRIVAL_TIME: Duration = Duration::from_secs(3);
+/// How long a new replica may take to copy what there is, before it is begun again.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3600);
+/// After a change of the voters that did not get through.
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
+
+type Members = BTreeMap<NodeId, NodeAddress>;
+
+/// What is known of one replica.
+#[derive(Default)]
+struct Tended {
+    resting: Resting,
+    lead: Option<Lead>,
+    calls: bool,
+    /// Held by the task that changes its voters.
+    changing: Weak<()>,
+}
+
+/// Runs until it is dropped. `services` are the system group's.
+pub(super) async fn run(services: &Services, replicas: &Replicas, metrics: &HostingMetrics) {
+    let Services { overview, stopping, group: system, .. } = services;
+    let (mut hearing, mut catalogs, mut running) = (system.reports.heard(), overview.catalogs(), replicas.watch());
+    let mut tended: BTreeMap<GroupId, Tended> = BTreeMap::new();
+    let (mut looked_at_all, mut is_news) = (Instant::now(), true);
+    loop {
+        is_news |= looked_at_all.elapsed() >= RESTING_INTERVAL || catalogs.has_changed().unwrap_or(false);
+        if is_news {
+            looked_at_all = Instant::now();
+        }
+        let (heard, catalog) = (hearing.borrow_and_update().clone(), catalogs.borrow_and_update().clone());
+        let members = overview.members();
+        let mut report =
+            Report { is_passing: stopping.has_begun() || replicas.uptime() < ARRIVAL_TIME, ..Report::default() };
+        let mut resting = 0;
+        {
+            let running = running.borrow_and_update();
+            if running.has_changed() {
+                tended.retain(|group_id, _| running.contains_key(group_id));
+            }
+            for (group_id, replica) in running.iter() {
+                let tended = tended.entry(*group_id).or_default();
+                let is_settled = tended.resting.is_settled(&replica.services.group);
+                if (is_news || !is_settled)
+                    && let Some(record) = catalog.of_group(*group_id)
+                {
+                    tended.look(&replica.services, record, &heard, &members);
+                }
+                report.leads.extend(tended.lead);
+                report.calls.extend(tended.calls.then_some(*group_id));
+                resting += i64::from(is_settled);
+            }
+        }
+        system.reports.publish(report);
+        metrics.resting.set(resting);
+        is_news = tokio::time::timeout(INTERVAL, hearing.changed()).await.is_ok();
+    }
+}
+
+impl Tended {
+    fn look(&mut self, services: &Services, record: &NamespaceRecord, heard: &Heard, members: &Members) {
+        let Services { group, namespace, overview, .. } = services;
+        namespace.set_quotas(record.quotas);
+        let term = {
+            let leadership = group.leadership.borrow();
+            (leadership.is_local && !leadership.is_cut_off).then_some(leadership.term)
+        };
+        let is_placed = term.is_some() && group.has_voters(&record.nodes, |node_id| members.get(&node_id));
+        if term.is_some() && !is_placed && self.changing.strong_count() == 0 {
+            let changing = Arc::new(());
+            self.changing = Arc::downgrade(&changing);
+            let placing = place(group.clone(), overview.clone());
+            group.spawn(async move {
+                let _changing = changing;
+                placing.await;
+            });
+        }
+        let said = self.resting.look(group, heard, !is_placed);
+        self.calls = said.calls;
+        self.lead = term.map(|term| {
+            let Usage { queues, messages, bytes } = namespace.usage();
+            let settled_epoch = is_placed.then_some(record.epoch);
+            Lead { group_id: group.group_id, term, rests_at: said.rests_at, settled_epoch, queues, messages, bytes }
+        });
+    }
+}
+
+/// Brings the voters of a group that this node leads to what the catalog says, unless it says something else meanwhile.
+async fn place(group: Group, overview: Overview) {
+    // By an old catalog a move would be undone.
+    let Some(catalog) = overview.current().await else { return };
+    let Some(record) = catalog.of_group(group.group_id) else { return };
+    let mut catalogs = overview.catalogs();
+    let replanned = async {
+        let epoch_in = |catalog: &dwell_machine::Catalog| catalog.of_group(record.group_id).map(|now| now.epoch);
+        catalogs.wait_for(|now| epoch_in(now) != Some(record.epoch)).await.is_ok()
+    };
+    let members = overview.members();
+    tokio::select! {
+        biased;
+        _ = replanned => return,
+        changed = change_voters(&group, &record.nodes, &members) => match changed {
+            Ok(()) | Err(MembershipError::NotLeader | MembershipError::HandedOver { .. }) => {}
+            Err(error) => tracing::info!(namespace = record.name, %error, "the replicas are not as they are to be yet"),
+        },
+    }
+    tokio::time::sleep(RETRY_PAUSE).await;
+}
+
+/// Nobody goes before all others have caught up and vote.
+async fn change_voters(group: &Group, voters: &[NodeId], members: &Members) -> Result<(), MembershipError> {
+    let present = group.status().members;
+    for node_id in voters {
+        match members.get(node_id) {
+            Some(address) => drop(group.add_member(*node_id, address.clone(), CATCH_UP_TIMEOUT).await?),
+            // It has left the cluster, and is replaced by a later move.
+            None if present.iter().any(|(present, _, votes)| present == node_id && *votes) => {}
+            None => return Err(MembershipError::NotMember(*node_id)),
+        }
+    }
+    for (node_id, ..) in present.iter().filter(|(node_id, ..)| !voters.contains(node_id)) {
+        group.remove_member(*node_id).await?;
+    }
+    Ok(())
+}

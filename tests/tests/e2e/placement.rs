@@ -1,0 +1,323 @@
+//! Namespaces are groups of their own, on some of the nodes: they are reached from any, rest, fail over, and are moved, and lose nothing.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use dwell_client::{
+    Client, ConsumeOptions, Error, NamespaceSettings, PublishMessage, QueueSettings, ScheduleDefinition,
+};
+use dwell_local_cluster::LocalNode;
+use dwell_proto::v1::Namespace;
+use dwell_tests::environment::{READY_TIMEOUT, STEADY, TestCluster, leader_status, patient, until};
+use dwell_tests::history::Recorder;
+use dwell_tests::workload::{Consumption, Production, wait_until_drained};
+
+const QUEUE: &str = "orders";
+
+/// Makes a namespace with a queue, and answers its client.
+async fn create(client: &Client, name: &str, settings: NamespaceSettings) -> Client {
+    client.create_namespace(name, settings).await.unwrap();
+    let within = client.within(name);
+    within.declare_queue(QUEUE, QueueSettings::default()).await.unwrap();
+    within
+}
+
+fn replicas(replicas: u32) -> NamespaceSettings {
+    NamespaceSettings::default().replicas(replicas)
+}
+
+async fn publish(client: &Client, body: &'static str) {
+    client.publish_one(PublishMessage::new(QUEUE, body)).await.unwrap();
+}
+
+async fn ready(client: &Client) -> u64 {
+    client.queue_counts(QUEUE).await.unwrap().ready
+}
+
+/// Waits until a namespace is where it is to be, with a leader, and that is as `is_so` wants it.
+async fn settled(client: &Client, name: &str, is_so: impl Fn(&Namespace) -> bool) -> Namespace {
+    let mut found = Namespace::default();
+    until(&format!("`{name}` is placed"), async || {
+        found = client.describe_namespace(name).await.unwrap_or_default();
+        found.r#move.is_none() && found.leader_id.is_some() && is_so(&found)
+    })
+    .await;
+    found
+}
+
+async fn has_metric(node: &LocalNode, line: &str) -> bool {
+    node.http_get("/metrics").await.is_ok_and(|(_, text)| text.lines().any(|found| found == line))
+}
+
+async fn all_rest(cluster: &TestCluster, namespaces: usize) {
+    for node in cluster.nodes().iter().filter(|node| node.is_running()) {
+        until("all rest", async || has_metric(node, &format!("dwell_replicas_resting {namespaces}")).await).await;
+    }
+}
+
+fn has_files(node: &LocalNode, namespace: &Namespace) -> bool {
+    let groups = std::fs::read_dir(node.data_directory().join("groups")).unwrap();
+    let group = namespace.group_id.to_string();
+    groups.flatten().any(|entry| entry.file_name().to_string_lossy().split('.').next() == Some(&group))
+}
+
+async fn assert_same_everywhere(client: &Client, replicas: usize) {
+    let digest = client.digest().await.unwrap();
+    assert_eq!(digest.nodes.len(), replicas);
+    assert!(digest.is_equal(), "{digest:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn namespaces_are_apart_and_served_by_any_node_until_they_are_deleted() {
+    let cluster = TestCluster::start(&[]).await.unwrap();
+    let client = cluster.client();
+    client.declare_queue(QUEUE, QueueSettings::default()).await.unwrap();
+    let (shop, lone) = (create(&client, "shop", replicas(3)).await, create(&client, "lone", replicas(1)).await);
+    publish(&shop, "for the shop").await;
+    for node in cluster.nodes() {
+        // Two of them have no replica.
+        let options = patient().follow_leader(false).namespace("lone");
+        let through = Client::connect_with([node.client_address()], options).unwrap();
+        let mut consumer = through.consume(QUEUE, ConsumeOptions::default()).await.unwrap();
+        through.publish_one(PublishMessage::new(QUEUE, "alone").delay(Duration::from_millis(50))).await.unwrap();
+        let delivery = consumer.next().await.unwrap().unwrap();
+        assert_eq!(delivery.message.body, "alone");
+        delivery.ack().await.unwrap();
+        consumer.close().await.unwrap();
+    }
+    assert_eq!((ready(&client).await, ready(&shop).await, ready(&lone).await), (0, 1, 0));
+    let names: Vec<_> = client.list_namespaces().await.unwrap().into_iter().map(|it| it.name).collect();
+    assert_eq!(names, ["default", "lone", "shop"]);
+
+    // A namespace gets the build's time zones with its first schedule.
+    let daily =
+        ScheduleDefinition::cron("0 3 * * *").time_zone("Europe/Berlin").message(PublishMessage::new(QUEUE, "tick"));
+    lone.declare_schedule("nightly", daily).await.unwrap();
+    let status = leader_status(&lone).await;
+    assert_eq!(status.zones_edition, status.build_zones_edition);
+
+    let before = settled(&client, "shop", |shop| shop.messages == 1).await;
+    shop.declare_queue("idle", QueueSettings::default()).await.unwrap();
+    let mut consumer = shop.consume("idle", ConsumeOptions::default()).await.unwrap();
+    assert!(client.delete_namespace("shop").await.unwrap());
+    let ended = consumer.next().await.unwrap().map(drop).unwrap_err();
+    assert!(matches!(&ended, Error::NotFound(told) if told.contains("`shop`")), "{ended:?}");
+    assert_eq!(ready(&create(&client, "shop", replicas(3)).await).await, 0, "the name is free, and nothing comes back");
+    for node in cluster.nodes() {
+        until("the files are gone", async || !has_files(node, &before)).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn what_cannot_be_placed_is_refused_and_changes_nothing() {
+    let zone_of = |id: u64| vec![("DWELL_ZONE".into(), if id == 3 { "south" } else { "north" }.into())];
+    let cluster = TestCluster::start_each(3, &[], zone_of).await.unwrap();
+    let client = cluster.client();
+    until("the zones are known", async || {
+        client.placement().await.unwrap().nodes.iter().all(|node| !node.zone.is_empty())
+    })
+    .await;
+    create(&client, "south", replicas(1).zone("south")).await;
+    let south = settled(&client, "south", |_| true).await;
+    assert_eq!(south.node_ids, [3]);
+
+    let refusals = [
+        (client.create_namespace("a", replicas(5)).await.map(drop), "`replicas` is 5, but only 3"),
+        (client.create_namespace("a", replicas(2)).await.map(drop), "`replicas`"),
+        (client.create_namespace("a", replicas(1).zone("west")).await.map(drop), "`west`"),
+        (client.create_namespace("a b", replicas(1)).await.map(drop), "`name`"),
+        (client.create_namespace("south", replicas(3)).await.map(drop), "`south`"),
+        (client.update_namespace("south", replicas(3)).await.map(drop), "`replicas` is 3, but only 1"),
+        (client.delete_namespace("default").await.map(drop), "`default`"),
+        (client.drain_node(3).await.map(drop), "node 3 cannot be drained of namespace `south`"),
+        (client.drain_node(9).await.map(drop), "node 9 is no member"),
+        (client.remove_member(3).await.map(drop), "drain it first"),
+        (client.within("shpo").list_queues("").await.map(drop), "there is no namespace `shpo`"),
+    ];
+    for (outcome, expected) in refusals {
+        let told = outcome.expect_err(expected).to_string();
+        assert!(told.contains(expected), "{told}");
+    }
+    assert_eq!(client.list_namespaces().await.unwrap().len(), 2);
+    let placement = client.placement().await.unwrap();
+    assert!(
+        placement.nodes.len() == 3 && placement.moves.is_empty() && placement.nodes.iter().all(|node| !node.draining)
+    );
+    assert!(!client.create_namespace("south", replicas(1).zone("south")).await.unwrap().created);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn groups_that_rest_wake_for_their_timers_and_outlive_a_frozen_and_a_killed_leader() {
+    let cluster = TestCluster::start(&[]).await.unwrap();
+    let client = Client::connect(cluster.client_addresses()).unwrap();
+    let mut namespaces = Vec::new();
+    for number in 0..6 {
+        namespaces.push(create(&client, &format!("tenant-{number}"), replicas(3)).await);
+    }
+    let are_spread = async || client.placement().await.is_ok_and(|now| now.nodes.iter().all(|node| node.leaders == 2));
+    until("leaders are spread", are_spread).await;
+    let later = PublishMessage::new(QUEUE, "later").delay(Duration::from_secs(5));
+    namespaces[0].publish_one(later).await.unwrap();
+    let mut consumer = namespaces[0].consume(QUEUE, ConsumeOptions::default()).await.unwrap();
+    all_rest(&cluster, 6).await;
+    consumer.next().await.unwrap().unwrap().ack().await.unwrap();
+    consumer.close().await.unwrap();
+
+    all_rest(&cluster, 6).await;
+    cluster.node(1).unwrap().pause().unwrap();
+    for namespace in &namespaces {
+        publish(namespace, "while one is frozen").await;
+    }
+    cluster.node(1).unwrap().resume().unwrap();
+    until("leaders are spread again", are_spread).await;
+
+    all_rest(&cluster, 6).await;
+    cluster.node(2).unwrap().kill().await.unwrap();
+    for namespace in &namespaces {
+        publish(namespace, "while one is dead").await;
+    }
+    all_rest(&cluster, 6).await;
+    cluster.node(2).unwrap().start().unwrap();
+    // It rests only with all that it has missed.
+    all_rest(&cluster, 6).await;
+
+    cluster.kill_all().await.unwrap();
+    cluster.start_all().unwrap();
+    cluster.wait_ready(READY_TIMEOUT).await.unwrap();
+    for namespace in &namespaces {
+        assert_eq!(ready(namespace).await, 2);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn replicas_go_to_a_node_that_joins_and_leave_one_that_is_drained_under_load() {
+    const MESSAGES: u64 = 1_500;
+    // New replicas get a snapshot.
+    let mut environment = vec![("DWELL_SNAPSHOT_LOG_ENTRIES", "150"), ("DWELL_SNAPSHOT_LOG_ENTRIES_KEPT", "20")];
+    environment.push(("DWELL_BALANCE_LEADERS", "false"));
+    let mut cluster = TestCluster::start(&environment).await.unwrap();
+    let client = cluster.client();
+    let shop = create(&client, "shop", replicas(3)).await;
+    for name in ["a", "b", "c"] {
+        publish(&create(&client, name, replicas(3)).await, "kept").await;
+    }
+    let recorder = Recorder::default();
+    let consumption = Consumption { queue: QUEUE.to_owned(), number: 0, credit: 100 };
+    let consumer = consumption.start(&shop, recorder.clone()).await.unwrap();
+    let interval = Duration::from_millis(10);
+    let production = Production {
+        queue: QUEUE.to_owned(),
+        first_id: 0,
+        messages: MESSAGES,
+        interval,
+        delay_ms_max: 3_000,
+        body_bytes: 256,
+    };
+    let load = tokio::spawn(production.run(shop.clone(), recorder.clone()));
+    // From now on leaders change, and deliveries may be repeated.
+    let moved_at_us = recorder.killed();
+
+    let fourth = cluster.add_node().unwrap();
+    let node = cluster.node(fourth).unwrap();
+    node.start().unwrap();
+    client.add_member(fourth, node.peer_address(), node.client_address(), READY_TIMEOUT).await.unwrap();
+    let holds = async |node_id: u64, replicas: u32| {
+        let Ok(now) = client.placement().await else { return false };
+        now.moves.is_empty() && now.nodes.iter().any(|node| node.node_id == node_id && node.replicas == replicas)
+    };
+    until("the new node has its share", async || holds(fourth, 3).await).await;
+
+    // The cluster's leader dies in the middle of the drain.
+    let before = settled(&client, "shop", |_| true).await;
+    let drained = before.leader_id.unwrap();
+    client.drain_node(drained).await.unwrap();
+    let leader = cluster.node(cluster.leader(READY_TIMEOUT).await.unwrap()).unwrap();
+    recorder.killed();
+    leader.kill().await.unwrap();
+    leader.start().unwrap();
+    until("the node is empty", async || holds(drained, 0).await).await;
+    until("its files are gone", async || !has_files(cluster.node(drained).unwrap(), &before)).await;
+
+    // It has voted in these groups, and gets them anew.
+    recorder.killed();
+    client.cancel_drain(drained).await.unwrap();
+    until("it has its share again", async || holds(drained, 3).await).await;
+
+    load.await.unwrap().unwrap();
+    let is_drained = wait_until_drained(&shop, QUEUE, READY_TIMEOUT).await;
+    let verdict = recorder.history().check(std::slice::from_ref(&(moved_at_us..u64::MAX)));
+    is_drained.unwrap();
+    consumer.stop().await.unwrap();
+    assert_eq!(verdict.violations, [], "{verdict}");
+    assert_eq!(verdict.confirmed as u64, MESSAGES);
+    assert_same_everywhere(&shop, 3).await;
+    for name in ["a", "b", "c"] {
+        assert_eq!(ready(&client.within(name)).await, 1);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_stays_away_is_replaced_and_replicas_can_be_made_fewer_and_more() {
+    let cluster = TestCluster::start_nodes(4, &[("DWELL_REPLACE_NODE_AFTER_MS", "3000")]).await.unwrap();
+    let client = cluster.client();
+    let shop = create(&client, "shop", replicas(3)).await;
+    publish(&shop, "kept").await;
+    let before = settled(&client, "shop", |_| true).await;
+    let lost = cluster.node(before.leader_id.unwrap()).unwrap();
+    lost.kill().await.unwrap();
+    let after = settled(&client, "shop", |shop| !shop.node_ids.contains(&lost.id())).await;
+    assert_eq!(BTreeSet::from_iter(after.node_ids).len(), 3);
+    assert_same_everywhere(&shop, 3).await;
+    lost.start().unwrap();
+    until("what it had is removed", async || !has_files(lost, &before)).await;
+
+    for count in [1, 3] {
+        client.update_namespace("shop", replicas(count)).await.unwrap();
+        settled(&client, "shop", |shop| shop.node_ids.len() == count as usize).await;
+        assert_eq!(ready(&shop).await, 1);
+        assert_same_everywhere(&shop, count as usize).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_replica_whose_files_are_lost_has_no_vote_until_it_has_all_again() {
+    let cluster = TestCluster::start(&[]).await.unwrap();
+    let client = cluster.client();
+    let shop = create(&client, "shop", replicas(3)).await;
+    let namespace = settled(&client, "shop", |_| true).await;
+    let (behind, forgetful, knowing) = (cluster.node(1).unwrap(), cluster.node(2).unwrap(), cluster.node(3).unwrap());
+    behind.kill().await.unwrap();
+    publish(&shop, "on two nodes").await;
+    cluster.kill_all().await.unwrap();
+    std::fs::remove_dir_all(forgetful.data_directory().join("groups").join(namespace.group_id.to_string())).unwrap();
+
+    // These two are a majority, and neither has the message.
+    behind.start().unwrap();
+    forgetful.start().unwrap();
+    until("its replica is made anew", async || has_files(forgetful, &namespace)).await;
+    let hasty =
+        Client::connect_with(cluster.client_addresses(), patient().retry_deadline(Duration::from_secs(6))).unwrap();
+    let counted = hasty.within("shop").queue_counts(QUEUE).await;
+    assert!(matches!(counted, Err(Error::Unavailable { .. })), "{counted:?}");
+
+    knowing.start().unwrap();
+    assert_eq!(ready(&shop).await, 1);
+    all_rest(&cluster, 1).await;
+    knowing.kill().await.unwrap();
+    assert_eq!(ready(&shop).await, 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_namespace_goes_by_the_time_that_the_cluster_is_set_to() {
+    const HOUR: Duration = Duration::from_secs(3600);
+    let cluster = TestCluster::start(&STEADY).await.unwrap();
+    let client = cluster.client();
+    let shop = create(&client, "shop", replicas(3)).await;
+    shop.publish_one(PublishMessage::new(QUEUE, "in an hour").delay(HOUR)).await.unwrap();
+    shop.publish_one(PublishMessage::new(QUEUE, "in three").delay(HOUR * 3)).await.unwrap();
+    let clock = leader_status(&client).await.clock.unwrap();
+    let later_ms = clock.machine_time_us() / 1000 + (HOUR * 2).as_millis() as i64;
+    client.set_machine_time(Some(later_ms), &clock).await.unwrap();
+    until("the first one is due", async || ready(&shop).await == 1).await;
+    assert_eq!(shop.queue_counts(QUEUE).await.unwrap().scheduled, 1);
+}
