@@ -20,6 +20,17 @@ def test_a_url_names_one_server_or_more(url: str, servers: tuple[str, ...]) -> N
     assert address_of(Connection(url)).servers == servers
 
 
+@pytest.mark.parametrize(
+    ("path", "namespace"),
+    [("", None), ("/", None), ("//", None), ("/%2f", None), ("/shop", "shop"), ("/shop/", "shop")],
+)
+def test_the_path_of_a_url_is_its_namespace(path: str, namespace: str | None) -> None:
+    connection = Connection([f"dwell://a:1{path}", f"dwell://b:2{path}"])
+    assert dict(address_of(connection).options).get("namespace") == namespace
+    connection.switch(f"dwell://b:2{path}")
+    assert dict(address_of(connection).options).get("namespace") == namespace
+
+
 def test_a_login_is_taken_from_the_url_and_not_shown() -> None:
     url = "dwell://ada:p%40ss@host"
     address = address_of(Connection(url))

@@ -9,6 +9,7 @@ from urllib.parse import unquote
 DEFAULT_PORT = 7600
 
 _CONNECT_OPTIONS = (
+    "namespace",
     "user",
     "password",
     "token_file",
@@ -31,17 +32,22 @@ class Address:
 
 
 def address_of(connection: Any) -> Address:
-    """Of a connection of kombu: `dwell://user:password@host:port,host:port`, all of which may be left out. Then the `DWELL_*`
-    variables count. `dwells://` asks for TLS."""
+    """Of a connection of kombu: `dwell://user:password@host:port,host:port/namespace`, all of which may be left out. Then the
+    `DWELL_*` variables count. `dwells://` asks for TLS."""
     scheme, separator, rest = (connection.hostname or "").rpartition("://")
-    login, _, hosts = rest.partition("/")[0].rpartition("@")
+    authority, _, path = rest.partition("/")
+    login, _, hosts = authority.rpartition("@")
     user, _, password = (unquote(part) for part in login.partition(":"))
     if not separator:
         # Kombu takes URLs apart itself when it goes to the next one of a list.
         scheme, user, password = connection.transport_cls, connection.userid, connection.password
+        path = connection.virtual_host or ""
         hosts = f"{hosts}:{connection.port}" if hosts and connection.port else hosts
     transport_options = connection.transport_options or {}
     options = {name: transport_options[name] for name in _CONNECT_OPTIONS if name in transport_options}
+    # As with RabbitMQ's URLs, `/`, `//` and `/%2f` name none.
+    if namespace := unquote(path.partition("?")[0]).strip("/"):
+        options["namespace"] = namespace
     if user:
         options |= {"user": user, "password": password}
     prefix = "https://" if connection.ssl or scheme == "dwells" else ""

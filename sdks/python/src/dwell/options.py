@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 import contextlib
 import os
+import re
 import ssl
 from collections.abc import Callable
 from dataclasses import dataclass, field
@@ -16,6 +17,8 @@ from dwell.times import Duration, seconds
 
 Login = Callable[[], str]
 """Says who calls, in the words of HTTP's `authorization`."""
+
+DEFAULT_NAMESPACE = "default"
 
 
 @dataclass(frozen=True, repr=False)
@@ -33,6 +36,7 @@ class Options:
 
     servers: tuple[str, ...]
     """`host:port` of each."""
+    namespace: str
     timeout_s: float
     """For how long a call is tried."""
     follow_leader: bool
@@ -49,6 +53,7 @@ class Options:
 def options(
     servers: tuple[str, ...],
     *,
+    namespace: str | None,
     user: str | None,
     password: str | None,
     token_file: str | os.PathLike[str] | None,
@@ -77,6 +82,7 @@ def options(
         login_without_tls = environment.get("DWELL_LOGIN_WITHOUT_TLS", "").lower() in ("1", "true", "yes")
     made = Options(
         servers=addresses,
+        namespace=_namespace(namespace or environment.get("DWELL_NAMESPACE") or DEFAULT_NAMESPACE),
         timeout_s=seconds(timeout),
         follow_leader=follow_leader,
         login=login,
@@ -98,6 +104,14 @@ def _address(server: str) -> str:
     if not host or not separator or not port.isdigit():
         raise InvalidArgument(f"{server!r} is no address: write host:port, for instance 127.0.0.1:7600")
     return address
+
+
+def _namespace(name: str) -> str:
+    if not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9._-]{0,62}", name):
+        raise InvalidArgument(
+            f"{name!r} is no namespace: 1 to 63 letters, digits and - _ ., the first a letter or a digit"
+        )
+    return name
 
 
 def _is_loopback(address: str) -> bool:

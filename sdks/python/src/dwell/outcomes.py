@@ -7,8 +7,8 @@ from dataclasses import dataclass, fields
 from typing import Literal, TypeAlias, cast
 
 from dwell.errors import QueueFull, Unroutable
-from dwell.received import Handle
-from dwell.v1 import inventory_pb2, message_pb2, messages_pb2
+from dwell.received import Handle, handle_of
+from dwell.v1 import inventory_pb2, messages_pb2
 from dwell.words import word
 
 Outcome: TypeAlias = Literal[
@@ -44,16 +44,12 @@ def published(result: messages_pb2.PublishResult, *, mandatory: bool = True) -> 
         if mandatory:
             raise Unroutable("no queue wanted the message: it is not stored")
         return Published(())
-    handles: tuple[Handle, ...] = (_handle(result.handle),)
+    handles: tuple[Handle, ...] = (handle_of(result.handle),)
     if further := result.further:
-        handles += tuple(_handle(copy.handle) for copy in further)
+        handles += tuple(handle_of(copy.handle) for copy in further)
     if result.outcome == messages_pb2.PUBLISH_OUTCOME_DUPLICATE:
         return Published(handles, duplicate=True, first_state=word(messages_pb2.FirstState, result.first_state))
     return Published(handles)
-
-
-def _handle(handle: message_pb2.Handle) -> Handle:
-    return Handle(handle.queue, handle.sequence)
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,7 +73,7 @@ def revision(revised: Sequence[inventory_pb2.Revised]) -> Revision:
     return Revision(
         tuple(
             (
-                _handle(one.handle) if one.HasField("handle") else None,
+                handle_of(one.handle) if one.HasField("handle") else None,
                 cast(Outcome, word(inventory_pb2.RevisionOutcome, one.outcome)),
             )
             for one in revised

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import Any
 
+from dwell.options import DEFAULT_NAMESPACE
 from dwell.times import from_epoch_milliseconds, optional_time
 from dwell.v1 import inventory_pb2, message_pb2
 from dwell.words import word
@@ -18,6 +19,12 @@ class Handle:
 
     queue: str
     sequence: int
+    namespace: str = DEFAULT_NAMESPACE
+
+
+def handle_of(handle: message_pb2.Handle) -> Handle:
+    """From the answer of a server."""
+    return Handle(handle.queue, handle.sequence, handle.namespace or DEFAULT_NAMESPACE)
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,7 +108,7 @@ class Received(Content):
     @property
     def handle(self) -> Handle:
         """Names the message."""
-        return Handle(self.queue, self.sequence)
+        return handle_of(self._delivery.handle)
 
     @property
     def queue(self) -> str:
@@ -164,7 +171,7 @@ class Standing(Content):
     @property
     def handle(self) -> Handle:
         """Names the message."""
-        return Handle(self._stored.handle.queue, self._stored.handle.sequence)
+        return handle_of(self._stored.handle)
 
     @property
     def state(self) -> str:

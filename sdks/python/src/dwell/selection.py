@@ -58,8 +58,14 @@ def message_filter(
     )
 
 
-def target(queue: str, message: Located | None, id: str | None, revoke: bool) -> inventory_pb2.Target:
-    """Certain messages of a queue. Errors: `InvalidArgument` if none is named, or one of another queue."""
+def require_namespace(namespace: str, handle: Handle) -> None:
+    """Errors: `InvalidArgument` if it is of another one: its sequence names another message here."""
+    if handle.namespace != namespace:
+        raise InvalidArgument(f"the message is of namespace {handle.namespace}, and the client of {namespace}")
+
+
+def target(namespace: str, queue: str, message: Located | None, id: str | None, revoke: bool) -> inventory_pb2.Target:
+    """Certain messages of a queue. Errors: `InvalidArgument` if none is named, or one of another queue or namespace."""
     if isinstance(message, str):
         raise InvalidArgument(f"an id is named as such: id={message!r}")
     if (message is None) == (id is None):
@@ -69,6 +75,8 @@ def target(queue: str, message: Located | None, id: str | None, revoke: bool) ->
         return inventory_pb2.Target(queue=queue, message_id=id, revoke=revoke)
     handles = message.handles if isinstance(message, Published) else (message,)
     located = [one if isinstance(one, Handle) else one.handle for one in handles]
+    for handle in located:
+        require_namespace(namespace, handle)
     sequences = [handle.sequence for handle in located if handle.queue == queue]
     if not sequences:
         raise InvalidArgument(f"the message is not in queue {queue}, but in {', '.join(one.queue for one in located)}")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from dwell.options import DEFAULT_NAMESPACE
 from dwell.v1 import users_pb2
 
 
@@ -29,9 +30,9 @@ def permission(configure: str, write: str, read: str, recall: str) -> users_pb2.
     return users_pb2.Permission(configure=configure, write=write, read=read, recall=recall)
 
 
-def user_info(user: users_pb2.User) -> UserInfo:
+def user_info(user: users_pb2.User, namespace: str) -> UserInfo:
     """From the answer of a server."""
-    may = user.permission
+    may = user.permission if namespace == DEFAULT_NAMESPACE else user.namespaces[namespace]
     return UserInfo(
         name=user.name,
         administrator=user.administrator,

@@ -30,7 +30,7 @@ _PAGE = 1000
 
 
 class Client:
-    """A client of one cluster, for one event loop. Made by `connect`. Nothing is connected before the first call."""
+    """A client of one namespace, for one event loop. Made by `connect`. Nothing is connected before the first call."""
 
     def __init__(self, options: Options) -> None:
         self.session = Session(options)
@@ -78,10 +78,10 @@ class Client:
                 yield schedule_info(schedule)
 
     async def users(self) -> AsyncIterator[UserInfo]:
-        """All users, by name. For administrators."""
+        """All users of the cluster, by name, with what they may do in this namespace. For administrators."""
         async for page in self._pages(methods.LIST_USERS, users_pb2.ListUsersRequest(page_size=_PAGE)):
             for user in page.users:
-                yield user_info(user)
+                yield user_info(user, self.session.cluster.namespace)
 
     async def _pages(self, method: Any, request: Any) -> AsyncIterator[Any]:
         while True:
@@ -106,6 +106,7 @@ class Client:
 
 def connect(
     *servers: str,
+    namespace: str | None = None,
     user: str | None = None,
     password: str | None = None,
     token_file: str | os.PathLike[str] | None = None,
@@ -120,8 +121,10 @@ def connect(
 
     What is not given is taken from the variables that the command line knows: `DWELL_SERVER` (several with commas between; else
     127.0.0.1:7600), `DWELL_USER` with `DWELL_PASSWORD` or `DWELL_PASSWORD_FILE`, `DWELL_TOKEN_FILE`, `DWELL_TLS_CA`,
-    `DWELL_TLS_CERTIFICATE`, `DWELL_TLS_KEY`, `DWELL_LOGIN_WITHOUT_TLS`.
+    `DWELL_TLS_CERTIFICATE`, `DWELL_TLS_KEY`, `DWELL_LOGIN_WITHOUT_TLS`, `DWELL_NAMESPACE`.
 
+    - `namespace`: whose queues, exchanges, schedules and permissions are meant; else `default`. If there is none of this name,
+      calls raise `NotFound`.
     - `token_file`: holds a token (JWT), and is read again as it is renewed.
     - `tls_ca`: the authorities that signed the nodes' certificates, in PEM. It asks for TLS, as `https://` before a server
       does, which goes by the authorities that this machine trusts.
@@ -138,6 +141,7 @@ def connect(
     return Client(
         options(
             servers,
+            namespace=namespace,
             user=user,
             password=password,
             token_file=token_file,

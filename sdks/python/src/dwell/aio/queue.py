@@ -154,7 +154,7 @@ class Queue:
 
         With `revoke` also from a consumer that has it. Errors: `NotFound` for the queue.
         """
-        return await self._revise(methods.RECALL, target(self.name, message, id, revoke))
+        return await self._revise(methods.RECALL, self._target(message, id, revoke))
 
     async def reschedule(
         self,
@@ -166,11 +166,14 @@ class Queue:
         revoke: bool = False,
     ) -> Revision:
         """Gives a message, or all with this `id`, another time: `delay` from now, or `at`. True only if that is done."""
-        return await self._revise(methods.RESCHEDULE, target(self.name, message, id, revoke), time=_new_time(delay, at))
+        return await self._revise(methods.RESCHEDULE, self._target(message, id, revoke), time=_new_time(delay, at))
 
     async def expire(self, message: Located | None = None, *, id: str | None = None, revoke: bool = False) -> Revision:
         """Lets a message, or all with this `id`, expire now: it becomes a dead letter. True only if that is done."""
-        return await self._revise(methods.EXPIRE, target(self.name, message, id, revoke))
+        return await self._revise(methods.EXPIRE, self._target(message, id, revoke))
+
+    def _target(self, message: Located | None, id: str | None, revoke: bool) -> inventory_pb2.Target:
+        return target(self._session.cluster.namespace, self.name, message, id, revoke)
 
     async def _revise(self, method: Any, target: inventory_pb2.Target, **more: Any) -> Revision:
         revised: list[inventory_pb2.Revised] = []
@@ -291,7 +294,7 @@ class Queue:
 
     async def get(self, message: Located | None = None, *, id: str | None = None) -> list[Standing]:
         """Shows a message, or all with this `id`, the oldest first, with their bodies. Errors: `NotFound` if there is none."""
-        wanted = target(self.name, message, id, False)
+        wanted = self._target(message, id, False)
         sequence = wanted.sequences.sequences[0] if wanted.HasField("sequences") else 0
         request = inventory_pb2.GetMessageRequest(queue=self.name, sequence=sequence, message_id=wanted.message_id)
         found: list[Standing] = []

@@ -10,6 +10,7 @@ from typing_extensions import Self, Unpack
 from dwell.aio.message import Message
 from dwell.outcomes import Published, published
 from dwell.outgoing import Body, MessageOptions, Named, name_of, outgoing
+from dwell.selection import require_namespace
 from dwell.traces import trace
 from dwell.v1 import message_pb2, messages_pb2
 from dwell.wire.cluster import Effect
@@ -33,6 +34,7 @@ class Transaction:
 
     def ack(self, message: Message) -> None:
         """To be acknowledged: up to 10000 messages of 100 queues."""
+        require_namespace(self._session.cluster.namespace, message.handle)
         self._acknowledged.append(message)
 
     def publish(

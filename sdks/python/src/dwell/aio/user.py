@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing_extensions import Self
 
+from dwell.options import DEFAULT_NAMESPACE
 from dwell.users import permission
 from dwell.v1 import users_pb2
 from dwell.wire import methods
@@ -16,7 +17,7 @@ class User:
 
     What it may do is said by regular expressions, each for the whole name of a queue, exchange or schedule; an empty one
     allows nothing. `configure`: declare, change and delete; `write`: publish; `read`: consume, and look at messages;
-    `recall`: recall, reschedule, expire and redrive messages, whoever published them.
+    `recall`: recall, reschedule, expire and redrive messages, whoever published them. They hold in the client's namespace.
     """
 
     def __init__(self, session: Session, name: str) -> None:
@@ -38,13 +39,17 @@ class User:
     ) -> Self:
         """Makes the user, who logs in by this password (8 to 1024 bytes; empty: not by one). An administrator may change the
         cluster and its users. Errors: `AlreadyExists`."""
+        # The request has no field for a namespace: its permission could come to hold in `default`.
+        is_default = self._session.cluster.namespace == DEFAULT_NAMESPACE
         request = users_pb2.AddUserRequest(
             user=self.name,
             password=password,
             administrator=administrator,
-            permission=permission(configure, write, read, recall),
+            permission=permission(configure, write, read, recall) if is_default else None,
         )
         await self._session.cluster.call(methods.ADD_USER, request, Effect.ONCE)
+        if not is_default and (configure or write or read or recall):
+            await self.permit(configure=configure, write=write, read=read, recall=recall)
         return self
 
     async def permit(self, *, configure: str = "", write: str = "", read: str = "", recall: str = "") -> None:

@@ -108,7 +108,9 @@ class Message:
 class Queue:
     """What it holds, and what it remembers."""
 
-    def __init__(self, name: str, settings: queues_pb2.QueueSettings, now_ms: int) -> None:
+    def __init__(self, namespace: str, name: str, settings: queues_pb2.QueueSettings, now_ms: int) -> None:
+        self.namespace = namespace
+        """As the client named it that declared it."""
         self.name = name
         self.settings = settings
         self.declared = copy.deepcopy(settings)
@@ -132,7 +134,7 @@ class Queue:
 
     def handle(self, sequence: int) -> message_pb2.Handle:
         """Of a message that it holds, or held."""
-        return message_pb2.Handle(namespace="default", queue=self.name, sequence=sequence)
+        return message_pb2.Handle(namespace=self.namespace, queue=self.name, sequence=sequence)
 
     def next_ready(self) -> Message | None:
         """The message that is to be delivered next."""

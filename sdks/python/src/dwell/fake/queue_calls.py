@@ -29,7 +29,9 @@ def _declare(broker: Broker, request: queues_pb2.DeclareQueueRequest) -> Any:
     if existing and request.settings not in (existing.settings, existing.declared):
         raise Refused(grpc.StatusCode.ALREADY_EXISTS, f"queue `{request.queue}` exists with other settings")
     if not existing:
-        broker.queues[request.queue] = Queue(request.queue, _checked(request.settings), broker.now_ms)
+        broker.queues[request.queue] = Queue(
+            request.namespace, request.queue, _checked(request.settings), broker.now_ms
+        )
     return queues_pb2.DeclareQueueResponse(created=not existing)
 
 

@@ -27,7 +27,7 @@ class FakeServer:
     It has no users, and no limits but `messages_max` and `bytes_max`. Its streams never break, and a consumer that ends holds
     nothing. It does not know redriving, the settings `aging`, `work_timeout` and `single_active_consumer`, an `overflow` that
     lets the head go, nor `L`, `W` and `#` in cron expressions: these raise errors that say so. It accepts `idle_ttl` and
-    `jitter`, and does nothing about them, and it warns of nothing.
+    `jitter`, and does nothing about them, and it warns of nothing. Every namespace is there, and all are the same one.
     """
 
     def __init__(self, *, now: datetime | None = None) -> None:

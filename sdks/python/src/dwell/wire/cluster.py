@@ -104,6 +104,7 @@ class Cluster:
     """The nodes, as one client knows and reaches them."""
 
     def __init__(self, options: Options) -> None:
+        self.namespace = options.namespace
         self.timeout_s = options.timeout_s
         self.directory = Directory(options.servers, options.follow_leader, options.accepts)
         self._connections = Connections(options)

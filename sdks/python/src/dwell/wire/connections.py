@@ -7,7 +7,7 @@ from collections.abc import Callable
 from typing import Any
 
 from dwell.errors import DwellError, Unavailable
-from dwell.options import Options
+from dwell.options import DEFAULT_NAMESPACE, Options
 from dwell.relay.channel import RelayedChannel
 from dwell.v1.messages_pb2 import PublishRequest, PublishResponse
 from dwell.wire.channels import can_open, open_channel
@@ -23,6 +23,8 @@ class Connection:
     def __init__(self, address: str, options: Options) -> None:
         self.address = address
         self._login = options.login
+        self._namespace = "" if options.namespace == DEFAULT_NAMESPACE else options.namespace
+        self._routing = (("dwell-namespace", self._namespace),) if self._namespace else ()
         self._calls: dict[str, Any] = {}
         self._blocking: Any = None
         self._publish_here: Any = None
@@ -37,6 +39,7 @@ class Connection:
 
     def call(self, method: Method[Request, Response], request: Request, timeout_s: float) -> Any:
         """One request, one answer."""
+        self.name_namespace(request)
         return self._made(self._channel.unary_unary, method)(request, timeout=timeout_s, metadata=self._metadata())
 
     @property
@@ -46,6 +49,7 @@ class Connection:
 
     def publish_here(self, request: PublishRequest, timeout_s: float) -> tuple[PublishResponse, Any]:
         """The answer and its metadata, for a thread that waits. Errors: `grpc.RpcError`; `Unavailable` once closed."""
+        self.name_namespace(request)
         metadata = self._metadata()
         try:
             response, call = self._publish_here.with_call(request, timeout_s, metadata)
@@ -57,11 +61,17 @@ class Connection:
 
     def read(self, method: Method[Request, Response], request: Request) -> Any:
         """One request, a stream of answers."""
+        self.name_namespace(request)
         return self._made(self._channel.unary_stream, method)(request, metadata=self._metadata())
 
     def stream(self, method: Method[Request, Response]) -> Any:
         """Streams both ways."""
         return self._made(self._channel.stream_stream, method)(metadata=self._metadata())
+
+    def name_namespace(self, request: Any) -> None:
+        """A server of before namespaces overlooks the metadata, and refuses this: so nothing lands in `default` by mistake."""
+        if self._namespace and hasattr(request, "namespace"):
+            request.namespace = self._namespace
 
     async def close(self) -> None:
         """Ends the calls that are under way."""
@@ -75,7 +85,7 @@ class Connection:
         return made
 
     def _metadata(self) -> tuple[tuple[str, str], ...]:
-        return (("authorization", self._login()),) if self._login else ()
+        return (*self._routing, ("authorization", self._login())) if self._login else self._routing
 
 
 def _bound(kind: Any, method: Method[Request, Response]) -> Any:

@@ -243,9 +243,11 @@ class Feed:
         watch = asyncio.create_task(self._watch(call))
         writer = None
         try:
+            first = self._attach()
+            connection.name_namespace(first.attach)
             # If there is nobody to write to, reading says why.
             with contextlib.suppress(asyncio.InvalidStateError):
-                await call.write(self._attach())
+                await call.write(first)
             attached = False
             while (response := await call.read()) is not grpc.aio.EOF:
                 self._heard_at = time.monotonic()
