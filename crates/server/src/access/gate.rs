@@ -158,7 +158,7 @@ type Act = Arc<Mutex<Option<Vec<String>>>>;
 fn administered(needs: &[Need<'_>]) -> Option<Vec<String>> {
     let name = |need: &Need<'_>| match need {
         Need::Administrator(name) | Need::Configure(name) => Some(shown(name).to_owned()),
-        Need::User | Need::Write(_) | Need::Read(_) | Need::Recall(_) => None,
+        Need::User | Need::Admitted | Need::Write(_) | Need::Read(_) | Need::Recall(_) => None,
     };
     let names: Vec<String> = needs.iter().filter_map(name).collect();
     (!names.is_empty()).then_some(names)

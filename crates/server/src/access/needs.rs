@@ -9,7 +9,7 @@ use dwell_machine::limits::NAME_BYTES_MAX;
 use dwell_proto::v1::binding::Destination;
 use dwell_proto::{externalscaler, v1};
 
-use self::Need::{Administrator, Configure, Read, Recall, User, Write};
+use self::Need::{Administrator, Admitted, Configure, Read, Recall, User, Write};
 use crate::status::beginning;
 
 /// What a user must have.
@@ -17,6 +17,8 @@ use crate::status::beginning;
 pub enum Need<'a> {
     /// To be one.
     User,
+    /// To have some permission in the namespace, or to be an administrator. In `default`, to be a user.
+    Admitted,
     /// To be an administrator; with the name of what is administered.
     Administrator(&'a str),
     /// Permission to configure a queue, an exchange or a schedule.
@@ -33,6 +35,7 @@ impl fmt::Display for Need<'_> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Need::User => write!(formatter, "a login"),
+            Need::Admitted => write!(formatter, "any permission"),
             Need::Administrator(_) => write!(formatter, "the rank of an administrator"),
             Need::Configure(name) => write!(formatter, "the permission to configure `{}`", shown(name)),
             Need::Write(name) => write!(formatter, "the permission to write to `{}`", shown(name)),
@@ -81,7 +84,7 @@ static TABLE: LazyLock<HashMap<TypeId, Row>> = LazyLock::new(|| {
         row::<v1::DeclareQueueRequest>(|it| configured(&it.queue, it.settings.as_ref())),
         row::<v1::UpdateQueueRequest>(|it| configured(&it.queue, it.settings.as_ref())),
         row::<v1::DeleteQueueRequest>(|it| vec![Configure(&it.queue)]),
-        row::<v1::ListQueuesRequest>(|_| vec![User]),
+        row::<v1::ListQueuesRequest>(|_| vec![Admitted]),
         row::<v1::DescribeQueueRequest>(|it| vec![Read(&it.queue)]),
         // Exchanges. A binding lets what is published to one thing reach another.
         row::<v1::DeclareExchangeRequest>(|it| {
@@ -89,10 +92,10 @@ static TABLE: LazyLock<HashMap<TypeId, Row>> = LazyLock::new(|| {
             std::iter::once(Configure(&it.exchange)).chain(alternate).collect()
         }),
         row::<v1::DeleteExchangeRequest>(|it| vec![Configure(&it.exchange)]),
-        row::<v1::ListExchangesRequest>(|_| vec![User]),
+        row::<v1::ListExchangesRequest>(|_| vec![Admitted]),
         row::<v1::BindRequest>(|it| binding(it.binding.as_ref())),
         row::<v1::UnbindRequest>(|it| binding(it.binding.as_ref())),
-        row::<v1::ListBindingsRequest>(|_| vec![User]),
+        row::<v1::ListBindingsRequest>(|_| vec![Admitted]),
         // Inventory. Who withdraws or moves messages may do so with those of others.
         row::<v1::RecallRequest>(|it| recalled(it.target.as_ref())),
         row::<v1::RescheduleRequest>(|it| recalled(it.target.as_ref())),
@@ -138,7 +141,7 @@ static TABLE: LazyLock<HashMap<TypeId, Row>> = LazyLock::new(|| {
         row::<v1::RemoveMemberRequest>(|_| vec![Administrator("")]),
         row::<v1::TransferLeaderRequest>(|_| vec![Administrator("")]),
         row::<v1::SetMachineTimeRequest>(|_| vec![Administrator("machine time")]),
-        // Namespaces. Their names and counts are no secret among users, as those of queues are not.
+        // Namespaces. Their names and counts are no secret among users.
         row::<v1::CreateNamespaceRequest>(|it| vec![Administrator(&it.name)]),
         row::<v1::UpdateNamespaceRequest>(|it| vec![Administrator(&it.name)]),
         row::<v1::DeleteNamespaceRequest>(|it| vec![Administrator(&it.name)]),

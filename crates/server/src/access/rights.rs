@@ -11,6 +11,7 @@ use super::patterns::{Pattern, Patterns};
 /// For judging one request, which may need the same pattern a thousand times.
 pub struct Rights<'a> {
     is_administrator: bool,
+    is_in_default: bool,
     /// `None`: it was given none there.
     permission: Option<&'a Permission>,
     patterns: &'a Patterns,
@@ -23,10 +24,19 @@ pub struct Rights<'a> {
 impl<'a> Rights<'a> {
     /// Of this user, there.
     pub fn of(user: &'a UserRecord, namespace: &str, patterns: &'a Patterns) -> Rights<'a> {
-        let permission =
-            if namespace == DEFAULT_NAMESPACE { Some(&user.permission) } else { user.namespaces.get(namespace) };
+        let is_in_default = namespace == DEFAULT_NAMESPACE;
+        let permission = if is_in_default { Some(&user.permission) } else { user.namespaces.get(namespace) };
         let (configure, write, read, recall) = Default::default();
-        Rights { is_administrator: user.administrator, permission, patterns, configure, write, read, recall }
+        Rights {
+            is_administrator: user.administrator,
+            is_in_default,
+            permission,
+            patterns,
+            configure,
+            write,
+            read,
+            recall,
+        }
     }
 
     /// True if the user may do what needs this.
@@ -34,6 +44,7 @@ impl<'a> Rights<'a> {
         let (compiled, text, name) = match (need, self.permission) {
             (Need::User, _) => return true,
             (Need::Administrator(_), _) => return self.is_administrator,
+            (Need::Admitted, given) => return self.is_in_default || self.is_administrator || given.is_some_and(is_any),
             (_, None) => return false,
             (Need::Configure(name), Some(given)) => (&self.configure, &given.configure, name),
             (Need::Write(name), Some(given)) => (&self.write, &given.write, name),
@@ -42,6 +53,10 @@ impl<'a> Rights<'a> {
         };
         compiled.get_or_init(|| self.patterns.get(text)).as_ref().is_some_and(|pattern| pattern.is_match(name))
     }
+}
+
+fn is_any(Permission { configure, write, read, recall }: &Permission) -> bool {
+    [configure, write, read].into_iter().chain(recall).any(|pattern| !pattern.is_empty())
 }
 
 #[cfg(test)]
@@ -70,6 +85,16 @@ mod tests {
         assert!(may(&user, "default", Need::Recall("w")));
         user.permission.recall = Some("r".into());
         assert!(may(&user, "default", Need::Recall("r")) && !may(&user, "default", Need::Recall("w")));
+    }
+
+    #[test]
+    fn names_in_another_namespace_are_for_who_may_do_something_there() {
+        let namespaces = [("shop".to_owned(), writing("orders")), ("mail".to_owned(), writing(""))].into();
+        let mut user = UserRecord { namespaces, ..UserRecord::default() };
+        let admitted = ["default", "shop", "mail", "bank"].map(|namespace| may(&user, namespace, Need::Admitted));
+        assert_eq!(admitted, [true, true, false, false]);
+        user.administrator = true;
+        assert!(may(&user, "bank", Need::Admitted));
     }
 
     #[test]
