@@ -76,6 +76,8 @@ pub(crate) fn watch(raft: &Raft, identity: &ClusterIdentity, rest: Rest) -> watc
                 () = tokio::time::sleep(QUORUM_INTERVAL), if elected.is_some() => false,
             };
             if is_over || sender.is_closed() {
+                // Raft has ended, and does not say that it leads no more.
+                sender.send_modify(|last| *last = Leadership { term: last.term, ..Leadership::default() });
                 return;
             }
         }

@@ -90,12 +90,7 @@ pub async fn caught_up(raft: &Raft, links: &PeerLinks, group: GroupId, node: Nod
             match position_of(links, &address, route).await {
                 Ok((leader, last)) if leader == vote => {
                     let index = last.map_or(0, |last| last.index);
-                    tracing::info!(
-                        leader = vote.leader_id.node_id,
-                        term = vote.leader_id.term,
-                        index,
-                        "recovering up to here"
-                    );
+                    tracing::debug!(%vote, index, "catching up to here");
                     goal = Some(Goal { leader, index });
                 }
                 Ok((leader, _)) => tracing::debug!(%leader, %vote, "the leader has changed meanwhile"),

@@ -9,7 +9,7 @@ use dwell_consensus::peer::PeerLinks;
 use dwell_consensus::recovery::{self, RecoveryGate};
 use dwell_consensus::types::DEFAULT_GROUP;
 use dwell_storage::damage::{Damage, DamageSignal, DamagedPart};
-use dwell_storage::log::{GroupLogs, Log, LogError, LogOptions, read_votes};
+use dwell_storage::log::{GroupLogs, Log, LogError, LogOptions, are_votes_lost, read_votes};
 use dwell_storage::recovery::{DataDirectory, DataDirectoryError};
 use dwell_storage::state::{StateOptions, StateResources, StateStore};
 use prometheus::{IntCounterVec, IntGauge, Opts, Registry};
@@ -228,7 +228,7 @@ fn begin_anew(config: &Config, directory: &DataDirectory, damage: Damage) -> Res
     if !config.join && config.members.len() < 2 {
         return Err(RecoveryError::Alone { damage, directory: config.data_dir.display().to_string() });
     }
-    if !has_voted(directory) {
+    if !has_voted(directory) || are_votes_lost(&directory.votes()).unwrap_or(true) {
         return Err(RecoveryError::NoVote { damage, directory: directory.votes().display().to_string() });
     }
     let recovery = directory.begin_recovery(&damage)?;
@@ -305,6 +305,7 @@ fn open_state(
         compacts: environment.state_compacts,
         damage: damage.clone(),
         open_files_max: defaults.open_files_max.min(doors::state_files_max()),
+        shared_open_files: defaults.shared_open_files.min(doors::state_files_max()),
         ..defaults
     };
     let resources = StateResources::new(options).map_err(|error| failed(error.to_string()))?;

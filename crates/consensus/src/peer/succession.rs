@@ -130,9 +130,10 @@ impl Succession {
         let metrics = self.raft.server_metrics().borrow_watched().clone();
         let vote = metrics.vote;
         let leader = vote.leader_id.node_id;
+        // Only these metrics tell of it.
+        let has_stopped = self.raft.metrics().borrow_watched().state == ServerState::Shutdown;
         // A node that recovers must not lead.
-        if metrics.state == ServerState::Shutdown || !vote.committed || leader == self.node || self.gate.is_recovering()
-        {
+        if has_stopped || !vote.committed || leader == self.node || self.gate.is_recovering() {
             return None;
         }
         let rank = rank(metrics.membership_config.voter_ids(), leader, self.node)?;

@@ -206,7 +206,8 @@ impl Host {
     async fn open(self: &Arc<Self>, group_id: GroupId) -> Result<(StateStore, bool), HostError> {
         let is_new = !self.directories.exists(group_id)?;
         if is_new {
-            self.erase_log(group_id).await?;
+            // What a removal that was interrupted, or damage, has left.
+            self.erase(group_id).await?;
         }
         self.on_disk(move |Host { logs, directories, resources, .. }| {
             if is_new {
@@ -249,17 +250,11 @@ impl Host {
 
     /// Removes what is left of a replica that is condemned. Its vote stays for as long as the group may come back.
     async fn erase(self: &Arc<Self>, group_id: GroupId) -> Result<(), HostError> {
-        // If it has come back already, the log is the new replica's.
-        if !self.directories.exists(group_id)? {
-            self.erase_log(group_id).await?;
+        if self.services.overview.catalog().is_deleted(group_id) {
+            self.logs.forget_vote(group_id)?;
         }
-        self.on_disk(move |host| {
-            if host.services.overview.catalog().is_deleted(group_id) {
-                host.logs.forget_vote(group_id)?;
-            }
-            Ok(host.directories.remove_condemned(group_id)?)
-        })
-        .await
+        self.erase_log(group_id).await?;
+        self.on_disk(move |host| Ok(host.directories.remove_condemned(group_id)?)).await
     }
 
     async fn erase_log(&self, group_id: GroupId) -> Result<(), HostError> {
