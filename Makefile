@@ -76,16 +76,17 @@ faults: ## what `make test-deep` runs of `make sim` and `make jepsen`: fixed see
 	$(MAKE) sim SEEDS=150 FRESH=1
 	$(MAKE) jepsen-short
 
-sim: setup ## simulated clusters with faults: SEEDS of them (1000), from the seed FIRST (1) on, and FRESH (0) by lot
+sim: setup ## simulated clusters with faults: SEEDS of them (1000), from the seed FIRST (1) on, NAMESPACES (a sixth as many) with namespaces, and FRESH (0) by lot
 	$(BUILD) --bin simulate --bin simulate-seeds
-	$(BUILT)/simulate-seeds --seeds $(or $(SEEDS),1000) --first $(or $(FIRST),1) --fresh $(or $(FRESH),0)
+	$(BUILT)/simulate-seeds --seeds $(or $(SEEDS),1000) --first $(or $(FIRST),1) --fresh $(or $(FRESH),0) \
+		$(if $(NAMESPACES),--namespaces $(NAMESPACES))
 
 # Network namespaces and mounts need root; the binaries are built without it. DWELL may name another server than the one
 # built here; SEED repeats a run's faults and calls.
 JEPSEN_BUILD = $(BUILD) $(if $(DWELL),,--bin dwell) --bin dwell-jepsen
 JEPSEN = $(SUDO) $(BUILT)/dwell-jepsen $(1) --binary $(or $(DWELL),$(BUILT)/dwell) $(if $(SEED),--seed $(SEED))
 
-jepsen: setup jepsen-setup ## real servers, each fault in turn and then several at a time, and what clients saw: 11 minutes
+jepsen: setup jepsen-setup ## real servers, each fault in turn and then several at a time, and what clients saw: some 14 minutes
 	$(JEPSEN_BUILD)
 	$(call JEPSEN,suite) --minutes 10
 
@@ -93,7 +94,7 @@ jepsen-long: setup jepsen-setup ## the same for MINUTES (60)
 	$(JEPSEN_BUILD)
 	$(call JEPSEN,suite) --minutes $(or $(MINUTES),60)
 
-jepsen-short: setup jepsen-setup ## the same in some eight minutes, each fault once, for CI
+jepsen-short: setup jepsen-setup ## the same in some ten minutes, each fault once, for CI
 	$(JEPSEN_BUILD)
 	$(call JEPSEN,suite) --short
 

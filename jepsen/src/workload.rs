@@ -6,6 +6,7 @@ pub mod amqp;
 pub mod backlog;
 mod consuming;
 mod finishing;
+pub mod namespaces;
 mod parked;
 mod producing;
 mod punctual;

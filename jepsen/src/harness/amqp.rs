@@ -3,6 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
+use dwell_proto::DEFAULT_NAMESPACE;
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _, TryFutureExt as _};
 use lapin::options::{BasicAckOptions, BasicPublishOptions, BasicRejectOptions};
@@ -22,7 +23,7 @@ impl Doors for ClusterDoors {
         let opening = async move {
             let addresses = self.0.amqp_addresses();
             let address = addresses.iter().cycle().nth(choice).ok_or(io::ErrorKind::NotFound)?;
-            let opened = Opened::at(address, purpose).await.map_err(io::Error::other)?;
+            let opened = Opened::at(address, self.0.namespace(), purpose).await.map_err(io::Error::other)?;
             Ok(Box::new(opened) as Box<dyn Channel>)
         };
         opening.boxed()
@@ -46,8 +47,9 @@ impl Drop for ClosedWhenDropped {
 }
 
 impl Opened {
-    async fn at(address: &str, purpose: Purpose) -> lapin::Result<Opened> {
-        let uri = format!("amqp://guest:guest@{address}/%2f?heartbeat={HEARTBEAT_S}&connection_timeout=1000");
+    async fn at(address: &str, namespace: &str, purpose: Purpose) -> lapin::Result<Opened> {
+        let host = if namespace == DEFAULT_NAMESPACE { "%2f" } else { namespace };
+        let uri = format!("amqp://guest:guest@{address}/{host}?heartbeat={HEARTBEAT_S}&connection_timeout=1000");
         let connection = ClosedWhenDropped(Arc::new(Connection::connect(&uri, ConnectionProperties::default()).await?));
         let channel = connection.0.create_channel().await?;
         let mut consumer = None;

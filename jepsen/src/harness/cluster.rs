@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use dwell_client::{Client, ClientOptions, ClusterStatus};
@@ -20,6 +20,7 @@ use crate::harness::node::{Node, Server};
 use crate::harness::sandbox::{MOUNTS, Sandbox};
 use crate::harness::service;
 use crate::harness::usage::Usage;
+use crate::workload::namespaces::{check_settled, drain_and_remove};
 
 /// How often something awaited is looked at.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -56,6 +57,8 @@ pub struct Cluster {
     network: Network,
     server: Server,
     client: Client,
+    /// Of the namespace that is under test, if that is not `default`.
+    entered: OnceLock<Client>,
     events: Events,
     spared: Option<NodeId>,
     members: Mutex<BTreeSet<NodeId>>,
@@ -117,6 +120,7 @@ impl Cluster {
             network,
             server,
             client,
+            entered: OnceLock::new(),
             events,
             spared: options.spared,
             members: Mutex::new((1..=options.nodes).collect()),
@@ -143,6 +147,20 @@ impl Cluster {
                 tracing::warn!(node = node.id(), %error, "cannot supervise");
             }
         }
+    }
+
+    /// From now on this namespace is under test: the leader, views and digests are its own.
+    pub fn enter(&self, namespace: &str) {
+        self.entered.get_or_init(|| self.client.within(namespace));
+    }
+
+    /// The namespace that is under test.
+    pub fn namespace(&self) -> &str {
+        self.client().namespace()
+    }
+
+    pub(crate) fn has_namespaces(&self) -> bool {
+        self.entered.get().is_some()
     }
 
     /// The network between its nodes and clients.
@@ -188,7 +206,10 @@ impl Cluster {
 
     /// Tries once to remove a member. An error does not say that it still is one.
     pub(crate) async fn try_to_remove(&self, id: NodeId) -> Result<(), HarnessError> {
-        self.client.remove_member(id).await?;
+        match self.has_namespaces() {
+            true => drain_and_remove(&self.client, id).await?,
+            false => drop(self.client.remove_member(id).await?),
+        }
         self.members.lock().remove(&id);
         self.damaged.lock().remove(&id);
         Ok(())
@@ -218,7 +239,7 @@ impl Cluster {
 
     /// The harness's own: no history tells of its calls.
     pub(crate) fn client(&self) -> &Client {
-        &self.client
+        self.entered.get().unwrap_or(&self.client)
     }
 
     pub(crate) fn events(&self) -> &Events {
@@ -266,12 +287,17 @@ impl Cluster {
 
     /// What each member says.
     pub async fn views(&self) -> Vec<NodeView> {
-        join_all(self.members().into_iter().map(async |node| NodeView { node, status: self.status(node).await })).await
+        self.views_by(self.client()).await
+    }
+
+    async fn views_by(&self, client: &Client) -> Vec<NodeView> {
+        let view = async |node| NodeView { node, status: self.status(client, node).await };
+        join_all(self.members().into_iter().map(view)).await
     }
 
     /// The digest of everything that each member has stored, as of one index of the log; or why there is none.
     pub async fn digests(&self) -> Result<(u64, Vec<(NodeId, Result<String, String>)>), HarnessError> {
-        let digest = self.client.digest().await?;
+        let digest = self.client().digest().await?;
         let nodes = digest.nodes.into_iter().map(|node| {
             let told = node.result.map(|told| hexadecimal(&told.digest)).map_err(|error| error.to_string());
             (node.member.node_id, told)
@@ -279,11 +305,11 @@ impl Cluster {
         Ok((digest.index, nodes.collect()))
     }
 
-    async fn status(&self, id: NodeId) -> Option<ClusterStatus> {
+    async fn status(&self, client: &Client, id: NodeId) -> Option<ClusterStatus> {
         let node = self.node(id).ok()?;
         node.process_id()?;
         let address = node.client_address();
-        let asked = tokio::time::timeout(STATUS_TIMEOUT, self.client.cluster_status(&address));
+        let asked = tokio::time::timeout(STATUS_TIMEOUT, client.cluster_status(&address));
         asked.await.ok()?.ok()
     }
 
@@ -294,13 +320,14 @@ impl Cluster {
         leaders.max_by_key(|status| status.term).map(|status| status.node_id)
     }
 
-    /// Waits until all members run, agree on a leader, have applied what was committed when they first did, and serve clients.
+    /// Waits until all members run, agree on a leader, have applied what was committed when they first did, and serve clients;
+    /// and until the namespaces have settled.
     /// Nodes whose files have rotted are waited for only until `patience` is over: they may be beyond help.
     pub async fn wait_recovered(&self, timeout: Duration, patience: Duration) -> Recovery {
         let start = Instant::now();
         let mut target = None;
         loop {
-            let views = self.views().await;
+            let views = self.views_by(&self.client).await;
             let damaged = self.damaged();
             let given_up = start.elapsed() >= patience;
             let counted = |view: &&NodeView| !(given_up && view.status.is_none() && damaged.contains(&view.node));
@@ -313,7 +340,11 @@ impl Cluster {
             }
             if missing.is_empty() {
                 let nodes: Vec<&Node> = counted.iter().filter_map(|view| self.node(view.node).ok()).collect();
-                missing = service::missing(&nodes).await;
+                missing = service::missing(&nodes, self.namespace()).await;
+            }
+            if missing.is_empty() && self.has_namespaces() {
+                let data_directory = |id| self.node(id).map(Node::data_directory).unwrap_or_default();
+                missing.extend(check_settled(&self.client, data_directory).await.err());
             }
             if missing.is_empty() || start.elapsed() >= timeout {
                 let silent = views.iter().filter(|view| view.status.is_none()).map(|view| view.node);

@@ -4,6 +4,7 @@ mod backlog;
 mod clocks;
 mod errands;
 mod membership;
+mod moves;
 mod network;
 mod process;
 mod storage;
@@ -83,6 +84,8 @@ pub enum Fault {
     Snapshots,
     /// Messages fill the disks up to their watermark, and are consumed at the end.
     Backlog,
+    /// Nodes are drained, replicas changed, namespaces made and deleted. Only where the workload is in a namespace.
+    Moves,
 }
 
 /// What a fault has to do with: two faults of one area are not put together.
@@ -108,6 +111,11 @@ impl Fault {
         Fault::value_variants()
     }
 
+    /// All kinds that a cluster without namespaces can be put through.
+    pub fn without_namespaces() -> Vec<Fault> {
+        Fault::all().iter().copied().filter(|fault| *fault != Fault::Moves).collect()
+    }
+
     /// The name, as on the command line.
     pub fn name(self) -> String {
         self.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
@@ -126,14 +134,14 @@ impl Fault {
             | Fault::ClockMinority
             | Fault::ClockMinorityJump
             | Fault::ClockStep => Area::Clock,
-            Fault::Membership | Fault::HandOver => Area::Members,
+            Fault::Membership | Fault::HandOver | Fault::Moves => Area::Members,
             Fault::Snapshots => Area::Log,
             _ => Area::Node,
         }
     }
 
     /// Whether it destroys what a node had stored durably. Such faults come alone, and hit a minority.
-    pub(crate) fn is_corruption(self) -> bool {
+    pub fn is_corruption(self) -> bool {
         matches!(self, Fault::CorruptLog | Fault::CorruptState)
     }
 
@@ -195,6 +203,7 @@ impl Fault {
             Fault::DiskFull => Box::new(storage::FullDisk::default()),
             Fault::EmptyDisks => Box::new(storage::EmptyDisks::default()),
             Fault::Membership => Box::new(membership::Exchange::default()),
+            Fault::Moves => Box::new(moves::Moves::default()),
         }
     }
 }
@@ -209,13 +218,15 @@ pub(crate) enum Reach {
 }
 
 /// What a nemesis chooses its victims from.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub struct Situation {
     pub(crate) members: Vec<NodeId>,
     /// New nodes, that were never members.
     pub(crate) spares: Vec<NodeId>,
     pub(crate) leader: Option<NodeId>,
     pub(crate) damaged: BTreeSet<NodeId>,
+    /// They have three replicas, however many members there are.
+    pub(crate) has_namespaces: bool,
 }
 
 impl Situation {
@@ -225,6 +236,7 @@ impl Situation {
             spares: cluster.spares(),
             leader: cluster.leader().await.filter(|node| cluster.may_suffer(*node)),
             damaged: cluster.damaged(),
+            has_namespaces: cluster.has_namespaces(),
         }
     }
 
@@ -359,6 +371,7 @@ mod tests {
             spares: vec![6],
             leader: Some(3),
             damaged: damaged.iter().copied().collect(),
+            has_namespaces: false,
         }
     }
 
@@ -382,6 +395,6 @@ mod tests {
     #[test]
     fn names_are_those_of_the_command_line() {
         assert_eq!(Fault::PartitionOneWay.name(), "partition-one-way");
-        assert_eq!(Fault::all().len(), 30);
+        assert_eq!(Fault::all().len(), 31);
     }
 }

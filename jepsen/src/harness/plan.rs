@@ -146,8 +146,8 @@ impl Plan {
                 let end = deadline + OVERTIME;
                 tokio::time::sleep(episode.length.min(end.saturating_duration_since(Instant::now()))).await;
             }
-            // A change of members can end only when enough of them run and reach each other again.
-            injected.sort_by_key(|injected| injected.fault() == Fault::Membership);
+            // A change of members or of replicas can end only when enough of them run and reach each other again.
+            injected.sort_by_key(|injected| matches!(injected.fault(), Fault::Membership | Fault::Moves));
             for injected in injected {
                 let fault = injected.fault();
                 let evidence = injected.stop(cluster).await?;

@@ -9,10 +9,11 @@ use std::time::Duration;
 use dwell_client::{Client, Error, PublishMessage, QueueSettings, Selection};
 use dwell_proto::v1::messages_client::MessagesClient;
 use dwell_proto::v1::{Attach, ConsumeRequest, ConsumeResponse, consume_request, consume_response};
+use dwell_proto::{DEFAULT_NAMESPACE, metadata};
 use dwell_transport::{Transport, connect};
 use futures::StreamExt as _;
-use tonic::Streaming;
 use tonic::transport::Endpoint;
+use tonic::{Request, Streaming};
 
 /// How many are leased.
 pub const MESSAGES: u32 = 32;
@@ -46,14 +47,17 @@ pub async fn recall(client: &Client) -> bool {
 pub struct Sleeper(Streaming<ConsumeResponse>);
 
 impl Sleeper {
-    /// Attaches at this node. None if it does not answer.
-    pub async fn attach(address: &str, transport: Arc<dyn Transport>) -> Option<Sleeper> {
+    /// Attaches at this node, in this namespace. None if it does not answer.
+    pub async fn attach(address: &str, namespace: &str, transport: Arc<dyn Transport>) -> Option<Sleeper> {
         let endpoint =
             Endpoint::from_shared(format!("http://{address}")).ok()?.initial_stream_window_size(WINDOW_BYTES);
         let attach = Attach { queue: QUEUE.into(), credit: MESSAGES, session_timeout_ms: 100, ..Attach::default() };
         let request =
             ConsumeRequest { request: Some(consume_request::Request::Attach(attach)), ..ConsumeRequest::default() };
-        let requests = futures::stream::iter([request]).chain(futures::stream::pending());
+        let mut requests = Request::new(futures::stream::iter([request]).chain(futures::stream::pending()));
+        if namespace != DEFAULT_NAMESPACE {
+            requests.metadata_mut().insert(metadata::NAMESPACE, namespace.parse().ok()?);
+        }
         let responses = MessagesClient::new(connect(&endpoint, &transport).await.ok()?).consume(requests).await.ok()?;
         tokio::time::sleep(LEASE_TIME).await;
         Some(Sleeper(responses.into_inner()))

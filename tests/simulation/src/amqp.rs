@@ -23,16 +23,19 @@ const BASIC_CLASS: u16 = 60;
 /// Who has waited so long for a frame says that it lives.
 const QUIET: Duration = Duration::from_millis(500);
 
-/// The doors of these nodes.
+/// The doors of some nodes.
 #[derive(Debug)]
-pub struct SimulatedDoors(pub Vec<u64>);
+pub struct SimulatedDoors {
+    pub nodes: Vec<u64>,
+    pub virtual_host: &'static str,
+}
 
 impl Doors for SimulatedDoors {
     fn open(&self, choice: usize, purpose: Purpose) -> BoxFuture<'_, io::Result<Box<dyn Channel>>> {
         let opening = async move {
-            let socket = SimulatedNetwork.connect(amqp_address(self.0[choice % self.0.len()])).await?;
+            let socket = SimulatedNetwork.connect(amqp_address(self.nodes[choice % self.nodes.len()])).await?;
             let mut opened = Opened { socket, read: BytesMut::new(), purpose, published: 0, confirmed: 0 };
-            opened.greet().await?;
+            opened.greet(self.virtual_host).await?;
             opened.prepare().await?;
             Ok(Box::new(opened) as Box<dyn Channel>)
         };
@@ -50,7 +53,7 @@ struct Opened {
 }
 
 impl Opened {
-    async fn greet(&mut self) -> io::Result<()> {
+    async fn greet(&mut self, virtual_host: &str) -> io::Result<()> {
         use connection::AMQPMethod::{Open, StartOk, TuneOk};
         let method = |method| AMQPFrame::Method(0, AMQPClass::Connection(method));
         self.ask(AMQPFrame::ProtocolHeader(ProtocolVersion::amqp_0_9_1())).await?;
@@ -58,7 +61,7 @@ impl Opened {
         self.ask(method(StartOk(connection::StartOk { mechanism, response, ..Default::default() }))).await?;
         let tune = connection::TuneOk { channel_max: CHANNEL, frame_max: 1 << 16, heartbeat: HEARTBEAT_S };
         self.say([method(TuneOk(tune))]).await?;
-        self.ask(method(Open(connection::Open { virtual_host: "/".into() }))).await?;
+        self.ask(method(Open(connection::Open { virtual_host: virtual_host.into() }))).await?;
         self.ask(on_channel(AMQPClass::Channel(channel::AMQPMethod::Open(channel::Open {})))).await
     }
 

@@ -1,4 +1,4 @@
-//! How the cluster's members change, by the seed.
+//! How the cluster's members change, and what is asked of its namespaces, by the seed.
 
 use std::fmt;
 use std::time::Duration;
@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use dwell_client::{Client, Error};
 use dwell_jepsen::history::Recorder;
+use dwell_jepsen::workload::namespaces::{Operation, drain_and_remove};
 use rand::RngExt;
 use rand::rngs::StdRng;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -16,6 +17,8 @@ use crate::node::member;
 const ATTEMPT: Duration = Duration::from_secs(4);
 /// How long a change may take when nothing is.
 const COMPLETION: Duration = Duration::from_secs(60);
+/// Of a run with namespaces.
+const OPERATIONS_MAX: u32 = 7;
 
 /// What is done.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -26,6 +29,10 @@ pub enum ChangeKind {
     Remove(u64),
     /// Somebody else is to lead.
     Transfer,
+    /// This node is drained, and then ceases to be a member.
+    Retire(u64),
+    /// Namespaces are moved, made or deleted.
+    Operate(Operation),
 }
 
 /// A change and its time, from the beginning of the faults.
@@ -70,6 +77,28 @@ impl Changes {
         Changes(changes.collect())
     }
 
+    /// The same for a cluster with namespaces.
+    pub fn with_drains(mut self) -> Changes {
+        for change in &mut self.0 {
+            if let ChangeKind::Remove(id) = change.kind {
+                change.kind = ChangeKind::Retire(id);
+            }
+        }
+        self
+    }
+
+    /// What is asked of the namespaces of a cluster with `nodes` members.
+    pub fn draw_operations(random: &mut StdRng, nodes: u64, duration: Duration) -> Changes {
+        let members: Vec<u64> = (1..=nodes).collect();
+        let mut changes = Vec::new();
+        for _ in 0..random.random_range(0..=OPERATIONS_MAX) {
+            let at = duration.mul_f64(random.random_range(0.0..0.9));
+            changes.push(Change { at, kind: ChangeKind::Operate(Operation::draw(random, &members)) });
+        }
+        changes.sort_by_key(|change| change.at);
+        Changes(changes)
+    }
+
     /// How many nodes there are besides the first members.
     pub fn added(&self) -> u64 {
         self.0.iter().filter(|change| matches!(change.kind, ChangeKind::Add(_))).count() as u64
@@ -77,7 +106,8 @@ impl Changes {
 
     /// The fewest members that a cluster which begins with `nodes` will have.
     pub fn members_min(&self, nodes: u64) -> u64 {
-        let removed = self.0.iter().filter(|change| matches!(change.kind, ChangeKind::Remove(_))).count() as u64;
+        let removes = |change: &&Change| matches!(change.kind, ChangeKind::Remove(_) | ChangeKind::Retire(_));
+        let removed = self.0.iter().filter(removes).count() as u64;
         // A node is added before another one is removed, but may be late.
         nodes - removed.min(nodes)
     }
@@ -89,12 +119,13 @@ impl Changes {
         for change in &self.0 {
             sleep_until(begin + change.at).await;
             let name = format!("{:?}", change.kind);
-            recorder.fault_started("membership", name.clone(), Vec::<String>::new());
+            let fault = if matches!(change.kind, ChangeKind::Operate(_)) { "moves" } else { "membership" };
+            recorder.fault_started(fault, name.clone(), Vec::<String>::new());
             let done = timeout(ATTEMPT, change.attempt(client)).await;
             if !matches!(done, Ok(Ok(()))) {
                 left.push(*change);
             }
-            recorder.fault_stopped("membership", name);
+            recorder.fault_stopped(fault, name);
         }
         left
     }
@@ -109,6 +140,8 @@ impl Change {
             }
             ChangeKind::Remove(id) => client.remove_member(id).await.map(drop),
             ChangeKind::Transfer => client.transfer_leader(None).await.map(drop),
+            ChangeKind::Retire(id) => drain_and_remove(client, id).await,
+            ChangeKind::Operate(operation) => operation.attempt(client).await,
         }
     }
 

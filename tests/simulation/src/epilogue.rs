@@ -50,8 +50,13 @@ impl Epilogue {
     }
 }
 
+/// For another client of the same namespace.
+fn options_of(client: &Client) -> ClientOptions {
+    ClientOptions::default().namespace(client.namespace())
+}
+
 async fn fill_and_empty(client: &Client, members: &[u64]) -> anyhow::Result<()> {
-    let within = |deadline| connect(members, ClientOptions::default().retry_deadline(deadline));
+    let within = |deadline| connect(members, options_of(client).retry_deadline(deadline));
     ensure!(backlog::fill(client, &within(HASTE)?).await?, "the watermark has refused nothing");
     backlog::consume(client).await?;
     let stored = within(RECOVERY)?.publish_one(PublishMessage::new(backlog::QUEUE, "again")).await;
@@ -62,10 +67,10 @@ async fn recall_behind_the_leader(client: &Client, mut others: Vec<u64>) -> anyh
     unsent::publish(client).await?;
     let leader = client.leader_status().await?.node_id;
     others.retain(|id| *id != leader);
-    let sleeper = Sleeper::attach(&member(leader).client_address, Arc::new(SimulatedNetwork)).await;
+    let sleeper = Sleeper::attach(&member(leader).client_address, client.namespace(), Arc::new(SimulatedNetwork)).await;
     let sleeper = sleeper.context("the leader took no consumer")?;
     others.iter().for_each(|other| turmoil::hold(host_name(leader), host_name(*other)));
-    let client = connect(&others, ClientOptions::default())?;
+    let client = connect(&others, options_of(client))?;
     // It is answered once another one leads, and then the recall is not in doubt.
     client.list_queues("").await?;
     ensure!(unsent::recall(&client).await, "not all messages were recalled");
@@ -81,7 +86,7 @@ async fn leave_the_minority(client: &Client, mut members: Vec<u64>) -> anyhow::R
     members.sort_by_key(|id| *id != leader);
     let (minority, majority) = members.split_at((members.len() - 1) / 2);
     // A client each, since what one call finds out is known to all of its client's.
-    let of_minority = || connect(&minority[minority.len() - 1..], ClientOptions::default());
+    let of_minority = || connect(&minority[minority.len() - 1..], options_of(client));
     let (consuming, publishing) = (of_minority()?, of_minority()?);
     let mut consumer = consuming.consume(QUEUE, ConsumeOptions::default()).await?;
     publishing.leader_status().await?;

@@ -29,6 +29,10 @@ struct Arguments {
     #[arg(long)]
     without_faults: bool,
 
+    /// Have the workload in a namespace on three of the nodes, with others beside it, and move them: another run than the seed's usual one
+    #[arg(long)]
+    namespaces: bool,
+
     /// Break something on purpose, to see it noticed
     #[arg(long)]
     sabotage: Option<Sabotage>,
@@ -107,6 +111,7 @@ fn run(arguments: &Arguments) -> anyhow::Result<Outcome> {
     let trial = Trial {
         seed: arguments.seed,
         faults: !arguments.without_faults,
+        namespaces: arguments.namespaces,
         sabotage: arguments.sabotage,
         epilogue: arguments.epilogue,
     };

@@ -1,5 +1,6 @@
 //! Runs many seeds, each in a process of its own, and tells which of them failed.
 
+use std::fmt;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Output};
@@ -24,7 +25,11 @@ struct Arguments {
     #[arg(long, default_value_t = 1)]
     first: u64,
 
-    /// So many besides, drawn by lot, and told
+    /// So many, from the first on, are run with namespaces. Default: a sixth as many as `--seeds`
+    #[arg(long)]
+    namespaces: Option<u64>,
+
+    /// So many besides, drawn by lot, and told; each without namespaces and with them
     #[arg(long, default_value_t = 0)]
     fresh: u64,
 
@@ -45,6 +50,19 @@ struct Arguments {
     simulate: Option<PathBuf>,
 }
 
+/// One run. It is shown as the arguments that repeat it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Seed {
+    namespaces: bool,
+    number: u64,
+}
+
+impl fmt::Display for Seed {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{}{}", self.number, if self.namespaces { " --namespaces" } else { "" })
+    }
+}
+
 /// What the runs add up to.
 #[derive(Debug, Default)]
 struct Totals {
@@ -54,7 +72,7 @@ struct Totals {
     confirmed: u64,
     delivered: u64,
     simulated_s: f64,
-    failed: Vec<u64>,
+    failed: Vec<Seed>,
 }
 
 fn main() -> anyhow::Result<ExitCode> {
@@ -67,7 +85,12 @@ fn main() -> anyhow::Result<ExitCode> {
     if !fresh.is_empty() {
         println!("fresh seeds: {fresh:?}");
     }
-    let seeds: Vec<u64> = fresh.into_iter().chain(arguments.first..arguments.first + arguments.seeds).collect();
+    let some = |count: u64, namespaces| {
+        let numbers = fresh.iter().copied().chain(arguments.first..arguments.first + count);
+        numbers.map(move |number| Seed { namespaces, number })
+    };
+    let with_namespaces = some(arguments.namespaces.unwrap_or(arguments.seeds / 6), true);
+    let seeds: Vec<Seed> = with_namespaces.chain(some(arguments.seeds, false)).collect();
     let jobs = arguments.jobs.map_or_else(std::thread::available_parallelism, |jobs| {
         Ok(jobs.try_into().unwrap_or(std::num::NonZero::<usize>::MIN))
     })?;
@@ -114,15 +137,16 @@ fn main() -> anyhow::Result<ExitCode> {
     }
     let mut failed = totals.failed.clone();
     failed.sort_unstable();
-    println!("{} FAILED: {failed:?}; histories are in {}", failed.len(), arguments.output.display());
+    let names = failed.iter().map(Seed::to_string).collect::<Vec<_>>().join(", ");
+    println!("{} FAILED: {names}; histories are in {}", failed.len(), arguments.output.display());
     println!("again: {} --seed {}", simulate.display(), failed[0]);
     Ok(ExitCode::FAILURE)
 }
 
 /// What one seed came to: its line, or none if it failed.
-fn judge(simulate: &Path, seed: u64, arguments: &Arguments) -> anyhow::Result<Option<String>> {
+fn judge(simulate: &Path, seed: Seed, arguments: &Arguments) -> anyhow::Result<Option<String>> {
     let run = |more: &[&str]| -> anyhow::Result<Output> {
-        let output = Command::new(simulate).arg("--seed").arg(seed.to_string()).args(more).output();
+        let output = Command::new(simulate).arg("--seed").args(seed.to_string().split(' ')).args(more).output();
         output.with_context(|| format!("running {}", simulate.display()))
     };
     let output = run(&[])?;
@@ -137,16 +161,16 @@ fn judge(simulate: &Path, seed: u64, arguments: &Arguments) -> anyhow::Result<Op
     if output.status.success() {
         return Ok(Some(line));
     }
-    let directory = arguments.output.join(seed.to_string());
+    let directory = arguments.output.join(seed.to_string().replace(" -", ""));
     fs::create_dir_all(&directory)?;
     fs::write(directory.join("report.txt"), [line.as_bytes(), b"\n", &output.stderr].concat())?;
-    println!("{}", String::from_utf8_lossy(&output.stderr).trim());
+    println!("--seed {seed} has failed:\n{}", String::from_utf8_lossy(&output.stderr).trim());
     run(&["--history", &directory.to_string_lossy()])?;
     Ok(None)
 }
 
 impl Totals {
-    fn add(&mut self, seed: u64, line: &Option<String>) {
+    fn add(&mut self, seed: Seed, line: &Option<String>) {
         self.seeds += 1;
         let Some(line) = line else {
             self.failed.push(seed);

@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -13,6 +13,7 @@ use dwell_client::{BrowseOptions, Client, ClientOptions, MessageState};
 use dwell_jepsen::checkers::{Report, check_all};
 use dwell_jepsen::history::{History, Recorder};
 use dwell_jepsen::workload::Workload;
+use dwell_jepsen::workload::namespaces::{MAIN, Neighbours, check_settled, persist, restore};
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _};
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
@@ -29,12 +30,21 @@ use crate::faults::{Planned, plan};
 use crate::node::{connect, host_name};
 use crate::world::World;
 
-/// For how long faults may come.
-const FAULTS: Duration = Duration::from_millis(3500);
-/// For how long clients go on beginning new calls.
-const LOAD: Duration = Duration::from_secs(4);
-/// Calls a second.
-const RATE: f64 = 60.0;
+/// How long a run is, and how busy.
+struct Pace {
+    /// For how long faults may come.
+    faults: Duration,
+    /// For how long clients go on beginning new calls.
+    load: Duration,
+    /// Calls a second.
+    rate: f64,
+}
+
+const USUAL: Pace = Pace { faults: Duration::from_millis(3500), load: Duration::from_secs(4), rate: 60.0 };
+/// Resting and moving take seconds.
+const WITH_NAMESPACES: Pace = Pace { faults: Duration::from_millis(6500), load: Duration::from_secs(7), rate: 35.0 };
+/// Nothing is moved to nodes that have just started.
+const ARRIVAL: Duration = Duration::from_millis(2500);
 /// Processes of each kind.
 const PROCESSES: u32 = 2;
 /// Within this simulated time a run is over, or stands still.
@@ -58,6 +68,8 @@ pub struct Trial {
     pub seed: u64,
     /// Without, nothing goes wrong.
     pub faults: bool,
+    /// The workload is in a namespace that some node has no replica of.
+    pub namespaces: bool,
     /// What is broken on purpose.
     pub sabotage: Option<Sabotage>,
     /// What it ends with, instead of what is drawn.
@@ -124,10 +136,16 @@ impl Trial {
     /// Runs it. `directory` is for the nodes' states. Errors: the simulation itself failed.
     pub fn run(&self, directory: &Path) -> anyhow::Result<Outcome> {
         let mut random = StdRng::seed_from_u64(self.seed);
-        let nodes = if random.random_bool(0.7) { 3 } else { 5 };
-        let changes = if self.faults { Changes::draw(&mut random, nodes, FAULTS) } else { Changes::default() };
+        let (pace, fewest) = if self.namespaces { (WITH_NAMESPACES, 4) } else { (USUAL, 3) };
+        let nodes = if random.random_bool(0.7) { fewest } else { 5 };
+        let mut changes = if self.faults { Changes::draw(&mut random, nodes, pace.faults) } else { Changes::default() };
+        let mut operations = Changes::default();
+        if self.faults && self.namespaces {
+            changes = changes.with_drains();
+            operations = Changes::draw_operations(&mut random, nodes, pace.faults);
+        }
         let members = changes.members_min(nodes);
-        let plan = if self.faults { plan(&mut random, nodes, members, FAULTS) } else { Vec::new() };
+        let plan = if self.faults { plan(&mut random, nodes, members, pace.faults) } else { Vec::new() };
         let mut world = World::new(random.random(), nodes, changes.added(), directory);
         if self.sabotage == Some(Sabotage::LyingDisks) {
             world.nodes().for_each(|node| node.disk.set(Behaviour { lies: true, ..Behaviour::default() }));
@@ -148,14 +166,26 @@ impl Trial {
         let (begun, has_begun) = watch::channel(false);
         let (healed, is_healed) = watch::channel(false);
         let hosts: Vec<u64> = (1..=nodes + changes.added()).collect();
-        let workload = Workload::new(random.random(), LOAD, PROCESSES, RATE, Arc::new(SimulatedDoors(hosts.clone())));
+        let doors = SimulatedDoors { nodes: hosts.clone(), virtual_host: if self.namespaces { MAIN } else { "/" } };
+        let workload = Workload::new(random.random(), pace.load, PROCESSES, pace.rate, Arc::new(doors));
         let epilogue = self.epilogue.or(Epilogue::draw(&mut random).filter(|_| self.faults));
-        let clients =
-            Clients { workload, epilogue, recorder: recorder.clone(), changes: changes.clone(), begun, is_healed };
+        let clients = Clients {
+            workload,
+            epilogue,
+            recorder: recorder.clone(),
+            changes: changes.clone(),
+            operations: operations.clone(),
+            directory: directory.to_owned(),
+            begun,
+            is_healed,
+        };
+        changes.0.extend(operations.0);
+        let namespaces = self.namespaces;
         let failure = Arc::new(Mutex::new(None));
         let ended = failure.clone();
         world.clients(async move {
-            *ended.lock() = clients.run(hosts).await.err();
+            let outcome = if namespaces { clients.run_in_namespace(hosts).await } else { clients.run(hosts).await };
+            *ended.lock() = outcome.err();
             Ok(())
         });
 
@@ -172,7 +202,7 @@ impl Trial {
             }
             let Some(begin) = begin else { continue };
             world.follow(&plan, now - begin)?;
-            if now - begin >= LOAD && !*healed.borrow() && world.is_whole() {
+            if now - begin >= pace.load && !*healed.borrow() && world.is_whole() {
                 recorder.healed();
                 healed.send_replace(true);
             }
@@ -191,6 +221,10 @@ struct Clients {
     epilogue: Option<Epilogue>,
     recorder: Recorder,
     changes: Changes,
+    /// What is asked of the namespaces, if there are any.
+    operations: Changes,
+    /// Where the nodes' states are.
+    directory: PathBuf,
     /// Told when everything is prepared.
     begun: watch::Sender<bool>,
     /// Tells that no fault will come any more.
@@ -202,21 +236,70 @@ impl Clients {
         let connect = || connect(&nodes, ClientOptions::default());
         let clients = (0..PROCESSES).map(|_| connect()).collect::<Result<Vec<_>, _>>()?;
         let administrator = connect()?;
-        let prepared = tokio::time::timeout(PATIENCE, self.workload.prepare(&administrator, &self.recorder)).await;
+        self.prepare(&administrator).await?;
+        self.work(clients, &administrator, async { Ok(()) }).await?;
+        self.conclude(&administrator).await
+    }
+
+    async fn run_in_namespace(self, nodes: Vec<u64>) -> anyhow::Result<()> {
+        let options = ClientOptions::default().namespace(MAIN);
+        // One of them has its calls passed on.
+        let clients = (0..PROCESSES).map(|number| connect(&nodes, options.clone().follow_leader(number > 0)));
+        let clients = clients.collect::<Result<Vec<_>, _>>()?;
+        let administrator = connect(&nodes, options)?;
+        let mut neighbours = persist("making the namespaces", || Neighbours::create(&administrator, true))
+            .await
+            .map_err(anyhow::Error::msg)?;
+        sleep(ARRIVAL).await;
+        self.prepare(&administrator).await?;
+
+        let restoring = || persist("ending the drains", || restore(&administrator));
+        let beside = async {
+            let operating = self.operations.carry_out(&administrator, &self.recorder);
+            tokio::join!(operating, neighbours.run(self.workload.seed, self.workload.duration));
+            self.healed().await?;
+            restoring().await.map_err(anyhow::Error::msg)
+        };
+        self.work(clients, &administrator, beside).await?;
+        // Again: what was given up may have come late.
+        restoring().await.map_err(anyhow::Error::msg)?;
+        let looking = || check_settled(&administrator, |id| self.directory.join(host_name(id)));
+        persist("settling", looking).await.map_err(anyhow::Error::msg)?;
+        let wrong = neighbours.judge().await;
+        anyhow::ensure!(wrong.is_empty(), wrong.join("; "));
+        self.conclude(&administrator).await
+    }
+
+    async fn prepare(&self, client: &Client) -> anyhow::Result<()> {
+        let prepared = tokio::time::timeout(PATIENCE, self.workload.prepare(client, &self.recorder)).await;
         prepared.context("no leader was elected")?.context("preparing")?;
         self.begun.send_replace(true);
+        Ok(())
+    }
 
+    async fn healed(&self) -> anyhow::Result<()> {
+        self.is_healed.clone().wait_for(|healed| *healed).await.map(drop).context("the simulation is over")
+    }
+
+    /// Runs the load and the changes of members, which are completed when `beside` has ended, and empties the queues.
+    async fn work(
+        &self,
+        clients: Vec<Client>,
+        administrator: &Client,
+        beside: impl Future<Output = anyhow::Result<()>>,
+    ) -> anyhow::Result<()> {
         let load = self.workload.run(clients.clone(), &self.recorder).shared();
         let finishing = async {
-            self.is_healed.clone().wait_for(|healed| *healed).await.context("the simulation is over")?;
+            self.healed().await?;
             anyhow::Ok(self.workload.finish(clients, &self.recorder, load.clone()).await)
         };
         let changing = async {
-            let changed = self.changes.carry_out(&administrator, &self.recorder).await;
-            self.is_healed.clone().wait_for(|healed| *healed).await.context("the simulation is over")?;
+            let (changed, ended) = tokio::join!(self.changes.carry_out(administrator, &self.recorder), beside);
+            ended?;
+            self.healed().await?;
             // What could not be done while things were broken, must be possible now.
             for change in changed {
-                change.complete(&administrator).await?;
+                change.complete(administrator).await?;
             }
             anyhow::Ok(())
         };
@@ -224,11 +307,15 @@ impl Clients {
         changed?;
         let finished = finished?;
         if !finished {
-            anyhow::bail!("the queues did not become empty: {}", standing(&administrator).await?);
+            anyhow::bail!("the queues did not become empty: {}", standing(administrator).await?);
         }
-        self.compare(&administrator).await?;
+        Ok(())
+    }
+
+    async fn conclude(&self, client: &Client) -> anyhow::Result<()> {
+        self.compare(client).await?;
         let Some(epilogue) = self.epilogue else { return Ok(()) };
-        epilogue.play(&administrator).await.with_context(|| format!("{epilogue:?}"))
+        epilogue.play(client).await.with_context(|| format!("{epilogue:?}"))
     }
 
     /// Records the digests of all members.

@@ -21,8 +21,9 @@ fn first_report(sabotage: &str) -> String {
 
 #[test]
 fn a_seed_gives_the_same_run_each_time() {
-    for seed in 1..=4 {
-        let [first, second] = [(); 2].map(|()| simulate(seed, &[]));
+    let usual = (1..=4).map(|seed| (seed, [].as_slice()));
+    for (seed, more) in usual.chain((1..=2).map(|seed| (seed, ["--namespaces"].as_slice()))) {
+        let [first, second] = [(); 2].map(|()| simulate(seed, more));
         let line = String::from_utf8(first.stdout).unwrap();
         assert!(line.contains("fingerprint"), "seed {seed}: {line}{}", String::from_utf8_lossy(&first.stderr));
         assert_eq!(line, String::from_utf8(second.stdout).unwrap());

@@ -86,6 +86,10 @@ pub struct RunArguments {
     /// Not in turn, but up to three of them at a time, and with little rest in between
     #[arg(long)]
     pub together: bool,
+
+    /// Have the workload in a namespace on three of the nodes, with others beside it
+    #[arg(long)]
+    pub namespaces: bool,
 }
 
 #[derive(Debug, Clone, Args)]
@@ -93,13 +97,17 @@ pub struct SuiteArguments {
     #[command(flatten)]
     pub common: CommonArguments,
 
-    /// Each fault once, and some seconds of several at a time: some eight minutes
+    /// Each fault once, and some seconds of several at a time: some ten minutes
     #[arg(long, conflicts_with = "minutes")]
     pub short: bool,
 
     /// How long all runs take together, about; each fault comes at least once
     #[arg(long, default_value_t = 10)]
     pub minutes: u64,
+
+    /// Have the workload of all runs in a namespace, and not only of some
+    #[arg(long)]
+    pub namespaces: bool,
 }
 
 #[derive(Debug, Clone, Args)]

@@ -17,7 +17,9 @@ use dwell_jepsen::harness::{
 use dwell_jepsen::history::Recorder;
 use dwell_jepsen::report::write_all;
 use dwell_jepsen::workload::Workload;
+use dwell_jepsen::workload::namespaces::{MAIN, Neighbours};
 use futures::FutureExt as _;
+use futures::future::OptionFuture;
 use parking_lot::Mutex;
 
 use crate::arguments::{CommonArguments, RunArguments};
@@ -31,12 +33,15 @@ const LAST_FAULT: Duration = Duration::from_secs(8);
 const NEW_NODES_MAX: u64 = 40;
 /// Clients, each with connections of its own.
 const CLIENTS: usize = 4;
+/// So many times as likely as another fault are moves, where several come at a time.
+const MOVES_WEIGHT: usize = 10;
 
 /// Runs once, and says whether nothing was found.
 pub async fn run(arguments: &RunArguments, sandbox: &Sandbox) -> anyhow::Result<bool> {
     let planned = PlannedRun {
         name: arguments.nemesis.join(","),
-        selection: select(&arguments.nemesis, arguments.together)?,
+        selection: select(arguments)?,
+        in_namespace: arguments.namespaces,
         pace: if arguments.together { Pace::FAST } else { Pace::USUAL },
         seed: arguments.common.seed.unwrap_or_else(rand::random),
         time_limit: arguments.time_limit,
@@ -49,19 +54,28 @@ pub async fn run(arguments: &RunArguments, sandbox: &Sandbox) -> anyhow::Result<
 }
 
 /// The faults of a `--nemesis`.
-fn select(names: &[String], together: bool) -> anyhow::Result<Selection> {
-    match names {
-        [name] if name == "mixed" => Ok(Selection::Mixed(Fault::all().to_vec())),
+fn select(RunArguments { nemesis, together, namespaces, .. }: &RunArguments) -> anyhow::Result<Selection> {
+    match nemesis.as_slice() {
+        [name] if name == "mixed" => Ok(mix(Fault::without_namespaces(), *namespaces)),
         [name] if name == "none" => Ok(Selection::Alone(Vec::new())),
         names => {
             let fault = |name: &String| {
                 let known = || Fault::all().iter().map(|fault| fault.name()).collect::<Vec<_>>().join(", ");
                 Fault::from_str(name, false).map_err(|_| anyhow::anyhow!("there is no fault {name}, but {}", known()))
             };
-            let faults = names.iter().map(fault).collect::<Result<_, _>>()?;
-            Ok(if together { Selection::Mixed(faults) } else { Selection::Alone(faults) })
+            let faults: Vec<Fault> = names.iter().map(fault).collect::<Result<_, _>>()?;
+            anyhow::ensure!(*namespaces || !faults.contains(&Fault::Moves), "the fault `moves` needs --namespaces");
+            Ok(if *together { Selection::Mixed(faults) } else { Selection::Alone(faults) })
         }
     }
+}
+
+/// These faults, several at a time; and moves, if there are namespaces.
+pub fn mix(mut faults: Vec<Fault>, in_namespace: bool) -> Selection {
+    if in_namespace {
+        faults.extend([Fault::Moves; MOVES_WEIGHT]);
+    }
+    Selection::Mixed(faults)
 }
 
 /// What one run is to do.
@@ -70,6 +84,8 @@ pub struct PlannedRun {
     pub name: String,
     pub selection: Selection,
     pub pace: Pace,
+    /// The workload is in a namespace of its own.
+    pub in_namespace: bool,
     pub seed: u64,
     /// For how long the workload runs.
     pub time_limit: Duration,
@@ -181,6 +197,13 @@ impl Act {
         let Act { selection, mut not_run, plan } = self;
         let workload =
             Workload::new(seed, time_limit, common.processes, common.rate, Arc::new(ClusterDoors(cluster.clone())));
+        let mut neighbours = None;
+        if planned.in_namespace {
+            let damages = Fault::all().iter().any(|fault| fault.is_corruption() && plan.count(*fault) > 0);
+            let created = Neighbours::create(&clients(cluster)?[0], !damages).await;
+            neighbours = Some(created.context("cannot make the namespaces")?);
+            cluster.enter(MAIN);
+        }
         let clients = clients(cluster)?;
         workload.prepare(&clients[0], recorder).await.context("cannot declare the workload's queues")?;
         let load_end = Instant::now() + time_limit;
@@ -196,8 +219,12 @@ impl Act {
             let (last, emptied) = tokio::join!(cluster.wait_recovered(UP_TIMEOUT, UP_TIMEOUT), finishing);
             anyhow::Ok((outcome, last, emptied))
         };
-        let ((), broken) = tokio::join!(load.clone(), breaking);
-        let (outcome, last, emptied) = broken?;
+        let beside = OptionFuture::from(neighbours.as_mut().map(|neighbours| neighbours.run(seed, time_limit)));
+        let ((), _, broken) = tokio::join!(load.clone(), beside, breaking);
+        let (mut outcome, last, emptied) = broken?;
+        if let Some(neighbours) = neighbours {
+            outcome.violations.extend(neighbours.judge().await);
+        }
         let mut not_compared = compare(cluster, recorder).await;
         let history = recorder.history();
         let report = tokio::task::block_in_place(|| {
@@ -264,6 +291,7 @@ fn possible(selection: &Selection, sandbox: &Sandbox, binary: &Path) -> (Selecti
 pub fn clients(cluster: &Arc<Cluster>) -> anyhow::Result<Vec<Client>> {
     let options =
         ClientOptions::default().retry_deadline(Duration::from_secs(10)).attempt_timeout(Duration::from_secs(2));
+    let options = options.namespace(cluster.namespace());
     let client = |_| Client::connect_with(cluster.client_addresses(), options.clone());
     Ok((0..CLIENTS).map(client).collect::<Result<_, _>>()?)
 }

@@ -6,7 +6,7 @@ use dwell_jepsen::harness::{Fault, Pace, Sandbox, Selection};
 
 use crate::arguments::SuiteArguments;
 use crate::outcome::table;
-use crate::run::{PlannedRun, once};
+use crate::run::{PlannedRun, mix, once};
 
 /// Time for one fault alone, with the quiet before and the recovery after it, and in the short suite.
 const FAULT_ALONE: Duration = Duration::from_secs(13);
@@ -44,6 +44,9 @@ const GROUPS: [(&str, &[Fault]); 7] = [
     ("corruption", &[Fault::CorruptLog, Fault::CorruptState]),
 ];
 
+/// The faults of a run that is always in a namespace: those that move replicas, or make them anew.
+const OF_NAMESPACES: [Fault; 3] = [Fault::Moves, Fault::Membership, Fault::CorruptState];
+
 /// Runs them all, and says whether nothing was found.
 pub async fn suite(arguments: &SuiteArguments, sandbox: &Sandbox) -> anyhow::Result<bool> {
     let start = Instant::now();
@@ -51,7 +54,10 @@ pub async fn suite(arguments: &SuiteArguments, sandbox: &Sandbox) -> anyhow::Res
     let budget = if arguments.short { Duration::ZERO } else { Duration::from_secs(arguments.minutes * 60) };
     let mut outcomes = Vec::new();
     for round in 0.. {
-        for (name, selection, time_limit) in round_of_runs(arguments.short) {
+        let all_in_namespace = arguments.namespaces || round % 2 == 1;
+        let usual = round_of_runs(arguments.short, all_in_namespace).into_iter().map(|run| (run, all_in_namespace));
+        let besides = runs_of_namespaces(arguments.short).map(|run| (run, true));
+        for ((name, selection, time_limit), in_namespace) in usual.chain(besides) {
             // The first round is whole in any case: each fault comes at least once.
             if round > 0 && start.elapsed() + time_limit + OVERHEAD > budget {
                 continue;
@@ -59,7 +65,7 @@ pub async fn suite(arguments: &SuiteArguments, sandbox: &Sandbox) -> anyhow::Res
             let seed = first_seed.wrapping_add(outcomes.len() as u64);
             let directory = arguments.common.directory.join(format!("{:02}-{name}", outcomes.len() + 1));
             let pace = if arguments.short { Pace::FAST } else { Pace::USUAL };
-            let planned = PlannedRun { name, selection, pace, seed, time_limit, directory };
+            let planned = PlannedRun { name, selection, pace, in_namespace, seed, time_limit, directory };
             let outcome = once(&arguments.common, &planned, sandbox).await?;
             print!("{}", outcome.text());
             outcomes.push(outcome);
@@ -81,22 +87,40 @@ pub async fn suite(arguments: &SuiteArguments, sandbox: &Sandbox) -> anyhow::Res
     Ok(outcomes.iter().all(|outcome| outcome.passed()))
 }
 
-fn round_of_runs(short: bool) -> Vec<(String, Selection, Duration)> {
-    let one = if short { FAULT_ALONE_SHORT } else { FAULT_ALONE };
-    let alone = GROUPS.iter().map(|(name, faults)| {
-        let time_limit = one * u32::try_from(faults.len()).unwrap_or(1) + END;
-        ((*name).to_owned(), Selection::Alone(faults.to_vec()), time_limit)
-    });
-    let mixed = |name: &str, faults, time_limit| (name.to_owned(), Selection::Mixed(faults), time_limit);
-    // A backlog comes alone anyway, and brings a watermark along, at which disks would not become full.
-    let all: Vec<Fault> = Fault::all().iter().copied().filter(|fault| *fault != Fault::Backlog).collect();
-    // With a wrong majority only the pace of machine time can be judged; so there are runs without.
-    let right: Vec<Fault> = all.iter().copied().filter(|fault| !fault.misleads_majority()).collect();
+/// Its name, its faults, and its time.
+type Run = (String, Selection, Duration);
+
+fn round_of_runs(short: bool, in_namespace: bool) -> Vec<Run> {
+    let name = |name: &str| if in_namespace { format!("{name}-in-namespace") } else { name.to_owned() };
+    let alone = GROUPS.iter().map(|(group, faults)| in_turn(name(group), faults, short));
+    let mixed = |group: &str, faults, time_limit| (name(group), mix(faults, in_namespace), time_limit);
+    let (all, right) = (mixable(), mixable_with_right_majority());
     let several = match short {
         true => vec![mixed("mixed", right, MIXED_SHORT)],
         false => vec![mixed("mixed", right, MIXED), mixed("mixed-all", all, MIXED)],
     };
     alone.chain(several).collect()
+}
+
+fn runs_of_namespaces(short: bool) -> [Run; 2] {
+    let time_limit = if short { MIXED_SHORT } else { MIXED };
+    let mixed = ("namespaces-mixed".to_owned(), mix(mixable_with_right_majority(), true), time_limit);
+    [in_turn("namespaces".to_owned(), &OF_NAMESPACES, short), mixed]
+}
+
+fn in_turn(name: String, faults: &[Fault], short: bool) -> Run {
+    let one = if short { FAULT_ALONE_SHORT } else { FAULT_ALONE };
+    (name, Selection::Alone(faults.to_vec()), one * u32::try_from(faults.len()).unwrap_or(1) + END)
+}
+
+/// A backlog comes alone anyway, and brings a watermark along, at which disks would not become full.
+fn mixable() -> Vec<Fault> {
+    Fault::without_namespaces().into_iter().filter(|fault| *fault != Fault::Backlog).collect()
+}
+
+/// With a wrong majority only the pace of machine time can be judged; so there are runs without.
+fn mixable_with_right_majority() -> Vec<Fault> {
+    mixable().into_iter().filter(|fault| !fault.misleads_majority()).collect()
 }
 
 #[cfg(test)]
@@ -107,6 +131,6 @@ mod tests {
     fn each_fault_is_in_one_group() {
         let mut grouped: Vec<Fault> = GROUPS.iter().flat_map(|(_, faults)| faults.to_vec()).collect();
         grouped.sort_unstable();
-        assert_eq!(grouped, Fault::all());
+        assert_eq!(grouped, Fault::without_namespaces());
     }
 }

@@ -24,7 +24,7 @@ impl Nemesis for Backlog {
 
     fn start<'a>(&'a mut self, cluster: &'a Arc<Cluster>) -> BoxFuture<'a, Result<(), HarnessError>> {
         async move {
-            let hasty = ClientOptions::default().retry_deadline(Duration::from_secs(2));
+            let hasty = ClientOptions::default().retry_deadline(Duration::from_secs(2)).namespace(cluster.namespace());
             let hasty = Client::connect_with(cluster.client_addresses(), hasty)?;
             self.refused = backlog::fill(cluster.client(), &hasty).await?;
             Ok(())

@@ -146,7 +146,7 @@ mod tests {
         let mut first_added = 0;
         for seed in 0..100 {
             let situation =
-                Situation { members: vec![1, 2, 3], spares: vec![4, 5], leader: Some(2), damaged: Default::default() };
+                Situation { members: vec![1, 2, 3], spares: vec![4, 5], leader: Some(2), ..Situation::default() };
             let mut exchange = Exchange::default();
             exchange.choose(&situation, &mut StdRng::seed_from_u64(seed));
             let [first, second] = exchange.steps[..] else { panic!("{:?}", exchange.steps) };

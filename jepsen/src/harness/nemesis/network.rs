@@ -241,7 +241,7 @@ mod tests {
 
     fn cuts(shape: Shape, seed: u64) -> Vec<(NodeId, NodeId)> {
         let members = vec![1, 2, 3, 4, 5];
-        let situation = Situation { members, spares: Vec::new(), leader: Some(3), damaged: Default::default() };
+        let situation = Situation { members, spares: Vec::new(), leader: Some(3), ..Situation::default() };
         let mut partition = Partition::new(shape);
         partition.choose(&situation, &mut StdRng::seed_from_u64(seed));
         partition.cuts

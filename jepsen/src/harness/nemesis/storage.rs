@@ -91,7 +91,8 @@ impl Nemesis for Corruption {
         // If some are damaged already, these may rot further, but nobody else.
         let mut candidates = situation.members.clone();
         if situation.damaged.is_empty() {
-            let count = random.random_range(1..=situation.spare().max(1));
+            let most = if situation.has_namespaces { 1 } else { situation.spare().max(1) };
+            let count = random.random_range(1..=most);
             self.nodes = candidates.sample(random, count).copied().collect();
         } else {
             candidates.retain(|node| situation.damaged.contains(node));

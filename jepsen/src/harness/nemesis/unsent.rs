@@ -28,7 +28,7 @@ impl Nemesis for Unsent {
             let Some(leader) = self.leader else { return Ok(()) };
             let node = cluster.node(leader)?;
             unsent::publish(cluster.client()).await?;
-            self.sleeper = Sleeper::attach(&node.client_address(), Arc::new(Tcp::default())).await;
+            self.sleeper = Sleeper::attach(&node.client_address(), cluster.namespace(), Arc::new(Tcp::default())).await;
             node.pause().await.map(drop)
         }
         .boxed()

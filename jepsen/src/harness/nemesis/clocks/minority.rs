@@ -109,6 +109,7 @@ mod tests {
                     spares: Vec::new(),
                     leader: Some(3),
                     damaged: BTreeSet::new(),
+                    has_namespaces: false,
                 };
                 let wrong = minority(&situation, random);
                 assert!(!wrong.is_empty() && wrong.len() as u64 <= (members - 1) / 2, "{wrong:?} of {members}");
