@@ -3,6 +3,7 @@
 mod certificates;
 mod delays;
 mod topology;
+mod vhosts;
 
 use std::collections::BTreeMap;
 use std::time::Duration;

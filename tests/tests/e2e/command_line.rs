@@ -16,13 +16,13 @@ fn command(servers: &[String], line: &str) -> Command {
     command
 }
 
-struct Shell {
-    servers: Vec<String>,
+pub struct Shell {
+    pub servers: Vec<String>,
 }
 
 impl Shell {
     /// The exit status, and what was printed.
-    async fn run(&self, line: &str) -> (Option<i32>, String, String) {
+    pub async fn run(&self, line: &str) -> (Option<i32>, String, String) {
         let mut command = command(&self.servers, line);
         said(tokio::task::spawn_blocking(move || command.output().unwrap()).await.unwrap())
     }

@@ -31,6 +31,7 @@ mod keda;
 mod kubernetes;
 mod leader_killed;
 mod membership;
+mod namespace_commands;
 mod operating_system;
 mod placement;
 mod recall_races;
