@@ -12,12 +12,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 
-use dwell_machine::{Effect, Machine, Released, change_identity};
+use dwell_machine::{Batch, Catalog, Command, Effect, Machine, Released, found_anew};
 use dwell_storage::log::GroupLogs;
 use dwell_storage::state::StateStore;
 use futures::StreamExt;
 use openraft::storage::{RaftLogStorage as _, RaftStateMachine as _};
-use openraft::{Membership, RaftLogReader as _, StorageHelper};
+use openraft::{EntryPayload, Membership, RaftLogReader as _, StorageHelper};
 use prometheus::Registry;
 
 use crate::blocking;
@@ -38,6 +38,8 @@ pub struct Remains {
     pub committed_index: u64,
     /// Its members with their addresses, as of the end of the log.
     pub members: BTreeMap<NodeId, NodeAddress>,
+    /// Whether this node is one of them, and votes.
+    pub is_voter: bool,
     /// The latest term that the node has heard of.
     pub term: u64,
 }
@@ -79,18 +81,38 @@ impl Remains {
     ) -> Result<Remains, SalvageError> {
         let mut log = LogStore::open(logs, group_id)?;
         let mut state = StateMachine::open(state, Arc::new(Unobserved), &Registry::new())?;
+        // As at a start: a log that the state is ahead of is dropped.
+        state.cover(log.get_log_state().await?.last_log_id).await?;
         let initial = StorageHelper::new(&mut log, &mut state).with_id(node_id).get_initial_state().await;
         let initial = initial.map_err(io::Error::other)?;
         let last = *initial.log_ids.last().ok_or(SalvageError::Empty)?;
         let membership = initial.membership_state.effective().membership();
         let members: BTreeMap<_, _> = membership.nodes().map(|(id, address)| (*id, address.clone())).collect();
-        if !members.contains_key(&node_id) {
-            return Err(SalvageError::NotMember { node_id, members: members.into_keys().collect() });
-        }
+        let is_voter = membership.voter_ids().any(|voter| voter == node_id);
         let committed_index = initial.local_committed().map(|committed| committed.index);
         let next_index = committed_index.map_or(0, |index| index + 1);
         let (committed_index, term) = (committed_index.unwrap_or(0), initial.vote_ref().leader_id.term);
-        Ok(Remains { node_id, log, state, last, next_index, committed_index, members, term })
+        Ok(Remains { node_id, log, state, last, next_index, committed_index, members, is_voter, term })
+    }
+
+    /// Where the members reach this node.
+    pub fn address(&self) -> Result<NodeAddress, SalvageError> {
+        let not_member =
+            || SalvageError::NotMember { node_id: self.node_id, members: self.members.keys().copied().collect() };
+        self.members.get(&self.node_id).cloned().ok_or_else(not_member)
+    }
+
+    /// The catalog as of the end of the log, which is what the node would go on with.
+    pub async fn catalog(&mut self) -> Result<Catalog, SalvageError> {
+        let mut entries = Box::pin(self.log.entries_stream(self.next_index..=self.last.index).await);
+        let mut changes = Vec::new();
+        while let Some(entry) = entries.next().await {
+            if let EntryPayload::Normal(proposal) = entry?.payload {
+                let (_, commands) = Batch::decode(proposal.batch().clone()).map_err(io::Error::other)?;
+                changes.extend(commands.into_iter().filter(Command::is_about_catalog));
+            }
+        }
+        Ok(self.state.machine().catalog_after(changes).map_err(io::Error::other)?)
     }
 
     /// Index of the log's last entry.
@@ -103,23 +125,30 @@ impl Remains {
         self.last.leader_id.term
     }
 
-    /// Applies all that there is, and makes the node the only member of the group, and the group one of the cluster `cluster_id`.
+    /// Applies all that there is, and makes the node the only member of the group, at this address, and the group one of the cluster
+    /// `cluster_id`. Of the namespaces in its catalog those stay whose groups are `kept`, on this node alone.
     /// No node may take part with these stores before this has ended well; it can be repeated.
-    pub async fn go_on_alone(self, cluster_id: u64) -> Result<(), SalvageError> {
-        let Remains { node_id, mut log, mut state, last, next_index, members, .. } = self;
+    pub async fn go_on_alone(
+        self,
+        cluster_id: u64,
+        address: NodeAddress,
+        kept: &[GroupId],
+    ) -> Result<(), SalvageError> {
+        let Remains { node_id, mut log, mut state, last, next_index, .. } = self;
         let entries = log.entries_stream(next_index..=last.index).await;
         state.apply(Box::pin(entries.map(|entry| entry.map(|entry| (entry, None))))).await?;
         if state.applied_index() != last.index {
             let reason = format!("entry {} was applied last, and the log ends with {last}", state.applied_index());
             return Err(io::Error::new(io::ErrorKind::InvalidData, reason).into());
         }
-        let alone = members.into_iter().filter(|(member, _)| *member == node_id).collect::<BTreeMap<_, _>>();
+        let alone = BTreeMap::from([(node_id, address)]);
         let membership = Membership::new(vec![BTreeSet::from([node_id])], alone)
             .map_err(|error| io::Error::other(error.to_string()))?;
         let applied = encode_applied(Some(&last), &StoredMembership::new(Some(last), membership));
+        let placed = kept.iter().map(|group_id| (*group_id, vec![node_id])).collect();
         let mut store = state.into_store();
         blocking::in_place(|| {
-            change_identity(&mut store, cluster_id, [node_id].into()).map_err(io::Error::other)?;
+            found_anew(&mut store, cluster_id, [node_id].into(), &placed).map_err(io::Error::other)?;
             store.commit(&applied)?;
             store.flush()?;
             // The one that there is would tell a new member of the old cluster.

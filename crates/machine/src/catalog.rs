@@ -100,11 +100,25 @@ impl Catalog {
         is_changed
     }
 
-    /// Forgets all but which ids were given out.
-    pub(crate) fn clear(&mut self, store: &mut impl Store) {
-        self.by_name.clear();
-        for group_id in std::mem::take(&mut self.by_group).into_keys() {
-            store.delete(Table::Catalog, &key::id(group_id));
+    /// Writes all its rows to another store.
+    pub(crate) fn copy_to(&self, store: &mut impl Store) {
+        self.write_own_row(store);
+        for (group_id, row) in &self.by_group {
+            store.put(Table::Catalog, &key::id(*group_id), record::encode(&**row));
+        }
+    }
+
+    /// Settles the groups that are `placed` on these nodes, and forgets all else but which ids were given out.
+    pub(crate) fn begin_anew(&mut self, store: &mut impl Store, placed: &BTreeMap<u64, Vec<u64>>) {
+        for row in self.by_group.clone().into_values() {
+            let Some(nodes) = placed.get(&row.group_id).cloned() else {
+                self.remove(store, &row.name);
+                continue;
+            };
+            // Never 0, at which its founders would begin it with nothing.
+            let epoch = row.epoch.saturating_add(1);
+            let (joining, leaving) = Default::default();
+            self.put(store, NamespaceRecord { nodes, joining, leaving, epoch, ..NamespaceRecord::clone(&row) });
         }
         if !std::mem::take(&mut self.draining).is_empty() {
             self.write_own_row(store);

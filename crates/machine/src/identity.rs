@@ -1,6 +1,6 @@
 //! Which cluster this is, and who holds its data.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::command::Identify;
 use crate::key;
@@ -41,29 +41,32 @@ impl Machine {
     }
 }
 
-/// Makes the rows of a backup those of a new cluster, as [`change_identity`] does. The other namespaces are not in the backup: so
-/// the catalog is emptied, but for which ids it gave out, and the permissions for them go.
+/// Makes rows that were another cluster's those of a new one, with its id and the nodes that hold its data. Of the namespaces it
+/// has those whose groups are `placed`, each settled on these nodes; the others count as deleted, and the permissions for them go. No
+/// node is draining. All else stays, machine time included. No machine may be open on the rows.
 ///
 /// # Errors
-/// As [`change_identity`].
-pub fn found_anew(store: &mut impl Store, cluster_id: u64, holders: BTreeSet<u64>) -> Result<(), StoreError> {
+/// [`StoreError::Corrupt`] if the rows have a layout that this version does not know, or are not readable.
+pub fn found_anew(
+    store: &mut impl Store,
+    cluster_id: u64,
+    holders: BTreeSet<u64>,
+    placed: &BTreeMap<u64, Vec<u64>>,
+) -> Result<(), StoreError> {
     change_identity(store, cluster_id, holders)?;
     let (mut catalog, users) = (read_catalog(store)?, read_users(store)?);
-    catalog.clear(store);
-    for mut user in users.into_values().filter(|user| !user.namespaces.is_empty()) {
-        user.namespaces.clear();
-        store.put(Table::Users, user.name.as_bytes(), record::encode(&user));
+    catalog.begin_anew(store, placed);
+    for mut user in users.into_values() {
+        let before = user.namespaces.len();
+        user.namespaces.retain(|name, _| catalog.get(name).is_some());
+        if user.namespaces.len() < before {
+            store.put(Table::Users, user.name.as_bytes(), record::encode(&user));
+        }
     }
     Ok(())
 }
 
-/// Makes rows that were another cluster's those of a new one, with its id and the nodes that hold its data. All else stays,
-/// machine time and the catalog included: a node removes the replicas that the catalog says are deleted. No machine may be open on
-/// the rows.
-///
-/// # Errors
-/// [`StoreError::Corrupt`] if the rows have a layout that this version does not know, or are not readable.
-pub fn change_identity(store: &mut impl Store, cluster_id: u64, holders: BTreeSet<u64>) -> Result<(), StoreError> {
+fn change_identity(store: &mut impl Store, cluster_id: u64, holders: BTreeSet<u64>) -> Result<(), StoreError> {
     let meta: MetaRecord = match store.get(Table::Meta, key::META)? {
         Some(value) => record::decode(Table::Meta, value)?,
         None => MetaRecord { layout: LAYOUT, ..MetaRecord::default() },
@@ -80,7 +83,9 @@ pub fn change_identity(store: &mut impl Store, cluster_id: u64, holders: BTreeSe
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::{COMMAND_FORMAT, Command};
+    use crate::command::{
+        COMMAND_FORMAT, Command, CreateNamespace, DeleteNamespace, DrainNode, Founder, PlaceNamespace,
+    };
     use crate::store::{MemoryStore, StoreRead as _};
 
     #[test]
@@ -118,7 +123,7 @@ mod tests {
         machine.apply(&mut store, 99, vec![identify]).unwrap();
         let before: MetaRecord =
             record::decode(Table::Meta, store.get(Table::Meta, key::META).unwrap().unwrap()).unwrap();
-        found_anew(&mut store, 8, [5, 4].into()).unwrap();
+        found_anew(&mut store, 8, [5, 4].into(), &BTreeMap::new()).unwrap();
         let after: MetaRecord =
             record::decode(Table::Meta, store.get(Table::Meta, key::META).unwrap().unwrap()).unwrap();
         assert_eq!(after, MetaRecord { cluster_id: 8, holders: vec![4, 5], ..before });
@@ -130,6 +135,36 @@ mod tests {
             .unwrap();
         assert_eq!((machine.cluster_id(), machine.holders()), (Some(8), &[1, 4, 5][..]));
         assert_eq!(machine.command_format_applied(), 5, "what all members have understood once stays so");
+    }
+
+    fn create(name: &str) -> Command {
+        let founders = vec![Founder { node_id: 1, ..Founder::default() }];
+        Command::CreateNamespace(CreateNamespace { name: name.into(), replicas: 1, founders, ..Default::default() })
+    }
+
+    #[test]
+    fn a_new_cluster_has_the_namespaces_that_are_placed_in_it_and_nothing_is_moving() {
+        let mut store = MemoryStore::default();
+        let moving = Command::PlaceNamespace(PlaceNamespace { group_id: 2, epoch: 0, nodes: vec![3] });
+        let draining = Command::DrainNode(DrainNode { node_id: 5, cancel: false });
+        let commands = vec![create("kept"), create("lost"), moving, draining];
+        Machine::open(&store).unwrap().apply(&mut store, 1, commands).unwrap();
+        found_anew(&mut store, 8, [5].into(), &[(2, vec![5])].into()).unwrap();
+        let catalog = read_catalog(&store).unwrap();
+        let kept = catalog.get("kept").unwrap();
+        assert_eq!((&kept.nodes[..], kept.epoch, kept.is_moving()), (&[5][..], 2, false));
+        assert!(catalog.is_deleted(3) && !catalog.is_draining(5));
+    }
+
+    #[test]
+    fn what_commands_make_of_a_catalog_is_known_before_they_are_applied() {
+        let mut store = MemoryStore::default();
+        let mut machine = Machine::open(&store).unwrap();
+        machine.apply(&mut store, 1, vec![create("a"), create("b")]).unwrap();
+        let commands = vec![Command::DeleteNamespace(DeleteNamespace { name: "b".into() }), create("b")];
+        let foreseen = machine.catalog_after(commands.clone()).unwrap();
+        machine.apply(&mut store, 1, commands).unwrap();
+        assert_eq!(foreseen, *machine.catalog());
     }
 
     #[test]
@@ -149,7 +184,7 @@ mod tests {
         let mut store = MemoryStore::default();
         let newer = MetaRecord { layout: LAYOUT + 1, ..MetaRecord::default() };
         store.put(Table::Meta, key::META, record::encode(&newer));
-        let refused = found_anew(&mut store, 8, BTreeSet::new()).unwrap_err().to_string();
+        let refused = found_anew(&mut store, 8, BTreeSet::new(), &BTreeMap::new()).unwrap_err().to_string();
         assert!(refused.contains("layout 2"), "{refused}");
     }
 }

@@ -74,8 +74,8 @@ pub use catalog::Catalog;
 pub use command::*;
 pub use digest::{DigestBuilder, StateDigest};
 pub use due::{DueCount, Forecast};
-pub use identity::{change_identity, found_anew};
-pub use machine::Machine;
+pub use identity::found_anew;
+pub use machine::{Machine, read_catalog};
 pub use problem::{DeadEnd, Inspector, Problem};
 pub use producer::{ProducerView, of_user};
 pub use record::{

@@ -555,7 +555,8 @@ pub(crate) fn read_users(store: &impl StoreRead) -> Result<BTreeMap<String, User
     Ok(users)
 }
 
-pub(crate) fn read_catalog(store: &impl StoreRead) -> Result<Catalog, StoreError> {
+/// The catalog in rows on which no machine is open.
+pub fn read_catalog(store: &impl StoreRead) -> Result<Catalog, StoreError> {
     let mut catalog = Catalog::default();
     for_each_row(store, Table::Catalog, |row_key, value| catalog.restore(id_of(Table::Catalog, row_key)?, value))?;
     Ok(catalog)

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use crate::catalog::Catalog;
 use crate::command::{
-    CreateNamespace, DEFAULT_NAMESPACE, DeleteNamespace, DrainNode, Founder, PlaceNamespace, Quotas, SettleNamespace,
-    UpdateNamespace,
+    Command, CreateNamespace, DEFAULT_NAMESPACE, DeleteNamespace, DrainNode, Founder, PlaceNamespace, Quotas,
+    SettleNamespace, UpdateNamespace,
 };
 use crate::limits::{
     ADDRESS_BYTES_MAX, DRAINING_MAX, HOLDERS_MAX, NAME_BYTES_MAX, NAMESPACE_NAME_BYTES_MAX, NAMESPACE_NODES_MAX,
@@ -14,12 +14,36 @@ use crate::limits::{
 use crate::machine::{Machine, Step};
 use crate::record::NamespaceRecord;
 use crate::reply::{Effect, Refusal, Reply};
-use crate::store::Store;
+use crate::store::{MemoryStore, Store, StoreError};
 
 impl Machine {
     /// The namespaces besides `default`. Empty in all groups but the first.
     pub fn catalog(&self) -> &Catalog {
         &self.catalog
+    }
+
+    /// What the catalog would be after these commands, which are [about it](Command::is_about_catalog). Nothing is changed.
+    pub fn catalog_after(&self, commands: Vec<Command>) -> Result<Catalog, StoreError> {
+        let mut store = MemoryStore::default();
+        self.catalog.copy_to(&mut store);
+        let mut trial = Machine::open(&store)?;
+        trial.apply(&mut store, self.now_ms(), commands)?;
+        Ok(trial.catalog)
+    }
+}
+
+impl Command {
+    /// True of those that may change the catalog. What they do to it depends on nothing else.
+    pub fn is_about_catalog(&self) -> bool {
+        matches!(
+            self,
+            Command::CreateNamespace(_)
+                | Command::UpdateNamespace(_)
+                | Command::DeleteNamespace(_)
+                | Command::PlaceNamespace(_)
+                | Command::SettleNamespace(_)
+                | Command::DrainNode(_)
+        )
     }
 }
 

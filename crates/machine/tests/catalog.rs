@@ -123,7 +123,7 @@ fn take(step: Step, now_ms: u64, node: &mut Node, reference: &mut Reference) {
         }
         Step::Reopen => return node.reopen(),
         Step::Restore => {
-            found_anew(&mut node.store, 9, [1].into()).unwrap();
+            found_anew(&mut node.store, 9, [1].into(), &[].into()).unwrap();
             reference.restore();
             return node.reopen();
         }
@@ -236,14 +236,4 @@ fn a_namespace_that_breaks_a_limit_is_refused_by_the_field() {
     }
     assert_eq!(node.machine.catalog(), &Catalog::default());
     assert!(matches!(node.run(create(&long[1..])), Reply::Namespace { created: true, .. }));
-}
-
-#[test]
-fn the_survivor_of_a_cluster_keeps_its_catalog() {
-    let mut node = Node::new();
-    node.run(create("shop"));
-    let before = node.machine.catalog().clone();
-    change_identity(&mut node.store, 9, [1].into()).unwrap();
-    node.reopen();
-    assert_eq!((node.machine.cluster_id(), node.machine.catalog()), (Some(9), &before));
 }

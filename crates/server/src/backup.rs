@@ -7,14 +7,16 @@ use std::path::Path;
 use dwell_consensus::backup::{covered, first_applied};
 use dwell_consensus::codec::CodecError;
 use dwell_consensus::identity::ClusterId;
-use dwell_consensus::types::{DEFAULT_GROUP, NodeAddress, NodeId};
-use dwell_machine::{StoreError, found_anew};
+use dwell_consensus::types::{DEFAULT_GROUP, GroupId, NodeAddress, NodeId};
+use dwell_machine::{StoreError, found_anew, read_catalog};
 use dwell_storage::backup::{Backup, BackupError};
 use dwell_storage::recovery::{DataDirectory, DataDirectoryError, StageError, StagedStores};
 use dwell_storage::state::{StateError, StateOptions, StateResources, StateStore};
 use siphasher::sip::SipHasher13;
 
 use crate::config::Config;
+
+type Members = BTreeMap<NodeId, NodeAddress>;
 
 /// Why a backup was not restored, or is none.
 #[derive(Debug, thiserror::Error)]
@@ -45,6 +47,23 @@ pub enum RestoreError {
     /// The rows are not readable, or of a newer version.
     #[error(transparent)]
     Rows(#[from] StoreError),
+    /// One of the above, of a namespace.
+    #[error("namespace `{name}`: {reason}")]
+    Namespace {
+        /// Which one.
+        name: String,
+        /// What is wrong with it.
+        reason: Box<RestoreError>,
+    },
+    /// Nobody knows its settings, then.
+    #[error("it is in the backup, and not in its catalog")]
+    NotInCatalog,
+}
+
+impl RestoreError {
+    fn within(name: &str) -> impl FnOnce(RestoreError) -> RestoreError {
+        move |reason| RestoreError::Namespace { name: name.to_owned(), reason: Box::new(reason) }
+    }
 }
 
 impl From<DataDirectoryError> for RestoreError {
@@ -62,6 +81,10 @@ pub struct Restored {
     pub cluster_id: ClusterId,
     /// Its first members.
     pub members: BTreeMap<NodeId, NodeAddress>,
+    /// Which of them have each of the backup's namespaces, by its group.
+    pub placed: BTreeMap<GroupId, Vec<NodeId>>,
+    /// Namespaces that the old cluster had, and the backup has not.
+    pub left_out: Vec<String>,
 }
 
 /// Reads all of a backup, and fails with the name of the first file that is not as it was written.
@@ -91,35 +114,71 @@ pub fn restore(directory: &Path, config: &Config) -> Result<Restored, RestoreErr
     let staged = DataDirectory::new(&config.data_dir).stage()?;
     let backup = opened(directory)?;
     let cluster_id = new_cluster_id(backup.description().backup_id, &members);
-    build(&staged, &backup, cluster_id, &members, config)?;
+    let mut restored =
+        Restored { backup, cluster_id: ClusterId(cluster_id), members, placed: BTreeMap::new(), left_out: Vec::new() };
+    restored.build(&staged, config)?;
     staged.take_over(cluster_id)?;
-    Ok(Restored { backup, cluster_id: ClusterId(cluster_id), members })
+    Ok(restored)
 }
 
 fn opened(directory: &Path) -> Result<Backup, RestoreError> {
     let backup = Backup::open(directory)?;
-    let (described, index) = (backup.description().index, covered(backup.snapshot())?.index);
-    if described != index {
-        return Err(RestoreError::Differs { described, index });
+    check_index(&backup)?;
+    for (namespace, part) in backup.namespaces() {
+        check_index(part).map_err(RestoreError::within(&namespace.name))?;
     }
     Ok(backup)
 }
 
-fn build(
-    staged: &StagedStores,
+fn check_index(backup: &Backup) -> Result<(), RestoreError> {
+    let (described, index) = (backup.description().index, covered(backup.snapshot())?.index);
+    if described == index { Ok(()) } else { Err(RestoreError::Differs { described, index }) }
+}
+
+impl Restored {
+    /// Makes the system group's state, and those of the namespaces that fall to this node.
+    fn build(&mut self, staged: &StagedStores, config: &Config) -> Result<(), RestoreError> {
+        let Restored { backup, cluster_id, members, placed, left_out } = self;
+        let options = StateOptions { memory_bytes: config.state_memory_bytes, ..StateOptions::default() };
+        let resources = StateResources::new(options).map_err(StateError::from)?;
+        let copy = |group_id: GroupId, part: &Backup| {
+            StateStore::from_snapshot(&staged.groups().join(group_id.to_string()), part.snapshot(), &resources)
+        };
+        let mut system = copy(DEFAULT_GROUP, backup)?;
+        let catalog = read_catalog(&system)?;
+        // In turn, which is the same on every member whatever its version. Zones are not known yet: the cluster sees to them.
+        let mut turns = members.iter().cycle();
+        for (namespace, part) in backup.namespaces() {
+            let mut restore = || {
+                let record = catalog.get(&namespace.name).filter(|record| record.group_id == namespace.group_id);
+                let replicas = members.len().min(record.ok_or(RestoreError::NotInCatalog)?.replicas as usize);
+                let voters: Members = turns.by_ref().take(replicas).map(|(id, at)| (*id, at.clone())).collect();
+                placed.insert(namespace.group_id, voters.keys().copied().collect());
+                if !voters.contains_key(&config.node_id) {
+                    // A backup is refused by all members, or by none.
+                    return Ok(part.verify()?);
+                }
+                begin(&mut copy(namespace.group_id, part)?, part, *cluster_id, voters, &BTreeMap::new())
+            };
+            restore().map_err(RestoreError::within(&namespace.name))?;
+        }
+        let others = catalog.namespaces().filter(|record| !placed.contains_key(&record.group_id));
+        left_out.extend(others.map(|record| record.name.clone()));
+        begin(&mut system, backup, *cluster_id, members.clone(), placed)
+    }
+}
+
+/// Makes a copy of a backup the beginning of a group of these voters, durably.
+fn begin(
+    state: &mut StateStore,
     backup: &Backup,
-    cluster_id: u64,
-    members: &BTreeMap<NodeId, NodeAddress>,
-    config: &Config,
+    cluster_id: ClusterId,
+    voters: Members,
+    placed: &BTreeMap<GroupId, Vec<NodeId>>,
 ) -> Result<(), RestoreError> {
-    let options = StateOptions { memory_bytes: config.state_memory_bytes, ..StateOptions::default() };
-    let resources = StateResources::new(options).map_err(StateError::from)?;
-    let directory = staged.groups().join(DEFAULT_GROUP.to_string());
-    let mut state = StateStore::from_snapshot(&directory, backup.snapshot(), &resources)?;
-    found_anew(&mut state, cluster_id, members.keys().copied().collect())?;
-    state.commit(&first_applied(backup.description().index, members.clone())?)?;
-    state.flush()?;
-    Ok(())
+    found_anew(state, cluster_id.0, voters.keys().copied().collect(), placed)?;
+    state.commit(&first_applied(backup.description().index, voters)?)?;
+    Ok(state.flush()?)
 }
 
 /// The same for every member, and for nobody else.

@@ -1,19 +1,21 @@
 //! Backups: a snapshot in a folder of its own, outside of every node, with a description that is written last.
 //!
 //! - `snapshot/`: the files of a snapshot, and `MANIFEST`, their list with lengths and checksums.
-//! - `BACKUP`: where it comes from and what it covers, with length and checksum of that list.
+//! - `namespaces/NAME/`: a backup of each namespace besides `default`, if there are any, in the same form.
+//! - `BACKUP`: where it comes from and what it covers, with length and checksum of that list, and which namespaces there are.
 //!
 //! A folder without `BACKUP` is no backup, but what an interrupted one left behind.
 
 mod manifest;
 
+use std::ffi::OsStr;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 
-pub use manifest::{BackupDescription, BackupMember};
+pub use manifest::{BackupDescription, BackupMember, BackupNamespace};
 
 use crate::durable;
 use crate::sealed::SealError;
@@ -23,6 +25,7 @@ use manifest::BackupManifest;
 /// Name of the file that makes a folder a backup.
 const BACKUP: &str = "BACKUP";
 const SNAPSHOT: &str = "snapshot";
+const NAMESPACES: &str = "namespaces";
 
 /// Why a backup could not be written or read.
 #[derive(Debug, thiserror::Error)]
@@ -65,12 +68,27 @@ pub enum BackupError {
         /// The file.
         path: PathBuf,
     },
+    /// The folder of a namespace is damaged, or missing.
+    #[error("{NAMESPACES}/{name}: {source}")]
+    Namespace {
+        /// Which one.
+        name: String,
+        /// What is wrong with it.
+        source: Box<BackupError>,
+    },
+    /// Its folder would be somewhere else.
+    #[error("{0:?} is no name of a namespace")]
+    Name(String),
 }
 
 impl BackupError {
     fn io(path: &Path) -> impl FnOnce(io::Error) -> BackupError {
         let path = path.to_path_buf();
         move |source| BackupError::Io { path, source }
+    }
+
+    fn within(name: &str) -> impl FnOnce(BackupError) -> BackupError {
+        move |source| BackupError::Namespace { name: name.to_owned(), source: Box::new(source) }
     }
 }
 
@@ -79,14 +97,50 @@ impl BackupError {
 pub struct Backup {
     description: BackupDescription,
     snapshot: Snapshot,
+    namespaces: Vec<(BackupNamespace, Backup)>,
 }
 
-/// A backup in the making, file by file, chunk by chunk. Dropped unfinished, it leaves an empty folder.
+/// The folder of a backup in the making. The namespaces are written into it first, and the backup itself last.
+#[derive(Debug)]
+pub struct BackupFolder {
+    directory: PathBuf,
+}
+
+/// A backup in the making, file by file, chunk by chunk. Dropped unfinished, it leaves its folder as it was.
 pub struct BackupWriter {
     directory: PathBuf,
     description: BackupDescription,
     manifest: Bytes,
     receiver: SnapshotReceiver,
+}
+
+impl BackupFolder {
+    /// Takes a folder that is empty or not there.
+    pub fn create(directory: &Path) -> Result<BackupFolder, BackupError> {
+        fs::create_dir_all(directory).map_err(BackupError::io(directory))?;
+        if fs::read_dir(directory).map_err(BackupError::io(directory))?.next().is_some() {
+            return Err(BackupError::NotEmpty { directory: directory.to_path_buf() });
+        }
+        Ok(BackupFolder { directory: directory.to_path_buf() })
+    }
+
+    /// Makes the folder of a namespace in it.
+    pub fn namespace(&self, name: &str) -> Result<BackupFolder, BackupError> {
+        BackupFolder::create(&folder_of(&self.directory, name)?)
+    }
+
+    /// Removes that again.
+    pub fn discard(&self, name: &str) -> Result<(), BackupError> {
+        let (folder, all) = (folder_of(&self.directory, name)?, self.directory.join(NAMESPACES));
+        durable::remove_directory(&folder).map_err(BackupError::io(&folder))?;
+        durable::sync_directory(&all).map_err(BackupError::io(&all))
+    }
+
+    /// Begins the backup itself, of a snapshot with this manifest.
+    pub fn begin(&self, description: BackupDescription, manifest: Bytes) -> Result<BackupWriter, BackupError> {
+        let receiver = SnapshotReceiver::new(&self.directory, manifest.clone())?;
+        Ok(BackupWriter { directory: self.directory.clone(), description, manifest, receiver })
+    }
 }
 
 impl BackupWriter {
@@ -96,12 +150,7 @@ impl BackupWriter {
         description: BackupDescription,
         manifest: Bytes,
     ) -> Result<BackupWriter, BackupError> {
-        fs::create_dir_all(directory).map_err(BackupError::io(directory))?;
-        if fs::read_dir(directory).map_err(BackupError::io(directory))?.next().is_some() {
-            return Err(BackupError::NotEmpty { directory: directory.to_path_buf() });
-        }
-        let receiver = SnapshotReceiver::new(directory, manifest.clone())?;
-        Ok(BackupWriter { directory: directory.to_path_buf(), description, manifest, receiver })
+        BackupFolder::create(directory)?.begin(description, manifest)
     }
 
     /// Writes a chunk of a file.
@@ -111,6 +160,11 @@ impl BackupWriter {
 
     /// Reads every file again, checks it, makes all of it durable, and only then makes it a backup.
     pub fn finish(self) -> Result<Backup, BackupError> {
+        self.finish_with(Vec::new())
+    }
+
+    /// The same, with the namespaces whose backups are finished in its folder.
+    pub fn finish_with(self, namespaces: Vec<BackupNamespace>) -> Result<Backup, BackupError> {
         let BackupWriter { directory, description, manifest, receiver } = self;
         receiver.finish()?.move_to(&directory.join(SNAPSHOT))?;
         durable::sync_directory(&directory).map_err(BackupError::io(&directory))?;
@@ -119,7 +173,7 @@ impl BackupWriter {
             length: manifest.len() as u64,
             crc32: crc32fast::hash(&manifest),
         };
-        let own = BackupManifest { description: Some(description), files: Some(files) };
+        let own = BackupManifest { description: Some(description), files: Some(files), namespaces };
         let path = directory.join(BACKUP);
         durable::replace_file(&path, &own.encode()).map_err(BackupError::io(&path))?;
         if let Some(parent) = directory.parent().filter(|parent| !parent.as_os_str().is_empty()) {
@@ -131,8 +185,26 @@ impl BackupWriter {
 
 impl Backup {
     /// Opens a backup. Its own file, the list of files, and their lengths are checked, and that there are no others; their
-    /// contents are not.
+    /// contents are not. So it is with each of its namespaces.
     pub fn open(directory: &Path) -> Result<Backup, BackupError> {
+        let (mut backup, listed) = Backup::open_own(directory)?;
+        for namespace in listed {
+            let folder = folder_of(directory, &namespace.name)?;
+            let (part, _) = Backup::open_own(&folder).map_err(BackupError::within(&namespace.name))?;
+            if part.description.backup_id != namespace.backup_id {
+                return Err(BackupError::Stray { path: folder });
+            }
+            backup.namespaces.push((namespace, part));
+        }
+        let all = directory.join(NAMESPACES);
+        if all.exists() {
+            check_for_strays(&all, |found| backup.namespaces.iter().any(|(namespace, _)| found == &*namespace.name))?;
+        }
+        Ok(backup)
+    }
+
+    /// Without the namespaces that it lists.
+    fn open_own(directory: &Path) -> Result<(Backup, Vec<BackupNamespace>), BackupError> {
         let path = directory.join(BACKUP);
         let encoded = match fs::read(&path) {
             Ok(encoded) => Bytes::from(encoded),
@@ -148,15 +220,20 @@ impl Backup {
         // Whatever name it says: there is one such list.
         let files = SnapshotFile { name: snapshot::MANIFEST.to_owned(), ..files };
         snapshot::verify(&snapshot_directory, &files)?;
-        let backup = Backup { description, snapshot: snapshot::load_complete(&snapshot_directory)? };
-        backup.check_for_strays()?;
-        Ok(backup)
+        let snapshot = snapshot::load_complete(&snapshot_directory)?;
+        check_for_strays(&snapshot_directory, |found| {
+            found == snapshot::MANIFEST || snapshot.files().iter().any(|file| found == &*file.name)
+        })?;
+        Ok((Backup { description, snapshot, namespaces: Vec::new() }, own.namespaces))
     }
 
     /// Reads every file, and fails with the name of the first that is not as it was written.
     pub fn verify(&self) -> Result<(), BackupError> {
         for file in self.snapshot.files() {
             snapshot::verify(self.snapshot.directory(), file)?;
+        }
+        for (namespace, part) in &self.namespaces {
+            part.verify().map_err(BackupError::within(&namespace.name))?;
         }
         Ok(())
     }
@@ -171,16 +248,26 @@ impl Backup {
         &self.snapshot
     }
 
-    fn check_for_strays(&self) -> Result<(), BackupError> {
-        let directory = self.snapshot.directory();
-        for entry in fs::read_dir(directory).map_err(BackupError::io(directory))? {
-            let entry = entry.map_err(BackupError::io(directory))?;
-            let name = entry.file_name();
-            let is_known = name == snapshot::MANIFEST || self.snapshot.files().iter().any(|file| name == *file.name);
-            if !is_known {
-                return Err(BackupError::Stray { path: entry.path() });
-            }
-        }
-        Ok(())
+    /// The other namespaces that it has, each a backup of its own.
+    pub fn namespaces(&self) -> &[(BackupNamespace, Backup)] {
+        &self.namespaces
     }
+}
+
+/// The name comes from a server, or from a file.
+fn folder_of(backup: &Path, name: &str) -> Result<PathBuf, BackupError> {
+    if Path::new(name).file_name() != Some(OsStr::new(name)) {
+        return Err(BackupError::Name(name.to_owned()));
+    }
+    Ok(backup.join(NAMESPACES).join(name))
+}
+
+fn check_for_strays(directory: &Path, is_known: impl Fn(&OsStr) -> bool) -> Result<(), BackupError> {
+    for entry in fs::read_dir(directory).map_err(BackupError::io(directory))? {
+        let entry = entry.map_err(BackupError::io(directory))?;
+        if !is_known(&entry.file_name()) {
+            return Err(BackupError::Stray { path: entry.path() });
+        }
+    }
+    Ok(())
 }

@@ -48,7 +48,7 @@ const LEASE_TIMEOUT: Duration = Duration::from_secs(30);
 const WAIT: Duration = Duration::from_secs(60);
 
 /// `dwell backup`, with what it prints.
-async fn backup<S: AsRef<str>>(arguments: &[S]) -> Result<Value, String> {
+pub async fn backup<S: AsRef<str>>(arguments: &[S]) -> Result<Value, String> {
     let mut command = Command::new(binary().unwrap());
     command.arg("backup").args(arguments.iter().map(AsRef::as_ref)).args(["--output", "json"]);
     let output = tokio::task::spawn_blocking(move || command.output().unwrap()).await.unwrap();
@@ -189,13 +189,13 @@ async fn fill(client: &Client) -> Due {
 }
 
 /// Data directories and arguments to restore to them.
-struct Fresh {
-    cluster: LocalCluster,
+pub struct Fresh {
+    pub cluster: LocalCluster,
     _directory: TempDir,
 }
 
 impl Fresh {
-    fn new(nodes: usize) -> Fresh {
+    pub fn new(nodes: usize) -> Fresh {
         let directory = TempDir::with_prefix("dwell-restored-").unwrap();
         let mut options = LocalClusterOptions::new(binary().unwrap(), nodes, directory.path());
         options.ready_timeout = READY_TIMEOUT;
@@ -203,7 +203,7 @@ impl Fresh {
         Fresh { cluster: LocalCluster::prepare(options).unwrap(), _directory: directory }
     }
 
-    async fn restore(&self, from: &Path, node: u64) -> Result<Value, String> {
+    pub async fn restore(&self, from: &Path, node: u64) -> Result<Value, String> {
         let data = self.data(node);
         let mut arguments = ["restore", from.to_str().unwrap(), "--data-dir", data.to_str().unwrap(), "--node-id"]
             .map(str::to_owned)
@@ -220,7 +220,7 @@ impl Fresh {
         self.cluster.node(node).unwrap().data_directory()
     }
 
-    async fn start(&self) -> Client {
+    pub async fn start(&self) -> Client {
         self.cluster.start_all().unwrap();
         self.cluster.wait_ready(READY_TIMEOUT).await.unwrap();
         Client::connect_with(self.cluster.client_addresses(), patient()).unwrap()

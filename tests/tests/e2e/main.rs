@@ -9,6 +9,7 @@ mod a_million_due_at_once;
 mod all_killed;
 mod amqp;
 mod backup;
+mod bad_days_of_namespaces;
 mod bulk_recall;
 mod cancelled_calls;
 mod clients_of_followers;

@@ -1,18 +1,19 @@
 //! `dwell backup`: keeps all that a cluster has stored in a folder, and begins a new cluster with it.
 
+mod create;
 mod signature;
 
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use clap::{Args, Subcommand};
-use dwell_client::BackupBegin;
+use dwell_client::DEFAULT_NAMESPACE;
 use dwell_server::Config;
 use dwell_server::backup::{self, Restored};
-use dwell_storage::backup::{Backup, BackupDescription, BackupMember, BackupWriter};
+use dwell_storage::backup::Backup;
 use serde_json::{Value, json};
-use tokio::task::block_in_place;
 
+use self::create::create;
 use self::signature::Key;
 use crate::arguments::{GlobalArguments, NodeArguments, Output};
 use crate::output;
@@ -30,12 +31,13 @@ pub struct BackupArguments {
 
 #[derive(Debug, Subcommand)]
 enum BackupCommand {
-    /// Write all that the running cluster has stored to a folder, with everything that was confirmed before
+    /// Write all that the running cluster has stored to a folder, with everything that was confirmed before. With --namespace:
+    /// that one alone
     Create {
         /// A folder that is empty or not there
         #[arg(long, value_name = "DIRECTORY")]
         to: PathBuf,
-        /// The node to take it from [default: a follower]
+        /// The node to take it from, of each namespace that it has [default: a follower]
         #[arg(long, value_name = "ID")]
         node: Option<u64>,
     },
@@ -83,44 +85,17 @@ pub async fn run(global: &GlobalArguments, arguments: BackupArguments) -> anyhow
     }
 }
 
-async fn create(global: &GlobalArguments, to: &Path, node: Option<u64>) -> anyhow::Result<Backup> {
-    let mut stream = global.client()?.create_backup(node).await?;
-    let manifest = std::mem::take(&mut stream.begin.manifest);
-    let description = description_of(&stream.begin);
-    // The disk may be slow, and the connection is to go on answering meanwhile.
-    let mut writer = block_in_place(|| BackupWriter::create(to, description, manifest))?;
-    while let Some(chunk) = stream.next().await? {
-        block_in_place(|| writer.write(&chunk.file, chunk.offset, &chunk.data))?;
-    }
-    Ok(block_in_place(|| writer.finish())?)
-}
-
 fn restore(global: &GlobalArguments, arguments: RestoreArguments) -> anyhow::Result<()> {
     let RestoreArguments { directory, node } = arguments;
     let (file, overrides) = node.into_overrides();
     let config = Config::load(file.as_deref(), overrides).context("nothing is restored")?;
     let restored = backup::restore(&directory, &config);
     let restored = restored.with_context(|| format!("nothing is restored to {}", config.data_dir.display()))?;
-    show(global, &directory, &restored.backup, "restored", Some((&restored, &config)))
-}
-
-fn description_of(begin: &BackupBegin) -> BackupDescription {
-    let members = begin.members.iter().map(|member| BackupMember {
-        node_id: member.node_id,
-        peer_address: member.peer_address.clone(),
-        client_address: member.client_address.clone(),
-        voter: member.voter,
-    });
-    BackupDescription {
-        backup_id: begin.backup_id,
-        cluster_id: begin.cluster_id.clone(),
-        node_id: begin.node_id,
-        node_version: begin.node_version.clone(),
-        index: begin.index,
-        term: begin.term,
-        begun_at_ms: u64::try_from(begin.begun_at_ms).unwrap_or(0),
-        members: members.collect(),
+    if !restored.left_out.is_empty() {
+        let names = restored.left_out.join(", ");
+        output::note(global.output, &format!("the old cluster had namespaces that are not in the backup: {names}"));
     }
+    show(global, &directory, &restored.backup, "restored", Some((&restored, &config)))
 }
 
 fn show(
@@ -133,17 +108,26 @@ fn show(
     if global.output == Output::Json {
         return output::line(to_json(directory, backup, outcome, restored));
     }
-    let (about, snapshot) = (backup.description(), backup.snapshot());
+    let (about, (files, bytes)) = (backup.description(), totals(backup));
     let mut rows = vec![
         ("backup", directory.display().to_string()),
         ("outcome", outcome.to_owned()),
         ("begun", show_ms(i64::try_from(about.begun_at_ms).unwrap_or(i64::MAX))),
         ("index", about.index.to_string()),
-        ("files", snapshot.files().len().to_string()),
-        ("bytes", snapshot.length().to_string()),
+        ("files", files.to_string()),
+        ("bytes", bytes.to_string()),
         ("of cluster", about.cluster_id.clone()),
         ("from node", format!("{}, of version {}", about.node_id, about.node_version)),
     ];
+    if !about.namespace.is_empty() {
+        rows.push(("namespace", format!("{} alone, which is `default` when it is restored", about.namespace)));
+    }
+    for (namespace, part) in backup.namespaces() {
+        let (name, index, bytes) = (&namespace.name, part.description().index, part.snapshot().length());
+        let nodes = restored.and_then(|(restored, _)| restored.placed.get(&namespace.group_id));
+        let nodes = nodes.map(|nodes| format!(", on the nodes {nodes:?}")).unwrap_or_default();
+        rows.push(("namespace", format!("{name}: index {index}, {bytes} bytes{nodes}")));
+    }
     if let Some((restored, config)) = restored {
         rows.push(("new cluster", restored.cluster_id.to_string()));
         rows.push(("node", format!("{}, in {}", config.node_id, config.data_dir.display())));
@@ -154,7 +138,18 @@ fn show(
 }
 
 fn to_json(directory: &Path, backup: &Backup, outcome: &str, restored: Option<(&Restored, &Config)>) -> Value {
-    let (about, snapshot) = (backup.description(), backup.snapshot());
+    let (about, (files, bytes)) = (backup.description(), totals(backup));
+    let namespaces = backup.namespaces().iter().map(|(namespace, part)| {
+        let (about, (files, bytes)) = (part.description(), totals(part));
+        json!({
+            "name": namespace.name,
+            "begun_at_ms": about.begun_at_ms,
+            "index": about.index,
+            "files": files,
+            "bytes": bytes,
+            "node_id": about.node_id,
+        })
+    });
     let members = about.members.iter().map(|member| {
         json!({
             "node_id": member.node_id,
@@ -169,20 +164,34 @@ fn to_json(directory: &Path, backup: &Backup, outcome: &str, restored: Option<(&
         "begun_at_ms": about.begun_at_ms,
         "index": about.index,
         "term": about.term,
-        "files": snapshot.files().len(),
-        "bytes": snapshot.length(),
+        "files": files,
+        "bytes": bytes,
         "cluster_id": about.cluster_id,
         "node_id": about.node_id,
         "node_version": about.node_version,
         "members": members.collect::<Vec<_>>(),
+        "namespace": if about.namespace.is_empty() { DEFAULT_NAMESPACE } else { &about.namespace },
+        "namespaces": namespaces.collect::<Vec<_>>(),
     });
     if let Some((restored, config)) = restored {
+        let placed = backup
+            .namespaces()
+            .iter()
+            .map(|(namespace, _)| (namespace.name.clone(), json!(restored.placed.get(&namespace.group_id))));
         value["restored"] = json!({
             "cluster_id": restored.cluster_id.to_string(),
             "node_id": config.node_id,
             "data_dir": config.data_dir.display().to_string(),
             "members": restored.members.keys().collect::<Vec<_>>(),
+            "namespaces": Value::Object(placed.collect()),
+            "left_out": restored.left_out,
         });
     }
     value
+}
+
+/// Its files and their bytes, with those of its namespaces.
+fn totals(backup: &Backup) -> (usize, u64) {
+    let parts = backup.namespaces().iter().map(|(_, part)| part).chain([backup]).map(Backup::snapshot);
+    parts.fold((0, 0), |(files, bytes), part| (files + part.files().len(), bytes + part.length()))
 }

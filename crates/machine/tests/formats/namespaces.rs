@@ -67,6 +67,6 @@ fn a_cluster_that_has_no_namespaces_has_no_rows_of_them() {
     let delete = Command::DeleteNamespace(DeleteNamespace { name: "shop".into() });
     let undrain = Command::DrainNode(DrainNode { node_id: 1, cancel: true });
     let mut store = apply_all(&[Batch::encode(START_MS, [adopt, delete, undrain])]);
-    found_anew(&mut store, 8, [1].into()).unwrap();
+    found_anew(&mut store, 8, [1].into(), &[].into()).unwrap();
     assert_eq!(tables_of(&store), [Table::Meta]);
 }

@@ -125,7 +125,7 @@ fn rows_that_a_wrong_clock_has_moved_ahead_are_cured_by_setting_machine_time() {
 #[test]
 fn a_cluster_restored_from_such_rows_is_cured_alike() {
     let mut store = golden::rows("rows-v3-poisoned.txt");
-    found_anew(&mut store, 9, [1, 2, 3].into()).unwrap();
+    found_anew(&mut store, 9, [1, 2, 3].into(), &[].into()).unwrap();
     cure(store);
 }
 

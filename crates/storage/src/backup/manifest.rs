@@ -53,6 +53,23 @@ pub struct BackupDescription {
     /// The members of the cluster then.
     #[prost(message, repeated, tag = "6")]
     pub members: Vec<BackupMember>,
+    /// The namespace that it is of. Empty: `default`, with the users and the catalog of the others.
+    #[prost(string, tag = "9")]
+    pub namespace: String,
+}
+
+/// A namespace that a backup of a cluster has in a folder of its own.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct BackupNamespace {
+    /// Its name, and the folder's.
+    #[prost(string, tag = "1")]
+    pub name: String,
+    /// Its group in the catalog.
+    #[prost(uint64, tag = "2")]
+    pub group_id: u64,
+    /// Of the backup in that folder, so that no other one is taken for it.
+    #[prost(fixed64, tag = "3")]
+    pub backup_id: u64,
 }
 
 /// What is in a backup's own file.
@@ -63,6 +80,8 @@ pub(super) struct BackupManifest {
     /// The list of all other files, with their lengths and checksums.
     #[prost(message, optional, tag = "2")]
     pub files: Option<SnapshotFile>,
+    #[prost(message, repeated, tag = "3")]
+    pub namespaces: Vec<BackupNamespace>,
 }
 
 impl BackupManifest {
@@ -99,8 +118,10 @@ mod tests {
                 term: 3,
                 begun_at_ms: 1_800_000_000_000,
                 members: (1..=3).map(member).collect(),
+                namespace: String::new(),
             }),
             files: Some(SnapshotFile { name: "MANIFEST".into(), length: 300, crc32: 0xfeed }),
+            namespaces: vec![BackupNamespace { name: "shop".into(), group_id: 2, backup_id: 7 }],
         }
     }
 

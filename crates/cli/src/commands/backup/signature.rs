@@ -1,7 +1,7 @@
 //! Proof that a backup is as its maker left it. Checksums find damage, but whoever changes a file can compute them anew.
 //!
-//! The file `SIGNATURE` holds an HMAC-SHA256 (RFC 2104) of a list: `BACKUP` and then the files of `snapshot/` in the order of their names,
-//! each by its path within the backup, a zero byte, and the SHA-256 of what it holds.
+//! The file `SIGNATURE` holds an HMAC-SHA256 (RFC 2104) of a list: `BACKUP` and the files of `snapshot/`, the backup's own and those of
+//! each namespace, in the order of their paths; each by its path within the backup, a zero byte, and the SHA-256 of what it holds.
 
 use std::fs::{self, File};
 use std::io::{self, Read as _, Write as _};
@@ -51,9 +51,16 @@ impl Key {
 }
 
 fn list(backup: &Path) -> anyhow::Result<Vec<u8>> {
-    let mut paths = vec![PathBuf::from("BACKUP")];
-    for entry in fs::read_dir(backup.join("snapshot")).context("snapshot")? {
-        paths.push(Path::new("snapshot").join(entry?.file_name()));
+    let inside = |folder: &Path| -> anyhow::Result<Vec<PathBuf>> {
+        let entries = fs::read_dir(backup.join(folder)).with_context(|| folder.display().to_string())?;
+        entries.map(|entry| Ok(folder.join(entry?.file_name()))).collect()
+    };
+    let namespaces = Path::new("namespaces");
+    let parts = if backup.join(namespaces).exists() { inside(namespaces)? } else { Vec::new() };
+    let mut paths = Vec::new();
+    for part in parts.into_iter().chain([PathBuf::new()]) {
+        paths.push(part.join("BACKUP"));
+        paths.extend(inside(&part.join("snapshot"))?);
     }
     paths.sort();
     let mut list = PURPOSE.to_vec();
@@ -81,7 +88,9 @@ mod tests {
 
     #[test]
     fn every_change_of_a_signed_backup_is_noticed() {
-        let changes: [fn(&Path) -> io::Result<()>; 6] = [
+        let changes: [fn(&Path) -> io::Result<()>; 8] = [
+            |backup| fs::write(backup.join("namespaces/shop/snapshot/1.sst"), "other"),
+            |backup| fs::remove_dir_all(backup.join("namespaces")),
             |backup| fs::write(backup.join("BACKUP"), "other"),
             |backup| fs::write(backup.join("snapshot/1.sst"), "other"),
             |backup| fs::write(backup.join("snapshot/2.sst"), ""),
@@ -93,9 +102,11 @@ mod tests {
         for (number, change) in changes.into_iter().enumerate() {
             let directory = tempfile::tempdir().unwrap();
             let backup = directory.path();
-            fs::create_dir(backup.join("snapshot")).unwrap();
-            for name in ["BACKUP", "snapshot/1.sst"] {
-                fs::write(backup.join(name), "first").unwrap();
+            for part in [backup, &backup.join("namespaces/shop")] {
+                fs::create_dir_all(part.join("snapshot")).unwrap();
+                for name in ["BACKUP", "snapshot/1.sst"] {
+                    fs::write(part.join(name), "first").unwrap();
+                }
             }
             key.sign(backup).unwrap();
             key.verify(backup).unwrap();

@@ -1,0 +1,196 @@
+//! Namespaces come through a backup and through the loss of a majority, and those that do not are named.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+use dwell_client::{Client, Error, NamespaceSettings, Permission, PublishMessage, QueueSettings};
+use dwell_local_cluster::LocalCluster;
+use dwell_tests::environment::{READY_TIMEOUT, TestCluster, binary, patient, until};
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use crate::backup::{Fresh, backup};
+
+const QUEUE: &str = "kept";
+const MESSAGES: usize = 50;
+const USER: &str = "reader";
+/// With how many replicas. Each node gets one of those that have one.
+const NAMESPACES: [(&str, u32); 4] = [("a", 1), ("b", 1), ("c", 1), ("wide", 3)];
+
+/// A cluster with messages that say which namespace they are of, and a user who may read them all.
+async fn filled() -> TestCluster {
+    let cluster = TestCluster::start(&[]).await.unwrap();
+    let client = cluster.client();
+    client.add_user(USER, None, false, Permission::default(), None).await.unwrap();
+    for (name, replicas) in NAMESPACES {
+        client.create_namespace(name, NamespaceSettings::default().replicas(replicas).queues_max(7)).await.unwrap();
+    }
+    for name in NAMESPACES.map(|(name, _)| name).into_iter().chain(["default"]) {
+        let client = client.within(name);
+        client.set_permission(USER, Permission { read: QUEUE.into(), ..Permission::default() }).await.unwrap();
+        client.declare_queue(QUEUE, QueueSettings::default()).await.unwrap();
+        client.publish((0..MESSAGES).map(|_| PublishMessage::new(QUEUE, name)).collect::<Vec<_>>()).await.unwrap();
+    }
+    cluster
+}
+
+/// It has the messages that `origin` was given, and takes more, which come when they are due.
+async fn check_messages(client: &Client, origin: &str) {
+    assert_eq!(client.queue_counts(QUEUE).await.unwrap().ready, MESSAGES as u64, "of {origin}");
+    let later = PublishMessage::new(QUEUE, origin.to_owned()).delay(Duration::from_millis(100));
+    client.publish_one(later).await.unwrap();
+    let mut received = Vec::new();
+    while received.len() <= MESSAGES {
+        let deliveries = client.receive(QUEUE, 100, READY_TIMEOUT).await.unwrap();
+        assert!(!deliveries.is_empty(), "only {} of {origin} came", received.len());
+        received.extend(deliveries);
+    }
+    assert!(received.iter().all(|delivery| delivery.message.body == origin));
+}
+
+/// It has these namespaces besides `default` and no others, with their messages, quotas and permissions.
+async fn check_namespaces(client: &Client, names: &[&str]) {
+    let mut listed = client.list_namespaces().await.unwrap();
+    listed.retain(|namespace| namespace.name != "default");
+    assert_eq!(listed.iter().map(|namespace| &*namespace.name).collect::<Vec<_>>(), names);
+    assert!(listed.iter().all(|namespace| namespace.quotas.is_some_and(|quotas| quotas.queues == 7)));
+    let user = client.list_users().await.unwrap().remove(0);
+    assert_eq!(user.namespaces.keys().map(String::as_str).collect::<BTreeSet<_>>(), names.iter().copied().collect());
+    for name in names.iter().chain(&["default"]) {
+        check_messages(&client.within(*name), name).await;
+    }
+}
+
+/// Waits until three nodes hold the same of a namespace.
+async fn is_the_same_on_three(client: &Client, name: &str) {
+    let client = client.within(name);
+    let is_so = async || client.digest().await.is_ok_and(|digest| digest.nodes.len() == 3 && digest.is_equal());
+    until("three nodes hold the same", is_so).await;
+}
+
+async fn add_two_nodes(cluster: &mut LocalCluster, client: &Client) {
+    for _ in 0..2 {
+        let id = cluster.add_node().unwrap();
+        let node = cluster.node(id).unwrap();
+        node.start().unwrap();
+        until("the new node answers", async || node.status().await.is_ok()).await;
+        client.add_member(id, node.peer_address(), node.client_address(), READY_TIMEOUT).await.unwrap();
+    }
+}
+
+async fn create(cluster: &TestCluster, to: &Path, more: &[&str]) -> Result<Value, String> {
+    let servers = cluster.client_addresses().join(",");
+    backup(&[&["create", "--to", to.to_str().unwrap(), "--server", &servers], more].concat()).await
+}
+
+fn names(list: &Value) -> Vec<&str> {
+    list.as_array().unwrap().iter().map(|namespace| namespace["name"].as_str().unwrap()).collect()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backup_has_all_namespaces_and_a_new_cluster_of_any_size_goes_on_with_them() {
+    let (old, directory) = (filled().await, TempDir::with_prefix("dwell-backup-").unwrap());
+    let (to, all) = (directory.path().join("all"), NAMESPACES.map(|(name, _)| name));
+    // Node 1 has only some of them.
+    let made = create(&old, &to, &["--node", "1"]).await.unwrap();
+    assert_eq!(names(&made["namespaces"]), all);
+    old.kill_all().await.unwrap();
+
+    let three = Fresh::new(3);
+    let (part, aside) = (to.join("namespaces/c"), directory.path().join("aside"));
+    std::fs::rename(&part, &aside).unwrap();
+    for refused in [backup(&["verify", to.to_str().unwrap()]).await, three.restore(&to, 1).await] {
+        assert!(refused.as_ref().is_err_and(|refused| refused.contains("namespaces/c")), "{refused:?}");
+    }
+    std::fs::rename(&aside, &part).unwrap();
+    for node in 1..=3 {
+        let restored = three.restore(&to, node).await.unwrap();
+        assert_eq!(restored["restored"]["namespaces"], json!({ "a": [1], "b": [2], "c": [3], "wide": [1, 2, 3] }));
+    }
+    let client = three.start().await;
+    check_namespaces(&client, &all).await;
+    is_the_same_on_three(&client, "wide").await;
+    drop(three);
+
+    let mut one = Fresh::new(1);
+    one.restore(&to, 1).await.unwrap();
+    let client = one.start().await;
+    check_namespaces(&client, &all).await;
+    add_two_nodes(&mut one.cluster, &client).await;
+    is_the_same_on_three(&client, "wide").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn with_a_namespace_out_of_reach_there_is_no_backup_of_all_but_one_of_each_other() {
+    let (old, directory) = (filled().await, TempDir::with_prefix("dwell-backup-").unwrap());
+    let [all, wide, default] = ["all", "wide", "default"].map(|name| directory.path().join(name));
+    let host = old.client().describe_namespace("b").await.unwrap().node_ids[0];
+    old.node(host).unwrap().stop().await.unwrap();
+    let refused = create(&old, &all, &[]).await.unwrap_err();
+    assert!(refused.contains("namespace `b`") && !all.join("BACKUP").exists(), "{refused}");
+    assert_eq!(create(&old, &wide, &["--namespace", "wide"]).await.unwrap()["namespace"], "wide");
+    create(&old, &default, &["--namespace", "default"]).await.unwrap();
+    old.kill_all().await.unwrap();
+
+    let fresh = Fresh::new(1);
+    fresh.restore(&wide, 1).await.unwrap();
+    check_messages(&fresh.start().await, "wide").await;
+    let fresh = Fresh::new(1);
+    let restored = fresh.restore(&default, 1).await.unwrap();
+    assert_eq!(restored["restored"]["left_out"], json!(NAMESPACES.map(|(name, _)| name)));
+    check_namespaces(&fresh.start().await, &[]).await;
+}
+
+/// What `dwell cluster salvage` prints on node 1, and whether it has done it.
+async fn salvage(cluster: &TestCluster, more: &[&str]) -> (Value, bool) {
+    let mut command = Command::new(binary().unwrap());
+    command.args(["cluster", "salvage", "--output", "json", "--node-id", "1", "--data-dir"]);
+    command.arg(cluster.node(1).unwrap().data_directory()).args(more);
+    let output = tokio::task::spawn_blocking(move || command.output().unwrap()).await.unwrap();
+    (serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{output:?}")), output.status.success())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_survivor_goes_on_with_the_namespaces_that_it_has_and_names_the_others_beforehand() {
+    let mut cluster = filled().await;
+    let client = cluster.client();
+    for name in ["default", "wide"] {
+        is_the_same_on_three(&client, name).await;
+    }
+    let mut listed = client.list_namespaces().await.unwrap();
+    listed.retain(|namespace| namespace.name != "default");
+    let on_survivor = |is_on: bool| -> Vec<&str> {
+        let found = listed.iter().filter(|namespace| namespace.node_ids.contains(&1) == is_on);
+        found.map(|namespace| &*namespace.name).collect()
+    };
+    let (kept, dropped) = (on_survivor(true), on_survivor(false));
+    assert_eq!((kept.len(), dropped.len()), (2, 2));
+    cluster.kill_all().await.unwrap();
+    for lost in [2, 3] {
+        cluster.remove_node(lost).unwrap();
+    }
+
+    for (more, does_it) in [(&[][..], false), (&["--accept-loss"], true)] {
+        let (said, is_done) = salvage(&cluster, more).await;
+        assert_eq!(
+            (names(&said["namespaces_kept"]), names(&said["namespaces_dropped"])),
+            (kept.clone(), dropped.clone())
+        );
+        assert_eq!(is_done, does_it);
+    }
+    let (again, is_done) = salvage(&cluster, &["--accept-loss"]).await;
+    assert!(is_done && names(&again["namespaces_kept"]) == kept, "it can be repeated: {again}");
+
+    cluster.start_all().unwrap();
+    cluster.wait_ready(READY_TIMEOUT).await.unwrap();
+    let client = Client::connect_with(cluster.client_addresses(), patient()).unwrap();
+    check_namespaces(&client, &kept).await;
+    let gone = client.within(dropped[0]).queue_counts(QUEUE).await;
+    assert!(matches!(gone, Err(Error::NotFound(_))), "{gone:?}");
+    add_two_nodes(&mut cluster, &client).await;
+    for name in ["default", "wide"] {
+        is_the_same_on_three(&client, name).await;
+    }
+}
