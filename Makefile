@@ -27,7 +27,7 @@ UNIT_AT_ONCE := 4
 PREFIX := /usr/local
 SUDO := $(shell [ "$$(id -u)" = 0 ] || echo sudo)
 
-.PHONY: help run install test test-deep unit e2e faults sim jepsen jepsen-long jepsen-short soak jepsen-setup fuzz amqp-suites amqp-suites-short amqp-clients amqp-clients-setup go-setup sdks check advisories deny-setup fix setup build bench bench-peers compare attacks failover bench-setup instructions instructions-setup deploy-check deploy-setup kube-check kube-render kube-manifests kube-setup python-setup
+.PHONY: help run install test test-deep unit e2e upgrade-test faults sim jepsen jepsen-long jepsen-short soak jepsen-setup fuzz amqp-suites amqp-suites-short amqp-clients amqp-clients-setup go-setup sdks check advisories deny-setup fix setup build bench bench-peers compare attacks failover bench-setup instructions instructions-setup deploy-check deploy-setup kube-check kube-render kube-manifests kube-setup python-setup
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "make %-18s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -51,6 +51,23 @@ unit: setup jepsen-setup ## the tests of all crates, without servers
 
 e2e: setup jepsen-setup build kube-render ## the end-to-end tests, with real server processes
 	$(E2E) --test-threads=$(E2E_AT_ONCE) --nocapture
+
+# The last release: its tag, or its commit in a clone without tags. It is built once, and apart: cargo would take its crates for ours.
+RELEASE = $(shell git rev-parse --quiet --verify 'v0.1.0^{commit}' || echo c20c5b382b2a760ed6c29db5f6e7a662e9079223)
+RELEASED = $(TOOLS)/dwell-$(RELEASE)
+
+upgrade-test: setup build ## nodes of the last release are replaced by this build, under load; BEFORE is its binary, if you have it
+	@if [ -z "$(BEFORE)" ] && ! [ -x "$(RELEASED)" ]; then \
+		set -ex; \
+		mkdir -p "$(TOOLS)"; \
+		directory="$$(mktemp -d)"; \
+		trap 'rm -rf "$$directory"' EXIT; \
+		git archive --output "$$directory/source.tar" $(RELEASE); \
+		(cd "$$directory" && tar -xf source.tar && $(BUILD) --locked --bin dwell --target-dir target); \
+		cp "$$directory/target/release/dwell" "$(RELEASED).new"; \
+		mv "$(RELEASED).new" "$(RELEASED)"; \
+	fi
+	DWELL_OLD_BINARY="$$(realpath "$(or $(BEFORE),$(RELEASED))")" $(E2E) upgrade:: --ignored --nocapture
 
 check: deny-setup ## formatting, lints, licences and sources of the dependencies; writes nothing
 	$(CARGO) fmt --all --check

@@ -42,5 +42,6 @@ mod snapshot_catch_up;
 mod tenants;
 mod tls;
 mod traces;
+mod upgrade;
 mod users;
 mod wrong_input;
