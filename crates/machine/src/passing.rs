@@ -13,9 +13,17 @@ use crate::publish::{Draft, Due};
 use crate::record::Ticket;
 use crate::reply::{Refusal, Reply};
 use crate::store::{Store, StoreError};
+use crate::view::QueueView;
 
 /// What a holding queue is [declared with](DeclareQueue::declared_with): somebody else's queue of such a name is not taken for one.
 const HOLDS: &str = "holding queue";
+
+impl QueueView {
+    /// True if it came with an exchange, and holds what that delays.
+    pub fn is_holding_queue(&self) -> bool {
+        self.declared_with == HOLDS
+    }
+}
 
 impl Machine {
     /// The id of an exchange's holding queue, unless somebody has deleted it.

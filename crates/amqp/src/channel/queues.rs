@@ -18,8 +18,6 @@ pub(super) const RESERVED: &str = "amq.";
 pub(super) const REPLIES: &str = "amq.rabbitmq.reply-to";
 /// Of what a client wants the name to begin with that it leaves to the server.
 const PREFIX_BYTES_MAX: usize = 64;
-/// What the holding queue of a delayed exchange is declared with.
-const HOLDING: &str = "holding queue";
 /// Within so long the cluster has noticed that a keeper's process has ended.
 const NOTICING: Duration = Duration::from_secs(1);
 /// How often a queue is declared again whose keeper is away.
@@ -175,7 +173,7 @@ impl Channel {
     ) -> Result<Reply, Failure> {
         let queue = self.ordinary_queue(queue)?;
         let Some(there) = self.look_if_there(&queue).await? else { return Ok(Reply::QueueDeleted { messages: 0 }) };
-        if there.declared_with == HOLDING {
+        if there.is_holding_queue {
             let reason = format!("queue '{queue}' in vhost '/' holds what its exchange delays, and goes with that");
             return Err(Failure::new(Code::AccessRefused, reason));
         }

@@ -137,6 +137,7 @@ fn queue_of((queue, problems): (QueueView, Vec<String>)) -> v1::Queue {
         Some(Keeper::Away) => v1::Keeper::Away,
     };
     v1::Queue {
+        is_holding_queue: queue.is_holding_queue(),
         name: queue.name,
         settings: Some(settings_of(queue.settings)),
         counts: Some(counts_of(queue.counts)),
