@@ -54,6 +54,17 @@ impl ExclusiveQueues {
         queue.keeper() != Keeper::Unspecified && !self.queues.lock().await.get(&queue.name).is_some_and(is_kept)
     }
 
+    /// The id of the queue's keeper, if it has one of this connection.
+    pub async fn keeper_id(&self, queue: &Queue) -> Option<String> {
+        if queue.keeper() == Keeper::Unspecified {
+            return None;
+        }
+        match self.queues.lock().await.get(&queue.name)? {
+            Kept::ByKeeper(keeper) => Some(keeper.id().to_owned()),
+            Kept::InUse(_) => None,
+        }
+    }
+
     /// Makes a queue that has been declared this connection's own. `there` is what was found of it, if it was not made anew.
     /// Errors: [`Error::AlreadyExists`] if it is another one's; [`Error::NotFound`].
     pub async fn keep(&self, queue: &str, there: Option<&Queue>) -> Result<(), Error> {

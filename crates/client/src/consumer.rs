@@ -66,6 +66,7 @@ impl Consumer {
             priority: options.priority,
             exclusive: options.exclusive,
             keeper: options.keeper,
+            kept_by: options.kept_by.unwrap_or_default(),
             cancelled: false,
         };
         let (commands, receiver) = mpsc::channel(COMMANDS);

@@ -20,7 +20,13 @@ impl QueueKeeper {
         Consumer::start(core, queue, options).await.map(QueueKeeper)
     }
 
-    /// True if it keeps nothing any more: the queue was deleted, or no node was reached within the retry deadline.
+    /// For consumers that are to end with its queue: see [`ConsumeOptions::kept_by`].
+    pub fn id(&self) -> &str {
+        self.0.consumer_id()
+    }
+
+    /// True if it keeps nothing any more: the queue was deleted, as it is when its keeper is away for longer than the session timeout; or
+    /// no node was reached within the retry deadline. It does not go on with a new queue of the same name.
     pub fn has_ended(&self) -> bool {
         self.0.has_ended()
     }

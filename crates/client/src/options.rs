@@ -206,6 +206,9 @@ pub struct ConsumeOptions {
     pub exclusive: bool,
     /// It is a [`QueueKeeper`](crate::QueueKeeper).
     pub(crate) keeper: bool,
+    /// The [id of a keeper](crate::QueueKeeper::id). It consumes only the queue that this one keeps, and ends with
+    /// [`Error::NotFound`](crate::Error::NotFound) if it comes back to another one of that name. Default: none.
+    pub kept_by: Option<String>,
 }
 
 impl Default for ConsumeOptions {
@@ -218,6 +221,7 @@ impl Default for ConsumeOptions {
             priority: 0,
             exclusive: false,
             keeper: false,
+            kept_by: None,
         }
     }
 }
@@ -256,6 +260,12 @@ impl ConsumeOptions {
     /// See [`ConsumeOptions::exclusive`].
     pub fn exclusive(mut self, exclusive: bool) -> ConsumeOptions {
         self.exclusive = exclusive;
+        self
+    }
+
+    /// See [`ConsumeOptions::kept_by`].
+    pub fn kept_by(mut self, keeper_id: Option<String>) -> ConsumeOptions {
+        self.kept_by = keeper_id;
         self
     }
 }

@@ -12,6 +12,12 @@ use crate::state::Consumer;
 use crate::store::{Store, StoreError, Table};
 
 impl Machine {
+    /// The consumer id of a queue's [keeper](Attach::keeper), if there are both.
+    pub fn keeper_of(&self, queue: &str) -> Option<&str> {
+        let queue = self.queues.get(self.queue_names.get(queue)?)?;
+        self.consumers.get(&queue.keeper).map(|keeper| &*keeper.consumer_id)
+    }
+
     /// The consumer of a queue with this id. Until [`crate::FORMAT_OF_BUDGETS`] an id was one consumer's in the whole namespace, whatever
     /// its queue.
     fn find_consumer(&self, consumer_id: &str, queue_id: u64) -> Option<u64> {

@@ -220,14 +220,15 @@ impl Channel {
         if self.consumers.has(&tag) {
             return Err(Failure::new(Code::NotAllowed, format!("attempt to reuse consumer tag '{tag}'")));
         }
-        let queue = if queue == REPLIES {
-            self.open_replies(&tag, no_ack).await?
+        let (queue, keeper_id) = if queue == REPLIES {
+            (self.open_replies(&tag, no_ack).await?, None)
         } else {
             let queue = self.queue_to_take_from(queue).await?;
-            if exclusive && queue.settings.is_some_and(|settings| settings.single_active_consumer) {
+            if exclusive && queue.settings.as_ref().is_some_and(|settings| settings.single_active_consumer) {
                 return Err(in_exclusive_use(&queue.name));
             }
-            queue.name
+            let keeper_id = self.around.exclusive.keeper_id(&queue).await;
+            (queue.name, keeper_id)
         };
         let window = Window::new(limit(self.prefetch), self.limit);
         let options = ConsumeOptions::default()
@@ -235,6 +236,7 @@ impl Channel {
             // No more than it may ever want: a stream to the cluster has room for only so much.
             .credit_max(limit(self.prefetch))
             .session_timeout(SESSION_TIMEOUT)
+            .kept_by(keeper_id)
             .exclusive(exclusive)
             .priority(priority);
         let consumer = match self.around.account.client.consume(&queue, options).await {

@@ -36,6 +36,8 @@ pub(super) struct Attachment {
     pub(super) priority: i32,
     pub(super) exclusive: bool,
     pub(super) keeper: bool,
+    /// The keeper that the queue must have; empty: any, or none.
+    pub(super) kept_by: String,
     pub(super) cancelled: bool,
 }
 
@@ -178,6 +180,7 @@ impl Driver {
             priority: self.attachment.priority,
             exclusive: self.attachment.exclusive,
             keeper: self.attachment.keeper,
+            kept_by: self.attachment.kept_by.clone(),
             cancelled: self.attachment.cancelled,
         };
         let mut stream = self.core.consumer_streams.attach(&self.core, connection, attach, self.link.clone());
@@ -188,6 +191,10 @@ impl Driver {
         };
         if self.attachment.exclusive && !attached.exclusive {
             return Err(Status::failed_precondition("the server is too old for exclusive consumers"));
+        }
+        if self.attachment.keeper {
+            // When it comes back, the name may be that of a new queue, which is not to go with it.
+            self.attachment.kept_by.clone_from(&self.attachment.consumer_id);
         }
         self.credit_changed = self.attachment.credit == 0 && !self.attachment.keeper;
         self.link.lost(&attached.lost);

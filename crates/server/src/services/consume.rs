@@ -370,6 +370,7 @@ impl ConsumerStream {
             self.end(number, failure_of(status));
             return Ok(());
         }
+        let kept_by = attach.kept_by.clone();
         let mut attach = match self.admit(attach) {
             Ok(attach) => attach,
             Err(error) => {
@@ -390,7 +391,7 @@ impl ConsumerStream {
         self.numbers.insert(attachment_id, number);
         let (queue, consumer_id, exclusive) = (attach.queue.clone(), attach.consumer_id.clone(), attach.exclusive);
         let (holding, phase, keeper) = (Holding::of(&attach), Phase::Attaching { early: Vec::new() }, attach.keeper);
-        let (attachment, outcome) = self.services.attach(self.asker.clone(), attach);
+        let (attachment, outcome) = self.services.attach(self.asker.clone(), attach, kept_by);
         let consumer =
             StreamConsumer { queue, consumer_id, attachment_id, attachment, exclusive, keeper, holding, begun, phase };
         self.consumers.insert(number, consumer);

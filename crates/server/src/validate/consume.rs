@@ -13,6 +13,7 @@ use super::{Checked, count, invalid, name, optional_name, timeout, within};
 pub fn attach(attach: v1::Attach) -> Checked<machine::Attach> {
     name("attach.queue", &attach.queue)?;
     optional_name("attach.consumer_id", &attach.consumer_id)?;
+    optional_name("attach.kept_by", &attach.kept_by)?;
     let session_timeout_ms =
         timeout("attach.session_timeout_ms", attach.session_timeout_ms, SESSION_TIMEOUT_MS_DEFAULT)?;
     count("attach.holding", attach.holding.len(), 0, SETTLE_LEASES_MAX)?;

@@ -171,3 +171,83 @@ async fn dead_letters_are_routed_by_rabbitmqs_names_of_their_reasons() {
     }
     assert_eq!(take(&channel, "surplus", 1).await[0].data, b"first");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_door_that_was_away_for_too_long_leaves_a_new_queue_of_the_same_name_alone() {
+    let cluster = TestCluster::start(&[]).await.unwrap();
+    let leader = cluster.node(cluster.leader(READY_TIMEOUT).await.unwrap()).unwrap();
+    let frozen = cluster.node(leader.id() % 3 + 1).unwrap();
+    let (owner, channel) = channel_of(frozen).await;
+    let queues = ["consumed", "kept"];
+    for queue in queues {
+        declare_exclusive(&channel, queue).await.unwrap();
+    }
+    let mut consumer = consume(&channel, "consumed", BasicConsumeOptions::default()).await;
+
+    frozen.pause().unwrap();
+    let client = Client::connect([leader.client_address()]).unwrap();
+    until("the queues go", async || client.list_queues("").await.is_ok_and(|queues| queues.is_empty())).await;
+    for queue in queues {
+        client.declare_queue(queue, Default::default()).await.unwrap();
+        client.publish_one(PublishMessage::new(queue, "somebody else's")).await.unwrap();
+    }
+    frozen.resume().unwrap();
+
+    let next = tokio::time::timeout(READY_TIMEOUT, consumer.next()).await.unwrap();
+    assert!(next.is_none(), "its consumer is not cancelled: {next:?}");
+    owner.close(200, "".into()).await.unwrap();
+    for queue in queues {
+        assert_eq!(client.queue_counts(queue).await.unwrap().ready, 1, "{queue}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_exclusive_queue_and_its_consumer_outlive_the_leader() {
+    let cluster = TestCluster::start(&[]).await.unwrap();
+    let (owner, channel) = channel_of_a_follower(&cluster).await;
+    declare_exclusive(&channel, "mine").await.unwrap();
+    let mut consumer = consume(&channel, "mine", BasicConsumeOptions::default()).await;
+    cluster.node(cluster.leader(READY_TIMEOUT).await.unwrap()).unwrap().kill().await.unwrap();
+    assert!(publish(&channel, "mine", "after", BasicProperties::default()).await);
+    assert_eq!(consumer.next().await.unwrap().unwrap().data, b"after");
+    owner.close(200, "".into()).await.unwrap();
+    assert_eq!(cluster.client().list_queues("").await.unwrap(), []);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn direct_replies_are_for_their_consumer_alone_and_end_with_it() {
+    const REPLIES: &str = "amq.rabbitmq.reply-to";
+    let cluster = TestCluster::start_nodes(1, &[]).await.unwrap();
+    let (_asking, channel) = channel_of(&cluster.nodes()[0]).await;
+    let (other, answering) = channel_of(&cluster.nodes()[0]).await;
+    let anew = async || other.create_channel().await.unwrap();
+    declare(&channel, "requests", &[]).await;
+    let no_ack = BasicConsumeOptions { no_ack: true, ..BasicConsumeOptions::default() };
+    let request = || BasicProperties::default().with_reply_to(REPLIES.into());
+    let ask = async || {
+        let replies = consume(&channel, REPLIES, no_ack).await;
+        assert!(publish(&channel, "requests", "?", request()).await);
+        let got = answering.basic_get("requests".into(), BasicGetOptions { no_ack: true }).await.unwrap().unwrap();
+        (replies, got.properties.reply_to().clone().unwrap())
+    };
+
+    let (mut replies, queue) = ask().await;
+    let name = || queue.clone();
+    assert_refused(anew().await.basic_consume(name(), "".into(), no_ack, table(&[])).await, "ACCESS_REFUSED");
+    assert_refused(anew().await.basic_get(name(), Default::default()).await, "ACCESS_REFUSED");
+    assert_refused(anew().await.queue_purge(name(), Default::default()).await, "ACCESS_REFUSED");
+    assert_refused(anew().await.queue_delete(name(), Default::default()).await, "ACCESS_REFUSED");
+    let bound = anew().await.queue_bind(name(), "amq.fanout".into(), "".into(), Default::default(), table(&[])).await;
+    assert_refused(bound, "ACCESS_REFUSED");
+    assert!(publish(&answering, queue.as_str(), "!", BasicProperties::default()).await);
+    assert_eq!(replies.next().await.unwrap().unwrap().data, b"!");
+    channel.basic_cancel(replies.tag(), BasicCancelOptions::default()).await.unwrap();
+    assert_refused(ready(&anew().await, queue.as_str()).await, "NOT_FOUND");
+
+    // The channel may have another one, which the cluster ends.
+    let (mut replies, queue) = ask().await;
+    cluster.client().delete_queue(queue.as_str(), false, false).await.unwrap();
+    assert!(replies.next().await.is_none());
+    let confirm = channel.basic_publish("".into(), "requests".into(), Default::default(), b"?", request()).await;
+    assert_refused(confirm.unwrap().await, "fast reply consumer does not exist");
+}

@@ -3,9 +3,10 @@
 use std::pin::pin;
 use std::time::Duration;
 
+use dwell_consensus::group::Consistency;
 use dwell_consensus::leadership::Leadership;
 use dwell_machine::limits::CREDIT_MAX;
-use dwell_machine::{Attach, Command, Detach, Lease, Reply};
+use dwell_machine::{Attach, Command, Detach, Lease, Refusal, Reply};
 use futures::future::{FusedFuture, FutureExt};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
@@ -74,26 +75,44 @@ impl Services {
         if self.group.proposer.is_understood(&alike) { priority } else { 0 }
     }
 
-    /// Attaches a consumer, and tells how.
+    /// Attaches a consumer, and tells how. `kept_by`: the keeper that its queue must have, if it is not empty.
     pub(super) fn attach(
         &self,
         asker: Asker,
         attach: Attach,
+        kept_by: String,
     ) -> (Attachment, oneshot::Receiver<Result<Attached, RequestError>>) {
         let (answer, outcome) = oneshot::channel();
         let (leave, leaving) = oneshot::channel();
         let highest_credit = attach.credit;
-        let keeper = tokio::spawn(self.clone().keep(asker, attach, answer, leaving));
+        let keeper = tokio::spawn(self.clone().keep(asker, attach, kept_by, answer, leaving));
         (Attachment { leave, highest_credit, keeper }, outcome)
+    }
+
+    /// Errors: the queue that had this keeper has gone, whether or not another one has its name.
+    async fn check_keeper(&self, queue: &str, kept_by: String) -> Result<(), RequestError> {
+        if kept_by.is_empty() {
+            return Ok(());
+        }
+        let name = queue.to_owned();
+        let is_kept =
+            self.group.read(Consistency::Linearizable, move |machine| machine.keeper_of(&name) == Some(&kept_by));
+        if is_kept.await? { Ok(()) } else { Err(Refusal::QueueNotFound { queue: queue.to_owned() }.into()) }
     }
 
     async fn keep(
         self,
         asker: Asker,
         attach: Attach,
+        kept_by: String,
         answer: oneshot::Sender<Result<Attached, RequestError>>,
         leaving: oneshot::Receiver<(Parting, u32)>,
     ) {
+        // Boxed: each consumer has room for all that is not.
+        if let Err(error) = Box::pin(self.check_keeper(&attach.queue, kept_by)).await {
+            let _ = answer.send(Err(error));
+            return;
+        }
         let Attach { attachment, rules, .. } = attach;
         let command = self.of_asker(&asker, Command::Attach(attach));
         let mut attaching = pin!(self.group.proposer.propose(command).fuse());
