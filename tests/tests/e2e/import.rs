@@ -2,8 +2,9 @@
 
 use std::process::Command;
 
-use dwell_client::ConsumeOptions;
-use dwell_tests::environment::{TestCluster, binary};
+use dwell_client::{ConsumeOptions, PublishMessage};
+use dwell_tests::certificates::Authority;
+use dwell_tests::environment::{TestCluster, binary, until};
 use lapin::options::{
     BasicPublishOptions, ConfirmSelectOptions, ExchangeDeclareOptions, QueueBindOptions, QueueDeclareOptions,
 };
@@ -85,4 +86,42 @@ async fn a_broker_comes_over_with_its_queues_and_messages_and_a_second_time_with
         delivery.ack().await.unwrap();
     }
     consumer.close().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn messages_are_drained_by_tls_from_a_gateway_whose_certificate_is_trusted() {
+    let (there, here) = tokio::join!(TestCluster::start_nodes(1, &[]), TestCluster::start_nodes(1, &[]));
+    let (there, here) = (there.unwrap(), here.unwrap());
+    tokio::join!(channel(&there), channel(&here));
+    there.client().publish_one(PublishMessage::new("mail", "hello")).await.unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("definitions.json");
+    std::fs::write(&file, DEFINITIONS).unwrap();
+    let [own, foreign] = ["own", "foreign"].map(|name| {
+        let authority = Authority::new().unwrap();
+        authority.sign(&[&authority], 2090, &directory.path().join(name)).unwrap()
+    });
+    let dwell = |cluster: &TestCluster| {
+        let mut command = tokio::process::Command::new(binary().unwrap());
+        command.env("DWELL_SERVER", cluster.client_addresses().join(",")).kill_on_drop(true);
+        command
+    };
+    let address = format!("127.0.0.1:{}", dwell_local_cluster::free_ports(1).unwrap()[0]);
+    let (certificate, key) = own.identity.unwrap();
+    let mut gateway = dwell(&there);
+    gateway.args(["amqp", "--listen", &address, "--listen-certificate"]).arg(certificate).arg("--listen-key").arg(key);
+    let _gateway = gateway.spawn().unwrap();
+    until("the gateway listens", async || tokio::net::TcpStream::connect(&address).await.is_ok()).await;
+
+    let drain = async |authority| {
+        let mut command = dwell(&here);
+        command.args(["import", "rabbitmq", "--drain", &format!("amqps://guest:guest@{address}/%2f")]);
+        command.arg("--definitions").arg(&file).arg("--drain-ca").arg(authority).output().await.unwrap()
+    };
+    let refused = drain(foreign.authority.unwrap()).await;
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("certificate"), "{refused:?}");
+    let moved = drain(own.authority.unwrap()).await;
+    assert!(moved.status.success(), "{moved:?}");
+    assert_eq!(here.client().queue_counts("mail").await.unwrap().ready, 1);
+    until("it is acknowledged there", async || there.client().queue_counts("mail").await.unwrap().bytes == 0).await;
 }

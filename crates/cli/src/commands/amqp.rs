@@ -1,13 +1,14 @@
 //! `dwell amqp`: the AMQP door by itself, before a cluster that is elsewhere.
 
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::{Context, ensure};
 use clap::Args;
 use dwell_amqp::{Cluster, Door, DoorOptions, Identity};
 use dwell_server::Config;
-use dwell_transport::{Tcp, Transport};
+use dwell_transport::{Tcp, Tls, TlsFiles, Transport};
 use prometheus::Registry;
 use tokio_util::sync::CancellationToken;
 
@@ -23,6 +24,12 @@ pub struct AmqpArguments {
     /// The product and the version that clients are told, by which some of them choose what they ask for
     #[arg(long, value_name = "\"PRODUCT VERSION\"", default_value = Identity::DEFAULT)]
     identity: Identity,
+    /// Listen with TLS, and show clients this certificate, in PEM. It is read once, at the start
+    #[arg(long, value_name = "FILE", requires = "listen_key")]
+    listen_certificate: Option<PathBuf>,
+    /// The private key of that certificate, in PEM
+    #[arg(long, value_name = "FILE", requires = "listen_certificate")]
+    listen_key: Option<PathBuf>,
     /// Listen beyond loopback, without TLS: whoever listens on the way reads passwords and messages
     #[arg(long)]
     allow_insecure: bool,
@@ -30,10 +37,14 @@ pub struct AmqpArguments {
 
 pub async fn run(global: &GlobalArguments, arguments: AmqpArguments) -> anyhow::Result<()> {
     let address = arguments.listen;
+    let transport: Box<dyn Transport> = match arguments.listen_certificate.zip(arguments.listen_key) {
+        None => Box::new(Tcp::default()),
+        identity => Box::new(Tls::open(TlsFiles { identity, authority: None })?),
+    };
     ensure!(
-        address.ip().is_loopback() || arguments.allow_insecure,
-        "{address} can be reached from other machines, and this port has no TLS: let the nodes listen themselves, with \
-         `amqp_address`, or add --allow-insecure"
+        address.ip().is_loopback() || transport.is_secure() || arguments.allow_insecure,
+        "{address} can be reached from other machines, and this port has no TLS: give it --listen-certificate and \
+         --listen-key, or add --allow-insecure"
     );
     let options = global.streaming_options()?;
     // Each client brings a login of its own.
@@ -47,7 +58,7 @@ pub async fn run(global: &GlobalArguments, arguments: AmqpArguments) -> anyhow::
         takes_certificates: false,
     };
     let door = Door::new(options, &Registry::new(), stopping.clone())?;
-    let incoming = Tcp::default().listen(address).await.with_context(|| format!("cannot listen on {address}"))?;
+    let incoming = transport.listen(address).await.with_context(|| format!("cannot listen on {address}"))?;
     output::line(format!("AMQP 0-9-1 at {address}, for the cluster at {}", global.server.join(",")))?;
     let ending = async {
         let told = told_to_end().await;

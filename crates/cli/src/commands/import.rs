@@ -2,6 +2,7 @@
 
 mod drain;
 mod plan;
+mod source;
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -49,20 +50,24 @@ struct RabbitMqArguments {
     /// Make nothing, and move the messages that stand in its queues: each is acknowledged there when it is stored here
     #[arg(
         long,
-        value_name = "amqp://USER:PASSWORD@HOST:PORT/VHOST",
+        value_name = "amqp[s]://USER:PASSWORD@HOST:PORT/VHOST",
         env = "RABBITMQ_URI",
         hide_env_values = true,
         conflicts_with = "dry_run"
     )]
     drain: Option<String>,
+    /// With amqps://, the authorities that signed its certificate, in PEM [default: those that this machine trusts]
+    #[arg(long, value_name = "FILE", requires = "drain")]
+    drain_ca: Option<PathBuf>,
 }
 
 pub async fn run(global: &GlobalArguments, arguments: ImportArguments) -> anyhow::Result<()> {
-    let Broker::Rabbitmq(RabbitMqArguments { definitions: file, vhost, replicas, dry_run, drain }) = arguments.broker;
+    let Broker::Rabbitmq(RabbitMqArguments { definitions: file, vhost, replicas, dry_run, drain, drain_ca }) =
+        arguments.broker;
     let text = std::fs::read_to_string(&file).with_context(|| format!("cannot read {}", file.display()))?;
     let unread = || format!("{} has no definitions of RabbitMQ", file.display());
     let vhost = match (vhost, &drain) {
-        (None, Some(uri)) => Some(drain::vhost_of(uri)?),
+        (None, Some(uri)) => Some(source::vhost_of(uri)?),
         (vhost, _) => vhost,
     };
     let named = Definitions::vhosts(&text).with_context(unread)?;
@@ -80,7 +85,8 @@ pub async fn run(global: &GlobalArguments, arguments: ImportArguments) -> anyhow
         match (&cluster, &drain) {
             (None, _) => tell_plan(format, &definitions)?,
             (Some(cluster), Some(uri)) => {
-                drain::run(format, &cluster.within(namespace), uri, &definitions.queues).await?
+                let connection = source::connect(uri, drain_ca.clone()).await.context("cannot connect to RabbitMQ")?;
+                drain::run(format, &cluster.within(namespace), &connection, &definitions.queues).await?
             }
             (Some(cluster), None) => {
                 prepare(cluster, namespace, replicas).await.with_context(|| format!("namespace {namespace}"))?;

@@ -14,8 +14,7 @@ use lapin::options::{
     BasicAckOptions, BasicCancelOptions, BasicConsumeOptions, BasicGetOptions, BasicQosOptions, QueueDeclareOptions,
 };
 use lapin::types::FieldTable;
-use lapin::uri::AMQPUri;
-use lapin::{Acker, Channel, Connection, ConnectionProperties};
+use lapin::{Acker, Channel, Connection};
 use serde_json::json;
 
 use crate::arguments::Output;
@@ -28,23 +27,15 @@ const QUIET: Duration = Duration::from_millis(500);
 /// How often it is said how far it is.
 const TOLD_EVERY: Duration = Duration::from_secs(2);
 
-/// The virtual host that a URI names. The error does not show it: it has the password in it.
-pub fn vhost_of(uri: &str) -> anyhow::Result<String> {
-    let uri: AMQPUri = uri.parse().map_err(|_| anyhow!("--drain must be amqp://USER:PASSWORD@HOST:PORT/VHOST"))?;
-    Ok(if uri.vhost.is_empty() { "/".to_owned() } else { uri.vhost })
-}
-
 /// Moves all of them, queue by queue, in their order. What was not acknowledged when it breaks off is there still, and may be here
 /// twice after another time. A queue that cannot be emptied keeps the rest, and the others go on. Errors: some kept messages, or one of the
 /// brokers cannot be reached.
-pub async fn run(format: Output, client: &Client, uri: &str, queues: &[ImportedQueue]) -> anyhow::Result<()> {
-    // The URI has the password in it.
-    ensure!(
-        uri.starts_with("amqp://"),
-        "--drain must begin with amqp://: for a broker that has TLS alone, take a tunnel"
-    );
-    let connection =
-        Connection::connect(uri, ConnectionProperties::default()).await.context("cannot connect to RabbitMQ")?;
+pub async fn run(
+    format: Output,
+    client: &Client,
+    connection: &Connection,
+    queues: &[ImportedQueue],
+) -> anyhow::Result<()> {
     let publisher = client.publisher(PublisherOptions::default());
     let mut kept = 0;
     for queue in queues {
@@ -54,7 +45,7 @@ pub async fn run(format: Output, client: &Client, uri: &str, queues: &[ImportedQ
             continue;
         }
         let mut moving = Moving::new(format, &publisher, &queue.name);
-        let problem = moving.move_all(client, &connection).await.err();
+        let problem = moving.move_all(client, connection).await.err();
         let problem = problem.or_else(|| moving.refused.take());
         let problem = problem.map(|problem| format!("{problem:#}"));
         let moved = format!("{}: {} messages moved", queue.name, moving.moved);
