@@ -373,3 +373,33 @@ async fn a_mandatory_message_that_reaches_no_queue_is_refused_once_and_its_numbe
     let third = session.request().await;
     assert_eq!((sequence(&third), producer(&third)), (3, producer(&first)));
 }
+
+#[tokio::test]
+async fn only_a_publisher_that_waits_for_room_does_so_beyond_the_deadline() {
+    const DEADLINE: Duration = Duration::from_secs(2);
+    let outcome = async |waits| {
+        let mut node = FakeNode::start().await;
+        let client = Client::connect_with([&node.address], patient().retry_deadline(DEADLINE)).unwrap();
+        let publisher = client.publisher(PublisherOptions::default().waits_for_room(waits));
+        let mut submitted = submit(&publisher, 0).await;
+        let room_at = tokio::time::Instant::now() + 2 * DEADLINE;
+        loop {
+            let answering = async {
+                let mut session = node.publish_session().await;
+                let request = session.request().await;
+                match tokio::time::Instant::now() < room_at {
+                    true => refuse_because(&session, &request, Code::ResourceExhausted, "the disk is full").await,
+                    false => confirm(&session, &request).await,
+                }
+            };
+            tokio::select! {
+                biased;
+                outcome = &mut submitted => return outcome,
+                () = answering => {}
+            }
+        }
+    };
+    let (waited, given_up) = tokio::join!(outcome(true), outcome(false));
+    waited.unwrap();
+    given_up.unwrap_err();
+}

@@ -1,46 +1,20 @@
 //! Logging in by a certificate. lapin is built without TLS here: the few frames are written by hand.
 
-use amq_protocol::frame::{AMQPFrame, ProtocolVersion, WriteContext, gen_frame, parse_frame};
-use amq_protocol::protocol::{AMQPClass, channel, connection, queue};
+use amq_protocol::protocol::{AMQPClass, queue};
 use dwell_tests::certificates::{Authority, environment};
 use dwell_transport::{Tls, TlsFiles, Transport as _};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
+use super::by_hand::{ByHand, SHUT, method};
 use super::*;
 
 /// The last thing that is said to somebody who logs in by EXTERNAL and declares a queue.
 async fn declare_by_certificate(address: String, files: TlsFiles, name: &str) -> String {
-    let of_connection = |method| AMQPFrame::Method(0, AMQPClass::Connection(method));
-    let start = connection::StartOk { mechanism: "EXTERNAL".into(), ..Default::default() };
-    let tune = connection::TuneOk { channel_max: 1, frame_max: 1 << 16, heartbeat: 0 };
-    let open = connection::Open { virtual_host: "/".into() };
+    let socket = Tls::open(files).unwrap().connect(address).await.unwrap();
     let declare = queue::Declare { queue: name.into(), durable: true, ..Default::default() };
-    let sayings = [
-        vec![AMQPFrame::ProtocolHeader(ProtocolVersion::amqp_0_9_1())],
-        vec![of_connection(connection::AMQPMethod::StartOk(start))],
-        vec![of_connection(connection::AMQPMethod::TuneOk(tune)), of_connection(connection::AMQPMethod::Open(open))],
-        vec![AMQPFrame::Method(1, AMQPClass::Channel(channel::AMQPMethod::Open(channel::Open {})))],
-        vec![AMQPFrame::Method(1, AMQPClass::Queue(queue::AMQPMethod::Declare(declare)))],
-    ];
-    let mut socket = Tls::open(files).unwrap().connect(address).await.unwrap();
-    let mut said = String::new();
-    for frames in sayings {
-        for frame in frames {
-            socket.write_all(&gen_frame(&frame)(WriteContext::from(Vec::new())).unwrap().write).await.unwrap();
-        }
-        socket.flush().await.unwrap();
-        let mut read = Vec::new();
-        while parse_frame(&read[..]).is_err() {
-            if socket.read_buf(&mut read).await.unwrap_or(0) == 0 {
-                return "shut".to_owned();
-            }
-        }
-        said = parse_frame(&read[..]).unwrap().1.to_string();
-        if said.contains("Close") {
-            break;
-        }
+    match ByHand::open(socket, "EXTERNAL", "").await {
+        Ok(mut client) => client.ask(&[method(AMQPClass::Queue(queue::AMQPMethod::Declare(declare)))]).await,
+        Err(said) => said,
     }
-    said
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -69,5 +43,5 @@ async fn a_certificate_names_a_user_who_has_its_rights_and_no_others() {
     let declare = |user, queue| declare_by_certificate(cluster.nodes()[0].amqp_address(), of(user), queue);
     assert!(declare("worker", "jobs").await.contains("DeclareOk"));
     assert!(declare("worker", "others").await.contains("ACCESS_REFUSED"));
-    assert_eq!(declare("stranger", "jobs").await, "shut");
+    assert_eq!(declare("stranger", "jobs").await, SHUT);
 }

@@ -1,0 +1,54 @@
+//! What a client is told when its channel or its connection ends.
+
+use std::sync::Arc;
+
+use amq_protocol::frame::{AMQPContentHeader, AMQPFrame};
+use amq_protocol::protocol::{AMQPClass, basic, channel};
+use dwell_amqp::{Cluster, Door, DoorOptions};
+use dwell_transport::{Connection as Socket, Tcp, Transport as _};
+
+use super::by_hand::{ByHand, method};
+use super::*;
+
+async fn guest(socket: Socket) -> ByHand {
+    ByHand::open(socket, "PLAIN", "\0guest\0guest").await.unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn who_closes_a_channel_behind_a_publish_that_fails_is_told_of_that() {
+    let cluster = TestCluster::start_nodes(1, &[]).await.unwrap();
+    let mut client = guest(Tcp::default().connect(cluster.nodes()[0].amqp_address()).await.unwrap()).await;
+    let publish = basic::Publish { exchange: "nowhere".into(), ..Default::default() };
+    let frames = [
+        method(AMQPClass::Basic(basic::AMQPMethod::Publish(publish))),
+        AMQPFrame::Header(1, AMQPContentHeader { class_id: 60, body_size: 0, properties: Default::default() }),
+        method(AMQPClass::Channel(channel::AMQPMethod::Close(Default::default()))),
+    ];
+    let said = client.ask(&frames).await;
+    assert!(said.contains("NOT_FOUND"), "{said}");
+    let said = client.hear().await;
+    assert!(said.contains("CloseOk"), "{said}");
+}
+
+/// The door is in this process, so that its time can be skipped.
+#[tokio::test]
+async fn a_consumers_connection_is_closed_when_no_leader_was_reached_for_half_a_minute() {
+    let cluster = TestCluster::start_nodes(1, &[]).await.unwrap();
+    cluster.client().declare_queue("work", Default::default()).await.unwrap();
+    let options = DoorOptions { body_bytes_max: 1024, identity: Default::default(), takes_certificates: false };
+    let door = Door::new(options, &Default::default(), Default::default()).unwrap();
+    let (ours, theirs) = tokio::io::duplex(1 << 16);
+    let behind = Cluster { addresses: cluster.client_addresses(), way: Arc::new(|_| ClientOptions::default()) };
+    tokio::spawn(door.serve(futures::stream::iter([Ok(Socket::new(theirs))]).boxed(), behind));
+    let mut client = guest(Socket::new(ours)).await;
+    let consume = basic::Consume { queue: "work".into(), ..Default::default() };
+    let said = client.ask(&[method(AMQPClass::Basic(basic::AMQPMethod::Consume(consume)))]).await;
+    assert!(said.contains("ConsumeOk"), "{said}");
+
+    let alive = tokio::time::Instant::now();
+    cluster.kill_all().await.unwrap();
+    tokio::time::pause();
+    let said = tokio::time::timeout(Duration::from_secs(40), client.hear()).await.unwrap();
+    assert!(said.contains("320") && said.contains("CONNECTION_FORCED"), "{said}");
+    assert!(alive.elapsed() > Duration::from_secs(29), "after {:?}", alive.elapsed());
+}
