@@ -5,14 +5,14 @@ import threading
 import dwell
 
 
-def answer(client: dwell.Client) -> None:
-    with next(client.queue("prices").consume()) as question:
+def answer(prices: dwell.Queue) -> None:
+    with next(prices.consume()) as question:
         question.reply({"apple": 3, "pear": 4}[question.text()])
 
 
 with dwell.connect() as client:
     prices = client.queue("prices").declare()
-    threading.Thread(target=answer, args=[client]).start()
+    threading.Thread(target=answer, args=[prices]).start()
     print("a pear costs", prices.call("pear", timeout="10s").json())
 
     news = client.exchange("news").declare("topic")
@@ -21,8 +21,7 @@ with dwell.connect() as client:
     news.bind(everything, "#")
     news.publish("pears are cheap", "fruit.pear")
     news.publish("the market burns", "market.fire", priority=9)
-    for queue, count in (fruit, 1), (everything, 2):
-        with queue.consume() as consumer:
-            for _ in range(count):
-                with next(consumer) as message:
-                    print(f"{queue.name}: {message.text()}")
+    for queue in fruit, everything:
+        while message := queue.receive():
+            with message:
+                print(f"{queue.name}: {message.text()}")

@@ -1,8 +1,5 @@
 """What support does for a customer: look at the reminders, move one, and withdraw the rest."""
 
-from datetime import datetime, timedelta
-from zoneinfo import ZoneInfo
-
 import dwell
 
 with dwell.connect() as client:
@@ -13,9 +10,8 @@ with dwell.connect() as client:
     for message in reminders.browse(headers={"customer": "42"}, with_bodies=True):
         print(f"{message.id}: {message.text()!r}, {message.state}")
 
-    tomorrow = datetime.now(ZoneInfo("Europe/Vienna")) + timedelta(days=1)
-    if reminders.reschedule(id="r0", at=tomorrow.replace(hour=9, minute=0, second=0)):
-        print("r0 is moved to tomorrow at nine")
+    if reminders.reschedule(id="r0", delay="1d"):
+        print("r0 is moved to this time tomorrow")
 
     print("would be gone:", reminders.recall_matching(headers={"customer": "42"}, dry_run=True).matched)
     print("are gone:", reminders.recall_matching(headers={"customer": "42"}).revised)
