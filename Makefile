@@ -19,6 +19,7 @@ JEPSEN_APT_PACKAGES := e2fsprogs iproute2 libfaketime mount util-linux xfsprogs
 INSTRUCTIONS_APT_PACKAGES := valgrind
 BENCH_APT_PACKAGES := iproute2 nats-server rabbitmq-server
 AMQP_CLIENTS_APT_PACKAGES := default-jdk-headless maven nodejs npm
+CELERY_APT_PACKAGES := redis-server
 DEPLOY_APT_PACKAGES := prometheus
 # Each of them starts three servers, and waits half of its time.
 E2E_AT_ONCE := 3
@@ -27,10 +28,10 @@ UNIT_AT_ONCE := 4
 PREFIX := /usr/local
 SUDO := $(shell [ "$$(id -u)" = 0 ] || echo sudo)
 
-.PHONY: help run install test test-deep unit e2e upgrade-test faults sim jepsen jepsen-long jepsen-short soak jepsen-setup fuzz amqp-suites amqp-suites-short amqp-clients amqp-clients-setup go-setup sdks check advisories deny-setup fix setup build bench bench-peers compare attacks failover bench-setup instructions instructions-setup deploy-check deploy-setup kube-check kube-render kube-manifests kube-setup python-setup
+.PHONY: help run install test test-deep unit e2e upgrade-test faults sim jepsen jepsen-long jepsen-short soak jepsen-setup fuzz amqp-suites amqp-suites-short amqp-clients amqp-clients-setup go-setup sdks celery-suites celery-suites-setup check advisories deny-setup fix setup build bench bench-peers compare attacks failover bench-setup instructions instructions-setup deploy-check deploy-setup kube-check kube-render kube-manifests kube-setup python-setup
 
 help: ## list the targets
-	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "make %-18s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "make %-19s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 run: setup ## the main job: three servers, delayed messages, the leader killed in the middle, a report
 	$(BUILD) --bin dwell --bin failover-demo
@@ -181,6 +182,16 @@ sdks: setup python-setup ## build, lint and test the clients of sdks/, with real
 	DWELL_BINARY="$$(realpath "$(BUILT)/dwell")" sdks/celery/check "$$(realpath "$(SDK_PYTHON)")/bin"
 	DWELL_CONFORMANCE_PROGRAM="'$$(realpath "$(SDK_PYTHON)")/bin/python' '$(CURDIR)/sdks/python/tests/conformance.py'" \
 		$(E2E) conformance:: --nocapture
+
+celery-suites: setup celery-suites-setup ## the own tests of kombu and Celery, from their source packages, with dwell:// as their broker: SUITES (all)
+	$(BUILD) --bin dwell
+	sdks/celery/suites $(BUILT)/dwell $(SUITES)
+
+celery-suites-setup: python-setup ## install what `make celery-suites` needs and is missing: redis-server, for Celery's results (Debian, Ubuntu)
+	@if ! command -v redis-server >/dev/null; then \
+		if ! command -v apt-get >/dev/null; then echo "install $(CELERY_APT_PACKAGES), then try again" >&2; exit 1; fi; \
+		$(INSTALL_WITHOUT_SERVICES) $(CELERY_APT_PACKAGES); \
+	fi
 
 fix: ## format, and apply what the lints suggest
 	$(CARGO) fmt --all
