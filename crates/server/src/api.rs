@@ -46,12 +46,15 @@ fn of_leader(services: &Services, request_bytes_max: usize) -> Routes {
         .add_service(Gated::new(schedules, access))
 }
 
-/// What the leader of the system group answers.
-pub fn of_system_leader(services: &Services, request_bytes_max: usize) -> Routes {
+/// What is answered for the cluster and for `default` at both ports: by the leader of the system group, and by the scaler, which
+/// is asked for the namespaces of this node.
+pub fn of_system(services: &Services, scaler: Scaler, request_bytes_max: usize) -> Routes {
     let access = &services.access;
     let (users, time) = (UsersServer::new(services.clone()), TimeServer::new(services.clone()));
     let namespaces = NamespacesServer::new(services.clone());
+    let scaler = ExternalScalerServer::new(scaler).max_decoding_message_size(SCALER_REQUEST_BYTES_MAX);
     of_leader(services, request_bytes_max)
+        .add_service(Gated::new(scaler, access))
         .add_service(Gated::new(users.max_decoding_message_size(SMALL_REQUEST_BYTES_MAX), access))
         .add_service(Gated::new(time.max_decoding_message_size(SMALL_REQUEST_BYTES_MAX), access))
         .add_service(Gated::new(namespaces.max_decoding_message_size(SMALL_REQUEST_BYTES_MAX), access))
@@ -82,9 +85,7 @@ pub fn for_clients(
     request_bytes_max: usize,
 ) -> Result<(Routes, HealthReporter), tonic_reflection::server::Error> {
     let (reporter, health) = tonic_health::server::health_reporter();
-    let scaler = ExternalScalerServer::new(scaler).max_decoding_message_size(SCALER_REQUEST_BYTES_MAX);
-    let routes = with_replica(of_system_leader(services, request_bytes_max), services, backups)
-        .add_service(Gated::new(scaler, &services.access))
+    let routes = with_replica(of_system(services, scaler, request_bytes_max), services, backups)
         // Anybody may ask, and need not say much.
         .add_service(health.max_decoding_message_size(QUESTION_BYTES_MAX))
         .add_service(description().build_v1()?.max_decoding_message_size(QUESTION_BYTES_MAX))

@@ -48,6 +48,7 @@ pub struct Config {
     /// Start without members, and wait to be added to a cluster. A node that belongs to one already ignores it.
     pub join: bool,
     /// Where this node stands: the replicas of a namespace are spread over zones. Empty: nowhere in particular.
+    #[serde(deserialize_with = "text_or_number")]
     pub zone: String,
     /// How long a node may be silent before its replicas are made anew on others, in milliseconds. 0: for ever.
     pub replace_node_after_ms: u64,
@@ -114,6 +115,20 @@ pub struct Config {
     /// The OpenTelemetry collector that traces of messages are exported to, by OTLP over gRPC: `http://HOST:PORT` or
     /// `https://HOST:PORT`. None, or empty: none are made.
     pub otlp_endpoint: Option<String>,
+}
+
+/// A variable has no quotes, so a name of digits comes as a number.
+fn text_or_number<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
+    #[derive(Deserialize)]
+    #[serde(untagged, expecting = "a name")]
+    enum Name {
+        Text(String),
+        Number(u64),
+    }
+    Ok(match Name::deserialize(deserializer)? {
+        Name::Text(name) => name,
+        Name::Number(number) => number.to_string(),
+    })
 }
 
 /// A member of the first membership: `ID=PEER_ADDRESS,CLIENT_ADDRESS`.

@@ -219,7 +219,8 @@ impl ForwardLayer {
         }
         let (is_stream, shows_leases) = (is_stream(request.uri().path()), shows_leases(request.uri().path()));
         // Other calls are let come to their end.
-        let mut parting = is_stream.then(|| Parting { stopping: stopping.clone(), time: Duration::ZERO });
+        let is_watch = request.uri().path().ends_with("/StreamIsActive");
+        let mut parting = (is_stream || is_watch).then(|| Parting { stopping: stopping.clone(), time: Duration::ZERO });
         if let Some(parting) = parting.as_mut().filter(|_| shows_leases) {
             // That of consumers is ended by the leader, so that nothing of what they hold counts as tried.
             parting.time = PARTING_TIME;

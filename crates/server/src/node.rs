@@ -411,7 +411,7 @@ impl Node {
         } = self;
         let group = services.group.clone();
         let stopping = services.stopping.clone();
-        let for_clients = api::for_clients(&services, host.backups.clone(), scaler, config.request_bytes_max);
+        let for_clients = api::for_clients(&services, host.backups.clone(), scaler.clone(), config.request_bytes_max);
         let (for_clients, reporter) = for_clients.map_err(|error| ServerError::Reflection(error.to_string()))?;
         report_health(&reporter, ServingStatus::Serving).await;
         let (replicas, groups, log_bytes_max) =
@@ -441,8 +441,8 @@ impl Node {
         // The clients of AMQP give back what they have before the node ends.
         let client_servers = futures::future::try_join(client_server, amqp.serve(local_services).map(Ok));
         // Peers pass their clients' calls on, to be answered here without another hop.
-        let of_leader = api::of_system_leader(&services, config.request_bytes_max);
-        let from_peers = only_passed_on(of_leader, config.client_address.port(), targets);
+        let of_system = api::of_system(&services, scaler, config.request_bytes_max);
+        let from_peers = only_passed_on(of_system, config.client_address.port(), targets);
         let peer_server = peer::serve(peer_incoming, groups, from_peers, std::future::pending());
         let recovered = async {
             match recovery.complete(&config, &group, &links).await {

@@ -110,7 +110,7 @@ async fn namespaces_are_apart_and_served_by_any_node_until_they_are_deleted() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_cannot_be_placed_is_refused_and_changes_nothing() {
-    let zone_of = |id: u64| vec![("DWELL_ZONE".into(), if id == 3 { "south" } else { "north" }.into())];
+    let zone_of = |id: u64| vec![("DWELL_ZONE".into(), if id == 3 { "south" } else { "1" }.into())];
     let cluster = TestCluster::start_each(3, &[], zone_of).await.unwrap();
     let client = cluster.client();
     until("the zones are known", async || {

@@ -220,9 +220,7 @@ async fn the_scaler_tells_of_the_namespace_that_its_key_names_to_those_who_may_r
     assert_eq!(scaled(&here, "ann", SHOP).await.unwrap(), 4);
     assert_eq!(scaled(&here, "ann", "default").await.unwrap_err().code(), Code::PermissionDenied);
     assert_eq!(scaled(&here, "admin", SHOP).await.unwrap_err().code(), Code::PermissionDenied);
-    let has_none = async || {
-        let status = scaled(&elsewhere, "ann", SHOP).await.unwrap_err();
-        status.code() == Code::Unavailable && status.message().contains("no replica of namespace `shop`")
-    };
-    until("a node without a replica says so", has_none).await;
+    until("a node without a replica passes it on", async || scaled(&elsewhere, "ann", SHOP).await.ok() == Some(4))
+        .await;
+    assert_eq!(scaled(&elsewhere, "admin", SHOP).await.unwrap_err().code(), Code::PermissionDenied);
 }

@@ -4,9 +4,12 @@ use std::sync::Arc;
 
 use dwell_consensus::leadership::Leadership;
 use dwell_consensus::types::GroupId;
+use dwell_proto::externalscaler::{GetMetricsRequest, ScaledObjectRef, external_scaler_server};
 use dwell_proto::v1::cluster_server;
 use dwell_proto::{DEFAULT_NAMESPACE, metadata};
 use http::{HeaderMap, Request};
+use http_body_util::{BodyExt as _, Full, Limited};
+use prost::Message as _;
 use tokio::sync::watch;
 use tonic::Status;
 use tonic::body::Body;
@@ -15,8 +18,12 @@ use tonic::service::Routes;
 use crate::api;
 use crate::called::{is_of_namespace, service_of};
 use crate::replicas::Replicas;
-use crate::services::{Elsewhere, Services};
+use crate::services::{Elsewhere, SCALER_REQUEST_BYTES_MAX, Services};
 use crate::status::{RequestError, unavailable};
+use crate::validate;
+
+/// What stands before each message of gRPC: whether it is compressed, and its length.
+const GRPC_PREFIX_BYTES: usize = 5;
 
 /// Where a call is answered.
 pub(super) struct Target {
@@ -62,6 +69,12 @@ impl Targets {
     pub(super) async fn find(&self, request: &mut Request<Body>) -> Result<Target, Status> {
         let Services { group: system, overview, access, .. } = &*self.services;
         request.headers_mut().remove(metadata::GROUP);
+        if service_of(request) == external_scaler_server::SERVICE_NAME
+            && overview.catalog().namespaces().next().is_some()
+            && let Some(leadership) = self.scaled_elsewhere(request).await?
+        {
+            return Ok(Target { leadership, here: Here::Nothing, names_leader: false });
+        }
         let name = match named(request.headers()) {
             Some(name) if is_of_namespace(request.uri().path()) => name,
             name => {
@@ -94,6 +107,32 @@ impl Targets {
             Here::Nothing
         };
         Ok(Target { leadership: reported, here, names_leader: true })
+    }
+
+    /// Who leads the namespace that a scaler asks about, if that is not on this node. KEDA names it in the request, so this reads it.
+    async fn scaled_elsewhere(
+        &self,
+        request: &mut Request<Body>,
+    ) -> Result<Option<watch::Receiver<Leadership>>, Status> {
+        let body = Limited::new(std::mem::take(request.body_mut()), GRPC_PREFIX_BYTES + SCALER_REQUEST_BYTES_MAX);
+        let unread = |error| {
+            Status::invalid_argument(format!(
+                "a scaler's request, of {SCALER_REQUEST_BYTES_MAX} bytes at most: {error}"
+            ))
+        };
+        let bytes = body.collect().await.map_err(unread)?.to_bytes();
+        *request.body_mut() = Body::new(Full::new(bytes.clone()));
+        // What makes no sense is refused by the service.
+        let message = bytes.get(GRPC_PREFIX_BYTES..).unwrap_or_default();
+        let object = match request.uri().path().ends_with("/GetMetrics") {
+            true => GetMetricsRequest::decode(message).ok().and_then(|asked| asked.scaled_object_ref),
+            false => ScaledObjectRef::decode(message).ok(),
+        };
+        let (object, of_call) = (object.unwrap_or_default(), named(request.headers()));
+        let name = validate::scaled_namespace(&object, of_call.as_deref()).ok().flatten();
+        let group_id = name.and_then(|name| Some(self.services.overview.catalog().get(name)?.group_id));
+        let elsewhere = group_id.filter(|group_id| self.replicas.get(*group_id).is_none());
+        Ok(elsewhere.map(|group_id| self.services.group.reports.leadership(group_id)))
     }
 
     /// What answers a call that was passed on; none: the system group's services. Errors: its group is not on this node.

@@ -153,6 +153,8 @@ impl Chart {
         for variable in container["env"].as_array().unwrap() {
             let value = match variable["value"].as_str() {
                 Some(value) => self.localize(&expand(value, &environment), ordinal),
+                // A label that the pod has not got.
+                None if variable["name"] == "DWELL_ZONE" => String::new(),
                 None => {
                     assert_eq!(variable["valueFrom"]["fieldRef"]["fieldPath"], "metadata.name", "{variable}");
                     self.pod_name(ordinal.unwrap())
