@@ -243,6 +243,11 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.name
+            # Empty where Kubernetes does not copy the zone of a node to its pods.
+            - name: DWELL_ZONE
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.labels['topology.kubernetes.io/zone']
             - name: DWELL_DATA_DIR
               value: /var/lib/dwell/data
             - name: DWELL_CLIENT_ADDRESS
