@@ -89,6 +89,7 @@ impl Announcer {
             clock: self.clock.as_ref().map(|clock| clock.reading().into()),
             founding: founding.unwrap_or(0),
             zone: self.zone.clone(),
+            recovers: false,
         }
     }
 }
@@ -314,6 +315,7 @@ impl Announcements {
 pub(crate) struct Answer {
     pub(crate) announcement: Announcement,
     clock: Option<Reading>,
+    recovers: bool,
 }
 
 /// Asks one node.
@@ -323,11 +325,11 @@ pub(crate) async fn ask(links: &PeerLinks, address: &str, request: wire::Announc
     match answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer in time"))) {
         Ok(response) => {
             let response = response.into_inner();
-            let clock = response.clock.map(Reading::from);
-            Ok(Answer { announcement: response.into(), clock })
+            let (clock, recovers) = (response.clock.map(Reading::from), response.recovers);
+            Ok(Answer { announcement: response.into(), clock, recovers })
         }
         Err(status) if status.code() == Code::Unimplemented => {
-            Ok(Answer { announcement: Announcement::of_old_node(), clock: None })
+            Ok(Answer { announcement: Announcement::of_old_node(), clock: None, recovers: false })
         }
         Err(status) => {
             tracing::debug!(address, %status, "a node does not announce itself");
@@ -337,13 +339,14 @@ pub(crate) async fn ask(links: &PeerLinks, address: &str, request: wire::Announc
 }
 
 impl Group {
-    /// Whether another member answers now, within the shortest time after which one is taken for gone.
+    /// Whether another member answers now, within the shortest time after which one is taken for gone, and would take part in
+    /// an election.
     pub(crate) async fn is_awake(&self, node_id: NodeId) -> bool {
         let Some((_, address)) = members(&self.raft).into_iter().find(|(id, _)| *id == node_id) else { return false };
         let patience = Duration::from_millis(self.raft.config().election_timeout_min);
         let request = wire::AnnounceRequest { route: Some(self.route_to(node_id)), founds: false };
         let answer = ask(&self.links, &address.peer, request);
-        tokio::time::timeout(patience, answer).await.is_ok_and(|answer| answer.is_ok())
+        tokio::time::timeout(patience, answer).await.is_ok_and(|answer| answer.is_ok_and(|answer| !answer.recovers))
     }
 
     /// The route of a call to another node of the group.

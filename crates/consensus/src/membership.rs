@@ -130,7 +130,7 @@ impl Group {
         tracing::info!(node_id, ?address, "adding member");
         self.await_quorum(&members.voters).await?;
         self.change(ChangeMembers::AddNodes([(node_id, address.clone())].into()), true).await?;
-        if !self.until(catch_up_timeout, |members| members.is_caught_up(node_id)).await? {
+        if !self.until_fit_to_vote(node_id, catch_up_timeout).await? {
             return Err(MembershipError::NotCaughtUp { node_id, address: address.peer, waited: catch_up_timeout });
         }
         let voters: BTreeSet<NodeId> = self.members()?.voters.into_iter().chain([node_id]).collect();
@@ -235,6 +235,23 @@ impl Group {
             return Ok(());
         }
         Err(MembershipError::NoQuorum { voters: voters.iter().copied().collect(), answering })
+    }
+
+    /// Waits until a learner has caught up, and says that it would vote: a voter that waits for a leader in order to recover may be
+    /// the one without whom none is elected. False if time is up.
+    async fn until_fit_to_vote(&self, node_id: NodeId, timeout: Duration) -> Result<bool, MembershipError> {
+        let deadline = Instant::now() + timeout;
+        let left = || deadline.saturating_duration_since(Instant::now());
+        while self.until(left(), |members| members.is_caught_up(node_id)).await? {
+            if node_id == self.node_id || self.is_awake(node_id).await {
+                return Ok(true);
+            }
+            if left().is_zero() {
+                break;
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        Ok(false)
     }
 
     /// Polls until it is so, or time is up: then false. An error if this node leads no more.

@@ -10,24 +10,35 @@
 //! begins behind a [`RecoveryGate`].
 
 use std::collections::BTreeMap;
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use dwell_storage::state::StateStore;
 use futures::future::BoxFuture;
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::errors::{InitializeError, RaftError};
+use openraft::impls::leader_id_adv::LeaderId;
+use openraft::storage::{RaftLogStorage as _, RaftLogStorageExt as _};
+use openraft::{EntryPayload, Membership, RaftLogReader as _};
 use prometheus::Registry;
+use tracing::Instrument as _;
 
 use crate::group::{Consistency, EffectSink, Group, GroupError, GroupOptions};
 use crate::leadership::Tenure;
+use crate::log_store::LogStore;
 use crate::options::RaftOptions;
 use crate::peer::PeerNetwork;
 use crate::recovery::{self, RecoveryGate};
-use crate::types::{GroupId, NodeAddress, NodeId};
+use crate::types::{Entry, GroupId, LogId, NodeAddress, NodeId};
 
 /// How often something awaited is looked at.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// How long the founder that is to lead leaves the others to start, before it asks for their votes.
+const FIRST_FOUNDER_DELAY: Duration = Duration::from_millis(50);
+/// How long they wait for it.
+const FOUNDER_DELAY: Duration = Duration::from_secs(2);
+/// How long streams go on after their group was stopped.
+const FAREWELL_TIME: Duration = Duration::from_secs(2);
 
 /// What a replica has of its own.
 pub struct ReplicaOptions {
@@ -39,6 +50,8 @@ pub struct ReplicaOptions {
     pub raft: RaftOptions,
     /// Closed to elections until the replica has caught up.
     pub gate: RecoveryGate,
+    /// The first members, the same on all of them; the first one is to lead. Empty if the group has had others since.
+    pub founders: Vec<(NodeId, NodeAddress)>,
     /// Where the effects go.
     pub effects: Arc<dyn EffectSink>,
 }
@@ -50,7 +63,8 @@ impl Group {
         options: ReplicaOptions,
         registry: &'a Registry,
     ) -> BoxFuture<'a, Result<Group, GroupError>> {
-        let ReplicaOptions { group_id, state, raft, gate, effects } = options;
+        let ReplicaOptions { group_id, state, raft, gate, founders, effects } = options;
+        let may_found = !gate.is_recovering() && founders.iter().any(|(node_id, _)| *node_id == self.node_id);
         let options = GroupOptions {
             node_id: self.node_id,
             group_id,
@@ -64,22 +78,26 @@ impl Group {
             identity: self.identity.clone(),
         };
         Box::pin(async move {
+            let founds = may_found && found(LogStore::open(self.logs.clone(), group_id)?, &founders).await?;
             let group =
                 Group::open(options, self.announcements.for_namespace(), self.reports.clone(), registry).await?;
+            if founds {
+                group.hold_first_election(founders.first().is_some_and(|(node_id, _)| *node_id == self.node_id));
+            }
             group.spawn(group.clone().keep_zones_new());
             Ok(group)
         })
     }
 
-    /// Writes the first membership after `delay`, unless there is a log by then. Every founder does so with the same members;
-    /// the one that does it first is likely to lead.
-    pub fn found_after(&self, delay: Duration, founders: BTreeMap<NodeId, NodeAddress>) {
+    /// Has the founder that is to lead stand for election, and the others wait for it.
+    fn hold_first_election(&self, is_first: bool) {
         let raft = self.raft.clone();
+        raft.runtime_config().elect(false);
         self.spawn(async move {
-            tokio::time::sleep(delay).await;
-            match raft.initialize(founders).await {
-                Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => {}
-                Err(error) => tracing::error!(%error, "the namespace's group was not founded"),
+            tokio::time::sleep(if is_first { FIRST_FOUNDER_DELAY } else { FOUNDER_DELAY }).await;
+            raft.runtime_config().elect(true);
+            if is_first && let Err(error) = raft.trigger().elect(true).await {
+                tracing::debug!(%error, "the group has stopped before its first election");
             }
         });
     }
@@ -112,9 +130,30 @@ impl Group {
         }
     }
 
-    /// Runs a task until the group is stopped. What it logs names the group.
+    /// Runs a task until the group is stopped.
     pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        tokio::spawn(tracing::Instrument::in_current_span(self.ended.clone().run_until_cancelled_owned(task)));
+        let ended = self.ended.clone();
+        let running = async move {
+            tokio::select! {
+                // First: the task is not to take the end of Raft for a failure.
+                biased;
+                () = ended.cancelled() => {}
+                () = task => {}
+            }
+        };
+        tokio::spawn(running.in_current_span());
+    }
+
+    /// Runs a task that serves a client. When the group is stopped it has a moment to say so: a client that does not read is not
+    /// to keep the group's files.
+    pub fn spawn_serving(&self, task: impl Future<Output = ()> + Send + 'static) {
+        let ended = self.ended.clone();
+        tokio::spawn(async move {
+            let mut task = std::pin::pin!(task);
+            if ended.run_until_cancelled(&mut task).await.is_none() {
+                let _ = tokio::time::timeout(FAREWELL_TIME, task).await;
+            }
+        });
     }
 
     /// Stops Raft and the group's tasks. Nothing need be flushed: what was confirmed is in the log.
@@ -134,4 +173,18 @@ impl Group {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
+}
+
+/// Writes the first membership to a log that has nothing, not even a vote. True if it did.
+///
+/// Not by openraft's `initialize`, which writes another entry on each founder and begins an election on each, so that the highest
+/// id would lead all groups; and which a founder cannot call any more once it has granted a vote.
+async fn found(mut log: LogStore, founders: &[(NodeId, NodeAddress)]) -> io::Result<bool> {
+    if log.get_log_state().await?.last_log_id.is_some() || log.read_vote().await?.is_some() {
+        return Ok(false);
+    }
+    let membership = Membership::from(BTreeMap::from_iter(founders.iter().cloned()));
+    let log_id = LogId::new(LeaderId { term: 0, node_id: 0 }, 0);
+    log.blocking_append([Entry { log_id, payload: EntryPayload::Membership(membership) }]).await?;
+    Ok(true)
 }

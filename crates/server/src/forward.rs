@@ -143,9 +143,6 @@ where
         if shows_leases(request.uri().path())
             && let Some(remote) = request.extensions().get::<Remote>()
         {
-            if target::names_namespace(request.headers()) {
-                layer.fences.note_namespace();
-            }
             remote.censorship.appoint(|| layer.fences.fence());
         }
         let deadline = Deadline::of(request.headers());
@@ -160,6 +157,9 @@ where
                 Ok(target) => target,
                 Err(status) => return Ok(status.into_http()),
             };
+            if !matches!(here, Here::System) && shows_leases(request.uri().path()) {
+                layer.fences.note_namespace();
+            }
             let tenure = Tenure::current(&leaders);
             let leadership = tenure.leadership().clone();
             let is_here = !matches!(here, Here::Nothing) && (leadership.is_local || !needs_leader(&request));

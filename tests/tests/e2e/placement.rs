@@ -8,7 +8,7 @@ use dwell_client::{
 };
 use dwell_local_cluster::LocalNode;
 use dwell_proto::v1::Namespace;
-use dwell_tests::environment::{READY_TIMEOUT, STEADY, TestCluster, leader_status, patient, until};
+use dwell_tests::environment::{PATIENCE, READY_TIMEOUT, STEADY, TestCluster, binary, leader_status, patient, until};
 use dwell_tests::history::Recorder;
 use dwell_tests::workload::{Consumption, Production, wait_until_drained};
 
@@ -320,4 +320,30 @@ async fn a_namespace_goes_by_the_time_that_the_cluster_is_set_to() {
     client.set_machine_time(Some(later_ms), &clock).await.unwrap();
     until("the first one is due", async || ready(&shop).await == 1).await;
     assert_eq!(shop.queue_counts(QUEUE).await.unwrap().scheduled, 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_lost_its_disk_comes_back_as_another_at_its_addresses_and_gets_the_replicas() {
+    let cluster = TestCluster::start(&[]).await.unwrap();
+    let client = cluster.client();
+    let shop = create(&client, "shop", replicas(3)).await;
+    publish(&shop, "kept").await;
+    let lost = cluster.node(3).unwrap();
+    lost.kill().await.unwrap();
+    until("it is removed", async || client.remove_member(3).await.is_ok()).await;
+
+    let directory = tempfile::tempdir().unwrap();
+    let _successor = tokio::process::Command::new(binary().unwrap())
+        .args(["server", "--join", "--node-id", "9", "--data-dir"])
+        .arg(directory.path())
+        .args(["--client-address", &lost.client_address(), "--peer-address", &lost.peer_address()])
+        .args(["--http-address", &lost.http_address()])
+        .envs(PATIENCE)
+        .env("RUST_LOG", "error")
+        .kill_on_drop(true)
+        .spawn()
+        .unwrap();
+    client.add_member(9, lost.peer_address(), lost.client_address(), READY_TIMEOUT).await.unwrap();
+    settled(&client, "shop", |shop| shop.node_ids.contains(&9)).await;
+    assert_same_everywhere(&shop, 3).await;
 }

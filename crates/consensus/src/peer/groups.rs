@@ -139,7 +139,8 @@ impl PeerGroup {
     pub(super) async fn announce(&self) -> AnnounceResponse {
         let cluster_id = self.identity.id();
         let may_found = cluster_id.is_none() && !self.gate.is_recovering() && !self.has_data().await;
-        self.announcer.announce(cluster_id, may_found.then(|| self.identity.fresh()))
+        let said = self.announcer.announce(cluster_id, may_found.then(|| self.identity.fresh()));
+        AnnounceResponse { recovers: self.gate.is_recovering(), ..said }
     }
 
     /// True if there is more in the log than a first membership; or if there is no telling.

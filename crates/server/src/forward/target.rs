@@ -53,11 +53,6 @@ pub struct Targets {
     pub replicas: Replicas,
 }
 
-/// True if a call names another namespace than `default`.
-pub(super) fn names_namespace(headers: &HeaderMap) -> bool {
-    named(headers).is_some()
-}
-
 /// The namespace that a call names, unless it is `default`.
 fn named(headers: &HeaderMap) -> Option<String> {
     let name = headers.get(metadata::NAMESPACE).filter(|name| !name.is_empty() && *name != DEFAULT_NAMESPACE)?;

@@ -17,7 +17,7 @@ use dwell_consensus::options::RaftOptions;
 use dwell_consensus::peer::Groups;
 use dwell_consensus::recovery::RecoveryGate;
 use dwell_consensus::replica::ReplicaOptions;
-use dwell_consensus::types::{DEFAULT_GROUP, GroupId, NodeAddress};
+use dwell_consensus::types::{DEFAULT_GROUP, GroupId, NodeAddress, NodeId};
 use dwell_machine::{Catalog, Founder, NamespaceRecord};
 use dwell_storage::damage::DamagedPart;
 use dwell_storage::log::{GroupLogs, LogError};
@@ -39,10 +39,6 @@ use crate::services::{Backups, Services};
 const STARTS_AT_ONCE: usize = 8;
 /// After a start or a removal that failed.
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
-/// How long the founder that is to lead leaves the others to start, before it asks for their votes.
-const FIRST_FOUNDER_DELAY: Duration = Duration::from_millis(50);
-/// How long they wait for it.
-const FOUNDER_DELAY: Duration = Duration::from_secs(2);
 /// How often a leader counts what its queues hold, while entries are applied.
 const USAGE_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -109,8 +105,16 @@ impl Host {
         let starts = Arc::new(Semaphore::new(STARTS_AT_ONCE));
         let (mut jobs, mut busy, mut is_current) = (JoinSet::new(), BTreeSet::new(), false);
         let mut catalogs = overview.catalogs();
+        let mut catalog = overview.catalog();
         loop {
-            let catalog = catalogs.borrow_and_update().clone();
+            let before = std::mem::replace(&mut catalog, catalogs.borrow_and_update().clone());
+            // Of replicas that were moved away nothing else is left.
+            let had = before.namespaces().map(|record| record.group_id);
+            for group_id in had.filter(|group_id| catalog.is_deleted(*group_id) && !stored.contains(group_id)) {
+                if let Err(error) = host.logs.forget_vote(group_id) {
+                    tracing::warn!(group_id, %error, "the vote in a group that was deleted is kept");
+                }
+            }
             for (group_id, job) in host.jobs(&catalog, &stored, is_current) {
                 if busy.insert(group_id) {
                     let span = tracing::info_span!("replica", group_id);
@@ -181,15 +185,19 @@ impl Host {
         let hub = Hub::new(system.clock.clone(), HubMetrics::register(&registry)?);
         let published = PublishMetrics::register(&registry)?;
         let gate = if is_catching_up { RecoveryGate::recovering() } else { RecoveryGate::default() };
-        let options =
-            ReplicaOptions { group_id, state, raft: self.raft.clone(), gate: gate.clone(), effects: hub.clone() };
+        let options = ReplicaOptions {
+            group_id,
+            state,
+            raft: self.raft.clone(),
+            gate: gate.clone(),
+            founders: founders_of(record),
+            effects: hub.clone(),
+        };
         let group = system.group.start_replica(options, &registry).await?;
         hub.follow(group.leadership.clone());
         self.groups.insert(group_id, group.raft.clone(), snapshot_directory, gate, group.rest.clone());
         if is_catching_up {
             group.spawn(self.clone().catch_up(group.clone()));
-        } else if record.epoch == 0 {
-            found(&group, &record.founders);
         }
         let (namespace, access) = (Namespace::new(&record.name, record.quotas), system.access.within(&record.name));
         group.spawn(count_usage(group.clone(), namespace.clone()));
@@ -272,13 +280,12 @@ impl Host {
     }
 }
 
-/// Has a founder write the first membership, if nobody else does.
-fn found(group: &Group, founders: &[Founder]) {
-    let Some(rank) = founders.iter().position(|founder| founder.node_id == group.node_id) else { return };
-    let members = founders.iter().map(|founder| {
-        (founder.node_id, NodeAddress { peer: founder.peer_address.clone(), client: founder.client_address.clone() })
-    });
-    group.found_after(if rank == 0 { FIRST_FOUNDER_DELAY } else { FOUNDER_DELAY }, members.collect());
+/// None once it has been moved: then it has had a leader.
+fn founders_of(record: &NamespaceRecord) -> Vec<(NodeId, NodeAddress)> {
+    let founder = |Founder { node_id, peer_address, client_address }: &Founder| {
+        (*node_id, NodeAddress { peer: peer_address.clone(), client: client_address.clone() })
+    };
+    record.founders.iter().filter(|_| record.epoch == 0).map(founder).collect()
 }
 
 /// Keeps a leader's count of what its queues hold.

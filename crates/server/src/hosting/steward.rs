@@ -133,6 +133,14 @@ async fn place(group: Group, overview: Overview) {
 /// Nobody goes before all others have caught up and vote.
 async fn change_voters(group: &Group, voters: &[NodeId], members: &Members) -> Result<(), MembershipError> {
     let present = group.status().members;
+    // But for one whose address has gone to its successor, as a pod's does that has lost its disk: it will never answer again.
+    for (node_id, address, _) in present.iter().filter(|(node_id, ..)| !members.contains_key(node_id)) {
+        let mut wanted = voters.iter().filter_map(|voter| members.get(voter));
+        if wanted.any(|wanted| wanted.peer == address.peer || wanted.client == address.client) {
+            group.remove_member(*node_id).await?;
+        }
+    }
+    let present = group.status().members;
     for node_id in voters {
         match members.get(node_id) {
             Some(address) => drop(group.add_member(*node_id, address.clone(), CATCH_UP_TIMEOUT).await?),

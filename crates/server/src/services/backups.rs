@@ -68,7 +68,7 @@ impl v1::backups_server::Backups for Backups {
         let permit = self.running.clone().try_acquire_owned();
         let permit = permit.map_err(|_| RequestError::from(BackupError::TooMany { max: BACKUPS_MAX }))?;
         let (parts, sent) = mpsc::channel(PARTS_AHEAD);
-        tokio::spawn(self.clone().run(request.into_inner().index_min, parts, permit));
+        self.services.group.spawn_serving(self.clone().run(request.into_inner().index_min, parts, permit));
         Ok(Response::new(ReceiverStream::new(sent)))
     }
 }

@@ -86,7 +86,7 @@ impl Services {
             is_silent: false,
         };
         // A task of its own: a client that goes away cancels this call, and its consumers must be detached all the same.
-        tokio::spawn(self.under_way.processors().in_turns(consumers, stream.run(requests)));
+        self.group.spawn_serving(self.under_way.processors().in_turns(consumers, stream.run(requests)));
         let responses = ReceiverStream::new(receiver).flat_map(futures::stream::iter).boxed();
         confirmed(responses, Standing::of(&self.group)).boxed()
     }

@@ -46,7 +46,7 @@ impl Services {
     ) -> ReceiverStream<Result<v1::PublishStreamResponse, Status>> {
         let (responses, receiver) = mpsc::channel(RESPONSES_MAX);
         let services = self.clone();
-        tokio::spawn(self.under_way.work(party(), async move {
+        self.group.spawn_serving(self.under_way.work(party(), async move {
             let tenure = Tenure::current(&services.group.leadership);
             if let Err(status) =
                 services.serve_publish_stream((&caller, &asker), requests, &responses, tenure.clone()).await

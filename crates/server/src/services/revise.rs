@@ -77,7 +77,7 @@ impl Services {
     fn report(&self, run: Run, count_only: bool) -> ReceiverStream<Result<v1::ReviseProgress, Status>> {
         let (responses, receiver) = mpsc::channel(RESPONSES_MAX);
         let services = self.clone();
-        tokio::spawn(on_behalf_of(party(), async move {
+        self.group.spawn_serving(on_behalf_of(party(), async move {
             if let Err(error) = services.take_steps(run, count_only, &responses).await {
                 // A client that went away has no use for the reason.
                 let _ = responses.send(Err(error.into())).await;
