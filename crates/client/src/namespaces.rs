@@ -70,11 +70,11 @@ impl NamespaceSettings {
 }
 
 /// These calls are the cluster's: they do the same whatever the client's own namespace is. Servers of before namespaces answer
-/// them with an error that [`Error::is_unimplemented`].
+/// them with an error that [`Error::is_unimplemented`], but for [`Client::create_namespace`].
 impl Client {
     /// Makes a namespace, or finds it with these replicas and zones, and returns when it takes calls. Errors:
-    /// [`Error::AlreadyExists`] if it exists with others; [`Error::FailedPrecondition`] if there are fewer nodes than replicas, or
-    /// no node is in one of the zones; [`Error::InvalidArgument`].
+    /// [`Error::AlreadyExists`] if it exists with others; [`Error::FailedPrecondition`] if there are fewer nodes than replicas, if
+    /// no node is in one of the zones, or a member is too old; [`Error::InvalidArgument`].
     pub async fn create_namespace(
         &self,
         name: impl Into<String>,
@@ -96,7 +96,13 @@ impl Client {
             let request = message.clone();
             async move { namespaces(channel).create_namespace(request).await }
         });
-        outcome.await.result
+        match outcome.await.result {
+            // In the middle of an upgrade the leader may be such a one, and it says nothing of why.
+            Err(error) if error.is_unimplemented() => {
+                Err(Error::FailedPrecondition("a node is too old for namespaces: upgrade all members first".into()))
+            }
+            created => created,
+        }
     }
 
     /// Changes those settings of a namespace that are set here. Replicas come and go afterwards. Errors: [`Error::NotFound`];

@@ -37,12 +37,11 @@ async fn goes_on(recorder: &Recorder) {
     until("more is confirmed", async || recorder.progress().0 >= before + STEP as usize).await;
 }
 
-/// A new leader says which node to upgrade. An old one does not know the call.
+/// A new leader says which node to upgrade. An old one does not know the call, and the client says why.
 async fn check_refusal(cluster: &LocalCluster, client: &Client, old: u64) {
     client.transfer_leader(Some(old)).await.unwrap();
     let refused = client.create_namespace("shop", NamespaceSettings::default()).await.unwrap_err();
-    println!("under an old leader: {refused}");
-    assert!(refused.is_unimplemented() || matches!(refused, Error::FailedPrecondition(_)), "{refused}");
+    assert!(refused.to_string().contains("upgrade all members first"), "{refused}");
     client.transfer_leader(cluster.nodes().iter().map(LocalNode::id).find(|id| *id != old)).await.unwrap();
     let names_it = async || match client.create_namespace("shop", NamespaceSettings::default()).await {
         // What it has last heard of the others may be of before their upgrade.
