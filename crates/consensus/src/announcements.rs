@@ -339,6 +339,16 @@ pub(crate) async fn ask(links: &PeerLinks, address: &str, request: wire::Announc
 }
 
 impl Group {
+    /// True if one of its members says that it should not be given more to store.
+    pub fn has_exhausted_member(&self) -> bool {
+        let metrics = self.raft.server_metrics().borrow_watched().clone();
+        let heard = self.announcements.heard.lock();
+        metrics
+            .membership_config
+            .nodes()
+            .any(|(node_id, _)| heard.get(node_id).is_some_and(|it| it.exhausted.is_some()))
+    }
+
     /// Whether another member answers now, within the shortest time after which one is taken for gone, and would take part in
     /// an election.
     pub(crate) async fn is_awake(&self, node_id: NodeId) -> bool {

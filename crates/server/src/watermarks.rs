@@ -134,11 +134,18 @@ impl Watermarks {
     }
 
     /// Admits a publish with so many bytes of messages, if its party has no more in flight than is left for others. One that
-    /// is alone is admitted whatever its size.
-    pub fn admit(&self, party: Party, bytes: usize) -> Result<InFlight, Exhausted> {
+    /// is alone is admitted whatever its size. Another node's watermark counts only if `is_any_exhausted` says that one of those
+    /// which are to store it has reached one.
+    pub fn admit(
+        &self,
+        party: Party,
+        bytes: usize,
+        is_any_exhausted: impl FnOnce() -> bool,
+    ) -> Result<InFlight, Exhausted> {
         let inner = &self.inner;
         if inner.is_reached.load(Ordering::Relaxed)
             && let Some(reached) = inner.reached.lock().clone()
+            && (!matches!(reached, Exhausted::Member { .. }) || is_any_exhausted())
         {
             return Err(inner.refuse(reached));
         }
@@ -248,15 +255,21 @@ mod tests {
     fn work_in_flight_is_bounded_by_bytes_and_by_count_and_one_alone_always_passes() {
         let limits = WatermarkLimits { in_flight_bytes: 100, in_flight: 4, ..WatermarkLimits::default() };
         let watermarks = Watermarks::new(limits, &Registry::new()).unwrap();
-        let large = watermarks.admit(Party::default(), 1000).unwrap();
-        let refused = watermarks.admit(Party::default(), 1).err().unwrap();
+        let large = watermarks.admit(Party::default(), 1000, || true).unwrap();
+        let refused = watermarks.admit(Party::default(), 1, || true).err().unwrap();
         assert_eq!(refused, Exhausted::BytesInFlight { waiting: 100, limit: 100 });
         drop(large);
-        let two = [watermarks.admit(Party::default(), 1).unwrap(), watermarks.admit(Party::default(), 1).unwrap()];
-        assert_eq!(watermarks.admit(Party::default(), 1).err(), Some(Exhausted::InFlight { limit: 4 }));
-        assert!(watermarks.admit(Party::named("another"), 1).is_ok(), "nobody is refused for somebody else's flood");
+        let two = [
+            watermarks.admit(Party::default(), 1, || true).unwrap(),
+            watermarks.admit(Party::default(), 1, || true).unwrap(),
+        ];
+        assert_eq!(watermarks.admit(Party::default(), 1, || true).err(), Some(Exhausted::InFlight { limit: 4 }));
+        assert!(
+            watermarks.admit(Party::named("another"), 1, || true).is_ok(),
+            "nobody is refused for somebody else's flood"
+        );
         drop(two);
-        assert!(watermarks.admit(Party::default(), 100).is_ok());
+        assert!(watermarks.admit(Party::default(), 100, || true).is_ok());
     }
 
     #[test]
@@ -264,8 +277,8 @@ mod tests {
         let watermarks = Watermarks::new(WatermarkLimits::default(), &Registry::new()).unwrap();
         let member = Exhausted::Member { node_id: 3, reason: "full".into() };
         watermarks.inner.set_reached(Some(member.clone()));
-        assert_eq!(watermarks.admit(Party::default(), 1).err(), Some(member));
+        assert_eq!(watermarks.admit(Party::default(), 1, || true).err(), Some(member));
         watermarks.inner.set_reached(None);
-        assert!(watermarks.admit(Party::default(), 1).is_ok());
+        assert!(watermarks.admit(Party::default(), 1, || true).is_ok());
     }
 }

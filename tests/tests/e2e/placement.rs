@@ -347,3 +347,25 @@ async fn a_node_that_lost_its_disk_comes_back_as_another_at_its_addresses_and_ge
     settled(&client, "shop", |shop| shop.node_ids.contains(&9)).await;
     assert_same_everywhere(&shop, 3).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_is_short_of_room_stops_only_the_namespaces_that_are_on_it() {
+    let of_node = |id: u64| match id {
+        3 => vec![("DWELL_DISK_FREE_WATERMARK_BYTES".into(), (1_u64 << 44).to_string().into())],
+        _ => vec![("DWELL_ZONE".into(), "roomy".into())],
+    };
+    let cluster = TestCluster::start_each(3, &[], of_node).await.unwrap();
+    let client = cluster.client();
+    let are_known =
+        async || client.placement().await.unwrap().nodes.iter().filter(|it| it.zone == "roomy").count() == 2;
+    until("the zones are known", are_known).await;
+    let apart = create(&client, "apart", replicas(1).zone("roomy")).await;
+    create(&client, "everywhere", replicas(3)).await;
+    let hasty = patient().retry_deadline(Duration::from_millis(200)).namespace("everywhere");
+    let everywhere = Client::connect_with(cluster.client_addresses(), hasty).unwrap();
+    let is_refused = async || {
+        matches!(everywhere.publish_one(PublishMessage::new(QUEUE, "")).await, Err(Error::ResourceExhausted(_)))
+    };
+    until("the watermark is known", is_refused).await;
+    publish(&apart, "has room").await;
+}

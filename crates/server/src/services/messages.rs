@@ -11,7 +11,7 @@ use super::deliveries::{handle_of, leases_of};
 use super::queues::counts_of;
 use super::{Services, accepted, consistency, signed};
 use crate::access::Caller;
-use crate::asker::{Asker, party};
+use crate::asker::Asker;
 use crate::metrics::PublishMetrics;
 use crate::namespace::Namespace;
 use crate::requests_end::RequestsEnd;
@@ -156,7 +156,7 @@ impl Services {
     ) -> Result<Vec<v1::PublishResult>, Status> {
         let command = validate::transact(request, &self.limits, self.clock.now_ms()).map_err(RequestError::from)?;
         self.check_quotas_of(asker, &command.publish).await?;
-        let admitted = self.watermarks.admit(party(), size_of(&command.publish.messages));
+        let admitted = self.admit_bytes(size_of(&command.publish.messages));
         let in_flight = admitted.map_err(RequestError::from)?;
         let routing_keys = routing_keys(&command.publish.messages);
         let command = self.of_asker(asker, self.with_digest(self.understood(Command::Transact(command))));
@@ -181,7 +181,7 @@ impl Services {
     ) -> Result<(Command, Vec<String>, InFlight), RequestError> {
         let command = validate::publish(request, &self.limits, self.clock.now_ms())?;
         self.check_quotas_of(asker, &command).await?;
-        let in_flight = self.watermarks.admit(party(), size_of(&command.messages))?;
+        let in_flight = self.admit_bytes(size_of(&command.messages))?;
         let routing_keys = routing_keys(&command.messages);
         let command = self.of_asker(asker, self.with_digest(self.understood(Command::Publish(command))));
         Ok((command, routing_keys, in_flight))

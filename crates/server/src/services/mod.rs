@@ -56,7 +56,7 @@ use crate::stop::Stopping;
 use crate::traces::Traces;
 use crate::under_way::UnderWay;
 use crate::validate::Limits;
-use crate::watermarks::Watermarks;
+use crate::watermarks::{Exhausted, InFlight, Watermarks};
 
 /// Longest wait for a command to be applied.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -128,6 +128,11 @@ impl<T> Page<T> {
 }
 
 impl Services {
+    /// Takes room for so many bytes of messages, unless a node of the namespace has reached a watermark.
+    fn admit_bytes(&self, bytes: usize) -> Result<InFlight, Exhausted> {
+        self.watermarks.admit(party(), bytes, || self.group.has_exhausted_member())
+    }
+
     /// A numbered command with the digest of what it asks for, once all members compare those.
     fn with_digest(&self, command: Command) -> Command {
         if self.group.proposer.understands(FORMAT_OF_OUTCOMES) {

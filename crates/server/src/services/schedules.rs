@@ -89,7 +89,7 @@ impl v1::schedules_server::Schedules for Services {
         self.check_may_fire(&request.schedule).await?;
         // It publishes.
         self.namespace.admit_publish().map_err(|reached| self.over_quota(reached))?;
-        let _in_flight = self.watermarks.admit(party(), 0).map_err(RequestError::from)?;
+        let _in_flight = self.admit_bytes(0).map_err(RequestError::from)?;
         match self.propose(control(request.schedule, ScheduleControl::Trigger)).await? {
             Reply::Triggered { firing } => {
                 Ok(Response::new(v1::TriggerScheduleResponse { firing: Some(firing_of(firing)) }))
