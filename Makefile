@@ -28,7 +28,7 @@ UNIT_AT_ONCE := 4
 PREFIX := /usr/local
 SUDO := $(shell [ "$$(id -u)" = 0 ] || echo sudo)
 
-.PHONY: help run install test test-deep unit e2e upgrade-test faults sim jepsen jepsen-long jepsen-short soak jepsen-setup fuzz amqp-suites amqp-suites-short amqp-clients amqp-clients-setup go-setup sdks celery-suites celery-suites-setup check advisories deny-setup fix setup build bench bench-peers compare attacks failover bench-setup instructions instructions-setup deploy-check deploy-setup kube-check kube-render kube-manifests kube-setup python-setup
+.PHONY: help run install test test-deep unit e2e upgrade-test faults sim jepsen jepsen-long jepsen-short soak jepsen-setup fuzz amqp-suites amqp-suites-short amqp-clients amqp-clients-setup go-setup sdks celery-suites celery-suites-setup check advisories deny-setup fix setup build bench bench-peers bench-namespaces compare attacks failover bench-setup instructions instructions-setup deploy-check deploy-setup kube-check kube-render kube-manifests kube-setup python-setup
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "make %-19s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -235,6 +235,11 @@ bench-peers: setup bench-setup ## all of it beside RabbitMQ and NATS, in turn, 5
 	$(BENCH_BUILD)
 	$(SUDO) $(BENCH) run --systems dwell,rabbitmq,nats --rounds $(or $(ROUNDS),5) $(ARGS)
 	$(BENCH_OWNED)
+
+# CPU quotas need root, as cgroups do.
+bench-namespaces: setup ## what namespaces bring and cost, in ten minutes: ROUNDS (3); ARGS="--only scale,idle"
+	$(BENCH_BUILD)
+	$(SUDO) $(BENCH) namespaces --rounds $(or $(ROUNDS),3) $(ARGS)
 
 COMPARED := --workloads a,b
 compare: setup ## another build against this one, in turn: BEFORE is its binary; ROUNDS (6); ARGS="--workloads c"

@@ -7,6 +7,7 @@ use clap::{Args, Parser, Subcommand, ValueEnum as _};
 
 use crate::attacks::AttackArguments;
 use crate::instructions::HotPath;
+use crate::namespaces::NamespaceArguments;
 use crate::systems::{Kind, Programs};
 use crate::workloads::{Contestant, Group, parse_count};
 
@@ -31,6 +32,8 @@ pub enum Command {
     Quick(QuickArguments),
     /// What a user who means harm does to the others, with their confirms before and meanwhile
     Attacks(AttackArguments),
+    /// What namespaces bring and cost: more nodes, spread leaders, fsyncs, rest, failover, a move
+    Namespaces(NamespaceArguments),
     /// Renders the results of earlier runs
     Report(ReportArguments),
     /// Counts the instructions of the hot paths, and compares them with the figures that are checked in
@@ -172,7 +175,7 @@ impl RunArguments {
 impl Places {
     /// Where the programs are.
     pub fn programs(&self) -> anyhow::Result<Programs> {
-        Ok(Programs { dwell: self.dwell()?, rabbitmq: self.rabbitmq.clone(), nats: self.nats.clone() })
+        Ok(Programs { dwell: dwell(self.dwell.as_deref())?, rabbitmq: self.rabbitmq.clone(), nats: self.nats.clone() })
     }
 
     /// Those who are measured.
@@ -188,13 +191,13 @@ impl Places {
         }
         Ok(contestants)
     }
+}
 
-    fn dwell(&self) -> anyhow::Result<PathBuf> {
-        let path = match &self.dwell {
-            Some(path) => path.clone(),
-            None => beside("dwell")?,
-        };
-        existing(&path)
+/// The `dwell` binary that was named, or else the one beside this program.
+pub fn dwell(named: Option<&Path>) -> anyhow::Result<PathBuf> {
+    match named {
+        Some(path) => existing(path),
+        None => existing(&beside("dwell")?),
     }
 }
 

@@ -7,6 +7,7 @@ mod client;
 mod drivers;
 mod instructions;
 mod load;
+mod namespaces;
 mod report;
 mod results;
 mod runner;
@@ -54,6 +55,9 @@ async fn run(command: Command) -> anyhow::Result<()> {
         Command::Run(arguments) => runner::run(&arguments).await,
         Command::Quick(arguments) => runner::quick(&arguments).await,
         Command::Attacks(arguments) => attacks::run(&arguments, &arguments::beside("dwell")?).await,
+        Command::Namespaces(arguments) => {
+            namespaces::run(&arguments, &arguments::dwell(arguments.dwell.as_deref())?).await
+        }
         Command::Report(arguments) => report::write(&arguments.output),
         Command::Instructions(arguments) => instructions::run(&arguments).await,
         Command::Instructed(arguments) => instructions::instructed(&arguments),

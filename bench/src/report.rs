@@ -14,7 +14,7 @@ use anyhow::Context as _;
 
 use self::latest::{Latest, Systems, Values, values};
 use self::plots::Plots;
-use self::statistics::Summary;
+pub use self::statistics::Summary;
 use crate::results;
 
 /// The file of an output directory that holds the tables.
