@@ -20,6 +20,17 @@ pub enum Reason {
 }
 
 impl Reason {
+    /// Each of them.
+    pub const ALL: [Reason; 7] = [
+        Self::Gone,
+        Self::TooFewReplicas,
+        Self::Draining,
+        Self::TooManyReplicas,
+        Self::Zones,
+        Self::Count,
+        Self::Bytes,
+    ];
+
     /// For logs, and as the label of a metric.
     pub fn name(self) -> &'static str {
         match self {

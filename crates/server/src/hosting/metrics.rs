@@ -1,5 +1,6 @@
 //! Metrics of placing and moving.
 
+use dwell_placement::Reason;
 use prometheus::{IntCounter, IntCounterVec, IntGauge, Opts, Registry};
 
 /// Cheap to clone.
@@ -15,6 +16,10 @@ impl HostingMetrics {
     pub fn register(registry: &Registry) -> Result<HostingMetrics, prometheus::Error> {
         let help = "Moves of namespaces that this node has begun as the cluster's leader, by their reason.";
         let moves = IntCounterVec::new(Opts::new("dwell_moves_total", help), &["reason"])?;
+        for reason in Reason::ALL {
+            // So that the first of them is seen to be one more.
+            moves.with_label_values(&[reason.name()]);
+        }
         let help = "Leaderships of namespaces that this node has handed to one that had fewer.";
         let handovers = IntCounter::new("dwell_handovers_total", help)?;
         let resting = IntGauge::new("dwell_replicas_resting", "Replicas of namespaces that rest: without heartbeats.")?;
