@@ -161,14 +161,16 @@ impl ConsumerStream {
         let tenure = Tenure::current(&self.services.group.leadership);
         let given_up = given_up(self.services.clone(), self.passed_on_by);
         let end = tokio::select! {
-            end = self.serve(requests) => end,
-            // Also while a response waits to be taken.
+            biased;
+            // Also while a response waits to be taken. First: a consumer that is attached only to be sent away, again and again,
+            // would keep its messages from the others.
             node_id = given_up => {
                 // Now: it may be long until anybody can be told. What was to be delivered is others' from here on.
                 self.send_away();
                 self.batch = Batch::default();
                 StreamEnd::Failed(unavailable(format!("node {node_id}, which passes this stream on, does not answer")))
             }
+            end = self.serve(requests) => end,
         };
         let is_sent_away = matches!(end, StreamEnd::Failed(_));
         if let StreamEnd::Failed(status) | StreamEnd::Refused(status) = end {
