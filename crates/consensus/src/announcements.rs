@@ -181,6 +181,11 @@ impl Announcements {
         Announcements { applied, system_applied: Some(self.applied.clone()), ..self.clone() }
     }
 
+    /// True if they are a namespace's.
+    pub(crate) fn is_of_namespace(&self) -> bool {
+        self.system_applied.is_some()
+    }
+
     /// For how long a member has not answered; none if it answered the last question.
     pub fn silence_of(&self, node_id: NodeId) -> Option<Duration> {
         self.silences.lock().get(&node_id).map(|(_, since)| since.elapsed())

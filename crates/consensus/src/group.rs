@@ -144,7 +144,7 @@ pub struct Group {
     pub reports: Reports,
     /// Closed to elections while this node lacks what it had.
     pub gate: RecoveryGate,
-    /// Whether it rests.
+    /// Whether its timers run.
     pub rest: Rest,
     tail: TailRelease,
     pub(crate) zone_renewal: Arc<tokio::sync::Mutex<ZoneRenewal>>,
@@ -290,9 +290,8 @@ impl Group {
         self.group_id == DEFAULT_GROUP
     }
 
-    /// Lets the group rest, and gives the memory that it has for being fast to those that work.
-    pub(crate) fn begin_rest(&self) {
-        self.rest.begin();
+    /// Gives the memory that the group has for being fast to those that work.
+    pub(crate) fn give_memory(&self) {
         self.tail.release();
         let group = self.clone();
         self.spawn(async move { drop(blocking::apart(move || group.reader.rest()).await) });

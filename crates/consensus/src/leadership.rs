@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use tracing::Instrument as _;
 
 use crate::identity::ClusterIdentity;
-use crate::rest::Rest;
+use crate::rest::{Rest, Timers};
 use crate::types::{NodeAddress, NodeId, Raft, TypeConfig};
 
 /// How often a leader looks whether a majority answers it.
@@ -37,9 +37,9 @@ pub(crate) fn watch(raft: &Raft, identity: &ClusterIdentity, rest: Rest) -> watc
     let own_id = *raft.node_id();
     let (sender, receiver) = watch::channel(Leadership::default());
     let (progress, patience) = (raft.metrics(), silence_max(raft));
-    let mut resting = rest.watch();
+    let mut timers = rest.watch();
     let following = async move {
-        // Of which term it leads, and since when it has been awake in it.
+        // Of which term it leads, and since when it has been sending heartbeats in it.
         let mut elected = None;
         loop {
             let silence = silence_of_majority(&progress.borrow_watched());
@@ -53,10 +53,12 @@ pub(crate) fn watch(raft: &Raft, identity: &ClusterIdentity, rest: Rest) -> watc
                 });
                 let is_local = metrics.state == openraft::ServerState::Leader && metrics.current_leader == Some(own_id);
                 let term = metrics.vote.leader_id.term;
-                let is_awake = !resting.is_resting();
+                let is_awake = *timers.borrow_and_update() == Timers::Running;
                 elected = (is_local && is_awake)
                     .then(|| elected.filter(|(of, _)| *of == term).unwrap_or_else(|| (term, Instant::now())));
-                let is_cut_off = elected.is_some_and(|(_, at)| at.elapsed() >= patience)
+                // One that was cut off stays so while it waits for its turn at heartbeats.
+                let was_cut_off = is_local && sender.borrow().is_cut_off && sender.borrow().term == term;
+                let is_cut_off = (was_cut_off || elected.is_some_and(|(_, at)| at.elapsed() >= patience))
                     && silence.is_none_or(|silence| silence >= patience);
                 Leadership { term, leader: leader.filter(|_| !is_cut_off), is_local, is_cut_off }
             };
@@ -65,14 +67,14 @@ pub(crate) fn watch(raft: &Raft, identity: &ClusterIdentity, rest: Rest) -> watc
                 if changed {
                     tracing::info!(term = leadership.term, leader = ?leadership.leader, cut_off = leadership.is_cut_off, "leadership changed");
                     *current = leadership;
-                    rest.wake();
+                    rest.stir();
                 }
                 changed
             });
             let is_over = tokio::select! {
                 changed = WatchReceiver::changed(&mut metrics) => changed.is_err(),
                 changed = foreign.changed() => changed.is_err(),
-                () = resting.changed() => false,
+                changed = timers.changed() => changed.is_err(),
                 () = tokio::time::sleep(QUORUM_INTERVAL), if elected.is_some() => false,
             };
             if is_over || sender.is_closed() {

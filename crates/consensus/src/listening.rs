@@ -51,12 +51,12 @@ impl Listener {
         let Listener { group, node_id, address } = &self;
         let Ok(link) = group.links.link(&address.peer) else { return };
         let config = group.raft.config();
-        // As long as a follower that is awake waits for a heartbeat, at least.
+        // As long as a follower whose timers run waits for a heartbeat, at least.
         let patience = Duration::from_millis(config.election_timeout_max + config.election_timeout_min);
         let (mut known_version, mut has_failed) = (None, false);
         loop {
             let request = ReportRequest { route: Some(group.route_to(*node_id)), known_version };
-            match tokio::time::timeout(patience, link.calls().report(request)).await {
+            match tokio::time::timeout(patience, link.reports().report(request)).await {
                 Ok(Ok(response)) => {
                     let response = response.into_inner();
                     (known_version, has_failed) = (Some(response.version), false);

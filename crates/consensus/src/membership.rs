@@ -285,8 +285,7 @@ impl Group {
     /// The members as the leader sees them; an error if this node does not lead.
     pub(crate) fn members(&self) -> Result<Members, MembershipError> {
         if self.leadership.borrow().is_local {
-            // Who answers shows by heartbeats.
-            self.rest.wake();
+            self.rest.need();
         }
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();

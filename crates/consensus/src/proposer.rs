@@ -11,11 +11,14 @@ mod pending;
 mod turns;
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
 use dwell_machine::{Batch, Command, DetachAll, FORMAT_OF_RUNS, Identify, Reply};
 use futures::future::BoxFuture;
 use futures::stream::{FuturesOrdered, FuturesUnordered};
 use futures::{FutureExt, StreamExt};
+use openraft::ReadPolicy;
+use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::impls::ProgressResponder;
 use openraft::raft::ClientWriteResult;
 use prometheus::{Histogram, HistogramOpts, IntGauge, Registry, exponential_buckets};
@@ -27,6 +30,7 @@ use self::pending::{ITEM_WEIGHT, Pending, ReplySender};
 use self::turns::Turn;
 use crate::announcements::{Announcements, NotUnderstood, members};
 use crate::clock::ClusterClock;
+use crate::leadership::silence_of_majority;
 use crate::rest::Rest;
 use crate::types::{Proposal, Raft, Replies, TypeConfig};
 
@@ -230,7 +234,8 @@ impl Worker {
             self.answer(callers, Err(ProposeError::NotLeader));
             return None;
         };
-        self.rest.wake_to_write().await;
+        self.rest.stir();
+        self.renew_lease().await;
         let leader_id = *leader.leader_id();
         let introduces = (self.introduced != Some(leader_id)).then_some(leader_id);
         self.introducing = introduces.is_some();
@@ -260,6 +265,19 @@ impl Worker {
             Ok(result)
         };
         Some((outcome, Waiting { callers, introduces, adopts }))
+    }
+
+    /// openraft takes no entry without a lease, and nothing renews that of a leader without heartbeats that has had no entries.
+    async fn renew_lease(&mut self) {
+        if !self.announcements.is_of_namespace() {
+            return;
+        }
+        let lease = Duration::from_millis(self.raft.config().election_timeout_max);
+        let silence = silence_of_majority(&self.raft.metrics().borrow_watched());
+        if silence.is_none_or(|silence| silence > lease * 3 / 4) {
+            // If no majority answers, the entry is refused, and its callers are told.
+            let _ = self.raft.get_read_linearizer(ReadPolicy::ReadIndex).await;
+        }
     }
 
     /// What a leader's first entry begins with.

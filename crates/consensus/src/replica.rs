@@ -29,6 +29,7 @@ use crate::log_store::LogStore;
 use crate::options::RaftOptions;
 use crate::peer::PeerNetwork;
 use crate::recovery::{self, RecoveryGate};
+use crate::rest::Timers;
 use crate::types::{Entry, GroupId, LogId, NodeAddress, NodeId};
 
 /// How often something awaited is looked at.
@@ -57,7 +58,7 @@ pub struct ReplicaOptions {
 }
 
 impl Group {
-    /// Starts a replica of a namespace on the node of this group, the system group.
+    /// Starts a replica of a namespace on the node of this group, the system group. Its timers stand: see [`crate::resting`].
     pub fn start_replica<'a>(
         &'a self,
         options: ReplicaOptions,
@@ -81,6 +82,7 @@ impl Group {
             let founds = may_found && found(LogStore::open(self.logs.clone(), group_id)?, &founders).await?;
             let group =
                 Group::open(options, self.announcements.for_namespace(), self.reports.clone(), registry).await?;
+            group.rest.set(Timers::Waiting);
             if founds {
                 group.hold_first_election(founders.first().is_some_and(|(node_id, _)| *node_id == self.node_id));
             }

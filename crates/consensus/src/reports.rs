@@ -1,7 +1,7 @@
 //! What nodes report to each other of the namespaces' groups: which ones each leads, and which of those rest.
 //!
 //! By that a node without a replica finds a group's leader, and one answer between two nodes stands for the heartbeats of all
-//! groups that rest. Nothing that is safe rests on it: a report that is late or wrong costs a hop, or an election.
+//! their groups. Nothing that is safe rests on it: a report that is late or wrong costs a hop, or an election.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

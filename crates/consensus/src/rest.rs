@@ -1,90 +1,82 @@
-//! The switch by which a group that has nothing to do stops its heartbeats and its election timer. Who throws it, and when, is
-//! decided in [`crate::resting`].
+//! The switch by which a namespace's group stops its heartbeats and its election timer. Who throws it, and when, is decided in
+//! [`crate::resting`].
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
-use openraft::ReadPolicy;
+use parking_lot::Mutex;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use crate::types::Raft;
 
+/// How long a leader keeps its heartbeats after somebody has asked who answers them.
+const NEEDED_TIME: Duration = Duration::from_secs(1);
+
+/// Whether a group's timers run on this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum State {
-    Awake,
-    Resting,
-    /// Awake, and a leader's lease may be over still.
-    Woken,
+pub enum Timers {
+    /// As in any Raft. Those of the system group always do.
+    Running,
+    /// They stand: the nodes' reports show that the leader is there, and has a majority.
+    Vouched,
+    /// They stand, until it is the group's turn.
+    Waiting,
 }
 
-/// Whether a group rests on this node; cheap to clone.
+/// Cheap to clone.
 #[derive(Clone)]
-pub struct Rest {
-    raft: Raft,
-    state: Arc<watch::Sender<State>>,
-}
+pub struct Rest(Arc<Inner>);
 
-/// Tells when a group begins or ends to rest.
-pub(crate) struct RestWatch(watch::Receiver<State>);
+struct Inner {
+    raft: Raft,
+    timers: watch::Sender<Timers>,
+    needed_at: Mutex<Option<Instant>>,
+    is_stirred: AtomicBool,
+}
 
 impl Rest {
-    /// Of a group that is awake.
+    /// Of a group whose timers run.
     pub fn of(raft: &Raft) -> Rest {
-        Rest { raft: raft.clone(), state: Arc::new(watch::Sender::new(State::Awake)) }
+        let (needed_at, is_stirred) = Default::default();
+        Rest(Arc::new(Inner { raft: raft.clone(), timers: watch::Sender::new(Timers::Running), needed_at, is_stirred }))
     }
 
-    /// True while this node neither sends heartbeats for the group, nor misses them.
-    pub fn is_resting(&self) -> bool {
-        *self.state.borrow() == State::Resting
+    /// How they are.
+    pub fn timers(&self) -> Timers {
+        *self.0.timers.borrow()
     }
 
-    pub(crate) fn begin(&self) {
-        self.state.send_if_modified(|state| {
-            self.raft.runtime_config().tick(false);
-            std::mem::replace(state, State::Resting) != State::Resting
+    /// Lets them run or stand.
+    pub fn set(&self, timers: Timers) {
+        self.0.timers.send_if_modified(|present| {
+            self.0.raft.runtime_config().tick(timers == Timers::Running);
+            std::mem::replace(present, timers) != timers
         });
     }
 
-    pub(crate) fn wake(&self) {
-        self.state.send_if_modified(|state| {
-            let was_resting = *state == State::Resting;
-            if was_resting {
-                self.raft.runtime_config().tick(true);
-                *state = State::Woken;
-            }
-            was_resting
-        });
+    /// Has a leader send heartbeats for a while: they show who answers.
+    pub(crate) fn need(&self) {
+        *self.0.needed_at.lock() = Some(Instant::now());
+        self.set(Timers::Running);
     }
 
-    /// Wakes a leader that has rested, and has its lease renewed: openraft takes no entry without one.
-    pub(crate) async fn wake_to_write(&self) {
-        if *self.state.borrow() == State::Awake {
-            return;
-        }
-        self.wake();
-        // If no majority answers, the entry is refused, and its callers are told.
-        if self.raft.get_read_linearizer(ReadPolicy::ReadIndex).await.is_ok() {
-            self.state.send_if_modified(|state| {
-                if *state == State::Woken {
-                    *state = State::Awake;
-                }
-                false
-            });
-        }
+    pub(crate) fn is_needed(&self) -> bool {
+        self.0.needed_at.lock().is_some_and(|at| at.elapsed() < NEEDED_TIME)
     }
 
-    pub(crate) fn watch(&self) -> RestWatch {
-        RestWatch(self.state.subscribe())
-    }
-}
-
-impl RestWatch {
-    pub fn is_resting(&mut self) -> bool {
-        *self.0.borrow_and_update() == State::Resting
+    /// Something has happened: the group is to be looked at.
+    pub(crate) fn stir(&self) {
+        self.0.is_stirred.store(true, Ordering::Relaxed);
     }
 
-    pub async fn changed(&mut self) {
-        if self.0.changed().await.is_err() {
-            std::future::pending().await
-        }
+    /// Whether something has, since this was asked last.
+    pub(crate) fn take_stirred(&self) -> bool {
+        self.0.is_stirred.swap(false, Ordering::Relaxed)
+    }
+
+    pub(crate) fn watch(&self) -> watch::Receiver<Timers> {
+        self.0.timers.subscribe()
     }
 }

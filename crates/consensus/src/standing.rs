@@ -13,6 +13,7 @@ use tokio::time::Instant;
 
 use crate::group::{Group, ReadError};
 use crate::leadership::{silence_max, silence_of_majority};
+use crate::rest::Timers;
 use crate::types::{NodeId, Raft};
 
 impl Group {
@@ -32,8 +33,8 @@ impl Group {
     /// gone, or be cut off, for long where no majority is left to elect another; and a node that starts knows who led before. Raft
     /// that does not answer here is given the benefit of the doubt.
     pub async fn hears_leader(&self) -> bool {
-        if self.rest.is_resting() {
-            return true;
+        if self.rest.timers() != Timers::Running {
+            return self.rest.timers() == Timers::Vouched;
         }
         let patience = silence_max(&self.raft);
         if self.leadership.borrow().is_local {

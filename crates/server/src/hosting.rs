@@ -1,7 +1,7 @@
 //! What a node does for the namespaces besides `default`. While there are none it does nothing.
 //!
 //! - [`host`] starts the replicas that the catalog places on this node, and removes the others.
-//! - [`steward`] looks after those that run: it reports which ones lead, lets them rest, and brings their voters to what the catalog says.
+//! - [`steward`] looks after those that run: it reports which ones lead, stops their timers, and brings their voters to what the catalog says.
 //! - [`balancer`] hands leaderships to nodes that have fewer.
 //! - [`reconciler`], on the system group's leader, decides what is moved next.
 

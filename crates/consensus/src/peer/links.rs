@@ -86,6 +86,7 @@ impl PeerLinks {
 pub struct PeerLink {
     calls: Channel,
     bulk: Channel,
+    reports: Channel,
     address: String,
     reachable: IntGauge,
     failures: IntCounter,
@@ -100,6 +101,7 @@ impl PeerLink {
         let endpoint = endpoint(address)?;
         Ok(Self {
             calls: connect_lazily(&endpoint.clone().keep_alive_timeout(PING_TIMEOUT), transport),
+            reports: connect_lazily(&endpoint.clone().keep_alive_timeout(PING_TIMEOUT), transport),
             bulk: connect_lazily(&endpoint.keep_alive_timeout(BULK_PING_TIMEOUT), transport),
             address: address.to_owned(),
             refusal: Arc::default(),
@@ -113,6 +115,11 @@ impl PeerLink {
     /// For votes and entries.
     pub(crate) fn calls(&self) -> RaftClient<Channel> {
         client(self.calls.clone())
+    }
+
+    /// For reports: a connection of its own, since they stand for the heartbeats of all that crowds the other one.
+    pub(crate) fn reports(&self) -> RaftClient<Channel> {
+        client(self.reports.clone())
     }
 
     /// For snapshots: a connection of its own, lest heartbeats wait behind megabytes in the socket's buffer.
@@ -151,6 +158,8 @@ fn endpoint(address: &str) -> Result<Endpoint, LinkError> {
         .connect_timeout(CONNECT_TIMEOUT)
         .http2_keep_alive_interval(PING_INTERVAL)
         .keep_alive_while_idle(true)
+        // Answers to calls that were given up are counted for ever, and 1024 would end the connection of all groups.
+        .http2_max_local_error_reset_streams(None)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES))
 }

@@ -59,7 +59,7 @@ impl RaftNetworkFactory<TypeConfig> for PeerNetwork {
         let (group_id, from_node_id) = (self.group, self.node);
         let route = wire::Route { group_id, from_node_id, to_node_id: target, ..wire::Route::default() };
         let identity = self.identity.clone();
-        PeerClient { link: self.links.link(&node.peer), route, identity, retry: Retry::default() }
+        PeerClient { link: self.links.link(&node.peer), route, identity, retry: Retry::of(group_id) }
     }
 }
 

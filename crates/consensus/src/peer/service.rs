@@ -14,6 +14,7 @@ use super::convert::{
 use super::groups::PeerGroup;
 use super::{Groups, MESSAGE_BYTES_MAX, incoming, position, receive};
 use crate::identity::Purpose;
+use crate::rest::Timers;
 
 /// Answers the other nodes, for all groups of this one.
 #[derive(Clone)]
@@ -40,9 +41,9 @@ impl RaftService for PeerService {
         let group = self.groups.route(message.route.as_ref(), Purpose::Election)?;
         refuse_recovering(&group)?;
         let pre_vote = message.pre_vote;
-        if pre_vote && group.rest.is_resting() {
+        if pre_vote && group.rest.timers() == Timers::Vouched {
             // In place of the lease, which ran out: one who alone does not hear the leader's node is not to depose it.
-            return Err(Status::unavailable(format!("the group rests, and node {} hears its leader", group.node)));
+            return Err(Status::unavailable(format!("node {} hears the leader's node", group.node)));
         }
         let request = vote_request_from_wire(message, group.node)?;
         let answer = if pre_vote { group.raft.pre_vote(request).await } else { group.raft.vote(request).await };

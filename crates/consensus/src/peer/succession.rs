@@ -30,7 +30,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::probe::{Verdict, probe};
 use crate::recovery::RecoveryGate;
-use crate::rest::Rest;
+use crate::rest::{Rest, Timers};
 use crate::types::{NodeId, Raft, Vote};
 
 /// How long the follower of the next rank waits for the one before it: for an election on a LAN, with an fsync
@@ -115,7 +115,7 @@ impl Succession {
                 sleep_until(heard + patience).await;
                 continue;
             }
-            let Some(suspect) = self.suspect().filter(|_| !self.rest.is_resting()) else {
+            let Some(suspect) = self.suspect().filter(|_| self.rest.timers() == Timers::Running) else {
                 // Started again when a leader is heard of.
                 self.watch.lock().waiting = false;
                 return;

@@ -22,7 +22,10 @@ impl HostingMetrics {
         }
         let help = "Leaderships of namespaces that this node has handed to one that had fewer.";
         let handovers = IntCounter::new("dwell_handovers_total", help)?;
-        let resting = IntGauge::new("dwell_replicas_resting", "Replicas of namespaces that rest: without heartbeats.")?;
+        let resting = IntGauge::new(
+            "dwell_replicas_resting",
+            "Replicas of namespaces that have a leader, all that it has, and nothing to do.",
+        )?;
         registry.register(Box::new(moves.clone()))?;
         registry.register(Box::new(handovers.clone()))?;
         registry.register(Box::new(resting.clone()))?;

@@ -1,13 +1,13 @@
 //! Looks after the replicas that run, in one loop for all of them: one that rests costs a glance.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use dwell_consensus::group::Group;
 use dwell_consensus::membership::MembershipError;
 use dwell_consensus::reports::{Heard, Lead, Report};
-use dwell_consensus::resting::Resting;
+use dwell_consensus::resting::{Resting, Said, Turns};
 use dwell_consensus::types::{GroupId, NodeAddress, NodeId};
 use dwell_machine::{NamespaceRecord, Usage};
 use tokio::time::Instant;
@@ -17,7 +17,7 @@ use crate::overview::Overview;
 use crate::replicas::Replicas;
 use crate::services::Services;
 
-/// How often the replicas that are awake are looked at.
+/// How often the replicas that do not rest are looked at.
 const INTERVAL: Duration = Duration::from_millis(100);
 /// How often those that rest are, while nobody says anything new.
 const RESTING_INTERVAL: Duration = Duration::from_secs(1);
@@ -35,7 +35,7 @@ type Members = BTreeMap<NodeId, NodeAddress>;
 struct Tended {
     resting: Resting,
     lead: Option<Lead>,
-    calls: bool,
+    said: Said,
     /// Held by the task that changes its voters.
     changing: Weak<()>,
 }
@@ -45,6 +45,9 @@ pub(super) async fn run(services: &Services, replicas: &Replicas, metrics: &Host
     let Services { overview, stopping, group: system, .. } = services;
     let (mut hearing, mut catalogs, mut running) = (system.reports.heard(), overview.catalogs(), replicas.watch());
     let mut tended: BTreeMap<GroupId, Tended> = BTreeMap::new();
+    // Some elections.
+    let (mut turns, turn_time) =
+        (Turns::default(), Duration::from_millis(system.raft.config().election_timeout_max) * 5);
     let (mut looked_at_all, mut is_news) = (Instant::now(), true);
     loop {
         is_news |= looked_at_all.elapsed() >= RESTING_INTERVAL || catalogs.has_changed().unwrap_or(false);
@@ -55,7 +58,7 @@ pub(super) async fn run(services: &Services, replicas: &Replicas, metrics: &Host
         let members = overview.members();
         let mut report =
             Report { is_passing: stopping.has_begun() || replicas.uptime() < ARRIVAL_TIME, ..Report::default() };
-        let mut resting = 0;
+        let (mut resting, mut wanting) = (0, BTreeSet::new());
         {
             let running = running.borrow_and_update();
             if running.has_changed() {
@@ -63,15 +66,20 @@ pub(super) async fn run(services: &Services, replicas: &Replicas, metrics: &Host
             }
             for (group_id, replica) in running.iter() {
                 let tended = tended.entry(*group_id).or_default();
-                let is_settled = tended.resting.is_settled(&replica.services.group);
-                if (is_news || !is_settled)
+                let rests = tended.resting.rests_still(&replica.services.group);
+                if (is_news || !rests)
                     && let Some(record) = catalog.of_group(*group_id)
                 {
                     tended.look(&replica.services, record, &heard, &members);
                 }
                 report.leads.extend(tended.lead);
-                report.calls.extend(tended.calls.then_some(*group_id));
-                resting += i64::from(is_settled);
+                report.calls.extend(tended.said.calls.then_some(*group_id));
+                wanting.extend(tended.said.wants_timers.then_some(*group_id));
+                resting += i64::from(rests);
+            }
+            turns.share(&wanting, turn_time);
+            for (group_id, replica) in wanting.iter().filter_map(|group_id| running.get_key_value(group_id)) {
+                replica.services.group.rest.set(turns.of(*group_id));
             }
         }
         system.reports.publish(report);
@@ -98,8 +106,8 @@ impl Tended {
                 placing.await;
             });
         }
-        let said = self.resting.look(group, heard, !is_placed);
-        self.calls = said.calls;
+        let said = self.resting.look(group, heard);
+        self.said = said;
         self.lead = term.map(|term| {
             let Usage { queues, messages, bytes } = namespace.usage();
             let settled_epoch = is_placed.then_some(record.epoch);
@@ -110,6 +118,8 @@ impl Tended {
 
 /// Brings the voters of a group that this node leads to what the catalog says, unless it says something else meanwhile.
 async fn place(group: Group, overview: Overview) {
+    // A new leader's membership may only not be committed yet.
+    group.level().await;
     // By an old catalog a move would be undone.
     let Some(catalog) = overview.current().await else { return };
     let Some(record) = catalog.of_group(group.group_id) else { return };
