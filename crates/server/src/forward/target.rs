@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use dwell_consensus::leadership::Leadership;
 use dwell_consensus::types::GroupId;
-use dwell_proto::externalscaler::{GetMetricsRequest, ScaledObjectRef, external_scaler_server};
+use dwell_proto::externalscaler::{GetMetricsRequest, ScaledObjectRef};
 use dwell_proto::v1::cluster_server;
 use dwell_proto::{DEFAULT_NAMESPACE, metadata};
 use http::{HeaderMap, Request};
@@ -16,7 +16,7 @@ use tonic::body::Body;
 use tonic::service::Routes;
 
 use crate::api;
-use crate::called::{is_of_namespace, service_of};
+use crate::called::{is_of_a_scaler, is_of_namespace, service_of};
 use crate::replicas::Replicas;
 use crate::services::{Elsewhere, SCALER_REQUEST_BYTES_MAX, Services};
 use crate::status::{RequestError, unavailable};
@@ -64,7 +64,7 @@ impl Targets {
     pub(super) async fn find(&self, request: &mut Request<Body>) -> Result<Target, Status> {
         let Services { group: system, overview, access, .. } = &*self.services;
         request.headers_mut().remove(metadata::GROUP);
-        if service_of(request) == external_scaler_server::SERVICE_NAME
+        if is_of_a_scaler(request.uri().path())
             && overview.catalog().namespaces().next().is_some()
             && let Some(leadership) = self.scaled_elsewhere(request).await?
         {
