@@ -221,10 +221,15 @@ impl Group {
         let (next_wake, next_wake_ms) = watch::channel(None);
         let (schedules_wait, any_in_line) = watch::channel(false);
         let clock = options.clock;
-        let told = if is_system { Told::Time(clock.clone()) } else { Told::Format(announcements.clone()) };
         let life = Arc::new(());
-        let observer =
-            Arc::new(Observer { next_wake, schedules_wait, effects: options.effects, told, _life: life.clone() });
+        let observer = Arc::new(Observer {
+            next_wake,
+            schedules_wait,
+            effects: options.effects,
+            clock: clock.clone(),
+            of_namespace: (!is_system).then(|| announcements.clone()),
+            _life: life.clone(),
+        });
         let reader = options.state.reader();
         let mut log_store = LogStore::open(options.logs.clone(), options.group_id)?;
         let tail = log_store.tail_release();
@@ -387,24 +392,21 @@ struct Observer {
     next_wake: watch::Sender<Option<u64>>,
     schedules_wait: watch::Sender<bool>,
     effects: Arc<dyn EffectSink>,
-    told: Told,
+    clock: ClusterClock,
+    /// A namespace has no rounds of announcements in which its format would be looked at.
+    of_namespace: Option<Announcements>,
     /// The state machine has the observer, and lets go of it after its store.
     _life: Arc<()>,
 }
 
-/// Who is told of what is applied.
-enum Told {
-    /// The node has one clock, which goes by the system group.
-    Time(ClusterClock),
-    /// A namespace has no rounds of announcements in which its format would be looked at.
-    Format(Announcements),
-}
-
 impl Observer {
     fn look_at(&self, machine: &Machine) {
-        match &self.told {
-            Told::Time(clock) => clock.applied(machine.now_ms(), machine.time_settings()),
-            Told::Format(announcements) => announcements.record_applied(machine.command_format_applied()),
+        match &self.of_namespace {
+            None => self.clock.applied(machine.now_ms(), machine.time_settings()),
+            Some(announcements) => {
+                self.clock.applied_in_namespace(machine.now_ms(), machine.time_settings());
+                announcements.record_applied(machine.command_format_applied());
+            }
         }
         let next_wake_ms = machine.next_wake_ms();
         self.next_wake.send_if_modified(|current| std::mem::replace(current, next_wake_ms) != next_wake_ms);

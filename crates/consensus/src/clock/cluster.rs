@@ -7,7 +7,9 @@
 //! - it is jumped to only when the first leader after a stop of all nodes begins to stamp, from the time of the last entry to
 //!   the agreed one, and never back; and not even then if that node knows by its monotonic clock that no such time has
 //!   passed. Where the clocks are set right only minutes later, a command sets machine time forward;
-//! - a new leader goes on where the one before it was, whatever its own wall clock shows.
+//! - a new leader goes on where the one before it was, whatever its own wall clock shows;
+//! - the leader of a namespace stamps by what it has learned from the cluster's. While it does not hear that one, it keeps time by the
+//!   same rules.
 
 use std::fmt;
 use std::io;
@@ -28,8 +30,11 @@ use super::state::{Circumstances, State, Told};
 use super::status::ClockStatus;
 use crate::types::NodeId;
 
-/// How long a leader that knows of no machine time waits for a majority's clocks before it goes on from the last entry's.
+/// How long a leader that knows of no machine time waits for the cluster's leader, or for a majority's clocks, before it goes on
+/// without.
 const PATIENCE: Duration = Duration::from_secs(2);
+/// It is counted in so many parts, so that a process which stood still has not used it up without asking anybody.
+const PATIENCE_PARTS: u32 = 20;
 
 /// What a node tells of its clocks when it is asked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -121,10 +126,7 @@ impl ClusterClock {
     /// all nodes were down, and else nothing.
     pub(crate) async fn stamp(&self) -> Stamp {
         if !self.has_begun() {
-            let mut begun = self.begun.subscribe();
-            if tokio::time::timeout(PATIENCE, begun.wait_for(|begun| *begun)).await.is_err() {
-                self.begin_without_agreement();
-            }
+            self.begin().await;
         }
         let now_us = self.monotonic_us();
         let state = self.state.lock();
@@ -203,16 +205,18 @@ impl ClusterClock {
         }
     }
 
+    /// The same of an entry of a namespace.
+    pub(crate) fn applied_in_namespace(&self, machine_ms: u64, settings: u64) {
+        let furthest = &mut self.state.lock().applied_in_namespace;
+        *furthest = (settings, bounded(machine_ms.saturating_mul(1000))).max(*furthest);
+    }
+
     /// Draws conclusions from what was heard: to be called after each round of questions.
     pub(crate) fn conclude(&self, now: &Circumstances) {
         let moment = Moment::now(&*self.source);
         let mut state = self.state.lock();
         state.agree(self.node_id, now, moment);
-        if now.leads {
-            state.lead(moment.monotonic_us, now.voters.len() < 2);
-        } else {
-            state.follow(moment.monotonic_us, now.leader);
-        }
+        state.keep_time(moment.monotonic_us, now);
         let is_known = state.line.is_some();
         let status = state.status(self.node_id, moment);
         state.tell(self.node_id, now, &status);
@@ -250,9 +254,16 @@ impl ClusterClock {
         })
     }
 
-    fn begin_without_agreement(&self) {
+    async fn begin(&self) {
+        let mut begun = self.begun.subscribe();
+        for _ in 0..PATIENCE_PARTS {
+            if tokio::time::timeout(PATIENCE / PATIENCE_PARTS, begun.wait_for(|begun| *begun)).await.is_ok() {
+                return;
+            }
+        }
         let moment = Moment::now(&*self.source);
         let mut state = self.state.lock();
+        state.take_up(moment.monotonic_us);
         if state.line.is_none() {
             state.begin_without_agreement(moment);
         }

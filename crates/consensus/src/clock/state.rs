@@ -22,6 +22,9 @@ const CAUGHT_UP_US_MIN: i64 = 60_000_000;
 /// A stop that is told of as a warning, in microseconds: so much comes early if there was none, and a clock is wrong.
 const LONG_STOP_US: i64 = 3_600_000_000;
 
+/// A leader is followed for so long after its last word, in microseconds: by then it has made up for a small error.
+const LED_US: i64 = 1_000_000;
+
 const _: () = assert!(FOLLOWED_US < TOLERANCE_US);
 
 /// What a node is to its group while it looks at clocks.
@@ -64,6 +67,8 @@ pub(super) struct State {
     pub settings: u64,
     /// and when this node learned of the last time.
     pub set_at_us: Option<i64>,
+    /// The same two of the namespace that is furthest: how often it has been set, and machine time.
+    pub applied_in_namespace: (u64, i64),
     /// What this node's process before this one knew.
     pub note: Option<Note>,
     /// When this node went on after a stop of which the clocks alone told how long it was.
@@ -75,6 +80,8 @@ pub(super) struct State {
     agreement: Option<Agreement>,
     /// The agreed time less the monotonic clock.
     pub agreed_offset_us: Option<i64>,
+    /// Since when there has been one.
+    agreed_since_us: Option<i64>,
     told_of: ToldOf,
 }
 
@@ -115,6 +122,7 @@ impl State {
             // A wrong one must not choose among what the others leave possible.
             false => agreed.lower_us + (agreed.upper_us - agreed.lower_us) / 2,
         });
+        self.agreed_since_us = self.agreed_offset_us.map(|_| self.agreed_since_us.unwrap_or(now_us));
         match self.agreed_offset_us {
             Some(offset_us) => {
                 if let Some(step_us) = self.pace.observe(now_us, offset_us) {
@@ -125,27 +133,52 @@ impl State {
         }
     }
 
-    /// Carries machine time on.
-    pub fn lead(&mut self, now_us: i64, is_alone: bool) {
-        let agreed_us = self.agreed_offset_us.map(|offset_us| now_us + offset_us);
-        if self.line.is_none() {
-            // Whoever was led goes on where the leader was.
-            let told = self.told.values().filter(|told| told.sample.is_current(now_us) && self.is_of_now(told));
-            let told = told.max_by_key(|told| (!told.is_provisional, told.sample.at_us)).copied();
-            let told_us = told.map(|told| now_us + self.within(&told.sample));
-            let begin_us = told_us.or_else(|| Some(self.begin(now_us, agreed_us?)));
-            self.is_provisional = told.is_some_and(|told| told.is_provisional);
-            self.line = begin_us.map(|begin_us| Line::through(now_us, begin_us));
+    /// Carries machine time on, or learns it. A node whose leader is silent carries it on by itself: it may lead namespaces.
+    pub fn keep_time(&mut self, now_us: i64, now: &Circumstances) {
+        let told = now.leader.and_then(|leader| self.told.get(&leader));
+        let is_led = told.is_some_and(|told| now_us - told.sample.at_us < LED_US);
+        if now.leads || self.line.is_some() && !is_led {
+            self.take_up(now_us);
+            // Who does not lead the cluster gives all others the time to say what they know.
+            if now.leads || self.agreed_since_us.is_some_and(|since_us| now_us - since_us >= LED_US) {
+                self.go_to_agreement(now_us);
+            }
+            self.steer(now_us, now.voters.len() < 2);
+        } else {
+            self.follow(now_us, now.leader);
         }
-        let Some(line) = &mut self.line else { return };
-        if let Some(agreed_us) = agreed_us
-            && std::mem::take(&mut self.is_provisional)
-            && agreed_us > line.at(now_us)
-        {
-            let stopped_us = agreed_us - line.at(now_us);
-            line.set(now_us, agreed_us);
+    }
+
+    /// Takes machine time, if it is not known, from another node, or else from the clocks, if they agree. What another node is sure of
+    /// also replaces what this one makes do with.
+    pub fn take_up(&mut self, now_us: i64) {
+        // Whoever was led goes on where the leader was.
+        let told = self.told.values().filter(|told| told.sample.is_current(now_us) && self.is_of_now(told));
+        let told = told.max_by_key(|told| (!told.is_provisional, told.sample.at_us)).copied();
+        let knows_better = self.is_provisional && told.is_some_and(|told| !told.is_provisional);
+        if self.line.is_some() && !knows_better {
+            return;
+        }
+        let agreed_us = self.agreed_offset_us.map(|offset_us| now_us + offset_us);
+        let told_us = told.map(|told| now_us + self.within(&told.sample));
+        let begin_us = told_us.or_else(|| Some(self.begin(now_us, agreed_us?)));
+        self.is_provisional = told.is_some_and(|told| told.is_provisional);
+        self.line = begin_us.map(|begin_us| Line::through(now_us, begin_us));
+    }
+
+    /// Moves a provisional line forward to what the clocks agree on.
+    fn go_to_agreement(&mut self, now_us: i64) {
+        let Some((line, offset_us)) = self.line.as_mut().zip(self.agreed_offset_us) else { return };
+        let stopped_us = now_us + offset_us - line.at(now_us);
+        if std::mem::take(&mut self.is_provisional) && stopped_us > 0 {
+            line.set(now_us, now_us + offset_us);
             self.went_on_after(stopped_us);
         }
+    }
+
+    /// Carries machine time on, at a pace that brings it to the agreed time.
+    fn steer(&mut self, now_us: i64, is_alone: bool) {
+        let agreed_us = self.agreed_offset_us.map(|offset_us| now_us + offset_us);
         let Some(line) = &mut self.line else { return };
         let error_us = agreed_us.map_or(0, |agreed_us| agreed_us - line.at(now_us));
         let is_settled = self.pace.is_settled(now_us, is_alone);
@@ -185,11 +218,12 @@ impl State {
     pub fn begin_without_agreement(&mut self, moment: Moment) {
         let now_us = moment.monotonic_us;
         let noted = self.noted().map(|note| (note.at(now_us), note.is_provisional));
+        let last_us = self.last_entry_us();
         let from_us = match noted {
-            Some((noted_us, _)) => noted_us.max(self.applied_us),
+            Some((noted_us, _)) => noted_us.max(last_us),
             // The entries of a new cluster must have some time; all others go on from the last.
-            None if self.applied_us == 0 => moment.wall_us,
-            None => self.applied_us,
+            None if last_us == 0 => moment.wall_us,
+            None => last_us,
         };
         tracing::warn!(
             machine_us = from_us,
@@ -201,6 +235,12 @@ impl State {
         if self.is_provisional {
             self.guess(now_us);
         }
+    }
+
+    /// Machine time of the last entry of any group: the system group may have had none for days.
+    fn last_entry_us(&self) -> i64 {
+        let (settings, machine_us) = self.applied_in_namespace;
+        if settings == self.settings { self.applied_us.max(machine_us) } else { self.applied_us }
     }
 
     /// A new cluster has no time to go on from, and was not stopped.
@@ -230,11 +270,11 @@ impl State {
     }
 
     /// Learns machine time from the leader.
-    pub fn follow(&mut self, now_us: i64, leader: Option<NodeId>) {
+    fn follow(&mut self, now_us: i64, leader: Option<NodeId>) {
         let began_us = self.line.map_or(i64::MIN, |line| line.began_us());
         let told = leader.and_then(|leader| self.told.get(&leader)).copied();
         let told = told.filter(|told| self.is_of_now(told));
-        let is_led = told.is_some_and(|told| told.sample.is_current(now_us));
+        let is_led = told.is_some();
         // What this node is sure of counts for more than what its leader makes do with.
         let told = told.filter(|told| !told.is_provisional || self.is_provisional || self.line.is_none());
         let told = told.filter(|told| told.sample.at_us >= began_us);
@@ -258,7 +298,6 @@ impl State {
                 self.line = Some(line);
                 self.is_provisional = is_provisional;
             }
-            // What a leader makes up for is known only while it is heard of.
             (Some(line), None) => line.set_pace(now_us, drift_ppm, if is_led { line.slew_ppm() } else { 0 }),
             (None, None) => {}
         }

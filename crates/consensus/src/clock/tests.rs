@@ -498,3 +498,76 @@ proptest! {
         }
     }
 }
+
+/// How far a node's machine time is from the true time.
+fn error_of(cluster: &Cluster, node: NodeId) -> i64 {
+    cluster.nodes[&node].status().machine_us.expect("machine time is known") - (BEGIN + cluster.elapsed)
+}
+
+/// Nodes 2 and 3 are started on machines that have forgotten all, after an entry of so long ago; their leader says nothing.
+fn without_their_leader(stopped: i64) -> Cluster {
+    let mut cluster = Cluster::started(3);
+    let last = cluster.machine();
+    cluster.down.insert(1);
+    cluster.pass(stopped);
+    for node in [2, 3] {
+        cluster.sources[&node].reboot();
+        cluster.restart(node, last);
+    }
+    cluster
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_leader_of_a_namespace_that_does_not_hear_the_clusters_goes_by_the_clocks() {
+    let mut cluster = without_their_leader(DAY);
+    cluster.round();
+    cluster.nodes[&2].stamp().await;
+    assert!(error_of(&cluster, 2).abs() < 5 * MS);
+
+    // Also if it had to begin before it heard of any.
+    let mut cluster = without_their_leader(DAY);
+    cluster.nodes[&2].stamp().await;
+    for _ in 0..3 {
+        cluster.pass(ROUND);
+        cluster.round();
+    }
+    assert!(error_of(&cluster, 2).abs() < 5 * MS);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_had_to_begin_alone_believes_another_node_rather_than_clocks_that_were_set() {
+    let mut cluster = Cluster::started(3);
+    cluster.sources.values().for_each(|source| source.set_wall(DAY));
+    cluster.run(SECOND);
+    let last = cluster.machine();
+    cluster.down.insert(1);
+    cluster.sources[&2].reboot();
+    cluster.restart(2, last);
+    cluster.nodes[&2].stamp().await;
+    for _ in 0..4 {
+        cluster.pass(ROUND);
+        cluster.round();
+        assert!(error_of(&cluster, 2).abs() < 100 * MS, "{}", error_of(&cluster, 2));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_hears_nobody_goes_on_from_the_last_entry_of_any_group() {
+    let cluster = without_their_leader(DAY);
+    let last_ms = ((BEGIN + DAY) / MS) as u64;
+    cluster.nodes[&2].applied_in_namespace(last_ms, 0);
+    assert_eq!(cluster.nodes[&2].stamp().await.at_ms, last_ms);
+}
+
+#[test]
+fn a_node_does_not_go_on_making_up_for_an_error_because_its_leader_did_when_it_was_last_heard() {
+    let mut cluster = Cluster::started(3);
+    cluster.sources.values().for_each(|source| source.set_wall(60 * MS));
+    cluster.round();
+    cluster.down.insert(1);
+    for _ in 0..18 {
+        cluster.pass(ROUND);
+        cluster.round();
+    }
+    assert!((error_of(&cluster, 2) - 60 * MS).abs() < 5 * MS, "{}", error_of(&cluster, 2));
+}
