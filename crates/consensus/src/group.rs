@@ -31,6 +31,7 @@ use crate::recovery::RecoveryGate;
 use crate::renewal::ZoneRenewal;
 use crate::reports::Reports;
 use crate::rest::Rest;
+use crate::shipments::Shipments;
 use crate::state_machine::{ApplyObserver, StateMachine};
 use crate::timer;
 use crate::types::{DEFAULT_GROUP, GroupId, LogId, NodeAddress, NodeId, Raft};
@@ -147,6 +148,7 @@ pub struct Group {
     /// Whether its timers run.
     pub rest: Rest,
     tail: TailRelease,
+    pub(crate) shipments: Shipments,
     pub(crate) zone_renewal: Arc<tokio::sync::Mutex<ZoneRenewal>>,
     /// Cancelled when it is stopped.
     pub(crate) ended: CancellationToken,
@@ -248,11 +250,11 @@ impl Group {
         }
         let mut config = raft_config(&options.raft).map_err(|error| GroupError::Options(error.to_string()))?;
         let is_recovering = options.gate.is_recovering();
-        let identity = options.identity;
+        let (identity, shipments) = (options.identity, state_machine.shipments());
         if is_system && last_log_id.is_none() && !state_machine.has_applied() && !is_recovering {
             identity.began_empty();
         }
-        let network = options.network.identified(identity.clone());
+        let network = options.network.identified(identity.clone()).noting(shipments.clone());
         let links = network.links().clone();
         config.enable_elect = !is_recovering;
         let raft = Raft::new(options.node_id, Arc::new(config), network, log_store, state_machine)
@@ -280,6 +282,7 @@ impl Group {
             gate: options.gate,
             rest,
             tail,
+            shipments,
             zone_renewal: Arc::default(),
             ended: CancellationToken::new(),
             life,

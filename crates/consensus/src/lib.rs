@@ -25,6 +25,7 @@ mod resignation;
 pub mod rest;
 pub mod resting;
 pub mod salvage;
+mod shipments;
 pub mod snapshotting;
 pub mod standing;
 pub mod state_machine;

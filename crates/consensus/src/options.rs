@@ -25,6 +25,8 @@ pub struct RaftOptions {
     pub snapshot_log_entries_kept: u64,
     /// How long a snapshot's receiver may make no progress before the transfer is started afresh.
     pub snapshot_stall_timeout: Duration,
+    /// How fast a snapshot of a namespace is sent at most. Those of the system group go as fast as they are taken.
+    pub move_bytes_per_second: u64,
 }
 
 impl Default for RaftOptions {
@@ -43,6 +45,8 @@ impl Default for RaftOptions {
             snapshot_log_bytes: 2 << 30,
             snapshot_log_entries_kept: 2_000,
             snapshot_stall_timeout: Duration::from_secs(20),
+            // Half of a gigabit, and of what a small volume in a cloud takes.
+            move_bytes_per_second: 64 << 20,
         }
     }
 }

@@ -27,6 +27,8 @@ const PURGE_LOOK_INTERVAL: Duration = Duration::from_millis(50);
 const BYTES_PER_STALE_BYTE: u64 = 8;
 /// A log that has outgrown its limit is purged to about such a part of it, so that the next time is not near.
 const PART_KEPT: u64 = 4;
+/// Until the log has so many times its limit, a group keeps its entries for a node that it is sending a snapshot.
+const SPARED_LIMITS: u64 = 2;
 
 /// Why less was given back than could have been.
 #[derive(Debug, thiserror::Error)]
@@ -67,12 +69,13 @@ pub async fn bound_log(system: &Group, groups: impl Fn() -> Vec<Group>, limit: u
 /// Purges a log that takes more than `limit` bytes, and more than it takes at any rate.
 async fn shrink_log(groups: &[Group], limit: u64) -> Result<(), ReclaimError> {
     let Some(Group { logs, group_id, .. }) = groups.first() else { return Ok(()) };
+    let spared_up_to = limit.saturating_mul(SPARED_LIMITS);
     let (used, limit) = (logs.used_bytes(), limit.max(logs.idle_bytes()));
     if used <= limit {
         return Ok(());
     }
     let (mut outcome, mut purging) = (Ok(()), Vec::new());
-    for group in groups {
+    for group in groups.iter().filter(|group| used > spared_up_to || !group.shipments.is_any_long()) {
         match group.purge_log(limit as f64 / used as f64).await {
             Ok(purge_index) => purging.push((group, purge_index)),
             // The others' part is given back all the same.

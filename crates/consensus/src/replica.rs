@@ -71,7 +71,7 @@ impl Group {
             group_id,
             logs: self.logs.clone(),
             state,
-            network: PeerNetwork::new(self.links.clone(), group_id, self.node_id),
+            network: PeerNetwork::new(self.links.clone(), group_id, self.node_id).throttled(raft.move_bytes_per_second),
             raft,
             gate,
             clock: self.clock.clone(),

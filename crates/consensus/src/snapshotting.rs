@@ -9,6 +9,11 @@ use crate::group::Group;
 use crate::state_machine::StateMachine;
 use crate::types::LogId;
 
+/// Raft overhears the wish for a snapshot while it looks into another, which may then be put off.
+const ASKING_INTERVAL: Duration = Duration::from_secs(1);
+/// A log of fewer entries is sent as it is.
+const SHORT_LOG_ENTRIES: u64 = 16;
+
 /// Why there is no snapshot.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SnapshotError {
@@ -72,12 +77,31 @@ impl Group {
                 }
                 // One that was under way when it was asked for may not cover all: asked again when it is made.
                 let stopped = |error: String| SnapshotError::Stopped(error);
+                self.shipments.ask_for_snapshot();
                 self.raft.trigger().snapshot().await.map_err(|error| stopped(error.to_string()))?;
-                while metrics.borrow_watched().snapshot == before {
-                    metrics.changed().await.map_err(|error| stopped(error.to_string()))?;
-                }
+                let next = async {
+                    while metrics.borrow_watched().snapshot == before {
+                        metrics.changed().await.map_err(|error| stopped(error.to_string()))?;
+                    }
+                    Ok(())
+                };
+                tokio::time::timeout(ASKING_INTERVAL, next).await.unwrap_or(Ok(()))?;
             }
         };
-        tokio::time::timeout(timeout, making).await.unwrap_or(Err(SnapshotError::NotMade(timeout)))
+        let made = tokio::time::timeout(timeout, making).await.unwrap_or(Err(SnapshotError::NotMade(timeout)));
+        self.shipments.stop_asking();
+        made
+    }
+
+    /// Has a member that is added from now on begin with a snapshot, if the log is long: that is mostly far less than the log, which
+    /// has all that was consumed, and its bytes a second are limited.
+    pub async fn prepare_for_learner(&self, timeout: Duration) -> Result<(), SnapshotError> {
+        if self.status().applied_index < SHORT_LOG_ENTRIES {
+            return Ok(());
+        }
+        self.cover_applied(timeout).await?;
+        // Without its first entries, the log is of no use to who has none. The others need not go.
+        let stopped = |error: String| SnapshotError::Stopped(error);
+        self.raft.trigger().purge_log(1).await.map_err(|error| stopped(error.to_string()))
     }
 }

@@ -46,6 +46,7 @@ use metrics::StateMachineMetrics;
 use crate::blocking;
 use crate::codec::{decode_applied, encode_applied};
 use crate::digest::DigestError;
+use crate::shipments::Shipments;
 use crate::types::{LogId, Proposal, Replies, SnapshotMeta, StoredMembership, TypeConfig};
 
 /// A snapshot with its meta data, as openraft wants it.
@@ -77,6 +78,7 @@ pub struct StateMachine {
     observer: Arc<dyn ApplyObserver>,
     metrics: StateMachineMetrics,
     digests: Digests,
+    shipments: Shipments,
 }
 
 /// What came of a chunk, and who waits for it.
@@ -107,7 +109,13 @@ impl StateMachine {
             observer,
             metrics,
             digests,
+            shipments: Shipments::default(),
         })
+    }
+
+    /// By which its snapshots are put off.
+    pub(crate) fn shipments(&self) -> Shipments {
+        self.shipments.clone()
     }
 
     /// False on an empty disk.
@@ -269,6 +277,10 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             }
         }
         Ok(())
+    }
+
+    async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<SnapshotBuilder> {
+        (force || self.shipments.allow_snapshot()).then(|| self.snapshot_builder())
     }
 
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {

@@ -51,6 +51,8 @@ pub struct Placed {
     pub bytes: u64,
     /// Whether its last move is still under way.
     pub is_moving: bool,
+    /// Whether that has taken far longer than it should.
+    pub is_overdue: bool,
 }
 
 /// Whether a group that is bound to `zones` may be in `zone`.

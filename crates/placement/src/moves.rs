@@ -22,7 +22,7 @@ pub struct Move {
 ///
 /// - Only a node that is up gets a replica, and no group is taken below the replicas that it is to have.
 /// - Only a group with a leader is moved.
-/// - A move that has no leader, or a node that does not answer, holds no other up. If that node is gone, it is replaced.
+/// - A move that is overdue, has no leader, or a node that does not answer, holds no other up. If that node is gone, it is replaced.
 /// - While a node is silent, nothing is moved for zones, counts or bytes; and its own groups only to replace a node that is gone.
 pub fn next_move(nodes: &[Node], placed: &[Placed]) -> Option<Move> {
     let cluster = Cluster::new(nodes);
@@ -43,6 +43,7 @@ pub fn next_move(nodes: &[Node], placed: &[Placed]) -> Option<Move> {
 
 fn is_under_way(cluster: &Cluster, group: &Placed) -> bool {
     group.is_moving
+        && !group.is_overdue
         && cluster.leader_of(group).is_some()
         && group.nodes.iter().all(|&id| cluster.members[cluster.find(id)].state.answers())
 }

@@ -52,6 +52,8 @@ pub struct Config {
     pub zone: String,
     /// How long a node may be silent before its replicas are made anew on others, in milliseconds. 0: for ever.
     pub replace_node_after_ms: u64,
+    /// How fast a namespace is copied to another node at most, in bytes a second.
+    pub move_bytes_per_second: u64,
     /// Hand leaderships of namespaces to nodes that have fewer.
     pub balance_leaders: bool,
     /// TLS for clients: the certificate with those between it and its authority, in PEM. With it the key, too.
@@ -217,6 +219,7 @@ impl Default for Config {
             join: false,
             zone: String::new(),
             replace_node_after_ms: 600_000,
+            move_bytes_per_second: raft.move_bytes_per_second,
             balance_leaders: true,
             client_tls_certificate_file: None,
             client_tls_key_file: None,
@@ -363,6 +366,7 @@ impl Config {
             snapshot_log_entries: self.snapshot_log_entries,
             snapshot_log_bytes: self.snapshot_log_bytes,
             snapshot_log_entries_kept: self.snapshot_log_entries_kept,
+            move_bytes_per_second: self.move_bytes_per_second,
             ..RaftOptions::default()
         }
     }

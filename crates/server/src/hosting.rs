@@ -16,11 +16,12 @@ use dwell_machine::Catalog;
 
 pub use self::host::Host;
 pub use self::metrics::HostingMetrics;
+use crate::config::Config;
 use crate::replicas::Replicas;
 use crate::services::Services;
 
 /// Looks after the namespaces for as long as the node runs. `services` are the system group's.
-pub async fn tend(services: Services, replicas: Replicas, metrics: HostingMetrics, balances_leaders: bool) {
+pub async fn tend(services: Services, replicas: Replicas, metrics: HostingMetrics, config: Config) {
     let (overview, system) = (&services.overview, &services.group);
     let is_empty = |catalog: &Catalog| catalog.namespaces().next().is_none();
     let mut catalogs = overview.catalogs();
@@ -30,10 +31,11 @@ pub async fn tend(services: Services, replicas: Replicas, metrics: HostingMetric
             _ = async { catalogs.wait_for(|catalog| is_empty(catalog)).await.is_ok() } => {}
             () = system.listen_to_reports() => return,
             () = steward::run(&services, &replicas, &metrics) => {}
-            () = reconciler::run(overview, &metrics) => {}
-            () = balancer::run(overview, &replicas, &metrics), if balances_leaders => {}
+            () = reconciler::run(overview, &metrics, config.move_bytes_per_second) => {}
+            () = balancer::run(overview, &replicas, &metrics), if config.balance_leaders => {}
         }
         system.reports.publish(Report::default());
         metrics.resting.set(0);
+        metrics.overdue.set(0);
     }
 }

@@ -418,7 +418,7 @@ impl Node {
             (host.replicas.clone(), host.groups.clone(), host.raft.snapshot_log_bytes);
         let targets = Targets { services: Arc::new(services.clone()), replicas: replicas.clone() };
         let forward = ForwardLayer::new(targets.clone(), environment.peer_transport, fences);
-        group.spawn(hosting::tend(services.clone(), replicas.clone(), hosting_metrics, config.balance_leaders));
+        group.spawn(hosting::tend(services.clone(), replicas.clone(), hosting_metrics, config.clone()));
         let system = group.clone();
         group.spawn(async move { bound_log(&system, || replicas.groups(), log_bytes_max).await });
         // A task of its own, which ends with the node.

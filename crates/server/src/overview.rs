@@ -159,6 +159,7 @@ pub fn placed(catalog: &Catalog, leads: &Leads) -> Vec<Placed> {
             leader: lead.map(|(node_id, _)| *node_id),
             bytes: lead.map_or(0, |(_, lead)| lead.bytes),
             is_moving: record.is_moving(),
+            is_overdue: false,
         }
     });
     placed.collect()

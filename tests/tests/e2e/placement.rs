@@ -1,7 +1,7 @@
 //! Namespaces are groups of their own, on some of the nodes: they are reached from any, rest, fail over, and are moved, and lose nothing.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use dwell_client::{
     Client, ConsumeOptions, Error, NamespaceSettings, PublishMessage, QueueSettings, ScheduleDefinition,
@@ -11,6 +11,7 @@ use dwell_proto::v1::Namespace;
 use dwell_tests::environment::{PATIENCE, READY_TIMEOUT, STEADY, TestCluster, binary, leader_status, patient, until};
 use dwell_tests::history::Recorder;
 use dwell_tests::workload::{Consumption, Production, wait_until_drained};
+use futures::{StreamExt as _, stream};
 
 const QUEUE: &str = "orders";
 
@@ -254,6 +255,81 @@ async fn replicas_go_to_a_node_that_joins_and_leave_one_that_is_drained_under_lo
     for name in ["a", "b", "c"] {
         assert_eq!(ready(&client.within(name)).await, 1);
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_move_keeps_to_its_limit_and_copies_once_although_the_log_is_filled_many_times_meanwhile() {
+    const BYTES_PER_SECOND: usize = 1 << 20;
+    const SECONDS: usize = 4;
+    let limit = BYTES_PER_SECOND.to_string();
+    let mut environment = vec![("DWELL_SNAPSHOT_LOG_ENTRIES", "100"), ("DWELL_SNAPSHOT_LOG_ENTRIES_KEPT", "0")];
+    environment.push(("DWELL_MOVE_BYTES_PER_SECOND", &limit));
+    let cluster = TestCluster::start_nodes(2, &environment).await.unwrap();
+    let client = cluster.client();
+    let shop = create(&client, "shop", replicas(1)).await;
+    for _ in 0..SECONDS * 8 {
+        let incompressible: Vec<u8> = rand::random_iter().take(BYTES_PER_SECOND / 8).collect();
+        shop.publish_one(PublishMessage::new(QUEUE, incompressible)).await.unwrap();
+    }
+    let from = settled(&client, "shop", |_| true).await.node_ids;
+
+    let sent = async || -> usize {
+        let (_, metrics) = cluster.node(from[0]).unwrap().http_get("/metrics").await.unwrap();
+        let lines = metrics.lines().filter(|line| line.starts_with("dwell_peer_snapshot_bytes_total{"));
+        lines.filter_map(|line| line.rsplit_once(' ')?.1.parse::<usize>().ok()).sum()
+    };
+
+    let began = Instant::now();
+    client.drain_node(from[0]).await.unwrap();
+    // A snapshot that was begun before the copying would not be put off.
+    until("it is being copied", async || sent().await >= BYTES_PER_SECOND).await;
+    let publishing = async {
+        loop {
+            publish(&shop, "meanwhile").await;
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    };
+    tokio::select! {
+        _ = settled(&client, "shop", |shop| shop.node_ids != from) => {}
+        () = publishing => {}
+    }
+    // No machine is too slow for this.
+    assert!(began.elapsed() > Duration::from_secs(SECONDS as u64 - 1), "{:?}", began.elapsed());
+    assert!(ready(&shop).await > SECONDS as u64 * 8);
+    let sent = sent().await;
+    assert_eq!(sent / (SECONDS * BYTES_PER_SECOND), 1, "{sent} bytes");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn more_groups_than_may_hold_elections_at_a_time_all_get_leaders_after_a_stop_of_all_nodes() {
+    const NAMESPACES: usize = 130;
+    let cluster = TestCluster::start(&[("DWELL_BALANCE_LEADERS", "false")]).await.unwrap();
+    let client = cluster.client();
+    let names = || stream::iter(0..NAMESPACES).map(|number| format!("tenant-{number}"));
+    names()
+        .for_each_concurrent(8, async |name| publish(&create(&client, &name, replicas(3)).await, "kept").await)
+        .await;
+    cluster.kill_all().await.unwrap();
+    cluster.start_all().unwrap();
+    all_rest(&cluster, NAMESPACES).await;
+    names().for_each_concurrent(8, async |name| assert_eq!(ready(&client.within(name)).await, 1)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_client_that_does_not_read_does_not_keep_the_files_of_a_namespace_that_is_deleted() {
+    let cluster = TestCluster::start_nodes(1, &[]).await.unwrap();
+    let client = cluster.client();
+    let shop = create(&client, "shop", replicas(1)).await;
+    // More than all windows and buffers between the two take.
+    for _ in 0..48 {
+        let incompressible: Vec<u8> = rand::random_iter().take(512 << 10).collect();
+        shop.publish_one(PublishMessage::new(QUEUE, incompressible)).await.unwrap();
+    }
+    let namespace = settled(&client, "shop", |_| true).await;
+    let reader = cluster.client().within("shop");
+    let _unread = reader.create_backup(None).await.unwrap();
+    client.delete_namespace("shop").await.unwrap();
+    until("the files are gone", async || !has_files(cluster.node(1).unwrap(), &namespace)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

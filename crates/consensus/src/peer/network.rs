@@ -1,6 +1,7 @@
 //! The sending side: what a group's Raft calls to reach the other members.
 
 use std::future::Future;
+use std::num::NonZeroU64;
 use std::time::Duration;
 
 use dwell_proto::peer as wire;
@@ -25,6 +26,7 @@ use super::retry::{self, Retry};
 use super::ship::ship_snapshot;
 use super::{LinkError, PeerLink, PeerLinks};
 use crate::identity::ClusterIdentity;
+use crate::shipments::Shipments;
 use crate::types::{GroupId, NodeAddress, NodeId, TypeConfig, Vote};
 
 /// Makes the clients through which one group on this node reaches its other members.
@@ -34,12 +36,25 @@ pub struct PeerNetwork {
     group: GroupId,
     node: NodeId,
     identity: ClusterIdentity,
+    shipments: Shipments,
+    snapshot_bytes_per_second: Option<NonZeroU64>,
 }
 
 impl PeerNetwork {
     /// The network of `group` on this node, `node`.
     pub fn new(links: PeerLinks, group: GroupId, node: NodeId) -> Self {
-        Self { links, group, node, identity: ClusterIdentity::default() }
+        let (identity, shipments) = Default::default();
+        Self { links, group, node, identity, shipments, snapshot_bytes_per_second: None }
+    }
+
+    /// Sends each snapshot no faster than this.
+    pub(crate) fn throttled(self, bytes_per_second: u64) -> Self {
+        Self { snapshot_bytes_per_second: NonZeroU64::new(bytes_per_second), ..self }
+    }
+
+    /// Notes there the snapshots that take long.
+    pub(crate) fn noting(self, shipments: Shipments) -> Self {
+        Self { shipments, ..self }
     }
 
     /// Says in each call which cluster this node belongs to.
@@ -58,8 +73,14 @@ impl RaftNetworkFactory<TypeConfig> for PeerNetwork {
     async fn new_client(&mut self, target: NodeId, node: &NodeAddress) -> PeerClient {
         let (group_id, from_node_id) = (self.group, self.node);
         let route = wire::Route { group_id, from_node_id, to_node_id: target, ..wire::Route::default() };
-        let identity = self.identity.clone();
-        PeerClient { link: self.links.link(&node.peer), route, identity, retry: Retry::of(group_id) }
+        PeerClient {
+            link: self.links.link(&node.peer),
+            route,
+            identity: self.identity.clone(),
+            retry: Retry::of(group_id),
+            shipments: self.shipments.clone(),
+            snapshot_bytes_per_second: self.snapshot_bytes_per_second,
+        }
     }
 }
 
@@ -70,6 +91,8 @@ pub struct PeerClient {
     route: wire::Route,
     identity: ClusterIdentity,
     pub(super) retry: Retry,
+    pub(super) shipments: Shipments,
+    pub(super) snapshot_bytes_per_second: Option<NonZeroU64>,
 }
 
 impl PeerClient {

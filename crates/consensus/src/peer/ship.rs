@@ -11,6 +11,7 @@ use openraft::impls::BoxedErrorSource;
 use openraft::network::RPCOption;
 use openraft::raft::SnapshotResponse;
 use tokio::sync::mpsc;
+use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
@@ -18,6 +19,7 @@ use super::convert::{vote_from_wire, vote_to_wire};
 use super::network::{nonsense, unreachable};
 use super::{PeerClient, PeerLink};
 use crate::blocking;
+use crate::shipments::LongShipment;
 use crate::types::{TypeConfig, Vote};
 
 /// Chunks that are read ahead of the connection.
@@ -29,6 +31,12 @@ const CHUNK_BYTES_DEFAULT: usize = 1024 * 1024;
 /// What a receiver manages at least in a second once it has everything, in bytes: it reads it all again to
 /// check it, and opens a database. How long it may take follows from the snapshot's size.
 const INSTALL_BYTES_PER_SECOND_MIN: u64 = 16 * 1024 * 1024;
+
+/// A snapshot of which pieces still go out after so long has the leader [keep its log](crate::shipments).
+const LONG: Duration = Duration::from_millis(500);
+
+/// Shorter pauses are saved up.
+const PAUSE_MIN: Duration = Duration::from_millis(10);
 
 /// Why a transfer failed.
 #[derive(Debug, thiserror::Error)]
@@ -64,11 +72,17 @@ pub(super) async fn ship_snapshot(
         vote: Some(vote_to_wire(&vote)),
         manifest: snapshot.manifest_bytes(),
     };
+    // Until it is installed.
+    let mut long = None;
     let shipment = Shipment {
+        client,
         link,
         snapshot,
         parts,
         stall_limit,
+        began: Instant::now(),
+        sent_bytes: 0,
+        long: &mut long,
         chunk_bytes: option.snapshot_chunk_size().unwrap_or(CHUNK_BYTES_DEFAULT),
     };
     let answer = tokio::select! {
@@ -104,24 +118,28 @@ fn broken_off(link: &PeerLink, error: ShipError) -> StreamingError<TypeConfig> {
 }
 
 struct Shipment<'a> {
+    client: &'a PeerClient,
     link: &'a PeerLink,
     snapshot: Snapshot,
     parts: mpsc::Sender<wire::SnapshotPart>,
     stall_limit: Duration,
     chunk_bytes: usize,
+    began: Instant,
+    sent_bytes: u64,
+    long: &'a mut Option<LongShipment>,
 }
 
 impl Shipment<'_> {
     /// Hands over all parts. The stream ends with it.
-    async fn send(self, begin: wire::SnapshotBegin) -> Result<(), ShipError> {
+    async fn send(mut self, begin: wire::SnapshotBegin) -> Result<(), ShipError> {
         self.part(Part::Begin(begin)).await?;
-        for file in self.snapshot.files() {
+        for file in self.snapshot.clone().files() {
             self.file(file).await?;
         }
         self.part(Part::End(wire::SnapshotEnd {})).await
     }
 
-    async fn file(&self, file: &SnapshotFile) -> Result<(), ShipError> {
+    async fn file(&mut self, file: &SnapshotFile) -> Result<(), ShipError> {
         let mut offset = 0;
         let mut check = ReadCheck::default();
         while offset < file.length {
@@ -133,9 +151,24 @@ impl Shipment<'_> {
             self.part(Part::Chunk(chunk)).await?;
             self.link.snapshot_bytes.inc_by(length);
             offset += length;
+            self.keep_pace(length).await;
         }
         // Before `end`: the receiver does not install what this node knows to be damaged.
         Ok(self.snapshot.check(file, check)?)
+    }
+
+    /// Waits until what has been sent was due.
+    async fn keep_pace(&mut self, length: u64) {
+        self.sent_bytes += length;
+        let due = self.client.snapshot_bytes_per_second.map(|rate| self.sent_bytes as f64 / rate.get() as f64);
+        let (due, taken) = (Duration::from_secs_f64(due.unwrap_or(0.0)), self.began.elapsed());
+        if due.max(taken) >= LONG {
+            self.long.get_or_insert_with(|| self.client.shipments.begin_long());
+        }
+        // Not for each small file.
+        if due > taken + PAUSE_MIN {
+            tokio::time::sleep(due - taken).await;
+        }
     }
 
     async fn part(&self, part: Part) -> Result<(), ShipError> {

@@ -98,7 +98,9 @@ fn a_move_holds_others_up_only_while_it_can_go_on() {
     assert_eq!(world.next_move(), None);
     world.set(3, Draining);
     assert_eq!(world.next_move(), None);
-    world.groups[0].leader = None;
+    world.groups[0].is_overdue = true;
+    assert_eq!(world.next_move(), repair);
+    (world.groups[0].is_overdue, world.groups[0].leader) = (false, None);
     assert_eq!(world.next_move(), repair);
     world.groups[0].leader = Some(1);
     world.set(3, Silent);

@@ -82,6 +82,7 @@ pub(super) const SETTINGS: &[Setting] = &[
         0..=30 * 24 * HOUR_MS,
         "How long a node may be silent before its replicas of namespaces are made anew on others. Longer than a restart takes. 0: never.",
     ),
+    number("move_bytes_per_second", 1 << 17..=1 << 40, "How fast a namespace is copied to another node at most."),
     text(
         "balance_leaders",
         "Hand leaderships of namespaces to nodes that have fewer. Off, they stay where elections or operators put them.",

@@ -7,6 +7,7 @@ use prometheus::{IntCounter, IntCounterVec, IntGauge, Opts, Registry};
 #[derive(Clone)]
 pub struct HostingMetrics {
     pub(super) moves: IntCounterVec,
+    pub(super) overdue: IntGauge,
     pub(super) handovers: IntCounter,
     pub(super) resting: IntGauge,
 }
@@ -20,6 +21,8 @@ impl HostingMetrics {
             // So that the first of them is seen to be one more.
             moves.with_label_values(&[reason.name()]);
         }
+        let help = "Moves of namespaces that have taken far longer than they should, as the cluster's leader sees it.";
+        let overdue = IntGauge::new("dwell_moves_overdue", help)?;
         let help = "Leaderships of namespaces that this node has handed to one that had fewer.";
         let handovers = IntCounter::new("dwell_handovers_total", help)?;
         let resting = IntGauge::new(
@@ -27,8 +30,9 @@ impl HostingMetrics {
             "Replicas of namespaces that have a leader, all that it has, and nothing to do.",
         )?;
         registry.register(Box::new(moves.clone()))?;
+        registry.register(Box::new(overdue.clone()))?;
         registry.register(Box::new(handovers.clone()))?;
         registry.register(Box::new(resting.clone()))?;
-        Ok(HostingMetrics { moves, handovers, resting })
+        Ok(HostingMetrics { moves, overdue, handovers, resting })
     }
 }

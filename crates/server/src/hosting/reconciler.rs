@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use dwell_machine::{Catalog, Command, DrainNode, NamespaceRecord, PlaceNamespace, Reply, SettleNamespace};
-use dwell_placement::next_move;
+use dwell_placement::{Placed, next_move};
 
 use super::metrics::HostingMetrics;
 use crate::overview::{Leads, Overview, placed};
@@ -17,18 +17,23 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const MOVING_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a command may take: a leader that is cut off keeps it for ever.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
+/// A move is overdue after so long, and twice what its bytes take.
+const MOVE_PATIENCE: Duration = Duration::from_secs(300);
 
 /// Runs until it is dropped.
-pub(super) async fn run(overview: &Overview, metrics: &HostingMetrics) {
+pub(super) async fn run(overview: &Overview, metrics: &HostingMetrics, move_bytes_per_second: u64) {
     loop {
         let leads = overview.system().leadership.borrow().is_local;
-        let is_busy = leads && step(overview, metrics).await;
+        if !leads {
+            metrics.overdue.set(0);
+        }
+        let is_busy = leads && step(overview, metrics, move_bytes_per_second).await;
         tokio::time::sleep(if is_busy { MOVING_INTERVAL } else { INTERVAL }).await;
     }
 }
 
 /// Does one thing, if there is one. True if there may be more soon.
-async fn step(overview: &Overview, metrics: &HostingMetrics) -> bool {
+async fn step(overview: &Overview, metrics: &HostingMetrics, move_bytes_per_second: u64) -> bool {
     let _planning = overview.planning().await;
     let (catalog, leads) = (overview.catalog(), overview.leads());
     if let Some(NamespaceRecord { name, group_id, epoch, .. }) = arrived(&catalog, &leads) {
@@ -42,10 +47,16 @@ async fn step(overview: &Overview, metrics: &HostingMetrics) -> bool {
         // It was removed.
         return commit(overview, Command::DrainNode(DrainNode { node_id, cancel: true })).await;
     }
-    let next = next_move(&nodes, &placed(&catalog, &leads));
+    let (mut placed, now_ms) = (placed(&catalog, &leads), overview.system().clock.now_ms());
+    for (group, record) in placed.iter_mut().zip(catalog.namespaces()) {
+        let taken = Duration::from_millis(now_ms.saturating_sub(record.placed_at_ms));
+        group.is_overdue = is_overdue(group, taken, move_bytes_per_second);
+    }
+    metrics.overdue.set(placed.iter().filter(|group| group.is_overdue).count() as i64);
+    let next = next_move(&nodes, &placed);
     let Some((next, record)) = next.and_then(|next| catalog.of_group(next.group_id).map(|record| (next, record)))
     else {
-        return catalog.namespaces().any(|record| record.is_moving());
+        return placed.iter().any(|group| group.is_moving && !group.is_overdue);
     };
     let place = PlaceNamespace { group_id: record.group_id, epoch: record.epoch, nodes: next.nodes.clone() };
     if commit(overview, Command::PlaceNamespace(place)).await {
@@ -54,6 +65,11 @@ async fn step(overview: &Overview, metrics: &HostingMetrics) -> bool {
         tracing::info!(namespace = record.name, from = ?record.nodes, to = ?next.nodes, reason, "moving a namespace");
     }
     true
+}
+
+/// Whether a move has taken so long that the others are not to wait for it any more. It goes on.
+fn is_overdue(group: &Placed, taken: Duration, bytes_per_second: u64) -> bool {
+    group.is_moving && taken > MOVE_PATIENCE + Duration::from_secs(group.bytes / bytes_per_second.max(1)) * 2
 }
 
 /// A namespace that is being moved, and whose leader says that it is where it is to be.

@@ -151,6 +151,11 @@ async fn change_voters(group: &Group, voters: &[NodeId], members: &Members) -> R
         }
     }
     let present = group.status().members;
+    if voters.iter().any(|voter| present.iter().all(|(node_id, ..)| node_id != voter))
+        && let Err(error) = group.prepare_for_learner(CATCH_UP_TIMEOUT).await
+    {
+        tracing::warn!(%error, "a new replica is sent the log, and not a snapshot");
+    }
     for node_id in voters {
         match members.get(node_id) {
             Some(address) => drop(group.add_member(*node_id, address.clone(), CATCH_UP_TIMEOUT).await?),
