@@ -99,7 +99,7 @@ pub struct Recovery {
 
 impl Stores {
     /// Opens the stores. Damaged ones are set aside, if the cluster has other members, and empty ones opened in their
-    /// place.
+    /// place. Damage of a namespace's state is left to the [host](crate::hosting) of that replica.
     pub fn open(config: &Config, environment: &Environment, registry: &Registry) -> Result<Stores, ServerError> {
         close_to_others(&config.data_dir);
         let directory = DataDirectory::new(&config.data_dir);
@@ -114,6 +114,13 @@ impl Stores {
             Ok((logs, state))
         };
         let opened = match directory.damage().map_err(RecoveryError::from)? {
+            Some(noted @ Damage { group: Some(group_id), .. }) => {
+                recovery.count(&noted);
+                tracing::error!(group_id, reason = noted.reason, "a replica of a namespace is damaged");
+                check_votes(&directory, &noted)?;
+                directory.confine_damage(group_id).map_err(RecoveryError::from)?;
+                open(&recovery.damage)
+            }
             Some(noted) => Err(OpenError::Damaged(noted)),
             None => open(&recovery.damage),
         };
@@ -228,11 +235,20 @@ fn begin_anew(config: &Config, directory: &DataDirectory, damage: Damage) -> Res
     if !config.join && config.members.len() < 2 {
         return Err(RecoveryError::Alone { damage, directory: config.data_dir.display().to_string() });
     }
-    if !has_voted(directory) || are_votes_lost(&directory.votes()).unwrap_or(true) {
-        return Err(RecoveryError::NoVote { damage, directory: directory.votes().display().to_string() });
-    }
+    check_votes(directory, &damage)?;
     let recovery = directory.begin_recovery(&damage)?;
     tracing::warn!(aside = %recovery.aside.display(), "set the damaged files aside");
+    Ok(())
+}
+
+/// Who gives up a log must have his votes elsewhere.
+fn check_votes(directory: &DataDirectory, damage: &Damage) -> Result<(), RecoveryError> {
+    if !has_voted(directory) || are_votes_lost(&directory.votes()).unwrap_or(true) {
+        return Err(RecoveryError::NoVote {
+            damage: damage.clone(),
+            directory: directory.votes().display().to_string(),
+        });
+    }
     Ok(())
 }
 
@@ -272,7 +288,7 @@ fn open_log(
     let path = directory.log();
     if has_lost_log(directory) {
         let reason = format!("all files of {} are gone", path.display());
-        return Err(OpenError::Damaged(Damage { part: DamagedPart::Log, reason }));
+        return Err(OpenError::Damaged(Damage::of_node(DamagedPart::Log, reason)));
     }
     let options = LogOptions {
         registry: registry.clone(),
@@ -283,9 +299,7 @@ fn open_log(
     let options = options.on_disk(disk_bytes(&config.data_dir));
     match Log::open(&path, options) {
         Ok(log) => Ok(log),
-        Err(source @ LogError::Corrupt(_)) => {
-            Err(OpenError::Damaged(Damage { part: DamagedPart::Log, reason: source.to_string() }))
-        }
+        Err(source @ LogError::Corrupt(_)) => Err(OpenError::Damaged(Damage::of_node(DamagedPart::Log, source))),
         Err(source) => Err(OpenError::Other(ServerError::Log { directory: path.display().to_string(), source })),
     }
 }
@@ -310,7 +324,7 @@ fn open_state(
     };
     let resources = StateResources::new(options).map_err(|error| failed(error.to_string()))?;
     StateStore::open(&path, &resources).map_err(|error| match error.is_damage() {
-        true => OpenError::Damaged(Damage { part: DamagedPart::State, reason: error.to_string() }),
+        true => OpenError::Damaged(Damage::of_node(DamagedPart::State, error)),
         false => failed(error.to_string()),
     })
 }

@@ -26,7 +26,7 @@ pub struct Survivor {
     pub system: Remains,
     /// The other namespaces that would go on, by name.
     pub kept: Vec<Kept>,
-    /// Those that would not: it has no replica of them, or one that is still catching up.
+    /// Those that would not: it has no replica of them, or one that is damaged or still catching up.
     pub dropped: Vec<Arc<NamespaceRecord>>,
     address: NodeAddress,
     stores: Stores,
@@ -95,7 +95,7 @@ pub async fn go_on_alone(config: &Config, survivor: Survivor) -> Result<ClusterI
 }
 
 impl Stores {
-    /// None if there is no replica, or one that is empty, or has yet to get back what it had.
+    /// None if there is no replica, or one that is empty, is damaged, or has yet to get back what it had.
     async fn open(&self, group_id: GroupId) -> Result<Option<Remains>, ServerError> {
         let Stores { node_id, logs, resources, directories } = self;
         let path = directories.path(group_id);
@@ -103,8 +103,8 @@ impl Stores {
             directory: path.display().to_string(),
             reason: error.to_string(),
         };
-        let is_there =
-            directories.exists(group_id).and_then(|exists| Ok(exists && !directories.is_catching_up(group_id)?));
+        let is_unsound = || Ok(directories.is_catching_up(group_id)? || directories.is_damaged(group_id)?);
+        let is_there = directories.exists(group_id).and_then(|exists| is_unsound().map(|unsound| exists && !unsound));
         if !is_there.map_err(|error| failed(&error))? {
             return Ok(None);
         }

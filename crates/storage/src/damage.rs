@@ -59,11 +59,23 @@ pub struct Damage {
     pub part: DamagedPart,
     /// How it was noticed.
     pub reason: String,
+    /// The namespace's group whose state or snapshot it is; none: the whole node has to begin anew.
+    pub group: Option<u64>,
+}
+
+impl Damage {
+    /// Of the log, or of the system group.
+    pub fn of_node(part: DamagedPart, reason: impl fmt::Display) -> Damage {
+        Damage { part, reason: reason.to_string(), group: None }
+    }
 }
 
 impl fmt::Display for Damage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "the {} is damaged: {}", self.part, self.reason)
+        match self.group {
+            Some(group) => write!(f, "the {} of group {group} is damaged: {}", self.part, self.reason),
+            None => write!(f, "the {} is damaged: {}", self.part, self.reason),
+        }
     }
 }
 
@@ -71,6 +83,7 @@ impl fmt::Display for Damage {
 #[derive(Debug, Clone, Default)]
 pub struct DamageSignal {
     shared: Arc<Shared>,
+    group: Option<u64>,
 }
 
 #[derive(Debug, Default)]
@@ -85,7 +98,12 @@ impl DamageSignal {
     /// Notes damage in this data directory.
     pub fn new(data_directory: &Path) -> DamageSignal {
         let shared = Shared { data_directory: Some(data_directory.to_path_buf()), ..Shared::default() };
-        DamageSignal { shared: Arc::new(shared) }
+        DamageSignal { shared: Arc::new(shared), group: None }
+    }
+
+    /// The same, for the files of a namespace's group alone.
+    pub fn of_group(&self, group: u64) -> DamageSignal {
+        DamageSignal { shared: self.shared.clone(), group: Some(group) }
     }
 
     /// Notes damage durably, and tells who waits for it. Blocks for that; later reports return at once.
@@ -93,8 +111,13 @@ impl DamageSignal {
         if self.shared.reported.swap(true, Ordering::AcqRel) {
             return;
         }
-        let damage = Damage { part, reason: reason.to_string() };
-        tracing::error!(part = part.name(), reason = damage.reason, "damaged files: this node has to stop");
+        let damage = Damage { part, reason: reason.to_string(), group: self.group };
+        tracing::error!(
+            part = part.name(),
+            group_id = self.group,
+            reason = damage.reason,
+            "damaged files: this node has to stop"
+        );
         if let Some(directory) = &self.shared.data_directory
             && let Err(error) = DataDirectory::new(directory).note_damage(&damage)
         {
@@ -148,9 +171,9 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let signal = DamageSignal::new(directory.path());
         assert_eq!(signal.damage(), None);
-        signal.report(DamagedPart::State, "block 7");
+        signal.of_group(4).report(DamagedPart::State, "block 7");
         signal.clone().report(DamagedPart::Log, "record 3");
-        let damage = Damage { part: DamagedPart::State, reason: "block 7".to_owned() };
+        let damage = Damage { part: DamagedPart::State, reason: "block 7".to_owned(), group: Some(4) };
         assert_eq!(signal.damage(), Some(damage.clone()));
         assert_eq!(DataDirectory::new(directory.path()).damage().unwrap(), Some(damage));
     }

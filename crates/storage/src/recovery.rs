@@ -24,6 +24,7 @@ pub use staging::{StageError, StagedStores};
 
 use crate::damage::{Damage, DamagedPart};
 use crate::durable;
+use crate::replicas::ReplicaDirectories;
 use crate::sealed::Seal;
 
 const SEAL: Seal = Seal { magic: b"DWELLDMG", version: 1 };
@@ -50,6 +51,9 @@ struct MarkRecord {
     /// Of `RECOVERING`: the number of the directory with the damaged stores.
     #[prost(uint64, tag = "3")]
     aside: u64,
+    /// See [`Damage::group`].
+    #[prost(uint64, optional, tag = "4")]
+    group: Option<u64>,
 }
 
 /// A recovery that has begun and not ended.
@@ -182,6 +186,13 @@ impl DataDirectory {
         Ok(recovery)
     }
 
+    /// Notes damage of one namespace's group with its replica, and no more with the node; durably. Nothing else is changed.
+    pub fn confine_damage(&self, group: u64) -> Result<(), DataDirectoryError> {
+        let groups = self.groups();
+        ReplicaDirectories::new(groups.clone()).mark_damaged(group).map_err(failed(&groups))?;
+        self.remove(DAMAGED)
+    }
+
     /// Ends the recovery, durably: this node holds again all that it ever acknowledged.
     pub fn end_recovery(&self) -> Result<(), DataDirectoryError> {
         self.remove(RECOVERING)
@@ -250,7 +261,8 @@ impl DataDirectory {
     }
 
     fn write(&self, name: &str, damage: &Damage, aside: u64) -> Result<(), DataDirectoryError> {
-        let record = MarkRecord { part: damage.part.name().to_owned(), reason: damage.reason.clone(), aside };
+        let Damage { part, reason, group } = damage.clone();
+        let record = MarkRecord { part: part.name().to_owned(), reason, aside, group };
         let path = self.root.join(name);
         durable::replace_file(&path, &SEAL.close(&record.encode_to_vec())).map_err(failed(&path))
     }
@@ -263,7 +275,7 @@ impl DataDirectory {
 
 fn damage_of(record: &MarkRecord) -> Damage {
     let part = DamagedPart::of_name(&record.part).unwrap_or(DamagedPart::Log);
-    Damage { part, reason: record.reason.clone() }
+    Damage { part, reason: record.reason.clone(), group: record.group }
 }
 
 fn failed(path: &Path) -> impl FnOnce(io::Error) -> DataDirectoryError {
@@ -279,7 +291,7 @@ mod tests {
     use super::*;
 
     fn damage(reason: &str) -> Damage {
-        Damage { part: DamagedPart::State, reason: reason.to_owned() }
+        Damage::of_node(DamagedPart::State, reason)
     }
 
     fn fill(directory: &DataDirectory, contents: &str) {
@@ -376,7 +388,7 @@ mod tests {
     }
 
     fn body() -> Bytes {
-        let record = MarkRecord { part: "state".to_owned(), reason: "a block".to_owned(), aside: 3 };
+        let record = MarkRecord { part: "state".to_owned(), reason: "a block".to_owned(), aside: 3, group: Some(4) };
         record.encode_to_vec().into()
     }
 

@@ -1,6 +1,7 @@
 //! Which replicas a node has: a directory for each, named by its group.
 //!
 //! - `N`: the state of group N. With the file `CATCHING_UP` in it, the replica began empty in a group that was there before it.
+//!   With `DAMAGED`, it is not to be opened.
 //! - `N.new`: it is being made, and counts for nothing.
 //! - `N.condemned`: it was given up. It stays until the group's log is erased, so that a crash leaves no log that nobody knows of.
 //!
@@ -13,6 +14,7 @@ use std::path::PathBuf;
 use crate::durable;
 
 const CATCHING_UP: &str = "CATCHING_UP";
+const DAMAGED: &str = "DAMAGED";
 const NEW: &str = ".new";
 const CONDEMNED: &str = ".condemned";
 
@@ -76,6 +78,19 @@ impl ReplicaDirectories {
     /// Notes that the replica has caught up.
     pub fn caught_up(&self, group: u64) -> io::Result<()> {
         durable::remove_file(&self.path(group).join(CATCHING_UP))
+    }
+
+    /// Notes that a replica's files are not as they were written. One that is not there is fine.
+    pub fn mark_damaged(&self, group: u64) -> io::Result<()> {
+        if self.exists(group)? {
+            durable::replace_file(&self.path(group).join(DAMAGED), &[])?;
+        }
+        Ok(())
+    }
+
+    /// True if that was noted.
+    pub fn is_damaged(&self, group: u64) -> io::Result<bool> {
+        self.path(group).join(DAMAGED).try_exists()
     }
 
     /// Gives a replica up, whose state must be closed. One that is not there is fine.

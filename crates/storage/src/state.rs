@@ -73,7 +73,10 @@ impl StateStore {
         let database = Arc::new(database);
         let node_bytes = resources.writer().unwritten_bytes().clone();
         let committed = Arc::new(Committed::new(database.clone(), resources.unwritten_bytes_max(), node_bytes));
-        let seat = resources.writer().join(committed.clone()).map_err(StateError::io(directory))?;
+        let seat = resources
+            .writer()
+            .join(committed.clone(), resources.damage().clone())
+            .map_err(StateError::io(directory))?;
         Ok(StateStore {
             directory: directory.to_path_buf(),
             resources: resources.clone(),

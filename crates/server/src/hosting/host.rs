@@ -4,7 +4,8 @@
 //!
 //! After a crash the node's catalog may be older than what it had acted on. By that it starts what it has files of, and nothing else:
 //! files are made or removed only once the catalog has been the leader's. A replica's directory is there only while its log is whole: it
-//! is made after the log was emptied, and condemned before that.
+//! is made after the log was emptied, and condemned before that. One that is damaged is given up only when another node leads its
+//! group: until then its log may be all that there is of something that was confirmed.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -39,6 +40,8 @@ use crate::services::{Backups, Services};
 const STARTS_AT_ONCE: usize = 8;
 /// After a start or a removal that failed.
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
+/// How long a damaged replica waits for word of a leader, each time.
+const LEADER_PATIENCE: Duration = Duration::from_secs(1);
 /// How often a leader counts what its queues hold, while entries are applied.
 const USAGE_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -51,6 +54,8 @@ enum HostError {
     Log(#[from] LogError),
     #[error("its state: {0}")]
     State(#[from] StateError),
+    #[error("its state is damaged, and no other node leads the namespace: its files are left as they are")]
+    Damaged,
     #[error(transparent)]
     Group(#[from] GroupError),
     #[error("its metrics: {0}")]
@@ -210,6 +215,16 @@ impl Host {
         Ok(())
     }
 
+    /// Removes a damaged replica, so that it is made anew, if the others go on without it.
+    async fn give_up_damaged(self: &Arc<Self>, group_id: GroupId) -> Result<(), HostError> {
+        let mut reported = self.services.group.reports.leadership(group_id);
+        let is_led = async { reported.wait_for(|now| now.leader.is_some()).await.is_ok() };
+        match tokio::time::timeout(LEADER_PATIENCE, is_led).await {
+            Ok(true) => self.remove(group_id).await,
+            Ok(false) | Err(_) => Err(HostError::Damaged),
+        }
+    }
+
     /// A group's state, which is made if there is none; and whether it has to catch up before it votes.
     async fn open(self: &Arc<Self>, group_id: GroupId) -> Result<(StateStore, bool), HostError> {
         let is_new = !self.directories.exists(group_id)?;
@@ -222,7 +237,8 @@ impl Host {
                 let has_voted = logs.kept_votes(group_id)?.is_some_and(|votes| !votes.is_empty());
                 directories.create(group_id, has_voted)?;
             }
-            let state = StateStore::open(&directories.path(group_id), resources).inspect_err(|error| {
+            let resources = resources.reporting_to(resources.damage().of_group(group_id));
+            let state = StateStore::open(&directories.path(group_id), &resources).inspect_err(|error| {
                 if error.is_damage() {
                     resources.damage().report(DamagedPart::State, error);
                 }

@@ -94,8 +94,13 @@ impl StateResources {
         // not stalled at the limit (a stall would hold up the apply of every group): it only hastens flushes.
         let write_buffers =
             WriteBufferManager::new_write_buffer_manager_with_cache(options.memory_bytes / 2, false, cache.clone());
-        let writer = Writer::new(options.unwritten_bytes_max(), write_buffers.clone(), options.damage.clone());
+        let writer = Writer::new(options.unwritten_bytes_max(), write_buffers.clone());
         Ok(StateResources { options, cache, write_buffers, env: Env::new()?, writer: Arc::new(writer) })
+    }
+
+    /// The same, for a state whose damage is to be reported there.
+    pub fn reporting_to(&self, damage: DamageSignal) -> StateResources {
+        StateResources { options: StateOptions { damage, ..self.options.clone() }, ..self.clone() }
     }
 
     /// Memory in use now.

@@ -50,7 +50,6 @@ struct Shared {
     unwritten_bytes: Arc<AtomicUsize>,
     members_count: AtomicUsize,
     write_buffers: WriteBufferManager,
-    damage: DamageSignal,
     lines: Mutex<Lines>,
     woken: Condvar,
 }
@@ -70,6 +69,7 @@ struct Member {
     /// Locked while the thread works on it. None once the group has left.
     held: Mutex<Option<Arc<dyn Held>>>,
     is_holding: AtomicBool,
+    damage: DamageSignal,
 }
 
 /// A group's place with the writer. Once it is dropped, the thread does not use the group's database any more.
@@ -79,13 +79,12 @@ pub(super) struct Seat {
 }
 
 impl Writer {
-    pub fn new(group_bytes_max: usize, write_buffers: WriteBufferManager, damage: DamageSignal) -> Writer {
+    pub fn new(group_bytes_max: usize, write_buffers: WriteBufferManager) -> Writer {
         let shared = Shared {
             group_bytes_max,
             unwritten_bytes: Arc::default(),
             members_count: AtomicUsize::new(0),
             write_buffers,
-            damage,
             lines: Mutex::default(),
             woken: Condvar::new(),
         };
@@ -102,13 +101,13 @@ impl Writer {
         self.shared.members_count.load(Ordering::Relaxed)
     }
 
-    pub fn join(&self, held: Arc<dyn Held>) -> io::Result<Seat> {
+    pub fn join(&self, held: Arc<dyn Held>, damage: DamageSignal) -> io::Result<Seat> {
         let mut thread = self.thread.lock();
         if thread.is_none() {
             let shared = self.shared.clone();
             *thread = Some(std::thread::Builder::new().name("state-writer".to_owned()).spawn(move || shared.run())?);
         }
-        let member = Arc::new(Member { held: Mutex::new(Some(held)), is_holding: AtomicBool::new(false) });
+        let member = Arc::new(Member { held: Mutex::new(Some(held)), is_holding: AtomicBool::new(false), damage });
         self.shared.lines.lock().members.push(member.clone());
         self.shared.members_count.fetch_add(1, Ordering::Relaxed);
         Ok(Seat { shared: self.shared.clone(), member })
@@ -242,7 +241,7 @@ impl Shared {
             // Whoever commits tries again, and fails.
             tracing::error!(%error, "committed rows were not written");
             if error.is_damage() {
-                self.damage.report(DamagedPart::State, &error);
+                member.damage.report(DamagedPart::State, &error);
             }
         }
     }
@@ -295,10 +294,10 @@ mod tests {
 
     fn groups(count: usize) -> (Writer, Vec<Seat>, Receiver<(usize, &'static str)>) {
         let write_buffers = WriteBufferManager::new_write_buffer_manager(1 << 20, false);
-        let writer = Writer::new(BOUND, write_buffers, DamageSignal::default());
+        let writer = Writer::new(BOUND, write_buffers);
         let (written, receiver) = channel();
         let group = |id| Arc::new(Group { id, total: writer.unwritten_bytes().clone(), written: written.clone() });
-        let seats = (0..count).map(|id| writer.join(group(id)).unwrap()).collect();
+        let seats = (0..count).map(|id| writer.join(group(id), DamageSignal::default()).unwrap()).collect();
         (writer, seats, receiver)
     }
 
