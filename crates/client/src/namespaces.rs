@@ -2,8 +2,11 @@
 
 use std::time::Duration;
 
-use dwell_proto::v1;
+use bytes::Bytes;
 use dwell_proto::v1::namespaces_client::NamespacesClient;
+use dwell_proto::v1::restore_namespace_request::Part;
+use dwell_proto::{DEFAULT_NAMESPACE, v1};
+use futures::{Stream, StreamExt as _, stream};
 
 use crate::call::Policy;
 use crate::client::{Client, PAGE};
@@ -12,6 +15,8 @@ use crate::error::Error;
 
 /// How long a new namespace may rightly take until it has a leader.
 const CREATE_WAIT: Duration = Duration::from_secs(20);
+/// A backup that is taken more slowly than this is given up.
+const RESTORED_BYTES_PER_SECOND_MIN: u64 = 256 << 10;
 
 /// What a namespace is made with, or what is to change of it. What is not set is the default, or stays.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -67,6 +72,21 @@ impl NamespaceSettings {
         self.connections_max = Some(connections);
         self
     }
+
+    fn creation(self, name: String) -> v1::CreateNamespaceRequest {
+        let quotas = v1::Quotas {
+            queues: self.queues_max.unwrap_or_default(),
+            messages: self.messages_max.unwrap_or_default(),
+            bytes: self.bytes_max.unwrap_or_default(),
+            connections: self.connections_max.unwrap_or_default(),
+        };
+        v1::CreateNamespaceRequest {
+            name,
+            replicas: self.replicas.unwrap_or_default(),
+            zones: self.zones,
+            quotas: Some(quotas),
+        }
+    }
 }
 
 /// These calls are the cluster's: they do the same whatever the client's own namespace is. Servers of before namespaces answer
@@ -80,18 +100,7 @@ impl Client {
         name: impl Into<String>,
         settings: NamespaceSettings,
     ) -> Result<v1::CreateNamespaceResponse, Error> {
-        let quotas = v1::Quotas {
-            queues: settings.queues_max.unwrap_or_default(),
-            messages: settings.messages_max.unwrap_or_default(),
-            bytes: settings.bytes_max.unwrap_or_default(),
-            connections: settings.connections_max.unwrap_or_default(),
-        };
-        let message = v1::CreateNamespaceRequest {
-            name: name.into(),
-            replicas: settings.replicas.unwrap_or_default(),
-            zones: settings.zones,
-            quotas: Some(quotas),
-        };
+        let message = settings.creation(name.into());
         let outcome = self.core.call(Policy { server_wait: CREATE_WAIT, ..Policy::DECLARE }, |channel| {
             let request = message.clone();
             async move { namespaces(channel).create_namespace(request).await }
@@ -103,6 +112,29 @@ impl Client {
             }
             created => created,
         }
+    }
+
+    /// Makes a namespace of what a backup has of one: the `manifest` of its [`v1::BackupBegin`], and the pieces that `chunks` gives
+    /// each time it is called, which have `bytes` together. Returns when it takes calls, on one node; its other replicas follow.
+    /// Errors: those of [`Client::create_namespace`], but [`Error::AlreadyExists`] if it exists at all;
+    /// [`Error::InvalidArgument`] if the pieces are not whole; [`Error::Unknown`] if the call broke off, which is not repeated.
+    pub async fn restore_namespace<S: Stream<Item = v1::BackupChunk> + Send + 'static>(
+        &self,
+        name: impl Into<String>,
+        settings: NamespaceSettings,
+        (manifest, bytes): (Bytes, u64),
+        chunks: impl Fn() -> S,
+    ) -> Result<v1::Namespace, Error> {
+        let begin = v1::RestoreBegin { namespace: Some(settings.creation(name.into())), manifest };
+        // This call is repeated until there is a leader, and finds it.
+        self.describe_namespace(DEFAULT_NAMESPACE).await?;
+        let server_wait = CREATE_WAIT + Duration::from_secs(bytes / RESTORED_BYTES_PER_SECOND_MIN);
+        let outcome = self.core.call(Policy { server_wait, ..Policy::ONCE }, |channel| {
+            let parts = stream::iter([Part::Begin(begin.clone())]).chain(chunks().map(Part::Chunk));
+            let requests = parts.map(|part| v1::RestoreNamespaceRequest { part: Some(part) }).boxed();
+            async move { namespaces(channel).restore_namespace(requests).await }
+        });
+        Ok(outcome.await.result?.namespace.unwrap_or_default())
     }
 
     /// Changes those settings of a namespace that are set here. Replicas come and go afterwards. Errors: [`Error::NotFound`];

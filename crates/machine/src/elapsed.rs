@@ -17,7 +17,7 @@ use crate::value::Value;
 impl Machine {
     /// How often machine time was set.
     pub fn time_settings(&self) -> u64 {
-        self.meta.time.as_ref().map_or(0, |time| time.settings)
+        self.meta.time.as_ref().map_or(0, |time| time.settings.saturating_sub(time.foreign_settings))
     }
 
     /// The elapsed time at which it is this machine time.

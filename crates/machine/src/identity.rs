@@ -53,7 +53,8 @@ pub fn found_anew(
     holders: BTreeSet<u64>,
     placed: &BTreeMap<u64, Vec<u64>>,
 ) -> Result<(), StoreError> {
-    change_identity(store, cluster_id, holders)?;
+    let holders = holders.into_iter().take(HOLDERS_MAX).collect();
+    change_meta(store, |meta| (meta.cluster_id, meta.holders) = (cluster_id, holders))?;
     let (mut catalog, users) = (read_catalog(store)?, read_users(store)?);
     catalog.begin_anew(store, placed);
     for mut user in users.into_values() {
@@ -66,8 +67,28 @@ pub fn found_anew(
     Ok(())
 }
 
-fn change_identity(store: &mut impl Store, cluster_id: u64, holders: BTreeSet<u64>) -> Result<(), StoreError> {
-    let meta: MetaRecord = match store.get(Table::Meta, key::META)? {
+/// Makes the rows of any group those of a new namespace, in a cluster whose machine time was set `time_settings` times. What
+/// belonged to a cluster goes: users, the catalog, the id. No machine may be open on the rows.
+///
+/// # Errors
+/// As of [`found_anew`].
+pub fn found_namespace(store: &mut impl Store, time_settings: u64) -> Result<(), StoreError> {
+    change_meta(store, |meta| {
+        (meta.cluster_id, meta.holders) = (0, Vec::new());
+        // A machine that knows of more settings than a stamp takes no notice of its time.
+        if let Some(time) = &mut meta.time {
+            time.foreign_settings = time.settings.saturating_sub(time_settings);
+        }
+    })?;
+    read_catalog(store)?.begin_anew(store, &BTreeMap::new());
+    for name in read_users(store)?.into_keys() {
+        store.delete(Table::Users, name.as_bytes());
+    }
+    Ok(())
+}
+
+fn change_meta(store: &mut impl Store, change: impl FnOnce(&mut MetaRecord)) -> Result<(), StoreError> {
+    let mut meta: MetaRecord = match store.get(Table::Meta, key::META)? {
         Some(value) => record::decode(Table::Meta, value)?,
         None => MetaRecord { layout: LAYOUT, ..MetaRecord::default() },
     };
@@ -75,8 +96,8 @@ fn change_identity(store: &mut impl Store, cluster_id: u64, holders: BTreeSet<u6
         let reason = format!("the rows have layout {}, this version knows those up to {LAYOUT}", meta.layout);
         return Err(StoreError::Corrupt { table: Table::Meta, reason });
     }
-    let holders = holders.into_iter().take(HOLDERS_MAX).collect();
-    store.put(Table::Meta, key::META, record::encode(&MetaRecord { cluster_id, holders, ..meta }));
+    change(&mut meta);
+    store.put(Table::Meta, key::META, record::encode(&meta));
     Ok(())
 }
 

@@ -74,7 +74,7 @@ pub use catalog::Catalog;
 pub use command::*;
 pub use digest::{DigestBuilder, StateDigest};
 pub use due::{DueCount, Forecast};
-pub use identity::found_anew;
+pub use identity::{found_anew, found_namespace};
 pub use machine::{Machine, read_catalog};
 pub use problem::{DeadEnd, Inspector, Problem};
 pub use producer::{ProducerView, of_user};

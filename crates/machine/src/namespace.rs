@@ -50,7 +50,7 @@ impl Command {
 impl<S: Store> Step<'_, S> {
     #[cold]
     pub fn create_namespace(&mut self, command: CreateNamespace) -> Result<Reply, Refusal> {
-        let CreateNamespace { name, replicas, zones, quotas, founders } = command;
+        let CreateNamespace { name, replicas, zones, quotas, founders, origin } = command;
         check_name(&name)?;
         check_replicas(replicas)?;
         check_zones(&zones)?;
@@ -59,11 +59,15 @@ impl<S: Store> Step<'_, S> {
             // It is on all members, however many they are.
             None if name == DEFAULT_NAMESPACE => return differs("replicas"),
             None => {}
+            Some(known) if origin != 0 && known.origin != origin => return differs("contents"),
             Some(known) if known.replicas != replicas => return differs("replicas"),
             Some(known) if set_of(&known.zones) != set_of(&zones) => return differs("zones"),
             Some(known) => return Ok(told(known, false)),
         }
         let nodes = nodes_of(&founders)?;
+        if origin != 0 && nodes.len() != 1 {
+            return bad("founders", "must be one node, which has the rows".to_owned());
+        }
         if self.machine.catalog.namespaces().len() >= NAMESPACES_MAX {
             return Err(Refusal::TooManyNamespaces { limit: NAMESPACES_MAX });
         }
@@ -75,6 +79,7 @@ impl<S: Store> Step<'_, S> {
             quotas,
             founders,
             nodes,
+            origin,
             placed_at_ms: self.now_ms(),
             created_at_ms: self.now_ms(),
             ..NamespaceRecord::default()

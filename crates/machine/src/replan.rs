@@ -96,7 +96,7 @@ impl<S: Store> Step<'_, S> {
 
     /// Notes that a schedule's plan is that of the present machine time.
     pub fn note_planned(&mut self, id: u64) {
-        let settings = self.machine.time_settings();
+        let settings = self.machine.meta.time.as_ref().map_or(0, |time| time.settings);
         if let Some(schedule) = self.machine.schedules.get_mut(&id) {
             schedule.row.planned_in = settings;
         }

@@ -63,7 +63,7 @@ impl<S: Store> Step<'_, S> {
             Some(time) => time,
             None => self.first_setting(),
         };
-        time.settings = settings;
+        time.settings = settings.saturating_add(time.foreign_settings);
         let shift_ms = i128::from(time.shift_ms) + i128::from(after_ms) - i128::from(before_ms);
         time.shift_ms = i64::try_from(shift_ms).unwrap_or(if shift_ms < 0 { i64::MIN } else { i64::MAX });
         if time.replan_from != 0 {

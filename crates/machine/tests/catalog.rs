@@ -46,7 +46,14 @@ impl Node {
 fn creation(name: &str, replicas: u32, zones: &[&str], nodes: &[u64]) -> CreateNamespace {
     let founder = |node_id: &u64| Founder { node_id: *node_id, peer_address: "p".into(), client_address: "c".into() };
     let (zones, founders) = (zones.iter().map(|zone| zone.to_string()).collect(), nodes.iter().map(founder).collect());
-    CreateNamespace { name: name.into(), replicas, zones, quotas: Quotas { queues: 7, ..Quotas::default() }, founders }
+    CreateNamespace {
+        name: name.into(),
+        replicas,
+        zones,
+        quotas: Quotas { queues: 7, ..Quotas::default() },
+        founders,
+        origin: 0,
+    }
 }
 
 fn create(name: &str) -> Command {

@@ -26,6 +26,8 @@ use crate::services::{Backups, SCALER_REQUEST_BYTES_MAX, Scaler, Services};
 const ENVELOPE_BYTES: usize = 64 * 1024;
 /// Largest request that has no message in it: the headers of a binding or a selection, and what is around them.
 const SMALL_REQUEST_BYTES_MAX: usize = HEADERS_BYTES_MAX + ENVELOPE_BYTES;
+/// Largest piece of a backup that is restored, and list of its files.
+const BACKUP_PIECE_BYTES_MAX: usize = 4 << 20;
 /// Largest question about health, or about the API itself: the name of a service.
 const QUESTION_BYTES_MAX: usize = 1024;
 
@@ -57,7 +59,7 @@ pub fn of_system(services: &Services, scaler: Scaler, request_bytes_max: usize) 
         .add_service(Gated::new(scaler, access))
         .add_service(Gated::new(users.max_decoding_message_size(SMALL_REQUEST_BYTES_MAX), access))
         .add_service(Gated::new(time.max_decoding_message_size(SMALL_REQUEST_BYTES_MAX), access))
-        .add_service(Gated::new(namespaces.max_decoding_message_size(SMALL_REQUEST_BYTES_MAX), access))
+        .add_service(Gated::new(namespaces.max_decoding_message_size(BACKUP_PIECE_BYTES_MAX), access))
 }
 
 /// Adds what a node tells of its own part of a group.

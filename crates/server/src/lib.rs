@@ -26,6 +26,7 @@ mod processors;
 mod recovery;
 mod replicas;
 mod requests_end;
+mod restoring;
 pub mod salvage;
 mod services;
 mod standstill;

@@ -45,6 +45,7 @@ use crate::overview::Overview;
 use crate::process::ProcessCollector;
 use crate::recovery::{Recovery, RecoveryError, Stores};
 use crate::replicas::Replicas;
+use crate::restoring::Restorations;
 use crate::services::{Backups, Scaler, Services};
 use crate::stop::{Signals, Stopping};
 use crate::tls::TlsPorts;
@@ -315,6 +316,8 @@ impl Node {
         };
         let amqp = AmqpDoor::new(&config, amqp_incoming, &stopping, &registry)?;
         let traces = Traces::start(&config, &registry)?;
+        let directories = ReplicaDirectories::new(DataDirectory::new(&config.data_dir).groups());
+        let restorations = Restorations::start(overview.clone(), directories.clone(), &resources);
         let services = Services {
             namespace: Namespace::default(),
             group,
@@ -329,6 +332,7 @@ impl Node {
             under_way,
             traces,
             overview,
+            restorations,
         };
         let here = replicas.clone();
         let lookup = move |name: &str| here.named(name).map(|it| (it.services.clone(), it.services.group.gate.clone()));
@@ -344,7 +348,7 @@ impl Node {
             groups,
             logs,
             resources,
-            directories: ReplicaDirectories::new(DataDirectory::new(&config.data_dir).groups()),
+            directories,
             raft,
             request_bytes_max: config.request_bytes_max,
         };

@@ -17,6 +17,7 @@ use tonic::{Code, Status};
 
 use crate::access::PasswordError;
 use crate::namespace::{Quota, QuotaReached};
+use crate::restoring::RestoringError;
 use crate::stop::Stopping;
 use crate::watermarks::Exhausted;
 
@@ -96,6 +97,9 @@ pub enum RequestError {
     /// The nodes do not allow it.
     #[error(transparent)]
     Namespace(#[from] NamespaceError),
+    /// A backup did not become a namespace.
+    #[error(transparent)]
+    Restoring(#[from] RestoringError),
     /// The namespace holds as much as it may.
     #[error(transparent)]
     Quota(#[from] QuotaReached),
@@ -196,6 +200,7 @@ impl From<RequestError> for Status {
             RequestError::Digest(reason) => code_of_digest(reason),
             RequestError::Snapshot(reason) => code_of_snapshot(reason),
             RequestError::Backup(reason) => code_of_backup(reason),
+            RequestError::Restoring(reason) => code_of_restoring(reason),
             RequestError::Store(_) | RequestError::UnexpectedReply => Code::Internal,
         };
         // A client that finds more metadata than it takes does not learn what is wrong.
@@ -207,6 +212,22 @@ impl From<RequestError> for Status {
 pub fn beginning(text: &str, bytes_max: usize) -> &str {
     let shorter = || (0..=bytes_max).rev().find_map(|end| text.get(..end)).unwrap_or_default();
     if text.len() <= bytes_max { text } else { shorter() }
+}
+
+fn code_of_restoring(error: &RestoringError) -> Code {
+    match error {
+        RestoringError::Exists(_) => Code::AlreadyExists,
+        RestoringError::Stalled(_) => Code::DeadlineExceeded,
+        RestoringError::Rows(_) | RestoringError::TooNew(_) | RestoringError::Ahead(_) => Code::FailedPrecondition,
+        RestoringError::Io(_) | RestoringError::Files(dwell_storage::snapshot::SnapshotError::Io { .. }) => {
+            Code::Internal
+        }
+        RestoringError::State(error) if !error.is_damage() => Code::Internal,
+        RestoringError::OutOfOrder
+        | RestoringError::Files(_)
+        | RestoringError::State(_)
+        | RestoringError::Applied(_) => Code::InvalidArgument,
+    }
 }
 
 fn code_of(refusal: &Refusal) -> Code {

@@ -229,13 +229,16 @@ impl Backup {
 
     /// Reads every file, and fails with the name of the first that is not as it was written.
     pub fn verify(&self) -> Result<(), BackupError> {
-        for file in self.snapshot.files() {
-            snapshot::verify(self.snapshot.directory(), file)?;
-        }
+        self.verify_own()?;
         for (namespace, part) in &self.namespaces {
             part.verify().map_err(BackupError::within(&namespace.name))?;
         }
         Ok(())
+    }
+
+    /// The same without its other namespaces.
+    pub fn verify_own(&self) -> Result<(), BackupError> {
+        Ok(self.snapshot.files().iter().try_for_each(|file| snapshot::verify(self.snapshot.directory(), file))?)
     }
 
     /// Where it comes from, and what it covers.

@@ -3,6 +3,7 @@
 //! - `N`: the state of group N. With the file `CATCHING_UP` in it, the replica began empty in a group that was there before it.
 //!   With `DAMAGED`, it is not to be opened.
 //! - `N.new`: it is being made, and counts for nothing.
+//! - `N.restored`: a state that was made of a backup, for the namespace whose origin is N, if it comes to be.
 //! - `N.condemned`: it was given up. It stays until the group's log is erased, so that a crash leaves no log that nobody knows of.
 //!
 //! A replica comes and goes by a rename. All calls block, and what they change is durable when they return.
@@ -16,6 +17,7 @@ use crate::durable;
 const CATCHING_UP: &str = "CATCHING_UP";
 const DAMAGED: &str = "DAMAGED";
 const NEW: &str = ".new";
+const RESTORED: &str = ".restored";
 const CONDEMNED: &str = ".condemned";
 
 /// The directories of a node's replicas. Calls about one group must not overlap.
@@ -68,6 +70,37 @@ impl ReplicaDirectories {
         }
         fs::rename(&new, self.path(group))?;
         durable::sync_directory(&self.root)
+    }
+
+    /// Where the state of a backup is made, for a namespace with this origin.
+    pub fn restored_path(&self, origin: u64) -> PathBuf {
+        self.path_named(origin, RESTORED)
+    }
+
+    /// Makes what is there outlive a crash.
+    pub fn keep_restored(&self) -> io::Result<()> {
+        durable::sync_directory(&self.root)
+    }
+
+    /// Makes that state the replica of a group that has none. False if it is not on this node.
+    pub fn adopt_restored(&self, origin: u64, group: u64) -> io::Result<bool> {
+        let path = self.restored_path(origin);
+        let is_here = path.try_exists()?;
+        if is_here {
+            fs::rename(path, self.path(group))?;
+            durable::sync_directory(&self.root)?;
+        }
+        Ok(is_here)
+    }
+
+    /// The origins of the states that no group has adopted.
+    pub fn restored(&self) -> io::Result<Vec<u64>> {
+        self.named(RESTORED)
+    }
+
+    /// Removes one of those.
+    pub fn remove_restored(&self, origin: u64) -> io::Result<()> {
+        durable::remove_directory(&self.restored_path(origin))
     }
 
     /// True if the replica was made to catch up, and has not yet.

@@ -1,4 +1,4 @@
-//! Namespaces come through a backup and through the loss of a majority, and those that do not are named.
+//! Namespaces come through a backup, through damage and through the loss of a majority, and those that do not are named.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -8,10 +8,12 @@ use std::time::Duration;
 use dwell_client::{Client, Error, NamespaceSettings, Permission, PublishMessage, QueueSettings};
 use dwell_local_cluster::LocalCluster;
 use dwell_tests::environment::{READY_TIMEOUT, TestCluster, binary, patient, until};
+use futures::stream;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::backup::{Fresh, backup};
+use crate::command_line::Shell;
 
 const QUEUE: &str = "kept";
 const MESSAGES: usize = 50;
@@ -141,6 +143,74 @@ async fn with_a_namespace_out_of_reach_there_is_no_backup_of_all_but_one_of_each
     let restored = fresh.restore(&default, 1).await.unwrap();
     assert_eq!(restored["restored"]["left_out"], json!(NAMESPACES.map(|(name, _)| name)));
     check_namespaces(&fresh.start().await, &[]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn one_namespace_of_a_backup_becomes_another_in_a_cluster_that_runs() {
+    let (cluster, directory) = (filled().await, TempDir::with_prefix("dwell-backup-").unwrap());
+    let (client, shell) = (cluster.client(), Shell { servers: cluster.client_addresses() });
+    let to = directory.path().join("all");
+    create(&cluster, &to, &[]).await.unwrap();
+    let restore = |what: &str| format!("namespace restore {what} --backup {}", to.display());
+
+    shell.refuses(&restore("wide"), "namespace `wide` exists").await;
+    shell.refuses(&restore("default"), "namespace `default` exists").await;
+    shell.refuses(&restore("copy"), "which of default, a, b, c, wide is meant").await;
+    shell.refuses(&restore("copy --from a --replicas 5"), "`replicas` is 5, but only 3").await;
+    let manifest = (client.create_backup(None).await.unwrap().begin.manifest, 0);
+    let cut_short = client.restore_namespace("copy", NamespaceSettings::default(), manifest, stream::empty).await;
+    assert!(matches!(cut_short, Err(Error::InvalidArgument(_))), "{cut_short:?}");
+    assert_eq!(client.list_namespaces().await.unwrap().len(), NAMESPACES.len() + 1);
+    for node in cluster.nodes() {
+        let left = || std::fs::read_dir(node.data_directory().join("groups")).unwrap().flatten();
+        until("nothing is left of it", async || left().all(|entry| entry.path().extension().is_none())).await;
+    }
+
+    client.delete_namespace("wide").await.unwrap();
+    shell.does(&restore("wide")).await;
+    shell.does(&restore("copy --from default")).await;
+    // It has its three replicas: any two go on.
+    cluster.kill_all().await.unwrap();
+    for node in [2, 3] {
+        cluster.node(node).unwrap().start().unwrap();
+    }
+    check_messages(&client.within("wide"), "wide").await;
+    check_messages(&client.within("copy"), "default").await;
+    check_messages(&client, "default").await;
+    cluster.node(1).unwrap().start().unwrap();
+    is_the_same_on_three(&client, "copy").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn damage_of_one_namespace_costs_a_node_that_replica_alone_and_an_only_one_is_left_as_it_is() {
+    let cluster = filled().await;
+    let client = cluster.client();
+    let node = cluster.node(client.describe_namespace("a").await.unwrap().node_ids[0]).unwrap();
+    // Answers the directory of the replica, and what the file held that is damaged now.
+    let damage = async |name: &str| {
+        let group_id = client.describe_namespace(name).await.unwrap().group_id;
+        node.kill().await.unwrap();
+        let replica = node.data_directory().join("groups").join(group_id.to_string());
+        let sound = std::fs::read(replica.join("db-1/CURRENT")).unwrap();
+        std::fs::write(replica.join("db-1/CURRENT"), "MANIFEST-999999\n").unwrap();
+        node.start().unwrap();
+        until("it has met the damage", async || !node.is_running()).await;
+        node.start().unwrap();
+        (replica, sound)
+    };
+    is_the_same_on_three(&client, "wide").await;
+    damage("wide").await;
+    assert_eq!(client.within("a").queue_counts(QUEUE).await.unwrap().ready, MESSAGES as u64);
+    is_the_same_on_three(&client, "wide").await;
+
+    let (replica, sound) = damage("a").await;
+    is_the_same_on_three(&client, "wide").await;
+    check_messages(&client.within("wide"), "wide").await;
+    let log = || std::fs::read_to_string(node.log_path()).unwrap();
+    until("it says what is wrong", async || log().contains("no other node leads the namespace")).await;
+    std::fs::write(replica.join("db-1/CURRENT"), sound).unwrap();
+    std::fs::remove_file(replica.join("DAMAGED")).unwrap();
+    check_messages(&client.within("a"), "a").await;
 }
 
 /// What `dwell cluster salvage` prints on node 1, and whether it has done it.

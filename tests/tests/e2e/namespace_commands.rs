@@ -7,7 +7,7 @@ use crate::command_line::Shell;
 
 impl Shell {
     /// What it prints.
-    async fn does(&self, line: &str) -> String {
+    pub(crate) async fn does(&self, line: &str) -> String {
         let (code, printed, error) = self.run(line).await;
         assert_eq!(code, Some(0), "{line}: {printed}{error}");
         printed
@@ -18,7 +18,7 @@ impl Shell {
         printed.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
     }
 
-    async fn refuses(&self, line: &str, reason: &str) {
+    pub(crate) async fn refuses(&self, line: &str, reason: &str) {
         let (code, _, error) = self.run(line).await;
         assert!(code == Some(1) && error.contains(reason), "{line}: {code:?} {error}");
     }

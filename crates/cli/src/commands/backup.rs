@@ -14,7 +14,7 @@ use dwell_storage::backup::Backup;
 use serde_json::{Value, json};
 
 use self::create::create;
-use self::signature::Key;
+pub(super) use self::signature::Key;
 use crate::arguments::{GlobalArguments, NodeArguments, Output};
 use crate::output;
 use crate::times::show_ms;
@@ -47,7 +47,8 @@ enum BackupCommand {
         #[arg(value_name = "DIRECTORY")]
         directory: PathBuf,
     },
-    /// Begin a new cluster with a backup: make the empty data directory of one of its first members. Needs no cluster
+    /// Begin a new cluster with a backup: make the empty data directory of one of its first members. Needs no cluster;
+    /// into one that runs, `dwell namespace restore` brings a namespace
     Restore(RestoreArguments),
 }
 
@@ -120,7 +121,10 @@ fn show(
         ("from node", format!("{}, of version {}", about.node_id, about.node_version)),
     ];
     if !about.namespace.is_empty() {
-        rows.push(("namespace", format!("{} alone, which is `default` when it is restored", about.namespace)));
+        rows.push((
+            "namespace",
+            format!("{} alone, which is `default` if a cluster is begun with it", about.namespace),
+        ));
     }
     for (namespace, part) in backup.namespaces() {
         let (name, index, bytes) = (&namespace.name, part.description().index, part.snapshot().length());

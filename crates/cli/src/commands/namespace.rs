@@ -1,10 +1,13 @@
-//! `dwell namespace`: makes, changes, lists, describes and deletes namespaces.
+//! `dwell namespace`: makes, restores, changes, lists, describes and deletes namespaces.
+
+mod restore;
 
 use anyhow::ensure;
 use clap::{Args, Subcommand};
 use dwell_client::{Client, Namespace, NamespaceSettings};
 use serde_json::{Value, json};
 
+use self::restore::Source;
 use crate::arguments::{GlobalArguments, Output};
 use crate::output::{self, bytes_text};
 use crate::render::{move_json, nodes_text};
@@ -22,6 +25,18 @@ enum NamespaceCommand {
     Create {
         /// Its name: 1 to 63 letters, digits and - _ .
         name: String,
+        /// Place it in this zone only; once for each [default: in any]
+        #[arg(long = "zone", value_name = "ZONE")]
+        zones: Vec<String>,
+        #[command(flatten)]
+        settings: SettingsArguments,
+    },
+    /// Make a namespace of what a backup has of one, and wait until it has all its replicas. Users are not taken over
+    Restore {
+        /// Its name, which no namespace has
+        name: String,
+        #[command(flatten)]
+        source: Source,
         /// Place it in this zone only; once for each [default: in any]
         #[arg(long = "zone", value_name = "ZONE")]
         zones: Vec<String>,
@@ -92,6 +107,12 @@ pub async fn run(global: &GlobalArguments, arguments: NamespaceArguments) -> any
             let mut value = to_json(&namespace);
             value["created"] = json!(made.created);
             output::say(format, text, value)
+        }
+        NamespaceCommand::Restore { name, source, zones, settings } => {
+            let settings = zones.into_iter().fold(settings.settings(), NamespaceSettings::zone);
+            let namespace = source.restore(&client, &name, settings, format).await?;
+            let text = format!("namespace {name}: restored, on nodes {}", nodes_text(&namespace.node_ids));
+            output::say(format, text, to_json(&namespace))
         }
         NamespaceCommand::Update { name, settings } => {
             let settings = settings.settings();

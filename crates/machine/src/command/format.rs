@@ -11,7 +11,7 @@ use super::{
 use crate::machine::Machine;
 
 /// The newest format of commands that this node understands, and announces to the others.
-pub const COMMAND_FORMAT: u32 = 15;
+pub const COMMAND_FORMAT: u32 = 16;
 
 /// Since this format a queue remembers how its messages ended, and messages their `dedupe_id`; digests and numbers of
 /// revisions came with it.
@@ -64,6 +64,9 @@ pub const FORMAT_OF_KEEPERS: u32 = 14;
 
 /// Since this format there are namespaces besides `default`: their catalog, permissions for them, and machines that keep no users.
 pub const FORMAT_OF_NAMESPACES: u32 = 15;
+
+/// Since this format a namespace may begin with the rows of a backup, whose machine time was set more often than its cluster's.
+pub const FORMAT_OF_ORIGINS: u32 = 16;
 
 /// What nodes understand that announce nothing: those from before there were announcements.
 pub const COMMAND_FORMAT_UNANNOUNCED: u32 = 1;
@@ -163,6 +166,7 @@ impl Command {
             Command::RenewZones(_) => 4,
             Command::RedriveMatching(_) => FORMAT_OF_LETTERS,
             Command::FireSchedules(_) => FORMAT_OF_TURNS,
+            Command::CreateNamespace(create) if create.origin != 0 => FORMAT_OF_ORIGINS,
             Command::CreateNamespace(_)
             | Command::UpdateNamespace(_)
             | Command::DeleteNamespace(_)
@@ -224,6 +228,7 @@ impl Command {
             Command::Identify(_) => "identify the cluster",
             Command::PutUser(put) if put.other_namespace().is_some() => "give a permission for a namespace",
             Command::PutUser(_) => "change a user",
+            Command::CreateNamespace(create) if create.origin != 0 => "restore a namespace",
             Command::CreateNamespace(_) => "create a namespace",
             Command::UpdateNamespace(_) => "change a namespace",
             Command::DeleteNamespace(_) => "delete a namespace",

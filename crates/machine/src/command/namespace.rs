@@ -52,6 +52,10 @@ pub struct CreateNamespace {
     /// The nodes that it begins on. Not looked at if it is there already.
     #[prost(message, repeated, tag = "5")]
     pub founders: Vec<Founder>,
+    /// 0: it begins with nothing. Else it has one founder, which has its first rows under this number; and one that is there
+    /// already is not the same unless it has that number too.
+    #[prost(fixed64, tag = "6")]
+    pub origin: u64,
 }
 
 /// Changes what is given of a namespace. It moves nothing: see [`PlaceNamespace`].

@@ -43,6 +43,9 @@ pub struct NamespaceRecord {
     /// Machine time of its making.
     #[prost(uint64, tag = "12")]
     pub created_at_ms: u64,
+    /// See [`crate::CreateNamespace::origin`].
+    #[prost(fixed64, tag = "13")]
+    pub origin: u64,
 }
 
 impl NamespaceRecord {

@@ -35,4 +35,7 @@ pub(crate) struct TimeRecord {
     /// Machine time after it.
     #[prost(uint64, tag = "9")]
     pub after_ms: u64,
+    /// So many of `settings` were made in another cluster, and do not count in this one.
+    #[prost(uint64, tag = "10")]
+    pub foreign_settings: u64,
 }

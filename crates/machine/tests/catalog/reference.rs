@@ -78,9 +78,12 @@ impl Reference {
     }
 
     fn create(&mut self, now_ms: u64, create: CreateNamespace) -> Result<Reply, Refusal> {
-        let CreateNamespace { name, replicas, zones, quotas, founders } = create;
+        let CreateNamespace { name, replicas, zones, quotas, founders, origin } = create;
         check(replicas)?;
         let known = self.namespaces.get(&name);
+        if origin != 0 && known.is_some_and(|known| known.origin != origin) {
+            return Err(Refusal::NamespaceDiffers { namespace: name, field: "contents" });
+        }
         if name == "default" || known.is_some_and(|known| known.replicas != replicas) {
             return Err(Refusal::NamespaceDiffers { namespace: name, field: "replicas" });
         }
@@ -98,6 +101,7 @@ impl Reference {
             quotas,
             nodes: founders.iter().map(|founder| founder.node_id).collect(),
             founders,
+            origin,
             placed_at_ms: now_ms,
             created_at_ms: now_ms,
             ..NamespaceRecord::default()

@@ -1,4 +1,4 @@
-//! What came with version 15: the catalog of namespaces, and permissions for them.
+//! What came with version 15: the catalog of namespaces, and permissions for them; and with 16: namespaces that are restored.
 
 use dwell_machine::*;
 
@@ -14,7 +14,14 @@ fn log() -> Vec<(u64, Vec<Command>)> {
     };
     let create = |name: &str| {
         let (zones, founders) = (vec!["east".into(), "west".into()], [2, 1, 3].map(founder).into());
-        Command::CreateNamespace(CreateNamespace { name: name.into(), replicas: 3, zones, quotas: QUOTAS, founders })
+        Command::CreateNamespace(CreateNamespace {
+            name: name.into(),
+            replicas: 3,
+            zones,
+            quotas: QUOTAS,
+            founders,
+            origin: 0,
+        })
     };
     let permit = |namespace: &str, when: PutUserWhen| {
         let permission = Some(Permission { read: "orders".into(), ..Permission::default() });
@@ -69,4 +76,50 @@ fn a_cluster_that_has_no_namespaces_has_no_rows_of_them() {
     let mut store = apply_all(&[Batch::encode(START_MS, [adopt, delete, undrain])]);
     found_anew(&mut store, 8, [1].into(), &[].into()).unwrap();
     assert_eq!(tables_of(&store), [Table::Meta]);
+}
+
+#[test]
+fn a_restored_namespace_is_read_and_leads_to_the_rows_of_version_16() {
+    let restore = |origin| {
+        let founders = vec![Founder { node_id: 2, peer_address: "b:1".into(), client_address: "b:2".into() }];
+        Command::CreateNamespace(CreateNamespace {
+            name: "shop".into(),
+            replicas: 3,
+            founders,
+            origin,
+            ..Default::default()
+        })
+    };
+    assert_eq!([restore(0).format(), restore(7).format()], [15, 16]);
+    let adopt = Command::Identify(Identify { cluster_id: 7, holders: vec![1], format: 16 });
+    let log = vec![(START_MS, vec![adopt]), (START_MS + 1, vec![restore(7)])];
+    check_written_log("log-v16-origins.txt", "rows-v16-origins.txt", log, Batch::encode_compact);
+
+    let mut store = golden::rows("rows-v16-origins.txt");
+    let mut machine = Machine::open(&store).unwrap();
+    let replies = machine.apply(&mut store, START_MS + 2, vec![restore(7), restore(8)]).unwrap().replies;
+    assert!(matches!(&replies[0], Reply::Namespace { record, created: false } if record.origin == 7));
+    assert!(matches!(replies[1], Reply::Refused(Refusal::NamespaceDiffers { .. })), "another backup is not it");
+}
+
+#[test]
+fn the_rows_of_a_cluster_become_a_namespace_without_its_users_and_go_by_the_time_of_another() {
+    let mut store = golden::rows("rows-v15-namespaces.txt");
+    let mut machine = Machine::open(&store).unwrap();
+    for expected_settings in 0..2 {
+        let now_ms = machine.now_ms();
+        let set = SetMachineTime { at_ms: now_ms + 10, expected_now_ms: now_ms, expected_settings };
+        machine.apply(&mut store, now_ms, vec![Command::SetMachineTime(set), Command::Release(Release {})]).unwrap();
+    }
+    assert_eq!(machine.time_settings(), 2);
+
+    found_namespace(&mut store, 1).unwrap();
+    let mut machine = Machine::open(&store).unwrap();
+    assert!(
+        machine.user("ann").is_none() && machine.catalog().namespaces().len() == 0 && machine.cluster_id().is_none()
+    );
+    for (at_ms, settings) in [(START_MS + 1000, 1), (START_MS + 500, 2), (START_MS + 600, 2)] {
+        machine.apply(&mut store, Stamp { at_ms, settings: Some(settings) }, Vec::new()).unwrap();
+        assert_eq!((machine.now_ms(), machine.time_settings()), (at_ms, settings));
+    }
 }

@@ -24,6 +24,7 @@ pub fn parse(verb: &str, words: &mut Words) -> Result<Command, String> {
                 zones: zones.unwrap_or_default(),
                 quotas: Quotas { queues: words.number("queues", 0)?, ..Quotas::default() },
                 founders: nodes.into_iter().map(|node_id| Founder { node_id, ..Founder::default() }).collect(),
+                origin: 0,
             })
         }
         "update-namespace" => Command::UpdateNamespace(UpdateNamespace {

@@ -134,7 +134,9 @@ impl Caller {
         let Some(guard) = &self.access.guard else { return Ok(()) };
         let needs = needs_of(request).ok_or_else(|| Status::permission_denied("nobody may make this request"))?;
         if let Some(act) = act {
-            *act.lock() = administered(&needs);
+            // The first request of a call says what it is about.
+            let mut act = act.lock();
+            *act = act.take().or_else(|| administered(&needs));
         }
         let name = &*self.user;
         let user = guard.directory.find(name);

@@ -143,6 +143,7 @@ static TABLE: LazyLock<HashMap<TypeId, Row>> = LazyLock::new(|| {
         row::<v1::SetMachineTimeRequest>(|_| vec![Administrator("machine time")]),
         // Namespaces. Their names and counts are no secret among users.
         row::<v1::CreateNamespaceRequest>(|it| vec![Administrator(&it.name)]),
+        row::<v1::RestoreNamespaceRequest>(restored),
         row::<v1::UpdateNamespaceRequest>(|it| vec![Administrator(&it.name)]),
         row::<v1::DeleteNamespaceRequest>(|it| vec![Administrator(&it.name)]),
         row::<v1::DescribeNamespaceRequest>(|_| vec![User]),
@@ -194,6 +195,15 @@ fn binding(binding: Option<&v1::Binding>) -> Needs<'_> {
         None => None,
     };
     std::iter::once(Read(&binding.exchange)).chain(destination).collect()
+}
+
+fn restored(request: &v1::RestoreNamespaceRequest) -> Needs<'_> {
+    match &request.part {
+        Some(v1::restore_namespace_request::Part::Begin(v1::RestoreBegin { namespace: Some(namespace), .. })) => {
+            vec![Administrator(&namespace.name)]
+        }
+        _ => vec![Administrator("")],
+    }
 }
 
 fn scaled(object: &externalscaler::ScaledObjectRef) -> Needs<'_> {

@@ -184,7 +184,10 @@ impl Host {
         failures: mpsc::Sender<String>,
     ) -> Result<(), HostError> {
         let group_id = record.group_id;
-        let (state, is_catching_up) = self.open(group_id).await?;
+        if self.directories.is_damaged(group_id)? {
+            return self.give_up_damaged(group_id).await;
+        }
+        let (state, is_catching_up) = self.open(group_id, record.origin).await?;
         let snapshot_directory = state.snapshot_directory().to_owned();
         let (system, registry) = (&self.services, Registry::new());
         let hub = Hub::new(system.clock.clone(), HubMetrics::register(&registry)?);
@@ -226,14 +229,14 @@ impl Host {
     }
 
     /// A group's state, which is made if there is none; and whether it has to catch up before it votes.
-    async fn open(self: &Arc<Self>, group_id: GroupId) -> Result<(StateStore, bool), HostError> {
+    async fn open(self: &Arc<Self>, group_id: GroupId, origin: u64) -> Result<(StateStore, bool), HostError> {
         let is_new = !self.directories.exists(group_id)?;
         if is_new {
             // What a removal that was interrupted, or damage, has left.
             self.erase(group_id).await?;
         }
         self.on_disk(move |Host { logs, directories, resources, .. }| {
-            if is_new {
+            if is_new && !directories.adopt_restored(origin, group_id)? {
                 let has_voted = logs.kept_votes(group_id)?.is_some_and(|votes| !votes.is_empty());
                 directories.create(group_id, has_voted)?;
             }
@@ -296,12 +299,12 @@ impl Host {
     }
 }
 
-/// None once it has been moved: then it has had a leader.
+/// None once it has been moved: then it has had a leader. Nor of one that was restored, whose first state names its voter.
 fn founders_of(record: &NamespaceRecord) -> Vec<(NodeId, NodeAddress)> {
     let founder = |Founder { node_id, peer_address, client_address }: &Founder| {
         (*node_id, NodeAddress { peer: peer_address.clone(), client: client_address.clone() })
     };
-    record.founders.iter().filter(|_| record.epoch == 0).map(founder).collect()
+    record.founders.iter().filter(|_| record.epoch == 0 && record.origin == 0).map(founder).collect()
 }
 
 /// Keeps a leader's count of what its queues hold.

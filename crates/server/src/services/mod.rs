@@ -51,6 +51,7 @@ use crate::hub::Hub;
 use crate::metrics::PublishMetrics;
 use crate::namespace::Namespace;
 use crate::overview::Overview;
+use crate::restoring::Restorations;
 use crate::status::{RequestError, redirected};
 use crate::stop::Stopping;
 use crate::traces::Traces;
@@ -92,6 +93,8 @@ pub struct Services {
     pub traces: Traces,
     /// Which namespaces there are, and where.
     pub overview: Overview,
+    /// Takes backups that are to become namespaces.
+    pub restorations: Restorations,
 }
 
 /// One page of a listing.

@@ -3,21 +3,25 @@
 use std::time::Duration;
 
 use dwell_consensus::group::Consistency;
-use dwell_consensus::types::{DEFAULT_GROUP, NodeId};
+use dwell_consensus::types::{DEFAULT_GROUP, NodeAddress, NodeId};
 use dwell_machine::{Catalog, Command, CreateNamespace, DeleteNamespace, DrainNode, Founder, NamespaceRecord, Reply};
 use dwell_placement::{NodeState, check_room, place};
+use dwell_proto::v1::restore_namespace_request::Part;
 use dwell_proto::{DEFAULT_NAMESPACE, v1};
 use tokio::time::Instant;
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response, Status, Streaming};
 
 use super::{Page, Services, consistency, signed};
 use crate::overview::{Leads, placed};
+use crate::restoring::RestoringError;
 use crate::status::{NamespaceError, RequestError};
 use crate::validate;
 
 /// How long a new namespace may take to elect its leader, before its caller is told to ask again.
 const FOUNDING_TIMEOUT: Duration = Duration::from_secs(10);
 const FOUNDING_LOOK_INTERVAL: Duration = Duration::from_millis(20);
+/// Who sends nothing more of a backup for so long is not waited for.
+const PIECE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Of a namespace that does not say, where there are as many nodes.
 const REPLICAS_DEFAULT: u32 = 3;
 
@@ -29,9 +33,42 @@ impl v1::namespaces_server::Namespaces for Services {
         request: Request<v1::CreateNamespaceRequest>,
     ) -> Result<Response<v1::CreateNamespaceResponse>, Status> {
         let command = validate::create_namespace(request.into_inner()).map_err(RequestError::from)?;
-        let (record, created) = self.create(command).await?;
-        let leads = self.await_leader(&record).await?;
-        Ok(Response::new(v1::CreateNamespaceResponse { namespace: Some(namespace_of(&record, &leads)), created }))
+        Ok(Response::new(self.create(command).await?))
+    }
+
+    #[tracing::instrument(skip_all)]
+    async fn restore_namespace(
+        &self,
+        request: Request<Streaming<v1::RestoreNamespaceRequest>>,
+    ) -> Result<Response<v1::CreateNamespaceResponse>, Status> {
+        let mut requests = request.into_inner();
+        let mut next = async || match tokio::time::timeout(PIECE_TIMEOUT, requests.message()).await {
+            Ok(request) => request,
+            Err(_) => Err(RequestError::from(RestoringError::Stalled(PIECE_TIMEOUT)).into()),
+        };
+        let out_of_order = || Status::from(RequestError::from(RestoringError::OutOfOrder));
+        let Some(Part::Begin(v1::RestoreBegin { namespace: Some(namespace), manifest })) =
+            next().await?.and_then(|request| request.part)
+        else {
+            return Err(out_of_order());
+        };
+        let mut command = validate::create_namespace(namespace).map_err(RequestError::from)?;
+        let address = self.check_restoration(&mut command).await?;
+        let mut restoration = self.restorations.begin(manifest).await.map_err(RequestError::from)?;
+        while let Some(request) = next().await? {
+            let Some(Part::Chunk(chunk)) = request.part else { return Err(out_of_order()) };
+            let _room = self.admit_bytes(chunk.data.len()).map_err(RequestError::from)?;
+            restoration = restoration.write(chunk).await.map_err(RequestError::from)?;
+        }
+        let turn = restoration.finish(self.group.node_id, address).await.map_err(RequestError::from)?;
+        command.origin = turn.origin;
+        // Not with the call: the state must stay for as long as the command may be on its way.
+        let services = self.clone();
+        let creating = tokio::spawn(async move {
+            let _turn = turn;
+            services.create(command).await
+        });
+        Ok(Response::new(creating.await.map_err(|_| RequestError::UnexpectedReply)??))
     }
 
     #[tracing::instrument(skip_all)]
@@ -152,31 +189,51 @@ impl Services {
         Ok(reply)
     }
 
-    /// Places a namespace and has it in the catalog. False if it was there.
-    async fn create(&self, mut command: CreateNamespace) -> Result<(NamespaceRecord, bool), RequestError> {
-        let _planning = self.overview.planning().await;
-        let catalog = self.catalog(Consistency::Linearizable).await?;
-        let (nodes, members) = (self.overview.nodes(&catalog), self.overview.members());
-        let present = catalog.get(&command.name);
+    /// Has a namespace in the catalog, placed unless it has its founders, and waits for its leader.
+    async fn create(&self, mut command: CreateNamespace) -> Result<v1::CreateNamespaceResponse, RequestError> {
+        let planning = self.overview.planning().await;
+        if command.founders.is_empty() {
+            let catalog = self.catalog(Consistency::Linearizable).await?;
+            let chosen = self.choose_nodes(&catalog, &mut command)?;
+            command.founders = chosen.into_iter().map(|node_id| self.founder(node_id)).collect::<Result<_, _>>()?;
+        }
+        let Reply::Namespace { record, created } = self.change_catalog(Command::CreateNamespace(command)).await? else {
+            return Err(RequestError::UnexpectedReply);
+        };
+        drop(planning);
+        let leads = self.await_leader(&record).await?;
+        Ok(v1::CreateNamespaceResponse { namespace: Some(namespace_of(&record, &leads)), created })
+    }
+
+    /// Settles how many replicas a namespace has, and answers where they would be; nowhere if it is there already.
+    fn choose_nodes(&self, catalog: &Catalog, command: &mut CreateNamespace) -> Result<Vec<NodeId>, NamespaceError> {
+        let (nodes, present) = (self.overview.nodes(catalog), catalog.get(&command.name));
         if command.replicas == 0 {
             let fitting = if nodes.len() < REPLICAS_DEFAULT as usize { 1 } else { REPLICAS_DEFAULT };
             command.replicas = present.map_or(fitting, |record| record.replicas);
         }
         // The machine says whether one that is there is the same.
-        if present.is_none() && command.name != DEFAULT_NAMESPACE {
-            let others = placed(&catalog, &self.overview.leads());
-            let chosen = place(&nodes, &others, command.replicas as usize, &command.zones);
-            let chosen = chosen.map_err(|source| NamespaceError::NoRoom { name: command.name.clone(), source })?;
-            let founder = |node_id: NodeId| {
-                let address = members.get(&node_id).ok_or(NamespaceError::NotMember(node_id))?.clone();
-                Ok(Founder { node_id, peer_address: address.peer, client_address: address.client })
-            };
-            command.founders = chosen.into_iter().map(founder).collect::<Result<_, NamespaceError>>()?;
+        if present.is_some() || command.name == DEFAULT_NAMESPACE {
+            return Ok(Vec::new());
         }
-        match self.change_catalog(Command::CreateNamespace(command)).await? {
-            Reply::Namespace { record, created } => Ok((*record, created)),
-            _ => Err(RequestError::UnexpectedReply),
+        let chosen = place(&nodes, &placed(catalog, &self.overview.leads()), command.replicas as usize, &command.zones);
+        chosen.map_err(|source| NamespaceError::NoRoom { name: command.name.clone(), source })
+    }
+
+    fn founder(&self, node_id: NodeId) -> Result<Founder, NamespaceError> {
+        let address = self.overview.members().remove(&node_id).ok_or(NamespaceError::NotMember(node_id))?;
+        Ok(Founder { node_id, peer_address: address.peer, client_address: address.client })
+    }
+
+    /// Refuses what can be refused before a backup is sent, and makes this node the founder. Answers its address.
+    async fn check_restoration(&self, command: &mut CreateNamespace) -> Result<NodeAddress, RequestError> {
+        let catalog = self.catalog(Consistency::Linearizable).await?;
+        if self.choose_nodes(&catalog, command)?.is_empty() {
+            return Err(RestoringError::Exists(command.name.clone()).into());
         }
+        let founder = self.founder(self.group.node_id)?;
+        command.founders = vec![founder.clone()];
+        Ok(NodeAddress { peer: founder.peer_address, client: founder.client_address })
     }
 
     async fn await_leader(&self, record: &NamespaceRecord) -> Result<Leads, RequestError> {

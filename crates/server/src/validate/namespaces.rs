@@ -42,7 +42,7 @@ pub fn create_namespace(request: v1::CreateNamespaceRequest) -> Checked<CreateNa
     zones.dedup();
     let v1::Quotas { queues, messages, bytes, connections } = quotas.unwrap_or_default();
     let quotas = Quotas { queues, messages, bytes, connections };
-    Ok(CreateNamespace { name, replicas, zones, quotas, founders: Vec::new() })
+    Ok(CreateNamespace { name, replicas, zones, quotas, founders: Vec::new(), origin: 0 })
 }
 
 /// A change of a namespace.

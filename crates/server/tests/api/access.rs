@@ -344,6 +344,7 @@ fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
             "r",
         ),
         ("Namespaces/CreateNamespace", list(), "a"),
+        ("Namespaces/RestoreNamespace", list(), "a"),
         ("Namespaces/UpdateNamespace", list(), "a"),
         ("Namespaces/DeleteNamespace", list(), "a"),
         ("Namespaces/DescribeNamespace", list(), ""),

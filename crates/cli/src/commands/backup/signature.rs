@@ -16,7 +16,7 @@ const KEY_BYTES_MIN: usize = 32;
 const PURPOSE: &[u8] = b"dwell backup 1\0";
 
 /// The operator's secret.
-pub(super) struct Key(hmac::Key);
+pub struct Key(hmac::Key);
 
 impl Key {
     /// What a file holds, without white space at its end.

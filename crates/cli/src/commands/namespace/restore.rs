@@ -1,0 +1,86 @@
+//! Sends what a backup has of one namespace to a running cluster.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::{Context as _, bail};
+use clap::Args;
+use dwell_client::{BackupChunk, Client, DEFAULT_NAMESPACE, Namespace, NamespaceSettings};
+use dwell_storage::backup::Backup;
+use dwell_storage::snapshot::{Snapshot, SnapshotFile};
+use futures::{Stream, stream};
+use tokio::task::block_in_place;
+
+use crate::arguments::Output;
+use crate::commands::backup::Key;
+use crate::output;
+
+const CHUNK_BYTES: usize = 1 << 20;
+/// How often it is looked whether the replicas are there.
+const LOOK_INTERVAL: Duration = Duration::from_millis(200);
+
+#[derive(Debug, Args)]
+pub struct Source {
+    /// The folder that `dwell backup create` has written
+    #[arg(long, value_name = "DIRECTORY")]
+    backup: PathBuf,
+    /// Which namespace of the backup [default: its only one, or else the one of the same name]
+    #[arg(long, value_name = "NAMESPACE")]
+    from: Option<String>,
+    /// A file with the secret that the backup must be signed with
+    #[arg(long, value_name = "FILE")]
+    key_file: Option<PathBuf>,
+}
+
+impl Source {
+    /// Answers the namespace when it has all its replicas.
+    pub async fn restore(
+        &self,
+        client: &Client,
+        name: &str,
+        settings: NamespaceSettings,
+        format: Output,
+    ) -> anyhow::Result<Namespace> {
+        let snapshot = block_in_place(|| self.open(name)).context("nothing is restored")?;
+        let manifest = (snapshot.manifest_bytes(), snapshot.length());
+        let mut namespace = client.restore_namespace(name, settings, manifest, || chunks(snapshot.clone())).await?;
+        let is_whole = |now: &Namespace| now.node_ids.len() == now.replicas as usize && now.r#move.is_none();
+        if !is_whole(&namespace) {
+            output::note(format, "it is on one node, and is copied to the others; that goes on if this is interrupted");
+        }
+        while !is_whole(&namespace) {
+            tokio::time::sleep(LOOK_INTERVAL).await;
+            namespace = client.describe_namespace(name).await?;
+        }
+        Ok(namespace)
+    }
+
+    /// The files that are meant, all of them checked.
+    fn open(&self, name: &str) -> anyhow::Result<Snapshot> {
+        if let Some(file) = &self.key_file {
+            Key::read(file)?.verify(&self.backup)?;
+        }
+        let backup = Backup::open(&self.backup)?;
+        let own = Some(&*backup.description().namespace).filter(|own| !own.is_empty()).unwrap_or(DEFAULT_NAMESPACE);
+        let others = backup.namespaces().iter().map(|(namespace, part)| (&*namespace.name, part));
+        let parts: Vec<(&str, &Backup)> = std::iter::once((own, &backup)).chain(others).collect();
+        let wanted = self.from.as_deref().unwrap_or(if parts.len() == 1 { own } else { name });
+        let Some((_, part)) = parts.iter().find(|(name, _)| *name == wanted) else {
+            let names: Vec<&str> = parts.iter().map(|(name, _)| *name).collect();
+            bail!("the backup has no namespace `{wanted}`: say with --from which of {} is meant", names.join(", "));
+        };
+        part.verify_own()?;
+        Ok(part.snapshot().clone())
+    }
+}
+
+/// They end where a file cannot be read any more, and the cluster finds them incomplete.
+fn chunks(snapshot: Snapshot) -> impl Stream<Item = BackupChunk> + Send + 'static {
+    let places = |file: SnapshotFile| (0..file.length).step_by(CHUNK_BYTES).map(move |offset| (file.clone(), offset));
+    let files = snapshot.files().to_vec();
+    stream::iter(files.into_iter().flat_map(places).map_while(move |(file, offset)| {
+        let data = block_in_place(|| snapshot.read(&file, offset, CHUNK_BYTES));
+        let data = data.inspect_err(|error| eprintln!("{error}")).ok()?;
+        Some(BackupChunk { file: file.name, offset, data })
+    }))
+}
