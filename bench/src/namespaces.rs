@@ -56,6 +56,8 @@ enum Part {
     Spread,
     /// Sixteen namespaces against one: fsyncs at the same rate, and the most that goes
     Fsync,
+    /// A quiet queue beside others at full load: in one namespace with them, and in its own
+    Neighbours,
     /// What namespaces cost that do nothing
     Idle,
     /// A node that leads many namespaces is killed
@@ -90,6 +92,11 @@ async fn measure(part: Part, arguments: &NamespaceArguments, dwell: &Path) -> an
             let cases = [("1 namespace", 1), ("16 namespaces", 16)];
             let measure = async |namespaces| throughput::fsync(dwell, namespaces, rate, seconds).await;
             compare(&format!("fsync: steady is {rate} messages/s"), &cases, rounds, measure).await
+        }
+        Part::Neighbours => {
+            let cases = [("all in one namespace", 1), ("each in its own", throughput::BUSY_QUEUES + 1)];
+            let measure = async |namespaces| throughput::neighbours(dwell, namespaces, seconds).await;
+            compare("neighbours: a quiet queue beside busy ones", &cases, rounds, measure).await
         }
         Part::Idle => {
             let measure = async |()| idle::measure(dwell, idle, seconds).await;

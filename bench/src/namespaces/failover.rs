@@ -33,7 +33,7 @@ pub async fn measure(dwell: &Path, namespaces: u32, is_busy: bool) -> anyhow::Re
         }
         tokio::time::sleep(BUSY_BEFORE).await;
     } else {
-        scene.rest().await?;
+        scene.rest(namespaces).await?;
     }
 
     let killed = Instant::now();

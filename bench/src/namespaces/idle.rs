@@ -15,7 +15,9 @@ pub async fn measure(dwell: &Path, namespaces: u32, seconds: f64) -> anyhow::Res
     let (empty, began) = (scene.usage()?, Instant::now());
     scene.create(namespaces).await?;
     let created = began.elapsed();
-    scene.rest().await?;
+    // Each has connections of its own, which nodes ping. What those cost is measured elsewhere.
+    scene.namespaces.clear();
+    scene.rest(namespaces).await?;
 
     let (before, began) = (scene.usage()?, Instant::now());
     tokio::time::sleep(Duration::from_secs_f64(seconds)).await;
@@ -33,7 +35,7 @@ pub async fn measure(dwell: &Path, namespaces: u32, seconds: f64) -> anyhow::Res
     node.start()?;
     scene.cluster.wait_ready(READY_TIMEOUT).await?;
     let ready = began.elapsed();
-    scene.rest().await?;
+    scene.rest(namespaces).await?;
     Ok(vec![
         ("all are created, s", created.as_secs_f64()),
         ("CPU at rest, % of a core", growth(&before, |usage| usage.cpu_seconds) / took * 100.0),

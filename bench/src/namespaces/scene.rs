@@ -110,9 +110,9 @@ impl Scene {
         Ok(total)
     }
 
-    /// Waits until all replicas of the namespaces rest.
-    pub async fn rest(&self) -> anyhow::Result<()> {
-        let replicas = 3.0 * self.namespaces.len() as f64;
+    /// Waits until all replicas of so many namespaces rest.
+    pub async fn rest(&self, namespaces: u32) -> anyhow::Result<()> {
+        let replicas = 3.0 * f64::from(namespaces);
         until("all replicas rest", async || Ok(self.total("dwell_replicas_resting").await? >= replicas)).await
     }
 

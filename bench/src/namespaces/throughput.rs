@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use anyhow::Context as _;
 use dwell_client::QueueSettings;
 use dwell_load::{Produce, Until};
 use futures::future::try_join_all;
@@ -13,6 +14,11 @@ use crate::workloads::{BODY, WINDOW};
 
 /// Clients find their leaders, and groups wake.
 const WARM_UP_SECONDS: f64 = 0.5;
+/// Beside the quiet one,
+pub const BUSY_QUEUES: u32 = 8;
+/// which gets so many messages a second.
+const QUIET_RATE: f64 = 100.0;
+const QUIET_QUEUE: &str = "quiet";
 const FSYNCS: &str = "dwell_log_fsync_seconds_count";
 
 /// What came of the loads of all queues together.
@@ -53,6 +59,25 @@ pub async fn fsync(dwell: &Path, namespaces: u32, rate: f64, seconds: f64) -> an
         ("steady: cores of all nodes", steady.cores.iter().sum()),
         ("unthrottled: messages/s", full.messages_per_second),
         ("unthrottled: fsyncs/s of a node", full.fsyncs_per_second),
+    ])
+}
+
+/// How long the confirms of a quiet queue take while others are given all that goes.
+pub async fn neighbours(dwell: &Path, namespaces: u32, seconds: f64) -> anyhow::Result<Figures> {
+    let mut scene = Scene::start(dwell, 3, Leaders::Balanced).await?;
+    scene.create(namespaces).await?;
+    flow(&scene, BUSY_QUEUES, None, WARM_UP_SECONDS).await?;
+    let (until, rate) = (Until::Seconds(seconds), Some(QUIET_RATE));
+    let produce = Produce { producers: 1, in_flight: WINDOW.1, body_bytes: BODY, until, rate, due: None };
+    let namespace = scene.namespaces.last().context("no namespace")?;
+    namespace.declare_queue(QUIET_QUEUE, QueueSettings::default()).await?;
+    let quiet = scene.load(namespace, QUIET_QUEUE, produce, true).await?;
+    let (busy, quiet) = tokio::try_join!(flow(&scene, BUSY_QUEUES, None, seconds), make(quiet))?;
+    let confirms = quiet.confirm_latency.context("nothing was confirmed")?;
+    Ok(vec![
+        ("quiet: confirm p50, ms", confirms.p50_ms),
+        ("quiet: confirm p99, ms", confirms.p99_ms),
+        ("busy: messages/s", busy.messages_per_second),
     ])
 }
 

@@ -30,7 +30,7 @@ use crate::proposer::Proposer;
 use crate::recovery::RecoveryGate;
 use crate::renewal::ZoneRenewal;
 use crate::reports::Reports;
-use crate::rest::Rest;
+use crate::rest::{Activity, Rest};
 use crate::shipments::Shipments;
 use crate::state_machine::{ApplyObserver, StateMachine};
 use crate::timer;
@@ -202,7 +202,7 @@ impl Group {
         // Boxed, openraft's core is compiled with this crate, beside the server's, and not with each crate that awaits this.
         Box::pin(async move {
             let reports = Reports::new(options.identity.fresh());
-            let group = Group::open(options, Announcements::default(), reports, registry).await?;
+            let group = Group::open(options, Announcements::default(), reports, Activity::default(), registry).await?;
             tokio::spawn(announcements::run(group.clone(), announcer));
             // A node that recovers is a member of a group that there is.
             if !group.gate.is_recovering() {
@@ -217,6 +217,7 @@ impl Group {
         options: GroupOptions,
         announcements: Announcements,
         reports: Reports,
+        activity: Activity,
         registry: &Registry,
     ) -> Result<Group, GroupError> {
         let is_system = options.group_id == DEFAULT_GROUP;
@@ -261,7 +262,7 @@ impl Group {
             .await
             .map_err(|error| GroupError::Raft(error.to_string()))?;
         let started = Instant::now();
-        let rest = Rest::of(&raft);
+        let rest = Rest::of(&raft, activity);
         let leadership = leadership::watch(&raft, &identity, rest.clone());
         let proposer = Proposer::start(raft.clone(), rest.clone(), clock.clone(), announcements.clone(), registry)?;
         let group = Group {

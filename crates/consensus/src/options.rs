@@ -94,6 +94,8 @@ pub fn raft_config(options: &RaftOptions) -> Result<Config, ConfigError> {
         snapshot_max_chunk_size: SNAPSHOT_CHUNK_BYTES,
         // Waiting proposals are batches too: a short queue is backpressure, a long one only latency.
         api_channel_size: Some(4_096),
+        // Of statistics that are not compiled in, and take their memory all the same: 145 KiB for each group.
+        log_stage_capacity: Some(1),
         ..Config::default()
     }
     .validate()

@@ -80,8 +80,8 @@ impl Group {
         };
         Box::pin(async move {
             let founds = may_found && found(LogStore::open(self.logs.clone(), group_id)?, &founders).await?;
-            let group =
-                Group::open(options, self.announcements.for_namespace(), self.reports.clone(), registry).await?;
+            let (announcements, activity) = (self.announcements.for_namespace(), self.rest.activity().clone());
+            let group = Group::open(options, announcements, self.reports.clone(), activity, registry).await?;
             group.rest.set(Timers::Waiting);
             if founds {
                 group.hold_first_election(founders.first().is_some_and(|(node_id, _)| *node_id == self.node_id));

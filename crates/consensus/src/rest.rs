@@ -25,6 +25,17 @@ pub enum Timers {
     Waiting,
 }
 
+/// Whether something has happened to any group of a node; cheap to clone.
+#[derive(Debug, Clone, Default)]
+pub struct Activity(Arc<AtomicBool>);
+
+impl Activity {
+    /// Whether something has, since this was asked last.
+    pub fn take_stirred(&self) -> bool {
+        self.0.swap(false, Ordering::Acquire)
+    }
+}
+
 /// Cheap to clone.
 #[derive(Clone)]
 pub struct Rest(Arc<Inner>);
@@ -34,13 +45,19 @@ struct Inner {
     timers: watch::Sender<Timers>,
     needed_at: Mutex<Option<Instant>>,
     is_stirred: AtomicBool,
+    activity: Activity,
 }
 
 impl Rest {
-    /// Of a group whose timers run.
-    pub fn of(raft: &Raft) -> Rest {
-        let (needed_at, is_stirred) = Default::default();
-        Rest(Arc::new(Inner { raft: raft.clone(), timers: watch::Sender::new(Timers::Running), needed_at, is_stirred }))
+    /// Of a group whose timers run, on a node with this activity.
+    pub fn of(raft: &Raft, activity: Activity) -> Rest {
+        let ((needed_at, is_stirred), timers) = (Default::default(), watch::Sender::new(Timers::Running));
+        Rest(Arc::new(Inner { raft: raft.clone(), timers, needed_at, is_stirred, activity }))
+    }
+
+    /// Of all groups of its node.
+    pub fn activity(&self) -> &Activity {
+        &self.0.activity
     }
 
     /// How they are.
@@ -60,6 +77,7 @@ impl Rest {
     pub(crate) fn need(&self) {
         *self.0.needed_at.lock() = Some(Instant::now());
         self.set(Timers::Running);
+        self.stir();
     }
 
     pub(crate) fn is_needed(&self) -> bool {
@@ -69,6 +87,7 @@ impl Rest {
     /// Something has happened: the group is to be looked at.
     pub(crate) fn stir(&self) {
         self.0.is_stirred.store(true, Ordering::Relaxed);
+        self.0.activity.0.store(true, Ordering::Release);
     }
 
     /// Whether something has, since this was asked last.

@@ -1,8 +1,8 @@
 //! The replicas of namespaces that run on this node.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use dwell_consensus::group::Group;
@@ -23,8 +23,8 @@ const START_PATIENCE: Duration = Duration::from_secs(60);
 pub struct Replica {
     /// Its group, and all that answers calls.
     pub services: Services,
-    /// Those services, for the client port and the peer port.
-    pub routes: Routes,
+    /// Those services, for the client port and the peer port. Made when they are first called: those of most followers never are.
+    pub routes: LazyLock<Routes, Box<dyn FnOnce() -> Routes + Send>>,
     /// Its own metrics.
     pub registry: Registry,
 }

@@ -49,8 +49,14 @@ async fn a_new_command_is_not_proposed_before_the_oldest_member_understands_it()
     let announcements = Announcements::default();
     let raft = cluster.raft(1);
     let clock = ClusterClock::new(1, Arc::new(SystemClock), ClockMetrics::register(&registry).unwrap());
-    let proposer =
-        Proposer::start(raft.clone(), Rest::of(&raft), clock.clone(), announcements.clone(), &registry).unwrap();
+    let proposer = Proposer::start(
+        raft.clone(),
+        Rest::of(&raft, Default::default()),
+        clock.clone(),
+        announcements.clone(),
+        &registry,
+    )
+    .unwrap();
     let identify = || Command::Identify(Identify { cluster_id: 7, holders: vec![1], format: 0 });
     let refused = async || match proposer.propose(identify()).await {
         Err(ProposeError::NotUnderstood(refused)) => refused,
@@ -111,7 +117,8 @@ async fn the_first_command_of_a_new_cluster_is_applied_by_the_newest_rules_that_
     };
     announcements.record(1, own);
     let clock = ClusterClock::new(1, Arc::new(SystemClock), ClockMetrics::register(&registry).unwrap());
-    let proposer = Proposer::start(raft.clone(), Rest::of(&raft), clock, announcements, &registry).unwrap();
+    let proposer =
+        Proposer::start(raft.clone(), Rest::of(&raft, Default::default()), clock, announcements, &registry).unwrap();
     let declared = proposer.propose(Command::DeclareSchedule(Box::new(daily()))).await.unwrap();
     assert_eq!(declared, Reply::ScheduleDeclared { created: true });
     let format = raft.with_state_machine(|state_machine: &mut StateMachine| {

@@ -183,7 +183,7 @@ impl TestCluster {
         };
         let (raft, snapshots, hold) = runtime.spawn(start).await.unwrap();
         self.holds.push(hold);
-        groups.insert(DEFAULT_GROUP, raft.clone(), snapshots, gate, Rest::of(&raft));
+        groups.insert(DEFAULT_GROUP, raft.clone(), snapshots, gate, Rest::of(&raft, Default::default()));
         let listener = self.listeners.remove(&node).unwrap();
         listener.set_nonblocking(true).unwrap();
         runtime.spawn(async move {

@@ -9,7 +9,7 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use dwell_consensus::blocking;
@@ -212,8 +212,10 @@ impl Host {
         group.spawn(tell_of_failure(group.clone(), record.name.clone(), failures));
         let services = Services { group, hub, published, namespace, access, ..system.clone() };
         services.group.spawn(services.clone().keep_schedule_rights());
-        let routes = api::of_namespace(&services, self.backups.within(services.clone()), self.request_bytes_max);
-        self.replicas.insert(Replica { services, routes, registry });
+        let (served, backups, bytes_max) =
+            (services.clone(), self.backups.within(services.clone()), self.request_bytes_max);
+        let routes = Box::new(move || api::of_namespace(&served, backups, bytes_max));
+        self.replicas.insert(Replica { services, routes: LazyLock::new(routes), registry });
         tracing::info!(namespace = record.name, is_catching_up, "replica started");
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! Looks after the replicas that run, in one loop for all of them: one that rests costs a glance.
+//! Looks after the replicas that run, in one loop for all of them: one that rests costs a glance, and nothing while all do.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
@@ -48,42 +48,45 @@ pub(super) async fn run(services: &Services, replicas: &Replicas, metrics: &Host
     // Some elections.
     let (mut turns, turn_time) =
         (Turns::default(), Duration::from_millis(system.raft.config().election_timeout_max) * 5);
-    let (mut looked_at_all, mut is_news) = (Instant::now(), true);
+    let (mut looked_at_all, mut is_news, mut all_rest) = (Instant::now(), true, false);
     loop {
         is_news |= looked_at_all.elapsed() >= RESTING_INTERVAL || catalogs.has_changed().unwrap_or(false);
         if is_news {
             looked_at_all = Instant::now();
         }
-        let (heard, catalog) = (hearing.borrow_and_update().clone(), catalogs.borrow_and_update().clone());
-        let members = overview.members();
-        let mut report =
-            Report { is_passing: stopping.has_begun() || replicas.uptime() < ARRIVAL_TIME, ..Report::default() };
-        let (mut resting, mut wanting) = (0, BTreeSet::new());
-        {
+        let is_passing = stopping.has_begun() || replicas.uptime() < ARRIVAL_TIME;
+        let is_stirred = system.rest.activity().take_stirred() || running.has_changed().unwrap_or(false);
+        if is_news || is_stirred || !all_rest || is_passing != system.reports.own().is_passing {
+            let (heard, catalog) = (hearing.borrow_and_update().clone(), catalogs.borrow_and_update().clone());
+            let members = overview.members();
+            let mut report = Report { is_passing, ..Report::default() };
+            let (mut resting, mut wanting) = (0, BTreeSet::new());
             let running = running.borrow_and_update();
             if running.has_changed() {
                 tended.retain(|group_id, _| running.contains_key(group_id));
             }
             for (group_id, replica) in running.iter() {
-                let tended = tended.entry(*group_id).or_default();
-                let rests = tended.resting.rests_still(&replica.services.group);
+                let (tended, group) = (tended.entry(*group_id).or_default(), &replica.services.group);
+                let mut rests = tended.resting.rests_still(group);
                 if (is_news || !rests)
                     && let Some(record) = catalog.of_group(*group_id)
                 {
                     tended.look(&replica.services, record, &heard, &members);
+                    rests = tended.resting.rests_still(group);
                 }
                 report.leads.extend(tended.lead);
                 report.calls.extend(tended.said.calls.then_some(*group_id));
                 wanting.extend(tended.said.wants_timers.then_some(*group_id));
-                resting += i64::from(rests);
+                resting += usize::from(rests);
             }
             turns.share(&wanting, turn_time);
             for (group_id, replica) in wanting.iter().filter_map(|group_id| running.get_key_value(group_id)) {
                 replica.services.group.rest.set(turns.of(*group_id));
             }
+            all_rest = resting == running.len();
+            system.reports.publish(report);
+            metrics.resting.set(resting as i64);
         }
-        system.reports.publish(report);
-        metrics.resting.set(resting);
         is_news = tokio::time::timeout(INTERVAL, hearing.changed()).await.is_ok();
     }
 }

@@ -7,11 +7,15 @@ use dwell_consensus::blocking;
 use dwell_consensus::group::Group;
 use dwell_consensus::reclaim::reclaim;
 use dwell_storage::recovery::{DataDirectory, Space};
+use tokio::time::Instant;
 
 use super::{Meter, Watermarks};
 
 /// How often it is looked what takes the disk.
 const LOOK_INTERVAL: Duration = Duration::from_secs(5);
+/// The files are added up no more than one part in so many of the time: a thousand groups have ten thousand.
+const COUNTING_SHARE: u32 = 1000;
+const COUNTING_INTERVAL_MAX: Duration = Duration::from_secs(30);
 /// How long nothing is given back after it was.
 const RECLAIM_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -25,7 +29,7 @@ pub struct DiskSpace {
 }
 
 impl Watermarks {
-    /// What takes the disk: as of some seconds ago at most.
+    /// What takes the disk: as of half a minute ago at most.
     pub fn disk(&self) -> DiskSpace {
         *self.inner.disk.lock()
     }
@@ -36,14 +40,17 @@ impl Watermarks {
     }
 
     async fn look_at_disk(&self, meter: &Meter, data_directory: &Path) {
+        let (mut taken, mut count_at) = (Space::default(), Instant::now());
         loop {
-            let directory = data_directory.to_owned();
-            let free_bytes = meter.read().await.disk_free_bytes.unwrap_or(0);
-            let look = move || DiskSpace { free_bytes, taken: DataDirectory::new(&directory).space() };
-            if let Ok(disk) = blocking::apart(look).await {
-                self.inner.metrics.set_taken(&disk.taken);
-                *self.inner.disk.lock() = disk;
+            let (directory, began) = (DataDirectory::new(data_directory), Instant::now());
+            if began >= count_at
+                && let Ok(counted) = blocking::apart(move || directory.space()).await
+            {
+                self.inner.metrics.set_taken(&counted);
+                (taken, count_at) = (counted, began + (began.elapsed() * COUNTING_SHARE).min(COUNTING_INTERVAL_MAX));
             }
+            let free_bytes = meter.read().await.disk_free_bytes.unwrap_or(0);
+            *self.inner.disk.lock() = DiskSpace { free_bytes, taken };
             tokio::time::sleep(LOOK_INTERVAL).await;
         }
     }

@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use super::DataDirectory;
 use crate::state::SNAPSHOTS;
@@ -28,28 +28,30 @@ impl DataDirectory {
     /// What takes the disk, as far as it can be read: files come and go meanwhile.
     pub fn space(&self) -> Space {
         let mut seen = HashSet::new();
-        let state_bytes = taken(&self.groups(), SNAPSHOTS, &mut seen);
+        let mut snapshots = Vec::new();
+        let state_bytes = taken(&self.groups(), Some(&mut snapshots), &mut seen);
         // What the state has too is counted by now.
-        let snapshot_bytes = taken(&self.groups(), "", &mut seen);
+        let snapshot_bytes = snapshots.iter().map(|path| taken(path, None, &mut seen)).sum();
         let damaged = self.asides().unwrap_or_default();
         Space {
-            log_bytes: taken(&self.log(), "", &mut seen),
+            log_bytes: taken(&self.log(), None, &mut seen),
             state_bytes,
             snapshot_bytes,
-            damaged_bytes: damaged.iter().map(|(_, path)| taken(path, "", &mut seen)).sum(),
+            damaged_bytes: damaged.iter().map(|(_, path)| taken(path, None, &mut seen)).sum(),
         }
     }
 }
 
-/// Adds up the files below `path` that were not yet seen, by whatever name, but for directories named `skipped`.
-fn taken(path: &Path, skipped: &str, seen: &mut HashSet<u64>) -> u64 {
+/// Adds up the files below `path` that were not yet seen, by whatever name. With `snapshots`, their directories are put there instead.
+fn taken(path: &Path, mut snapshots: Option<&mut Vec<PathBuf>>, seen: &mut HashSet<u64>) -> u64 {
     let Ok(entries) = fs::read_dir(path) else { return 0 };
     let mut bytes = 0;
     for entry in entries.flatten() {
         match entry.metadata() {
-            Ok(metadata) if metadata.is_dir() && entry.file_name() != skipped => {
-                bytes += taken(&entry.path(), skipped, seen);
-            }
+            Ok(metadata) if metadata.is_dir() => match snapshots.as_deref_mut() {
+                Some(snapshots) if entry.file_name() == SNAPSHOTS => snapshots.push(entry.path()),
+                snapshots => bytes += taken(&entry.path(), snapshots, seen),
+            },
             Ok(metadata) if metadata.is_file() && seen.insert(metadata.ino()) => {
                 bytes += metadata.blocks() * BLOCK_BYTES;
             }

@@ -149,6 +149,8 @@ impl StateResources {
         options.set_max_file_opening_threads(1);
         options.set_table_cache_num_shard_bits(2);
         options.set_manifest_preallocation_size(16 << 10);
+        // The manifest and the write-ahead log, which is not used, have such a buffer each for as long as they are open.
+        options.set_writable_file_max_buffer_size(32 << 10);
         // Only one thread writes a group's state: what makes concurrent writers fast costs a lone one.
         options.set_allow_concurrent_memtable_write(false);
         options.set_enable_write_thread_adaptive_yield(false);
