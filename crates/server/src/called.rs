@@ -32,6 +32,11 @@ pub fn shows_leases(path: &str) -> bool {
     matches!(path.rsplit('/').next().unwrap_or_default(), "Consume" | "Receive")
 }
 
+/// True for the path of calls about the files of the node that is called: its replica answers them, whoever leads.
+pub fn is_about_own_replica(path: &str) -> bool {
+    matches!(path.rsplit('/').next().unwrap_or_default(), "GetStateDigest" | "MakeSnapshot" | "CreateBackup")
+}
+
 /// True for the path of calls that are answered by the group of the namespace that they name. The others are the cluster's, or the
 /// node's.
 pub fn is_of_namespace(path: &str) -> bool {

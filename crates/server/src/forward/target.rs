@@ -16,7 +16,7 @@ use tonic::body::Body;
 use tonic::service::Routes;
 
 use crate::api;
-use crate::called::{is_of_a_scaler, is_of_namespace, service_of};
+use crate::called::{is_about_own_replica, is_of_a_scaler, is_of_namespace, service_of};
 use crate::replicas::Replicas;
 use crate::services::{Elsewhere, SCALER_REQUEST_BYTES_MAX, Services};
 use crate::status::{RequestError, unavailable};
@@ -89,8 +89,9 @@ impl Targets {
         request.headers_mut().insert(metadata::GROUP, record.group_id.into());
         let reported = system.reports.leadership(record.group_id);
         let replica = self.replicas.get(record.group_id);
+        let is_own = is_about_own_replica(request.uri().path());
         if let Some(replica) =
-            replica.filter(|it| knows_best(&it.services.group.leadership.borrow(), &reported.borrow()))
+            replica.filter(|it| is_own || knows_best(&it.services.group.leadership.borrow(), &reported.borrow()))
         {
             let leadership = replica.services.group.leadership.clone();
             return Ok(Target { leadership, here: Here::Namespace(replica.routes.clone()), names_leader: true });
