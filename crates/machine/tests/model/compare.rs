@@ -214,10 +214,14 @@ impl Pair {
         commands.extend(exchanges.map(Command::DeleteExchange));
         self.entry(commands)?;
         self.settle(Clock::Forward(FORGOTTEN_AFTER_MS))?;
-        prop_assert_eq!(self.machine.next_wake_ms(), None, "nothing is pending any more");
         let left: Vec<_> =
             self.store.rows().filter(|(table, ..)| !matches!(table, Table::Meta | Table::Users)).collect();
         prop_assert!(left.is_empty(), "rows left behind: {left:02x?}");
+        // The machine wakes once for a timer that was cancelled. That may be far away, where machine time was set back.
+        if let Some(wake_ms) = self.machine.next_wake_ms() {
+            self.settle(Clock::Forward(wake_ms.saturating_sub(self.clock_ms)))?;
+        }
+        prop_assert_eq!(self.machine.next_wake_ms(), None, "nothing is pending any more");
         Ok(())
     }
 
