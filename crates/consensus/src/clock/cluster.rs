@@ -110,9 +110,10 @@ impl ClusterClock {
     }
 
     /// The cluster's time in milliseconds since the Unix epoch: machine time as it is now, or as it would be if this node
-    /// led. Before it is known, what this node's wall clock shows.
+    /// led. Before it is known, what the clocks agree on, or else the time of the last entry; this node's wall clock, which may
+    /// be years off, only if there was none.
     pub fn now_ms(&self) -> u64 {
-        let machine_us = self.state.lock().machine_us(self.monotonic_us());
+        let machine_us = self.state.lock().likely_us(self.monotonic_us());
         let now_us = machine_us.unwrap_or_else(|| bounded(self.source.wall_us()));
         now_us.unsigned_abs() / 1000
     }

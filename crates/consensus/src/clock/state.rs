@@ -98,6 +98,12 @@ impl State {
         self.line.map(|line| line.at(now_us).max(self.applied_us))
     }
 
+    /// Machine time, or the best guess at it that does not rest on this node's wall clock alone.
+    pub fn likely_us(&self, now_us: i64) -> Option<i64> {
+        let agreed_us = || self.agreed_offset_us.map(|offset_us| now_us + offset_us);
+        self.machine_us(now_us).or_else(agreed_us).or_else(|| Some(self.last_entry_us()).filter(|last_us| *last_us > 0))
+    }
+
     /// Looks what the voters' clocks agree on.
     pub fn agree(&mut self, own_id: NodeId, now: &Circumstances, moment: Moment) {
         let now_us = moment.monotonic_us;

@@ -560,6 +560,15 @@ async fn a_node_that_hears_nobody_goes_on_from_the_last_entry_of_any_group() {
 }
 
 #[test]
+fn a_node_that_does_not_know_machine_time_yet_does_not_tell_its_own_clock_for_it() {
+    let mut cluster = without_their_leader(SECOND);
+    cluster.sources[&2].set_wall(200 * DAY);
+    cluster.round();
+    let told_us = cluster.nodes[&2].now_ms() as i64 * MS;
+    assert!(!cluster.nodes[&2].has_begun() && (told_us - BEGIN - cluster.elapsed).abs() < 2 * SECOND);
+}
+
+#[test]
 fn a_node_does_not_go_on_making_up_for_an_error_because_its_leader_did_when_it_was_last_heard() {
     let mut cluster = Cluster::started(3);
     cluster.sources.values().for_each(|source| source.set_wall(60 * MS));
