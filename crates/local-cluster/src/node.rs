@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use dwell_proto::v1::GetClusterStatusResponse;
 use parking_lot::Mutex;
-use rustix::process::{Pid, Signal};
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions};
 
 use crate::error::LocalClusterError;
 use crate::log_tail::log_tail;
@@ -197,14 +197,18 @@ impl LocalNode {
         match self.signal(Signal::TERM) {
             // It was told to end by somebody else, a Ctrl-C in the terminal that it shares for instance.
             Err(LocalClusterError::NotRunning(_)) if self.process.lock().is_some() => {}
-            sent => sent?,
+            sent => sent.map(drop)?,
         }
         self.reap(STOP_TIMEOUT).await
     }
 
-    /// Halts the process where it stands: it keeps its connections and answers nothing.
+    /// Halts the process where it stands: it keeps its connections and answers nothing once this returns.
     pub fn pause(&self) -> Result<(), LocalClusterError> {
-        self.signal(Signal::STOP)?;
+        let id = self.signal(Signal::STOP)?;
+        // One thread gets the signal, and stops the others when it runs next: while it waits for a disk, they go on answering.
+        let halted = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
+        rustix::io::retry_on_intr(|| rustix::process::waitid(WaitId::Pid(id), halted))
+            .map_err(|error| LocalClusterError::Process { node: self.id, source: error.into() })?;
         self.set_paused(true);
         Ok(())
     }
@@ -218,7 +222,7 @@ impl LocalNode {
 
     /// Sends the kill and does not wait: for killing several nodes at the same moment.
     pub(crate) fn send_kill(&self) -> Result<(), LocalClusterError> {
-        self.signal(Signal::KILL)
+        self.signal(Signal::KILL).map(drop)
     }
 
     /// Waits until the process, which was told to end, is gone.
@@ -285,7 +289,7 @@ impl LocalNode {
         }
     }
 
-    fn signal(&self, signal: Signal) -> Result<(), LocalClusterError> {
+    fn signal(&self, signal: Signal) -> Result<Pid, LocalClusterError> {
         let mut process = self.process.lock();
         let running = process.as_mut().ok_or(LocalClusterError::NotRunning(self.id))?;
         // Not reaped yet, so that the number still is this process's, even if it has ended meanwhile.
@@ -295,7 +299,8 @@ impl LocalNode {
         let id = i32::try_from(running.child.id()).ok().and_then(Pid::from_raw);
         let id = id.ok_or(LocalClusterError::NotRunning(self.id))?;
         rustix::process::kill_process(id, signal)
-            .map_err(|error| LocalClusterError::Process { node: self.id, source: error.into() })
+            .map_err(|error| LocalClusterError::Process { node: self.id, source: error.into() })?;
+        Ok(id)
     }
 
     fn exit_status(&self, process: &mut Process) -> Result<Option<ExitStatus>, LocalClusterError> {

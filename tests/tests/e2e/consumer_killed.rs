@@ -63,6 +63,8 @@ impl Victim {
     fn freeze(&self) {
         let id = rustix::process::Pid::from_child(&self.0);
         rustix::process::kill_process(id, rustix::process::Signal::STOP).unwrap();
+        // Its threads stop later than the signal is sent.
+        rustix::process::waitid(rustix::process::WaitId::Pid(id), rustix::process::WaitIdOptions::STOPPED).unwrap();
     }
 }
 
