@@ -236,10 +236,13 @@ impl Worker {
         };
         self.rest.stir();
         self.renew_lease().await;
+        let Some(stamp) = self.clock.stamp().await else {
+            self.answer(callers, Err(ProposeError::TimeUnknown));
+            return None;
+        };
         let leader_id = *leader.leader_id();
         let introduces = (self.introduced != Some(leader_id)).then_some(leader_id);
         self.introducing = introduces.is_some();
-        let stamp = self.clock.stamp().await;
         let adopts = introduces.and_then(|_| self.announcements.format_to_adopt(&self.raft));
         let introduction = if self.introducing { Worker::introduction(adopts) } else { Vec::new() };
         let skipped = introduction.len();

@@ -9,7 +9,8 @@
 //!   passed. Where the clocks are set right only minutes later, a command sets machine time forward;
 //! - a new leader goes on where the one before it was, whatever its own wall clock shows;
 //! - the leader of a namespace stamps by what it has learned from the cluster's. While it does not hear that one, it keeps time by the
-//!   same rules.
+//!   same rules;
+//! - a node that does not know the time, and reaches no majority that it could learn it from, stamps nothing.
 
 use std::fmt;
 use std::io;
@@ -31,7 +32,7 @@ use super::status::ClockStatus;
 use crate::types::NodeId;
 
 /// How long a leader that knows of no machine time waits for the cluster's leader, or for a majority's clocks, before it goes on
-/// without.
+/// without, or gives up.
 const PATIENCE: Duration = Duration::from_secs(2);
 /// It is counted in so many parts, so that a process which stood still has not used it up without asking anybody.
 const PATIENCE_PARTS: u32 = 20;
@@ -123,16 +124,16 @@ impl ClusterClock {
         self.source.wall_us() / 1000
     }
 
-    /// The time that a leader stamps an entry with. Waits until it is known, which may take as long as [`PATIENCE`] after
-    /// all nodes were down, and else nothing.
-    pub(crate) async fn stamp(&self) -> Stamp {
+    /// The time that a leader stamps an entry with. Waits until it is known, which may take twice [`PATIENCE`] after a
+    /// start, and else nothing. None if there is nobody to learn it from.
+    pub(crate) async fn stamp(&self) -> Option<Stamp> {
         if !self.has_begun() {
             self.begin().await;
         }
         let now_us = self.monotonic_us();
         let state = self.state.lock();
-        let at_us = state.machine_us(now_us).unwrap_or_default();
-        Stamp { at_ms: at_us.unsigned_abs() / 1000, settings: Some(state.settings) }
+        let at_us = state.machine_us(now_us)?;
+        Some(Stamp { at_ms: at_us.unsigned_abs() / 1000, settings: Some(state.settings) })
     }
 
     /// How often machine time has been set, as far as this node has applied the system group's log.
@@ -257,18 +258,27 @@ impl ClusterClock {
 
     async fn begin(&self) {
         let mut begun = self.begun.subscribe();
-        for _ in 0..PATIENCE_PARTS {
+        // Counted apart: when the first clocks come within reach, the others get their time as well.
+        let (mut in_reach, mut out_of_reach) = (0, 0);
+        while in_reach < PATIENCE_PARTS && out_of_reach < PATIENCE_PARTS {
             if tokio::time::timeout(PATIENCE / PATIENCE_PARTS, begun.wait_for(|begun| *begun)).await.is_ok() {
                 return;
+            }
+            match self.state.lock().may_begin_without_agreement() {
+                true => in_reach += 1,
+                false => out_of_reach += 1,
             }
         }
         let moment = Moment::now(&*self.source);
         let mut state = self.state.lock();
         state.take_up(moment.monotonic_us);
-        if state.line.is_none() {
+        if state.line.is_none() && in_reach == PATIENCE_PARTS {
             state.begin_without_agreement(moment);
         }
+        let is_known = state.line.is_some();
         drop(state);
-        self.begun.send_replace(true);
+        if is_known {
+            self.begun.send_replace(true);
+        }
     }
 }

@@ -82,6 +82,8 @@ pub(super) struct State {
     pub agreed_offset_us: Option<i64>,
     /// Since when there has been one.
     agreed_since_us: Option<i64>,
+    /// A majority of the clocks was seen of late, whatever they show.
+    sees_majority: bool,
     told_of: ToldOf,
 }
 
@@ -121,6 +123,7 @@ impl State {
             Some(Source { node_id: *node_id, lower_us: sample.lower_us, upper_us: sample.upper_us })
         };
         let sources: Vec<Source> = telling.filter_map(source).collect();
+        self.sees_majority = sources.len() >= quorum;
         self.agreement = agree(&sources, quorum);
         self.agreed_offset_us = self.agreement.as_ref().map(|agreed| match agreed.agreeing.contains(&own_id) {
             // A clock of this node's own that is right is known exactly.
@@ -220,6 +223,12 @@ impl State {
         agreed_us.max(self.applied_us)
     }
 
+    /// Whether machine time may go on without an agreement. Not by a guess while a majority is out of reach: that may know the time,
+    /// and delays that began by the guess would end early when this node learns it.
+    pub fn may_begin_without_agreement(&self) -> bool {
+        self.noted().is_some() || self.sees_majority
+    }
+
     /// Where machine time goes on while no majority of the clocks agrees.
     pub fn begin_without_agreement(&mut self, moment: Moment) {
         let now_us = moment.monotonic_us;
@@ -280,7 +289,7 @@ impl State {
         let began_us = self.line.map_or(i64::MIN, |line| line.began_us());
         let told = leader.and_then(|leader| self.told.get(&leader)).copied();
         let told = told.filter(|told| self.is_of_now(told));
-        let is_led = told.is_some();
+        let is_told = told.is_some();
         // What this node is sure of counts for more than what its leader makes do with.
         let told = told.filter(|told| !told.is_provisional || self.is_provisional || self.line.is_none());
         let told = told.filter(|told| told.sample.at_us >= began_us);
@@ -304,7 +313,7 @@ impl State {
                 self.line = Some(line);
                 self.is_provisional = is_provisional;
             }
-            (Some(line), None) => line.set_pace(now_us, drift_ppm, if is_led { line.slew_ppm() } else { 0 }),
+            (Some(line), None) => line.set_pace(now_us, drift_ppm, if is_told { line.slew_ppm() } else { 0 }),
             (None, None) => {}
         }
     }

@@ -193,7 +193,8 @@ async fn a_cluster_whose_clocks_have_never_agreed_goes_on_through_changes_of_its
     let mut cluster = Cluster::new(3);
     cluster.sources[&2].set_wall(3 * SECOND);
     cluster.sources[&3].set_wall(-3 * SECOND);
-    cluster.nodes[&1].stamp().await;
+    cluster.round();
+    cluster.nodes[&1].stamp().await.unwrap();
     cluster.run(2 * SECOND);
     let goes_on = |cluster: &mut Cluster, leader: NodeId| {
         let before = cluster.error();
@@ -212,7 +213,7 @@ async fn a_cluster_whose_clocks_have_never_agreed_goes_on_through_changes_of_its
     let (before, applied) = (cluster.error(), cluster.machine() - 30 * SECOND);
     cluster.pass(10 * SECOND);
     (1..=3).for_each(|node| cluster.restart(node, applied));
-    cluster.nodes[&3].stamp().await;
+    cluster.nodes[&3].stamp().await.unwrap();
     assert!((cluster.error() - before).abs() < 20 * MS, "{} and {before}", cluster.error());
     // The clocks are set right, and are ahead of what there was.
     cluster.sources[&2].set_wall(57 * SECOND);
@@ -467,14 +468,17 @@ fn members_too_old_to_tell_leave_time_to_the_others() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_that_hears_of_no_majority_goes_on_from_the_last_entry_after_a_while() {
+async fn a_leader_whose_majority_does_not_agree_goes_on_from_the_last_entry_after_a_while() {
     let mut cluster = Cluster::new(3);
     cluster.restart(1, BEGIN - DAY);
-    cluster.conclude(1);
-    let stamp = cluster.nodes[&1].stamp().await;
+    cluster.down.insert(3);
+    cluster.sources[&2].set_wall(DAY);
+    cluster.round();
+    let stamp = cluster.nodes[&1].stamp().await.unwrap();
     assert_eq!(stamp.at_ms as i64, (BEGIN - DAY) / MS);
     assert_eq!(cluster.nodes[&1].status().mode, ClockMode::Holdover);
     assert!(cluster.nodes[&1].reading().is_provisional, "others are told what it is worth");
+    cluster.down.clear();
     cluster.round();
     assert!(cluster.error().abs() < 10 * MS, "{}", cluster.error());
 }
@@ -521,12 +525,15 @@ fn without_their_leader(stopped: i64) -> Cluster {
 async fn the_leader_of_a_namespace_that_does_not_hear_the_clusters_goes_by_the_clocks() {
     let mut cluster = without_their_leader(DAY);
     cluster.round();
-    cluster.nodes[&2].stamp().await;
+    cluster.nodes[&2].stamp().await.unwrap();
     assert!(error_of(&cluster, 2).abs() < 5 * MS);
 
-    // Also if it had to begin before it heard of any.
+    // Also if it had to begin before they agreed.
     let mut cluster = without_their_leader(DAY);
-    cluster.nodes[&2].stamp().await;
+    cluster.sources[&3].set_wall(DAY);
+    cluster.round();
+    cluster.nodes[&2].stamp().await.unwrap();
+    cluster.sources[&3].set_wall(-DAY);
     for _ in 0..3 {
         cluster.pass(ROUND);
         cluster.round();
@@ -535,15 +542,21 @@ async fn the_leader_of_a_namespace_that_does_not_hear_the_clusters_goes_by_the_c
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_had_to_begin_alone_believes_another_node_rather_than_clocks_that_were_set() {
+async fn a_node_that_had_to_guess_believes_another_node_rather_than_clocks_that_were_set() {
     let mut cluster = Cluster::started(3);
     cluster.sources.values().for_each(|source| source.set_wall(DAY));
     cluster.run(SECOND);
     let last = cluster.machine();
-    cluster.down.insert(1);
-    cluster.sources[&2].reboot();
-    cluster.restart(2, last);
-    cluster.nodes[&2].stamp().await;
+    // Node 1 is of no help: it has forgotten all as well, and its clock is off.
+    cluster.down = [3].into();
+    cluster.sources[&1].set_wall(DAY);
+    for node in [1, 2] {
+        cluster.sources[&node].reboot();
+        cluster.restart(node, last);
+    }
+    cluster.round();
+    cluster.nodes[&2].stamp().await.unwrap();
+    cluster.down = [1].into();
     for _ in 0..4 {
         cluster.pass(ROUND);
         cluster.round();
@@ -552,11 +565,31 @@ async fn a_node_that_had_to_begin_alone_believes_another_node_rather_than_clocks
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_hears_nobody_goes_on_from_the_last_entry_of_any_group() {
-    let cluster = without_their_leader(DAY);
+async fn a_node_that_has_to_guess_goes_on_from_the_last_entry_of_any_group() {
+    let mut cluster = without_their_leader(DAY);
+    cluster.sources[&3].set_wall(DAY);
+    cluster.round();
     let last_ms = ((BEGIN + DAY) / MS) as u64;
     cluster.nodes[&2].applied_in_namespace(last_ms, 0);
-    assert_eq!(cluster.nodes[&2].stamp().await.at_ms, last_ms);
+    assert_eq!(cluster.nodes[&2].stamp().await.unwrap().at_ms, last_ms);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_reaches_no_majority_stamps_only_if_it_knows_how_much_time_has_passed() {
+    let mut cluster = without_their_leader(DAY);
+    cluster.conclude(2);
+    assert!(cluster.nodes[&2].stamp().await.is_none(), "a delay that began a day ago would be over at once");
+    cluster.round();
+    cluster.nodes[&2].stamp().await.unwrap();
+    assert!(error_of(&cluster, 2).abs() < 5 * MS);
+
+    // Only its process ends.
+    cluster.round();
+    cluster.pass(SECOND);
+    cluster.restart(2, BEGIN);
+    cluster.conclude(2);
+    cluster.nodes[&2].stamp().await.unwrap();
+    assert!(error_of(&cluster, 2).abs() < 5 * MS);
 }
 
 #[test]

@@ -117,6 +117,8 @@ async fn the_first_command_of_a_new_cluster_is_applied_by_the_newest_rules_that_
     };
     announcements.record(1, own);
     let clock = ClusterClock::new(1, Arc::new(SystemClock), ClockMetrics::register(&registry).unwrap());
+    // By that it learns what time it is.
+    announcements.ask(&raft, &PeerLinks::new(PeerMetrics::new(&registry).unwrap()), &clock, route).await;
     let proposer =
         Proposer::start(raft.clone(), Rest::of(&raft, Default::default()), clock, announcements, &registry).unwrap();
     let declared = proposer.propose(Command::DeclareSchedule(Box::new(daily()))).await.unwrap();
