@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use tonic::{Code, Status};
 
-use crate::clock::{Circumstances, ClusterClock, Reading};
+use crate::clock::{Circumstances, ClusterClock, Reading, Round};
 use crate::group::Group;
 use crate::peer::PeerLinks;
 use crate::proposer::Hurry;
@@ -243,13 +243,13 @@ impl Announcements {
         self.forget_others(own_id, &members);
         let others = members.into_iter().filter(|(node_id, _)| *node_id != own_id);
         let others: Vec<_> = others.map(|(node_id, address)| (node_id, address, route(node_id))).collect();
-        clock.conclude(&circumstances(raft));
+        clock.conclude(&circumstances(raft), Round::UnderWay);
         let asked = others.into_iter().map(async |(node_id, address, route)| {
             let asked_us = clock.monotonic_us();
             match ask(links, &address.peer, wire::AnnounceRequest { route: Some(route), founds: false }).await {
                 Ok(answer) => {
                     clock.record(node_id, answer.clock, asked_us, clock.monotonic_us());
-                    clock.conclude(&circumstances(raft));
+                    clock.conclude(&circumstances(raft), Round::UnderWay);
                     self.record(node_id, answer.announcement);
                     self.note_answer(node_id);
                 }
@@ -262,6 +262,7 @@ impl Announcements {
             }
         });
         join_all(asked).await;
+        clock.conclude(&circumstances(raft), Round::Over);
     }
 
     /// Raft itself would say so at each heartbeat.

@@ -23,7 +23,7 @@ mod status;
 mod tests;
 
 pub use self::cluster::ClusterClock;
-pub(crate) use self::cluster::Reading;
+pub(crate) use self::cluster::{Reading, Round};
 pub use self::metrics::ClockMetrics;
 pub use self::source::{Clock, SystemClock};
 pub(crate) use self::state::Circumstances;

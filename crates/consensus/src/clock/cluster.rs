@@ -37,6 +37,14 @@ const PATIENCE: Duration = Duration::from_secs(2);
 /// It is counted in so many parts, so that a process which stood still has not used it up without asking anybody.
 const PATIENCE_PARTS: u32 = 20;
 
+/// How far a round of questions has come.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Round {
+    UnderWay,
+    /// All have answered, or were given up.
+    Over,
+}
+
 /// What a node tells of its clocks when it is asked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Reading {
@@ -213,11 +221,15 @@ impl ClusterClock {
         *furthest = (settings, bounded(machine_ms.saturating_mul(1000))).max(*furthest);
     }
 
-    /// Draws conclusions from what was heard: to be called after each round of questions.
-    pub(crate) fn conclude(&self, now: &Circumstances) {
+    /// Draws conclusions from what was heard so far.
+    pub(crate) fn conclude(&self, now: &Circumstances, round: Round) {
         let moment = Moment::now(&*self.source);
         let mut state = self.state.lock();
         state.agree(self.node_id, now, moment);
+        // Before that some samples are of the round before, and a drift would be learned a round late.
+        if round == Round::Over {
+            state.observe_pace(moment.monotonic_us);
+        }
         state.keep_time(moment.monotonic_us, now);
         let is_known = state.line.is_some();
         let status = state.status(self.node_id, moment);

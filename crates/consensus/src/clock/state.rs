@@ -132,6 +132,10 @@ impl State {
             false => agreed.lower_us + (agreed.upper_us - agreed.lower_us) / 2,
         });
         self.agreed_since_us = self.agreed_offset_us.map(|_| self.agreed_since_us.unwrap_or(now_us));
+    }
+
+    /// Learns how fast the agreed time goes, and whether it was set.
+    pub fn observe_pace(&mut self, now_us: i64) {
         match self.agreed_offset_us {
             Some(offset_us) => {
                 if let Some(step_us) = self.pace.observe(now_us, offset_us) {

@@ -8,7 +8,7 @@ use dwell_proto::peer as wire;
 use parking_lot::Mutex;
 use proptest::prelude::*;
 
-use super::{Circumstances, Clock, ClockMetrics, ClockMode, ClusterClock, Reading};
+use super::{Circumstances, Clock, ClockMetrics, ClockMode, ClusterClock, Reading, Round};
 use crate::types::NodeId;
 
 const MS: i64 = 1000;
@@ -108,6 +108,7 @@ impl Cluster {
     fn round(&mut self) {
         let running: Vec<NodeId> = self.nodes.keys().copied().filter(|id| !self.down.contains(id)).collect();
         for asking in &running {
+            self.conclude_in(*asking, Round::UnderWay);
             for asked in running.iter().filter(|asked| *asked != asking) {
                 let asked_us = self.nodes[asking].monotonic_us();
                 self.pass(self.latency);
@@ -115,15 +116,20 @@ impl Cluster {
                 self.pass(self.latency);
                 let answered_us = self.nodes[asking].monotonic_us();
                 self.nodes[asking].record(*asked, Some(reading), asked_us, answered_us);
+                self.conclude_in(*asking, Round::UnderWay);
             }
             self.conclude(*asking);
         }
     }
 
     fn conclude(&self, node: NodeId) {
+        self.conclude_in(node, Round::Over);
+    }
+
+    fn conclude_in(&self, node: NodeId, round: Round) {
         let voters = self.nodes.keys().copied().collect();
         let now = Circumstances { voters, leader: Some(self.leader), leads: node == self.leader };
-        self.nodes[&node].conclude(&now);
+        self.nodes[&node].conclude(&now, round);
     }
 
     /// Goes on for a while; what is stamped is applied everywhere.
@@ -287,6 +293,17 @@ fn a_leader_whose_clocks_drift_by_5_per_cent_keeps_time() {
         let (least, greatest) = cluster.errors_during(10 * SECOND);
         assert!(-50 * MS < least && greatest < 50 * MS, "{least} to {greatest}");
     }
+}
+
+#[test]
+fn a_drift_that_turns_round_is_noticed_by_the_next_answers() {
+    let mut cluster = Cluster::started(5);
+    cluster.sources[&1].set_wall(DAY);
+    cluster.sources[&1].0.lock().drift_ppm = 40_000;
+    cluster.run(10 * SECOND);
+    cluster.sources[&1].0.lock().drift_ppm = -40_000;
+    let (least, greatest) = cluster.errors_during(10 * SECOND);
+    assert!(-55 * MS < least && greatest < 20 * MS, "{least} to {greatest}");
 }
 
 #[test]
