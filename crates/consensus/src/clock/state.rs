@@ -125,11 +125,14 @@ impl State {
         let sources: Vec<Source> = telling.filter_map(source).collect();
         self.sees_majority = sources.len() >= quorum;
         self.agreement = agree(&sources, quorum);
-        self.agreed_offset_us = self.agreement.as_ref().map(|agreed| match agreed.agreeing.contains(&own_id) {
-            // A clock of this node's own that is right is known exactly.
-            true => moment.offset_us().clamp(agreed.lower_us, agreed.upper_us),
-            // A wrong one must not choose among what the others leave possible.
-            false => agreed.lower_us + (agreed.upper_us - agreed.lower_us) / 2,
+        let noted = self.noted().filter(|note| self.line.is_none() && !note.is_provisional);
+        let noted_offset_us = noted.map(|note| note.at(now_us) - now_us);
+        self.agreed_offset_us = self.agreement.as_ref().map(|agreed| {
+            // A clock of this node's own that is right is known exactly; a wrong one must not choose among what the others leave
+            // possible. The note may: at a start answers are slow, and leave much.
+            let known_us = agreed.agreeing.contains(&own_id).then(|| moment.offset_us()).or(noted_offset_us);
+            let middle_us = agreed.lower_us + (agreed.upper_us - agreed.lower_us) / 2;
+            known_us.map_or(middle_us, |known_us| known_us.clamp(agreed.lower_us, agreed.upper_us))
         });
         self.agreed_since_us = self.agreed_offset_us.map(|_| self.agreed_since_us.unwrap_or(now_us));
     }

@@ -360,6 +360,23 @@ fn nodes_that_are_started_again_know_how_much_time_has_passed_whatever_their_clo
     }
 }
 
+#[test]
+fn a_leader_whose_clock_is_wrong_does_not_begin_in_the_middle_of_what_slow_answers_leave_possible() {
+    let mut cluster = Cluster::started(3);
+    cluster.sources[&1].set_wall(DAY);
+    let last = cluster.machine();
+    (1..=3).for_each(|node| cluster.restart(node, last));
+    // The others are starting, and look at the question only after 200 ms.
+    let asked_us = cluster.nodes[&1].monotonic_us();
+    cluster.pass(200 * MS);
+    for node in [2, 3] {
+        let reading = cluster.nodes[&node].reading();
+        cluster.nodes[&1].record(node, Some(reading), asked_us, cluster.nodes[&1].monotonic_us());
+    }
+    cluster.conclude(1);
+    assert!(cluster.error().abs() < 5 * MS, "{}", cluster.error());
+}
+
 /// All nodes lose their power for eight hours, and their clocks show nothing of it.
 fn after_a_power_cut(count: u64) -> Cluster {
     let mut cluster = Cluster::started(count);
