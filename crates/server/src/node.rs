@@ -317,7 +317,7 @@ impl Node {
         let amqp = AmqpDoor::new(&config, amqp_incoming, &stopping, &registry)?;
         let traces = Traces::start(&config, &registry)?;
         let directories = ReplicaDirectories::new(DataDirectory::new(&config.data_dir).groups());
-        let restorations = Restorations::start(overview.clone(), directories.clone(), &resources);
+        let restorations = Restorations::start(overview.clone(), directories.clone(), &resources, &registry)?;
         let services = Services {
             namespace: Namespace::default(),
             group,

@@ -24,6 +24,7 @@ use dwell_storage::damage::DamageSignal;
 use dwell_storage::replicas::ReplicaDirectories;
 use dwell_storage::snapshot::{SnapshotError, SnapshotReceiver};
 use dwell_storage::state::{StateError, StateResources, StateStore};
+use prometheus::{IntCounterVec, Opts, Registry};
 use tokio::sync::{Mutex, Notify, OwnedMutexGuard};
 
 use crate::overview::Overview;
@@ -32,6 +33,8 @@ use crate::overview::Overview;
 const AHEAD_MS_MAX: u64 = 60_000;
 /// After a command that did not get through.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
+const COMPLETED: &str = "completed";
+const FAILED: &str = "failed";
 
 /// Why a backup did not become a namespace.
 #[derive(Debug, thiserror::Error)]
@@ -78,6 +81,7 @@ struct Inner {
     resources: StateResources,
     turn: Arc<Mutex<()>>,
     ended: Notify,
+    outcomes: IntCounterVec,
 }
 
 /// A backup on its way in.
@@ -92,23 +96,43 @@ pub struct Restoration {
 pub struct Turn {
     /// The number under which its state is.
     pub origin: u64,
+    is_completed: bool,
     of: Restorations,
     _guard: OwnedMutexGuard<()>,
 }
 
+impl Turn {
+    /// The backup has become a namespace. A turn that ends otherwise counts as failed.
+    pub fn complete(mut self) {
+        self.is_completed = true;
+    }
+}
+
 impl Drop for Turn {
     fn drop(&mut self) {
+        self.of.0.outcomes.with_label_values(&[if self.is_completed { COMPLETED } else { FAILED }]).inc();
         self.of.0.ended.notify_one();
     }
 }
 
 impl Restorations {
-    /// From now on, what has not become a namespace is removed.
-    pub fn start(overview: Overview, directories: ReplicaDirectories, resources: &StateResources) -> Restorations {
+    /// From now on, what has not become a namespace is removed. Errors: the metric is registered already.
+    pub fn start(
+        overview: Overview,
+        directories: ReplicaDirectories,
+        resources: &StateResources,
+        registry: &Registry,
+    ) -> Result<Restorations, prometheus::Error> {
+        let help = "Backups that this node has begun to take in for a namespace, by outcome.";
+        let outcomes = IntCounterVec::new(Opts::new("dwell_restores_total", help), &["outcome"])?;
+        registry.register(Box::new(outcomes.clone()))?;
+        for outcome in [COMPLETED, FAILED] {
+            outcomes.with_label_values(&[outcome]);
+        }
         // What is wrong with a backup is no damage of this node.
         let resources = resources.reporting_to(DamageSignal::default());
         let (turn, ended) = Default::default();
-        let restorations = Restorations(Arc::new(Inner { overview, directories, resources, turn, ended }));
+        let restorations = Restorations(Arc::new(Inner { overview, directories, resources, turn, ended, outcomes }));
         let sweeping = restorations.clone();
         restorations.0.overview.system().spawn(async move {
             loop {
@@ -118,13 +142,13 @@ impl Restorations {
                 sweeping.0.ended.notified().await;
             }
         });
-        restorations
+        Ok(restorations)
     }
 
     /// Waits for its turn, and begins to take the files of this manifest.
     pub async fn begin(&self, manifest: Bytes) -> Result<Restoration, RestoringError> {
         let _guard = self.0.turn.clone().lock_owned().await;
-        let turn = Turn { origin: rand::random::<u64>().max(1), of: self.clone(), _guard };
+        let turn = Turn { origin: rand::random::<u64>().max(1), is_completed: false, of: self.clone(), _guard };
         on_disk(move || {
             let Inner { directories, resources, .. } = &*turn.of.0;
             let state = StateStore::open(&directories.restored_path(turn.origin), resources)?;

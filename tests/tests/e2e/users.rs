@@ -15,6 +15,8 @@ use dwell_tests::workload::{Consumption, Production, wait_until_drained};
 use rcgen::{PublicKeyData as _, SigningKey as _};
 use serde_json::json;
 
+use crate::command_line::Shell;
+
 const PASSWORD: &str = "the first password";
 const DEADLINE: Duration = Duration::from_secs(30);
 
@@ -203,6 +205,38 @@ async fn a_schedule_fires_no_longer_than_its_user_may_write_and_not_for_another_
     admin.add_user("shop", None, false, less, None).await.unwrap();
     assert_eq!(paused().await, [true, true]);
     admin.resume_schedule("mine").await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_an_administrator_restores_a_namespace_and_nobody_has_his_rights_in_it() {
+    let (cluster, secret) = start().await;
+    let (admin, shop) = admin_and_shop(&cluster).await;
+    shop.declare_queue("jobs", QueueSettings::default()).await.unwrap();
+    let schedule = ScheduleDefinition::every(DEADLINE).message(PublishMessage::new("jobs", "tick"));
+    shop.declare_schedule("tick", schedule).await.unwrap();
+    let [to, password, right, wrong] =
+        ["backup", "password", "right", "wrong"].map(|name| secret.path().join(name).display().to_string());
+    std::fs::write(&right, "r".repeat(32)).unwrap();
+    std::fs::write(&wrong, "w".repeat(32)).unwrap();
+    let shell = Shell { servers: cluster.client_addresses() };
+    let by = |user: &str, key: &str| format!("--key-file {key} --user {user} --password-file {password}");
+    shell.does(&format!("backup create --to {to} {}", by("admin", &right))).await;
+
+    let restore = |user, key| format!("namespace restore copy --backup {to} --replicas 1 {}", by(user, key));
+    shell.refuses(&restore("shop", &right), "administrator").await;
+    shell.refuses(&restore("admin", &wrong), "signed with another key").await;
+    shell.does(&restore("admin", &right)).await;
+    let denied = shop.within("copy").receive("jobs", 1, Duration::ZERO).await.unwrap_err();
+    assert!(matches!(denied, Error::PermissionDenied(_)), "{denied}");
+    let copy = admin.within("copy");
+    until("his schedule is paused", async || copy.list_schedules("").await.unwrap()[0].paused).await;
+    assert!(!admin.list_schedules("").await.unwrap()[0].paused, "but not the one that it is a copy of");
+
+    let mut counted = String::new();
+    for node in cluster.nodes() {
+        counted += &node.http_get("/metrics").await.unwrap().1;
+    }
+    assert!(counted.contains("dwell_restores_total{outcome=\"completed\"} 1"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

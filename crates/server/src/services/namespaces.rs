@@ -64,10 +64,7 @@ impl v1::namespaces_server::Namespaces for Services {
         command.origin = turn.origin;
         // Not with the call: the state must stay for as long as the command may be on its way.
         let services = self.clone();
-        let creating = tokio::spawn(async move {
-            let _turn = turn;
-            services.create(command).await
-        });
+        let creating = tokio::spawn(async move { services.create(command).await.inspect(|_| turn.complete()) });
         Ok(Response::new(creating.await.map_err(|_| RequestError::UnexpectedReply)??))
     }
 
