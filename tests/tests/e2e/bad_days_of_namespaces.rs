@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use dwell_client::{Client, Error, NamespaceSettings, Permission, PublishMessage, QueueSettings};
+use dwell_client::{Client, ClientOptions, Error, NamespaceSettings, Permission, PublishMessage, QueueSettings};
 use dwell_local_cluster::LocalCluster;
 use dwell_tests::environment::{READY_TIMEOUT, TestCluster, binary, patient, until};
 use futures::stream;
@@ -179,6 +179,34 @@ async fn one_namespace_of_a_backup_becomes_another_in_a_cluster_that_runs() {
     check_messages(&client, "default").await;
     cluster.node(1).unwrap().start().unwrap();
     is_the_same_on_three(&client, "copy").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_starts_alone_serves_its_namespace_only_if_it_knows_the_time() {
+    let cluster = filled().await;
+    let node = cluster.node(cluster.client().describe_namespace("a").await.unwrap().node_ids[0]).unwrap();
+    let note = node.data_directory().join("CLOCK");
+    until("it has noted the time", async || note.exists()).await;
+    // What it has applied of the catalog is then on its disk.
+    node.stop().await.unwrap();
+    cluster.kill_all().await.unwrap();
+    let connect =
+        |options: ClientOptions| Client::connect_with([node.client_address()], options.namespace("a")).unwrap();
+    let (client, hasty) = (connect(patient()), connect(patient().retry_deadline(Duration::from_secs(5))));
+    node.start().unwrap();
+    until("it takes a command", async || client.declare_queue("noted", QueueSettings::default()).await.is_ok()).await;
+
+    // After a start of its machine the note says nothing.
+    node.stop().await.unwrap();
+    std::fs::remove_file(&note).unwrap();
+    node.start().unwrap();
+    until("it says why it takes none", async || {
+        let refused = hasty.declare_queue("guessed", QueueSettings::default()).await.unwrap_err();
+        refused.to_string().contains("does not know what time it is")
+    })
+    .await;
+    cluster.node(node.id() % 3 + 1).unwrap().start().unwrap();
+    check_messages(&client, "a").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

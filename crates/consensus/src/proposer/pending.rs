@@ -22,7 +22,9 @@ pub enum ProposeError {
     #[error("the outcome is unknown: {0}")]
     Unknown(String),
     /// This node's machine was started anew, and it has not learned since what time it is. The command was not proposed.
-    #[error("this node does not know what time it is: it has not reached a majority of the cluster's nodes since its start")]
+    #[error(
+        "this node does not know what time it is: it has not reached a majority of the cluster's nodes since its start"
+    )]
     TimeUnknown,
     /// A member would stop at the command. It was not proposed.
     #[error(transparent)]

@@ -88,3 +88,16 @@ async fn commit(overview: &Overview, command: Command) -> bool {
     }
     is_done
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_move_is_overdue_five_minutes_after_twice_what_its_bytes_take() {
+        let moving = Placed { is_moving: true, bytes: 6400 << 20, ..Placed::default() };
+        let after = |group: &Placed, seconds| is_overdue(group, Duration::from_secs(seconds), 64 << 20);
+        assert_eq!([after(&moving, 500), after(&moving, 501)], [false, true]);
+        assert!(!after(&Placed { is_moving: false, ..moving }, 501));
+    }
+}
