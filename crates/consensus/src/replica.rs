@@ -134,7 +134,8 @@ impl Group {
 
     /// Runs a task until the group is stopped.
     pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        let ended = self.ended.clone();
+        // Or the block below would have room for it twice: as what it has captured, and as what it waits for.
+        let (ended, task) = (self.ended.clone(), Box::pin(task));
         let running = async move {
             tokio::select! {
                 // First: the task is not to take the end of Raft for a failure.
