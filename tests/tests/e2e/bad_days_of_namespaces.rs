@@ -35,6 +35,12 @@ async fn filled() -> TestCluster {
         client.declare_queue(QUEUE, QueueSettings::default()).await.unwrap();
         client.publish((0..MESSAGES).map(|_| PublishMessage::new(QUEUE, name)).collect::<Vec<_>>()).await.unwrap();
     }
+    // A node that was slow to answer has got its share by a move.
+    until("each node has two replicas", async || {
+        let placement = client.placement().await.unwrap();
+        placement.moves.is_empty() && placement.nodes.iter().all(|node| node.replicas == 2)
+    })
+    .await;
     cluster
 }
 
@@ -236,6 +242,8 @@ async fn damage_of_one_namespace_costs_a_node_that_replica_alone_and_an_only_one
     check_messages(&client.within("wide"), "wide").await;
     let log = || std::fs::read_to_string(node.log_path()).unwrap();
     until("it says what is wrong", async || log().contains("no other node leads the namespace")).await;
+    let asked = client.within("a").state_digest(&node.client_address(), None).await;
+    assert!(matches!(asked, Err(Error::Unavailable { .. })), "it is not said to be elsewhere: {asked:?}");
     std::fs::write(replica.join("db-1/CURRENT"), sound).unwrap();
     std::fs::remove_file(replica.join("DAMAGED")).unwrap();
     check_messages(&client.within("a"), "a").await;

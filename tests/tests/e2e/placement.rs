@@ -215,7 +215,7 @@ async fn replicas_go_to_a_node_that_joins_and_leave_one_that_is_drained_under_lo
         body_bytes: 256,
     };
     let load = tokio::spawn(production.run(shop.clone(), recorder.clone()));
-    // From now on leaders change, and deliveries may be repeated.
+    // From now on leaders change, and deliveries may be late. Leases outlast a handover, so none is repeated for that.
     let moved_at_us = recorder.killed();
 
     let fourth = cluster.add_node().unwrap();

@@ -1,4 +1,4 @@
-//! `dwell.v1.Cluster`, of a namespace that is not on this node.
+//! `dwell.v1.Cluster`, of a namespace that is not on this node, or does not run there yet.
 
 use std::sync::Arc;
 
@@ -24,6 +24,10 @@ pub struct Elsewhere {
 impl Elsewhere {
     fn refusal(&self) -> Status {
         let (name, nodes) = (self.record.name.clone(), self.record.nodes.clone());
+        if self.record.is_on(self.system.group.node_id) {
+            return RequestError::CatchingUp { reason: format!("its replica of namespace `{name}` does not run yet") }
+                .into();
+        }
         RequestError::from(NamespaceError::Elsewhere { name, nodes }).into()
     }
 }
