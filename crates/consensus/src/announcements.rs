@@ -21,6 +21,7 @@ use tonic::{Code, Status};
 
 use crate::clock::{Circumstances, ClusterClock, Reading, Round};
 use crate::group::Group;
+use crate::leadership::silence_of_majority;
 use crate::peer::PeerLinks;
 use crate::proposer::Hurry;
 use crate::state_machine::StateMachine;
@@ -385,7 +386,9 @@ fn circumstances(raft: &Raft) -> Circumstances {
     let metrics = metrics.borrow_watched();
     let voters: BTreeSet<NodeId> = metrics.membership_config.voter_ids().collect();
     let leads = metrics.state == openraft::ServerState::Leader;
-    Circumstances { voters, leader: metrics.current_leader, leads }
+    let lease = Duration::from_millis(raft.config().election_timeout_max);
+    let is_confirmed = leads && silence_of_majority(&metrics).is_some_and(|silence| silence < lease);
+    Circumstances { voters, leader: metrics.current_leader, leads, is_confirmed }
 }
 
 /// Learns which cluster this is, and what the other members say; and, while this node leads, gives the cluster its id, and

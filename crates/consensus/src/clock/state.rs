@@ -36,6 +36,8 @@ pub(crate) struct Circumstances {
     pub leader: Option<NodeId>,
     /// This node leads.
     pub leads: bool,
+    /// It leads, and a majority has just answered it.
+    pub is_confirmed: bool,
 }
 
 /// What another node knew of machine time.
@@ -82,8 +84,8 @@ pub(super) struct State {
     pub agreed_offset_us: Option<i64>,
     /// Since when there has been one.
     agreed_since_us: Option<i64>,
-    /// A majority of the clocks was seen of late, whatever they show.
-    sees_majority: bool,
+    /// A majority of the voters has answered of late, whatever their clocks show.
+    reaches_majority: bool,
     told_of: ToldOf,
 }
 
@@ -123,7 +125,8 @@ impl State {
             Some(Source { node_id: *node_id, lower_us: sample.lower_us, upper_us: sample.upper_us })
         };
         let sources: Vec<Source> = telling.filter_map(source).collect();
-        self.sees_majority = sources.len() >= quorum;
+        // Raft's calls may get through where questions about clocks take too long.
+        self.reaches_majority = sources.len() >= quorum || now.is_confirmed;
         self.agreement = agree(&sources, quorum);
         let noted = self.noted().filter(|note| self.line.is_none() && !note.is_provisional);
         let noted_offset_us = noted.map(|note| note.at(now_us) - now_us);
@@ -233,7 +236,7 @@ impl State {
     /// Whether machine time may go on without an agreement. Not by a guess while a majority is out of reach: that may know the time,
     /// and delays that began by the guess would end early when this node learns it.
     pub fn may_begin_without_agreement(&self) -> bool {
-        self.noted().is_some() || self.sees_majority
+        self.noted().is_some() || self.reaches_majority
     }
 
     /// Where machine time goes on while no majority of the clocks agrees.

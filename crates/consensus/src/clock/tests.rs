@@ -128,7 +128,7 @@ impl Cluster {
 
     fn conclude_in(&self, node: NodeId, round: Round) {
         let voters = self.nodes.keys().copied().collect();
-        let now = Circumstances { voters, leader: Some(self.leader), leads: node == self.leader };
+        let now = Circumstances { voters, leader: Some(self.leader), leads: node == self.leader, is_confirmed: false };
         self.nodes[&node].conclude(&now, round);
     }
 
@@ -624,6 +624,16 @@ async fn a_node_that_reaches_no_majority_stamps_only_if_it_knows_how_much_time_h
     cluster.conclude(2);
     cluster.nodes[&2].stamp().await.unwrap();
     assert!(error_of(&cluster, 2).abs() < 5 * MS);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_that_raft_confirms_goes_on_although_no_clock_answers_in_time() {
+    let cluster = without_their_leader(DAY);
+    for is_confirmed in [false, true] {
+        let now = Circumstances { voters: [1, 2, 3].into(), leader: Some(2), leads: true, is_confirmed };
+        cluster.nodes[&2].conclude(&now, Round::Over);
+        assert_eq!(cluster.nodes[&2].stamp().await.is_some(), is_confirmed);
+    }
 }
 
 #[test]
