@@ -6,6 +6,7 @@ use dwell_amqp::{Cluster, Door, DoorOptions};
 use dwell_client::{ClientOptions, LocalServices};
 use dwell_transport::Incoming;
 use prometheus::Registry;
+use tokio_util::sync::DropGuard;
 
 use crate::config::Config;
 use crate::stop::Stopping;
@@ -18,6 +19,7 @@ const ANY_ADDRESS: &str = "127.0.0.1:1";
 pub(crate) struct AmqpDoor {
     door: Door,
     incoming: Option<Incoming>,
+    occupied: DropGuard,
 }
 
 impl AmqpDoor {
@@ -34,11 +36,13 @@ impl AmqpDoor {
             identity: config.amqp_identity.parse().unwrap_or_default(),
             takes_certificates: config.amqp_login_by_certificate,
         };
-        Ok(AmqpDoor { door: Door::new(options, registry, stopping.begin_token())?, incoming })
+        let door = Door::new(options, registry, stopping.begin_token())?;
+        Ok(AmqpDoor { door, incoming, occupied: stopping.door_guard() })
     }
 
     /// Lets clients in to the services of the client port, until the node stops and they have left.
     pub async fn serve(self, services: LocalServices) {
+        let _occupied = self.occupied;
         let Some(incoming) = self.incoming else { return };
         let way = move |remote| {
             let within = Within::new(services.clone(), remote);

@@ -1,5 +1,5 @@
-//! How a node stops when it is told to: it is not ready any more, hands the leadership over, tells streams to go elsewhere,
-//! and lets the calls under way end.
+//! How a node stops when it is told to: it is not ready any more, sees the clients of AMQP off, hands the leadership over,
+//! tells streams to go elsewhere, and lets the calls under way end.
 
 use std::time::Duration;
 
@@ -7,12 +7,13 @@ use dwell_consensus::group::Group;
 use dwell_consensus::membership::MembershipError;
 use futures::future::join_all;
 use tokio::signal::unix::{Signal, SignalKind, signal};
-use tokio_util::sync::CancellationToken;
+use tokio_util::sync::{CancellationToken, DropGuard};
 
 /// How far a node is with stopping; cheap to clone.
 #[derive(Debug, Clone, Default)]
 pub struct Stopping {
     begun: CancellationToken,
+    door_empty: CancellationToken,
     draining: CancellationToken,
 }
 
@@ -30,6 +31,12 @@ impl Stopping {
     /// The same, for whoever keeps it.
     pub fn begin_token(&self) -> CancellationToken {
         self.begun.clone()
+    }
+
+    /// For the AMQP door to keep until its clients have left. It gives back what they hold by streams of this node, and has no other
+    /// way: those do not end before this is dropped, or half of the time for stopping is over.
+    pub fn door_guard(&self) -> DropGuard {
+        self.door_empty.clone().drop_guard()
     }
 
     /// True once streams are to end: see [`Self::draining`].
@@ -54,6 +61,10 @@ impl Stopping {
         tracing::info!("told to stop: handing over, and letting calls end");
         self.begun.cancel();
         let prepared = tokio::time::timeout(patience, async {
+            // First: a consumer that is closed during a handover keeps its leases until its session times out.
+            if tokio::time::timeout(patience / 2, self.door_empty.cancelled()).await.is_err() {
+                tracing::warn!("clients of AMQP have not left yet: going on without them");
+            }
             join_all(groups().iter().map(hand_over)).await;
             self.draining.cancel();
             // It may have been elected meanwhile, by another node that stops.

@@ -52,3 +52,28 @@ async fn a_consumers_connection_is_closed_when_no_leader_was_reached_for_half_a_
     assert!(said.contains("320") && said.contains("CONNECTION_FORCED"), "{said}");
     assert!(alive.elapsed() > Duration::from_secs(29), "after {:?}", alive.elapsed());
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_is_told_to_stop_gives_back_what_its_clients_hold_and_ends() {
+    let cluster = TestCluster::start(&[]).await.unwrap();
+    for leads in [false, true] {
+        let leader = cluster.leader(READY_TIMEOUT).await.unwrap();
+        let node = cluster.nodes().iter().find(|node| (node.id() == leader) == leads).unwrap();
+        let (_connection, channel) = channel_of(node).await;
+        let queue = format!("held-at-{}", node.id());
+        declare(&channel, &queue, &[]).await;
+        assert!(publish(&channel, &queue, "order", BasicProperties::default()).await);
+        let mut consumer = consume(&channel, &queue, BasicConsumeOptions::default()).await;
+        let _held = consumer.next().await.unwrap().unwrap();
+
+        node.stop().await.unwrap();
+        let log = std::fs::read_to_string(node.log_path()).unwrap();
+        assert!(!log.contains("left to its session timeout") && !log.contains("still under way"), "{log}");
+        let (_connection, other) = channel_of(cluster.node(node.id() % 3 + 1).unwrap()).await;
+        assert_eq!(ready(&other, &queue).await.unwrap(), 1);
+        let told = consumer.next().await.unwrap().unwrap_err().to_string();
+        assert!(told.contains("shutdown"), "{told}");
+        node.start().unwrap();
+        cluster.wait_ready(READY_TIMEOUT).await.unwrap();
+    }
+}
