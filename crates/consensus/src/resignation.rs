@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use openraft::async_runtime::watch::WatchReceiver;
 use tokio::time::Instant;
 
 use crate::group::Group;
@@ -71,6 +72,7 @@ impl Group {
             };
             has_begun = true;
             tracing::info!(successor, "handing over the leadership");
+            self.rest.note_handover(self.raft.metrics().borrow_watched().current_term);
             let triggered = self.raft.trigger().transfer_leader(successor).await;
             triggered.map_err(|error| MembershipError::Unknown(error.to_string()))?;
             let own_id = self.node_id;
