@@ -54,6 +54,9 @@ enum Width {
 /// What has become as long is not changed again: a field that is repeated, and repeated again, would fill the memory.
 const CHANGED_AGAIN_BYTES_MAX: usize = 4096;
 
+/// How often a field that is repeated comes at most. No other change adds as much.
+const COPIES_MAX: u16 = 2000;
+
 /// Encodings made of valid ones, each changed once or a few times; some are not made of any. Protobuf begins behind the
 /// first `frame` bytes of a sample: fields are only changed there.
 pub fn tampered(
@@ -61,12 +64,7 @@ pub fn tampered(
     frame: usize,
 ) -> impl Strategy<Value = Bytes> + Clone {
     let changed = (samples.clone(), samples.clone(), vec(change(), 1..4));
-    let changed = changed.prop_map(move |(sample, other, changes)| {
-        changes.iter().enumerate().fold(sample, |bytes, (count, change)| {
-            let is_long = count > 0 && bytes.len() > CHANGED_AGAIN_BYTES_MAX;
-            if is_long { bytes } else { apply(change, &bytes, &other, frame) }
-        })
-    });
+    let changed = changed.prop_map(move |(sample, other, changes)| apply_all(&changes, sample, &other, frame));
     let framed = (samples, vec(any::<u8>(), 0..64));
     let framed = framed.prop_map(move |(sample, rest)| {
         let start = &sample[..frame.min(sample.len())];
@@ -105,13 +103,20 @@ fn field_change() -> impl Strategy<Value = FieldChange> + Clone {
         1 => vec(any::<u8>(), 0..12).prop_map(FieldChange::Bytes),
         1 => (0..3000_usize).prop_map(|length| FieldChange::Bytes(vec![b'x'; length])),
         2 => (1..4_u16).prop_map(FieldChange::Repeat),
-        1 => (1..2000_u16).prop_map(FieldChange::Repeat),
+        1 => (1..COPIES_MAX).prop_map(FieldChange::Repeat),
         2 => Just(FieldChange::Remove),
         3 => (1..30_u32).prop_map(FieldChange::Rename),
         2 => number().prop_map(FieldChange::Claim),
         1 => any::<u8>().prop_map(FieldChange::Nest),
         1 => any::<u16>().prop_map(FieldChange::Groups),
     ]
+}
+
+fn apply_all(changes: &[Change], sample: Bytes, other: &Bytes, frame: usize) -> Bytes {
+    changes.iter().enumerate().fold(sample, |bytes, (count, change)| {
+        let is_long = count > 0 && bytes.len() > CHANGED_AGAIN_BYTES_MAX;
+        if is_long { bytes } else { apply(change, &bytes, other, frame) }
+    })
 }
 
 fn apply(change: &Change, sample: &Bytes, other: &Bytes, frame: usize) -> Bytes {
@@ -168,7 +173,35 @@ fn write_over(bytes: &mut Vec<u8>, at: usize, width: Width, number: u64) {
 
 #[cfg(test)]
 mod tests {
+    use proptest::strategy::ValueTree;
+    use proptest::test_runner::TestRunner;
+
     use super::*;
+
+    /// What becomes of a short sample at most: the longest that is changed again, as one field with all its copies.
+    const TAMPERED_BYTES_MAX: usize = CHANGED_AGAIN_BYTES_MAX * COPIES_MAX as usize;
+
+    /// How long the changes make a message of one field, whose tag is as long as a tag can be.
+    fn length_after(changes: &[FieldChange]) -> usize {
+        let sample = Bytes::from_static(&[0xf8, 0xff, 0xff, 0xff, 0x7f, 1]);
+        let anywhere = any::<Index>().new_tree(&mut TestRunner::deterministic()).unwrap().current();
+        let changes: Vec<_> = changes.iter().map(|change| Change::Field(anywhere, change.clone())).collect();
+        apply_all(&changes, sample.clone(), &sample, 0).len()
+    }
+
+    #[test]
+    fn the_changes_that_add_most_stay_within_the_bound() {
+        // With seven bytes for its tag and its length. Bytes that cannot be taken for fields.
+        let longest = FieldChange::Bytes(vec![0; CHANGED_AGAIN_BYTES_MAX - 7]);
+        assert_eq!(length_after(&[longest, FieldChange::Repeat(COPIES_MAX - 1)]), TAMPERED_BYTES_MAX);
+        assert_eq!(length_after(&[FieldChange::Groups(u16::MAX)]), 5 << 16);
+    }
+
+    #[test]
+    fn what_has_become_long_is_not_changed_again() {
+        let repeat = FieldChange::Repeat(COPIES_MAX - 1);
+        assert_eq!(length_after(&[repeat.clone(), repeat]), 6 * usize::from(COPIES_MAX));
+    }
 
     fn over(sample: &[u8], at: usize, width: Width, number: u64) -> Vec<u8> {
         let mut bytes = sample.to_vec();
@@ -189,7 +222,7 @@ mod tests {
         fn a_sample_of_any_length_can_be_tampered_with(
             changed in tampered(vec(any::<u8>(), 0..20).prop_map(Bytes::from), 1),
         ) {
-            prop_assert!(changed.len() < 300_000);
+            prop_assert!(changed.len() <= TAMPERED_BYTES_MAX);
         }
     }
 }
