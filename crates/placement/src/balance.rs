@@ -58,6 +58,9 @@ impl<'a> Balancer<'a> {
     }
 
     /// From the node with the most replicas that can give one, to the one with the fewest that can take it.
+    ///
+    /// Among nodes with as many, a replica that clearly evens the bytes out, or else the smallest. Which node is the fullest changes
+    /// from one minute to the next: by that alone, a big replica that has just been moved for its bytes could be sent back.
     fn by_count(&self) -> Option<Shift> {
         let layout = &self.layout;
         let targets = Targets::new(layout, Member::load);
@@ -65,16 +68,34 @@ impl<'a> Balancer<'a> {
         let mut givers: Vec<_> =
             layout.cluster.up().filter(|&node| layout.member(node).replicas >= fewest + 2).collect();
         givers.sort_by_key(|&node| Reverse(layout.member(node).load()));
-        givers.into_iter().find_map(|from| {
-            let giver = layout.member(from);
-            self.shifts(&targets, from)
-                .filter(|shift| giver.replicas >= layout.member(shift.to).replicas + 2)
-                .min_by_key(|shift| {
-                    // The replica whose size evens the bytes out as well saves a move for those later.
-                    let taker = layout.member(shift.to);
-                    let ideal = (giver.bytes - taker.bytes) / (giver.replicas - taker.replicas) as i128;
-                    (taker.load(), (self.bytes(shift) - ideal).abs(), self.cost(shift))
-                })
+        let is_level = |one: &usize, other: &usize| layout.member(*one).replicas == layout.member(*other).replicas;
+        givers.chunk_by(is_level).find_map(|level| {
+            let mut others = Vec::new();
+            for shift in level.iter().filter_map(|&from| self.by_count_from(&targets, from)) {
+                if self.needless_bytes(&shift) == 0 {
+                    return Some(shift);
+                }
+                others.push(shift);
+            }
+            others.into_iter().min_by_key(|shift| self.needless_bytes(shift))
+        })
+    }
+
+    fn by_count_from(&self, targets: &Targets, from: usize) -> Option<Shift> {
+        let layout = &self.layout;
+        let giver = layout.member(from);
+        let shifts = self.shifts(targets, from).filter(|shift| giver.replicas >= layout.member(shift.to).replicas + 2);
+        shifts.min_by_key(|shift| {
+            // The replica whose size evens the bytes out as well saves a move for those later.
+            let taker = layout.member(shift.to);
+            let ideal = (giver.bytes - taker.bytes) / (giver.replicas - taker.replicas) as i128;
+            (
+                taker.replicas,
+                self.needless_bytes(shift),
+                taker.load(),
+                (self.bytes(shift) - ideal).abs(),
+                self.cost(shift),
+            )
         })
     }
 
@@ -97,15 +118,26 @@ impl<'a> Balancer<'a> {
     }
 
     fn is_worth_it(&self, shift: &Shift) -> bool {
-        let (giver, taker) = (self.layout.member(shift.from).bytes, self.layout.member(shift.to).bytes);
         let bytes = self.bytes(shift);
         bytes >= i128::from(MOVED_BYTES_MIN)
-            && bytes * 100 >= giver * MOVED_PERCENT_OF_GIVER_MIN
-            && (taker + bytes) * 100 <= giver * TAKER_PERCENT_OF_GIVER_MAX
+            && bytes * 100 >= self.layout.member(shift.from).bytes * MOVED_PERCENT_OF_GIVER_MIN
+            && self.evens_bytes(shift)
+    }
+
+    /// Whether it does so however the queues swell and shrink.
+    fn evens_bytes(&self, shift: &Shift) -> bool {
+        let (giver, taker) = (self.layout.member(shift.from).bytes, self.layout.member(shift.to).bytes);
+        (taker + self.bytes(shift)) * 100 <= giver * TAKER_PERCENT_OF_GIVER_MAX
+    }
+
+    /// What is copied for the counts' sake alone.
+    fn needless_bytes(&self, shift: &Shift) -> i128 {
+        if self.evens_bytes(shift) { 0 } else { self.bytes(shift) }
     }
 
     /// Counts go before bytes, so a move that upsets them is answered by another. The two are an exchange of a big replica for a
-    /// small one, unless the answer undoes what was gained.
+    /// small one, unless the answer undoes what was gained. Sizes will have changed by then, so only a small answer is counted on:
+    /// what [`Self::by_count`] takes in its place is smaller still, or evens the bytes out.
     fn would_last(&mut self, shift: &Shift) -> bool {
         let (count_gain, bytes_gain) = (self.count_gain(shift), self.bytes_gain(shift));
         if count_gain >= 0 {
@@ -115,8 +147,7 @@ impl<'a> Balancer<'a> {
         let lasts = self.by_count().is_some_and(|answer| {
             let bytes_lost = self.bytes_gain(&answer).saturating_neg();
             let is_much_smaller = self.bytes(&answer) <= self.bytes(shift) / 2;
-            count_gain + self.count_gain(&answer) >= 0
-                && (bytes_lost <= 0 || (is_much_smaller && bytes_lost <= bytes_gain / 2))
+            count_gain + self.count_gain(&answer) >= 0 && is_much_smaller && bytes_lost <= bytes_gain / 2
         });
         self.apply(&Shift { from: shift.to, to: shift.from, ..*shift });
         lasts

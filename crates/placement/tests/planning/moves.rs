@@ -127,6 +127,24 @@ fn big_replicas_are_exchanged_for_small_ones() {
 }
 
 #[test]
+fn a_big_replica_that_swells_on_its_way_is_not_sent_back() {
+    let mut world = World::new("abbb");
+    world.put(&[1, 3, 4]).bytes = GIB / 2;
+    world.put(&[1, 3, 4]).bytes = GIB / 2;
+    let wide = world.put(&[2, 3, 4]);
+    (wide.bytes, wide.zones) = (37 * GIB, vec!["b".into()]);
+    world.put(&[2]).bytes = 36 * GIB;
+    let first = world.next_move().unwrap();
+    assert_eq!(first, Move { group_id: 3, nodes: vec![1], reason: Reason::Bytes });
+    world.carry_out(&first);
+
+    // Now its new node is the fullest of those that have a replica too many.
+    world.groups[3].bytes = 39 * GIB;
+    assert_eq!(reasons(&world.settle()), [Reason::Count]);
+    assert_eq!(world.groups[3].nodes, [1]);
+}
+
+#[test]
 fn few_bytes_small_differences_and_one_giant_move_nothing() {
     assert_eq!(two_nodes(1 << 20, 0).settle(), []);
     assert_eq!(two_nodes(13 * GIB, 10 * GIB).settle(), []);

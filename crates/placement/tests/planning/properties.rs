@@ -1,5 +1,7 @@
 //! Any cluster, however it came about. [`World`] checks each step on the way.
 
+use std::collections::BTreeSet;
+
 use dwell_placement::NodeState::{self, Draining, Gone, Silent, Up};
 use dwell_placement::{Placed, next_handovers};
 use proptest::collection::vec;
@@ -73,23 +75,26 @@ proptest! {
     }
 
     #[test]
-    fn bytes_that_swell_and_shrink_by_a_tenth_stop_moving_things(mut world in worlds(&[Up]), seed in any::<u32>()) {
+    fn bytes_that_swell_and_shrink_by_a_tenth_send_nothing_to_and_fro(mut world in worlds(&[Up]), seed in any::<u32>()) {
         let sizes: Vec<u64> = world.groups.iter().map(|group| group.bytes).collect();
         world.settle();
         let mut lot = u64::from(seed);
-        let mut moves = 0;
+        let mut made = BTreeSet::new();
         for _ in 0..20 + 3 * sizes.len() {
             for (group, size) in world.groups.iter_mut().zip(&sizes) {
                 lot = lot.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
                 group.bytes = size * (90 + (lot >> 33) % 21) / 100;
             }
             if let Some(next) = world.next_move() {
+                // What lay just within the margins may move on, and small replicas go back in exchange, but no big one takes a way twice.
+                let group = &world.groups[next.group_id as usize];
+                let from = group.nodes.iter().copied().find(|id| !next.nodes.contains(id));
+                let to = next.nodes.iter().copied().find(|id| !group.nodes.contains(id));
+                let is_small = sizes[next.group_id as usize] < GIB / 16;
+                prop_assert!(is_small || made.insert((next.group_id, from, to)), "{next:?} again");
                 world.carry_out(&next);
-                moves += 1;
             }
         }
-        // What lay just within the margins may move once.
-        prop_assert!(moves <= 2 + sizes.len(), "{moves} moves");
     }
 
     #[test]
