@@ -7,6 +7,7 @@ mod settling;
 
 use std::collections::HashMap;
 use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
@@ -16,6 +17,7 @@ use futures::StreamExt;
 use futures::stream::FuturesOrdered;
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio::time::{Instant, MissedTickBehavior};
+use tokio_util::sync::CancellationToken;
 
 use self::settling::{Settling, Verdict};
 use crate::account::Account;
@@ -28,6 +30,7 @@ use crate::delayed_retry::DelayedRetry;
 use crate::delivering;
 use crate::exclusive::ExclusiveQueues;
 use crate::failure::{Code, Failure};
+use crate::grace::within_grace;
 use crate::metrics::{Counted, Metrics};
 use crate::outbox::{Gone, Outbox};
 use crate::unsettled::{Held, Unsettled, keep_received};
@@ -59,6 +62,8 @@ pub struct Surroundings {
     pub exclusive: ExclusiveQueues,
     /// What is counted.
     pub metrics: Metrics,
+    /// Cancelled when the process is to stop.
+    pub stopping: CancellationToken,
 }
 
 /// A channel.
@@ -145,13 +150,9 @@ impl Channel {
     ///
     /// What is seldom done is boxed, here and below: each channel has room for all that is not.
     pub async fn run(mut self: Box<Self>, mut work: mpsc::Receiver<Work>) -> Option<Failure> {
-        let end = match self.serve(&mut work).await {
-            Ok(never) => match never {},
-            Err(end) => end,
-        };
-        if matches!(end, End::Lost) {
-            Box::pin(self.do_the_rest(&mut work)).await;
-        }
+        let stopping = self.around.stopping.clone();
+        // It may wait for a publish that is refused for ever, and has messages to give back all the same.
+        let end = within_grace(&stopping, pin!(self.work_off(&mut work))).await.unwrap_or(End::Lost);
         // Whoever sends something meanwhile is not to wait for it.
         drop(work);
         let mut outbox = Box::pin(self.leave()).await;
@@ -165,6 +166,14 @@ impl Channel {
         };
         let _ = outbox.flush().await;
         failure
+    }
+
+    async fn work_off(&mut self, work: &mut mpsc::Receiver<Work>) -> End {
+        let Err(end) = self.serve(work).await;
+        if matches!(end, End::Lost) {
+            Box::pin(self.do_the_rest(work)).await;
+        }
+        end
     }
 
     /// What the client said before its connection broke holds: that it is done with messages, and what it published.

@@ -23,6 +23,7 @@ mod delivering;
 mod equivalence;
 mod exclusive;
 mod failure;
+mod grace;
 mod headers;
 mod identity;
 mod metrics;

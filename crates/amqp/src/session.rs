@@ -121,7 +121,7 @@ pub async fn serve(mut socket: Socket, shared: Arc<Shared>) {
     let (reader, writer) = tokio::io::split(socket);
     let (sender, chunks) = mpsc::channel(CHUNKS);
     let heartbeat_s = Arc::new(AtomicU16::new(0));
-    let writing = tokio::spawn(write(writer, chunks, heartbeat_s.clone()));
+    let writing = tokio::spawn(write(writer, chunks, heartbeat_s.clone(), shared.stopping.clone()));
     let mechanisms = if certificate.is_some() { MECHANISMS_WITH_CERTIFICATE } else { MECHANISMS };
     let (connection, first) = Connection::new(shared.server_properties.clone(), mechanisms, shared.body_bytes_max);
     let now = Instant::now();
@@ -382,6 +382,7 @@ impl Session {
             terms: self.connection.terms().clone(),
             exclusive: login.exclusive.clone(),
             metrics: self.shared.metrics.clone(),
+            stopping: self.shared.stopping.clone(),
         };
         let (sender, work) = mpsc::channel(COMMANDS);
         let outbox = Outbox::new(number, around.terms.frame_bytes_max, self.socket.clone());

@@ -1,6 +1,7 @@
 //! A client's socket: its first bytes, and reading and writing with little memory while it is idle.
 
 use std::io;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::Duration;
@@ -10,8 +11,10 @@ use dwell_transport::Connection as Socket;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
 
 use crate::codec::{GREETING, write_heartbeat};
+use crate::grace::within_grace;
 
 /// Writings that wait for the socket.
 pub const CHUNKS: usize = 8;
@@ -61,11 +64,13 @@ impl Reader {
     }
 }
 
-/// Writes what there is to be said, and signs of life when there is nothing.
+/// Writes what there is to be said, and signs of life when there is nothing. A process that is to stop gives up on a client that
+/// does not read.
 pub async fn write(
     mut socket: WriteHalf<Socket>,
     mut chunks: mpsc::Receiver<Bytes>,
     heartbeat_s: Arc<AtomicU16>,
+    stopping: CancellationToken,
 ) -> io::Result<()> {
     let mut batch = Vec::with_capacity(CHUNKS);
     loop {
@@ -88,9 +93,12 @@ pub async fn write(
             batch.clear();
             batch.push(whole);
         }
-        for chunk in batch.drain(..) {
-            socket.write_all(&chunk).await?;
-        }
-        socket.flush().await?;
+        let writing = pin!(async {
+            for chunk in batch.drain(..) {
+                socket.write_all(&chunk).await?;
+            }
+            socket.flush().await
+        });
+        within_grace(&stopping, writing).await.ok_or(io::ErrorKind::TimedOut)??;
     }
 }

@@ -44,6 +44,18 @@ pub async fn channel_of(node: &LocalNode) -> (Connection, Channel) {
     (connection, channel)
 }
 
+/// So that a node gives up on its clients when they hold it up, and not when its machine is slow.
+pub const PATIENT_STOP: (&str, &str) = ("DWELL_STOP_TIMEOUT_MS", "30000");
+
+/// Stops a node, which is to give up on nothing.
+pub async fn stop_in_order(node: &LocalNode) {
+    node.stop().await.unwrap();
+    let log = std::fs::read_to_string(node.log_path()).unwrap();
+    for warning in ["left to its session timeout", "have not left yet", "still under way"] {
+        assert!(!log.contains(warning), "{warning}: {log}");
+    }
+}
+
 fn table(entries: &[(&str, AMQPValue)]) -> FieldTable {
     let entries = entries.iter().map(|(name, value)| (ShortString::from(*name), value.clone()));
     FieldTable::from(entries.collect::<BTreeMap<_, _>>())

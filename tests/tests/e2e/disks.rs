@@ -44,6 +44,7 @@ impl Cluster {
         let mut options = LocalClusterOptions::new(binary().unwrap(), 3, directory.path());
         options = options.with_environment("DWELL_DISK_FREE_WATERMARK_BYTES", watermark_bytes.to_string());
         options.environment.extend(STEADY.map(|(name, value)| (name.into(), value.into())));
+        options = options.with_environment(amqp::PATIENT_STOP.0, amqp::PATIENT_STOP.1);
         options.ready_timeout = READY_TIMEOUT;
         options.amqp = true;
         let mut disks = Vec::new();
@@ -206,6 +207,33 @@ async fn a_publisher_by_amqp_is_blocked_while_a_disk_is_short_and_loses_nothing(
     let (is_confirmed, ()) = tokio::join!(amqp::publish(&channel, "held", "patient", Default::default()), freeing);
     assert!(is_confirmed);
     until("it is told that it is over", async || !connection.status().blocked()).await;
+    assert_eq!(client.queue_counts("held").await.unwrap().ready, 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_stops_gives_back_what_a_blocked_publisher_holds() {
+    let Some(cluster) = Cluster::start(WATERMARK_BYTES).await else { return };
+    let (client, leader) = (cluster.client(), cluster.leader().await);
+    client.declare_queue("held", QueueSettings::default()).await.unwrap();
+    client.publish_one(PublishMessage::new("held", "taken")).await.unwrap();
+    let node = cluster.node(leader % 3 + 1);
+    let (connection, channel) = amqp::channel_of(node).await;
+    let get = || channel.basic_get("held".into(), Default::default());
+    let _held = get().await.unwrap().unwrap();
+    cluster.disk(leader).leave_free(WATERMARK_BYTES / 2).unwrap();
+    until("publishes are refused", async || {
+        metric(cluster.node(leader), "dwell_watermark_reached{watermark=\"disk\"} 1").await
+    })
+    .await;
+    let publish = channel.basic_publish("".into(), "held".into(), Default::default(), b"waits", Default::default());
+    let _unconfirmed = publish.await.unwrap();
+    let stopping = async {
+        until("the publisher is told", async || connection.status().blocked()).await;
+        amqp::stop_in_order(node).await;
+    };
+    // The channel does nothing else until the publish is over.
+    let (behind_the_publish, ()) = tokio::join!(get(), stopping);
+    assert!(behind_the_publish.is_err());
     assert_eq!(client.queue_counts("held").await.unwrap().ready, 1);
 }
 

@@ -55,7 +55,7 @@ async fn a_consumers_connection_is_closed_when_no_leader_was_reached_for_half_a_
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_is_told_to_stop_gives_back_what_its_clients_hold_and_ends() {
-    let cluster = TestCluster::start(&[]).await.unwrap();
+    let cluster = TestCluster::start(&[PATIENT_STOP]).await.unwrap();
     for leads in [false, true] {
         let leader = cluster.leader(READY_TIMEOUT).await.unwrap();
         let node = cluster.nodes().iter().find(|node| (node.id() == leader) == leads).unwrap();
@@ -66,9 +66,7 @@ async fn a_node_that_is_told_to_stop_gives_back_what_its_clients_hold_and_ends()
         let mut consumer = consume(&channel, &queue, BasicConsumeOptions::default()).await;
         let _held = consumer.next().await.unwrap().unwrap();
 
-        node.stop().await.unwrap();
-        let log = std::fs::read_to_string(node.log_path()).unwrap();
-        assert!(!log.contains("left to its session timeout") && !log.contains("still under way"), "{log}");
+        stop_in_order(node).await;
         let (_connection, other) = channel_of(cluster.node(node.id() % 3 + 1).unwrap()).await;
         assert_eq!(ready(&other, &queue).await.unwrap(), 1);
         let told = consumer.next().await.unwrap().unwrap_err().to_string();
@@ -76,4 +74,30 @@ async fn a_node_that_is_told_to_stop_gives_back_what_its_clients_hold_and_ends()
         node.start().unwrap();
         cluster.wait_ready(READY_TIMEOUT).await.unwrap();
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_client_that_does_not_read_holds_no_stop_up() {
+    // Far more than a socket takes.
+    const MESSAGES: u32 = 48;
+    let cluster = TestCluster::start(&[PATIENT_STOP]).await.unwrap();
+    let (node, (_connection, other)) = (cluster.node(1).unwrap(), channel_of(cluster.node(2).unwrap()).await);
+    declare(&other, "large", &[]).await;
+    for _ in 0..MESSAGES {
+        assert!(publish(&other, "large", &"x".repeat(1 << 20), BasicProperties::default()).await);
+    }
+    let mut client = guest(Tcp::default().connect(node.amqp_address()).await.unwrap()).await;
+    let consume = basic::Consume { queue: "large".into(), ..Default::default() };
+    client.ask(&[method(AMQPClass::Basic(basic::AMQPMethod::Consume(consume)))]).await;
+    let mut before = 0;
+    until("as many wait for the socket as may", async || {
+        let (_, metrics) = node.http_get("/metrics").await.unwrap();
+        let delivered = metrics.lines().find_map(|line| line.strip_prefix("dwell_amqp_delivered_total "));
+        let delivered: u32 = delivered.unwrap().parse().unwrap();
+        delivered >= 10 && std::mem::replace(&mut before, delivered) == delivered
+    })
+    .await;
+
+    stop_in_order(node).await;
+    assert_eq!(ready(&other, "large").await.unwrap(), MESSAGES);
 }
