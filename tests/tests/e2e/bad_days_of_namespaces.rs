@@ -6,7 +6,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use dwell_client::{Client, ClientOptions, Error, NamespaceSettings, Permission, PublishMessage, QueueSettings};
-use dwell_local_cluster::LocalCluster;
+use dwell_local_cluster::{LocalCluster, LocalNode};
 use dwell_tests::environment::{READY_TIMEOUT, TestCluster, binary, patient, until};
 use futures::stream;
 use serde_json::{Value, json};
@@ -93,6 +93,12 @@ async fn create(cluster: &TestCluster, to: &Path, more: &[&str]) -> Result<Value
     backup(&[&["create", "--to", to.to_str().unwrap(), "--server", &servers], more].concat()).await
 }
 
+/// Whether it has files besides its replicas.
+fn has_part_of_a_backup(node: &LocalNode) -> bool {
+    let entries = std::fs::read_dir(node.data_directory().join("groups")).into_iter().flatten().flatten();
+    entries.map(|entry| entry.path()).any(|path| path.extension().is_some())
+}
+
 fn names(list: &Value) -> Vec<&str> {
     list.as_array().unwrap().iter().map(|namespace| namespace["name"].as_str().unwrap()).collect()
 }
@@ -168,8 +174,7 @@ async fn one_namespace_of_a_backup_becomes_another_in_a_cluster_that_runs() {
     assert!(matches!(cut_short, Err(Error::InvalidArgument(_))), "{cut_short:?}");
     assert_eq!(client.list_namespaces().await.unwrap().len(), NAMESPACES.len() + 1);
     for node in cluster.nodes() {
-        let left = || std::fs::read_dir(node.data_directory().join("groups")).unwrap().flatten();
-        until("nothing is left of it", async || left().all(|entry| entry.path().extension().is_none())).await;
+        until("nothing is left of it", async || !has_part_of_a_backup(node)).await;
     }
 
     client.delete_namespace("wide").await.unwrap();
@@ -185,6 +190,25 @@ async fn one_namespace_of_a_backup_becomes_another_in_a_cluster_that_runs() {
     check_messages(&client, "default").await;
     cluster.node(1).unwrap().start().unwrap();
     is_the_same_on_three(&client, "copy").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_is_killed_amid_a_restore_removes_what_it_has_of_it() {
+    let cluster = TestCluster::start_nodes(1, &[]).await.unwrap();
+    let (client, node) = (cluster.client(), cluster.node(1).unwrap());
+    let manifest = (client.create_backup(None).await.unwrap().begin.manifest, 0);
+    let restoring =
+        client.restore_namespace("copy", NamespaceSettings::default().replicas(1), manifest, stream::pending);
+    let killing = async {
+        until("it has begun", async || has_part_of_a_backup(node)).await;
+        node.kill().await.unwrap();
+    };
+    let (restored, ()) = tokio::join!(restoring, killing);
+    assert!(restored.is_err() && has_part_of_a_backup(node));
+
+    node.start().unwrap();
+    until("nothing is left of it", async || !has_part_of_a_backup(node)).await;
+    assert!(client.create_namespace("copy", NamespaceSettings::default().replicas(1)).await.is_ok());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
