@@ -285,6 +285,11 @@ impl Cluster {
         self.nodes.iter().map(|node| (node.id(), node.exits())).filter(|(_, exits)| *exits > 0).collect()
     }
 
+    /// The last line of a node's log, or its beginning.
+    pub fn last_words(&self, id: NodeId) -> String {
+        self.node(id).map(Node::last_words).unwrap_or_default()
+    }
+
     /// What each member says.
     pub async fn views(&self) -> Vec<NodeView> {
         self.views_by(self.client()).await

@@ -329,7 +329,7 @@ impl Node {
     }
 
     /// The end of its log.
-    fn last_words(&self) -> String {
+    pub(crate) fn last_words(&self) -> String {
         let text = tail(&self.log_path()).unwrap_or_default();
         text.lines().next_back().unwrap_or_default().chars().take(TOLD_CHARACTERS).collect()
     }

@@ -237,7 +237,7 @@ impl Act {
             let left_out = planned.iter().filter(|fault| !injected.contains(fault));
             not_run.extend(left_out.map(|fault| (*fault, "there was no time left".to_owned())));
         }
-        let gone = last.gone.iter().map(|node| format!("node {node} did not come back"));
+        let gone = last.gone.iter().map(|node| format!("node {node} did not come back: {}", cluster.last_words(*node)));
         let outcome = RunOutcome {
             name: name.clone(),
             seed,

@@ -74,7 +74,7 @@ pub async fn suite(arguments: &SuiteArguments, sandbox: &Sandbox) -> anyhow::Res
             break;
         }
     }
-    for outcome in &outcomes {
+    for outcome in outcomes.iter().filter(|outcome| outcome.passed()) {
         print!("{}", outcome.text());
     }
     println!("{}", table(&outcomes));
@@ -84,6 +84,10 @@ pub async fn suite(arguments: &SuiteArguments, sandbox: &Sandbox) -> anyhow::Res
         start.elapsed(),
         arguments.common.directory.display()
     );
+    // Last, where it is seen by who is shown only the end.
+    for outcome in outcomes.iter().filter(|outcome| !outcome.passed()) {
+        print!("FAILED: run {}, seed {}\n{}", outcome.name, outcome.seed, outcome.text());
+    }
     Ok(outcomes.iter().all(|outcome| outcome.passed()))
 }
 
