@@ -245,14 +245,14 @@ impl Group {
         }
         // After a crash the flushed state may be ahead of this node's own log. openraft then drops that log, and
         // other nodes can be brought to where it ended by a snapshot only.
-        let last_log_id = log_store.get_log_state().await?.last_log_id;
-        if state_machine.cover(last_log_id).await? {
+        let log = log_store.get_log_state().await?;
+        if state_machine.reconcile(&log).await? {
             tracing::info!("made a snapshot of a state that was ahead of the log");
         }
         let mut config = raft_config(&options.raft).map_err(|error| GroupError::Options(error.to_string()))?;
         let is_recovering = options.gate.is_recovering();
         let (identity, shipments) = (options.identity, state_machine.shipments());
-        if is_system && last_log_id.is_none() && !state_machine.has_applied() && !is_recovering {
+        if is_system && log.last_log_id.is_none() && !state_machine.has_applied() && !is_recovering {
             identity.began_empty();
         }
         let network = options.network.identified(identity.clone()).noting(shipments.clone());

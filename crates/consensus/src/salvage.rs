@@ -82,7 +82,7 @@ impl Remains {
         let mut log = LogStore::open(logs, group_id)?;
         let mut state = StateMachine::open(state, Arc::new(Unobserved), &Registry::new())?;
         // As at a start: a log that the state is ahead of is dropped.
-        state.cover(log.get_log_state().await?.last_log_id).await?;
+        state.reconcile(&log.get_log_state().await?).await?;
         let initial = StorageHelper::new(&mut log, &mut state).with_id(node_id).get_initial_state().await;
         let initial = initial.map_err(io::Error::other)?;
         let last = *initial.log_ids.last().ok_or(SalvageError::Empty)?;

@@ -12,11 +12,13 @@
 //!   both. If a crash comes between the two, openraft finds the snapshot newer than the state on the next start,
 //!   and installs it again.
 //!
-//! So the state on disk is never older than the log's beginning.
+//! So the state on disk is never older than the log's beginning, unless it has lost files. Its database need not notice that: it
+//! takes a list of its files that ends early for one that a crash tore, and opens as it was some time ago. The snapshot then
+//! takes the state's place. Without one it is damage.
 //!
 //! The other way round, the state may be newer than the log: entries are applied when a majority has them on
 //! disk, which need not include this node, and RocksDB may flush at any time. openraft then drops the whole log
-//! on the next start. [`StateMachine::cover`] sees to it that there is a snapshot in its place.
+//! on the next start. [`StateMachine::reconcile`] sees to it that there is a snapshot in its place.
 
 mod builder;
 mod chunk;
@@ -28,10 +30,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dwell_machine::{Applied, Batch, Effect, Machine, Released, StoreError};
+use dwell_storage::damage::DamagedPart;
 use dwell_storage::snapshot::Snapshot;
 use dwell_storage::state::{StateReader, StateStore};
 use futures::Stream;
-use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine, Snapshot as RaftSnapshot};
+use openraft::storage::{ApplyResponder, EntryResponder, LogState, RaftStateMachine, Snapshot as RaftSnapshot};
 use openraft::type_config::alias::SnapshotOf;
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use prometheus::Registry;
@@ -178,13 +181,26 @@ impl StateMachine {
         self.digests.reached(self.last_applied?.index, &self.store)
     }
 
-    /// Makes a snapshot if the state is ahead of a log that ends at `last_log_id`. To be called before Raft is
-    /// started: it will drop that log, and then only a snapshot can bring others to where it ended. True if one
-    /// was made.
-    pub async fn cover(&mut self, last_log_id: Option<LogId>) -> io::Result<bool> {
+    /// Holds the state against its log, before Raft is started. Makes a snapshot if the state is ahead: Raft will drop
+    /// that log, and then only a snapshot can bring others to where it ended. True if one was made.
+    ///
+    /// # Errors
+    /// If neither the state nor its snapshot reaches the log's beginning. That is damage, and reported.
+    pub async fn reconcile(&mut self, log: &LogState<TypeConfig>) -> io::Result<bool> {
         let current = self.store.current_snapshot().map(|snapshot| snapshot_meta(&snapshot)).transpose()?;
         let covered = current.and_then(|meta| meta.last_log_id);
-        if self.last_applied <= last_log_id || self.last_applied <= covered {
+        if let Some(purged) = log.last_purged_log_id
+            && self.last_applied.max(covered) < Some(purged)
+        {
+            let reason = format!(
+                "it has gone back to entry {}, the log begins after entry {}, and there is no snapshot of what lies between",
+                self.applied_index(),
+                purged.index
+            );
+            self.store.resources().damage().report(DamagedPart::State, &reason);
+            return Err(io::Error::new(io::ErrorKind::InvalidData, format!("the state is damaged: {reason}")));
+        }
+        if self.last_applied <= log.last_log_id || self.last_applied <= covered {
             return Ok(false);
         }
         self.get_snapshot_builder().await.build_snapshot().await?;

@@ -3,7 +3,6 @@
 
 mod state_support;
 
-use dwell_consensus::codec::log_id_of;
 use dwell_consensus::log_store::LogStore;
 use dwell_consensus::state_machine::StateMachine;
 use dwell_consensus::types::{Entry, LogId, TypeConfig};
@@ -51,6 +50,10 @@ impl Node {
     async fn snapshot(&mut self) -> LogId {
         let snapshot = self.state.get_snapshot_builder().await.build_snapshot().await.unwrap();
         snapshot.meta.last_log_id.unwrap()
+    }
+
+    async fn reconcile(&mut self) -> std::io::Result<bool> {
+        self.state.reconcile(&self.log.get_log_state().await.unwrap()).await
     }
 
     /// As openraft does when it starts.
@@ -141,20 +144,49 @@ async fn a_state_that_is_ahead_of_its_log_is_covered_by_a_snapshot() {
     assert_eq!(last_log_id, Some(workload.entries[59].log_id));
     let current = killed.state.get_current_snapshot().await.unwrap().unwrap();
     assert_eq!(current.meta.last_log_id, Some(old));
-    assert!(killed.state.cover(last_log_id).await.unwrap());
+    assert!(killed.reconcile().await.unwrap());
     let state = killed.start().await;
     let last_applied = Some(workload.entries[99].log_id);
     assert_eq!(killed.log.get_log_state().await.unwrap().last_purged_log_id, last_applied);
     assert_eq!(state.snapshot_meta.last_log_id, last_applied, "others can be brought to where the log begins");
-    assert!(!killed.state.cover(last_log_id).await.unwrap(), "once is enough");
+    assert!(!killed.reconcile().await.unwrap(), "once is enough");
 }
 
 #[tokio::test]
 async fn a_state_that_is_not_ahead_of_its_log_needs_no_snapshot() {
     let workload = Workload::new(75, 20);
     let mut node = Node::new();
-    assert!(!node.state.cover(None).await.unwrap());
+    assert!(!node.reconcile().await.unwrap());
     node.append_and_apply(&workload.entries).await;
-    assert!(!node.state.cover(Some(log_id_of(1, 1, 19))).await.unwrap());
+    assert!(!node.reconcile().await.unwrap());
     assert!(node.state.get_current_snapshot().await.unwrap().is_none());
+}
+
+#[tokio::test]
+async fn a_state_that_has_gone_back_behind_its_log_is_made_of_its_snapshot_and_is_damaged_without() {
+    let workload = Workload::new(76, 61);
+    let mut node = Node::new();
+    node.append_and_apply(&workload.entries[..20]).await;
+    node.state.store().flush().unwrap();
+    let earlier = tempfile::tempdir().unwrap();
+    copy_directory(&node.directory.path().join("state"), &earlier.path().join("state"));
+    node.append_and_apply(&workload.entries[20..60]).await;
+    let snapshot = node.snapshot().await;
+    node.log.purge(snapshot).await.unwrap();
+    // The purge is written with the next entry.
+    node.log.blocking_append(workload.entries[60..].to_vec()).await.unwrap();
+    let gone_back = |with: &[&str]| {
+        let copy = tempfile::tempdir().unwrap();
+        copy_directory(earlier.path(), copy.path());
+        with.iter().for_each(|part| copy_directory(&node.directory.path().join(part), &copy.path().join(part)));
+        Node::open(copy)
+    };
+
+    let mut with_snapshot = gone_back(&["log", "state/snapshots"]);
+    assert!(!with_snapshot.reconcile().await.unwrap());
+    with_snapshot.start().await;
+    assert_eq!(rows(with_snapshot.state.store()), rows(&workload.stores[59]));
+
+    let refused = gone_back(&["log"]).reconcile().await.unwrap_err().to_string();
+    assert!(refused.contains("gone back to entry 19, the log begins after entry 59"), "{refused}");
 }

@@ -11,6 +11,7 @@ use dwell_consensus::identity::ClusterId;
 use dwell_consensus::salvage::{Remains, SalvageError};
 use dwell_consensus::types::{DEFAULT_GROUP, GroupId, NodeAddress, NodeId};
 use dwell_machine::NamespaceRecord;
+use dwell_storage::damage::DamageSignal;
 use dwell_storage::log::GroupLogs;
 use dwell_storage::recovery::DataDirectory;
 use dwell_storage::replicas::ReplicaDirectories;
@@ -60,7 +61,9 @@ pub async fn look(config: &Config) -> Result<Survivor, ServerError> {
         return Err(SalvageError::Empty.into());
     }
     let (logs, state) = open_sound(config)?;
-    let (resources, directories) = (state.resources().clone(), ReplicaDirectories::new(directory.groups()));
+    // Damage of a namespace is not noted, or the whole node would be refused from then on: the error names its directory.
+    let resources = state.resources().reporting_to(DamageSignal::default());
+    let directories = ReplicaDirectories::new(directory.groups());
     let stores = Stores { node_id, logs: logs.clone(), resources, directories };
     let mut system = Remains::open(node_id, DEFAULT_GROUP, logs, state).await?;
     let address = system.address()?;

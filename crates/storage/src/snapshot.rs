@@ -151,6 +151,11 @@ impl Snapshot {
         self.reported(Err(SnapshotError::Checksum { name: file.name.clone(), got, expected: file.crc32 }))
     }
 
+    /// Reads all files, and fails at the first that is not what it was when the snapshot was made. That is reported.
+    pub(crate) fn verify(&self) -> Result<(), SnapshotError> {
+        self.reported(self.files().iter().try_for_each(|file| verify(self.directory(), file)))
+    }
+
     fn reported<T>(&self, result: Result<T, SnapshotError>) -> Result<T, SnapshotError> {
         result.inspect_err(|error| {
             if error.is_damage() {

@@ -172,7 +172,12 @@ impl StateStore {
 
     /// Replaces the whole state by a snapshot, durably, and keeps the snapshot as the current one. Pending
     /// writes are dropped. After a crash on the way, the old state is there, or the new one.
+    ///
+    /// A snapshot that was received has been checked on its way. This store's own is checked here, and its damage reported.
     pub fn install(&mut self, snapshot: &Snapshot) -> Result<(), StateError> {
+        if self.snapshots.is_current(snapshot) {
+            snapshot.verify()?;
+        }
         self.overlay.clear();
         // A snapshot of the old state that was begun before covers all that was committed.
         let written = self.committed.write_out();

@@ -8,10 +8,11 @@ use std::path::Path;
 
 use bytes::Bytes;
 use dwell_machine::{Store, Table};
+use dwell_storage::damage::{DamageSignal, DamagedPart};
 use dwell_storage::snapshot::{SnapshotError, SnapshotReceiver};
 use dwell_storage::state::{StateError, StateStore};
 use support::looking::{copy_directory, rows};
-use support::{open, ship};
+use support::{open, resources, ship};
 
 /// Commits steps, each of which leaves a mark in every column family and says so in the applied record.
 fn commit_steps(store: &mut StateStore, steps: std::ops::RangeInclusive<u64>) {
@@ -343,6 +344,28 @@ fn a_snapshot_damaged_on_disk_is_as_good_as_none() {
     commit_steps(&mut store, 11..=12);
     assert_eq!(applied_step(store.snapshot_builder().build().unwrap().applied()), 12);
     assert_eq!(applied_step(store.current_snapshot().unwrap().applied()), 12);
+}
+
+#[test]
+fn an_own_snapshot_with_any_file_damaged_is_not_installed_and_is_reported() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut store = open(directory.path());
+    commit_steps(&mut store, 1..=10);
+    let files = store.snapshot_builder().build().unwrap().files().to_vec();
+    drop(store);
+    for file in files.iter().filter(|file| file.length > 0) {
+        let copy = tempfile::tempdir().unwrap();
+        copy_directory(directory.path(), copy.path());
+        let damage = DamageSignal::default();
+        let mut store = StateStore::open(copy.path(), &resources().reporting_to(damage.clone())).unwrap();
+        let snapshot = store.current_snapshot().unwrap();
+        let mut bytes = fs::read(snapshot.path(file)).unwrap();
+        bytes[0] ^= 1;
+        fs::write(snapshot.path(file), bytes).unwrap();
+
+        assert!(store.install(&snapshot).is_err(), "{}", file.name);
+        assert_eq!(damage.damage().map(|damage| damage.part), Some(DamagedPart::Snapshot), "{}", file.name);
+    }
 }
 
 #[test]

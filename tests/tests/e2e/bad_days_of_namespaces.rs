@@ -1,8 +1,8 @@
 //! Namespaces come through a backup, through damage and through the loss of a majority, and those that do not are named.
 
 use std::collections::BTreeSet;
-use std::path::Path;
-use std::process::Command;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Output};
 use std::time::Duration;
 
 use dwell_client::{Client, ClientOptions, Error, NamespaceSettings, Permission, PublishMessage, QueueSettings};
@@ -14,6 +14,7 @@ use tempfile::TempDir;
 
 use crate::backup::{Fresh, backup};
 use crate::command_line::Shell;
+use crate::damaged_files::{flip_in_snapshots, set_state_back};
 
 const QUEUE: &str = "kept";
 const MESSAGES: usize = 50;
@@ -273,12 +274,56 @@ async fn damage_of_one_namespace_costs_a_node_that_replica_alone_and_an_only_one
     check_messages(&client.within("a"), "a").await;
 }
 
-/// What `dwell cluster salvage` prints on node 1, and whether it has done it.
-async fn salvage(cluster: &TestCluster, more: &[&str]) -> (Value, bool) {
+/// Kills node 1, and damages the state and the snapshot of its replica of a namespace. Answers the replica's directory.
+async fn damage_state_and_snapshot(cluster: &TestCluster, name: &str) -> PathBuf {
+    let (client, node) = (cluster.client(), cluster.node(1).unwrap());
+    is_the_same_on_three(&client, name).await;
+    client.within(name).make_snapshot(&node.client_address()).await.unwrap();
+    let group_id = client.describe_namespace(name).await.unwrap().group_id;
+    node.kill().await.unwrap();
+    let replica = node.data_directory().join("groups").join(group_id.to_string());
+    set_state_back(&replica);
+    flip_in_snapshots(&replica, "CURRENT");
+    replica
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_replica_whose_state_and_snapshot_are_damaged_is_fetched_again() {
+    let cluster = filled().await;
+    damage_state_and_snapshot(&cluster, "wide").await;
+    let node = cluster.node(1).unwrap();
+    node.start().unwrap();
+    until("it has met the damage", async || !node.is_running()).await;
+    node.start().unwrap();
+    is_the_same_on_three(&cluster.client(), "wide").await;
+    assert!(!node.data_directory().join("damaged-1").exists(), "the node keeps all else");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_survivor_names_a_damaged_replica_and_goes_on_once_that_is_moved_away() {
+    let cluster = filled().await;
+    is_the_same_on_three(&cluster.client(), "default").await;
+    let replica = damage_state_and_snapshot(&cluster, "wide").await;
+    cluster.kill_all().await.unwrap();
+    let refused = run_salvage(&cluster, &[]).await;
+    assert!(String::from_utf8_lossy(&refused.stderr).contains(replica.to_str().unwrap()), "{refused:?}");
+
+    std::fs::remove_dir_all(replica).unwrap();
+    let (said, is_done) = salvage(&cluster, &["--accept-loss"]).await;
+    assert!(is_done && names(&said["namespaces_dropped"]).contains(&"wide"), "{said}");
+}
+
+/// Runs `dwell cluster salvage` on node 1.
+async fn run_salvage(cluster: &TestCluster, more: &[&str]) -> Output {
     let mut command = Command::new(binary().unwrap());
     command.args(["cluster", "salvage", "--output", "json", "--node-id", "1", "--data-dir"]);
     command.arg(cluster.node(1).unwrap().data_directory()).args(more);
-    let output = tokio::task::spawn_blocking(move || command.output().unwrap()).await.unwrap();
+    tokio::task::spawn_blocking(move || command.output().unwrap()).await.unwrap()
+}
+
+/// What that prints, and whether it has done it.
+async fn salvage(cluster: &TestCluster, more: &[&str]) -> (Value, bool) {
+    let output = run_salvage(cluster, more).await;
     (serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{output:?}")), output.status.success())
 }
 

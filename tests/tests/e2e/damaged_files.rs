@@ -211,6 +211,40 @@ fn flip_state(data: &Path) {
     assert!(!flipped.is_empty(), "there are tables on disk");
 }
 
+/// Leaves nothing of a group's state but its snapshots: it opens well, and is far behind its log.
+pub(crate) fn set_state_back(group: &Path) {
+    fs::remove_file(group.join("CURRENT")).unwrap();
+    let entries = fs::read_dir(group).unwrap().map(|entry| entry.unwrap().path());
+    entries.filter(|path| !path.ends_with("snapshots")).for_each(|database| fs::remove_dir_all(database).unwrap());
+}
+
+/// Flips a bit in the file of this name in each snapshot of a group.
+pub(crate) fn flip_in_snapshots(group: &Path, name: &str) {
+    let snapshots = fs::read_dir(group.join("snapshots")).unwrap().map(|entry| entry.unwrap().path());
+    let flipped = snapshots.filter_map(|snapshot| if_there(open(&snapshot.join(name)))).map(|file| flip(&file, 10));
+    assert!(flipped.count() > 0, "there is a snapshot");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_whose_state_has_gone_back_recovers_if_its_snapshot_is_damaged_too() {
+    let mut test = Test::start().await;
+    test.publish(1_000).await;
+    let client = test.cluster.client();
+    for address in test.cluster.client_addresses() {
+        let is_purged = async || client.cluster_status(&address).await.is_ok_and(|status| status.purged_index > 0);
+        until("the beginning of the log is gone", is_purged).await;
+    }
+    // With the first the snapshot is not taken for one, with the second it is.
+    for name in ["MANIFEST", "CURRENT"] {
+        test.round(&format!("the state and the snapshot's {name}"), true, |data| {
+            set_state_back(&data.join("groups/1"));
+            flip_in_snapshots(&data.join("groups/1"), name);
+        })
+        .await;
+    }
+    test.consume_all().await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_with_damaged_files_recovers_and_nothing_confirmed_is_lost_or_corrupted() {
     let mut test = Test::start().await;

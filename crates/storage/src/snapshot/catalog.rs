@@ -79,6 +79,11 @@ impl Catalog {
         self.state.lock().current.as_ref().map(|(_, snapshot)| snapshot.clone())
     }
 
+    /// False of one that was only received, or has been replaced.
+    pub fn is_current(&self, snapshot: &Snapshot) -> bool {
+        self.current().is_some_and(|current| current.is_same(snapshot))
+    }
+
     /// A place for the next snapshot. Of two, the one whose place was asked for later is the newer.
     pub(super) fn stage(&self) -> Staging {
         let mut state = self.state.lock();
@@ -111,10 +116,8 @@ impl Catalog {
 
     /// Makes a snapshot that was received the current one.
     pub fn keep(&self, received: &Snapshot) -> Result<Snapshot, SnapshotError> {
-        if let Some(current) = self.current()
-            && current.is_same(received)
-        {
-            return Ok(current);
+        if self.is_current(received) {
+            return Ok(received.clone());
         }
         let staging = self.stage();
         received.link_into(&staging.path)?;
@@ -126,7 +129,7 @@ fn snapshot_path(root: &Path, id: u64) -> PathBuf {
     root.join(id.to_string())
 }
 
-/// The snapshot with this id, if it is whole as far as can be told without reading all of it. The state never
+/// The snapshot with this id, if it is whole as far as can be told without reading all of it. A sound state never
 /// needs it, only nodes that are behind, and then a new one is made: so a damaged one is as good as none. It stays
 /// for people to look at until there is a newer one at some start.
 fn load(root: &Path, id: u64) -> Option<(u64, Snapshot)> {
