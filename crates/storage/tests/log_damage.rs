@@ -88,7 +88,7 @@ fn a_byte_flipped_anywhere_before_the_last_record_is_never_served() {
             Err(error) => panic!("byte {position}: {error}"),
             Ok(log) => log,
         };
-        // Opened: the damage is in an entry, or in a field of the header that nobody reads.
+        // Opened: the damage is in an entry.
         assert_eq!(last(&log, 1), Some(9), "byte {position}: nothing is cut off");
         for index in 0..10 {
             match block_on(log.read(1, index..index + 1, usize::MAX)) {
@@ -112,6 +112,24 @@ fn damage_in_an_older_file_is_refused() {
     // The key of the stamp stands in the record's footer.
     flip(oldest, position(oldest, b"stamp").unwrap());
     assert!(matches!(Log::open(directory.path(), small_files()), Err(LogError::Corrupt(_))));
+}
+
+#[test]
+fn a_byte_flipped_in_the_header_of_any_file_is_refused() {
+    const HEADER_BYTES: usize = 69;
+    let directory = tempfile::tempdir().unwrap();
+    let log = Log::open(directory.path(), small_files()).unwrap();
+    (0..40).for_each(|index| append(&log, 1, vec![entry(1, 1, index, 10_000)]));
+    drop(log);
+    // The newest may be one without a record, whose header a crash could have torn.
+    for file in files(directory.path()).iter().filter(|file| position(file, b"stamp").is_some()) {
+        for position in 0..HEADER_BYTES {
+            flip(file, position);
+            let refused = Log::open(directory.path(), small_files()).err();
+            assert!(matches!(refused, Some(LogError::Corrupt(_))), "{file:?}, byte {position}: {refused:?}");
+            flip(file, position);
+        }
+    }
 }
 
 #[test]

@@ -5,13 +5,17 @@
 //! single flipped bit, acknowledged entries included. So the last file of each of its two queues is read
 //! first: if a whole record of this log stands anywhere behind a broken one, the file is damaged.
 //!
+//! The header of a file has no checksum, and raft-engine 0.4 may abort the process over one that is damaged. So those are
+//! looked at first, too.
+//!
 //! Depends on the layout of raft-engine's files, format version 2:
 //! a header of magic, u64 version, u64 alignment; then records, each
 //! `{ u56 length | u8 compression | u64 footer offset } { entries, crc32 } { footer, crc32 ^ file number }`,
 //! where the footer ends with the last key and value put into the batch. Integers big-endian, checksums
 //! little-endian. The tests of damage fail if that layout changes.
 
-use std::fs;
+use std::fs::{self, File};
+use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
 use super::LogError;
@@ -23,16 +27,20 @@ const FILE_HEADER: usize = FILE_MAGIC.len() + 16;
 const RECORD_HEADER: usize = 16;
 const CHECKSUM: usize = 4;
 
-/// Refuses a log whose last files are damaged elsewhere than at their end.
+/// Refuses a log with a damaged header, or whose last files are damaged elsewhere than at their end.
 pub(super) fn check(directory: &Path, stamp: &Stamp) -> Result<(), LogError> {
+    let failed = |error| LogError::open(directory, error);
     // Rewritten records are raft-engine's own and carry no stamp.
     for (suffix, stamp) in [(".raftlog", Some(stamp)), (".rewrite", None)] {
-        let Some((number, path)) = last_file(directory, suffix).map_err(|error| LogError::open(directory, error))?
-        else {
-            continue;
-        };
-        let bytes = fs::read(&path).map_err(|error| LogError::open(directory, error))?;
-        if let Some(damage) = find_damage(&bytes, number as u32, stamp) {
+        let files = numbered_files(directory, suffix).map_err(failed)?;
+        for (_, path) in &files {
+            if has_damaged_header(path).map_err(failed)? {
+                return Err(LogError::Corrupt(format!("{} has a damaged header", path.display())));
+            }
+        }
+        let Some((number, path)) = files.iter().max() else { continue };
+        let bytes = fs::read(path).map_err(failed)?;
+        if let Some(damage) = find_damage(&bytes, *number as u32, stamp) {
             return Err(LogError::Corrupt(format!(
                 "{} is damaged at byte {}, with a whole record behind it at {}",
                 path.display(),
@@ -50,21 +58,33 @@ struct Damage {
     whole_at: usize,
 }
 
-fn last_file(directory: &Path, suffix: &str) -> std::io::Result<Option<(u64, PathBuf)>> {
-    let mut last = None;
+fn numbered_files(directory: &Path, suffix: &str) -> io::Result<Vec<(u64, PathBuf)>> {
+    let mut files = Vec::new();
     for file in fs::read_dir(directory)? {
         let path = file?.path();
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         if let Some(number) = name.strip_suffix(suffix).and_then(|digits| digits.parse::<u64>().ok()) {
-            last = last.max(Some((number, path.clone())));
+            files.push((number, path));
         }
     }
-    Ok(last)
+    Ok(files)
+}
+
+/// What follows the magic and the version; none if a file does not begin with these.
+fn behind_version(file: &[u8]) -> Option<&[u8]> {
+    file.strip_prefix(FILE_MAGIC)?.strip_prefix(&FILE_VERSION.to_be_bytes())
+}
+
+/// True if it begins as it should, and does not end so: in zeros. One that begins otherwise may be torn, which raft-engine decides.
+fn has_damaged_header(path: &Path) -> io::Result<bool> {
+    let mut header = Vec::new();
+    File::open(path)?.take(FILE_HEADER as u64).read_to_end(&mut header)?;
+    Ok(behind_version(&header).is_some_and(|rest| rest.iter().any(|byte| *byte != 0)))
 }
 
 fn find_damage(file: &[u8], signature: u32, stamp: Option<&Stamp>) -> Option<Damage> {
     let mut broken_at = 0;
-    if file.strip_prefix(FILE_MAGIC).is_some_and(|rest| rest.starts_with(&FILE_VERSION.to_be_bytes())) {
+    if behind_version(file).is_some() {
         broken_at = FILE_HEADER;
         while let Some(length) = record_length(file.get(broken_at..)?, signature, None) {
             broken_at += length;
