@@ -4,6 +4,7 @@ pub mod backup;
 pub mod damage;
 mod durable;
 pub mod enrolment;
+pub mod file_list;
 pub mod log;
 pub mod recovery;
 pub mod replicas;

@@ -131,6 +131,17 @@ fn a_damaged_table_is_an_error_and_never_a_wrong_row() {
 }
 
 #[test]
+fn a_list_of_files_that_is_none_is_damage_and_is_not_given_to_the_database() {
+    let directory = tempfile::tempdir().unwrap();
+    drop(used_state(directory.path(), b"1"));
+    let database = directory.path().join("db-1");
+    let name = fs::read_to_string(database.join("CURRENT")).unwrap();
+    fs::write(database.join(name.trim()), "this is no list of files").unwrap();
+    let error = reopen(directory.path()).err().unwrap();
+    assert!(matches!(error, StateError::FileList(_)) && error.is_damage(), "{error}");
+}
+
+#[test]
 fn the_database_of_an_interrupted_installation_is_removed() {
     let directory = tempfile::tempdir().unwrap();
     drop(used_state(directory.path(), b"1"));

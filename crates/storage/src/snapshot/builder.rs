@@ -38,7 +38,7 @@ impl SnapshotBuilder {
     pub fn build(self) -> Result<Snapshot, SnapshotError> {
         let damage = self.resources.damage().clone();
         self.make().inspect_err(|error| {
-            if matches!(error, SnapshotError::Database(_)) && error.is_damage() {
+            if matches!(error, SnapshotError::Database(_) | SnapshotError::FileList(_)) && error.is_damage() {
                 damage.report(DamagedPart::State, error);
             }
         })

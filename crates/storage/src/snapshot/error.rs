@@ -4,6 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use crate::damage::{is_database_damage, is_file_damage};
+use crate::file_list::FileListError;
 use crate::sealed::SealError;
 
 /// Why a snapshot could not be made, received or used.
@@ -20,6 +21,9 @@ pub enum SnapshotError {
     /// RocksDB refused, or found the files damaged.
     #[error("snapshot database: {0}")]
     Database(#[from] rocksdb::Error),
+    /// The database was not given to RocksDB.
+    #[error(transparent)]
+    FileList(#[from] FileListError),
     /// The manifest is damaged or of another format.
     #[error("snapshot manifest: {0}")]
     Seal(#[from] SealError),
@@ -78,7 +82,7 @@ impl SnapshotError {
         match self {
             SnapshotError::Io { source, .. } => is_file_damage(source),
             SnapshotError::Database(error) => is_database_damage(error),
-            SnapshotError::Length { .. } | SnapshotError::Checksum { .. } => true,
+            SnapshotError::Length { .. } | SnapshotError::Checksum { .. } | SnapshotError::FileList(_) => true,
             _ => false,
         }
     }

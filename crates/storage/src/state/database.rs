@@ -12,10 +12,12 @@ use rocksdb::{
     WriteBatch, WriteOptions,
 };
 
+use super::error::StateError;
 use super::family::{APPLIED_TAG, Family, tagged, with_tagged};
 use super::options::StateResources;
 use super::overlay::Overlay;
-use crate::durable;
+use crate::snapshot::SnapshotError;
+use crate::{durable, file_list};
 
 /// How much is read at a time where everything is read.
 const VIEW_READAHEAD_BYTES: usize = 1 << 20;
@@ -50,15 +52,17 @@ impl Drop for DatabaseDirectory {
 
 impl Database {
     /// Opens a database, or makes it if `create` says so.
-    pub fn open(path: &Path, resources: &StateResources, create: bool) -> Result<Database, rocksdb::Error> {
+    pub fn open(path: &Path, resources: &StateResources, create: bool) -> Result<Database, StateError> {
+        file_list::check(path)?;
         let mut options = resources.database_options();
         options.create_if_missing(create);
         let db = DB::open_cf_descriptors(&options, path, descriptors(resources))?;
         Ok(Database::new(db, path))
     }
 
-    /// Opens a database that is not to be changed.
-    pub fn open_read_only(path: &Path, resources: &StateResources) -> Result<Database, rocksdb::Error> {
+    /// Opens a snapshot's database, which is not to be changed.
+    pub fn open_read_only(path: &Path, resources: &StateResources) -> Result<Database, SnapshotError> {
+        file_list::check(path)?;
         let options: Options = resources.database_options();
         let db = DB::open_cf_descriptors_read_only(&options, path, descriptors(resources), false)?;
         Ok(Database::new(db, path))

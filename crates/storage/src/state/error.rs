@@ -4,6 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use crate::damage::is_database_damage;
+use crate::file_list::FileListError;
 use crate::sealed::SealError;
 use crate::snapshot::SnapshotError;
 
@@ -22,6 +23,9 @@ pub enum StateError {
     /// RocksDB refused, or found its files damaged.
     #[error("state database: {0}")]
     Database(#[from] rocksdb::Error),
+    /// The database was not given to RocksDB.
+    #[error(transparent)]
+    FileList(#[from] FileListError),
     /// The file that names the current database is damaged.
     #[error("{} is not readable: {source}", path.display())]
     Pointer {
@@ -58,7 +62,7 @@ impl StateError {
     pub fn is_damage(&self) -> bool {
         match self {
             StateError::Pointer { source, .. } => !matches!(source, SealError::Version { .. }),
-            StateError::PointerMissing { .. } | StateError::DatabaseMissing { .. } => true,
+            StateError::PointerMissing { .. } | StateError::DatabaseMissing { .. } | StateError::FileList(_) => true,
             StateError::Database(error) => {
                 // RocksDB names the file that leads to all others so when it is missing: a database that is to
                 // be there is never made.
