@@ -5,15 +5,16 @@ use std::hash::{BuildHasher, Hasher, RandomState};
 use std::io::{ErrorKind, Write};
 use std::path::Path;
 
+use bytes::Bytes;
+
 use super::{LogError, mark};
+use crate::sealed::{Seal, SealError};
 
 const FILE: &str = "IDENTITY";
 const FILE_NEW: &str = "IDENTITY.new";
-const MAGIC: &[u8; 8] = b"dwellLOG";
+const SEAL: Seal = Seal { magic: b"dwellLOG", version: 2 };
 /// Version 1 had no [`mark`]. A log keeps the version that it began with.
 const VERSION_WITHOUT_MARK: u32 = 1;
-const VERSION: u32 = 2;
-const LENGTH: usize = MAGIC.len() + 4 + STAMP_LENGTH + 4;
 
 /// Bytes of a [`Stamp`].
 pub(super) const STAMP_LENGTH: usize = 16;
@@ -33,7 +34,7 @@ pub(super) struct Identity {
 /// Reads the identity of the log in `directory`, or gives it one if nothing is there yet.
 pub(super) fn open(directory: &Path) -> Result<Identity, LogError> {
     match fs::read(directory.join(FILE)) {
-        Ok(bytes) => decode(&bytes),
+        Ok(bytes) => decode(&bytes.into()),
         Err(error) if error.kind() == ErrorKind::NotFound => create(directory),
         Err(error) => Err(LogError::open(directory, error)),
     }
@@ -58,7 +59,7 @@ fn create(directory: &Path) -> Result<Identity, LogError> {
         // First, so that no log of this version is without.
         mark::create(directory, &stamp)?;
         let mut file = File::create(directory.join(FILE_NEW))?;
-        file.write_all(&encode(&stamp))?;
+        file.write_all(&SEAL.close(&stamp))?;
         file.sync_all()?;
         fs::rename(directory.join(FILE_NEW), directory.join(FILE))?;
         sync_directory(directory)
@@ -76,37 +77,23 @@ fn random_stamp() -> Stamp {
     stamp
 }
 
-fn encode(stamp: &Stamp) -> Vec<u8> {
-    let mut bytes = Vec::with_capacity(LENGTH);
-    bytes.extend_from_slice(MAGIC);
-    bytes.extend_from_slice(&VERSION.to_be_bytes());
-    bytes.extend_from_slice(stamp);
-    bytes.extend_from_slice(&crc32fast::hash(&bytes).to_be_bytes());
-    bytes
-}
-
-fn decode(bytes: &[u8]) -> Result<Identity, LogError> {
-    let corrupt = |what: &str| LogError::Corrupt(format!("{FILE} {what}"));
-    let (magic, rest) = bytes.split_first_chunk::<8>().ok_or_else(|| corrupt("is too short"))?;
-    let (version, rest) = rest.split_first_chunk::<4>().ok_or_else(|| corrupt("is too short"))?;
-    if magic != MAGIC {
-        return Err(corrupt("does not begin as it should"));
-    }
-    // Before the checksum, whose place another version may have changed.
-    let version = u32::from_be_bytes(*version);
-    if !(VERSION_WITHOUT_MARK..=VERSION).contains(&version) {
-        return Err(LogError::Version { got: version, known: VERSION });
-    }
-    let (stamp, checksum) = rest.split_first_chunk::<STAMP_LENGTH>().ok_or_else(|| corrupt("is too short"))?;
-    if checksum != crc32fast::hash(&bytes[..LENGTH - 4]).to_be_bytes() {
-        return Err(corrupt("has a wrong checksum"));
-    }
-    Ok(Identity { stamp: *stamp, has_mark: version > VERSION_WITHOUT_MARK })
+fn decode(sealed: &Bytes) -> Result<Identity, LogError> {
+    let (opened, has_mark) = match SEAL.open(sealed) {
+        Err(SealError::Version { got: VERSION_WITHOUT_MARK, .. }) => {
+            (Seal { version: VERSION_WITHOUT_MARK, ..SEAL }.open(sealed), false)
+        }
+        opened => (opened, true),
+    };
+    let body = opened.map_err(|error| match error {
+        SealError::Version { got, known } => LogError::Version { got, known },
+        error => LogError::Corrupt(format!("{FILE}: {error}")),
+    })?;
+    let stamp = Stamp::try_from(&body[..]).map_err(|_| LogError::Corrupt(format!("{FILE} holds no stamp")))?;
+    Ok(Identity { stamp, has_mark })
 }
 
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
     use dwell_hostile_bytes::{Bound, cases, decode_within, tampered};
     use proptest::prelude::*;
 
@@ -123,18 +110,19 @@ mod tests {
     #[test]
     fn a_damaged_identity_is_refused() {
         let directory = tempfile::tempdir().unwrap();
-        let bytes = encode(&open(directory.path()).unwrap().stamp);
+        let bytes = SEAL.close(&open(directory.path()).unwrap().stamp);
         for position in 0..bytes.len() {
-            let mut damaged = bytes.clone();
+            let mut damaged = bytes.to_vec();
             damaged[position] ^= 1;
-            // A version that is not known may be a newer one's, whose data must not be taken for damaged.
-            match decode(&damaged) {
-                Err(LogError::Corrupt(_)) => {}
-                Err(LogError::Version { .. }) => assert!((8..12).contains(&position), "byte {position}"),
-                other => panic!("byte {position}: {other:?}"),
-            }
-            assert!(matches!(decode(&bytes[..position]), Err(LogError::Corrupt(_))), "length {position}");
+            assert!(matches!(decode(&damaged.into()), Err(LogError::Corrupt(_))), "byte {position}");
+            assert!(matches!(decode(&bytes.slice(..position)), Err(LogError::Corrupt(_))), "length {position}");
         }
+    }
+
+    #[test]
+    fn a_newer_log_is_not_taken_for_a_damaged_one() {
+        let newer = Seal { version: 3, ..SEAL }.close(b"whatever it holds");
+        assert_eq!(decode(&newer), Err(LogError::Version { got: 3, known: 2 }));
     }
 
     #[test]
@@ -149,10 +137,10 @@ mod tests {
 
         #[test]
         fn a_tampered_identity_is_refused_or_has_its_checksum(
-            identity in tampered(Just(Bytes::from(encode(&[7; STAMP_LENGTH]))), MAGIC.len()),
+            identity in tampered(Just(SEAL.close(&[7; STAMP_LENGTH])), SEAL.magic.len()),
         ) {
             if decode_within(identity.len(), Bound::times(1), || decode(&identity))?.is_ok() {
-                let (body, checksum) = identity.split_at(LENGTH - 4);
+                let (body, checksum) = identity.split_at(identity.len() - 4);
                 prop_assert_eq!(checksum, crc32fast::hash(body).to_be_bytes());
             }
         }
