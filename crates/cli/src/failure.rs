@@ -42,11 +42,17 @@ fn wants_json(words: impl Iterator<Item = String>) -> bool {
 fn to_text(error: &anyhow::Error, similar: &[String], hint: Option<&str>) -> String {
     let meant = similar::question(similar).map(|question| format!("; {question}")).unwrap_or_default();
     let hint = hint.map(|hint| format!("\n{hint}")).unwrap_or_default();
-    format!("error: {error:#}{meant}{hint}")
+    format!("error: {}{meant}{hint}", with_causes(error))
+}
+
+/// Each cause once: many errors end with theirs already.
+fn with_causes(error: &anyhow::Error) -> String {
+    let causes = error.chain().skip(1).map(|cause| format!(": {cause}"));
+    causes.fold(error.to_string(), |told, cause| if told.ends_with(&cause) { told } else { told + &cause })
 }
 
 fn to_json(error: &anyhow::Error, similar: &[String], hint: Option<&str>) -> Value {
-    let mut value = json!({ "error": format!("{error:#}"), "kind": kind(error) });
+    let mut value = json!({ "error": with_causes(error), "kind": kind(error) });
     if let Some(hint) = hint {
         value["hint"] = json!(hint);
     }
@@ -112,5 +118,12 @@ mod tests {
         let wants = |line: &str| wants_json(line.split_whitespace().map(str::to_owned));
         assert!(wants("dwell --output json nonsense") && wants("dwell nonsense --output=json"));
         assert!(!wants("dwell nonsense --output table") && !wants("dwell publish json"));
+    }
+
+    #[test]
+    fn a_cause_is_told_once() {
+        let error = anyhow::anyhow!("in use").context("cannot listen: in use").context("stopped");
+        assert_eq!(to_text(&error, &[], None), "error: stopped: cannot listen: in use");
+        assert_eq!(to_json(&error, &[], None)["error"], "stopped: cannot listen: in use");
     }
 }
