@@ -33,7 +33,8 @@ fn progress(placement: &Placement, node_id: u64) -> anyhow::Result<Option<String
     }
     ensure!(node.draining, "node {node_id} is not drained any more: somebody has cancelled that");
     let moving = leaving.map(|moved| format!("; {} is being moved", moved.namespace)).unwrap_or_default();
-    Ok(Some(format!("node {node_id} holds {} replicas{moving}", node.replicas.max(1))))
+    let silent = if node.answers { "" } else { "; it does not answer, and what only it has stays there until it does" };
+    Ok(Some(format!("node {node_id} holds {} replicas{moving}{silent}", node.replicas.max(1))))
 }
 
 #[cfg(test)]
@@ -44,10 +45,12 @@ mod tests {
 
     #[test]
     fn a_node_is_empty_when_its_last_replica_has_arrived_elsewhere() {
-        let node = PlacedNode { node_id: 4, draining: true, ..PlacedNode::default() };
+        let node = PlacedNode { node_id: 4, answers: true, draining: true, ..PlacedNode::default() };
         let last = Move { namespace: "shop".into(), from_node_ids: vec![4], ..Move::default() };
         let mut placement = Placement { nodes: vec![node], moves: vec![last] };
         assert_eq!(progress(&placement, 4).unwrap().unwrap(), "node 4 holds 1 replicas; shop is being moved");
+        placement.nodes[0].answers = false;
+        assert!(progress(&placement, 4).unwrap().unwrap().contains("it does not answer"));
         placement.nodes[0].draining = false;
         assert!(progress(&placement, 4).is_err());
         placement.moves.clear();

@@ -92,12 +92,21 @@ impl Client {
     }
 
     /// Removes a member. False if it was none. A leader hands over first. Errors: [`Error::FailedPrecondition`] if it is
-    /// the last voter, or too few of the others answer.
+    /// the last voter, too few of the others answer, it is to be drained first, or a namespace would be lost with it.
     pub async fn remove_member(&self, node_id: u64) -> Result<bool, Error> {
+        self.remove(v1::RemoveMemberRequest { node_id, accept_loss: false }).await
+    }
+
+    /// The same for one whose data is gone: namespaces that cannot go on without it stay without a leader until they are deleted.
+    pub async fn remove_lost_member(&self, node_id: u64) -> Result<bool, Error> {
+        self.remove(v1::RemoveMemberRequest { node_id, accept_loss: true }).await
+    }
+
+    async fn remove(&self, request: v1::RemoveMemberRequest) -> Result<bool, Error> {
         let policy = Policy { server_wait: CHANGE_WAIT, ..Policy::CHANGE };
-        let outcome = self.core.call(policy, |channel| async move {
-            MembershipClient::new(channel).remove_member(v1::RemoveMemberRequest { node_id }).await
-        });
+        let outcome = self
+            .core
+            .call(policy, |channel| async move { MembershipClient::new(channel).remove_member(request).await });
         Ok(outcome.await.result?.changed)
     }
 

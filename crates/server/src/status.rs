@@ -59,6 +59,12 @@ pub enum NamespaceError {
     /// Namespaces would be left with fewer replicas than they ask for.
     #[error("node {node_id} holds replicas of {replicas} namespaces: drain it first (`dwell cluster drain {node_id}`)")]
     NotDrained { node_id: u64, replicas: usize },
+    /// It does not answer, and namespaces would have no majority ever again.
+    #[error(
+        "node {node_id} does not answer, and {namespaces} namespaces are lost without it, `{name}` among them: start it and drain \
+         it, or delete them, or accept the loss (`dwell cluster remove {node_id} --accept-loss`)"
+    )]
+    Needed { node_id: u64, name: String, namespaces: usize },
     /// It is made, and takes no calls yet.
     #[error("namespace `{name}` is made, and has no leader yet: most of the nodes {nodes:?} must run")]
     Leaderless { name: String, nodes: Vec<u64> },

@@ -1,6 +1,6 @@
 //! Namespaces, as the command line makes, uses and moves them.
 
-use dwell_tests::environment::TestCluster;
+use dwell_tests::environment::{TestCluster, until};
 use serde_json::{Value, json};
 
 use crate::command_line::Shell;
@@ -80,6 +80,31 @@ async fn a_node_is_drained_of_its_replica_and_the_messages_go_along() {
     assert!(!shell.does("cluster moves").await.contains("draining"));
     shell.does("namespace create everywhere --replicas 3").await;
     shell.refuses(&format!("cluster drain {node}"), "everywhere").await;
+}
+
+/// Three nodes, of which the one is killed that alone has `shop`, with a message. Answers its number, too.
+async fn without_the_only_replica() -> (TestCluster, Shell, u64) {
+    let (cluster, shell) = cluster(3).await;
+    let node = shell.tells("namespace create shop --replicas 1").await[0]["node_ids"][0].as_u64().unwrap();
+    shell.does("queue declare orders --namespace shop").await;
+    shell.does("publish orders --body precious --namespace shop").await;
+    cluster.node(node).unwrap().kill().await.unwrap();
+    let client = cluster.client();
+    until("it is missed", async || {
+        let is_silent =
+            client.placement().await.is_ok_and(|now| now.nodes.iter().any(|it| it.node_id == node && !it.answers));
+        is_silent && client.describe_namespace("shop").await.is_ok_and(|shop| shop.leader_id.is_none())
+    })
+    .await;
+    (cluster, shell, node)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_node_with_the_only_replica_is_not_removed_unless_the_loss_is_accepted() {
+    let (_cluster, shell, node) = without_the_only_replica().await;
+    shell.refuses(&format!("cluster remove {node}"), "are lost without it, `shop` among them").await;
+    assert_eq!(shell.tells(&format!("cluster remove {node} --accept-loss")).await[0]["changed"], true);
+    assert_eq!(shell.tells(&format!("cluster remove {node}")).await[0]["changed"], false);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -51,6 +51,9 @@ enum ClusterCommand {
         /// The node's number, not to be used again
         #[arg(value_name = "ID")]
         node_id: u64,
+        /// Also if it does not answer, and namespaces are lost with it: it has their only replica, or they have no majority without it
+        #[arg(long)]
+        accept_loss: bool,
     },
     /// Let another voter lead: this one, or the one whose log is furthest
     TransferLeader {
@@ -86,8 +89,12 @@ pub async fn run(global: &GlobalArguments, arguments: ClusterArguments) -> anyho
         }
         ClusterCommand::Drain(arguments) => placement::drain(&global.of_cluster(), arguments).await,
         ClusterCommand::Moves => placement::moves(&global.of_cluster()).await,
-        ClusterCommand::Remove { node_id } => {
-            let changed = global.of_cluster().client()?.remove_member(node_id).await?;
+        ClusterCommand::Remove { node_id, accept_loss } => {
+            let client = global.of_cluster().client()?;
+            let changed = match accept_loss {
+                true => client.remove_lost_member(node_id).await?,
+                false => client.remove_member(node_id).await?,
+            };
             let text =
                 if changed { "is no member any more: stop it, and never use its number again" } else { "is no member" };
             output::say(

@@ -102,7 +102,7 @@ async fn make_room(place: &Place, answers: &BTreeMap<u32, Answer>, options: &Cli
     let own_address = place.peer_address(place.ordinal);
     if let Some(lost) = status.members.iter().find(|member| member.peer_address == own_address) {
         tracing::warn!(node_id = lost.node_id, "this pod's node has lost its data: its old id leaves the cluster");
-        client.remove_member(lost.node_id).await?;
+        client.remove_lost_member(lost.node_id).await?;
     }
     Ok(())
 }

@@ -25,9 +25,9 @@ impl v1::membership_server::Membership for Services {
         &self,
         request: Request<v1::RemoveMemberRequest>,
     ) -> Result<Response<v1::RemoveMemberResponse>, Status> {
-        let node_id = request.into_inner().node_id;
+        let v1::RemoveMemberRequest { node_id, accept_loss } = request.into_inner();
         validate::node_id("node_id", node_id).map_err(RequestError::from)?;
-        self.check_drained(node_id).await?;
+        self.check_removal(node_id, accept_loss).await.map_err(RequestError::from)?;
         let changed = self.group.remove_member(node_id).await.map_err(RequestError::from)?;
         Ok(Response::new(v1::RemoveMemberResponse { changed }))
     }

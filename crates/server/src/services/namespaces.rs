@@ -275,15 +275,36 @@ impl Services {
         })
     }
 
-    /// Refuses to let a member go that answers and holds replicas. One that is lost for good is replaced when it has gone.
-    pub(super) async fn check_drained(&self, node_id: NodeId) -> Result<(), RequestError> {
-        let catalog = self.overview.refresh().await;
-        let replicas = catalog.namespaces().filter(|record| record.is_on(node_id)).count();
-        if replicas > 0 && self.overview.members().contains_key(&node_id) && self.overview.answers(node_id) {
-            return Err(NamespaceError::NotDrained { node_id, replicas }.into());
+    /// Refuses to let a member go that answers and holds replicas. One that is lost for good is replaced when it has gone, unless a
+    /// namespace needs it for that.
+    pub(super) async fn check_removal(&self, node_id: NodeId, accept_loss: bool) -> Result<(), NamespaceError> {
+        let (catalog, mut members) = (self.overview.refresh().await, self.overview.members());
+        let held: Vec<_> = catalog.namespaces().filter(|record| record.is_on(node_id)).collect();
+        if members.remove(&node_id).is_none() || held.is_empty() {
+            return Ok(());
         }
-        Ok(())
+        if self.overview.answers(node_id) {
+            return Err(NamespaceError::NotDrained { node_id, replicas: held.len() });
+        }
+        let leads = self.overview.leads();
+        let mut lost = held.into_iter().filter(|record| {
+            let is_led_without = leads.get(&record.group_id).is_some_and(|(leader, _)| *leader != node_id);
+            !is_led_without && !keeps_majority(record, |voter| members.contains_key(voter))
+        });
+        match lost.next() {
+            Some(first) if !accept_loss => {
+                Err(NamespaceError::Needed { node_id, name: first.name.clone(), namespaces: 1 + lost.count() })
+            }
+            _ => Ok(()),
+        }
     }
+}
+
+/// Whether those that stay could elect a leader. Amid a move the voters may be those of before or those of after.
+fn keeps_majority(record: &NamespaceRecord, stays: impl Fn(&NodeId) -> bool) -> bool {
+    let before = record.nodes.iter().filter(|node_id| !record.joining.contains(node_id)).chain(&record.leaving);
+    let is_enough = |voters: Vec<&NodeId>| voters.iter().filter(|voter| stays(voter)).count() * 2 > voters.len();
+    is_enough(before.collect()) && is_enough(record.nodes.iter().collect())
 }
 
 fn namespace_of(record: &NamespaceRecord, leads: &Leads) -> v1::Namespace {
@@ -313,4 +334,24 @@ fn move_of(record: &NamespaceRecord, leads: &Leads) -> Option<v1::Move> {
         began_at_ms: signed(record.placed_at_ms),
         bytes: leads.get(&record.group_id).map_or(0, |(_, lead)| lead.bytes),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_namespace_needs_most_of_its_nodes_of_before_and_of_after_a_move() {
+        let without = |gone: &[NodeId], nodes: &[NodeId], joining: &[NodeId], leaving: &[NodeId]| {
+            let (nodes, joining, leaving) = (nodes.to_vec(), joining.to_vec(), leaving.to_vec());
+            let record = NamespaceRecord { nodes, joining, leaving, ..NamespaceRecord::default() };
+            keeps_majority(&record, |voter| !gone.contains(voter))
+        };
+        assert!(!without(&[1], &[1], &[], &[]));
+        assert!(without(&[1], &[1, 2, 3], &[], &[]));
+        assert!(!without(&[1, 2], &[1, 2, 3], &[], &[]));
+        assert!(without(&[1], &[2, 3, 4], &[4], &[1]));
+        assert!(!without(&[1], &[2], &[2], &[1]), "the copy may not be whole");
+        assert!(!without(&[2], &[2], &[2], &[1]), "the copy may be the only voter");
+    }
 }

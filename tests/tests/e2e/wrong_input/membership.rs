@@ -59,9 +59,9 @@ async fn adding(checks: &mut Checks, client: &mut RawClient) {
 }
 
 async fn removing_and_transferring(checks: &mut Checks, client: &mut RawClient) {
-    let result = client.membership.remove_member(RemoveMemberRequest { node_id: 0 }).await;
+    let result = client.membership.remove_member(RemoveMemberRequest { node_id: 0, accept_loss: false }).await;
     checks.refused("remove node 0", result, Code::InvalidArgument, "node_id");
-    let removed = client.membership.remove_member(RemoveMemberRequest { node_id: 77 }).await;
+    let removed = client.membership.remove_member(RemoveMemberRequest { node_id: 77, accept_loss: false }).await;
     checks.equal("remove no member", removed.map(|response| response.into_inner().changed).ok(), Some(false));
     for (request, code, names) in [
         (TransferLeaderRequest { node_id: Some(0), from_node_id: None }, Code::InvalidArgument, "node_id"),
