@@ -215,6 +215,25 @@ tests:
           - labels: ALERTS{alertname="DwellNoLeader", alertstate="firing", cluster="fires", job="dwell", severity="critical"}
             value: 1
 
+  # The same of namespaces. Followers say 0.
+  - interval: 15s
+    input_series:
+      - series: 'dwell_cluster_leaderless{job="dwell", cluster="fires", instance="1"}'
+        values: 2+0x20
+      - series: 'dwell_cluster_leaderless{job="dwell", cluster="fires", instance="2"}'
+        values: 0+0x20
+      - series: 'dwell_cluster_leaderless{job="dwell", cluster="holds", instance="1"}'
+        values: 0+0x6 100 3 0+0x12
+    promql_expr_test:
+      - expr: ALERTS{alertname="DwellNamespaceNoLeader", alertstate="firing"}
+        eval_time: 45s
+        exp_samples: []
+      - expr: ALERTS{alertname="DwellNamespaceNoLeader", alertstate="firing"}
+        eval_time: 2m
+        exp_samples:
+          - labels: ALERTS{alertname="DwellNamespaceNoLeader", alertstate="firing", cluster="fires", job="dwell", severity="critical"}
+            value: 1
+
   # One of two peers may be lost; what a follower says is old; and so is what is not tried any more.
   - interval: 15s
     input_series:

@@ -161,6 +161,17 @@ groups:
           description: No node has led for 30 s. Nothing is stored, delivered or released.
           runbook_url: docs/operations.md#dwellnoleader
 
+      # By the cluster's leader: if all nodes of a namespace are down, none is left to tell of it.
+      - alert: DwellNamespaceNoLeader
+        expr: max by (job, cluster) (dwell_cluster_leaderless) > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: Namespaces of Dwell have no leader
+          description: No node leads {{ $value }} namespaces. Nothing is stored, delivered or released in them.
+          runbook_url: docs/operations.md#dwellnamespacenoleader
+
       # A leader that a majority does not answer still says that it leads, and takes no writes.
       - alert: DwellLeaderCutOff
         expr: |

@@ -40,7 +40,7 @@ use tower::{Layer, Service, ServiceExt};
 use self::lines::{Lines, Seat};
 use self::requests::PassedRequests;
 pub use self::target::Targets;
-use self::target::{Here, Target};
+use self::target::{Here, Target, no_leader};
 use crate::asker::{Asker, name_address};
 use crate::called::{is_for_everybody, is_stream, service_of, shows_leases};
 use crate::deadline::Deadline;
@@ -175,7 +175,7 @@ where
             } else {
                 match &leadership.leader {
                     Some((_, address)) => layer.forward(address, asker, request, tenure).await,
-                    None => unavailable("there is no leader at the moment").into_http(),
+                    None => no_leader(&request).into_http(),
                 }
             };
             // As of now: it may have changed meanwhile, and an error sends the client to the one that is named. A node of another

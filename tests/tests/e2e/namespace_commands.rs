@@ -1,6 +1,6 @@
 //! Namespaces, as the command line makes, uses and moves them.
 
-use dwell_tests::environment::{TestCluster, until};
+use dwell_tests::environment::{READY_TIMEOUT, TestCluster, until};
 use serde_json::{Value, json};
 
 use crate::command_line::Shell;
@@ -105,6 +105,23 @@ async fn the_node_with_the_only_replica_is_not_removed_unless_the_loss_is_accept
     shell.refuses(&format!("cluster remove {node}"), "are lost without it, `shop` among them").await;
     assert_eq!(shell.tells(&format!("cluster remove {node} --accept-loss")).await[0]["changed"], true);
     assert_eq!(shell.tells(&format!("cluster remove {node}")).await[0]["changed"], false);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_namespace_whose_nodes_are_down_is_told_to_have_no_leader_and_not_to_be_empty() {
+    let (cluster, shell, node) = without_the_only_replica().await;
+    assert_eq!(shell.tells("namespace describe shop").await[0]["messages"], Value::Null);
+    assert!(shell.does("namespace list").await.contains("unknown"));
+    let counts = async |leaderless| {
+        let line = format!("\ndwell_cluster_leaderless {leaderless}\n");
+        let Ok(leader) = cluster.leader(READY_TIMEOUT).await else { return false };
+        cluster.node(leader).unwrap().http_get("/metrics").await.is_ok_and(|(_, text)| text.contains(&line))
+    };
+    until("it is counted", async || counts(1).await).await;
+
+    cluster.node(node).unwrap().start().unwrap();
+    until("it is not counted any more", async || counts(0).await).await;
+    until("it is told again", async || shell.tells("namespace describe shop").await[0]["messages"] == 1).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

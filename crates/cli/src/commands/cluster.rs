@@ -124,6 +124,14 @@ struct Node {
 async fn status(global: &GlobalArguments) -> anyhow::Result<()> {
     let client = global.client()?;
     let first = client.discover().await?;
+    if let Some(name) = global.named_namespace() {
+        let told = "`dwell namespace list` shows where it is";
+        anyhow::ensure!(
+            !first.members.is_empty(),
+            "node {} knows no replicas of namespace `{name}`: {told}",
+            first.node_id
+        );
+    }
     let nodes: BTreeMap<u64, Node> = join_all(first.members.iter().map(async |member| {
         let status = client.cluster_status(&member.client_address).await;
         (member.node_id, Node { address: member.client_address.clone(), voter: member.voter, status })

@@ -130,9 +130,12 @@ pub async fn run(global: &GlobalArguments, arguments: NamespaceArguments) -> any
 
 /// Says what went with it; a name that is not there is an error, as with a queue.
 async fn delete(client: &Client, name: &str, format: Output) -> anyhow::Result<()> {
-    let Namespace { queues, messages, .. } = client.describe_namespace(name).await?;
+    let [queues, messages, _] = held(&client.describe_namespace(name).await?);
     client.delete_namespace(name).await?;
-    let text = format!("namespace {name}: deleted with {queues} queues and {messages} messages");
+    let text = match queues.zip(messages) {
+        Some((queues, messages)) => format!("namespace {name}: deleted with {queues} queues and {messages} messages"),
+        None => format!("namespace {name}: deleted with all that it held, of which no leader could tell"),
+    };
     output::say(format, text, json!({ "namespace": name, "deleted": true, "queues": queues, "messages": messages }))
 }
 
@@ -143,14 +146,15 @@ fn print_list(format: Output, namespaces: &[Namespace]) -> anyhow::Result<()> {
     let mut table = output::table(&["namespace", "replicas", "nodes", "leader", "queues", "messages", "bytes"]);
     for namespace in namespaces {
         let moving = if namespace.r#move.is_some() { " (moving)" } else { "" };
+        let [queues, messages, bytes] = held(namespace);
         table.add_row([
             namespace.name.clone(),
             namespace.replicas.to_string(),
             format!("{}{moving}", nodes_text(&namespace.node_ids)),
             leader_text(namespace),
-            namespace.queues.to_string(),
-            namespace.messages.to_string(),
-            bytes_text(namespace.bytes),
+            amount_text(queues, |count| count.to_string()),
+            amount_text(messages, |count| count.to_string()),
+            amount_text(bytes, bytes_text),
         ]);
     }
     output::print_table(&table)
@@ -161,9 +165,10 @@ fn print_one(format: Output, namespace: &Namespace) -> anyhow::Result<()> {
         return output::line(to_json(namespace));
     }
     let quotas = namespace.quotas.unwrap_or_default();
-    let of = |used: u64, most: u64, show: fn(u64) -> String| match most {
-        0 => show(used),
-        _ => format!("{} of at most {}", show(used), show(most)),
+    let [queues, messages, bytes] = held(namespace);
+    let of = |used: Option<u64>, most: u64, show: fn(u64) -> String| match most {
+        0 => amount_text(used, show),
+        _ => format!("{} of at most {}", amount_text(used, show), show(most)),
     };
     let mut rows = vec![
         ("namespace", namespace.name.clone()),
@@ -172,9 +177,9 @@ fn print_one(format: Output, namespace: &Namespace) -> anyhow::Result<()> {
         ("zones", if namespace.zones.is_empty() { "any".to_owned() } else { namespace.zones.join(", ") }),
         ("nodes", nodes_text(&namespace.node_ids)),
         ("leader", leader_text(namespace)),
-        ("queues", of(namespace.queues, quotas.queues, |count| count.to_string())),
-        ("messages", of(namespace.messages, quotas.messages, |count| count.to_string())),
-        ("bytes", of(namespace.bytes, quotas.bytes, bytes_text)),
+        ("queues", of(queues, quotas.queues, |count| count.to_string())),
+        ("messages", of(messages, quotas.messages, |count| count.to_string())),
+        ("bytes", of(bytes, quotas.bytes, bytes_text)),
     ];
     if quotas.connections > 0 {
         rows.push(("connections", format!("at most {} of AMQP at each node", quotas.connections)));
@@ -186,12 +191,22 @@ fn print_one(format: Output, namespace: &Namespace) -> anyhow::Result<()> {
     output::rows(&rows)
 }
 
+/// Its queues, messages and bytes. Only its leader tells: one that has none is not to look empty.
+fn held(namespace: &Namespace) -> [Option<u64>; 3] {
+    [namespace.queues, namespace.messages, namespace.bytes].map(|amount| namespace.leader_id.and(Some(amount)))
+}
+
+fn amount_text(amount: Option<u64>, show: fn(u64) -> String) -> String {
+    amount.map_or("unknown".to_owned(), show)
+}
+
 fn leader_text(namespace: &Namespace) -> String {
     nodes_text(namespace.leader_id.as_slice())
 }
 
 fn to_json(namespace: &Namespace) -> Value {
     let quotas = namespace.quotas.unwrap_or_default();
+    let [queues, messages, bytes] = held(namespace);
     json!({
         "namespace": namespace.name,
         "group_id": namespace.group_id,
@@ -199,9 +214,9 @@ fn to_json(namespace: &Namespace) -> Value {
         "zones": namespace.zones,
         "node_ids": namespace.node_ids,
         "leader_id": namespace.leader_id,
-        "queues": namespace.queues,
-        "messages": namespace.messages,
-        "bytes": namespace.bytes,
+        "queues": queues,
+        "messages": messages,
+        "bytes": bytes,
         "quotas": {
             "queues": quotas.queues,
             "messages": quotas.messages,

@@ -59,6 +59,14 @@ fn named(headers: &HeaderMap) -> Option<String> {
     Some(String::from_utf8_lossy(name.as_bytes()).into_owned())
 }
 
+/// What a call is told whose group has no leader.
+pub(super) fn no_leader<B>(request: &Request<B>) -> Status {
+    match named(request.headers()).filter(|_| is_of_namespace(request.uri().path())) {
+        Some(name) => unavailable(format!("there is no leader of namespace `{name}` at the moment")),
+        None => unavailable("there is no leader at the moment"),
+    }
+}
+
 impl Targets {
     /// Of a client's call, which is marked with its group. Errors: there is no such namespace, or no telling.
     pub(super) async fn find(&self, request: &mut Request<Body>) -> Result<Target, Status> {

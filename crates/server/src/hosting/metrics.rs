@@ -8,6 +8,7 @@ use prometheus::{IntCounter, IntCounterVec, IntGauge, Opts, Registry};
 pub struct HostingMetrics {
     pub(super) moves: IntCounterVec,
     pub(super) overdue: IntGauge,
+    pub(super) leaderless: IntGauge,
     pub(super) handovers: IntCounter,
     pub(super) resting: IntGauge,
 }
@@ -23,6 +24,8 @@ impl HostingMetrics {
         }
         let help = "Moves of namespaces that have taken far longer than they should, as the cluster's leader sees it.";
         let overdue = IntGauge::new("dwell_moves_overdue", help)?;
+        let help = "Namespaces that no node leads, as the cluster's leader sees it.";
+        let leaderless = IntGauge::new("dwell_cluster_leaderless", help)?;
         let help = "Leaderships of namespaces that this node has handed to one that had fewer.";
         let handovers = IntCounter::new("dwell_handovers_total", help)?;
         let resting = IntGauge::new(
@@ -31,8 +34,9 @@ impl HostingMetrics {
         )?;
         registry.register(Box::new(moves.clone()))?;
         registry.register(Box::new(overdue.clone()))?;
+        registry.register(Box::new(leaderless.clone()))?;
         registry.register(Box::new(handovers.clone()))?;
         registry.register(Box::new(resting.clone()))?;
-        Ok(HostingMetrics { moves, overdue, handovers, resting })
+        Ok(HostingMetrics { moves, overdue, leaderless, handovers, resting })
     }
 }

@@ -26,6 +26,7 @@ pub(super) async fn run(overview: &Overview, metrics: &HostingMetrics, move_byte
         let leads = overview.system().leadership.borrow().is_local;
         if !leads {
             metrics.overdue.set(0);
+            metrics.leaderless.set(0);
         }
         let is_busy = leads && step(overview, metrics, move_bytes_per_second).await;
         tokio::time::sleep(if is_busy { MOVING_INTERVAL } else { INTERVAL }).await;
@@ -36,6 +37,7 @@ pub(super) async fn run(overview: &Overview, metrics: &HostingMetrics, move_byte
 async fn step(overview: &Overview, metrics: &HostingMetrics, move_bytes_per_second: u64) -> bool {
     let _planning = overview.planning().await;
     let (catalog, leads) = (overview.catalog(), overview.leads());
+    metrics.leaderless.set(catalog.namespaces().filter(|record| !leads.contains_key(&record.group_id)).count() as i64);
     if let Some(NamespaceRecord { name, group_id, epoch, .. }) = arrived(&catalog, &leads) {
         if commit(overview, Command::SettleNamespace(SettleNamespace { group_id: *group_id, epoch: *epoch })).await {
             tracing::info!(namespace = name, "a move is complete");
