@@ -5,14 +5,16 @@ use std::time::Duration;
 use openraft::RaftSnapshotBuilder;
 use openraft::async_runtime::watch::WatchReceiver;
 
-use crate::group::Group;
+use crate::group::{Consistency, Group};
 use crate::state_machine::StateMachine;
 use crate::types::LogId;
 
 /// Raft overhears the wish for a snapshot while it looks into another, which may then be put off.
 const ASKING_INTERVAL: Duration = Duration::from_secs(1);
-/// A log of fewer entries is sent as it is.
+/// A log of fewer entries is sent as it is,
 const SHORT_LOG_ENTRIES: u64 = 16;
+/// unless its messages have so many bytes: one entry may have 16 MiB.
+const SHORT_LOG_BYTES: u64 = 1 << 20;
 
 /// Why there is no snapshot.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -96,12 +98,14 @@ impl Group {
     /// Has a member that is added from now on begin with a snapshot, if the log is long: that is mostly far less than the log, which
     /// has all that was consumed, and its bytes a second are limited.
     pub async fn prepare_for_learner(&self, timeout: Duration) -> Result<(), SnapshotError> {
-        if self.status().applied_index < SHORT_LOG_ENTRIES {
+        let stopped = |error: String| SnapshotError::Stopped(error);
+        let bytes = self.read(Consistency::Stale, |machine| machine.usage().bytes).await;
+        let bytes = bytes.map_err(|error| stopped(error.to_string()))?;
+        if self.status().applied_index < SHORT_LOG_ENTRIES && bytes < SHORT_LOG_BYTES {
             return Ok(());
         }
         self.cover_applied(timeout).await?;
         // Without its first entries, the log is of no use to who has none. The others need not go.
-        let stopped = |error: String| SnapshotError::Stopped(error);
         self.raft.trigger().purge_log(1).await.map_err(|error| stopped(error.to_string()))
     }
 }

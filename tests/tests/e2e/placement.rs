@@ -50,6 +50,12 @@ async fn has_metric(node: &LocalNode, line: &str) -> bool {
     node.http_get("/metrics").await.is_ok_and(|(_, text)| text.lines().any(|found| found == line))
 }
 
+async fn snapshot_bytes_sent(node: &LocalNode) -> usize {
+    let (_, metrics) = node.http_get("/metrics").await.unwrap();
+    let lines = metrics.lines().filter(|line| line.starts_with("dwell_peer_snapshot_bytes_total{"));
+    lines.filter_map(|line| line.rsplit_once(' ')?.1.parse::<usize>().ok()).sum()
+}
+
 async fn all_rest(cluster: &TestCluster, namespaces: usize) {
     for node in cluster.nodes().iter().filter(|node| node.is_running()) {
         until("all rest", async || has_metric(node, &format!("dwell_replicas_resting {namespaces}")).await).await;
@@ -273,11 +279,7 @@ async fn a_move_keeps_to_its_limit_and_copies_once_although_the_log_is_filled_ma
     }
     let from = settled(&client, "shop", |_| true).await.node_ids;
 
-    let sent = async || -> usize {
-        let (_, metrics) = cluster.node(from[0]).unwrap().http_get("/metrics").await.unwrap();
-        let lines = metrics.lines().filter(|line| line.starts_with("dwell_peer_snapshot_bytes_total{"));
-        lines.filter_map(|line| line.rsplit_once(' ')?.1.parse::<usize>().ok()).sum()
-    };
+    let sent = async || snapshot_bytes_sent(cluster.node(from[0]).unwrap()).await;
 
     let began = Instant::now();
     client.drain_node(from[0]).await.unwrap();
@@ -298,6 +300,21 @@ async fn a_move_keeps_to_its_limit_and_copies_once_although_the_log_is_filled_ma
     assert!(ready(&shop).await > SECONDS as u64 * 8);
     let sent = sent().await;
     assert_eq!(sent / (SECONDS * BYTES_PER_SECOND), 1, "{sent} bytes");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_few_large_entries_are_moved_as_a_snapshot_too_for_which_the_limit_holds() {
+    const BYTES: usize = 2 << 20;
+    let cluster = TestCluster::start_nodes(2, &[]).await.unwrap();
+    let client = cluster.client();
+    let shop = create(&client, "shop", replicas(1)).await;
+    let incompressible: Vec<u8> = rand::random_iter().take(BYTES).collect();
+    shop.publish_one(PublishMessage::new(QUEUE, incompressible)).await.unwrap();
+    let from = settled(&client, "shop", |_| true).await.node_ids;
+    client.drain_node(from[0]).await.unwrap();
+    settled(&client, "shop", |shop| shop.node_ids != from).await;
+    assert!(snapshot_bytes_sent(cluster.node(from[0]).unwrap()).await >= BYTES);
+    assert_eq!(ready(&shop).await, 1);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
