@@ -22,6 +22,9 @@ pub fn next_step(error: &anyhow::Error) -> Option<&'static str> {
             "It is not stored. Consume, or raise the limit: `dwell queue update QUEUE --messages-max ...` (or --bytes-max, \
              --overflow)."
         }
+        Error::Unavailable { reason, .. } if reason.contains("no leader of namespace") => {
+            "`dwell namespace list` shows on which nodes it is, `dwell cluster moves` which of them answer: most of them must."
+        }
         Error::Unavailable { .. } => {
             "Is a node running there? It takes clients at one port (7600, unless configured otherwise), and not at that of metrics \
              and health. `dwell dev` starts a cluster on this machine; --server or DWELL_SERVER says \
@@ -65,6 +68,9 @@ pub fn next_step(error: &anyhow::Error) -> Option<&'static str> {
 fn missing(message: &str) -> &'static str {
     if message.contains("holds no message") {
         return "`dwell browse QUEUE` shows the messages of a queue.";
+    }
+    if message.ends_with("is no member") {
+        return "`dwell cluster status` shows the members; with --namespace, those that have a replica of that one.";
     }
     match Kind::of_message(message) {
         Some(Kind::Namespace) => {
@@ -128,6 +134,7 @@ mod tests {
         assert!(
             step(Error::NotFound("queue `q` holds no message with the sequence 7".into())).contains("dwell browse")
         );
+        assert!(step(Error::NotFound("node 9 is no member".into())).contains("dwell cluster status"));
         assert!(step(Error::AlreadyExists("user `shop` exists".into())).contains("dwell user set-password"));
         let step = step(Error::AlreadyExists("queue `q` exists with another `delivery_limit`".into()));
         assert!(step.contains("dwell queue update"), "{step}");

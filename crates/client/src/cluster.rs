@@ -175,6 +175,8 @@ impl Client {
                     self.core.learn(&status);
                     return Ok(status);
                 }
+                // What a node has answered says more than that another one is not there.
+                Err(Error::Unavailable { .. } | Error::Timeout { .. }) if last.is_some() => {}
                 Err(error) => last = Some(error),
             }
         }

@@ -138,6 +138,7 @@ async fn what_cannot_be_placed_is_refused_and_changes_nothing() {
         (client.delete_namespace("default").await.map(drop), "`default`"),
         (client.drain_node(3).await.map(drop), "node 3 cannot be drained of namespace `south`"),
         (client.drain_node(9).await.map(drop), "node 9 is no member"),
+        (client.cancel_drain(9).await.map(drop), "node 9 is no member"),
         (client.remove_member(3).await.map(drop), "drain it first"),
         (client.within("shpo").list_queues("").await.map(drop), "there is no namespace `shpo`"),
     ];

@@ -67,7 +67,7 @@ enum NamespaceCommand {
 #[derive(Debug, Args)]
 struct SettingsArguments {
     /// On how many nodes it is: 1, 3 or 5 [default: 3, or 1 if the cluster has fewer nodes]
-    #[arg(long, value_name = "COUNT")]
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
     replicas: Option<u32>,
     /// Most queues it has; 0: without limit, the default
     #[arg(long, alias = "queues-max", value_name = "COUNT")]

@@ -58,13 +58,13 @@ impl PatternArguments {
 
 pub async fn run(global: &GlobalArguments, arguments: PermissionArguments) -> anyhow::Result<()> {
     let client = global.client()?;
-    let (name, permission) = match arguments.command {
+    let (name, permission, what) = match arguments.command {
         PermissionCommand::List => return print_list(global.output, &client.list_users().await?),
-        PermissionCommand::Set { name, patterns } => (name, patterns.permission()),
-        PermissionCommand::Clear { name } => (name, Permission::default()),
+        PermissionCommand::Set { name, patterns } => (name, patterns.permission(), "that"),
+        PermissionCommand::Clear { name } => (name, Permission::default(), "nothing"),
     };
     client.set_permission(&name, permission).await?;
     let value = json!({ "user": name, "namespace": client.namespace(), "permission_set": true });
     let place = global.named_namespace().map(|namespace| format!(" in {namespace}")).unwrap_or_default();
-    output::say(global.output, format!("user {name}: may do that{place} from now on"), value)
+    output::say(global.output, format!("user {name}: may do {what}{place} from now on"), value)
 }

@@ -144,6 +144,8 @@ impl v1::namespaces_server::Namespaces for Services {
         let catalog = self.catalog(Consistency::Linearizable).await?;
         if !cancel {
             self.check_drain(&catalog, node_id).map_err(RequestError::from)?;
+        } else if !catalog.is_draining(node_id) && !self.overview.members().contains_key(&node_id) {
+            return Err(RequestError::from(NamespaceError::NotMember(node_id)).into());
         }
         self.change_catalog(Command::DrainNode(DrainNode { node_id, cancel })).await?;
         let replicas = catalog.namespaces().filter(|record| record.is_on(node_id)).count() as u32;

@@ -33,7 +33,7 @@ pub struct Source {
 }
 
 impl Source {
-    /// Answers the namespace when it has all its replicas.
+    /// Answers the namespace when it has all its replicas, in its zones.
     pub async fn restore(
         &self,
         client: &Client,
@@ -44,11 +44,10 @@ impl Source {
         let snapshot = block_in_place(|| self.open(name)).context("nothing is restored")?;
         let manifest = (snapshot.manifest_bytes(), snapshot.length());
         let mut namespace = client.restore_namespace(name, settings, manifest, || chunks(snapshot.clone())).await?;
-        let is_whole = |now: &Namespace| now.node_ids.len() == now.replicas as usize && now.r#move.is_none();
-        if !is_whole(&namespace) {
+        if !is_placed(client, &namespace).await? {
             output::note(format, "it is on one node, and is copied to the others; that goes on if this is interrupted");
         }
-        while !is_whole(&namespace) {
+        while !is_placed(client, &namespace).await? {
             tokio::time::sleep(LOOK_INTERVAL).await;
             namespace = client.describe_namespace(name).await?;
         }
@@ -72,6 +71,15 @@ impl Source {
         part.verify_own()?;
         Ok(part.snapshot().clone())
     }
+}
+
+/// It begins on the cluster's leader, whatever that one's zone.
+async fn is_placed(client: &Client, namespace: &Namespace) -> anyhow::Result<bool> {
+    let Namespace { node_ids, replicas, zones, r#move, .. } = namespace;
+    let nodes = client.placement().await?.nodes;
+    let mut own = nodes.iter().filter(|node| node_ids.contains(&node.node_id));
+    let is_in_zones = zones.is_empty() || own.all(|node| zones.contains(&node.zone));
+    Ok(is_in_zones && node_ids.len() == *replicas as usize && r#move.is_none())
 }
 
 /// They end where a file cannot be read any more, and the cluster finds them incomplete.
