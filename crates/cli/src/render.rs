@@ -152,6 +152,11 @@ pub fn nodes_text(node_ids: &[u64]) -> String {
     node_ids.iter().map(u64::to_string).collect::<Vec<_>>().join(", ")
 }
 
+/// An amount that only a namespace's leader knows. Without one it is not 0, which would invite deleting the namespace.
+pub fn amount_text(amount: Option<u64>, show: fn(u64) -> String) -> String {
+    amount.map_or("unknown".to_owned(), show)
+}
+
 /// A move of a namespace, as JSON.
 pub fn move_json(moved: &Move) -> Value {
     json!({

@@ -13,6 +13,8 @@ use dwell_tests::history::Recorder;
 use dwell_tests::workload::{Consumption, Production, wait_until_drained};
 use futures::{StreamExt as _, stream};
 
+use crate::command_line::Shell;
+
 const QUEUE: &str = "orders";
 
 /// Makes a namespace with a queue, and answers its client.
@@ -316,6 +318,25 @@ async fn a_few_large_entries_are_moved_as_a_snapshot_too_for_which_the_limit_hol
     settled(&client, "shop", |shop| shop.node_ids != from).await;
     assert!(snapshot_bytes_sent(cluster.node(from[0]).unwrap()).await >= BYTES);
     assert_eq!(ready(&shop).await, 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_move_that_has_lost_its_leader_is_not_told_to_be_of_no_bytes() {
+    // Copying takes a minute.
+    let cluster = TestCluster::start(&[("DWELL_MOVE_BYTES_PER_SECOND", "131072")]).await.unwrap();
+    let client = cluster.client();
+    let shop = create(&client, "shop", replicas(1)).await;
+    for _ in 0..4 {
+        let incompressible: Vec<u8> = rand::random_iter().take(2 << 20).collect();
+        shop.publish_one(PublishMessage::new(QUEUE, incompressible)).await.unwrap();
+    }
+    let from = settled(&client, "shop", |shop| shop.messages == 4).await.node_ids[0];
+    client.drain_node(from).await.unwrap();
+    let told = async || Some(client.placement().await.ok()?.moves.first()?.bytes);
+    until("it is being moved", async || told().await.flatten() >= Some(8 << 20)).await;
+    cluster.node(from).unwrap().kill().await.unwrap();
+    until("its bytes are not known", async || told().await == Some(None)).await;
+    assert!(Shell { servers: cluster.client_addresses() }.does("cluster moves").await.contains("unknown"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

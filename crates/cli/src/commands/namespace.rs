@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use self::restore::Source;
 use crate::arguments::{GlobalArguments, Output};
 use crate::output::{self, bytes_text};
-use crate::render::{move_json, nodes_text};
+use crate::render::{amount_text, move_json, nodes_text};
 use crate::times::show_ms;
 
 #[derive(Debug, Args)]
@@ -194,10 +194,6 @@ fn print_one(format: Output, namespace: &Namespace) -> anyhow::Result<()> {
 /// Its queues, messages and bytes. Only its leader tells: one that has none is not to look empty.
 fn held(namespace: &Namespace) -> [Option<u64>; 3] {
     [namespace.queues, namespace.messages, namespace.bytes].map(|amount| namespace.leader_id.and(Some(amount)))
-}
-
-fn amount_text(amount: Option<u64>, show: fn(u64) -> String) -> String {
-    amount.map_or("unknown".to_owned(), show)
 }
 
 fn leader_text(namespace: &Namespace) -> String {

@@ -334,7 +334,7 @@ fn move_of(record: &NamespaceRecord, leads: &Leads) -> Option<v1::Move> {
         to_node_ids: record.joining.clone(),
         from_node_ids: record.leaving.clone(),
         began_at_ms: signed(record.placed_at_ms),
-        bytes: leads.get(&record.group_id).map_or(0, |(_, lead)| lead.bytes),
+        bytes: leads.get(&record.group_id).map(|(_, lead)| lead.bytes),
     })
 }
 

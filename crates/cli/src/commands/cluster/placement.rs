@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use crate::arguments::{GlobalArguments, Output};
 use crate::emptying;
 use crate::output::{self, bytes_text};
-use crate::render::{move_json, nodes_text};
+use crate::render::{amount_text, move_json, nodes_text};
 use crate::times::show_ms;
 
 #[derive(Debug, Args)]
@@ -83,7 +83,7 @@ fn print(placement: &Placement) -> anyhow::Result<()> {
             moved.namespace.clone(),
             nodes_text(&moved.from_node_ids),
             nodes_text(&moved.to_node_ids),
-            bytes_text(moved.bytes),
+            amount_text(moved.bytes, bytes_text),
             show_ms(moved.began_at_ms),
         ]);
     }
