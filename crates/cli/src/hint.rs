@@ -12,7 +12,10 @@ pub fn next_step(error: &anyhow::Error) -> Option<&'static str> {
         Error::FailedPrecondition(message) if ["namespace", "replica"].iter().any(|word| message.contains(word)) => {
             "Nothing was done. `dwell namespace list` and `dwell cluster moves` show how things stand."
         }
-        Error::FailedPrecondition(_) => "Nothing was done. `dwell queue describe QUEUE` shows how things stand.",
+        Error::FailedPrecondition(message) if message.contains("queue") => {
+            "Nothing was done. `dwell queue describe QUEUE` shows how things stand."
+        }
+        Error::FailedPrecondition(_) => "Nothing was done.",
         Error::InvalidArgument(_) => "Nothing was done. The command's --help names the limits.",
         Error::Unroutable(_) => {
             "It is not stored. `dwell binding list EXCHANGE` shows where the exchange routes to; `dwell binding add` binds \
@@ -136,6 +139,8 @@ mod tests {
         );
         assert!(step(Error::NotFound("node 9 is no member".into())).contains("dwell cluster status"));
         assert!(step(Error::AlreadyExists("user `shop` exists".into())).contains("dwell user set-password"));
+        assert!(step(Error::FailedPrecondition("queue `q` is not empty".into())).contains("dwell queue describe"));
+        assert!(!step(Error::FailedPrecondition("the backup is of format 99".into())).contains("queue"));
         let step = step(Error::AlreadyExists("queue `q` exists with another `delivery_limit`".into()));
         assert!(step.contains("dwell queue update"), "{step}");
     }

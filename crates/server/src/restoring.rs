@@ -46,7 +46,7 @@ pub enum RestoringError {
     #[error("nothing more of the backup came for {0:?}")]
     Stalled(Duration),
     /// Nothing is restored over anything.
-    #[error("namespace `{0}` exists: restore under another name, or delete it first")]
+    #[error("namespace `{0}` exists: restore under a name that is free")]
     Exists(String),
     /// Its files are not those of its manifest, or were not written.
     #[error("the backup's files: {0}")]
