@@ -194,6 +194,22 @@ async fn one_namespace_of_a_backup_becomes_another_in_a_cluster_that_runs() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restore_ends_when_the_namespace_is_in_its_zone_although_it_begins_on_the_leader() {
+    let zone_of = |id: u64| vec![("DWELL_ZONE".into(), format!("zone-{id}").into())];
+    let cluster = TestCluster::start_each(3, &[], zone_of).await.unwrap();
+    let (client, directory) = (cluster.client(), TempDir::with_prefix("dwell-backup-").unwrap());
+    let are_known = async || client.placement().await.unwrap().nodes.iter().all(|node| !node.zone.is_empty());
+    until("the zones are known", are_known).await;
+    let to = directory.path().join("all");
+    create(&cluster, &to, &[]).await.unwrap();
+
+    let follower = cluster.leader(READY_TIMEOUT).await.unwrap() % 3 + 1;
+    let restore = format!("namespace restore copy --backup {} --replicas 1 --zone zone-{follower}", to.display());
+    Shell { servers: cluster.client_addresses() }.does(&restore).await;
+    assert_eq!(client.describe_namespace("copy").await.unwrap().node_ids, [follower]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_is_killed_amid_a_restore_removes_what_it_has_of_it() {
     let cluster = TestCluster::start_nodes(1, &[]).await.unwrap();
     let (client, node) = (cluster.client(), cluster.node(1).unwrap());

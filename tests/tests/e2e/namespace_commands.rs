@@ -105,15 +105,17 @@ async fn the_node_with_the_only_replica_is_not_removed_unless_the_loss_is_accept
     shell.refuses(&format!("cluster remove {node}"), "are lost without it, `shop` among them").await;
     assert_eq!(shell.tells(&format!("cluster remove {node} --accept-loss")).await[0]["changed"], true);
     assert_eq!(shell.tells(&format!("cluster remove {node}")).await[0]["changed"], false);
+    let is_told = async || shell.run("cluster status --namespace shop").await.2.contains("knows no replicas of");
+    until("its status is an error, and no empty table", is_told).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_namespace_whose_nodes_are_down_is_told_to_have_no_leader_and_not_to_be_empty() {
     let (cluster, shell, node) = without_the_only_replica().await;
     let dead_last = [node % 3 + 1, node].map(|id| cluster.node(id).unwrap().client_address());
-    Shell { servers: dead_last.into() }
-        .refuses("cluster status --namespace shpo", "there is no namespace `shpo`")
-        .await;
+    let dead_last = Shell { servers: dead_last.into() };
+    dead_last.refuses("cluster status --namespace shpo", "there is no namespace `shpo`").await;
+    assert_eq!(dead_last.tells("cluster status --namespace shop").await[0]["role"], "unreachable");
     assert_eq!(shell.tells("namespace describe shop").await[0]["messages"], Value::Null);
     assert!(shell.does("namespace list").await.contains("unknown"));
     let counts = async |leaderless| {
