@@ -115,6 +115,19 @@ fn damage_in_an_older_file_is_refused() {
 }
 
 #[test]
+fn damage_in_the_last_entry_of_an_older_file_is_told_as_damage() {
+    let directory = tempfile::tempdir().unwrap();
+    let log = Log::open(directory.path(), small_files()).unwrap();
+    (0..40).for_each(|index| append(&log, 1, vec![entry(1, 1, index, 10_000)]));
+    drop(log);
+    let oldest = &files(directory.path())[0];
+    let last = (0..40).rev().find_map(|index| position(oldest, format!("index {index} ").as_bytes()));
+    flip(oldest, last.unwrap());
+    let refused = Log::open(directory.path(), small_files()).err();
+    assert!(matches!(refused, Some(LogError::Corrupt(_))), "{refused:?}");
+}
+
+#[test]
 fn a_byte_flipped_in_the_header_of_any_file_is_refused() {
     const HEADER_BYTES: usize = 69;
     let directory = tempfile::tempdir().unwrap();

@@ -451,6 +451,12 @@ fn open_engine(directory: &Path, config: raft_engine::Config) -> Result<Engine, 
             raft_engine::Error::Corruption(_) | raft_engine::Error::Codec(_) | raft_engine::Error::Protobuf(_) => {
                 LogError::Corrupt(format!("{}: {error}", directory.display()))
             }
+            // raft-engine 0.4.2 cuts a last batch with a wrong checksum off any file, but opens only the newest one for writing.
+            raft_engine::Error::Io(error)
+                if error.kind() == std::io::ErrorKind::InvalidInput && error.to_string() == "ftruncate" =>
+            {
+                LogError::Corrupt(format!("{}: the last batch of an older file is damaged", directory.display()))
+            }
             error => LogError::open(directory, error),
         })
 }
