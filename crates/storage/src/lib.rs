@@ -2,6 +2,7 @@
 
 pub mod backup;
 pub mod damage;
+mod disk_full;
 mod durable;
 pub mod enrolment;
 pub mod file_list;
@@ -11,3 +12,4 @@ pub mod replicas;
 mod sealed;
 pub mod snapshot;
 pub mod state;
+pub mod verify;

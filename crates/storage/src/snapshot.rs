@@ -9,6 +9,7 @@ mod catalog;
 mod error;
 mod manifest;
 mod receiver;
+mod space;
 
 use std::fmt;
 use std::fs::{self, File};
@@ -30,6 +31,7 @@ pub use receiver::SnapshotReceiver;
 
 use crate::damage::{DamageSignal, DamagedPart};
 use crate::durable;
+use crate::verify::verify_file;
 use manifest::Manifest;
 
 /// Name of the manifest in a snapshot's directory.
@@ -61,6 +63,7 @@ impl ReadCheck {
 struct SnapshotDirectory {
     path: PathBuf,
     kept: AtomicBool,
+    verified: AtomicBool,
 }
 
 impl Drop for SnapshotDirectory {
@@ -77,7 +80,7 @@ impl Drop for SnapshotDirectory {
 impl Snapshot {
     /// A snapshot whose files and manifest are complete in `path`, and are removed with its last clone.
     fn temporary(path: PathBuf, manifest: Manifest, encoded: Bytes) -> Snapshot {
-        let directory = SnapshotDirectory { path, kept: AtomicBool::new(false) };
+        let directory = SnapshotDirectory { path, kept: AtomicBool::new(false), verified: manifest.verified.into() };
         let damage = DamageSignal::default();
         Snapshot { directory: Arc::new(directory), manifest: Arc::new(manifest), encoded, damage }
     }
@@ -151,9 +154,17 @@ impl Snapshot {
         self.reported(Err(SnapshotError::Checksum { name: file.name.clone(), got, expected: file.crc32 }))
     }
 
-    /// Reads all files, and fails at the first that is not what it was when the snapshot was made. That is reported.
-    pub(crate) fn verify(&self) -> Result<(), SnapshotError> {
-        self.reported(self.files().iter().try_for_each(|file| verify(self.directory(), file)))
+    /// Verifies all files against their embedded checksums and the manifest, and reports corruption. Blocks while it reads them.
+    pub fn verify(&self) -> Result<(), SnapshotError> {
+        self.reported(self.files().iter().try_for_each(|file| verify(self.directory(), file)))?;
+        self.directory.verified.store(true, Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// Returns `true` if the manifest's checksums are known to be those of intact files. A snapshot built by Dwell 0.1.0 needs
+    /// [`Snapshot::verify`] first.
+    pub fn is_verified(&self) -> bool {
+        self.directory.verified.load(Ordering::Relaxed)
     }
 
     fn reported<T>(&self, result: Result<T, SnapshotError>) -> Result<T, SnapshotError> {
@@ -222,32 +233,7 @@ fn is_immutable(path: &Path) -> bool {
     path.extension().is_some_and(|extension| extension == "sst" || extension == "blob")
 }
 
-/// Fails if a file of a directory is not as it was written.
+/// Verifies a file of `directory` against its embedded checksums and its manifest entry.
 pub(crate) fn verify(directory: &Path, file: &SnapshotFile) -> Result<(), SnapshotError> {
-    let (got, crc32) = checksum(&directory.join(&file.name))?;
-    if got != file.length {
-        return Err(SnapshotError::Length { name: file.name.clone(), got, expected: file.length });
-    }
-    if crc32 != file.crc32 {
-        return Err(SnapshotError::Checksum { name: file.name.clone(), got: crc32, expected: file.crc32 });
-    }
-    Ok(())
-}
-
-/// CRC-32 of a file's contents, and their length.
-fn checksum(path: &Path) -> Result<(u64, u32), SnapshotError> {
-    const CHUNK_BYTES: usize = 256 << 10;
-    let file = File::open(path).map_err(SnapshotError::io(path))?;
-    let mut hasher = crc32fast::Hasher::new();
-    let mut buffer = vec![0; CHUNK_BYTES];
-    let mut length = 0;
-    loop {
-        match file.read_at(&mut buffer, length).map_err(SnapshotError::io(path))? {
-            0 => return Ok((length, hasher.finalize())),
-            read => {
-                hasher.update(&buffer[..read]);
-                length += read as u64;
-            }
-        }
-    }
+    file.compare(verify_file(&directory.join(&file.name))?)
 }

@@ -17,6 +17,7 @@ mod pointer;
 mod reader;
 mod restore;
 mod scan;
+mod scrub;
 mod writer;
 
 use std::fs;
@@ -32,6 +33,7 @@ pub use digest::Digester;
 pub use error::StateError;
 pub use options::{StateMemory, StateOptions, StateResources};
 pub use reader::StateReader;
+pub use scrub::{FileScrub, ScrubFailure};
 
 use crate::damage::DamagedPart;
 use crate::durable;
@@ -160,6 +162,25 @@ impl StateStore {
         Digester::new(self.committed.clone())
     }
 
+    /// Returns an incremental verification of the files of the state and of its snapshot, for use on any thread.
+    pub fn scrub(&self) -> FileScrub {
+        FileScrub::new(self.committed.clone(), Some(self.snapshots.clone()), self.resources.damage().clone())
+    }
+
+    /// Verifies all files of the state, but not of its snapshot, and reports corruption. Blocks while it reads them.
+    pub fn verify(&self) -> Result<(), StateError> {
+        let mut scrub = FileScrub::new(self.committed.clone(), None, self.resources.damage().clone());
+        while !scrub.is_finished() {
+            if let Err(ScrubFailure { part, error }) = scrub.advance(u64::MAX) {
+                if error.is_damage() {
+                    scrub.damage().report(part, &error);
+                }
+                return Err(error);
+            }
+        }
+        Ok(())
+    }
+
     /// The newest snapshot, built or installed.
     pub fn current_snapshot(&self) -> Option<Snapshot> {
         self.snapshots.current()
@@ -180,8 +201,11 @@ impl StateStore {
         }
         self.overlay.clear();
         // A snapshot of the old state that was begun before covers all that was committed.
-        let written = self.committed.write_out();
-        self.reported(written)?;
+        match self.reported(self.committed.write_out()) {
+            // RocksDB refuses writes after a flush has hit a full disk. That must not keep it from being replaced.
+            Err(error) if !error.is_disk_full() => return Err(error),
+            _ => {}
+        }
         let generation = self.generation + 1;
         let path = pointer::database_path(&self.directory, generation);
         durable::remove_directory(&path).map_err(StateError::io(&path))?;

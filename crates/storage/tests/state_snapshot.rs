@@ -252,7 +252,7 @@ fn a_chunk_that_was_changed_on_the_way_is_refused() {
             }
         });
         let error = flipped.unwrap_err();
-        assert!(matches!(&error, SnapshotError::Checksum { name, .. } if *name == file.name), "{error}");
+        assert!(error.is_damage() && error.to_string().contains(&file.name), "{error}");
 
         let cut = ship(&snapshot, received.path(), |name, _, chunk| {
             if name == file.name {
@@ -260,8 +260,7 @@ fn a_chunk_that_was_changed_on_the_way_is_refused() {
             }
         });
         let error = cut.unwrap_err();
-        let is_refused = matches!(error, SnapshotError::Length { .. } | SnapshotError::Checksum { .. });
-        assert!(is_refused, "{error}");
+        assert!(error.is_damage(), "{error}");
     }
     assert_eq!(names(received.path()), [""; 0]);
 }
@@ -282,7 +281,7 @@ fn a_missing_file_an_unknown_one_and_bytes_past_the_end_are_refused() {
         let written = receiver.write(&file.name, offset, data);
         assert!(matches!(written, Err(SnapshotError::OutOfRange { .. })), "{offset}");
     }
-    assert!(matches!(receiver.finish(), Err(SnapshotError::Length { got: 0, .. })));
+    assert!(receiver.finish().unwrap_err().is_damage());
 }
 
 #[test]

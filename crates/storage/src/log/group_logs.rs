@@ -7,6 +7,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 
 use super::{Extent, Log, LogEntry, LogError, TailBudget};
+use crate::damage::DamageSignal;
 
 /// Called once when a change is on disk or can never be. Must not block.
 pub type Written = Box<dyn FnOnce(Result<(), LogError>) + Send>;
@@ -44,9 +45,35 @@ pub trait GroupLogs: Send + Sync + 'static {
     fn get(&self, group: u64, key: &[u8]) -> Result<Option<Bytes>, LogError>;
     /// See [`Log::read`].
     fn read(&self, group: u64, range: Range<u64>, bytes_max: usize) -> BoxFuture<'_, Result<Vec<LogEntry>, LogError>>;
+    /// See [`Log::read_unreported`].
+    fn read_unreported(
+        &self,
+        group: u64,
+        range: Range<u64>,
+        bytes_max: usize,
+    ) -> BoxFuture<'_, Result<Vec<LogEntry>, LogError>> {
+        self.read(group, range, bytes_max)
+    }
+    /// Returns the signal on which corruption of the log is reported. By default, nothing listens to it.
+    fn damage(&self) -> DamageSignal {
+        DamageSignal::default()
+    }
 }
 
 impl GroupLogs for Log {
+    fn read_unreported(
+        &self,
+        group: u64,
+        range: Range<u64>,
+        bytes_max: usize,
+    ) -> BoxFuture<'_, Result<Vec<LogEntry>, LogError>> {
+        Box::pin(Log::read_unreported(self, group, range, bytes_max))
+    }
+
+    fn damage(&self) -> DamageSignal {
+        self.options.damage.clone()
+    }
+
     fn tail_budget(&self) -> Arc<TailBudget> {
         self.tail_budget.clone()
     }

@@ -353,6 +353,20 @@ impl Log {
     ///
     /// Shows the log as it was at one moment. What is not on disk yet comes from memory, at once.
     pub async fn read(&self, group: u64, range: Range<u64>, bytes_max: usize) -> Result<Vec<LogEntry>, LogError> {
+        self.read_unreported(group, range, bytes_max).await.inspect_err(|error| {
+            if matches!(error, LogError::Corrupt(_)) {
+                self.options.damage.report(DamagedPart::Log, error);
+            }
+        })
+    }
+
+    /// Like [`Log::read`], but does not report corruption: the caller may be able to repair it.
+    pub async fn read_unreported(
+        &self,
+        group: u64,
+        range: Range<u64>,
+        bytes_max: usize,
+    ) -> Result<Vec<LogEntry>, LogError> {
         let group = self.shared.group(group)?;
         let mut attempt = 1;
         loop {
@@ -376,12 +390,7 @@ impl Log {
                 }
                 // Files may also have been replaced: raft-engine moves entries that outlive their file.
                 Err(_) if attempt < READ_ATTEMPTS => attempt += 1,
-                Err(error) => {
-                    if matches!(error, LogError::Corrupt(_)) {
-                        self.options.damage.report(DamagedPart::Log, &error);
-                    }
-                    return Err(error);
-                }
+                Err(error) => return Err(error),
             }
         }
     }

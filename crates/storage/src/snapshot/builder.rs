@@ -8,10 +8,11 @@ use std::sync::Arc;
 
 use super::catalog::{Catalog, Staging};
 use super::manifest::{Manifest, SnapshotFile, is_file_name};
-use super::{Snapshot, SnapshotError, checksum, is_immutable};
+use super::{Snapshot, SnapshotError, is_immutable, space};
 use crate::damage::DamagedPart;
 use crate::durable;
 use crate::state::{Committed, Database, StateResources};
+use crate::verify::{FileSummary, verify_file};
 
 /// Makes one snapshot. It holds the database that was current when it was made, so that a snapshot installed
 /// meanwhile does not mix with it.
@@ -35,29 +36,49 @@ impl SnapshotBuilder {
     ///
     /// It covers what was committed when it was made, and perhaps some commits more. How far it goes is read
     /// from its own data, which is a flush of all column families at one position.
+    ///
+    /// # Errors
+    /// If a new file is corrupt, which is reported.
     pub fn build(self) -> Result<Snapshot, SnapshotError> {
-        let damage = self.resources.damage().clone();
-        self.make().inspect_err(|error| {
-            if matches!(error, SnapshotError::Database(_) | SnapshotError::FileList(_)) && error.is_damage() {
-                damage.report(DamagedPart::State, error);
+        self.reported(self.make())
+    }
+
+    /// Like [`SnapshotBuilder::build`], but refuses to fill the disk, and may be called again after an error for which
+    /// [`SnapshotError::is_disk_full`] holds. If a newer snapshot has become current meanwhile, returns that one.
+    pub fn try_build(&self) -> Result<Snapshot, SnapshotError> {
+        if let Some(newer) = self.catalog.newer_than(&self.staging) {
+            return Ok(newer);
+        }
+        durable::remove_directory(&self.staging.path).map_err(SnapshotError::io(&self.staging.path))?;
+        // Checked in advance, because RocksDB refuses all writes after a failed flush until space is freed.
+        let unwritten_bytes = self.committed.read().unwritten_bytes();
+        let flush_bytes = (unwritten_bytes + self.database.memtable_bytes()) as u64;
+        // A small snapshot may use the reserve, because it allows the log to be purged.
+        space::check(self.catalog.root(), flush_bytes + flush_bytes.min(space::RESERVE_BYTES))?;
+        self.reported(self.make())
+    }
+
+    fn reported(&self, result: Result<Snapshot, SnapshotError>) -> Result<Snapshot, SnapshotError> {
+        result.inspect_err(|error| {
+            // A plain I/O error concerns the staging directory. All other errors concern the state's own files.
+            if !matches!(error, SnapshotError::Io { .. }) && error.is_damage() {
+                self.resources.damage().report(DamagedPart::State, error);
             }
         })
     }
 
-    fn make(self) -> Result<Snapshot, SnapshotError> {
+    fn make(&self) -> Result<Snapshot, SnapshotError> {
         let SnapshotBuilder { committed, database, catalog, resources, staging } = self;
-        committed.write_out_to(&database)?;
+        committed.write_out_to(database)?;
         database.checkpoint(&staging.path)?;
         let names = file_names(&staging.path)?;
-        let applied = Database::open_read_only(&staging.path, &resources)?.applied()?.unwrap_or_default();
+        let previous = catalog.current().filter(Snapshot::is_verified);
+        let known = previous.as_ref().map(known_checksums).unwrap_or_default();
+        let files = names.iter().map(|name| describe(&staging.path, name.clone(), &known)).collect::<Result<_, _>>()?;
+        let applied = Database::open_read_only(&staging.path, resources)?.applied()?.unwrap_or_default();
         remove_others(&staging.path, &names)?;
-        let known = catalog.current().map(|snapshot| known_checksums(&snapshot)).transpose()?.unwrap_or_default();
-        let mut files = Vec::with_capacity(names.len());
-        for name in names {
-            files.push(describe(&staging.path, name, &known)?);
-        }
         durable::sync_directory(&staging.path).map_err(SnapshotError::io(&staging.path))?;
-        catalog.publish(staging, Manifest { applied, files })
+        catalog.publish(staging, Manifest { applied, files, verified: true })
     }
 }
 
@@ -97,9 +118,12 @@ fn identity(path: &Path) -> Result<Identity, SnapshotError> {
 
 /// Checksums of the tables and blobs in a snapshot, so that those that are still in the next one are not read
 /// again.
-fn known_checksums(snapshot: &Snapshot) -> Result<BTreeMap<Identity, u32>, SnapshotError> {
+fn known_checksums(snapshot: &Snapshot) -> BTreeMap<Identity, u32> {
     let tables = snapshot.files().iter().map(|file| (snapshot.path(file), file.crc32));
-    tables.filter(|(path, _)| is_immutable(path)).map(|(path, crc32)| Ok((identity(&path)?, crc32))).collect()
+    tables
+        .filter(|(path, _)| is_immutable(path))
+        .filter_map(|(path, crc32)| Some((identity(&path).ok()?, crc32)))
+        .collect()
 }
 
 fn describe(directory: &Path, name: String, known: &BTreeMap<Identity, u32>) -> Result<SnapshotFile, SnapshotError> {
@@ -108,7 +132,7 @@ fn describe(directory: &Path, name: String, known: &BTreeMap<Identity, u32>) -> 
     if let Some(crc32) = known.get(&identity) {
         return Ok(SnapshotFile { name, length: identity.2, crc32: *crc32 });
     }
-    let (length, crc32) = checksum(&path)?;
+    let FileSummary { length, crc32 } = verify_file(&path)?;
     durable::sync_file(&path).map_err(SnapshotError::io(&path))?;
     Ok(SnapshotFile { name, length, crc32 })
 }

@@ -84,6 +84,11 @@ impl Catalog {
         self.current().is_some_and(|current| current.is_same(snapshot))
     }
 
+    /// Returns the current snapshot if it was staged after `staging`.
+    pub(super) fn newer_than(&self, staging: &Staging) -> Option<Snapshot> {
+        self.state.lock().current.as_ref().filter(|(id, _)| *id > staging.id).map(|(_, snapshot)| snapshot.clone())
+    }
+
     /// A place for the next snapshot. Of two, the one whose place was asked for later is the newer.
     pub(super) fn stage(&self) -> Staging {
         let mut state = self.state.lock();
@@ -93,7 +98,7 @@ impl Catalog {
 
     /// Makes a staged snapshot, complete but for its manifest, the current one, durably. If a newer one was
     /// published meanwhile, it stays the current one, and the staged one lives only as long as it is used.
-    pub(super) fn publish(&self, staging: Staging, manifest: Manifest) -> Result<Snapshot, SnapshotError> {
+    pub(super) fn publish(&self, staging: &Staging, manifest: Manifest) -> Result<Snapshot, SnapshotError> {
         let encoded = manifest.encode();
         let manifest_path = staging.path.join(MANIFEST);
         durable::replace_file(&manifest_path, &encoded).map_err(SnapshotError::io(&manifest_path))?;
@@ -121,7 +126,7 @@ impl Catalog {
         }
         let staging = self.stage();
         received.link_into(&staging.path)?;
-        self.publish(staging, Manifest::clone(&received.manifest))
+        self.publish(&staging, Manifest::clone(&received.manifest))
     }
 }
 

@@ -4,8 +4,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use crate::damage::{is_database_damage, is_file_damage};
+use crate::disk_full;
 use crate::file_list::FileListError;
 use crate::sealed::SealError;
+use crate::verify::VerifyError;
 
 /// Why a snapshot could not be made, received or used.
 #[derive(Debug, thiserror::Error)]
@@ -24,6 +26,19 @@ pub enum SnapshotError {
     /// The database was not given to RocksDB.
     #[error(transparent)]
     FileList(#[from] FileListError),
+    /// A file failed verification against its embedded checksums.
+    #[error(transparent)]
+    Verify(#[from] VerifyError),
+    /// The snapshot would fill the disk.
+    #[error(
+        "the snapshot needs {needed} bytes of free disk space, but {free} are available; free up or add disk space"
+    )]
+    NoSpace {
+        /// Bytes required, including a reserve for the log.
+        needed: u64,
+        /// Bytes available.
+        free: u64,
+    },
     /// The manifest is damaged or of another format.
     #[error("snapshot manifest: {0}")]
     Seal(#[from] SealError),
@@ -82,7 +97,18 @@ impl SnapshotError {
         match self {
             SnapshotError::Io { source, .. } => is_file_damage(source),
             SnapshotError::Database(error) => is_database_damage(error),
+            SnapshotError::Verify(error) => error.is_corruption(),
             SnapshotError::Length { .. } | SnapshotError::Checksum { .. } | SnapshotError::FileList(_) => true,
+            _ => false,
+        }
+    }
+
+    /// Returns `true` if the operation failed for lack of disk space, and can be retried.
+    pub fn is_disk_full(&self) -> bool {
+        match self {
+            SnapshotError::NoSpace { .. } => true,
+            SnapshotError::Io { source, .. } => disk_full::is_io_error(source),
+            SnapshotError::Database(error) => disk_full::is_database_error(error),
             _ => false,
         }
     }
@@ -96,6 +122,7 @@ impl SnapshotError {
 impl From<SnapshotError> for io::Error {
     fn from(error: SnapshotError) -> Self {
         let kind = match &error {
+            error if error.is_disk_full() => io::ErrorKind::StorageFull,
             SnapshotError::Io { source, .. } => source.kind(),
             SnapshotError::Database(_) => io::ErrorKind::Other,
             _ => io::ErrorKind::InvalidData,

@@ -7,6 +7,7 @@ use prost::Message as _;
 
 use super::{MANIFEST, SnapshotError};
 use crate::sealed::Seal;
+use crate::verify::FileSummary;
 
 const SEAL: Seal = Seal { magic: b"DWELLSNP", version: 1 };
 
@@ -27,6 +28,19 @@ pub struct SnapshotFile {
     pub crc32: u32,
 }
 
+impl SnapshotFile {
+    /// Fails unless the file that was read has this length and checksum.
+    pub(crate) fn compare(&self, read: FileSummary) -> Result<(), SnapshotError> {
+        if read.length != self.length {
+            return Err(SnapshotError::Length { name: self.name.clone(), got: read.length, expected: self.length });
+        }
+        if read.crc32 != self.crc32 {
+            return Err(SnapshotError::Checksum { name: self.name.clone(), got: read.crc32, expected: self.crc32 });
+        }
+        Ok(())
+    }
+}
+
 /// What is in a snapshot's manifest.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub(super) struct Manifest {
@@ -35,6 +49,9 @@ pub(super) struct Manifest {
     pub applied: Bytes,
     #[prost(message, repeated, tag = "2")]
     pub files: Vec<SnapshotFile>,
+    /// Whether the files' embedded checksums were verified when this manifest was created. Dwell 0.1.0 did not verify them.
+    #[prost(bool, tag = "3")]
+    pub verified: bool,
 }
 
 impl Manifest {
@@ -105,7 +122,7 @@ mod tests {
     fn manifest(names: &[&str]) -> Manifest {
         let files =
             names.iter().map(|name| SnapshotFile { name: (*name).to_owned(), length: 3, crc32: 0xfeed }).collect();
-        Manifest { applied: Bytes::from_static(b"applied"), files }
+        Manifest { applied: Bytes::from_static(b"applied"), files, verified: true }
     }
 
     #[test]

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::Bytes;
 
 use super::manifest::{Manifest, SnapshotFile};
-use super::{MANIFEST, Snapshot, SnapshotError, verify};
+use super::{MANIFEST, Snapshot, SnapshotError, space, verify};
 use crate::durable;
 
 /// Beginning of the names of snapshots that are being received.
@@ -27,6 +27,7 @@ pub struct SnapshotReceiver {
     encoded: Bytes,
     /// The file that the last chunk was of.
     open: Option<(String, File)>,
+    received_bytes: u64,
 }
 
 /// Removes a reception's directory, unless a snapshot took it over.
@@ -54,7 +55,13 @@ impl SnapshotReceiver {
         fs::create_dir_all(root).map_err(SnapshotError::io(root))?;
         let path = create_directory(root).map_err(SnapshotError::io(root))?;
         let reception = Reception { path, taken_over: false };
-        Ok(SnapshotReceiver { reception, manifest: decoded, encoded: manifest, open: None })
+        Ok(SnapshotReceiver { reception, manifest: decoded, encoded: manifest, open: None, received_bytes: 0 })
+    }
+
+    /// Fails with [`SnapshotError::NoSpace`] if the rest of the snapshot would fill the disk.
+    pub fn check_space(&self) -> Result<(), SnapshotError> {
+        let length = self.manifest.files.iter().map(|file| file.length).fold(space::RESERVE_BYTES, u64::saturating_add);
+        space::check(&self.reception.path, length.saturating_sub(self.received_bytes))
     }
 
     /// Writes a chunk of a file. Chunks may come in any order, and again.
@@ -72,12 +79,13 @@ impl SnapshotReceiver {
             _ => create(&path).map_err(SnapshotError::io(&path))?,
         };
         open.write_all_at(data, offset).map_err(SnapshotError::io(&path))?;
+        self.received_bytes += data.len() as u64;
         self.open = Some((file.to_owned(), open));
         Ok(())
     }
 
-    /// Checks every file against the manifest and makes all of it durable. It reads everything: for a thread that
-    /// may block.
+    /// Verifies every file against its embedded checksums and the manifest, and makes it durable.
+    /// It reads everything: for a thread that may block.
     pub fn finish(mut self) -> Result<Snapshot, SnapshotError> {
         self.open = None;
         let path = &self.reception.path;

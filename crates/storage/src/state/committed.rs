@@ -209,7 +209,7 @@ impl Layers {
     }
 
     /// What the database does not have, in bytes of memory, about.
-    pub(super) fn unwritten_bytes(&self) -> usize {
+    pub fn unwritten_bytes(&self) -> usize {
         self.unwritten.bytes() + self.leaving.as_ref().map_or(0, |leaving| leaving.writes.bytes())
     }
 

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bytes::Bytes;
 use dwell_machine::Table;
 use rocksdb::checkpoint::Checkpoint;
-use rocksdb::properties::CUR_SIZE_ACTIVE_MEM_TABLE;
+use rocksdb::properties::{CUR_SIZE_ACTIVE_MEM_TABLE, SSTABLES};
 use rocksdb::{
     ColumnFamily, ColumnFamilyDescriptor, CompactOptions, DB, DBRawIterator, FlushOptions, Options, ReadOptions,
     WriteBatch, WriteOptions,
@@ -185,6 +185,20 @@ impl Database {
     /// copies of the small rest. It is consistent, and covers everything written before the call.
     pub fn checkpoint(&self, path: &Path) -> Result<(), rocksdb::Error> {
         Checkpoint::new(&self.db)?.create_checkpoint(path)
+    }
+
+    pub fn directory(&self) -> &Path {
+        &self.directory.path
+    }
+
+    /// Returns the tables and blob files of the current version: neither unfinished nor obsolete ones.
+    pub fn live_files(&self) -> Result<Vec<PathBuf>, rocksdb::Error> {
+        let tables = self.db.live_files()?.into_iter().map(|file| file.name.trim_start_matches('/').to_owned());
+        // The binding lists blob files only in this textual description.
+        let version = self.db.property_value_cf(self.family(Family::Messages), SSTABLES)?.unwrap_or_default();
+        let numbers = version.lines().filter_map(|line| line.strip_prefix("blob_file_number: ")?.split(' ').next());
+        let blobs = numbers.map(|number| format!("{number:0>6}.blob"));
+        Ok(tables.chain(blobs).map(|name| self.directory().join(name)).collect())
     }
 
     /// Removes the database's directory once nobody uses it any more.

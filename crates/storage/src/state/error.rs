@@ -4,6 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use crate::damage::is_database_damage;
+use crate::disk_full;
 use crate::file_list::FileListError;
 use crate::sealed::SealError;
 use crate::snapshot::SnapshotError;
@@ -75,6 +76,16 @@ impl StateError {
         }
     }
 
+    /// Returns `true` if the operation failed for lack of disk space.
+    pub fn is_disk_full(&self) -> bool {
+        match self {
+            StateError::Io { source, .. } => disk_full::is_io_error(source),
+            StateError::Database(error) => disk_full::is_database_error(error),
+            StateError::Snapshot(error) => error.is_disk_full(),
+            _ => false,
+        }
+    }
+
     pub(crate) fn io(path: &Path) -> impl FnOnce(io::Error) -> StateError {
         let path = path.to_path_buf();
         move |source| StateError::Io { path, source }
@@ -84,6 +95,7 @@ impl StateError {
 impl From<StateError> for io::Error {
     fn from(error: StateError) -> Self {
         let kind = match &error {
+            error if error.is_disk_full() => io::ErrorKind::StorageFull,
             StateError::Io { source, .. } => source.kind(),
             StateError::Pointer { .. } | StateError::SnapshotMismatch => io::ErrorKind::InvalidData,
             _ => io::ErrorKind::Other,

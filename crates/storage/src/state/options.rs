@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use rocksdb::{
-    BlockBasedIndexType, BlockBasedOptions, Cache, DBCompressionType, Env, InfoLogger, LogLevel, LruCacheOptions,
-    Options, WriteBufferManager,
+    BlockBasedIndexType, BlockBasedOptions, Cache, ChecksumType, DBCompressionType, Env, InfoLogger, LogLevel,
+    LruCacheOptions, Options, WriteBufferManager,
 };
 
 use super::family::Family;
@@ -221,7 +221,10 @@ impl StateResources {
         // In parts of some KiB. Whole, those of one file take megabytes, which would be read for each row once they do not all fit.
         options.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
         options.set_pin_top_level_index_and_filter(true);
+        // `crate::verify` parses the files: it depends on these three settings, on the partitioning, and on LZ4.
         options.set_format_version(6);
+        options.set_checksum_type(ChecksumType::XXH3);
+        options.set_index_block_restart_interval(1);
         options.set_block_size(if family == Family::Messages { 16 << 10 } else { 8 << 10 });
         // Indexes are scanned; a filter would help none of their reads but the rare repeated publish.
         if family != Family::Index {

@@ -1,0 +1,31 @@
+//! RocksDB manifests: blocks of 32 KiB with records `u32 CRC | u16 length | u8 type | data`, little-endian.
+
+use bytes::Buf as _;
+use crc32c::crc32c;
+
+use super::error::{VerifyErrorKind, ensure};
+use super::input::{Input, masked};
+
+const BLOCK_BYTES: u64 = 32 << 10;
+const HEADER_BYTES: usize = 7;
+
+/// Verifies the next block. The last record of a live manifest may be incomplete.
+///
+/// RocksDB ignores an incomplete last record in any manifest, so a corrupt length can silently roll a database back.
+pub(super) fn verify_next(input: &mut Input, is_live: bool) -> Result<(), VerifyErrorKind> {
+    let length = input.remaining().min(BLOCK_BYTES);
+    let (end, is_full) = (input.offset() + length, length == BLOCK_BYTES);
+    let mut rest = input.read(length)?;
+    while rest.len() >= HEADER_BYTES {
+        let offset = end - rest.len() as u64;
+        let (expected, data_bytes) = (rest.get_u32_le(), usize::from(rest.get_u16_le()));
+        // The checksum covers the type and the data.
+        let Some((record, next)) = rest.split_at_checked(1 + data_bytes) else {
+            return ensure(is_live && !is_full, "manifest record", offset);
+        };
+        ensure(masked(crc32c(record)) == expected, "manifest record", offset)?;
+        rest = next;
+    }
+    // A full block may end with padding.
+    ensure(rest.is_empty() || is_full || is_live, "manifest record", end - rest.len() as u64)
+}

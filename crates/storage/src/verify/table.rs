@@ -1,0 +1,159 @@
+//! RocksDB block-based tables (SST files) of format version 6, with XXH3 checksums and partitioned indexes and filters.
+//!
+//! A table is a sequence of blocks followed by a footer. The footer locates the metaindex block, from which all other blocks
+//! are reachable. Integers are little-endian.
+//!
+//! ```text
+//! block   contents | u8 compression | u32 checksum
+//! footer  u8 checksum type | u32 magic | u32 checksum | u32 salt | u32 metaindex size | 24 zeros | u32 version | u64 magic
+//! ```
+
+use bytes::Buf as _;
+use prost::encoding::decode_varint;
+use twox_hash::XxHash3_64;
+
+use super::error::VerifyErrorKind::{self, Unsupported};
+use super::error::ensure;
+use super::input::Input;
+
+const FOOTER_BYTES: u64 = 53;
+const TRAILER_BYTES: u64 = 5;
+const UNCOMPRESSED: u8 = 0;
+const LZ4: u8 = 4;
+/// Bounds the memory used for a crafted file. Real blocks hold some KiB, or a single row.
+const BLOCK_BYTES_MAX: u64 = 128 << 20;
+/// The high bits of a block's restart count are flags.
+const RESTART_COUNT_MASK: u32 = (1 << 28) - 1;
+
+/// The position of a block, including its trailer.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Handle {
+    offset: u64,
+    length: u64,
+}
+
+/// The blocks of a table that remain to be verified.
+pub(super) struct Layout {
+    /// A per-file value that is mixed into every checksum, with the block's offset.
+    salt: u32,
+    /// In descending order of offset.
+    blocks: Vec<Handle>,
+    /// Bytes of the file that no known block covers.
+    unassigned_bytes: u64,
+}
+
+impl Layout {
+    /// Locates all blocks. Each index block is verified before it is parsed.
+    pub fn read(input: &Input) -> Result<Layout, VerifyErrorKind> {
+        let footer_offset = input.remaining().saturating_sub(FOOTER_BYTES);
+        let (salt, length) = verify_footer(&input.read_at(footer_offset, FOOTER_BYTES)?, footer_offset)?;
+        let metaindex = Handle { offset: footer_offset.checked_sub(length).ok_or(Unsupported)?, length };
+        let mut layout = Layout { salt, blocks: Vec::new(), unassigned_bytes: footer_offset };
+        layout.add(input, metaindex, 0)?;
+        let contents = layout.contents(input, metaindex)?;
+        for (name, handle) in entries(&contents, true).ok_or(Unsupported)? {
+            let depth = match name {
+                b"rocksdb.index" => 2,
+                name if name.starts_with(b"partitionedfilter.") => 1,
+                _ => 0,
+            };
+            layout.add(input, handle, depth)?;
+        }
+        if layout.unassigned_bytes > 0 {
+            return Err(Unsupported);
+        }
+        layout.blocks.sort_unstable_by(|a, b| b.cmp(a));
+        Ok(layout)
+    }
+
+    /// Verifies the next block, or the footer.
+    pub fn verify_next(&mut self, input: &mut Input) -> Result<(), VerifyErrorKind> {
+        let offset = input.offset();
+        match self.blocks.pop() {
+            Some(block) if block.offset == offset => self.verify_block(input.read(block.length)?, offset).map(drop),
+            Some(_) => Err(Unsupported),
+            None => verify_footer(input.read(FOOTER_BYTES)?, offset).map(drop),
+        }
+    }
+
+    /// Adds a block, and the `depth` levels of blocks that it indexes.
+    fn add(&mut self, input: &Input, block: Handle, depth: u8) -> Result<(), VerifyErrorKind> {
+        if block.length > self.unassigned_bytes.min(BLOCK_BYTES_MAX) {
+            return Err(Unsupported);
+        }
+        self.unassigned_bytes -= block.length;
+        self.blocks.push(block);
+        if depth > 0 {
+            let contents = self.contents(input, block)?;
+            for (_, child) in entries(&contents, false).ok_or(Unsupported)? {
+                self.add(input, child, depth - 1)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads, verifies and decompresses a block.
+    fn contents(&self, input: &Input, handle: Handle) -> Result<Vec<u8>, VerifyErrorKind> {
+        let block = input.read_at(handle.offset, handle.length)?;
+        match self.verify_block(&block, handle.offset)? {
+            [contents @ .., UNCOMPRESSED] => Ok(contents.to_vec()),
+            [contents @ .., LZ4] => decompress(contents).ok_or(Unsupported),
+            _ => Err(Unsupported),
+        }
+    }
+
+    /// Returns the block without its checksum.
+    fn verify_block<'a>(&self, block: &'a [u8], offset: u64) -> Result<&'a [u8], VerifyErrorKind> {
+        let (covered, expected) = block.split_last_chunk().ok_or(Unsupported)?;
+        ensure(checksum(covered, self.salt, offset) == u32::from_le_bytes(*expected), "table block", offset)?;
+        Ok(covered)
+    }
+}
+
+/// Returns the salt and the length of the metaindex block.
+fn verify_footer(footer: &[u8], offset: u64) -> Result<(u32, u64), VerifyErrorKind> {
+    let mut fields = &footer[5..];
+    let (expected, salt, metaindex_size) = (fields.get_u32_le(), fields.get_u32_le(), fields.get_u32_le());
+    let mut covered = footer.to_vec();
+    covered[5..9].fill(0);
+    ensure(checksum(&covered, salt, offset) == expected, "table footer", offset)?;
+    Ok((salt, u64::from(metaindex_size) + TRAILER_BYTES))
+}
+
+/// Computes a block checksum. The format mixes the last byte in separately.
+fn checksum(bytes: &[u8], salt: u32, offset: u64) -> u32 {
+    let Some((last, rest)) = bytes.split_last() else { return 0 };
+    let hash = XxHash3_64::oneshot(rest) as u32 ^ u32::from(*last).wrapping_mul(0x6b90_83d9);
+    hash.wrapping_add(salt ^ (offset as u32).wrapping_add((offset >> 32) as u32))
+}
+
+fn decompress(mut compressed: &[u8]) -> Option<Vec<u8>> {
+    let length = varint(&mut compressed).filter(|length| *length <= BLOCK_BYTES_MAX)?;
+    lz4_flex::block::decompress(compressed, length as usize).ok()
+}
+
+/// Parses a block whose values are handles and whose restart interval is 1, so that no entry is delta-encoded.
+///
+/// An entry is `shared key length (0) | key length | value length (metaindex only) | key | offset | size`, all varints but the key.
+/// The entries are followed by their `u32` offsets and by their `u32` count.
+fn entries(block: &[u8], has_value_lengths: bool) -> Option<Vec<(&[u8], Handle)>> {
+    let (body, count) = block.split_last_chunk()?;
+    let count = (u32::from_le_bytes(*count) & RESTART_COUNT_MASK) as usize;
+    let mut rest = &body[..body.len().checked_sub(4 * count)?];
+    let mut entries = Vec::new();
+    while !rest.is_empty() {
+        varint(&mut rest).filter(|shared| *shared == 0)?;
+        let key_bytes = usize::try_from(varint(&mut rest)?).ok()?;
+        if has_value_lengths {
+            varint(&mut rest)?;
+        }
+        let key = rest.split_off(..key_bytes)?;
+        entries
+            .push((key, Handle { offset: varint(&mut rest)?, length: varint(&mut rest)?.checked_add(TRAILER_BYTES)? }));
+    }
+    Some(entries)
+}
+
+fn varint(bytes: &mut &[u8]) -> Option<u64> {
+    decode_varint(bytes).ok()
+}
