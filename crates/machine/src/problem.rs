@@ -163,7 +163,9 @@ mod tests {
         fn new() -> Namespace {
             let store = MemoryStore::default();
             let machine = Machine::open(&store).unwrap();
-            Namespace { store, machine }
+            let mut namespace = Namespace { store, machine };
+            namespace.apply(Command::adopt_current_format());
+            namespace
         }
 
         fn apply(&mut self, command: Command) {

@@ -219,9 +219,7 @@ impl<S: Store> Step<'_, S> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::{
-        COMMAND_FORMAT, Command, DeclareQueue, Identify, ProducerSequence, Publish, PublishMessage, QueueSettings,
-    };
+    use crate::command::{Command, DeclareQueue, ProducerSequence, Publish, PublishMessage, QueueSettings};
     use crate::store::MemoryStore;
 
     #[test]
@@ -229,7 +227,7 @@ mod tests {
         let mut store = MemoryStore::default();
         let mut machine = Machine::open(&store).unwrap();
         let mut run = |command: Command| machine.apply(&mut store, 1, vec![command]).unwrap().replies.remove(0);
-        run(Command::Identify(Identify { format: COMMAND_FORMAT, ..Identify::default() }));
+        run(Command::adopt_current_format());
         run(Command::DeclareQueue(DeclareQueue {
             queue: "q".into(),
             settings: QueueSettings::default(),

@@ -191,7 +191,7 @@ mod tests {
             machine.apply(&mut store, Stamp { at_ms, settings: Some(settings) }, vec![command]).unwrap();
             machine.now_ms()
         };
-        assert_eq!(apply(900_000, 0, Command::Release(Release {})), 900_000);
+        assert_eq!(apply(900_000, 0, Command::adopt_current_format()), 900_000);
         let set = SetMachineTime { at_ms: 5000, expected_now_ms: 900_000, expected_settings: 0 };
         assert_eq!(apply(900_001, 0, Command::SetMachineTime(set)), 5000);
         // The leader, or a new one, had not applied it yet.

@@ -26,7 +26,7 @@ impl Node {
     fn new() -> Node {
         let store = MemoryStore::default();
         let mut node = Node { machine: Machine::open(&store).unwrap(), store };
-        node.run(Command::Identify(Identify { format: FORMAT_OF_NAMESPACES, ..Identify::default() }));
+        node.run(Command::adopt_current_format());
         node
     }
 

@@ -47,7 +47,7 @@ static STORES: LazyLock<Vec<MemoryStore>> = LazyLock::new(|| {
         "rows-v4-zones.txt",
         "rows-v15-namespaces.txt",
     ];
-    names.map(golden::rows).into()
+    hostile::before_and_after_upgrade(&names.map(golden::rows)).unwrap()
 });
 /// All rows of the stores, by table.
 static ROWS: LazyLock<Vec<Vec<Row>>> = LazyLock::new(|| {
@@ -105,7 +105,7 @@ static CURSORS: LazyLock<Vec<Bytes>> = LazyLock::new(|| STORES.iter().flat_map(c
 
 fn definitions() -> Vec<Bytes> {
     let of = |expression: &str, time_zone: &str| {
-        let cron = Cron { expression: expression.to_owned(), time_zone: time_zone.to_owned(), grammar: 0 };
+        let cron = Cron::new(expression, time_zone).unwrap();
         let recurrence = Recurrence { pattern: Some(Pattern::Cron(cron)) };
         ScheduleDefinition { recurrence, start_at_ms: START_MS, jitter_ms: 7, ..Default::default() }
     };
@@ -246,7 +246,7 @@ proptest! {
         let rules = |name: &str, tzif| ZoneRules { names: vec![name.into()], tzif };
         let zones = [rules("UTC", self::tzif("UTC")), rules("Lunar/Base", tzif)];
         let Ok(zones) = unharmed(|| ZoneDatabase::check("2099z", &zones))? else { return Ok(()) };
-        let pattern = Some(Pattern::Cron(Cron { expression: expression.into(), time_zone: "Lunar/Base".into(), grammar: 0 }));
+        let pattern = Some(Pattern::Cron(Cron::new(expression, "Lunar/Base").unwrap()));
         let definition = ScheduleDefinition { recurrence: Recurrence { pattern }, ..Default::default() };
         let due_ms = must(unharmed(|| preview(&definition, &zones, after_ms, 20))?)?;
         prop_assert!(due_ms.is_sorted_by(|one, next| one < next) && due_ms.iter().all(|due_ms| *due_ms > after_ms), "{due_ms:?}");
@@ -259,6 +259,7 @@ fn every_command_can_be_applied_at_the_end_of_time() {
     for log in ["log-v1.txt", "log-v2.txt", "log-v3.txt", "log-v4-zones.txt", "log-v15-namespaces.txt"] {
         let mut store = MemoryStore::default();
         let mut machine = Machine::open(&store).unwrap();
+        machine.apply(&mut store, START_MS, vec![Command::adopt_current_format()]).unwrap();
         for entry in golden::entries(&std::fs::read_to_string(golden::path(log)).unwrap()) {
             let (_, commands) = Batch::decode(entry).unwrap();
             machine.apply(&mut store, u64::MAX, commands).unwrap();
@@ -272,6 +273,7 @@ fn machine_time_can_be_set_back_from_the_end_of_time() {
     for log in ["log-v1.txt", "log-v2.txt", "log-v4.txt"] {
         let mut store = MemoryStore::default();
         let mut machine = Machine::open(&store).unwrap();
+        machine.apply(&mut store, START_MS, vec![Command::adopt_current_format()]).unwrap();
         let entries = golden::entries(&std::fs::read_to_string(golden::path(log)).unwrap());
         for entry in entries.iter().chain(&entries) {
             let (at_ms, commands) = Batch::decode(entry.clone()).unwrap();

@@ -15,6 +15,7 @@ fn credit_that_was_lowered_below_what_is_held_does_not_make_room_for_more_leases
     let mut store = MemoryStore::default();
     let mut machine = Machine::open(&store).unwrap();
     let mut run = |command: Command| machine.apply(&mut store, 1, vec![command]).unwrap().replies.remove(0);
+    run(Command::adopt_current_format());
     run(Command::DeclareQueue(DeclareQueue {
         queue: "q".into(),
         settings: QueueSettings::default(),
@@ -31,7 +32,7 @@ fn credit_that_was_lowered_below_what_is_held_does_not_make_room_for_more_leases
             attachment,
             session_timeout_ms: 100,
             holding: vec![],
-            rules: 0,
+            rules: Attach::RULES,
             ..Default::default()
         })
     };
@@ -86,7 +87,7 @@ fn who_may_read_one_queue_does_not_use_up_the_share_of_the_others_that_an_admini
         [receive, attach("other", 0).of_user(user)].map(|command| matches!(bench.run(command), Reply::Refused(_)))
     };
     assert_eq!(is_refused(&mut bench, "ann"), [true, true], "as older nodes have it");
-    bench.run(Command::Identify(Identify { format: COMMAND_FORMAT, ..Identify::default() }));
+    bench.run(Command::adopt_current_format());
     assert_eq!(is_refused(&mut bench, "eve"), [false, true]);
     bench.machine = Machine::open(&bench.store).unwrap();
     assert_eq!([is_refused(&mut bench, "eve"), is_refused(&mut bench, "ann")], [[false, true], [false, false]]);
@@ -99,7 +100,7 @@ fn full_queues_whose_dead_letters_go_around_end_an_entry_after_bounded_work() {
     let mut store = MemoryStore::default();
     let mut machine = Machine::open(&store).unwrap();
     let mut run = |command: Command| machine.apply(&mut store, 1, vec![command]).unwrap().replies.remove(0);
-    run(Command::Identify(Identify { format: COMMAND_FORMAT, ..Identify::default() }));
+    run(Command::adopt_current_format());
     let name = |queue: usize| format!("q{}", queue % QUEUES);
     let publish = |queue: usize| {
         let message = PublishMessage { routing_key: name(queue), ..PublishMessage::default() };

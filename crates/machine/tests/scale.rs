@@ -40,6 +40,7 @@ impl Node {
         let store = MemoryStore::default();
         let machine = Machine::open(&store).unwrap();
         let mut node = Node { machine, store };
+        node.apply(START_MS, Command::adopt_current_format());
         for name in names {
             let declare = DeclareQueue { queue: (*name).into(), settings: settings.clone(), ..Default::default() };
             node.apply(START_MS, Command::DeclareQueue(declare));
@@ -390,7 +391,7 @@ fn a_setting_of_machine_time_is_worked_off_in_bounded_steps_between_other_comman
             schedule: number.to_string(),
             definition,
             replace: false,
-            rules: 0,
+            rules: DeclareSchedule::RULES,
             ..Default::default()
         };
         node.apply(START_MS + 2 * HOUR_MS, Command::DeclareSchedule(Box::new(declare)));
@@ -431,12 +432,11 @@ fn a_setting_of_machine_time_is_worked_off_in_bounded_steps_between_other_comman
 
 #[test]
 fn renewing_the_zones_writes_only_the_schedules_that_move() {
-    let store = MemoryStore::default();
-    let mut node = Node { machine: Machine::open(&store).unwrap(), store };
+    let mut node = Node::with_queues(&[], &settings());
     let zones = ["Europe/Vienna", "America/Vancouver", "Asia/Tokyo", "UTC"];
     for number in 0..2_000_u64 {
-        let time_zone = zones[number as usize % zones.len()].to_owned();
-        let cron = Cron { expression: format!("{} 9 * * *", number % 60), time_zone, grammar: 0 };
+        let time_zone = zones[number as usize % zones.len()];
+        let cron = Cron::new(&format!("{} 9 * * *", number % 60), time_zone).unwrap();
         let definition = ScheduleDefinition {
             recurrence: Recurrence { pattern: Some(Pattern::Cron(cron)) },
             message: message("q", b"x"),
@@ -446,7 +446,7 @@ fn renewing_the_zones_writes_only_the_schedules_that_move() {
             schedule: format!("s{number}"),
             definition,
             replace: false,
-            rules: 0,
+            rules: DeclareSchedule::RULES,
             ..Default::default()
         };
         node.apply(START_MS, Command::DeclareSchedule(Box::new(declare)));

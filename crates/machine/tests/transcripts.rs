@@ -11,6 +11,9 @@
 //! - `next`: when the machine next wants a release pulse
 //! - `restart`: opens the machine anew from its store
 //! - `rows`: how many rows the store holds, by table
+//! - `start-at-first-format`: replaces the machine with an empty one that has adopted no command format
+//!
+//! Every transcript starts at the current command format. Only those about upgrades use `start-at-first-format`.
 //!
 //! `UPDATE_TRANSCRIPTS=1` rewrites the outcomes; read the difference before believing it.
 

@@ -23,6 +23,7 @@ impl Node {
     fn new() -> Node {
         let store = MemoryStore::default();
         let mut node = Node { machine: Machine::open(&store).unwrap(), store };
+        node.apply(START_MS, Command::adopt_current_format());
         let settings = QueueSettings { lease_timeout_ms: 30_000, ..QueueSettings::default() };
         node.apply(START_MS, Command::DeclareQueue(DeclareQueue { queue: "q".into(), settings, ..Default::default() }));
         node
@@ -41,8 +42,13 @@ impl Node {
     fn declare(&mut self, schedule: &str, expression: &str, time_zone: &str, change: impl Fn(&mut ScheduleDefinition)) {
         let mut definition = definition(expression, time_zone);
         change(&mut definition);
-        let declare =
-            DeclareSchedule { schedule: schedule.into(), definition, replace: false, rules: 0, ..Default::default() };
+        let declare = DeclareSchedule {
+            schedule: schedule.into(),
+            definition,
+            replace: false,
+            rules: DeclareSchedule::RULES,
+            ..Default::default()
+        };
         let reply = self.apply(self.machine.now_ms(), Command::DeclareSchedule(Box::new(declare)));
         assert_eq!(reply, Reply::ScheduleDeclared { created: true });
     }
@@ -61,7 +67,7 @@ impl Node {
 }
 
 fn definition(expression: &str, time_zone: &str) -> ScheduleDefinition {
-    let cron = Cron { expression: expression.into(), time_zone: time_zone.into(), grammar: 0 };
+    let cron = Cron::new(expression, time_zone).unwrap();
     let content = Content { body: Bytes::from_static(b"x"), ..Content::default() };
     ScheduleDefinition {
         recurrence: Recurrence { pattern: Some(Pattern::Cron(cron)) },

@@ -5,8 +5,8 @@
 //! overlook, raises [`COMMAND_FORMAT`], and declares the new number here.
 
 use super::{
-    Attach, Command, DeclareExchange, DeclareQueue, HeaderType, Publish, PublishMessage, QueueSettings, Revise,
-    ReviseById, Transact, Unbind, UpdateQueue,
+    Attach, Command, DeclareExchange, DeclareQueue, HeaderType, Identify, Publish, PublishMessage, QueueSettings,
+    Revise, ReviseById, Transact, Unbind, UpdateQueue,
 };
 use crate::machine::Machine;
 
@@ -72,6 +72,14 @@ pub const FORMAT_OF_ORIGINS: u32 = 16;
 pub const COMMAND_FORMAT_UNANNOUNCED: u32 = 1;
 
 impl Command {
+    /// Returns the command that switches a machine to the rules of [`COMMAND_FORMAT`].
+    ///
+    /// An empty machine applies the oldest rules, whereas a new cluster adopts the current ones at once. Code that drives a machine
+    /// without a cluster, such as a test or a benchmark, must apply this command first.
+    pub fn adopt_current_format() -> Command {
+        Command::Identify(Identify { format: COMMAND_FORMAT, ..Identify::default() })
+    }
+
     /// The format that a node must understand in order to apply this command.
     pub fn format(&self) -> u32 {
         match self {

@@ -12,6 +12,16 @@ pub fn entry_bound() -> Bound {
     Bound::elements(message.max(size_of::<Envelope>() + size_of::<Command>()))
 }
 
+/// Returns each store twice: as an earlier version left it, and after an upgrade to the current command format.
+pub fn before_and_after_upgrade(stores: &[MemoryStore]) -> Result<Vec<MemoryStore>, StoreError> {
+    let mut upgraded = stores.to_vec();
+    for store in &mut upgraded {
+        let mut machine = Machine::open(store)?;
+        machine.apply(store, machine.now_ms(), vec![Command::adopt_current_format()])?;
+    }
+    Ok([stores, &upgraded].concat())
+}
+
 pub fn page(queue: &str, state: MessageState, cursor: &Bytes, limit: usize) -> Browse {
     let (queue, cursor) = (queue.to_owned(), cursor.clone());
     Browse { queue, state, filter: Filter::default(), cursor, limit, with_bodies: limit > 1 }

@@ -21,8 +21,7 @@ mod workload;
 
 use compare::Pair;
 use dwell_machine::{
-    COMMAND_FORMAT, Command, DeclareQueue, Identify, ProducerSequence, Publish, PublishMessage, QueueSettings, Recall,
-    Revise, Revision,
+    Command, DeclareQueue, ProducerSequence, Publish, PublishMessage, QueueSettings, Recall, Revise, Revision,
 };
 use proptest::prelude::*;
 use proptest::test_runner::{FileFailurePersistence, TestCaseError};
@@ -79,7 +78,7 @@ fn publish(queue: &str, delay_ms: u64, producer: Option<(&str, u64)>) -> Command
 #[test]
 fn a_producer_is_answered_alike_within_its_window_and_refused_beyond_it() -> Result<(), TestCaseError> {
     let mut pair = Pair::new()?;
-    pair.entry(vec![declare(QUEUES[0])])?;
+    pair.entry(vec![Command::adopt_current_format(), declare(QUEUES[0])])?;
     for sequence in 1..=600_u64 {
         // Every seventh is refused, and is so again when it is repeated.
         let queue = if sequence % 7 == 0 { "missing" } else { QUEUES[0] };
@@ -96,7 +95,7 @@ fn a_producer_is_answered_alike_within_its_window_and_refused_beyond_it() -> Res
 #[test]
 fn a_release_of_several_steps_does_what_one_of_a_single_step_would() -> Result<(), TestCaseError> {
     let mut pair = Pair::new()?;
-    pair.entry(vec![declare(QUEUES[0]), declare(QUEUES[1])])?;
+    pair.entry(vec![Command::adopt_current_format(), declare(QUEUES[0]), declare(QUEUES[1])])?;
     for delay_ms in [30, 10, 20] {
         pair.entry((0..500).map(|_| publish(QUEUES[0], delay_ms, None)).collect())?;
     }
@@ -109,8 +108,7 @@ fn a_release_of_several_steps_does_what_one_of_a_single_step_would() -> Result<(
 #[test]
 fn a_queue_remembers_its_last_endings_and_no_more() -> Result<(), TestCaseError> {
     let mut pair = Pair::new()?;
-    let adopt = Command::Identify(Identify { format: COMMAND_FORMAT, ..Identify::default() });
-    pair.entry(vec![adopt, declare(QUEUES[0])])?;
+    pair.entry(vec![Command::adopt_current_format(), declare(QUEUES[0])])?;
     for round in 1..=30_u64 {
         pair.entry((0..50).map(|_| publish(QUEUES[0], 1000, None)).collect())?;
         // Those that are gone, remembered or not, among those that go now.

@@ -6,7 +6,7 @@ use std::str::FromStr;
 use bytes::Bytes;
 use dwell_machine::{
     Ack, Aim, Attach, Backoff, BackoffKind, COMMAND_FORMAT, Command, Content, DeadLetter, DeclareQueue, DeleteQueue,
-    Detach, DetachAll, Extend, HeaderType, Identify, Lease, Nack, Overflow, ProducerSequence, Publish, PublishMessage,
+    Detach, DetachAll, Extend, HeaderType, Lease, Nack, Overflow, ProducerSequence, Publish, PublishMessage,
     QueueSettings, Receive, Release, SetCredit, SetMachineTime, Transact, UpdateQueue,
 };
 
@@ -136,7 +136,7 @@ fn lease(text: &str) -> Result<Lease, String> {
 ///   [producer=ID/SEQUENCE] [exchange=NAME] [dedupe=ID] [group=NAME] [id=ID] [headers=NAME:VALUE,...] [mandatory]
 ///   [immediate] [unique] [independent] [further=KEY,...] [only=QUEUE] [types=NAME:TYPE,...]`: with an exchange, the queue is the routing key
 /// - `transact QUEUE SEQUENCE/TOKEN... then QUEUE BODY ...`: acknowledges, and publishes as `publish` does
-/// - `attach QUEUE CONSUMER [credit=N] [session_timeout=MS] [lasting] [priority=N] [exclusive] [new_client] [keeper] [cancelled]
+/// - `attach QUEUE CONSUMER [credit=N] [session_timeout=MS] [first_format] [priority=N] [exclusive] [new_client] [keeper] [cancelled]
 ///   [SEQUENCE/TOKEN...]`: the leases are
 ///   those it holds
 /// - `detach CONSUMER [attachment=N] [in_order] [begun=TOKEN]`, `close CONSUMER [attachment=N] [in_order]`: the stream
@@ -146,7 +146,7 @@ fn lease(text: &str) -> Result<Lease, String> {
 /// - `ack QUEUE SEQUENCE/TOKEN...`, `nack QUEUE [reject] [immediate] [untried] SEQUENCE/TOKEN... [delay=MS] [reason=WORD]`,
 ///   `extend QUEUE SEQUENCE/TOKEN... [lease_timeout=MS]`
 /// - `release`, `detach-all`
-/// - `adopt`: all members understand the newest format from now on, and requests of producers carry digests
+/// - `adopt`: after `start-at-first-format`, switches to the current format, in which requests of producers carry digests
 /// - the commands about exchanges, revisions and schedules: see [`plans::parse`]
 pub fn parse(line: &str, names: &mut Names) -> Result<Command, String> {
     let mut words = Words::new(line);
@@ -205,7 +205,7 @@ pub fn parse(line: &str, names: &mut Names) -> Result<Command, String> {
             expected_now_ms: words.number("seen", names.now_ms)?,
             expected_settings: words.number("settings", names.time_settings)?,
         }),
-        "adopt" => Command::Identify(Identify { format: COMMAND_FORMAT, ..Identify::default() }),
+        "adopt" => Command::adopt_current_format(),
         "detach-all" => Command::DetachAll(DetachAll {}),
         verb => plans::parse(verb, &mut words)?,
     };
@@ -346,7 +346,7 @@ fn attach(words: &mut Words, names: &mut Names) -> Result<Command, String> {
         consumer_id: words.next("consumer")?.into(),
         credit: words.number("credit", 1)?,
         session_timeout_ms: words.number("session_timeout", 1000)?,
-        rules: u32::from(words.flag("lasting")),
+        rules: if words.flag("first_format") { 0 } else { Attach::RULES },
         exclusive: words.flag("exclusive"),
         is_new_client: words.flag("new_client"),
         keeper: words.flag("keeper"),

@@ -28,7 +28,14 @@ pub struct Session {
 }
 
 impl Session {
+    /// Starts at the current command format, as a new cluster does.
     pub fn new() -> Result<Self, String> {
+        let mut session = Self::at_first_format()?;
+        session.entry(&["adopt".to_owned()])?;
+        Ok(session)
+    }
+
+    fn at_first_format() -> Result<Self, String> {
         let store = MemoryStore::default();
         Ok(Self {
             machine: open(&store)?,
@@ -53,6 +60,10 @@ impl Session {
             (["restart"], 1) => {
                 self.machine = open(&self.store)?;
                 Ok("restarted\n".to_owned())
+            }
+            (["start-at-first-format"], 1) => {
+                *self = Self::at_first_format()?;
+                Ok("started\n".to_owned())
             }
             _ => self.entry(input),
         }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dwell_machine::{
     Ack, Applied, Attach, COMMAND_FORMAT, Command, ControlSchedule, DeclareQueue, DeclareSchedule, DeleteExchange,
-    DeleteQueue, DeleteSchedule, Detach, DetachAll, Effect, Extend, Identify, Lease, Nack, ProducerSequence, Publish,
+    DeleteQueue, DeleteSchedule, Detach, DetachAll, Effect, Extend, Lease, Nack, ProducerSequence, Publish,
     PublishResult, Receive, RedriveMatching, Release, Reply, Revise, ReviseById, ReviseMatching, SetCredit, Transact,
     Unbind, UpdateQueue,
 };
@@ -134,7 +134,7 @@ impl Client {
             Op::DetachAll => Command::DetachAll(DetachAll {}),
             Op::Adopt => {
                 self.has_adopted = true;
-                Command::Identify(Identify { format: COMMAND_FORMAT, ..Identify::default() })
+                Command::adopt_current_format()
             }
             op => self.plan(op, clock_ms),
         }

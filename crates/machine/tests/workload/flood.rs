@@ -1,6 +1,6 @@
 //! More work than the machine does in one step.
 
-use dwell_machine::QueueSettings;
+use dwell_machine::{Attach, QueueSettings};
 use proptest::prelude::*;
 
 use super::domains::times;
@@ -11,7 +11,7 @@ use super::{CONSUMERS, Clock, LeasePick, LeasePicks, Op, Step, clocks};
 pub fn floods() -> impl Strategy<Value = Vec<Step>> {
     let settings = QueueSettings { lease_timeout_ms: 150, delivery_limit: 3, ..QueueSettings::default() };
     let declare = move |queue| Op::Declare { declared_with: "", queue, settings: settings.clone() };
-    let begin = Step::Entry { clock: Clock::Forward(0), ops: vec![declare(0), declare(1)] };
+    let begin = Step::Entry { clock: Clock::Forward(0), ops: vec![Op::Adopt, declare(0), declare(1)] };
     let newest = || (1_usize..200).prop_map(|count| LeasePicks { queue: None, picks: vec![LeasePick::Newest(count)] });
     let op = prop_oneof![
         5 => (0_usize..2, 40_u64..250, 0_u64..60, prop_oneof![Just(0_u64), 20_u64..300])
@@ -21,7 +21,7 @@ pub fn floods() -> impl Strategy<Value = Vec<Step>> {
         }),
         2 => (0_usize..2, 0..CONSUMERS.len(), 1_u32..200).prop_map(|(queue, consumer, credit)| {
             let holding = vec![LeasePick::Newest(20)];
-            Op::Attach { queue, consumer, credit, session_timeout_ms: 150, holding, rules: 0, priority: 0, exclusive: false, keeper: false, cancelled: false }
+            Op::Attach { queue, consumer, credit, session_timeout_ms: 150, holding, rules: Attach::RULES, priority: 0, exclusive: false, keeper: false, cancelled: false }
         }),
         1 => (0..CONSUMERS.len(), any::<bool>())
             .prop_map(|(consumer, close)| Op::Detach { consumer, stale: false, close, in_order: close, begun: None }),

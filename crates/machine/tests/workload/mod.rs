@@ -337,8 +337,13 @@ pub fn steps() -> impl Strategy<Value = Vec<Step>> {
         3 => clocks().prop_map(|clock| Step::Settle { clock }),
         1 => settings_of_time(),
     ];
-    (begin, prop::collection::vec(step, 1..60)).prop_map(|(begin, mut steps)| {
+    // Most cases start at the current format, as a new cluster does. The others cover an upgrade at a random step.
+    let is_current = prop::bool::weighted(0.8);
+    (begin, prop::collection::vec(step, 1..60), is_current).prop_map(|(begin, mut steps, is_current)| {
         steps.insert(0, begin);
+        if is_current {
+            steps.insert(0, Step::Entry { clock: Clock::Forward(0), ops: vec![Op::Adopt] });
+        }
         steps
     })
 }
