@@ -1,6 +1,7 @@
 //! How bytes get from client to node and from node to node: TCP, with TLS or without, or what a simulation puts in its place.
 
 mod censor;
+mod checksummed;
 mod door;
 mod seldom;
 mod tcp;
@@ -25,6 +26,7 @@ use tonic::transport::{Channel, Endpoint, Error};
 use tower::service_fn;
 
 pub use censor::{Censor, Censorship};
+pub use checksummed::Checksummed;
 pub use door::{Door, Place, Refusals, source_of};
 pub use seldom::Seldom;
 pub use tcp::Tcp;

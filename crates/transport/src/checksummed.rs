@@ -1,0 +1,160 @@
+//! Checksums for connections between nodes that do not use TLS.
+//!
+//! TCP's own checksum is weak, and proxies recompute it. This transport verifies every byte before HTTP/2 sees it, which covers
+//! Raft messages, forwarded calls and their headers alike. A mismatch breaks the connection, and callers retry as usual.
+//!
+//! The client opens with [`HELLO`] and the server echoes it. Dwell 0.1.0 sends HTTP/2 instead, and gets a plain connection.
+
+mod stream;
+
+use std::io::{self, Cursor};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::{fmt, future};
+
+use futures::StreamExt as _;
+use futures::future::BoxFuture;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+use self::stream::{ChecksummedStream, OnMismatch};
+use crate::{Connection, Incoming, Transport};
+
+/// Shorter than the preface of either side of HTTP/2, so reading this many bytes never waits for a plain peer.
+const HELLO: [u8; 8] = *b"DWELLCK1";
+
+/// A transport that detects corruption on another transport's connections. Each connection buffers about 800 KiB at most.
+#[derive(Clone)]
+pub struct Checksummed {
+    inner: Arc<dyn Transport>,
+    on_mismatch: Arc<dyn Fn() + Send + Sync>,
+}
+
+impl Checksummed {
+    /// Wraps `inner`, which must limit the number of incoming connections and time out silent ones. `on_mismatch` is called for
+    /// each connection that is closed because of corruption.
+    pub fn new(inner: Arc<dyn Transport>, on_mismatch: impl Fn() + Send + Sync + 'static) -> Checksummed {
+        Checksummed { inner, on_mismatch: Arc::new(on_mismatch) }
+    }
+
+    async fn dial(self, authority: String) -> io::Result<Connection> {
+        let mut connection = self.inner.connect(authority.clone()).await?;
+        let on_mismatch = self.mismatch_handler(authority.clone());
+        connection.write_all(&HELLO).await?;
+        if read_hello(&mut connection, &on_mismatch).await? == HELLO {
+            return Ok(Connection::new(ChecksummedStream::new(connection, on_mismatch)));
+        }
+        drop(connection);
+        self.inner.connect(authority).await
+    }
+
+    async fn accept(self, mut connection: Connection) -> io::Result<Connection> {
+        let remote = connection.remote().clone();
+        let on_mismatch = self.mismatch_handler(remote.address.map(|address| address.to_string()).unwrap_or_default());
+        let hello = read_hello(&mut connection, &on_mismatch).await?;
+        if hello == HELLO {
+            connection.write_all(&HELLO).await?;
+            return Ok(Connection::new(ChecksummedStream::new(connection, on_mismatch)).with(remote));
+        }
+        let (reader, writer) = tokio::io::split(connection);
+        Ok(Connection::new(tokio::io::join(Cursor::new(hello).chain(reader), writer)).with(remote))
+    }
+
+    fn mismatch_handler(&self, peer: String) -> OnMismatch {
+        let on_mismatch = self.on_mismatch.clone();
+        Box::new(move || {
+            on_mismatch();
+            tracing::warn!(peer, "closing a peer connection: data was corrupted in transit");
+            io::Error::new(io::ErrorKind::InvalidData, format!("checksum mismatch in data from {peer}"))
+        })
+    }
+}
+
+/// Reads the peer's first bytes. A near miss is an error, so that corruption cannot turn the checksums off.
+async fn read_hello(connection: &mut Connection, on_mismatch: &OnMismatch) -> io::Result<[u8; HELLO.len()]> {
+    let mut hello = [0; HELLO.len()];
+    connection.read_exact(&mut hello).await.map_err(|error| match error.kind() {
+        // The probe for dead leaders recognizes a dying process by this kind.
+        io::ErrorKind::UnexpectedEof => io::ErrorKind::ConnectionReset.into(),
+        _ => error,
+    })?;
+    let matching = hello.iter().zip(HELLO).filter(|(read, expected)| **read == *expected).count();
+    if (HELLO.len() / 2..HELLO.len()).contains(&matching) { Err(on_mismatch()) } else { Ok(hello) }
+}
+
+impl Transport for Checksummed {
+    fn connect(&self, authority: String) -> BoxFuture<'static, io::Result<Connection>> {
+        Box::pin(self.clone().dial(authority))
+    }
+
+    fn listen(&self, address: SocketAddr) -> BoxFuture<'static, io::Result<Incoming>> {
+        let transport = self.clone();
+        Box::pin(async move {
+            let handshakes = transport.inner.listen(address).await?.map(move |connection| {
+                let transport = transport.clone();
+                async move { transport.accept(connection?).await }
+            });
+            // Concurrent, so that a silent client delays no other. A failed handshake affects only its own connection.
+            Ok(handshakes.buffer_unordered(usize::MAX).filter(|accepted| future::ready(accepted.is_ok())).boxed())
+        })
+    }
+}
+
+impl fmt::Debug for Checksummed {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Checksummed").field(&self.inner).finish()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::net::TcpListener;
+
+    use super::*;
+    use crate::Tcp;
+
+    fn transport() -> Checksummed {
+        Checksummed::new(Arc::new(Tcp::default()), || {})
+    }
+
+    /// Returns what a server reads from a client that sends `bytes`.
+    async fn served(bytes: &[u8]) -> io::Result<Vec<u8>> {
+        let client = Connection::new(tokio::io::join(Cursor::new(bytes.to_vec()), tokio::io::sink()));
+        let mut read = Vec::new();
+        transport().accept(client).await?.read_to_end(&mut read).await?;
+        Ok(read)
+    }
+
+    #[tokio::test]
+    async fn a_plain_client_is_served_unchanged() {
+        assert_eq!(served(b"PRI * HTTP/2.0").await.unwrap(), b"PRI * HTTP/2.0");
+    }
+
+    #[tokio::test]
+    async fn a_corrupt_hello_does_not_disable_checksums() {
+        for position in 0..HELLO.len() {
+            let mut hello = HELLO;
+            hello[position] ^= 1;
+            assert_eq!(served(&hello).await.unwrap_err().kind(), io::ErrorKind::InvalidData);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_plain_server_gets_a_plain_connection() {
+        const SETTINGS: [u8; 9] = [0, 0, 0, 4, 0, 0, 0, 0, 0];
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let serve = async || {
+            let (mut connection, mut read) = (listener.accept().await.unwrap().0, [0; 3]);
+            connection.write_all(&SETTINGS).await.unwrap();
+            connection.read_exact(&mut read).await.unwrap();
+            (read, connection)
+        };
+        let client = async {
+            let mut connection = transport().connect(address).await.unwrap();
+            connection.write_all(b"PRI").await.unwrap();
+            connection
+        };
+        let ([_, (read, _)], _) = tokio::join!(async { [serve().await, serve().await] }, client);
+        assert_eq!(&read, b"PRI");
+    }
+}
