@@ -39,6 +39,16 @@ pub enum CodecError {
         /// What it says.
         value: u64,
     },
+    /// A log entry changed after it was proposed.
+    #[error("log entry {index} is corrupt: its checksum is {actual:08x}, expected {expected:08x}")]
+    Checksum {
+        /// The entry's index, which may itself be corrupt.
+        index: u64,
+        /// The checksum of the entry as read.
+        actual: u32,
+        /// The checksum that the entry carries.
+        expected: u32,
+    },
     /// Contradicts itself.
     #[error("record holds an invalid membership: {0}")]
     Membership(String),
@@ -76,6 +86,9 @@ struct EntryRecord {
     log_id: Option<LogIdRecord>,
     #[prost(oneof = "PayloadRecord", tags = "2, 3, 4")]
     payload: Option<PayloadRecord>,
+    /// See [`entry_checksum`]. Dwell 0.1.0 neither writes nor verifies it.
+    #[prost(fixed32, optional, tag = "5")]
+    checksum: Option<u32>,
 }
 
 #[derive(Clone, PartialEq, prost::Oneof)]
@@ -133,10 +146,11 @@ pub fn encode_entry(entry: &Entry) -> Bytes {
         },
         EntryPayload::Membership(membership) => PayloadRecord::Membership(membership_record(membership)),
     };
-    versioned(&EntryRecord { log_id: Some(log_id_record(&entry.log_id)), payload: Some(payload) })
+    let checksum = Some(entry_checksum(entry));
+    versioned(&EntryRecord { log_id: Some(log_id_record(&entry.log_id)), payload: Some(payload), checksum })
 }
 
-/// Decodes a log entry.
+/// Decodes a log entry and verifies its checksum.
 pub fn decode_entry(bytes: Bytes) -> Result<Entry, CodecError> {
     let record: EntryRecord = unversioned(bytes.clone())?;
     let log_id = log_id(&record.log_id.ok_or(CodecError::Missing("log_id"))?)?;
@@ -145,7 +159,35 @@ pub fn decode_entry(bytes: Bytes) -> Result<Entry, CodecError> {
         PayloadRecord::Proposal(batch) => EntryPayload::Normal(Proposal::within(batch, id_of(&log_id), bytes)),
         PayloadRecord::Membership(record) => EntryPayload::Membership(membership(record)?),
     };
-    Ok(Entry { log_id, payload })
+    let entry = Entry { log_id, payload };
+    let actual = entry_checksum(&entry);
+    match record.checksum {
+        Some(expected) if expected != actual => Err(CodecError::Checksum { index: log_id.index, actual, expected }),
+        _ => Ok(entry),
+    }
+}
+
+/// Encodes an entry, and returns it backed by that encoding, which the log and all followers then share. A new encoding is
+/// verified against the proposer's checksum.
+pub(crate) fn share_encoding(entry: Entry) -> Result<(Entry, Bytes), CodecError> {
+    let encoded = encode_entry(&entry);
+    match &entry.payload {
+        EntryPayload::Normal(proposal) if proposal.entry(id_of(&entry.log_id)).is_some() => Ok((entry, encoded)),
+        _ => Ok((decode_entry(encoded.clone())?, encoded)),
+    }
+}
+
+/// Returns the CRC-32 of an entry's payload, kind and log id. It extends the checksum that the proposer computed.
+fn entry_checksum(entry: &Entry) -> u32 {
+    let (kind, payload) = match &entry.payload {
+        EntryPayload::Blank => (0, 0),
+        EntryPayload::Normal(proposal) => (1, proposal.crc32()),
+        EntryPayload::Membership(membership) => (2, crc32fast::hash(&versioned(&membership_record(membership)))),
+    };
+    let (term, node_id, index) = id_of(&entry.log_id);
+    let mut hasher = crc32fast::Hasher::new_with_initial(payload);
+    hasher.update([kind, term, node_id, index].map(u64::to_be_bytes).as_flattened());
+    hasher.finalize()
 }
 
 fn id_of(log_id: &LogId) -> EntryId {
@@ -325,6 +367,26 @@ mod tests {
             *proposal = Proposal::new(proposal.batch().clone());
         }
         encode_entry(&entry)
+    }
+
+    #[test]
+    fn no_flipped_bit_changes_the_meaning_of_an_entry() {
+        for encoded in entries() {
+            let original = decode_entry(encoded.clone()).unwrap();
+            for bit in 0..encoded.len() * 8 {
+                let mut flipped = encoded.to_vec();
+                flipped[bit / 8] ^= 1 << (bit % 8);
+                assert!(decode_entry(flipped.into()).ok().is_none_or(|entry| entry == original), "bit {bit}");
+            }
+        }
+    }
+
+    #[test]
+    fn an_entry_without_a_checksum_is_accepted() {
+        for encoded in entries() {
+            let old = versioned(&EntryRecord { checksum: None, ..unversioned(encoded.clone()).unwrap() });
+            assert_eq!(decode_entry(old).unwrap(), decode_entry(encoded).unwrap());
+        }
     }
 
     #[test]

@@ -28,6 +28,8 @@ pub struct NodeAddress {
 #[derive(Clone)]
 pub struct Proposal {
     batch: Bytes,
+    /// The CRC-32 of `batch`, computed by the proposer.
+    crc32: u32,
     /// The encoded entry that `batch` is a part of, if it was read from one, with that entry's term, leader and index.
     entry: Option<(EntryId, Bytes)>,
 }
@@ -38,7 +40,7 @@ pub(crate) type EntryId = (u64, NodeId, u64);
 impl Proposal {
     /// Of an encoded batch.
     pub fn new(batch: Bytes) -> Proposal {
-        Proposal { batch, entry: None }
+        Proposal { crc32: crc32fast::hash(&batch), batch, entry: None }
     }
 
     /// The encoded batch.
@@ -46,9 +48,13 @@ impl Proposal {
         &self.batch
     }
 
+    pub(crate) fn crc32(&self) -> u32 {
+        self.crc32
+    }
+
     /// Of a batch that is a part of this encoded entry.
     pub(crate) fn within(batch: Bytes, id: EntryId, entry: Bytes) -> Proposal {
-        Proposal { batch, entry: Some((id, entry)) }
+        Proposal { entry: Some((id, entry)), ..Proposal::new(batch) }
     }
 
     /// The encoded entry with this id, if that is at hand.

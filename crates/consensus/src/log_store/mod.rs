@@ -22,6 +22,7 @@ use std::ops::{Bound, Range, RangeBounds};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use dwell_storage::damage::DamagedPart;
 use dwell_storage::log::{GroupLogs, LogEntry, LogError, Written};
 use futures::{Stream, TryStreamExt, stream};
 use openraft::OptionalSend;
@@ -104,7 +105,7 @@ impl LogStore {
             range
         };
         let entries = self.log.read(self.group, range, bytes_max).await?;
-        entries.into_iter().map(|entry| Ok(codec::decode_entry(entry.into_payload())?)).collect()
+        entries.into_iter().map(|entry| decode_stored(&*self.log, self.group, entry)).collect()
     }
 }
 
@@ -145,7 +146,16 @@ fn read_last(log: &dyn GroupLogs, group: GroupId, index: u64) -> io::Result<LogI
         let message = format!("group {group}: the last entry, {index}, is missing");
         io::Error::new(io::ErrorKind::InvalidData, message)
     })?;
-    Ok(codec::decode_entry(entry.into_payload())?.log_id)
+    Ok(decode_stored(log, group, entry)?.log_id)
+}
+
+/// Decodes an entry read from the log, and reports a checksum mismatch as corruption.
+fn decode_stored(log: &dyn GroupLogs, group: GroupId, entry: LogEntry) -> io::Result<Entry> {
+    let decoded = codec::decode_entry(entry.into_payload());
+    if let Err(error @ codec::CodecError::Checksum { .. }) = &decoded {
+        log.damage().report(DamagedPart::Log, format!("group {group}: {error}"));
+    }
+    Ok(decoded?)
 }
 
 /// A callback for the log, and what waits for it.
@@ -245,11 +255,11 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        let encoded: Vec<LogEntry> =
-            entries.into_iter().map(|entry| LogEntry::new(entry.log_id.index, codec::encode_entry(&entry))).collect();
-        // As parts of what is written: so they are encoded once, for the disk and for all followers.
-        let entries = encoded.iter().map(|entry| codec::decode_entry(entry.payload().clone()));
-        let entries: Vec<Entry> = entries.collect::<Result<_, _>>()?;
+        let shared = entries.into_iter().map(|entry| {
+            let index = entry.log_id.index;
+            codec::share_encoding(entry).map(|(entry, encoded)| (entry, LogEntry::new(index, encoded)))
+        });
+        let (entries, encoded): (Vec<Entry>, Vec<LogEntry>) = shared.collect::<Result<_, _>>()?;
         let last = entries.last().map(|entry| entry.log_id);
         let written = |result: Result<(), LogError>| callback.io_completed(result.map_err(io::Error::from));
         self.log.append(self.group, encoded, Box::new(written)).await?;
