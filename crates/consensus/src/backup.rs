@@ -9,6 +9,7 @@ use dwell_storage::snapshot::Snapshot;
 use openraft::Membership;
 use openraft::async_runtime::watch::WatchReceiver;
 
+use crate::blocking;
 use crate::codec::{CodecError, decode_applied, encode_applied, log_id_of};
 use crate::group::{Consistency, Group, ReadError};
 use crate::snapshotting::SnapshotError;
@@ -112,8 +113,12 @@ impl Group {
         applied.unwrap_or(Err(BackupError::NotReached { index, waited: timeout }))?;
         self.cover_applied(timeout).await?;
         let newest = self.raft.get_snapshot().await.map_err(|_| BackupError::Stopped)?;
-        let newest = newest.ok_or(SnapshotError::Nothing)?;
-        Ok(newest.snapshot)
+        let newest = newest.ok_or(SnapshotError::Nothing)?.snapshot;
+        if newest.is_verified() {
+            return Ok(newest);
+        }
+        let verified = blocking::apart(move || newest.verify().map(|()| newest)).await;
+        Ok(verified.map_err(|_| BackupError::Stopped)?.map_err(io::Error::from)?)
     }
 }
 

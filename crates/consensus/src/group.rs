@@ -32,7 +32,7 @@ use crate::renewal::ZoneRenewal;
 use crate::reports::Reports;
 use crate::rest::{Activity, Rest};
 use crate::shipments::Shipments;
-use crate::state_machine::{ApplyObserver, StateMachine};
+use crate::state_machine::{ApplyObserver, DiskFullRetry, StateMachine};
 use crate::timer;
 use crate::types::{DEFAULT_GROUP, GroupId, LogId, NodeAddress, NodeId, Raft};
 
@@ -149,6 +149,7 @@ pub struct Group {
     pub rest: Rest,
     tail: TailRelease,
     pub(crate) shipments: Shipments,
+    pub(crate) disk_full: DiskFullRetry,
     pub(crate) zone_renewal: Arc<tokio::sync::Mutex<ZoneRenewal>>,
     /// Cancelled when it is stopped.
     pub(crate) ended: CancellationToken,
@@ -256,6 +257,7 @@ impl Group {
             identity.began_empty();
         }
         let network = options.network.identified(identity.clone()).noting(shipments.clone());
+        let disk_full = state_machine.disk_full.clone();
         let links = network.links().clone();
         config.enable_elect = !is_recovering;
         let raft = Raft::new(options.node_id, Arc::new(config), network, log_store, state_machine)
@@ -285,7 +287,8 @@ impl Group {
             tail,
             shipments,
             zone_renewal: Arc::default(),
-            ended: CancellationToken::new(),
+            ended: disk_full.stopped.clone(),
+            disk_full,
             life,
         };
         group.spawn(timer::run(proposer.clone(), clock, next_wake_ms, leadership.clone()));

@@ -28,6 +28,9 @@ pub enum SnapshotError {
     /// The disk did not take it, or the state cannot be read.
     #[error("the snapshot was not made: {0}")]
     Failed(String),
+    /// The disk is full. The snapshot is retried in the background.
+    #[error("the snapshot is postponed: {0}")]
+    DiskFull(String),
     /// Raft has stopped.
     #[error("the node is stopping: {0}")]
     Stopped(String),
@@ -90,7 +93,11 @@ impl Group {
                 tokio::time::timeout(ASKING_INTERVAL, next).await.unwrap_or(Ok(()))?;
             }
         };
-        let made = tokio::time::timeout(timeout, making).await.unwrap_or(Err(SnapshotError::NotMade(timeout)));
+        let made = tokio::select! {
+            biased;
+            reason = self.disk_full.next_failure() => Err(SnapshotError::DiskFull(reason)),
+            made = tokio::time::timeout(timeout, making) => made.unwrap_or(Err(SnapshotError::NotMade(timeout))),
+        };
         self.shipments.stop_asking();
         made
     }

@@ -23,6 +23,7 @@
 mod builder;
 mod chunk;
 mod digests;
+mod disk_full;
 mod metrics;
 
 use std::io;
@@ -44,6 +45,7 @@ use chunk::Chunk;
 pub use digests::PendingDigest;
 pub(crate) use digests::{AHEAD_MAX, WAITING_MAX};
 use digests::{Begun, Digests};
+pub(crate) use disk_full::DiskFullRetry;
 use metrics::StateMachineMetrics;
 
 use crate::blocking;
@@ -82,6 +84,7 @@ pub struct StateMachine {
     metrics: StateMachineMetrics,
     digests: Digests,
     shipments: Shipments,
+    pub(crate) disk_full: DiskFullRetry,
 }
 
 /// What came of a chunk, and who waits for it.
@@ -113,6 +116,7 @@ impl StateMachine {
             metrics,
             digests,
             shipments: Shipments::default(),
+            disk_full: DiskFullRetry::default(),
         })
     }
 
@@ -163,7 +167,7 @@ impl StateMachine {
 
     /// Makes one snapshot of what is applied by then, on any thread.
     pub(crate) fn snapshot_builder(&self) -> SnapshotBuilder {
-        SnapshotBuilder { builder: Some(self.store.snapshot_builder()), metrics: self.metrics.clone() }
+        SnapshotBuilder { builder: Some(self.store.snapshot_builder()), metrics: self.metrics.clone(), retry: None }
     }
 
     /// Asks for the digest of all rows as of an index, or of the next entry. If it is that of the last entry, nothing may
@@ -296,7 +300,9 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 
     async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<SnapshotBuilder> {
-        (force || self.shipments.allow_snapshot()).then(|| self.snapshot_builder())
+        // A snapshot is forced only at startup, when there is nothing to flush and no previous snapshot to fall back on.
+        let retry = (!force).then(|| self.disk_full.clone());
+        (force || self.shipments.allow_snapshot()).then(|| SnapshotBuilder { retry, ..self.snapshot_builder() })
     }
 
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
@@ -305,7 +311,10 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: Snapshot) -> io::Result<()> {
         let timer = self.metrics.snapshot_seconds.start_timer();
-        blocking::in_place(|| self.install(meta, &snapshot))?;
+        let mut attempts = 0;
+        while let Err(error) = blocking::in_place(|| self.install(meta, &snapshot)) {
+            self.disk_full.backoff(error, &mut attempts).await?;
+        }
         timer.observe_duration();
         self.metrics.set_snapshot_bytes(snapshot.length());
         tracing::info!(?snapshot, bytes = snapshot.length(), "snapshot installed");

@@ -184,6 +184,7 @@ impl Restoration {
     /// Takes a piece of a file.
     pub async fn write(mut self, chunk: BackupChunk) -> Result<Restoration, RestoringError> {
         on_disk(move || {
+            self.receiver.check_space()?;
             self.receiver.write(&chunk.file, chunk.offset, &chunk.data)?;
             Ok(self)
         })

@@ -225,6 +225,7 @@ fn code_of_restoring(error: &RestoringError) -> Code {
         RestoringError::Exists(_) => Code::AlreadyExists,
         RestoringError::Stalled(_) => Code::DeadlineExceeded,
         RestoringError::Rows(_) | RestoringError::TooNew(_) | RestoringError::Ahead(_) => Code::FailedPrecondition,
+        RestoringError::Files(error) if error.is_disk_full() => Code::ResourceExhausted,
         RestoringError::Io(_) | RestoringError::Files(dwell_storage::snapshot::SnapshotError::Io { .. }) => {
             Code::Internal
         }
@@ -333,6 +334,7 @@ fn code_of_snapshot(error: &SnapshotError) -> Code {
     match error {
         SnapshotError::Nothing => Code::FailedPrecondition,
         SnapshotError::NotMade(_) => Code::DeadlineExceeded,
+        SnapshotError::DiskFull(_) => Code::ResourceExhausted,
         SnapshotError::Failed(_) => Code::Internal,
         SnapshotError::Stopped(_) => Code::Unavailable,
     }

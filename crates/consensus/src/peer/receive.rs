@@ -32,7 +32,12 @@ pub(super) async fn install_snapshot(
         return Err(Status::aborted("another snapshot is being received"));
     };
     let root = group.snapshot_directory.clone();
-    let receiver = beside(move || SnapshotReceiver::new(&root, begin.manifest)).await?;
+    let receiver = beside(move || {
+        let receiver = SnapshotReceiver::new(&root, begin.manifest)?;
+        receiver.check_space()?;
+        Ok(receiver)
+    })
+    .await?;
     let receiver = receive_files(receiver, parts).await?;
     let snapshot = beside(move || receiver.finish()).await?;
     let meta = meta(&snapshot)?;
@@ -65,6 +70,7 @@ async fn receive_files(
             Some(Part::Chunk(chunk)) => {
                 receiver = beside(move || {
                     receiver.write(&chunk.file, chunk.offset, &chunk.data)?;
+                    receiver.check_space()?;
                     Ok(receiver)
                 })
                 .await?;
@@ -88,8 +94,13 @@ async fn beside<T: Send + 'static>(
 
 /// The disk's faults are this node's; all else is wrong with what was sent.
 fn refusal(error: SnapshotError) -> Status {
+    tracing::warn!(%error, "snapshot refused");
     match error {
-        SnapshotError::Io { .. } | SnapshotError::Database(_) => Status::internal(error.to_string()),
+        _ if error.is_disk_full() => Status::resource_exhausted(error.to_string()),
+        SnapshotError::Verify(_) if error.is_damage() => Status::data_loss(error.to_string()),
+        SnapshotError::Io { .. } | SnapshotError::Database(_) | SnapshotError::Verify(_) => {
+            Status::internal(error.to_string())
+        }
         _ => Status::invalid_argument(error.to_string()),
     }
 }

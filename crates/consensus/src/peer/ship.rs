@@ -13,7 +13,7 @@ use openraft::raft::SnapshotResponse;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::Status;
+use tonic::{Code, Status};
 
 use super::convert::{vote_from_wire, vote_to_wire};
 use super::network::{nonsense, unreachable};
@@ -38,6 +38,9 @@ const LONG: Duration = Duration::from_millis(500);
 /// Shorter pauses are saved up.
 const PAUSE_MIN: Duration = Duration::from_millis(10);
 
+/// The delay before a snapshot is sent again after it was refused as corrupt or for lack of disk space.
+const REFUSAL_BACKOFF: Duration = Duration::from_secs(2);
+
 /// Why a transfer failed.
 #[derive(Debug, thiserror::Error)]
 enum ShipError {
@@ -61,6 +64,9 @@ pub(super) async fn ship_snapshot(
     option: &RPCOption,
 ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
     let link = client.link()?;
+    if !snapshot.is_verified() {
+        verify(snapshot.clone()).await.map_err(|error| broken_off(link, error))?;
+    }
     let stall_limit = option.soft_ttl();
     let install_limit = stall_limit + Duration::from_secs(snapshot.length() / INSTALL_BYTES_PER_SECOND_MIN);
     let (parts, sent) = mpsc::channel(PARTS_AHEAD);
@@ -77,7 +83,7 @@ pub(super) async fn ship_snapshot(
     let shipment = Shipment {
         client,
         link,
-        snapshot,
+        snapshot: snapshot.clone(),
         parts,
         stall_limit,
         began: Instant::now(),
@@ -100,10 +106,23 @@ pub(super) async fn ship_snapshot(
             }
         }
     };
+    let refusal = answer.as_ref().err().map(Status::code);
+    if refusal == Some(Code::DataLoss) {
+        // Either node's disk may be at fault.
+        verify(snapshot).await.map_err(|error| broken_off(link, error))?;
+    }
+    if matches!(refusal, Some(Code::DataLoss | Code::ResourceExhausted)) {
+        tokio::time::sleep(REFUSAL_BACKOFF).await;
+    }
     let response = answer.map_err(|status| RPCError::from(unreachable(link, &status)))?.into_inner();
     link.answered();
     let vote = vote_from_wire(response.vote, "vote").map_err(|error| RPCError::from(nonsense(error)))?;
     Ok(SnapshotResponse::new(vote))
+}
+
+/// Verifies this node's own snapshot, which reports corruption.
+async fn verify(snapshot: Snapshot) -> Result<(), ShipError> {
+    Ok(blocking::apart(move || snapshot.verify()).await??)
 }
 
 /// A snapshot that cannot be read is a fault of this node's disk; everything else is the way or the receiver.
