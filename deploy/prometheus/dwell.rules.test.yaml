@@ -157,6 +157,45 @@ tests:
           - labels: ALERTS{alertname="DwellRecoveringTooLong", alertstate="firing", cluster="fires", job="dwell", instance="1", severity="warning"}
             value: 1
 
+  - interval: 1m
+    input_series:
+      - series: 'dwell_scrubs_total{job="dwell", cluster="fires", instance="1", outcome="repaired"}'
+        values: 0 0 1+0x8
+      - series: 'dwell_scrubs_total{job="dwell", cluster="holds", instance="1", outcome="clean"}'
+        values: 0 0 1+0x8
+    promql_expr_test:
+      - expr: ALERTS{alertname="DwellScrubFoundProblem", alertstate="firing"}
+        eval_time: 5m
+        exp_samples:
+          - labels: ALERTS{alertname="DwellScrubFoundProblem", alertstate="firing", cluster="fires", job="dwell", instance="1", outcome="repaired", severity="warning"}
+            value: 1
+
+  - interval: 1m
+    input_series:
+      - series: 'dwell_scrub_bytes_total{job="dwell", cluster="fires", instance="1"}'
+        values: 0+0x70
+      - series: 'dwell_scrub_bytes_total{job="dwell", cluster="holds", instance="1"}'
+        values: 0 0 1000+0x70
+    promql_expr_test:
+      - expr: ALERTS{alertname="DwellScrubStalled", alertstate="firing"}
+        eval_time: 65m
+        exp_samples:
+          - labels: ALERTS{alertname="DwellScrubStalled", alertstate="firing", cluster="fires", job="dwell", instance="1", severity="warning"}
+            value: 1
+
+  - interval: 1m
+    input_series:
+      - series: 'dwell_peer_checksum_failures_total{job="dwell", cluster="fires", instance="1"}'
+        values: 0 0 1+0x8
+      - series: 'dwell_peer_checksum_failures_total{job="dwell", cluster="holds", instance="1"}'
+        values: 0+0x10
+    promql_expr_test:
+      - expr: ALERTS{alertname="DwellPeerDataCorrupted", alertstate="firing"}
+        eval_time: 5m
+        exp_samples:
+          - labels: ALERTS{alertname="DwellPeerDataCorrupted", alertstate="firing", cluster="fires", job="dwell", instance="1", severity="warning"}
+            value: 1
+
   # One of three is down and one recovers, against one of three down. And nothing is left of the third cluster.
   - interval: 15s
     input_series:

@@ -128,6 +128,34 @@ groups:
           description: The node does not vote until it has fetched all that it had, so the cluster can spare one node less.
           runbook_url: docs/operations.md#dwellrecoveringtoolong
 
+      - alert: DwellScrubFoundProblem
+        expr: increase(dwell_scrubs_total{outcome!="clean"}[1h]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: The scrubber found a problem on Dwell node {{ $labels.instance }}
+          description: A scrub ended with the outcome {{ $labels.outcome }}. The disk may be failing.
+          runbook_url: docs/operations.md#dwellscrubfoundproblem
+
+      - alert: DwellScrubStalled
+        expr: max_over_time(dwell_scrub_bytes_total[7d]) == min_over_time(dwell_scrub_bytes_total[7d])
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: Dwell node {{ $labels.instance }} is not being scrubbed
+          description: The scrubber has verified nothing for a week, or since the node was added.
+          runbook_url: docs/operations.md#dwellscrubstalled
+
+      - alert: DwellPeerDataCorrupted
+        expr: increase(dwell_peer_checksum_failures_total[1h]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: Dwell node {{ $labels.instance }} received corrupt data from a peer
+          description: The data was discarded and sent again. The network between the nodes is faulty.
+          runbook_url: docs/operations.md#dwellpeerdatacorrupted
+
       # An upgrade takes hours at most. Until all nodes understand a format, what needs it is refused.
       - alert: DwellVersionsDiffer
         expr: count by (job, cluster) (count by (job, cluster, version, command_format) (dwell_build_info)) > 1

@@ -59,6 +59,7 @@ mod published;
 mod publisher;
 mod schedules;
 mod scope;
+mod scrub;
 mod settings;
 mod settle;
 mod time;
@@ -83,8 +84,8 @@ pub use dwell_proto::v1::{
     HeaderType, Keeper, LoadZonesResponse as ZonesLoaded, Member, Message, MessageState, Misfire, Move, MovedSchedule,
     Namespace, Overflow, Permission, PlacedNode, PreviewScheduleResponse as SchedulePreview, Proofs, Queue,
     QueueCounts, QueueSettings as DeclaredQueueSettings, QueueTotals, Quotas, RemoveUserResponse as UserRemoved,
-    ReviseProgress, Schedule, ScheduleDefinition as DeclaredScheduleDefinition, StoredMessage, User, ZoneRules,
-    ZoneSource, clock_status, schedule_definition::Recurrence,
+    ReviseProgress, Schedule, ScheduleDefinition as DeclaredScheduleDefinition, ScrubProgress, StoredMessage, User,
+    ZoneRules, ZoneSource, clock_status, schedule_definition::Recurrence,
 };
 pub use dwell_transport::TlsFiles;
 pub use error::Error;

@@ -25,6 +25,7 @@ mod resignation;
 pub mod rest;
 pub mod resting;
 pub mod salvage;
+pub mod scrub;
 mod shipments;
 pub mod snapshotting;
 pub mod standing;

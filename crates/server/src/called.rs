@@ -34,7 +34,7 @@ pub fn shows_leases(path: &str) -> bool {
 
 /// True for the path of calls about the files of the node that is called: its replica answers them, whoever leads.
 pub fn is_about_own_replica(path: &str) -> bool {
-    matches!(path.rsplit('/').next().unwrap_or_default(), "GetStateDigest" | "MakeSnapshot" | "CreateBackup")
+    matches!(path.rsplit('/').next().unwrap_or_default(), "GetStateDigest" | "MakeSnapshot" | "Scrub" | "CreateBackup")
 }
 
 /// True for the path of calls that are answered by the group of the namespace that they name. The others are the cluster's, or the

@@ -54,6 +54,10 @@ pub struct Config {
     pub replace_node_after_ms: u64,
     /// How fast a namespace is copied to another node at most, in bytes a second.
     pub move_bytes_per_second: u64,
+    /// How often the scrubber verifies all replicas on this node, in milliseconds. 0: only on request.
+    pub scrub_interval_ms: u64,
+    /// The rate limit for all scrubs on this node together, in bytes per second.
+    pub scrub_bytes_per_second: u64,
     /// Hand leaderships of namespaces to nodes that have fewer.
     pub balance_leaders: bool,
     /// TLS for clients: the certificate with those between it and its authority, in PEM. With it the key, too.
@@ -220,6 +224,8 @@ impl Default for Config {
             zone: String::new(),
             replace_node_after_ms: 600_000,
             move_bytes_per_second: raft.move_bytes_per_second,
+            scrub_interval_ms: 86_400_000,
+            scrub_bytes_per_second: 16 << 20,
             balance_leaders: true,
             client_tls_certificate_file: None,
             client_tls_key_file: None,

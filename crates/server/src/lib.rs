@@ -28,6 +28,7 @@ mod replicas;
 mod requests_end;
 mod restoring;
 pub mod salvage;
+mod scrubber;
 mod services;
 mod standstill;
 mod status;

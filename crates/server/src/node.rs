@@ -18,10 +18,10 @@ use dwell_storage::damage::Damage;
 use dwell_storage::log::GroupLogs;
 use dwell_storage::recovery::DataDirectory;
 use dwell_storage::replicas::ReplicaDirectories;
-use dwell_transport::{Incoming, Tcp, Transport};
+use dwell_transport::{Checksummed, Incoming, Tcp, Transport};
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, join_all};
-use prometheus::Registry;
+use prometheus::{IntCounter, Registry};
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use tonic::transport::Server;
@@ -46,6 +46,7 @@ use crate::process::ProcessCollector;
 use crate::recovery::{Recovery, RecoveryError, Stores};
 use crate::replicas::Replicas;
 use crate::restoring::Restorations;
+use crate::scrubber::Scrubber;
 use crate::services::{Backups, Scaler, Services};
 use crate::stop::{Signals, Stopping};
 use crate::tls::TlsPorts;
@@ -215,10 +216,12 @@ async fn run_here(config: Config) -> Result<(), ServerError> {
     let mut tls = TlsPorts::open(&config)?;
     let hosts = ClusterHosts::new(&config);
     let known = hosts.clone();
+    let (peer_transport, checksum_failures) =
+        with_checksums(tls.peers(doors.peers.clone(), Arc::new(move || known.all())))?;
     let environment = Environment {
         client_transport: tls.clients(doors.clients.clone()),
         amqp_transport: tls.clients(doors.amqp.clone()),
-        peer_transport: tls.peers(doors.peers.clone(), Arc::new(move || known.all())),
+        peer_transport,
         ..Environment::default()
     };
     let node = Node::start(config, environment).await?;
@@ -229,6 +232,8 @@ async fn run_here(config: Config) -> Result<(), ServerError> {
     let (traces, replicas) = (node.services.traces.clone(), node.host.replicas.clone());
     node.registry.register(Box::new(ProcessCollector::new()?))?;
     node.registry.register(Box::new(doors.clone()))?;
+    node.registry.register(Box::new(checksum_failures))?;
+    node.scrub_periodically();
     metrics::register_build(&node.registry)?;
     node.keep_watermarks(Meter::of_system(data_directory));
     let routes = http::router(http::Node {
@@ -333,6 +338,7 @@ impl Node {
             traces,
             overview,
             restorations,
+            scrubber: Scrubber::new(config.scrub_bytes_per_second, &registry)?,
         };
         let here = replicas.clone();
         let lookup = move |name: &str| here.named(name).map(|it| (it.services.clone(), it.services.group.gate.clone()));
@@ -390,6 +396,11 @@ impl Node {
         let groups = move || replicas.groups();
         tokio::spawn(watermarks.clone().keep_room(meter.clone(), self.config.data_dir.clone(), groups));
         tokio::spawn(watermarks.watch(meter, group.node_id, announcer, group.announcements.clone()));
+    }
+
+    fn scrub_periodically(&self) {
+        let (interval, replicas) = (Duration::from_millis(self.config.scrub_interval_ms), self.host.replicas.clone());
+        self.group().spawn(self.services.scrubber.clone().run_periodically(interval, move || replicas.groups()));
     }
 
     /// Serves clients and peers, until something fails, or the node is told to stop and its clients' calls have ended.
@@ -491,6 +502,17 @@ fn clock_of(config: &Config, source: Arc<dyn Clock>, registry: &Registry) -> Res
     let noted = directory.clock_note();
     let clock = ClusterClock::new(config.node_id, source, ClockMetrics::register(registry)?);
     Ok(clock.with_notes(noted.as_deref(), move |note| directory.note_clock(note)))
+}
+
+/// Adds checksums to a transport that lacks the integrity protection of TLS. Also returns the counter of mismatches.
+fn with_checksums(transport: Arc<dyn Transport>) -> Result<(Arc<dyn Transport>, IntCounter), prometheus::Error> {
+    let help = "Peer connections closed because data was corrupted in transit.";
+    let failures = IntCounter::new("dwell_peer_checksum_failures_total", help)?;
+    if transport.is_secure() {
+        return Ok((transport, failures));
+    }
+    let counter = failures.clone();
+    Ok((Arc::new(Checksummed::new(transport, move || counter.inc())), failures))
 }
 
 async fn listen(

@@ -3,6 +3,7 @@
 mod disk;
 mod placement;
 mod salvage;
+mod scrub;
 mod time;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -69,6 +70,12 @@ enum ClusterCommand {
     },
     /// Compare all that the members have stored, as of one index of the log. Reads everything on each node
     Digest,
+    /// Verify the checksums of state, snapshots and logs, in all namespaces or the one given. Corrupt replicas are rebuilt
+    Scrub {
+        /// The node to scrub; all members if omitted
+        #[arg(value_name = "ID")]
+        node_id: Option<u64>,
+    },
     /// Show machine time, the time that the cluster goes by, or set it
     Time(time::TimeArguments),
     /// When a majority is lost for good: make what one node has a new cluster of that node alone. Needs no cluster
@@ -109,6 +116,7 @@ pub async fn run(global: &GlobalArguments, arguments: ClusterArguments) -> anyho
         }
         ClusterCommand::Snapshot { node_id } => snapshot(global, node_id).await,
         ClusterCommand::Digest => digest(global).await,
+        ClusterCommand::Scrub { node_id } => scrub::run(global, node_id).await,
         ClusterCommand::Time(arguments) => time::run(&global.of_cluster(), arguments).await,
         ClusterCommand::Salvage(arguments) => salvage::run(global, arguments).await,
     }

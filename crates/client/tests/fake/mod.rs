@@ -500,6 +500,12 @@ impl Cluster for Service {
         }
     }
 
+    type ScrubStream = Responses<v1::ScrubProgress>;
+
+    async fn scrub(&self, _request: Request<v1::ScrubRequest>) -> Result<Response<Self::ScrubStream>, Status> {
+        Err(Status::unimplemented("not scripted"))
+    }
+
     async fn make_snapshot(
         &self,
         _request: Request<v1::MakeSnapshotRequest>,

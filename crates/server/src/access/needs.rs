@@ -131,6 +131,7 @@ static TABLE: LazyLock<HashMap<TypeId, Row>> = LazyLock::new(|| {
         // The cluster. A client must find the leader; a digest reads all that there is.
         row::<v1::GetClusterStatusRequest>(|_| vec![User]),
         row::<v1::GetStateDigestRequest>(|_| vec![Administrator("")]),
+        row::<v1::ScrubRequest>(|_| vec![Administrator("")]),
         row::<v1::MakeSnapshotRequest>(|_| vec![Administrator("")]),
         // A backup is all that there is, with the hashes of passwords.
         row::<v1::GetBackupIndexRequest>(|_| vec![Administrator("")]),

@@ -83,6 +83,12 @@ pub(super) const SETTINGS: &[Setting] = &[
         "How long a node may be silent before its replicas of namespaces are made anew on others. Longer than a restart takes. 0: never.",
     ),
     number("move_bytes_per_second", 1 << 17..=1 << 40, "How fast a namespace is copied to another node at most."),
+    number(
+        "scrub_interval_ms",
+        0..=30 * 24 * HOUR_MS,
+        "How often the scrubber verifies the checksums of all replicas on the node. The first pass starts within a minute of startup. 0: only on request.",
+    ),
+    number("scrub_bytes_per_second", 1 << 17..=1 << 40, "Rate limit for all scrubs on the node together."),
     text(
         "balance_leaders",
         "Hand leaderships of namespaces to nodes that have fewer. Off, they stay where elections or operators put them.",

@@ -9,7 +9,7 @@ use dwell_proto::v1;
 use dwell_storage::recovery::Space;
 use tonic::{Request, Response, Status};
 
-use super::Services;
+use super::{Services, scrub};
 use crate::status::RequestError;
 use crate::watermarks::DiskSpace;
 
@@ -75,6 +75,12 @@ impl v1::cluster_server::Cluster for Services {
             rows: digest.rows,
             row_bytes: digest.bytes,
         }))
+    }
+
+    type ScrubStream = scrub::ScrubStream;
+
+    async fn scrub(&self, _request: Request<v1::ScrubRequest>) -> Result<Response<Self::ScrubStream>, Status> {
+        Ok(Response::new(scrub::stream(self.scrubber.start(&self.group), &self.stopping)))
     }
 
     #[tracing::instrument(skip_all)]

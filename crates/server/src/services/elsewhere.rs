@@ -8,7 +8,7 @@ use dwell_proto::v1;
 use dwell_proto::v1::cluster_server::Cluster;
 use tonic::{Request, Response, Status};
 
-use super::Services;
+use super::{Services, scrub};
 use crate::status::{NamespaceError, RequestError};
 
 /// Tells where it is.
@@ -58,6 +58,12 @@ impl Cluster for Elsewhere {
         &self,
         _request: Request<v1::GetStateDigestRequest>,
     ) -> Result<Response<v1::GetStateDigestResponse>, Status> {
+        Err(self.refusal())
+    }
+
+    type ScrubStream = scrub::ScrubStream;
+
+    async fn scrub(&self, _request: Request<v1::ScrubRequest>) -> Result<Response<Self::ScrubStream>, Status> {
         Err(self.refusal())
     }
 

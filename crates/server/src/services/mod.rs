@@ -21,6 +21,7 @@ mod revise;
 mod scaler;
 mod schedule_rights;
 mod schedules;
+mod scrub;
 mod settings;
 mod time;
 mod users;
@@ -52,6 +53,7 @@ use crate::metrics::PublishMetrics;
 use crate::namespace::Namespace;
 use crate::overview::Overview;
 use crate::restoring::Restorations;
+use crate::scrubber::Scrubber;
 use crate::status::{RequestError, redirected};
 use crate::stop::Stopping;
 use crate::traces::Traces;
@@ -95,6 +97,8 @@ pub struct Services {
     pub overview: Overview,
     /// Takes backups that are to become namespaces.
     pub restorations: Restorations,
+    /// Verifies the checksums of this node's replicas.
+    pub scrubber: Scrubber,
 }
 
 /// One page of a listing.

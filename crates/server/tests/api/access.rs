@@ -322,6 +322,7 @@ fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
         ("Cluster/GetClusterStatus", list(), ""),
         // Of an entry that has passed: the next one may never come.
         ("Cluster/GetStateDigest", v1::GetStateDigestRequest { at_index: Some(1) }.encode_to_vec(), "a"),
+        ("Cluster/Scrub", list(), "a"),
         ("Cluster/MakeSnapshot", list(), "a"),
         ("Backups/CreateBackup", list(), "a"),
         ("Backups/GetBackupIndex", list(), "a"),

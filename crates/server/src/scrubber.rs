@@ -1,0 +1,178 @@
+//! The scrubber: finds latent corruption in this node's replicas, periodically and on request, within one rate limit.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use dwell_consensus::blocking;
+use dwell_consensus::group::Group;
+use dwell_consensus::scrub::{ReplicaScrub, ScrubError, ScrubProgress};
+use dwell_storage::damage::DamagedPart;
+use prometheus::{IntCounter, IntCounterVec, Opts, Registry};
+use tokio::sync::{Mutex, watch};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+
+/// The first pass starts early, so that a node that restarts more often than the interval is still scrubbed.
+const FIRST_PASS_DELAY: Duration = Duration::from_secs(60);
+/// The minimum cost of a step, which limits the rate of small reads.
+const STEP_BYTES_MIN: u64 = 16 << 10;
+/// How long the requester has to receive a finding before it is reported, which may end the process.
+const DELIVERY_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The result of scrubbing one replica, with a description of what went wrong.
+#[derive(Debug, Clone)]
+pub enum Outcome {
+    /// All checksums match.
+    Clean,
+    /// Corrupt log entries were replaced by a snapshot.
+    Repaired(String),
+    /// The replica has to be rebuilt.
+    Corrupt(String),
+    /// The scrub could not be completed.
+    Failed(String),
+}
+
+impl Outcome {
+    const LABELS: [&str; 4] = ["clean", "repaired", "corrupt", "failed"];
+
+    fn label(&self) -> &'static str {
+        match self {
+            Outcome::Clean => "clean",
+            Outcome::Repaired(_) => "repaired",
+            Outcome::Corrupt(_) => "corrupt",
+            Outcome::Failed(_) => "failed",
+        }
+    }
+}
+
+/// The status of one replica's scrub.
+#[derive(Debug, Clone, Default)]
+pub struct ScrubStatus {
+    /// The progress so far.
+    pub progress: ScrubProgress,
+    /// `None` while the scrub runs.
+    pub outcome: Option<Outcome>,
+}
+
+/// A node's scrubber; cheap to clone.
+#[derive(Clone)]
+pub struct Scrubber {
+    limit: Arc<RateLimit>,
+    bytes: IntCounter,
+    outcomes: IntCounterVec,
+}
+
+impl Scrubber {
+    /// Creates a scrubber whose scrubs together read at most `bytes_per_second`. Fails if its metrics are already registered.
+    pub fn new(bytes_per_second: u64, registry: &Registry) -> Result<Scrubber, prometheus::Error> {
+        let bytes = IntCounter::new("dwell_scrub_bytes_total", "Bytes verified by the scrubber.")?;
+        let outcomes =
+            IntCounterVec::new(Opts::new("dwell_scrubs_total", "Replica scrubs, by outcome."), &["outcome"])?;
+        registry.register(Box::new(bytes.clone()))?;
+        registry.register(Box::new(outcomes.clone()))?;
+        for label in Outcome::LABELS {
+            outcomes.with_label_values(&[label]);
+        }
+        Ok(Scrubber { limit: Arc::new(RateLimit::new(bytes_per_second)), bytes, outcomes })
+    }
+
+    /// Scrubs all `groups`, one at a time, once per `interval`. Returns at once if `interval` is zero.
+    pub async fn run_periodically(self, interval: Duration, groups: impl Fn() -> Vec<Group>) {
+        if interval.is_zero() {
+            return;
+        }
+        sleep(interval.min(FIRST_PASS_DELAY)).await;
+        loop {
+            let started = Instant::now();
+            // Only ids are kept, because holding a group would delay its removal.
+            let ids: Vec<_> = groups().iter().map(|group| group.group_id).collect();
+            for id in ids {
+                let scrub = groups().iter().find(|group| group.group_id == id).map(|group| self.start(group));
+                if let Some(mut status) = scrub {
+                    // An error means that the replica was removed.
+                    let _ = status.wait_for(|status| status.outcome.is_some()).await;
+                }
+            }
+            sleep_until(started + interval).await;
+        }
+    }
+
+    /// Starts to scrub a replica. Dropping the receiver cancels the scrub. If the replica stops, the channel closes without
+    /// an outcome.
+    pub fn start(&self, group: &Group) -> watch::Receiver<ScrubStatus> {
+        let (status, receiver) = watch::channel(ScrubStatus::default());
+        group.spawn(self.clone().run(group.clone(), status));
+        receiver
+    }
+
+    async fn run(self, group: Group, status: watch::Sender<ScrubStatus>) {
+        let group_id = group.group_id;
+        let (outcome, corruption) = match self.scrub(group, &status).await {
+            Ok(outcome) => (outcome, None),
+            Err(ScrubError::Stopped) => return,
+            Err(ScrubError::Corrupt(corruption)) => (Outcome::Corrupt(corruption.to_string()), Some(corruption)),
+            Err(error) => (Outcome::Failed(error.to_string()), None),
+        };
+        if let Outcome::Repaired(reason) | Outcome::Corrupt(reason) | Outcome::Failed(reason) = &outcome {
+            tracing::error!(group_id, outcome = outcome.label(), reason, "the scrubber found a problem");
+        }
+        self.outcomes.with_label_values(&[outcome.label()]).inc();
+        status.send_modify(|status| status.outcome = Some(outcome));
+        if let Some(corruption) = corruption {
+            let _ = timeout(DELIVERY_TIMEOUT, status.closed()).await;
+            blocking::in_place(|| corruption.report());
+        }
+    }
+
+    async fn scrub(&self, group: Group, status: &watch::Sender<ScrubStatus>) -> Result<Outcome, ScrubError> {
+        let (mut scrub, mut outcome) = (ReplicaScrub::start(group).await?, Outcome::Clean);
+        while !scrub.is_finished() {
+            if status.is_closed() {
+                return Err(ScrubError::Stopped);
+            }
+            match self.limit.run(scrub.step()).await {
+                Ok(bytes) => self.bytes.inc_by(bytes),
+                Err(ScrubError::Corrupt(found)) if found.part == DamagedPart::Log && scrub.repair_log().await? => {
+                    outcome = Outcome::Repaired(found.to_string());
+                }
+                Err(error) => return Err(error),
+            }
+            status.send_modify(|status| status.progress = scrub.progress());
+        }
+        Ok(outcome)
+    }
+}
+
+/// Runs one step at a time, in order of arrival, and spaces the steps by the bytes that they read.
+struct RateLimit {
+    bytes_per_second: u64,
+    next_step: Mutex<Instant>,
+}
+
+impl RateLimit {
+    fn new(bytes_per_second: u64) -> RateLimit {
+        RateLimit { bytes_per_second: bytes_per_second.max(1), next_step: Mutex::new(Instant::now()) }
+    }
+
+    async fn run(&self, step: impl Future<Output = Result<u64, ScrubError>>) -> Result<u64, ScrubError> {
+        let mut next_step = self.next_step.lock().await;
+        sleep_until(*next_step).await;
+        let started = Instant::now();
+        let bytes = step.await?;
+        *next_step = started + Duration::from_secs_f64(bytes.max(STEP_BYTES_MIN) as f64 / self.bytes_per_second as f64);
+        Ok(bytes)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn concurrent_scrubs_share_the_rate_limit_and_idle_time_earns_no_burst() {
+        let limit = RateLimit::new(1 << 20);
+        sleep(Duration::from_secs(100)).await;
+        let started = Instant::now();
+        futures::future::join_all((0..5).map(|_| limit.run(async { Ok(2 << 20) }))).await;
+        assert_eq!(started.elapsed().as_secs(), 8);
+    }
+}
