@@ -13,6 +13,7 @@ use tempfile::TempDir;
 use tokio::task::JoinHandle;
 
 use crate::amqp;
+use crate::integrity::random_message;
 
 const QUEUE: &str = "disks";
 const DISK_BYTES: u64 = 384 << 20;
@@ -36,14 +37,14 @@ struct Cluster {
 impl Cluster {
     /// None where the machine does not allow it.
     async fn start(watermark_bytes: u64) -> Option<Cluster> {
-        Cluster::start_on(DISK_BYTES, watermark_bytes).await
+        Cluster::start_on(DISK_BYTES, watermark_bytes, &[]).await
     }
 
-    async fn start_on(disk_bytes: u64, watermark_bytes: u64) -> Option<Cluster> {
+    async fn start_on(disk_bytes: u64, watermark_bytes: u64, environment: &[(&str, &str)]) -> Option<Cluster> {
         let directory = TempDir::with_prefix("dwell-disks-").unwrap();
         let mut options = LocalClusterOptions::new(binary().unwrap(), 3, directory.path());
         options = options.with_environment("DWELL_DISK_FREE_WATERMARK_BYTES", watermark_bytes.to_string());
-        options.environment.extend(STEADY.map(|(name, value)| (name.into(), value.into())));
+        options.environment.extend(STEADY.iter().chain(environment).map(|(name, value)| (name.into(), value.into())));
         options = options.with_environment(amqp::PATIENT_STOP.0, amqp::PATIENT_STOP.1);
         options.ready_timeout = READY_TIMEOUT;
         options.amqp = true;
@@ -239,17 +240,12 @@ async fn a_node_that_stops_gives_back_what_a_blocked_publisher_holds() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn publishes_are_taken_again_when_what_filled_the_disks_is_consumed() {
-    let Some(cluster) = Cluster::start_on(LARGER_DISK_BYTES, LARGER_WATERMARK_BYTES).await else { return };
+    let Some(cluster) = Cluster::start_on(LARGER_DISK_BYTES, LARGER_WATERMARK_BYTES, &[]).await else { return };
     let client = cluster.client();
     client.declare_queue("held", QueueSettings::default()).await.unwrap();
     let hasty = ClientOptions::default().retry_deadline(Duration::from_secs(2));
     let publisher = Client::connect_with(cluster.nodes.client_addresses(), hasty).unwrap();
-    let message = || {
-        // That no compression makes smaller.
-        let mut body = vec![0; LARGE_BODY_BYTES];
-        rand::fill(&mut body[..]);
-        PublishMessage::new("held", body)
-    };
+    let message = || random_message("held", LARGE_BODY_BYTES);
     let refused = loop {
         match publisher.publish((0..16).map(|_| message()).collect()).await {
             Err(error) if error.to_string().contains("disk_free_watermark_bytes") => break error,
@@ -313,4 +309,48 @@ async fn a_node_whose_disk_fails_or_is_read_only_ends_and_comes_back_when_it_is_
         cluster.restart(failing).await;
     }
     load.finish("disk failed, and mended").await;
+}
+
+/// Publishes 12 MiB, and returns the index of the leader's last log entry.
+async fn publish_backlog(client: &Client) -> u64 {
+    client.declare_queue("held", QueueSettings::default()).await.unwrap();
+    for _ in 0..12 {
+        client.publish((0..16).map(|_| random_message("held", LARGE_BODY_BYTES)).collect()).await.unwrap();
+    }
+    client.leader_status().await.unwrap().last_log_index
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_snapshot_that_does_not_fit_is_built_when_space_is_freed() {
+    let Some(cluster) = Cluster::start(0).await else { return };
+    let (client, node) = (cluster.client(), cluster.node(cluster.leader().await));
+    let index = publish_backlog(&client).await;
+    cluster.disk(node.id()).leave_free(6 << 20).unwrap();
+    let refused = client.make_snapshot(&node.client_address()).await.unwrap_err();
+    assert!(refused.to_string().contains("the snapshot is postponed"), "{refused}");
+    client.publish_one(PublishMessage::new("held", "meanwhile")).await.unwrap();
+    cluster.disk(node.id()).free().unwrap();
+    until("the snapshot is built", async || node.status().await.is_ok_and(|it| it.snapshot_index > index)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_snapshot_that_does_not_fit_is_received_when_space_is_freed() {
+    let Some(cluster) = Cluster::start_on(DISK_BYTES, 0, &[("DWELL_SNAPSHOT_LOG_ENTRIES_KEPT", "0")]).await else {
+        return;
+    };
+    let (client, leader) = (cluster.client(), cluster.node(cluster.leader().await));
+    let follower = cluster.node(leader.id() % 3 + 1);
+    follower.stop().await.unwrap();
+    let index = publish_backlog(&client).await;
+    until("the log is purged", async || {
+        client.publish_one(PublishMessage::new("held", "more")).await.unwrap();
+        client.make_snapshot(&leader.client_address()).await.unwrap();
+        leader.status().await.is_ok_and(|status| status.purged_index >= index)
+    })
+    .await;
+    cluster.disk(follower.id()).leave_free(6 << 20).unwrap();
+    follower.start().unwrap();
+    until("the snapshot is refused", async || follower.log_tail().contains("bytes of free disk space")).await;
+    cluster.disk(follower.id()).free().unwrap();
+    until("the follower catches up", async || follower.status().await.is_ok_and(|it| it.applied_index >= index)).await;
 }

@@ -28,6 +28,7 @@ mod frozen_follower;
 mod frozen_leader;
 mod identity;
 mod import;
+mod integrity;
 mod keda;
 mod kubernetes;
 mod leader_killed;
