@@ -10,7 +10,8 @@ use bytes::Bytes;
 use dwell_consensus::codec::{decode_entry, encode_entry, log_id_of, vote};
 use dwell_consensus::log_store::{LogStore, REPLICATE_BYTES_MAX};
 use dwell_consensus::types::{Entry, NodeAddress, Proposal, TypeConfig};
-use dwell_storage::log::{GroupLogs, Log, LogOptions};
+use dwell_storage::damage::DamagedPart;
+use dwell_storage::log::{GroupLogs, Log, LogEntry, LogOptions};
 use futures::TryStreamExt;
 use openraft::alias::OneshotReceiverOf;
 use openraft::storage::{IOFlushed, RaftLogReader, RaftLogStorage};
@@ -48,6 +49,19 @@ async fn append_queued(store: &mut LogStore, entries: Vec<Entry>) -> OneshotRece
 
 async fn append(store: &mut LogStore, entries: Vec<Entry>) {
     append_queued(store, entries).await.await.unwrap().unwrap();
+}
+
+#[tokio::test]
+async fn an_entry_that_was_corrupted_before_it_was_written_is_reported_when_read() {
+    let directory = tempfile::tempdir().unwrap();
+    let log = open_log(directory.path(), 0);
+    let mut corrupt = encode_entry(&entry(1, 0, 100)).to_vec();
+    corrupt[50] ^= 1;
+    let written = vec![LogEntry::new(0, corrupt.into()), LogEntry::new(1, encode_entry(&entry(1, 1, 100)))];
+    log.append(1, written, |_| {}).await.unwrap();
+    let mut store = LogStore::open(log.clone(), 1).unwrap();
+    assert!(store.try_get_log_entries(..).await.is_err());
+    assert_eq!(log.damage().damage().map(|damage| damage.part), Some(DamagedPart::Log));
 }
 
 #[tokio::test]

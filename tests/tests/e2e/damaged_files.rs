@@ -33,7 +33,12 @@ struct Test {
 impl Test {
     async fn start() -> Test {
         // Snapshots are frequent, so that there are tables on disk, and the log is purged.
-        let environment = [("DWELL_SNAPSHOT_LOG_ENTRIES", "150"), ("DWELL_SNAPSHOT_LOG_ENTRIES_KEPT", "20")];
+        // The scrubber is off, because it would stop nodes while the test does not supervise them.
+        let environment = [
+            ("DWELL_SCRUB_INTERVAL_MS", "0"),
+            ("DWELL_SNAPSHOT_LOG_ENTRIES", "150"),
+            ("DWELL_SNAPSHOT_LOG_ENTRIES_KEPT", "20"),
+        ];
         let cluster = TestCluster::start(&environment).await.unwrap();
         let client = cluster.client();
         client.declare_queue(QUEUE, QueueSettings::default()).await.unwrap();

@@ -8,7 +8,7 @@ use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use dwell_client::{Client, NamespaceSettings, PublishMessage, QueueSettings};
+use dwell_client::{Client, DEFAULT_NAMESPACE, NamespaceSettings, PublishMessage, QueueSettings};
 use dwell_local_cluster::LocalNode;
 use dwell_tests::environment::{TestCluster, until};
 
@@ -41,12 +41,16 @@ impl Test {
         let environment = [environment, &[("DWELL_BALANCE_LEADERS", "false")]].concat();
         let cluster = TestCluster::start_nodes(nodes, &environment).await.unwrap();
         cluster.client().create_namespace(NAMESPACE, NamespaceSettings::default().replicas(3)).await.unwrap();
-        let client = cluster.client().within(NAMESPACE);
+        Test::fill(cluster, NAMESPACE, body_bytes).await
+    }
+
+    async fn fill(cluster: TestCluster, name: &str, body_bytes: usize) -> Test {
+        let client = cluster.client().within(name);
         client.declare_queue(QUEUE, QueueSettings::default()).await.unwrap();
         for _ in 0..MESSAGES / 5 {
             client.publish((0..5).map(|_| random_message(QUEUE, body_bytes)).collect()).await.unwrap();
         }
-        let namespace = client.describe_namespace(NAMESPACE).await.unwrap();
+        let namespace = client.describe_namespace(name).await.unwrap();
         let test = Test { cluster, client, group_id: namespace.group_id, replicas: namespace.node_ids };
         test.until_intact().await;
         test
@@ -136,6 +140,16 @@ async fn a_move_does_not_copy_the_leaders_corruption() {
             assert_eq!(total(node, "dwell_corruption_total").await > 0, node.id() == test.victim().id());
         }
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_snapshot_of_the_default_namespace_does_not_adopt_corruption() {
+    let cluster = TestCluster::start(&[]).await.unwrap();
+    let test = Test::fill(cluster, DEFAULT_NAMESPACE, BLOBS.0).await;
+    test.corrupt_state(BLOBS.1).await;
+    assert!(test.client.make_snapshot(&test.victim().client_address()).await.is_err(), "a snapshot was built");
+    test.supervised(test.until_detected()).await;
+    test.supervised(test.until_intact()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
