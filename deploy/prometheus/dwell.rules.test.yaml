@@ -196,6 +196,20 @@ tests:
           - labels: ALERTS{alertname="DwellPeerDataCorrupted", alertstate="firing", cluster="fires", job="dwell", instance="1", severity="warning"}
             value: 1
 
+  # A corrupt replica is offline for a moment before it is rebuilt.
+  - interval: 15s
+    input_series:
+      - series: 'dwell_replicas_degraded{job="dwell", cluster="fires", instance="1", state="offline"}'
+        values: 1+0x8
+      - series: 'dwell_replicas_degraded{job="dwell", cluster="holds", instance="1", state="offline"}'
+        values: 0+0x6 1 1
+    promql_expr_test:
+      - expr: ALERTS{alertname="DwellReplicaOffline", alertstate="firing"}
+        eval_time: 2m
+        exp_samples:
+          - labels: ALERTS{alertname="DwellReplicaOffline", alertstate="firing", cluster="fires", job="dwell", instance="1", state="offline", severity="critical"}
+            value: 1
+
   # One of three is down and one recovers, against one of three down. And nothing is left of the third cluster.
   - interval: 15s
     input_series:

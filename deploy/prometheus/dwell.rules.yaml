@@ -118,8 +118,18 @@ groups:
           description: Damage was found in the {{ $labels.where }} of the node. It recovers from its peers, and does not vote meanwhile.
           runbook_url: docs/operations.md#dwellcorruptionfound
 
+      - alert: DwellReplicaOffline
+        expr: dwell_replicas_degraded{state="offline"} > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: Dwell node {{ $labels.instance }} cannot start {{ $value }} of its replicas
+          description: The node's /readyz names each namespace, the fault and the remedy.
+          runbook_url: docs/operations.md#dwellreplicaoffline
+
       - alert: DwellRecoveringTooLong
-        expr: dwell_recovering == 1
+        expr: dwell_recovering == 1 or dwell_replicas_degraded{state="recovering"} > 0
         for: 30m
         labels:
           severity: warning

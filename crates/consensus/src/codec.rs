@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::{BufMut, Bytes, BytesMut};
 use openraft::EntryPayload;
 
-use crate::types::{Entry, EntryId, LogId, NodeAddress, Proposal, SnapshotMeta, StoredMembership, Vote};
+use crate::types::{Entry, EntryId, GroupId, LogId, NodeAddress, Proposal, SnapshotMeta, StoredMembership, Vote};
 
 const VERSION: u8 = 1;
 
@@ -136,6 +136,19 @@ struct AppliedRecord {
     membership: Option<MembershipRecord>,
 }
 
+/// The cluster and group that a state or a snapshot belongs to.
+///
+/// Its fields extend the applied record, so it is stored atomically with the rows and in every snapshot manifest.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct Owner {
+    /// The cluster id, once the node knows it.
+    #[prost(fixed64, optional, tag = "14")]
+    pub cluster_id: Option<u64>,
+    /// The Raft group.
+    #[prost(uint64, tag = "15")]
+    pub group_id: GroupId,
+}
+
 /// Encodes a log entry. Commands that were [decoded](decode_entry) are not copied for that.
 pub fn encode_entry(entry: &Entry) -> Bytes {
     let payload = match &entry.payload {
@@ -232,6 +245,16 @@ pub fn decode_applied(bytes: Bytes) -> Result<SnapshotMeta, CodecError> {
         last_log_id: record.last_log_id.as_ref().map(log_id).transpose()?,
         last_membership: StoredMembership::new(record.membership_log_id.as_ref().map(log_id).transpose()?, members),
     })
+}
+
+/// Adds an owner to a record from [`encode_applied`]. Concatenated protobuf messages decode as one.
+pub fn with_owner(applied: &[u8], owner: Owner) -> Bytes {
+    [applied, &prost::Message::encode_to_vec(&owner)].concat().into()
+}
+
+/// Decodes the owner of an applied record. Records written by v0.1.0, by a restore or by a salvage have none.
+pub fn decode_owner(applied: Bytes) -> Result<Option<Owner>, CodecError> {
+    Ok(Some(unversioned::<Owner>(applied)?).filter(|owner| owner.group_id != 0))
 }
 
 /// A vote from its parts.

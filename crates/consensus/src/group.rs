@@ -5,12 +5,13 @@ use std::io;
 use std::sync::Arc;
 
 use dwell_machine::{Effect, Machine, Released};
+use dwell_storage::damage::DamageSignal;
 use dwell_storage::log::GroupLogs;
 use dwell_storage::state::{StateReader, StateStore};
 use futures::future::BoxFuture;
+use openraft::ReadPolicy;
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::storage::{RaftLogStorage as _, RaftStateMachine as _};
-use openraft::{RaftLogReader as _, ReadPolicy};
+use openraft::storage::RaftLogStorage as _;
 use prometheus::Registry;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -22,7 +23,8 @@ use crate::clock::ClusterClock;
 use crate::founding::{self, Founding};
 use crate::identity::ClusterIdentity;
 use crate::leadership::{self, Leadership};
-use crate::log_store::{LogStore, TailRelease};
+use crate::lifecycle::ReplicaStores;
+use crate::log_store::LogStore;
 use crate::membership;
 use crate::options::{RaftOptions, raft_config};
 use crate::peer::{PeerLinks, PeerNetwork};
@@ -57,14 +59,12 @@ pub struct GroupOptions {
     pub group_id: GroupId,
     /// The node's logs.
     pub logs: Arc<dyn GroupLogs>,
-    /// The group's state.
-    pub state: StateStore,
+    /// The group's log and state.
+    pub stores: ReplicaStores,
     /// Reaches the other nodes.
     pub network: PeerNetwork,
     /// Elections, snapshots.
     pub raft: RaftOptions,
-    /// Closed to elections while this node recovers from damage.
-    pub gate: RecoveryGate,
     /// What time it is.
     pub clock: ClusterClock,
     /// Where the effects go.
@@ -79,17 +79,6 @@ pub enum GroupError {
     /// A store did not open.
     #[error("opening the group's stores failed: {0}")]
     Storage(#[from] io::Error),
-    /// The node might vote twice in a term, or lead in one that is over.
-    #[error(
-        "the state is of term {applied}, and the last vote of term {voted}: this node has lost its votes, or its state is another's. \
-         Remove it from the cluster and add a new one, with an id that was never used, and an empty data directory"
-    )]
-    VotesLost {
-        /// Of the last entry that is applied.
-        applied: u64,
-        /// 0 if there is none.
-        voted: u64,
-    },
     /// The options contradict each other.
     #[error("the Raft options are invalid: {0}")]
     Options(String),
@@ -147,14 +136,14 @@ pub struct Group {
     pub gate: RecoveryGate,
     /// Whether its timers run.
     pub rest: Rest,
-    tail: TailRelease,
+    pub(crate) log: LogStore,
     pub(crate) shipments: Shipments,
     pub(crate) disk_full: DiskFullRetry,
     pub(crate) zone_renewal: Arc<tokio::sync::Mutex<ZoneRenewal>>,
     /// Cancelled when it is stopped.
     pub(crate) ended: CancellationToken,
-    /// Counts the clones. The last field, so that it is let go after the stores.
-    pub(crate) life: Arc<()>,
+    /// Receives reports of corruption in the state and the snapshots.
+    pub damage: DamageSignal,
 }
 
 /// A group as this node sees it.
@@ -225,25 +214,17 @@ impl Group {
         let (next_wake, next_wake_ms) = watch::channel(None);
         let (schedules_wait, any_in_line) = watch::channel(false);
         let clock = options.clock;
-        let life = Arc::new(());
         let observer = Arc::new(Observer {
             next_wake,
             schedules_wait,
             effects: options.effects,
             clock: clock.clone(),
             of_namespace: (!is_system).then(|| announcements.clone()),
-            _life: life.clone(),
         });
-        let reader = options.state.reader();
-        let mut log_store = LogStore::open(options.logs.clone(), options.group_id)?;
-        let tail = log_store.tail_release();
-        let mut state_machine = StateMachine::open(options.state, observer, registry)?;
-        // A vote is on disk before anything of its term is applied. openraft relies on that, and does not look.
-        let applied = state_machine.applied_state().await?.0.map_or(0, |applied| applied.leader_id.term);
-        let voted = log_store.read_vote().await?.map_or(0, |vote| vote.leader_id.term);
-        if voted < applied {
-            return Err(GroupError::VotesLost { applied, voted });
-        }
+        let ReplicaStores { log: mut log_store, state, gate } = options.stores;
+        let (reader, damage) = (state.reader(), state.resources().damage().clone());
+        let mut state_machine =
+            StateMachine::open(state, observer, registry)?.owned_by(options.identity.clone(), options.group_id);
         // After a crash the flushed state may be ahead of this node's own log. openraft then drops that log, and
         // other nodes can be brought to where it ended by a snapshot only.
         let log = log_store.get_log_state().await?;
@@ -251,7 +232,7 @@ impl Group {
             tracing::info!("made a snapshot of a state that was ahead of the log");
         }
         let mut config = raft_config(&options.raft).map_err(|error| GroupError::Options(error.to_string()))?;
-        let is_recovering = options.gate.is_recovering();
+        let is_recovering = gate.is_recovering();
         let (identity, shipments) = (options.identity, state_machine.shipments());
         if is_system && log.last_log_id.is_none() && !state_machine.has_applied() && !is_recovering {
             identity.began_empty();
@@ -260,7 +241,7 @@ impl Group {
         let disk_full = state_machine.disk_full.clone();
         let links = network.links().clone();
         config.enable_elect = !is_recovering;
-        let raft = Raft::new(options.node_id, Arc::new(config), network, log_store, state_machine)
+        let raft = Raft::new(options.node_id, Arc::new(config), network, log_store.clone(), state_machine)
             .await
             .map_err(|error| GroupError::Raft(error.to_string()))?;
         let started = Instant::now();
@@ -282,14 +263,14 @@ impl Group {
             founding: Founding::default(),
             started,
             reports,
-            gate: options.gate,
+            gate,
             rest,
-            tail,
+            log: log_store,
             shipments,
             zone_renewal: Arc::default(),
             ended: disk_full.stopped.clone(),
             disk_full,
-            life,
+            damage,
         };
         group.spawn(timer::run(proposer.clone(), clock, next_wake_ms, leadership.clone()));
         group.spawn(timer::fire_schedules(proposer, any_in_line, leadership.clone()));
@@ -304,7 +285,7 @@ impl Group {
 
     /// Gives the memory that the group has for being fast to those that work.
     pub(crate) fn give_memory(&self) {
-        self.tail.release();
+        self.log.tail_release().release();
         let group = self.clone();
         self.spawn(async move { drop(blocking::apart(move || group.reader.rest()).await) });
     }
@@ -402,8 +383,6 @@ struct Observer {
     clock: ClusterClock,
     /// A namespace has no rounds of announcements in which its format would be looked at.
     of_namespace: Option<Announcements>,
-    /// The state machine has the observer, and lets go of it after its store.
-    _life: Arc<()>,
 }
 
 impl Observer {

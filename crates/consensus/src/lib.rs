@@ -10,6 +10,7 @@ pub mod founding;
 pub mod group;
 pub mod identity;
 pub mod leadership;
+pub mod lifecycle;
 mod listening;
 pub mod log_store;
 pub mod membership;

@@ -2,19 +2,12 @@
 //!
 //! It has the system group's connections, log, clock and cluster id. Its members have been told apart there, by version and by
 //! cluster, so it asks them nothing.
-//!
-//! # To ensure correctness
-//!
-//! A node that has never voted in a group has acknowledged nothing in it, and may take part at once, as one may that was down since
-//! the group began. One that has voted, and has no files of the group, had a replica before, which was moved away or damaged. It
-//! begins behind a [`RecoveryGate`].
 
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dwell_storage::state::StateStore;
 use futures::future::BoxFuture;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::impls::leader_id_adv::LeaderId;
@@ -25,10 +18,11 @@ use tracing::Instrument as _;
 
 use crate::group::{Consistency, EffectSink, Group, GroupError, GroupOptions};
 use crate::leadership::Tenure;
+use crate::lifecycle::ReplicaStores;
 use crate::log_store::LogStore;
 use crate::options::RaftOptions;
 use crate::peer::PeerNetwork;
-use crate::recovery::{self, RecoveryGate};
+use crate::recovery;
 use crate::rest::Timers;
 use crate::types::{Entry, GroupId, LogId, NodeAddress, NodeId};
 
@@ -45,12 +39,10 @@ const FAREWELL_TIME: Duration = Duration::from_secs(2);
 pub struct ReplicaOptions {
     /// The namespace's group.
     pub group_id: GroupId,
-    /// Its state.
-    pub state: StateStore,
+    /// Its log and state.
+    pub stores: ReplicaStores,
     /// Elections, snapshots.
     pub raft: RaftOptions,
-    /// Closed to elections until the replica has caught up.
-    pub gate: RecoveryGate,
     /// The first members, the same on all of them; the first one is to lead. Empty if the group has had others since.
     pub founders: Vec<(NodeId, NodeAddress)>,
     /// Where the effects go.
@@ -64,22 +56,22 @@ impl Group {
         options: ReplicaOptions,
         registry: &'a Registry,
     ) -> BoxFuture<'a, Result<Group, GroupError>> {
-        let ReplicaOptions { group_id, state, raft, gate, founders, effects } = options;
-        let may_found = !gate.is_recovering() && founders.iter().any(|(node_id, _)| *node_id == self.node_id);
+        let ReplicaOptions { group_id, stores, raft, founders, effects } = options;
+        let log = stores.log.clone();
+        let may_found = !stores.gate.is_recovering() && founders.iter().any(|(node_id, _)| *node_id == self.node_id);
         let options = GroupOptions {
             node_id: self.node_id,
             group_id,
             logs: self.logs.clone(),
-            state,
+            stores,
             network: PeerNetwork::new(self.links.clone(), group_id, self.node_id).throttled(raft.move_bytes_per_second),
             raft,
-            gate,
             clock: self.clock.clone(),
             effects,
             identity: self.identity.clone(),
         };
         Box::pin(async move {
-            let founds = may_found && found(LogStore::open(self.logs.clone(), group_id)?, &founders).await?;
+            let founds = may_found && found(log, &founders).await?;
             let (announcements, activity) = (self.announcements.for_namespace(), self.rest.activity().clone());
             let group = Group::open(options, announcements, self.reports.clone(), activity, registry).await?;
             group.rest.set(Timers::Waiting);
@@ -118,6 +110,17 @@ impl Group {
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
+    }
+
+    /// Waits until a [recovering](crate::recovery) replica has caught up, records that durably, and lets it vote.
+    ///
+    /// # Errors
+    /// Fails if the log cannot be written.
+    pub async fn finish_recovery(&self) -> io::Result<()> {
+        self.level().await;
+        self.log.mark_complete().await?;
+        self.gate.end(&self.raft);
+        Ok(())
     }
 
     /// Waits until more is applied than up to `index`, and answers how far; none if the group has stopped.
@@ -167,14 +170,13 @@ impl Group {
         }
     }
 
-    /// The same, and waits until nobody has a clone of the group any more: then its files are closed.
+    /// Stops the group and waits until its files are closed. That includes work that outlives Raft on other threads,
+    /// such as a snapshot or a digest in progress.
     pub async fn close(self) {
         self.stop().await;
-        let life = Arc::downgrade(&self.life);
+        let files = self.damage.clone();
         drop(self);
-        while life.strong_count() > 0 {
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
+        files.released().await;
     }
 }
 

@@ -13,8 +13,6 @@ use std::io;
 use std::sync::Arc;
 
 use dwell_machine::{Batch, Catalog, Command, Effect, Machine, Released, found_anew};
-use dwell_storage::log::GroupLogs;
-use dwell_storage::state::StateStore;
 use futures::StreamExt;
 use openraft::storage::{RaftLogStorage as _, RaftStateMachine as _};
 use openraft::{EntryPayload, Membership, RaftLogReader as _, StorageHelper};
@@ -22,6 +20,7 @@ use prometheus::Registry;
 
 use crate::blocking;
 use crate::codec::encode_applied;
+use crate::lifecycle::ReplicaStores;
 use crate::log_store::LogStore;
 use crate::state_machine::{ApplyObserver, StateMachine};
 use crate::types::{GroupId, LogId, NodeAddress, NodeId, StoredMembership};
@@ -73,13 +72,8 @@ impl ApplyObserver for Unobserved {
 
 impl Remains {
     /// Opens the stores as a node does that starts: what is known to be committed is applied.
-    pub async fn open(
-        node_id: NodeId,
-        group_id: GroupId,
-        logs: Arc<dyn GroupLogs>,
-        state: StateStore,
-    ) -> Result<Remains, SalvageError> {
-        let mut log = LogStore::open(logs, group_id)?;
+    pub async fn open(node_id: NodeId, stores: ReplicaStores) -> Result<Remains, SalvageError> {
+        let ReplicaStores { mut log, state, .. } = stores;
         let mut state = StateMachine::open(state, Arc::new(Unobserved), &Registry::new())?;
         // As at a start: a log that the state is ahead of is dropped.
         state.reconcile(&log.get_log_state().await?).await?;

@@ -14,7 +14,7 @@
 //!
 //! So the state on disk is never older than the log's beginning, unless it has lost files. Its database need not notice that: it
 //! takes a list of its files that ends early for one that a crash tore, and opens as it was some time ago. The snapshot then
-//! takes the state's place. Without one it is damage.
+//! takes the state's place. Without one the replica is [rebuilt](crate::lifecycle).
 //!
 //! The other way round, the state may be newer than the log: entries are applied when a majority has them on
 //! disk, which need not include this node, and RocksDB may flush at any time. openraft then drops the whole log
@@ -31,7 +31,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dwell_machine::{Applied, Batch, Effect, Machine, Released, StoreError};
-use dwell_storage::damage::DamagedPart;
 use dwell_storage::snapshot::Snapshot;
 use dwell_storage::state::{StateReader, StateStore};
 use futures::Stream;
@@ -49,10 +48,11 @@ pub(crate) use disk_full::DiskFullRetry;
 use metrics::StateMachineMetrics;
 
 use crate::blocking;
-use crate::codec::{decode_applied, encode_applied};
+use crate::codec::{Owner, decode_applied, encode_applied, with_owner};
 use crate::digest::DigestError;
+use crate::identity::ClusterIdentity;
 use crate::shipments::Shipments;
-use crate::types::{LogId, Proposal, Replies, SnapshotMeta, StoredMembership, TypeConfig};
+use crate::types::{GroupId, LogId, Proposal, Replies, SnapshotMeta, StoredMembership, TypeConfig};
 
 /// A snapshot with its meta data, as openraft wants it.
 type SnapshotOfState = SnapshotOf<TypeConfig, Snapshot>;
@@ -85,6 +85,7 @@ pub struct StateMachine {
     digests: Digests,
     shipments: Shipments,
     pub(crate) disk_full: DiskFullRetry,
+    owner: Option<(ClusterIdentity, GroupId)>,
 }
 
 /// What came of a chunk, and who waits for it.
@@ -117,7 +118,13 @@ impl StateMachine {
             digests,
             shipments: Shipments::default(),
             disk_full: DiskFullRetry::default(),
+            owner: None,
         })
+    }
+
+    /// Labels every commit with its [`Owner`], so that the state is recognized if it turns up in another directory.
+    pub fn owned_by(self, cluster: ClusterIdentity, group_id: GroupId) -> StateMachine {
+        StateMachine { owner: Some((cluster, group_id)), ..self }
     }
 
     /// By which its snapshots are put off.
@@ -187,23 +194,9 @@ impl StateMachine {
 
     /// Holds the state against its log, before Raft is started. Makes a snapshot if the state is ahead: Raft will drop
     /// that log, and then only a snapshot can bring others to where it ended. True if one was made.
-    ///
-    /// # Errors
-    /// If neither the state nor its snapshot reaches the log's beginning. That is damage, and reported.
     pub async fn reconcile(&mut self, log: &LogState<TypeConfig>) -> io::Result<bool> {
         let current = self.store.current_snapshot().map(|snapshot| snapshot_meta(&snapshot)).transpose()?;
         let covered = current.and_then(|meta| meta.last_log_id);
-        if let Some(purged) = log.last_purged_log_id
-            && self.last_applied.max(covered) < Some(purged)
-        {
-            let reason = format!(
-                "it has gone back to entry {}, the log begins after entry {}, and there is no snapshot of what lies between",
-                self.applied_index(),
-                purged.index
-            );
-            self.store.resources().damage().report(DamagedPart::State, &reason);
-            return Err(io::Error::new(io::ErrorKind::InvalidData, format!("the state is damaged: {reason}")));
-        }
         if self.last_applied <= log.last_log_id || self.last_applied <= covered {
             return Ok(false);
         }
@@ -233,7 +226,11 @@ impl StateMachine {
             last_applied = Some(entry.log_id);
             outcome.answers.extend(responder.map(|responder| (responder, replies)));
         }
-        self.store.commit(&encode_applied(last_applied.as_ref(), &membership))?;
+        let mut record = encode_applied(last_applied.as_ref(), &membership);
+        if let Some((cluster, group_id)) = &self.owner {
+            record = with_owner(&record, Owner { cluster_id: cluster.id(), group_id: *group_id });
+        }
+        self.store.commit(&record)?;
         self.last_applied = last_applied;
         self.membership = membership;
         Ok(outcome)

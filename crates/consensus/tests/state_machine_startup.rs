@@ -163,7 +163,7 @@ async fn a_state_that_is_not_ahead_of_its_log_needs_no_snapshot() {
 }
 
 #[tokio::test]
-async fn a_state_that_has_gone_back_behind_its_log_is_made_of_its_snapshot_and_is_damaged_without() {
+async fn a_state_that_has_gone_back_behind_its_log_is_restored_from_its_snapshot() {
     let workload = Workload::new(76, 61);
     let mut node = Node::new();
     node.append_and_apply(&workload.entries[..20]).await;
@@ -186,7 +186,4 @@ async fn a_state_that_has_gone_back_behind_its_log_is_made_of_its_snapshot_and_i
     assert!(!with_snapshot.reconcile().await.unwrap());
     with_snapshot.start().await;
     assert_eq!(rows(with_snapshot.state.store()), rows(&workload.stores[59]));
-
-    let refused = gone_back(&["log"]).reconcile().await.unwrap_err().to_string();
-    assert!(refused.contains("gone back to entry 19, the log begins after entry 59"), "{refused}");
 }

@@ -143,14 +143,15 @@ async fn readyz(State(node): State<Node>) -> (StatusCode, String) {
     if lag > LAG_MAX {
         return (StatusCode::SERVICE_UNAVAILABLE, format!("{lag} log entries are still to be applied\n"));
     }
+    let offline = node.replicas.describe_offline();
     let awaited = node.replicas.awaited();
     if awaited > 0 {
         return (
             StatusCode::SERVICE_UNAVAILABLE,
-            format!("the replicas of {awaited} namespaces are still to catch up\n"),
+            format!("the replicas of {awaited} namespaces are still to catch up\n{offline}"),
         );
     }
-    (StatusCode::OK, format!("ready\n{}", clock_detail(&node.group.clock.status(), node.group.node_id)))
+    (StatusCode::OK, format!("ready\n{offline}{}", clock_detail(&node.group.clock.status(), node.group.node_id)))
 }
 
 /// What is wrong with the clocks, a line each. It stops no node from serving: machine time goes on.

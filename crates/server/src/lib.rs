@@ -33,6 +33,7 @@ mod services;
 mod standstill;
 mod status;
 mod stop;
+mod stores;
 mod tls;
 mod traces;
 mod under_way;

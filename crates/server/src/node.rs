@@ -17,7 +17,6 @@ use dwell_machine::COMMAND_FORMAT;
 use dwell_storage::damage::Damage;
 use dwell_storage::log::GroupLogs;
 use dwell_storage::recovery::DataDirectory;
-use dwell_storage::replicas::ReplicaDirectories;
 use dwell_transport::{Checksummed, Incoming, Tcp, Transport};
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, join_all};
@@ -43,12 +42,13 @@ use crate::metrics::{self, HubMetrics, PublishMetrics};
 use crate::namespace::Namespace;
 use crate::overview::Overview;
 use crate::process::ProcessCollector;
-use crate::recovery::{Recovery, RecoveryError, Stores};
+use crate::recovery::{self, RecoveryMetrics};
 use crate::replicas::Replicas;
 use crate::restoring::Restorations;
 use crate::scrubber::Scrubber;
 use crate::services::{Backups, Scaler, Services};
 use crate::stop::{Signals, Stopping};
+use crate::stores::{Stores, StoresError, StoresOptions};
 use crate::tls::TlsPorts;
 use crate::traces::{ExportError, Traces};
 use crate::under_way::UnderWay;
@@ -84,14 +84,6 @@ pub enum ServerError {
     /// Certificates or keys are of no use.
     #[error("TLS: {0}")]
     Tls(#[from] dwell_transport::TlsError),
-    /// The log did not open.
-    #[error("opening the log in {directory}: {source}")]
-    Log {
-        /// Where it is.
-        directory: String,
-        /// Why.
-        source: dwell_storage::log::LogError,
-    },
     /// The state did not open.
     #[error("opening the state in {directory}: {reason}")]
     State {
@@ -100,12 +92,12 @@ pub enum ServerError {
         /// Why.
         reason: String,
     },
-    /// This node's files are damaged. Started again, it recovers, if it can.
-    #[error("{0}; started again, this node recovers from the others")]
+    /// The log or the system group's replica is corrupt. The node repairs it when it is restarted.
+    #[error("{0}; restart this node to recover")]
     Damaged(Damage),
-    /// It cannot.
+    /// The data directory cannot be used.
     #[error(transparent)]
-    Recovery(#[from] RecoveryError),
+    Stores(#[from] StoresError),
     /// The node's disk is not that of its cluster's member.
     #[error(transparent)]
     Identity(#[from] IdentityError),
@@ -181,8 +173,7 @@ pub struct Node {
     config: Config,
     environment: Environment,
     registry: Registry,
-    links: PeerLinks,
-    recovery: Recovery,
+    stores: Stores,
     services: Services,
     scaler: Scaler,
     host: Host,
@@ -241,7 +232,7 @@ async fn run_here(config: Config) -> Result<(), ServerError> {
         registry: node.registry.clone(),
         queue_times: node.services.hub.queue_times(),
         replicas: replicas.clone(),
-        gate: node.recovery.gate.clone(),
+        gate: group.gate.clone(),
         stopping: stopping.clone(),
     });
     let outcome = tokio::select! {
@@ -272,31 +263,38 @@ impl Node {
         let hub = Hub::new(clock.clone(), HubMetrics::register(&registry)?);
         let peer_metrics = PeerMetrics::new(&registry)?;
         let links = PeerLinks::over(environment.peer_transport.clone(), peer_metrics.clone());
-        let Stores { logs, state, recovery } = Stores::open(&config, &environment, &registry)?;
-        let snapshot_directory = state.snapshot_directory().to_owned();
-        let resources = state.resources().clone();
+        let options = StoresOptions {
+            logs: environment.logs.clone(),
+            state_compacts: environment.state_compacts,
+            has_peers: config.join || config.members.len() > 1,
+        };
+        let stores = Stores::open(&config, options, &registry)?;
+        let (storage, recovery) = (stores.replicas.clone(), RecoveryMetrics::register(&registry)?);
         let identity = identity_of(&config)?;
+        let system = stores.open_system(identity.id(), |fault| recovery.record(fault)).await?;
+        let snapshot_directory = system.state.snapshot_directory().to_owned();
+        let state_damage = system.state.resources().damage().clone();
         let raft = config.raft_options().on_disk(disk_bytes(&config.data_dir));
         let announcer = Announcer::new(env!("CARGO_PKG_VERSION"), COMMAND_FORMAT);
         let announcer = announcer.with_clock(clock.clone()).in_zone(config.zone.clone());
         let options = GroupOptions {
             node_id: config.node_id,
             group_id: DEFAULT_GROUP,
-            logs: logs.clone(),
-            state,
-            network: PeerNetwork::new(links.clone(), DEFAULT_GROUP, config.node_id),
+            logs: storage.logs.clone(),
+            stores: system,
+            network: PeerNetwork::new(links, DEFAULT_GROUP, config.node_id),
             raft: raft.clone(),
-            gate: recovery.gate.clone(),
             clock: clock.clone(),
             effects: hub.clone(),
             identity: identity.clone(),
         };
         let started = Group::start(options, config.first_members(), announcer.clone(), &registry).await;
         // Damage that is met on the way has been noted, and is the cause of whatever went wrong.
-        if let (Err(_), Some(found)) = (&started, recovery.damage.damage()) {
+        if let (Err(_), Some(found)) = (&started, stores.log_damage.damage().or(state_damage.damage())) {
             return Err(ServerError::Damaged(found));
         }
         let group = started?;
+        group.spawn(recovery::complete(group.clone(), storage.clone(), recovery.clone()));
         let groups = Groups::new(config.node_id, peer_metrics)
             .over(environment.peer_transport.clone())
             .reporting(group.reports.clone())
@@ -321,8 +319,8 @@ impl Node {
         };
         let amqp = AmqpDoor::new(&config, amqp_incoming, &stopping, &registry)?;
         let traces = Traces::start(&config, &registry)?;
-        let directories = ReplicaDirectories::new(DataDirectory::new(&config.data_dir).groups());
-        let restorations = Restorations::start(overview.clone(), directories.clone(), &resources, &registry)?;
+        let restorations =
+            Restorations::start(overview.clone(), storage.directories.clone(), &storage.resources, &registry)?;
         let services = Services {
             namespace: Namespace::default(),
             group,
@@ -342,7 +340,7 @@ impl Node {
         };
         let here = replicas.clone();
         let lookup = move |name: &str| here.named(name).map(|it| (it.services.clone(), it.services.group.gate.clone()));
-        let scaler = Scaler::new(services.clone(), recovery.gate.clone(), lookup, &registry)?;
+        let scaler = Scaler::new(services.clone(), services.group.gate.clone(), lookup, &registry)?;
         if let Some(first_user) = first_user {
             tokio::spawn(first_user.make(services.clone()));
         }
@@ -352,9 +350,8 @@ impl Node {
             backups: Backups::new(services.clone(), &registry)?,
             replicas,
             groups,
-            logs,
-            resources,
-            directories,
+            storage,
+            recovery,
             raft,
             request_bytes_max: config.request_bytes_max,
         };
@@ -371,8 +368,7 @@ impl Node {
             config,
             environment,
             registry,
-            links,
-            recovery,
+            stores,
             services,
             scaler,
             host,
@@ -412,8 +408,7 @@ impl Node {
         let Node {
             config,
             environment,
-            links,
-            recovery,
+            stores,
             services,
             scaler,
             host,
@@ -459,12 +454,6 @@ impl Node {
         let of_system = api::of_system(&services, scaler, config.request_bytes_max);
         let from_peers = only_passed_on(of_system, config.client_address.port(), targets);
         let peer_server = peer::serve(peer_incoming, groups, from_peers, std::future::pending());
-        let recovered = async {
-            match recovery.complete(&config, &group, &links).await {
-                Ok(()) => std::future::pending().await,
-                Err(error) => error,
-            }
-        };
         let unhealthy = async {
             stopping.begun().await;
             report_health(&reporter, ServingStatus::NotServing).await;
@@ -473,11 +462,8 @@ impl Node {
         tokio::select! {
             // First: Raft stops for it too, and says less of it.
             biased;
-            found = recovery.damage.reported() => {
-                recovery.count(&found);
-                Err(ServerError::Damaged(found))
-            }
-            error = recovered => Err(error.into()),
+            found = stores.log_damage.reported() => Err(ServerError::Damaged(found)),
+            found = group.damage.reported() => Err(ServerError::Damaged(found)),
             () = unhealthy => Ok(()),
             trouble = group.identity.trouble() => Err(ServerError::Identity(trouble)),
             served = client_servers => served.map(drop).map_err(ServerError::from),
@@ -491,7 +477,7 @@ impl Node {
 /// Which cluster the node's data is of. The id that it would give to a new one is drawn here.
 fn identity_of(config: &Config) -> Result<ClusterIdentity, ServerError> {
     let directory = DataDirectory::new(&config.data_dir);
-    let noted = directory.cluster_id().map_err(RecoveryError::from)?;
+    let noted = directory.cluster_id().map_err(StoresError::from)?;
     let keep = move |id| directory.note_cluster_id(id).map_err(std::io::Error::other);
     Ok(ClusterIdentity::new(noted, rand::random(), keep))
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use dwell_consensus::group::Group;
 use dwell_consensus::types::GroupId;
+use parking_lot::Mutex;
 use prometheus::Registry;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -37,6 +38,8 @@ pub type Running = BTreeMap<GroupId, Arc<Replica>>;
 pub struct Replicas {
     overview: Overview,
     running: Arc<watch::Sender<Running>>,
+    /// The replicas that should run but cannot, each with the reason.
+    offline: Arc<Mutex<BTreeMap<GroupId, String>>>,
     started: Instant,
     /// All have had a leader at one moment.
     have_begun: Arc<AtomicBool>,
@@ -45,7 +48,13 @@ pub struct Replicas {
 impl Replicas {
     /// None runs yet.
     pub fn new(overview: Overview) -> Replicas {
-        Replicas { overview, running: Arc::default(), started: Instant::now(), have_begun: Arc::default() }
+        Replicas {
+            overview,
+            running: Arc::default(),
+            offline: Arc::default(),
+            started: Instant::now(),
+            have_begun: Arc::default(),
+        }
     }
 
     /// How long ago the node has started.
@@ -63,6 +72,23 @@ impl Replicas {
         let mut removed = None;
         self.running.send_modify(|running| removed = running.remove(&group_id));
         removed
+    }
+
+    /// Records why a replica cannot run, or clears that record.
+    pub fn set_offline(&self, group_id: GroupId, reason: Option<String>) {
+        match reason {
+            Some(reason) => self.offline.lock().insert(group_id, reason),
+            None => self.offline.lock().remove(&group_id),
+        };
+    }
+
+    /// Describes the offline replicas, one per line.
+    pub fn describe_offline(&self) -> String {
+        let catalog = self.overview.catalog();
+        let describe = |(group_id, reason): (&GroupId, &String)| {
+            Some(format!("the replica of namespace `{}` is offline: {reason}\n", catalog.of_group(*group_id)?.name))
+        };
+        self.offline.lock().iter().filter_map(describe).collect()
     }
 
     /// That of a group.
@@ -99,6 +125,8 @@ impl Replicas {
                 is_starting || system.reports.leadership(record.group_id).borrow().leader.is_some()
             }
             Some(replica) => is_starting && replica.services.group.leadership.borrow().leader.is_none(),
+            // An only replica that needs an operator must not keep clients from the other namespaces.
+            None if self.offline.lock().contains_key(&record.group_id) => record.nodes.len() > 1,
             None => is_starting,
         });
         let awaited = awaited.count();

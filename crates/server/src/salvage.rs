@@ -7,19 +7,19 @@
 
 use std::sync::Arc;
 
+use dwell_consensus::codec::Owner;
 use dwell_consensus::identity::ClusterId;
+use dwell_consensus::lifecycle::{Assignment, Outcome, Placement};
 use dwell_consensus::salvage::{Remains, SalvageError};
-use dwell_consensus::types::{DEFAULT_GROUP, GroupId, NodeAddress, NodeId};
+use dwell_consensus::types::{GroupId, NodeAddress, NodeId};
 use dwell_machine::NamespaceRecord;
-use dwell_storage::damage::DamageSignal;
-use dwell_storage::log::GroupLogs;
+use dwell_storage::damage::Damage;
 use dwell_storage::recovery::DataDirectory;
-use dwell_storage::replicas::ReplicaDirectories;
-use dwell_storage::state::{StateResources, StateStore};
+use prometheus::Registry;
 
 use crate::config::Config;
 use crate::node::ServerError;
-use crate::recovery::{RecoveryError, open_sound};
+use crate::stores::{Stores, StoresError, StoresOptions};
 
 /// What a node that does not run has.
 pub struct Survivor {
@@ -43,14 +43,6 @@ pub struct Kept {
     pub last_term: u64,
 }
 
-/// The replicas, which are opened one at a time: there may be a thousand.
-struct Stores {
-    node_id: NodeId,
-    logs: Arc<dyn GroupLogs>,
-    resources: StateResources,
-    directories: ReplicaDirectories,
-}
-
 /// Looks at what a node that does not run has. The node may be started afterwards, as if nobody had looked.
 ///
 /// # Errors
@@ -60,18 +52,16 @@ pub async fn look(config: &Config) -> Result<Survivor, ServerError> {
     if !directory.log().exists() {
         return Err(SalvageError::Empty.into());
     }
-    let (logs, state) = open_sound(config)?;
-    // Damage of a namespace is not noted, or the whole node would be refused from then on: the error names its directory.
-    let resources = state.resources().reporting_to(DamageSignal::default());
-    let directories = ReplicaDirectories::new(directory.groups());
-    let stores = Stores { node_id, logs: logs.clone(), resources, directories };
-    let mut system = Remains::open(node_id, DEFAULT_GROUP, logs, state).await?;
+    let options = StoresOptions { logs: None, state_compacts: true, has_peers: false };
+    let stores = Stores::open(config, options, &Registry::new())?;
+    // The cluster id is not checked, because an interrupted salvage has already changed it.
+    let mut system = Remains::open(node_id, stores.open_system(None, log_fault).await?).await?;
     let address = system.address()?;
     let (mut kept, mut dropped) = (Vec::new(), Vec::new());
     for record in system.catalog().await?.namespaces().cloned() {
         // A new replica is given a vote when it has caught up.
         let is_whole = |remains: &Remains| remains.is_voter || !record.joining.contains(&node_id);
-        match stores.open(record.group_id).await?.filter(is_whole) {
+        match open_replica(&stores, node_id, record.group_id).await?.filter(is_whole) {
             Some(remains) => {
                 kept.push(Kept { record, last_index: remains.last_index(), last_term: remains.last_term() })
             }
@@ -87,35 +77,33 @@ pub async fn go_on_alone(config: &Config, survivor: Survivor) -> Result<ClusterI
     let Survivor { system, kept, address, stores, .. } = survivor;
     let cluster_id = rand::random::<u64>().max(1);
     // First: the old cluster must not take for its member what is changed from now on.
-    DataDirectory::new(&config.data_dir).note_cluster_id(cluster_id).map_err(RecoveryError::from)?;
+    DataDirectory::new(&config.data_dir).note_cluster_id(cluster_id).map_err(StoresError::from)?;
     let kept: Vec<GroupId> = kept.iter().map(|kept| kept.record.group_id).collect();
     for group_id in &kept {
-        let remains = stores.open(*group_id).await?.ok_or(SalvageError::Empty)?;
+        let remains = open_replica(&stores, config.node_id, *group_id).await?.ok_or(SalvageError::Empty)?;
         remains.go_on_alone(cluster_id, address.clone(), &[]).await?;
     }
     system.go_on_alone(cluster_id, address, &kept).await?;
     Ok(ClusterId(cluster_id))
 }
 
-impl Stores {
-    /// None if there is no replica, or one that is empty, is damaged, or has yet to get back what it had.
-    async fn open(&self, group_id: GroupId) -> Result<Option<Remains>, ServerError> {
-        let Stores { node_id, logs, resources, directories } = self;
-        let path = directories.path(group_id);
-        let failed = |error: &dyn std::error::Error| ServerError::State {
-            directory: path.display().to_string(),
-            reason: error.to_string(),
-        };
-        let is_unsound = || Ok(directories.is_catching_up(group_id)? || directories.is_damaged(group_id)?);
-        let is_there = directories.exists(group_id).and_then(|exists| is_unsound().map(|unsound| exists && !unsound));
-        if !is_there.map_err(|error| failed(&error))? {
-            return Ok(None);
-        }
-        let state = StateStore::open(&path, resources).map_err(|error| failed(&error))?;
-        match Remains::open(*node_id, group_id, logs.clone(), state).await {
-            Ok(remains) => Ok(Some(remains)),
-            Err(SalvageError::Empty) => Ok(None),
-            Err(error) => Err(failed(&error)),
-        }
+/// Opens the replica of a namespace. Returns `None` if there is none, or if it is empty or incomplete.
+async fn open_replica(stores: &Stores, node_id: NodeId, group_id: GroupId) -> Result<Option<Remains>, ServerError> {
+    let path = stores.replicas.directories.path(group_id);
+    // A placement that is not current creates no replica.
+    let placement = Placement { assignment: Assignment::Assigned, is_current: path.exists(), has_peers: false };
+    let opened = match stores.replicas.reconcile(Owner { cluster_id: None, group_id }, placement, log_fault).await {
+        Ok(Outcome::Opened(replica)) => Remains::open(node_id, *replica).await,
+        Ok(_) => Err(SalvageError::Empty),
+        Err(error) => Err(error.into()),
+    };
+    match opened {
+        Ok(remains) => Ok(Some(remains)),
+        Err(SalvageError::Empty) => Ok(None),
+        Err(error) => Err(ServerError::State { directory: path.display().to_string(), reason: error.to_string() }),
     }
+}
+
+fn log_fault(fault: &Damage) {
+    tracing::warn!("{fault}");
 }

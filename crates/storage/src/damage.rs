@@ -1,21 +1,25 @@
-//! Damage: files whose contents are not what was written.
+//! Corruption: files whose contents differ from what was written.
 //!
-//! Found by a checksum, or because a file is short or missing; never by a value that merely makes no sense, which
-//! a fault of the program could be, on every node alike. Nor is a disk that is full or refuses to read damage:
-//! what was written may still be there.
+//! Corruption is detected by a checksum, or because a file is truncated or missing. A value that merely makes no sense
+//! is not corruption, since a bug would produce it on every node. Neither is a full disk or a failed read: the data
+//! may still be there.
 //!
-//! Whoever finds damage reports it to a [`DamageSignal`]. That notes it in the data directory, durably, and the
-//! node stops: it is the next start that decides what becomes of the files.
+//! Code that detects corruption reports it to a [`DamageSignal`], which records it durably and wakes the owner of the
+//! files. The owner closes them; what becomes of them is decided when they are next opened.
 
-use std::fmt;
-use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::{fmt, fs, io};
 
+use prost::Message;
 use tokio::sync::watch;
 
-use crate::recovery::DataDirectory;
+use crate::durable;
+use crate::sealed::Seal;
+
+/// The name of the file that marks its directory as corrupt.
+pub(crate) const MARKER: &str = "DAMAGED";
+const SEAL: Seal = Seal { magic: b"DWELLDMG", version: 1 };
 
 /// Whose files are damaged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -41,7 +45,7 @@ impl DamagedPart {
         }
     }
 
-    pub(crate) fn of_name(name: &str) -> Option<DamagedPart> {
+    fn of_name(name: &str) -> Option<DamagedPart> {
         DamagedPart::ALL.into_iter().find(|part| part.name() == name)
     }
 }
@@ -59,14 +63,14 @@ pub struct Damage {
     pub part: DamagedPart,
     /// How it was noticed.
     pub reason: String,
-    /// The namespace's group whose state or snapshot it is; none: the whole node has to begin anew.
+    /// The group that the files belong to, or `None` for the log, which all groups share.
     pub group: Option<u64>,
 }
 
 impl Damage {
-    /// Of the log, or of the system group.
-    pub fn of_node(part: DamagedPart, reason: impl fmt::Display) -> Damage {
-        Damage { part, reason: reason.to_string(), group: None }
+    /// Describes corruption of one replica.
+    pub fn of_group(group: u64, part: DamagedPart, reason: impl fmt::Display) -> Damage {
+        Damage { part, reason: reason.to_string(), group: Some(group) }
     }
 }
 
@@ -79,72 +83,107 @@ impl fmt::Display for Damage {
     }
 }
 
-/// Where damage is reported, by whichever thread meets it; cheap to clone. Only the first report counts.
-#[derive(Debug, Clone, Default)]
+/// The destination of corruption reports for the log or for one replica. Cheap to clone; only the first report counts.
+///
+/// Every handle to a replica's files holds a clone, which lets [`DamageSignal::released`] tell when they are closed.
+#[derive(Clone)]
 pub struct DamageSignal {
     shared: Arc<Shared>,
-    group: Option<u64>,
+    /// Counts the clones.
+    receiver: watch::Receiver<Option<Damage>>,
 }
 
-#[derive(Debug, Default)]
 struct Shared {
-    /// Where to note it; not in tests of a store alone.
-    data_directory: Option<PathBuf>,
-    reported: AtomicBool,
+    group: Option<u64>,
+    record: Box<Recorder>,
     damage: watch::Sender<Option<Damage>>,
 }
 
+type Recorder = dyn Fn(&Damage) -> io::Result<()> + Send + Sync;
+
 impl DamageSignal {
-    /// Notes damage in this data directory.
-    pub fn new(data_directory: &Path) -> DamageSignal {
-        let shared = Shared { data_directory: Some(data_directory.to_path_buf()), ..Shared::default() };
-        DamageSignal { shared: Arc::new(shared), group: None }
+    /// Creates the signal of a group's replica, or of the log. `record` stores a report durably.
+    pub fn new(group: Option<u64>, record: impl Fn(&Damage) -> io::Result<()> + Send + Sync + 'static) -> DamageSignal {
+        let (damage, receiver) = watch::channel(None);
+        DamageSignal { shared: Arc::new(Shared { group, record: Box::new(record), damage }), receiver }
     }
 
-    /// The same, for the files of a namespace's group alone.
-    pub fn of_group(&self, group: u64) -> DamageSignal {
-        DamageSignal { shared: self.shared.clone(), group: Some(group) }
-    }
-
-    /// Notes damage durably, and tells who waits for it. Blocks for that; later reports return at once.
+    /// Records corruption durably and wakes the waiters. Blocks until the first report is recorded.
     pub fn report(&self, part: DamagedPart, reason: impl fmt::Display) {
-        if self.shared.reported.swap(true, Ordering::AcqRel) {
-            return;
-        }
-        let damage = Damage { part, reason: reason.to_string(), group: self.group };
-        tracing::error!(
-            part = part.name(),
-            group_id = self.group,
-            reason = damage.reason,
-            "damaged files: this node has to stop"
-        );
-        if let Some(directory) = &self.shared.data_directory
-            && let Err(error) = DataDirectory::new(directory).note_damage(&damage)
-        {
-            // The node stops all the same. The next start finds the damage when it gets there again.
-            tracing::error!(%error, "the damage could not be noted");
-        }
-        self.shared.damage.send_replace(Some(damage));
+        self.shared.damage.send_if_modified(|first| {
+            if first.is_some() {
+                return false;
+            }
+            let damage = first.insert(Damage { part, reason: reason.to_string(), group: self.shared.group });
+            tracing::error!(part = part.name(), group_id = damage.group, reason = damage.reason, "corruption detected");
+            if let Err(error) = (self.shared.record)(damage) {
+                // The files are closed regardless, and the corruption is detected again when they are next read.
+                tracing::error!(%error, "failed to record the corruption");
+            }
+            true
+        });
     }
 
-    /// What was reported.
+    /// Returns the first report.
     pub fn damage(&self) -> Option<Damage> {
-        self.shared.damage.borrow().clone()
+        self.receiver.borrow().clone()
     }
 
     /// Waits for a report.
     pub async fn reported(&self) -> Damage {
-        let mut receiver = self.shared.damage.subscribe();
-        loop {
-            if let Some(damage) = receiver.borrow_and_update().clone() {
-                return damage;
-            }
-            if receiver.changed().await.is_err() {
-                // Cannot be: `self` holds the sender.
-                std::future::pending::<()>().await;
-            }
+        let reported = self.receiver.clone().wait_for(Option::is_some).await.ok().and_then(|damage| damage.clone());
+        match reported {
+            Some(damage) => damage,
+            // Unreachable: `self` holds the sender.
+            None => std::future::pending().await,
         }
     }
+
+    /// Waits until every other clone is dropped, which means that no database, snapshot or builder uses the files.
+    pub async fn released(self) {
+        let DamageSignal { shared, receiver } = self;
+        drop(receiver);
+        shared.damage.closed().await;
+    }
+}
+
+impl Default for DamageSignal {
+    /// Creates a signal that records nothing on disk.
+    fn default() -> DamageSignal {
+        DamageSignal::new(None, |_| Ok(()))
+    }
+}
+
+impl fmt::Debug for DamageSignal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("DamageSignal").field(&self.damage()).finish()
+    }
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct MarkerRecord {
+    #[prost(string, tag = "1")]
+    part: String,
+    #[prost(string, tag = "2")]
+    reason: String,
+}
+
+/// Marks `directory` as corrupt, durably.
+pub(crate) fn write_marker(directory: &Path, damage: &Damage) -> io::Result<()> {
+    let record = MarkerRecord { part: damage.part.name().to_owned(), reason: damage.reason.clone() };
+    durable::replace_file(&directory.join(MARKER), &SEAL.close(&record.encode_to_vec()))
+}
+
+/// Reads the marker of `directory`. A marker counts even if its contents are unreadable.
+pub(crate) fn read_marker(directory: &Path) -> io::Result<Option<Damage>> {
+    let sealed = match fs::read(directory.join(MARKER)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        sealed => sealed?.into(),
+    };
+    let record = SEAL.open(&sealed).ok().and_then(|body| MarkerRecord::decode(body).ok());
+    let part = record.as_ref().and_then(|record| DamagedPart::of_name(&record.part)).unwrap_or(DamagedPart::Log);
+    let reason = record.map_or_else(|| format!("the file {MARKER} exists"), |record| record.reason);
+    Ok(Some(Damage { part, reason, group: None }))
 }
 
 /// True if RocksDB found its files to be other than it wrote them, or gone.
@@ -164,18 +203,39 @@ pub(crate) fn is_file_damage(error: &io::Error) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use dwell_hostile_bytes::{Bound, cases, decode_within, must, tampered};
+    use proptest::prelude::*;
+
     use super::*;
 
     #[test]
-    fn only_the_first_report_counts_and_it_is_noted() {
+    fn only_the_first_report_is_recorded() {
         let directory = tempfile::tempdir().unwrap();
-        let signal = DamageSignal::new(directory.path());
-        assert_eq!(signal.damage(), None);
-        signal.of_group(4).report(DamagedPart::State, "block 7");
-        signal.clone().report(DamagedPart::Log, "record 3");
-        let damage = Damage { part: DamagedPart::State, reason: "block 7".to_owned(), group: Some(4) };
+        let path = directory.path().to_owned();
+        let signal = DamageSignal::new(Some(4), move |damage| write_marker(&path, damage));
+        assert_eq!((signal.damage(), read_marker(directory.path()).unwrap()), (None, None));
+        signal.report(DamagedPart::State, "block 7");
+        signal.clone().report(DamagedPart::Snapshot, "file 3");
+        let damage = Damage::of_group(4, DamagedPart::State, "block 7");
         assert_eq!(signal.damage(), Some(damage.clone()));
-        assert_eq!(DataDirectory::new(directory.path()).damage().unwrap(), Some(damage));
+        assert_eq!(read_marker(directory.path()).unwrap(), Some(Damage { group: None, ..damage }));
+    }
+
+    fn marker() -> bytes::Bytes {
+        MarkerRecord { part: "state".to_owned(), reason: "a block".to_owned() }.encode_to_vec().into()
+    }
+
+    proptest! {
+        #![proptest_config(cases(300))]
+
+        #[test]
+        fn a_marker_counts_whatever_it_contains(body in tampered(Just(marker()), 0), sealed in any::<bool>()) {
+            let directory = tempfile::tempdir().unwrap();
+            let frame = if sealed { SEAL.close(&body) } else { body };
+            fs::write(directory.path().join(MARKER), &frame).unwrap();
+            let damage = must(decode_within(frame.len(), Bound::times(16), || read_marker(directory.path()))?)?;
+            prop_assert!(damage.is_some());
+        }
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, Write};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// Replaces `path` by a file with these contents: after a crash there is the old file or the new one, whole.
 pub(crate) fn replace_file(path: &Path, contents: &[u8]) -> io::Result<()> {
@@ -17,6 +17,30 @@ pub(crate) fn replace_file(path: &Path, contents: &[u8]) -> io::Result<()> {
 /// Makes the names in a directory durable: a synced file with an unsynced name may be gone after a crash.
 pub(crate) fn sync_directory(path: &Path) -> io::Result<()> {
     File::open(path)?.sync_all()
+}
+
+/// Creates a directory and its missing parents durably.
+pub(crate) fn create_directory(path: &Path) -> io::Result<()> {
+    if !path.try_exists()?
+        && let Some(parent) = std::path::absolute(path)?.parent()
+    {
+        create_directory(parent)?;
+        fs::create_dir_all(path)?;
+        sync_directory(parent)?;
+    }
+    Ok(())
+}
+
+/// Returns the first of `prefix1`, `prefix2` and so on that does not exist in `directory`.
+pub(crate) fn unused_path(directory: &Path, prefix: &str) -> io::Result<PathBuf> {
+    let mut number = 1_u64;
+    loop {
+        let path = directory.join(format!("{prefix}{number}"));
+        if !path.try_exists()? {
+            return Ok(path);
+        }
+        number += 1;
+    }
 }
 
 /// Makes a file's contents durable.

@@ -1,13 +1,15 @@
-//! What a data directory says of its own damage, and how damaged stores are set aside.
+//! The layout of a node's data directory.
 //!
-//! - `DAMAGED`: damage was found; the stores must not be opened any more.
-//! - `RECOVERING`: the stores were begun anew after damage, and do not yet hold all that this node had.
-//! - `CLUSTER`: the id of the cluster that the data is of.
-//! - `NODE`: the id of the node that it is of.
-//! - `CLOCK`: what time the node's last process knew it to be. It says nothing once the machine was started anew.
-//! - `damaged-N`: the stores as they were when damage was found, for people to look at.
-//!
-//! A mark that is there counts, whether its contents can be read or not.
+//! | name | contents |
+//! |---|---|
+//! | `log`, `votes` | the Raft log of all groups, and separate copies of their votes |
+//! | `groups` | the [replicas](crate::replicas) |
+//! | `CLUSTER`, `NODE` | the ids of the cluster and the node that the data belongs to |
+//! | `WITNESS` | the identity of the log, and its last acknowledged batch |
+//! | `CLOCK` | the cluster time known to the previous process; meaningless after a reboot |
+//! | `LOCK` | locked by the process that uses the directory |
+//! | `DAMAGED` | marks the log as corrupt |
+//! | `damaged-N` | a quarantined log, kept until an operator deletes it |
 
 mod space;
 mod staging;
@@ -17,53 +19,29 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use prost::Message;
 
 pub use space::Space;
 pub use staging::{StageError, StagedStores};
 
-use crate::damage::{Damage, DamagedPart};
+use crate::damage::{self, Damage, DamageSignal};
 use crate::durable;
-use crate::replicas::ReplicaDirectories;
+use crate::replicas::{ReplicaDirectories, file_names};
 use crate::sealed::Seal;
 
-const SEAL: Seal = Seal { magic: b"DWELLDMG", version: 1 };
 const CLUSTER_SEAL: Seal = Seal { magic: b"DWELLCLU", version: 1 };
 const CLOCK_SEAL: Seal = Seal { magic: b"DWELLCLK", version: 1 };
 const NODE_SEAL: Seal = Seal { magic: b"DWELLNOD", version: 1 };
 const CLUSTER: &str = "CLUSTER";
 const NODE: &str = "NODE";
 const CLOCK: &str = "CLOCK";
-const DAMAGED: &str = "DAMAGED";
+const WITNESS: &str = "WITNESS";
+const LOCK: &str = "LOCK";
+/// Written by v0.1.0 while it recovers from its peers.
 const RECOVERING: &str = "RECOVERING";
-const ASIDE_PREFIX: &str = "damaged-";
+const QUARANTINE_PREFIX: &str = "damaged-";
 const LOG: &str = "log";
 const GROUPS: &str = "groups";
 const VOTES: &str = "votes";
-
-/// What is in `DAMAGED` and in `RECOVERING`.
-#[derive(Clone, PartialEq, Message)]
-struct MarkRecord {
-    #[prost(string, tag = "1")]
-    part: String,
-    #[prost(string, tag = "2")]
-    reason: String,
-    /// Of `RECOVERING`: the number of the directory with the damaged stores.
-    #[prost(uint64, tag = "3")]
-    aside: u64,
-    /// See [`Damage::group`].
-    #[prost(uint64, optional, tag = "4")]
-    group: Option<u64>,
-}
-
-/// A recovery that has begun and not ended.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Recovery {
-    /// Why.
-    pub damage: Damage,
-    /// Where the damaged stores are.
-    pub aside: PathBuf,
-}
 
 /// A data directory could not be read or written.
 #[derive(Debug, thiserror::Error)]
@@ -137,65 +115,77 @@ impl DataDirectory {
         fs::rename(&new, &path)
     }
 
-    /// The damage that was noted.
-    pub fn damage(&self) -> Result<Option<Damage>, DataDirectoryError> {
-        Ok(self.read(DAMAGED)?.map(|record| damage_of(&record)))
+    /// Returns the path of the log's witness file.
+    pub fn witness(&self) -> PathBuf {
+        self.root.join(WITNESS)
     }
 
-    /// Notes damage, durably.
-    pub fn note_damage(&self, damage: &Damage) -> Result<(), DataDirectoryError> {
-        self.write(DAMAGED, damage, 0)
+    /// Returns the directories of the replicas.
+    pub fn replicas(&self) -> ReplicaDirectories {
+        ReplicaDirectories::new(self.groups())
     }
 
-    /// The recovery that has not ended yet.
-    pub fn recovery(&self) -> Result<Option<Recovery>, DataDirectoryError> {
-        let Some(record) = self.read(RECOVERING)? else { return Ok(None) };
-        let number = if record.aside == 0 { self.last_aside()? } else { record.aside };
-        Ok(Some(Recovery { damage: damage_of(&record), aside: self.aside(number) }))
-    }
-
-    /// Sets the damaged log and states aside and begins a recovery, durably: afterwards the stores are empty.
-    /// Interrupted, it is to be called again, since the damage is still noted then.
-    ///
-    /// Stores that were damaged while a recovery was under way are deleted: they hold less than those that were
-    /// set aside when it began.
-    pub fn begin_recovery(&self, damage: &Damage) -> Result<Recovery, DataDirectoryError> {
-        self.note_damage(damage)?;
-        let recovery = match self.recovery()? {
-            Some(recovery) => recovery,
-            None => {
-                let number = self.last_aside()? + 1;
-                // First of all: a node that finds empty stores must not take itself for a new one.
-                self.write(RECOVERING, damage, number)?;
-                Recovery { damage: damage.clone(), aside: self.aside(number) }
+    /// Creates the directory if needed, and locks it against other processes until the returned file is dropped.
+    pub fn lock(&self) -> Result<fs::File, DataDirectoryError> {
+        let lock = || {
+            durable::create_directory(&self.root)?;
+            let file = fs::File::create(self.root.join(LOCK))?;
+            match file.try_lock() {
+                Ok(()) => Ok(file),
+                Err(fs::TryLockError::WouldBlock) => {
+                    Err(io::Error::other("another process is using this data directory; stop it first"))
+                }
+                Err(fs::TryLockError::Error(error)) => Err(error),
             }
         };
-        self.remove_other_asides(&recovery.aside)?;
-        fs::create_dir_all(&recovery.aside).map_err(failed(&recovery.aside))?;
-        for name in [LOG, GROUPS] {
-            let (from, to) = (self.root.join(name), recovery.aside.join(name));
-            if to.exists() {
-                durable::remove_directory(&from).map_err(failed(&from))?;
-            } else if from.exists() {
-                fs::rename(&from, &to).map_err(failed(&from))?;
+        lock().map_err(failed(&self.root))
+    }
+
+    /// Returns whether the log directory exists and contains any file.
+    pub fn has_log(&self) -> Result<bool, DataDirectoryError> {
+        Ok(!file_names(&self.log()).map_err(failed(&self.log()))?.is_empty())
+    }
+
+    /// Returns a signal that marks the log as corrupt.
+    pub fn log_signal(&self) -> DamageSignal {
+        let root = self.root.clone();
+        DamageSignal::new(None, move |damage| damage::write_marker(&root, damage))
+    }
+
+    /// Returns the corruption that was recorded for the log. v0.1.0 records corruption of its state here too.
+    pub fn damage(&self) -> Result<Option<Damage>, DataDirectoryError> {
+        damage::read_marker(&self.root).map_err(failed(&self.root))
+    }
+
+    /// Moves the record of [`DataDirectory::damage`] to the replica of `group`.
+    pub fn confine_damage(&self, group: u64, damage: &Damage) -> Result<(), DataDirectoryError> {
+        self.replicas().record_damage(group, damage).map_err(failed(&self.groups()))?;
+        self.remove(damage::MARKER)
+    }
+
+    /// Returns whether v0.1.0 was stopped during a recovery, which leaves an incomplete log.
+    pub fn has_unfinished_recovery(&self) -> Result<bool, DataDirectoryError> {
+        self.root.join(RECOVERING).try_exists().map_err(failed(&self.root))
+    }
+
+    /// Moves the closed log to a new directory `damaged-N` and clears its markers, durably. Returns the new location,
+    /// or `None` if there was no log.
+    pub fn quarantine_log(&self) -> Result<Option<PathBuf>, DataDirectoryError> {
+        let move_log = || {
+            let target = durable::unused_path(&self.root, QUARANTINE_PREFIX)?;
+            durable::create_directory(&target)?;
+            if let Err(error) = fs::rename(self.log(), target.join(LOG)) {
+                fs::remove_dir(&target)?;
+                return Err(error);
             }
-        }
-        durable::sync_directory(&recovery.aside).map_err(failed(&recovery.aside))?;
-        durable::sync_directory(&self.root).map_err(failed(&self.root))?;
-        self.remove(DAMAGED)?;
-        Ok(recovery)
-    }
-
-    /// Notes damage of one namespace's group with its replica, and no more with the node; durably. Nothing else is changed.
-    pub fn confine_damage(&self, group: u64) -> Result<(), DataDirectoryError> {
-        let groups = self.groups();
-        ReplicaDirectories::new(groups.clone()).mark_damaged(group).map_err(failed(&groups))?;
-        self.remove(DAMAGED)
-    }
-
-    /// Ends the recovery, durably: this node holds again all that it ever acknowledged.
-    pub fn end_recovery(&self) -> Result<(), DataDirectoryError> {
-        self.remove(RECOVERING)
+            durable::sync_directory(&target)?;
+            durable::sync_directory(&self.root)?;
+            Ok(target)
+        };
+        let target = self.has_log()?.then(move_log).transpose().map_err(failed(&self.log()))?;
+        self.remove(RECOVERING)?;
+        self.remove(damage::MARKER)?;
+        Ok(target)
     }
 
     fn read_id(&self, name: &str, seal: &Seal) -> Result<Option<u64>, DataDirectoryError> {
@@ -217,65 +207,16 @@ impl DataDirectory {
         durable::replace_file(&path, &seal.close(&id.to_be_bytes())).map_err(failed(&path))
     }
 
-    fn aside(&self, number: u64) -> PathBuf {
-        self.root.join(format!("{ASIDE_PREFIX}{number}"))
-    }
-
-    /// The highest number of stores set aside; 0 if there are none.
-    fn last_aside(&self) -> Result<u64, DataDirectoryError> {
-        Ok(self.asides()?.into_iter().map(|(number, _)| number).max().unwrap_or(0))
-    }
-
-    fn asides(&self) -> Result<Vec<(u64, PathBuf)>, DataDirectoryError> {
-        let mut found = Vec::new();
-        for entry in fs::read_dir(&self.root).map_err(failed(&self.root))? {
-            let entry = entry.map_err(failed(&self.root))?;
-            let name = entry.file_name();
-            let number = name.to_str().and_then(|name| name.strip_prefix(ASIDE_PREFIX));
-            let number = number.and_then(|number| number.parse::<u32>().ok());
-            found.extend(number.map(|number| (u64::from(number), entry.path())));
-        }
-        Ok(found)
-    }
-
-    fn remove_other_asides(&self, kept: &Path) -> Result<(), DataDirectoryError> {
-        for (_, path) in self.asides()?.into_iter().filter(|(_, path)| path != kept) {
-            durable::remove_directory(&path).map_err(failed(&path))?;
-        }
-        Ok(())
-    }
-
-    fn read(&self, name: &str) -> Result<Option<MarkRecord>, DataDirectoryError> {
-        let path = self.root.join(name);
-        let sealed = match fs::read(&path) {
-            Ok(sealed) => Bytes::from(sealed),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(failed(&path)(error)),
-        };
-        let body = SEAL.open(&sealed).map_err(|error| error.to_string());
-        let record = body.and_then(|body| MarkRecord::decode(body).map_err(|error| error.to_string()));
-        Ok(Some(record.unwrap_or_else(|reason| {
-            tracing::warn!(file = %path.display(), reason, "the file's contents are unreadable; that it is there counts");
-            MarkRecord { reason: "it is not known any more how it was noticed".to_owned(), ..MarkRecord::default() }
-        })))
-    }
-
-    fn write(&self, name: &str, damage: &Damage, aside: u64) -> Result<(), DataDirectoryError> {
-        let Damage { part, reason, group } = damage.clone();
-        let record = MarkRecord { part: part.name().to_owned(), reason, aside, group };
-        let path = self.root.join(name);
-        durable::replace_file(&path, &SEAL.close(&record.encode_to_vec())).map_err(failed(&path))
+    /// Returns the directories of all quarantined logs and replicas.
+    fn quarantined(&self) -> io::Result<Vec<PathBuf>> {
+        let logs = file_names(&self.root)?.into_iter().filter(|name| name.starts_with(QUARANTINE_PREFIX));
+        Ok(logs.map(|name| self.root.join(name)).chain(self.replicas().quarantined()?).collect())
     }
 
     fn remove(&self, name: &str) -> Result<(), DataDirectoryError> {
         let path = self.root.join(name);
         durable::remove_file(&path).map_err(failed(&path))
     }
-}
-
-fn damage_of(record: &MarkRecord) -> Damage {
-    let part = DamagedPart::of_name(&record.part).unwrap_or(DamagedPart::Log);
-    Damage { part, reason: record.reason.clone(), group: record.group }
 }
 
 fn failed(path: &Path) -> impl FnOnce(io::Error) -> DataDirectoryError {
@@ -285,21 +226,8 @@ fn failed(path: &Path) -> impl FnOnce(io::Error) -> DataDirectoryError {
 
 #[cfg(test)]
 mod tests {
-    use dwell_hostile_bytes::{Bound, cases, decode_within, must, tampered};
-    use proptest::prelude::*;
-
     use super::*;
-
-    fn damage(reason: &str) -> Damage {
-        Damage::of_node(DamagedPart::State, reason)
-    }
-
-    fn fill(directory: &DataDirectory, contents: &str) {
-        for path in [directory.log(), directory.groups()] {
-            fs::create_dir_all(&path).unwrap();
-            fs::write(path.join("file"), contents).unwrap();
-        }
-    }
+    use crate::damage::DamagedPart;
 
     #[test]
     fn the_ids_stay_with_the_directory_and_a_damaged_note_is_no_id() {
@@ -309,9 +237,6 @@ mod tests {
         directory.note_node_id(3).unwrap();
         directory.note_cluster_id(0x0123_4567_89ab_cdef).unwrap();
         assert_eq!(directory.cluster_id().unwrap(), Some(0x0123_4567_89ab_cdef));
-        directory.note_damage(&damage("one")).unwrap();
-        directory.begin_recovery(&damage("one")).unwrap();
-        assert_eq!(directory.cluster_id().unwrap(), Some(0x0123_4567_89ab_cdef), "a recovery keeps it");
         let path = root.path().join(CLUSTER);
         let mut sealed = fs::read(&path).unwrap();
         sealed[15] ^= 1;
@@ -332,83 +257,26 @@ mod tests {
     }
 
     #[test]
-    fn stores_are_set_aside_and_the_recovery_lasts_until_it_is_ended() {
+    fn every_quarantined_log_is_kept_and_its_marker_is_cleared() {
         let root = tempfile::tempdir().unwrap();
         let directory = DataDirectory::new(root.path());
-        assert_eq!((directory.damage().unwrap(), directory.recovery().unwrap()), (None, None));
-        fill(&directory, "old");
-        directory.note_damage(&damage("one")).unwrap();
-        let recovery = directory.begin_recovery(&damage("one")).unwrap();
-        assert_eq!(fs::read(recovery.aside.join("log/file")).unwrap(), b"old");
-        assert!(!directory.log().exists() && !directory.groups().exists());
-        assert_eq!((directory.damage().unwrap(), directory.recovery().unwrap()), (None, Some(recovery)));
-        directory.end_recovery().unwrap();
-        assert_eq!(directory.recovery().unwrap(), None);
-
-        fill(&directory, "new");
-        let second = directory.begin_recovery(&damage("two")).unwrap();
-        assert_eq!(fs::read(second.aside.join("groups/file")).unwrap(), b"new");
-        assert_eq!(directory.asides().unwrap().len(), 1, "only the newest is kept");
+        assert_eq!(directory.quarantine_log().unwrap(), None);
+        let targets = ["first", "second"].map(|contents| {
+            fs::create_dir(directory.log()).unwrap();
+            fs::write(directory.log().join("file"), contents).unwrap();
+            directory.log_signal().report(DamagedPart::Log, "a record");
+            assert!(directory.damage().unwrap().is_some());
+            directory.quarantine_log().unwrap().unwrap()
+        });
+        assert_eq!(targets.map(|target| fs::read_to_string(target.join("log/file")).unwrap()), ["first", "second"]);
+        assert_eq!((directory.has_log().unwrap(), directory.damage().unwrap()), (false, None));
     }
 
     #[test]
-    fn damage_during_a_recovery_leaves_what_was_set_aside_when_it_began() {
+    fn a_locked_directory_cannot_be_locked_again() {
         let root = tempfile::tempdir().unwrap();
-        let directory = DataDirectory::new(root.path());
-        fill(&directory, "all");
-        let first = directory.begin_recovery(&damage("one")).unwrap();
-        fill(&directory, "a part");
-        let again = directory.begin_recovery(&damage("two")).unwrap();
-        assert_eq!(again, first);
-        assert_eq!(fs::read(first.aside.join("log/file")).unwrap(), b"all");
-        assert!(!directory.log().exists());
-    }
-
-    #[test]
-    fn an_interrupted_beginning_goes_on_where_it_was() {
-        let root = tempfile::tempdir().unwrap();
-        let directory = DataDirectory::new(root.path());
-        fill(&directory, "all");
-        directory.note_damage(&damage("one")).unwrap();
-        directory.write(RECOVERING, &damage("one"), 1).unwrap();
-        fs::create_dir_all(directory.aside(1)).unwrap();
-        fs::rename(directory.log(), directory.aside(1).join(LOG)).unwrap();
-        let recovery = directory.begin_recovery(&damage("one")).unwrap();
-        assert_eq!(fs::read(recovery.aside.join("log/file")).unwrap(), b"all");
-        assert_eq!(fs::read(recovery.aside.join("groups/file")).unwrap(), b"all");
-    }
-
-    #[test]
-    fn a_mark_that_is_unreadable_counts() {
-        let root = tempfile::tempdir().unwrap();
-        let directory = DataDirectory::new(root.path());
-        fs::write(root.path().join(DAMAGED), "").unwrap();
-        fs::write(root.path().join(RECOVERING), "what").unwrap();
-        assert!(directory.damage().unwrap().is_some() && directory.recovery().unwrap().is_some());
-    }
-
-    fn body() -> Bytes {
-        let record = MarkRecord { part: "state".to_owned(), reason: "a block".to_owned(), aside: 3, group: Some(4) };
-        record.encode_to_vec().into()
-    }
-
-    proptest! {
-        #![proptest_config(cases(300))]
-
-        #[test]
-        fn a_tampered_mark_counts_whatever_it_says(body in tampered(Just(body()), 0), sealed in any::<bool>()) {
-            let root = tempfile::tempdir().unwrap();
-            let directory = DataDirectory::new(root.path());
-            let frame = if sealed { SEAL.close(&body) } else { body };
-            for name in [DAMAGED, RECOVERING] {
-                fs::write(root.path().join(name), &frame).unwrap();
-            }
-            let bound = Bound::times(16);
-            let damage = must(decode_within(frame.len(), bound, || directory.damage())?)?;
-            let recovery = must(decode_within(frame.len(), bound, || directory.recovery())?)?;
-            prop_assert!(damage.is_some());
-            let recovery = recovery.unwrap();
-            prop_assert_eq!(recovery.aside.parent(), Some(root.path()));
-        }
+        let directory = DataDirectory::new(&root.path().join("data"));
+        let _lock = directory.lock().unwrap();
+        assert!(directory.lock().unwrap_err().to_string().contains("another process"));
     }
 }

@@ -1,153 +1,177 @@
-//! Which replicas a node has: a directory for each, named by its group.
+//! The directories of a node's replicas, under `groups/`.
 //!
-//! - `N`: the state of group N. With the file `CATCHING_UP` in it, the replica began empty in a group that was there before it.
-//!   With `DAMAGED`, it is not to be opened.
-//! - `N.new`: it is being made, and counts for nothing.
-//! - `N.restored`: a state that was made of a backup, for the namespace whose origin is N, if it comes to be.
-//! - `N.condemned`: it was given up. It stays until the group's log is erased, so that a crash leaves no log that nobody knows of.
+//! | name | contents |
+//! |---|---|
+//! | `ID` | the state and the snapshots of group ID |
+//! | `ID.damaged-N` | corrupt or outdated files, kept until the replica is rebuilt |
+//! | `ID.foreign-N` | files of another group or cluster that were found in `ID`; never deleted |
+//! | `ID.condemned` | a replica that is being deleted |
+//! | `ORIGIN.restored` | a state restored from a backup, before the catalog names its group |
 //!
-//! A replica comes and goes by a rename. All calls block, and what they change is durable when they return.
+//! All calls block, and their changes are durable when they return.
 
-use std::fs::{self, File};
+use std::collections::BTreeSet;
+use std::fs;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
+use crate::damage::{self, Damage, DamagedPart};
 use crate::durable;
+use crate::state::SNAPSHOTS;
 
-const CATCHING_UP: &str = "CATCHING_UP";
-const DAMAGED: &str = "DAMAGED";
-const NEW: &str = ".new";
+/// The file that an operator creates in a replica's directory to start it with incomplete data.
+const ACCEPT_LOSS: &str = "ACCEPT_LOSS";
 const RESTORED: &str = ".restored";
 const CONDEMNED: &str = ".condemned";
+const FOREIGN: &str = ".foreign-";
+/// The first copy is the most complete. The second is overwritten if corruption recurs during the rebuild.
+const DAMAGED: [&str; 2] = [".damaged-1", ".damaged-2"];
 
-/// The directories of a node's replicas. Calls about one group must not overlap.
+/// The parts of a replica to move out of its directory.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Quarantine {
+    /// The state database.
+    pub state: bool,
+    /// The snapshots.
+    pub snapshot: bool,
+    /// The files may be the only copy of another replica's data, and are kept until an operator deletes them.
+    pub is_foreign: bool,
+}
+
+/// The directories of a node's replicas. Calls for the same group must not overlap.
 #[derive(Debug, Clone)]
 pub struct ReplicaDirectories {
     root: PathBuf,
 }
 
 impl ReplicaDirectories {
-    /// Those in `groups_directory`, which need not exist.
+    /// Manages the replicas in `groups_directory`, which need not exist.
     pub fn new(groups_directory: PathBuf) -> ReplicaDirectories {
         ReplicaDirectories { root: groups_directory }
     }
 
-    /// The groups of which there is a replica, in order.
-    pub fn list(&self) -> io::Result<Vec<u64>> {
-        self.named("")
+    /// Returns the groups that have files which [`ReplicaDirectories::remove`] would delete.
+    pub fn list(&self) -> io::Result<BTreeSet<u64>> {
+        let mut groups = BTreeSet::new();
+        for suffix in ["", CONDEMNED].into_iter().chain(DAMAGED) {
+            groups.extend(self.named(suffix)?);
+        }
+        Ok(groups)
     }
 
-    /// Where the state of a group is, or would be.
+    /// Returns the directory of a group's replica, which need not exist.
     pub fn path(&self, group: u64) -> PathBuf {
         self.path_named(group, "")
     }
 
-    /// True if there is a replica of the group.
-    pub fn exists(&self, group: u64) -> io::Result<bool> {
-        self.path(group).try_exists()
+    /// Creates the directory of a replica, unless it exists.
+    pub fn create(&self, group: u64) -> io::Result<()> {
+        durable::create_directory(&self.path(group))
     }
 
-    /// Makes an empty replica, with its mark or not at all.
-    ///
-    /// # Errors
-    /// [`io::ErrorKind::AlreadyExists`] if there is one, condemned or not: who clears a condemned one away erases the group's log.
-    pub fn create(&self, group: u64, is_catching_up: bool) -> io::Result<()> {
-        for path in [self.path(group), self.path_named(group, CONDEMNED)] {
-            if path.try_exists()? {
-                return Err(io::Error::new(io::ErrorKind::AlreadyExists, format!("{} exists", path.display())));
-            }
+    /// Deletes a closed replica and its corrupt copies. Succeeds if there are none.
+    pub fn remove(&self, group: u64) -> io::Result<()> {
+        self.remove_leftovers(group)?;
+        if self.path(group).try_exists()? {
+            // Renamed first, so that a crash does not leave something that looks like a corrupt replica.
+            fs::rename(self.path(group), self.path_named(group, CONDEMNED))?;
+            durable::sync_directory(&self.root)?;
         }
-        if !self.root.try_exists()? {
-            fs::create_dir_all(&self.root)?;
-            self.root.parent().map_or(Ok(()), durable::sync_directory)?;
-        }
-        let new = self.path_named(group, NEW);
-        durable::remove_directory(&new)?;
-        fs::create_dir(&new)?;
-        if is_catching_up {
-            File::create(new.join(CATCHING_UP))?.sync_all()?;
-            durable::sync_directory(&new)?;
-        }
-        fs::rename(&new, self.path(group))?;
-        durable::sync_directory(&self.root)
+        self.remove_leftovers(group)
     }
 
-    /// Where the state of a backup is made, for a namespace with this origin.
+    /// Deletes the corrupt copies of a replica, and the remains of an interrupted removal.
+    pub fn remove_leftovers(&self, group: u64) -> io::Result<()> {
+        let mut suffixes = DAMAGED.into_iter().chain([CONDEMNED]);
+        suffixes.try_for_each(|suffix| durable::remove_directory(&self.path_named(group, suffix)))
+    }
+
+    /// Returns the corruption that was recorded for the state or the snapshot of a replica.
+    pub fn damage(&self, group: u64, part: DamagedPart) -> io::Result<Option<Damage>> {
+        let recorded = damage::read_marker(&self.part_path(group, part))?;
+        Ok(recorded.map(|damage| Damage { part, group: Some(group), ..damage }))
+    }
+
+    /// Records corruption next to the affected files, unless their directory no longer exists.
+    pub fn record_damage(&self, group: u64, damage: &Damage) -> io::Result<()> {
+        let directory = self.part_path(group, damage.part);
+        if directory.try_exists()? { damage::write_marker(&directory, damage) } else { Ok(()) }
+    }
+
+    /// Moves parts of a closed replica out of its directory. Returns their new location, if there were any.
+    pub fn quarantine(&self, group: u64, parts: Quarantine) -> io::Result<Option<PathBuf>> {
+        let source = self.path(group);
+        let mut names = file_names(&source)?;
+        names.retain(|name| if name == SNAPSHOTS { parts.snapshot } else { parts.state && name != ACCEPT_LOSS });
+        if names.is_empty() {
+            return Ok(None);
+        }
+        // The marker moves last, so that an interrupted quarantine is repeated.
+        names.sort_by_key(|name| name == damage::MARKER);
+        let target = if parts.is_foreign {
+            durable::unused_path(&self.root, &format!("{group}{FOREIGN}"))?
+        } else {
+            let [first, second] = DAMAGED.map(|suffix| self.path_named(group, suffix));
+            durable::remove_directory(&second)?;
+            if first.try_exists()? { second } else { first }
+        };
+        durable::create_directory(&target)?;
+        for name in names {
+            fs::rename(source.join(&name), target.join(&name))?;
+        }
+        durable::sync_directory(&target)?;
+        durable::sync_directory(&source)?;
+        Ok(Some(target))
+    }
+
+    /// Returns the directories of all quarantined files.
+    pub(crate) fn quarantined(&self) -> io::Result<Vec<PathBuf>> {
+        let is_quarantine = |name: &String| name.contains(FOREIGN) || DAMAGED.iter().any(|end| name.ends_with(end));
+        Ok(file_names(&self.root)?.into_iter().filter(is_quarantine).map(|name| self.root.join(name)).collect())
+    }
+
+    /// Returns whether an operator has allowed the replica to start with incomplete data.
+    pub fn is_loss_accepted(&self, group: u64) -> io::Result<bool> {
+        self.path(group).join(ACCEPT_LOSS).try_exists()
+    }
+
+    /// Withdraws the operator's permission, which applies to one start only.
+    pub fn clear_loss_accepted(&self, group: u64) -> io::Result<()> {
+        durable::remove_file(&self.path(group).join(ACCEPT_LOSS))
+    }
+
+    /// Returns the directory in which a backup is restored for the namespace with this origin.
     pub fn restored_path(&self, origin: u64) -> PathBuf {
         self.path_named(origin, RESTORED)
     }
 
-    /// Makes what is there outlive a crash.
+    /// Makes the directory entries of restored states durable.
     pub fn keep_restored(&self) -> io::Result<()> {
         durable::sync_directory(&self.root)
     }
 
-    /// Makes that state the replica of a group that has none. False if it is not on this node.
-    pub fn adopt_restored(&self, origin: u64, group: u64) -> io::Result<bool> {
+    /// Turns the restored state with this origin, if it is on this node, into the replica of `group`.
+    pub fn adopt_restored(&self, origin: u64, group: u64) -> io::Result<()> {
         let path = self.restored_path(origin);
-        let is_here = path.try_exists()?;
-        if is_here {
+        if path.try_exists()? && !self.path(group).try_exists()? {
             fs::rename(path, self.path(group))?;
             durable::sync_directory(&self.root)?;
         }
-        Ok(is_here)
+        Ok(())
     }
 
-    /// The origins of the states that no group has adopted.
+    /// Returns the origins of the restored states that no group has adopted.
     pub fn restored(&self) -> io::Result<Vec<u64>> {
         self.named(RESTORED)
     }
 
-    /// Removes one of those.
+    /// Deletes a restored state that no group has adopted.
     pub fn remove_restored(&self, origin: u64) -> io::Result<()> {
         durable::remove_directory(&self.restored_path(origin))
     }
 
-    /// True if the replica was made to catch up, and has not yet.
-    pub fn is_catching_up(&self, group: u64) -> io::Result<bool> {
-        self.path(group).join(CATCHING_UP).try_exists()
-    }
-
-    /// Notes that the replica has caught up.
-    pub fn caught_up(&self, group: u64) -> io::Result<()> {
-        durable::remove_file(&self.path(group).join(CATCHING_UP))
-    }
-
-    /// Notes that a replica's files are not as they were written. One that is not there is fine.
-    pub fn mark_damaged(&self, group: u64) -> io::Result<()> {
-        if self.exists(group)? {
-            durable::replace_file(&self.path(group).join(DAMAGED), &[])?;
-        }
-        Ok(())
-    }
-
-    /// True if that was noted.
-    pub fn is_damaged(&self, group: u64) -> io::Result<bool> {
-        self.path(group).join(DAMAGED).try_exists()
-    }
-
-    /// Gives a replica up, whose state must be closed. One that is not there is fine.
-    pub fn condemn(&self, group: u64) -> io::Result<()> {
-        if self.exists(group)? {
-            fs::rename(self.path(group), self.path_named(group, CONDEMNED))?;
-            durable::sync_directory(&self.root)?;
-        }
-        Ok(())
-    }
-
-    /// The groups whose replica was given up and is not yet removed, in order.
-    pub fn condemned(&self) -> io::Result<Vec<u64>> {
-        self.named(CONDEMNED)
-    }
-
-    /// Removes the files of a replica that was given up. One that is not there is fine.
-    pub fn remove_condemned(&self, group: u64) -> io::Result<()> {
-        let path = self.path_named(group, CONDEMNED);
-        if path.try_exists()? {
-            durable::remove_directory(&path)?;
-            durable::sync_directory(&self.root)?;
-        }
-        Ok(())
+    fn part_path(&self, group: u64, part: DamagedPart) -> PathBuf {
+        if part == DamagedPart::Snapshot { self.path(group).join(SNAPSHOTS) } else { self.path(group) }
     }
 
     fn path_named(&self, group: u64, suffix: &str) -> PathBuf {
@@ -155,76 +179,75 @@ impl ReplicaDirectories {
     }
 
     fn named(&self, suffix: &str) -> io::Result<Vec<u64>> {
-        let entries = match fs::read_dir(&self.root) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-            entries => entries?,
-        };
-        let mut groups = Vec::new();
-        for entry in entries {
-            let name = entry?.file_name();
-            groups.extend(name.to_str().and_then(|name| name.strip_suffix(suffix)?.parse::<u64>().ok()));
-        }
-        groups.sort_unstable();
-        Ok(groups)
+        Ok(file_names(&self.root)?.iter().filter_map(|name| name.strip_suffix(suffix)?.parse().ok()).collect())
     }
+}
+
+/// Returns the sorted names in a directory. A missing directory counts as empty.
+pub(crate) fn file_names(directory: &Path) -> io::Result<Vec<String>> {
+    let entries = match fs::read_dir(directory) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+        entries => entries?,
+    };
+    let names = entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()));
+    let mut names = names.collect::<io::Result<Vec<_>>>()?;
+    names.sort_unstable();
+    Ok(names)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::recovery::{DataDirectory, Space};
-    use crate::state::{StateOptions, StateResources, StateStore};
+
+    const STATE: Quarantine = Quarantine { state: true, snapshot: false, is_foreign: false };
 
     fn directories() -> (tempfile::TempDir, ReplicaDirectories) {
         let root = tempfile::tempdir().unwrap();
-        let directories = ReplicaDirectories::new(DataDirectory::new(root.path()).groups());
+        let directories = ReplicaDirectories::new(root.path().join("groups"));
+        directories.create(2).unwrap();
+        fs::create_dir(directories.path(2).join(SNAPSHOTS)).unwrap();
         (root, directories)
     }
 
-    #[test]
-    fn a_replica_is_listed_until_it_is_condemned_and_can_be_made_again_once_it_is_removed() {
-        let (_root, directories) = directories();
-        let found = || (directories.list().unwrap(), directories.condemned().unwrap());
-        assert_eq!(found(), (vec![], vec![]));
-        [10, 1, 2].into_iter().for_each(|group| directories.create(group, false).unwrap());
-        assert_eq!(directories.create(2, true).unwrap_err().kind(), io::ErrorKind::AlreadyExists);
-        fs::write(directories.path(2).join("rows"), b"old").unwrap();
-        (0..2).for_each(|_| directories.condemn(2).unwrap());
-        assert_eq!(found(), (vec![1, 10], vec![2]));
-        assert!(!directories.exists(2).unwrap());
-        assert_eq!(directories.create(2, true).unwrap_err().kind(), io::ErrorKind::AlreadyExists);
-        (0..2).for_each(|_| directories.remove_condemned(2).unwrap());
-        directories.create(2, false).unwrap();
-        assert_eq!(found(), (vec![1, 2, 10], vec![]));
-        assert_eq!(fs::read_dir(directories.path(2)).unwrap().count(), 0);
+    fn quarantine(directories: &ReplicaDirectories, contents: &str, parts: Quarantine) -> PathBuf {
+        fs::write(directories.path(2).join("rows"), contents).unwrap();
+        directories.quarantine(2, parts).unwrap().unwrap()
     }
 
     #[test]
-    fn a_replica_whose_making_was_interrupted_is_none() {
+    fn a_corruption_marker_moves_with_its_part() {
         let (_root, directories) = directories();
-        let new = directories.path_named(2, NEW);
-        fs::create_dir_all(&new).unwrap();
-        fs::write(new.join(CATCHING_UP), b"").unwrap();
+        let parts = [DamagedPart::State, DamagedPart::Snapshot];
+        let recorded = || parts.map(|part| directories.damage(2, part).unwrap().is_some());
+        for part in parts {
+            directories.record_damage(2, &Damage::of_group(2, part, "a block")).unwrap();
+        }
+        assert_eq!(directories.quarantine(2, Quarantine::default()).unwrap(), None);
+        assert_eq!(recorded(), [true, true]);
+        quarantine(&directories, "", STATE);
+        assert_eq!(recorded(), [false, true]);
+    }
+
+    #[test]
+    fn repeated_corruption_keeps_the_first_and_the_latest_copy() {
+        let (_root, directories) = directories();
+        for contents in ["first", "second", "third"] {
+            quarantine(&directories, contents, STATE);
+        }
+        let kept = directories.quarantined().unwrap().into_iter();
+        let kept: Vec<_> = kept.map(|path| fs::read_to_string(path.join("rows")).unwrap()).collect();
+        assert_eq!(kept, ["first", "third"]);
+    }
+
+    #[test]
+    fn removal_deletes_everything_except_foreign_files() {
+        let (_root, directories) = directories();
+        quarantine(&directories, "own", STATE);
+        let foreign =
+            ["one", "two"].map(|rows| quarantine(&directories, rows, Quarantine { is_foreign: true, ..STATE }));
+        assert_eq!(directories.list().unwrap(), [2].into());
+        (0..2).for_each(|_| directories.remove(2).unwrap());
         assert!(directories.list().unwrap().is_empty());
-        directories.create(2, false).unwrap();
-        assert!(!directories.is_catching_up(2).unwrap());
-    }
-
-    #[test]
-    fn the_mark_takes_no_room_is_in_no_snapshot_and_stays_until_the_replica_has_caught_up() {
-        let (root, directories) = directories();
-        directories.create(2, true).unwrap();
-        assert_eq!(DataDirectory::new(root.path()).space(), Space::default());
-        let resources = StateResources::new(StateOptions::default()).unwrap();
-        let mut store = StateStore::open(&directories.path(2), &resources).unwrap();
-        store.commit(b"applied").unwrap();
-        let snapshot = store.snapshot_builder().build().unwrap();
-        assert!(snapshot.files().iter().all(|file| file.name != CATCHING_UP));
-        store.install(&snapshot).unwrap();
-        drop(store);
-        StateStore::open(&directories.path(2), &resources).unwrap();
-        assert!(directories.is_catching_up(2).unwrap());
-        directories.caught_up(2).unwrap();
-        assert!(!directories.is_catching_up(2).unwrap());
+        assert_eq!(directories.quarantined().unwrap(), foreign);
     }
 }

@@ -91,6 +91,11 @@ impl StateStore {
         })
     }
 
+    /// Returns the newest snapshot of the closed state in `directory`, even if its database cannot be opened.
+    pub fn stored_snapshot(directory: &Path, resources: &StateResources) -> Result<Option<Snapshot>, StateError> {
+        Ok(Catalog::open(&directory.join(SNAPSHOTS), resources.damage())?.current())
+    }
+
     /// The record given to the last commit; none before the first one.
     pub fn applied(&self) -> Result<Option<Bytes>, StateError> {
         let applied = self.committed.read().applied();

@@ -267,6 +267,11 @@ impl GroupLogs for SimulatedLogs {
         1 << 20
     }
 
+    fn groups(&self) -> Vec<u64> {
+        let view = self.shared.view.lock();
+        view.current.iter().filter(|(_, log)| !log.values.is_empty()).map(|(group, _)| *group).collect()
+    }
+
     fn extent(&self, group: u64) -> Result<Extent, LogError> {
         Ok(self.look(group, |log| Extent {
             purged: log.purged.clone(),
@@ -296,6 +301,10 @@ impl GroupLogs for SimulatedLogs {
 
     fn forget_vote(&self, group: u64) -> Result<(), LogError> {
         self.push(group, ChangeKind::ForgetVote, Some(Box::new(|_| {})))
+    }
+
+    fn put(&self, group: u64, key: &[u8], value: Bytes, written: Written) -> Result<(), LogError> {
+        self.push(group, ChangeKind::Put(key.to_vec(), value), Some(written))
     }
 
     fn put_vote(&self, group: u64, key: &[u8], vote: Bytes, written: Written) -> Result<(), LogError> {

@@ -1,7 +1,7 @@
 //! Namespaces come through a backup, through damage and through the loss of a majority, and those that do not are named.
 
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Command, Output};
 use std::time::Duration;
 
@@ -24,7 +24,11 @@ const NAMESPACES: [(&str, u32); 4] = [("a", 1), ("b", 1), ("c", 1), ("wide", 3)]
 
 /// A cluster with messages that say which namespace they are of, and a user who may read them all.
 async fn filled() -> TestCluster {
-    let cluster = TestCluster::start(&[]).await.unwrap();
+    filled_with(&[]).await
+}
+
+async fn filled_with(settings: &[(&str, &str)]) -> TestCluster {
+    let cluster = TestCluster::start(settings).await.unwrap();
     let client = cluster.client();
     client.add_user(USER, None, false, Permission::default(), None).await.unwrap();
     for (name, replicas) in NAMESPACES {
@@ -257,74 +261,60 @@ async fn a_node_that_starts_alone_serves_its_namespace_only_if_it_knows_the_time
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn damage_of_one_namespace_costs_a_node_that_replica_alone_and_an_only_one_is_left_as_it_is() {
+async fn a_corrupt_state_costs_a_node_none_of_its_other_replicas() {
     let cluster = filled().await;
     let client = cluster.client();
     let node = cluster.node(client.describe_namespace("a").await.unwrap().node_ids[0]).unwrap();
-    // Answers the directory of the replica, and what the file held that is damaged now.
-    let damage = async |name: &str| {
+    for name in ["wide", "default", "a"] {
+        is_the_same_on_three(&client, "wide").await;
         let group_id = client.describe_namespace(name).await.unwrap().group_id;
         node.kill().await.unwrap();
-        let replica = node.data_directory().join("groups").join(group_id.to_string());
-        let sound = std::fs::read(replica.join("db-1/CURRENT")).unwrap();
-        std::fs::write(replica.join("db-1/CURRENT"), "MANIFEST-999999\n").unwrap();
+        let pointer = node.data_directory().join(format!("groups/{group_id}/db-1/CURRENT"));
+        std::fs::write(pointer, "MANIFEST-999999\n").unwrap();
         node.start().unwrap();
-        until("it has met the damage", async || !node.is_running()).await;
-        node.start().unwrap();
-        (replica, sound)
-    };
-    is_the_same_on_three(&client, "wide").await;
-    damage("wide").await;
-    assert_eq!(client.within("a").queue_counts(QUEUE).await.unwrap().ready, MESSAGES as u64);
-    is_the_same_on_three(&client, "wide").await;
-
-    let (replica, sound) = damage("a").await;
-    is_the_same_on_three(&client, "wide").await;
-    check_messages(&client.within("wide"), "wide").await;
-    let log = || std::fs::read_to_string(node.log_path()).unwrap();
-    until("it says what is wrong", async || log().contains("no other node leads the namespace")).await;
-    let asked = client.within("a").state_digest(&node.client_address(), None).await;
-    assert!(matches!(asked, Err(Error::Unavailable { .. })), "it is not said to be elsewhere: {asked:?}");
-    std::fs::write(replica.join("db-1/CURRENT"), sound).unwrap();
-    std::fs::remove_file(replica.join("DAMAGED")).unwrap();
-    check_messages(&client.within("a"), "a").await;
+        cluster.wait_ready(READY_TIMEOUT).await.unwrap();
+        assert_eq!(client.within("a").queue_counts(QUEUE).await.unwrap().ready, MESSAGES as u64);
+    }
+    for name in ["wide", "default"] {
+        is_the_same_on_three(&client, name).await;
+    }
 }
 
-/// Kills node 1, and damages the state and the snapshot of its replica of a namespace. Answers the replica's directory.
-async fn damage_state_and_snapshot(cluster: &TestCluster, name: &str) -> PathBuf {
+/// Starts a cluster, kills node 1, and corrupts its replica of a namespace beyond local repair.
+async fn with_corrupt_replica(name: &str) -> TestCluster {
+    let cluster = filled_with(&[("DWELL_SNAPSHOT_LOG_ENTRIES_KEPT", "0")]).await;
     let (client, node) = (cluster.client(), cluster.node(1).unwrap());
+    is_the_same_on_three(&client, "default").await;
     is_the_same_on_three(&client, name).await;
-    client.within(name).make_snapshot(&node.client_address()).await.unwrap();
+    let (within, address) = (client.within(name), node.client_address());
+    within.make_snapshot(&address).await.unwrap();
+    until("the log is purged", async || within.cluster_status(&address).await.unwrap().purged_index > 0).await;
+    // A purge is written together with the next entry, which is durable once a later one is applied.
+    for queue in ["next", "later"] {
+        within.declare_queue(queue, QueueSettings::default()).await.unwrap();
+        is_the_same_on_three(&client, name).await;
+    }
     let group_id = client.describe_namespace(name).await.unwrap().group_id;
     node.kill().await.unwrap();
     let replica = node.data_directory().join("groups").join(group_id.to_string());
     set_state_back(&replica);
     flip_in_snapshots(&replica, "CURRENT");
-    replica
+    cluster
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_replica_whose_state_and_snapshot_are_damaged_is_fetched_again() {
-    let cluster = filled().await;
-    damage_state_and_snapshot(&cluster, "wide").await;
+    let cluster = with_corrupt_replica("wide").await;
     let node = cluster.node(1).unwrap();
-    node.start().unwrap();
-    until("it has met the damage", async || !node.is_running()).await;
     node.start().unwrap();
     is_the_same_on_three(&cluster.client(), "wide").await;
     assert!(!node.data_directory().join("damaged-1").exists(), "the node keeps all else");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_survivor_names_a_damaged_replica_and_goes_on_once_that_is_moved_away() {
-    let cluster = filled().await;
-    is_the_same_on_three(&cluster.client(), "default").await;
-    let replica = damage_state_and_snapshot(&cluster, "wide").await;
+async fn a_survivor_names_a_corrupt_replica_among_those_that_it_drops() {
+    let cluster = with_corrupt_replica("wide").await;
     cluster.kill_all().await.unwrap();
-    let refused = run_salvage(&cluster, &[]).await;
-    assert!(String::from_utf8_lossy(&refused.stderr).contains(replica.to_str().unwrap()), "{refused:?}");
-
-    std::fs::remove_dir_all(replica).unwrap();
     let (said, is_done) = salvage(&cluster, &["--accept-loss"]).await;
     assert!(is_done && names(&said["namespaces_dropped"]).contains(&"wide"), "{said}");
 }

@@ -66,7 +66,7 @@ impl Test {
         self.published += count;
     }
 
-    /// Starts a node again whenever it ends, until it is ready. Answers whether it recovered from its peers.
+    /// Starts a node again whenever it ends, until it is ready. Returns whether it found corruption.
     async fn supervise(&self, id: u64) -> bool {
         let node = self.node(id);
         let deadline = Instant::now() + READY_TIMEOUT;
@@ -79,10 +79,12 @@ impl Test {
             }
             let data = node.data_directory();
             if matches!(node.http_get("/readyz").await, Ok((200, _))) {
-                assert!(!data.join("RECOVERING").exists() && !data.join("DAMAGED").exists());
+                assert!(!data.join("DAMAGED").exists());
                 let (_, metrics) = node.http_get("/metrics").await.unwrap();
                 assert!(metrics.contains("dwell_recovering 0"), "{metrics}");
-                return has_set_aside(&data);
+                return metrics
+                    .lines()
+                    .any(|line| line.starts_with("dwell_corruption_total{") && !line.ends_with(" 0"));
             }
             assert!(Instant::now() < deadline, "node {id} is not ready: {}", node.log_tail());
             tokio::time::sleep(Duration::from_millis(50)).await;
@@ -116,9 +118,6 @@ impl Test {
         assert_eq!(self.leader().await, victim, "{what}: the only node with all entries leads");
         self.node(leader).start().unwrap();
         self.cluster.wait_ready(READY_TIMEOUT).await.unwrap();
-        for aside in set_aside(&self.node(victim).data_directory()) {
-            fs::remove_dir_all(aside).unwrap();
-        }
     }
 
     /// Every message comes, whole; nodes that end meanwhile are started again.
@@ -147,15 +146,6 @@ impl Test {
         assert!(acknowledged.values().all(|times| *times == 1), "acknowledged more than once");
         assert_eq!(acknowledged.keys().copied().collect::<Vec<_>>(), (0..self.published).collect::<Vec<_>>());
     }
-}
-
-fn set_aside(data: &Path) -> Vec<PathBuf> {
-    let entries = fs::read_dir(data).unwrap().map(|entry| entry.unwrap().path());
-    entries.filter(|path| path.file_name().unwrap().to_string_lossy().starts_with("damaged-")).collect()
-}
-
-fn has_set_aside(data: &Path) -> bool {
-    !set_aside(data).is_empty()
 }
 
 /// What is there, if it still is: under a node that runs, files and directories come and go.
@@ -305,7 +295,7 @@ async fn a_node_alone_refuses_to_start_over_damaged_files() {
         assert!(node.log_tail().contains("dwell backup restore"), "{}", node.log_tail());
         node.stop().await.unwrap();
     }
-    assert!(node.data_directory().join("log").exists() && !has_set_aside(&node.data_directory()));
+    assert!(node.data_directory().join("log").exists() && !node.data_directory().join("damaged-1").exists());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -37,6 +37,7 @@ mod namespace_commands;
 mod operating_system;
 mod placement;
 mod recall_races;
+mod replica_lifecycle;
 mod rolling_restart;
 mod schedule_failover;
 mod snapshot_catch_up;

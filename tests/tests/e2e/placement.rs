@@ -396,12 +396,19 @@ async fn a_node_that_stays_away_is_replaced_and_replicas_can_be_made_fewer_and_m
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_replica_whose_files_are_lost_has_no_vote_until_it_has_all_again() {
-    let cluster = TestCluster::start(&[]).await.unwrap();
+    let cluster = TestCluster::start(&[("DWELL_SNAPSHOT_LOG_ENTRIES_KEPT", "0")]).await.unwrap();
     let client = cluster.client();
     let shop = create(&client, "shop", replicas(3)).await;
     let namespace = settled(&client, "shop", |_| true).await;
     let (behind, forgetful, knowing) = (cluster.node(1).unwrap(), cluster.node(2).unwrap(), cluster.node(3).unwrap());
     behind.kill().await.unwrap();
+    // Otherwise the state would be replayed from the log.
+    until("its log is purged", async || {
+        let address = forgetful.client_address();
+        shop.make_snapshot(&address).await.is_ok()
+            && shop.cluster_status(&address).await.is_ok_and(|status| status.purged_index > 0)
+    })
+    .await;
     publish(&shop, "on two nodes").await;
     cluster.kill_all().await.unwrap();
     std::fs::remove_dir_all(forgetful.data_directory().join("groups").join(namespace.group_id.to_string())).unwrap();

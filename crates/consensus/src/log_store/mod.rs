@@ -23,7 +23,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dwell_storage::damage::DamagedPart;
-use dwell_storage::log::{GroupLogs, LogEntry, LogError, Written};
+use dwell_storage::log::{Extent, GroupLogs, LogEntry, LogError, Written};
 use futures::{Stream, TryStreamExt, stream};
 use openraft::OptionalSend;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
@@ -37,6 +37,7 @@ use crate::types::{Entry, GroupId, LogId, TypeConfig, Vote};
 
 const KEY_VOTE: &[u8] = b"vote";
 const KEY_COMMITTED: &[u8] = b"committed";
+const KEY_STATUS: &[u8] = b"status";
 
 /// Entries of one append request to a peer, at most about this (bytes): large enough to keep a fast network
 /// busy, small enough that a slow one does not delay heartbeats. A single entry may be larger.
@@ -61,6 +62,27 @@ struct Shared {
     purged: Option<LogId>,
     /// The last entry that is there.
     last: Option<LogId>,
+    /// Set by [`LogStore::start_empty`]: the disk still holds the previous log, and only votes are written to it.
+    is_detached: bool,
+}
+
+/// The status of a replica, stored in its log so that the two are lost and restored together.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum LogStatus {
+    /// The log holds everything that the replica has acknowledged.
+    Complete = 1,
+    /// The log replaces one that was lost, and has not caught up yet.
+    Recovering = 2,
+    /// The replica was moved to another node. Only its vote remains.
+    Removed = 3,
+}
+
+impl LogStatus {
+    const ALL: [LogStatus; 3] = [LogStatus::Complete, LogStatus::Recovering, LogStatus::Removed];
+
+    fn encode(self) -> Bytes {
+        Bytes::copy_from_slice(&[self as u8])
+    }
 }
 
 impl LogStore {
@@ -80,8 +102,100 @@ impl LogStore {
             committed: committed.map(codec::decode_log_id).transpose()?,
             purged,
             last,
+            is_detached: false,
         };
         Ok(Self { log, group, shared: Arc::new(Mutex::new(shared)) })
+    }
+
+    /// Returns the status on disk, or `None` if the log has no trace of the replica.
+    pub(crate) fn status(&self) -> io::Result<Option<LogStatus>> {
+        let Some(stored) = self.log.get(self.group, KEY_STATUS)? else {
+            // v0.1.0 stores no status.
+            return Ok(self.last_log_id().map(|_| LogStatus::Complete));
+        };
+        let unknown = || io::Error::other(format!("group {}: unknown log status {stored:?}", self.group));
+        LogStatus::ALL.into_iter().find(|status| status.encode() == stored).map(Some).ok_or_else(unknown)
+    }
+
+    pub(crate) fn vote(&self) -> Option<Vote> {
+        self.shared.lock().vote
+    }
+
+    pub(crate) fn purged(&self) -> Option<LogId> {
+        self.shared.lock().purged
+    }
+
+    pub(crate) fn last_log_id(&self) -> Option<LogId> {
+        let shared = self.shared.lock();
+        shared.last.or(shared.purged)
+    }
+
+    /// Returns the id of an applied entry, if the log knows it. Blocks for one read.
+    ///
+    /// A corrupt entry counts as unknown: the scrubber repairs an applied entry without the loss of the whole log.
+    pub(crate) fn applied_log_id(&self, index: u64) -> Option<LogId> {
+        self.purged().filter(|purged| purged.index == index).or_else(|| {
+            let mut entries =
+                futures::executor::block_on(self.log.read_unreported(self.group, index..index + 1, 1)).ok()?;
+            Some(codec::decode_entry(entries.pop()?.into_payload()).ok()?.log_id)
+        })
+    }
+
+    /// Makes the log appear empty, apart from its vote, without changing the disk.
+    ///
+    /// The entries on disk may be the last copy of confirmed messages, and become usable again if a missing state is
+    /// put back. They are erased only once a leader sends entries, or the replica [is complete](Self::mark_complete).
+    pub(crate) fn start_empty(&self) {
+        let mut shared = self.shared.lock();
+        (shared.committed, shared.purged, shared.last, shared.is_detached) = (None, None, None, true);
+    }
+
+    /// Records durably that the replica holds everything it has acknowledged.
+    pub(crate) async fn mark_complete(&self) -> io::Result<()> {
+        self.attach(LogStatus::Complete)?;
+        let (written, wait) = waiter();
+        self.log.put(self.group, KEY_STATUS, LogStatus::Complete.encode(), written)?;
+        wait.await
+    }
+
+    /// Erases the log durably, and the vote too unless `keeps_vote`.
+    pub(crate) async fn remove(self, keeps_vote: bool) -> io::Result<()> {
+        let (written, wait) = waiter();
+        if keeps_vote {
+            self.erase_entries()?;
+            self.log.put(self.group, KEY_STATUS, LogStatus::Removed.encode(), written)?;
+        } else {
+            self.log.forget_vote(self.group)?;
+            self.log.erase(self.group, written)?;
+        }
+        wait.await
+    }
+
+    /// Replaces the log on disk by the one in memory, after [`LogStore::start_empty`]. The changes are queued in order,
+    /// so they are durable before any later write is.
+    fn attach(&self, status: LogStatus) -> io::Result<()> {
+        let mut shared = self.shared.lock();
+        if shared.is_detached {
+            if self.log.get(self.group, KEY_STATUS)?.is_some() || self.log.extent(self.group)? != Extent::default() {
+                self.erase_entries()?;
+            }
+            // A crash may come between these writes. Without its purge position the log is not complete, and
+            // without a status it would pass for a complete log of v0.1.0.
+            let interim = if shared.purged.is_some() { LogStatus::Recovering } else { status };
+            self.log.put_lazily(self.group, KEY_STATUS, interim.encode())?;
+            if let Some(purged) = shared.purged {
+                self.log.purge(self.group, purged.index, codec::encode_log_id(&purged))?;
+            }
+            shared.is_detached = false;
+        }
+        Ok(())
+    }
+
+    /// Queues the erasure of everything but the vote.
+    fn erase_entries(&self) -> Result<(), LogError> {
+        let vote = self.log.get(self.group, KEY_VOTE)?;
+        self.log.erase(self.group, Box::new(drop))?;
+        vote.map_or(Ok(()), |vote| self.log.put_lazily(self.group, KEY_VOTE, vote))
     }
 
     /// What frees the recent entries that are kept in memory.
@@ -197,7 +311,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
-        Ok(self.shared.lock().vote)
+        Ok(self.vote())
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
@@ -241,8 +355,11 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         let bytes = committed.as_ref().map(codec::encode_log_id).unwrap_or_default();
-        self.log.put_lazily(self.group, KEY_COMMITTED, bytes)?;
-        self.shared.lock().committed = committed;
+        let mut shared = self.shared.lock();
+        if !shared.is_detached {
+            self.log.put_lazily(self.group, KEY_COMMITTED, bytes)?;
+        }
+        shared.committed = committed;
         Ok(())
     }
 
@@ -262,6 +379,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let (entries, encoded): (Vec<Entry>, Vec<LogEntry>) = shared.collect::<Result<_, _>>()?;
         let last = entries.last().map(|entry| entry.log_id);
         let written = |result: Result<(), LogError>| callback.io_completed(result.map_err(io::Error::from));
+        self.attach(LogStatus::Recovering)?;
         self.log.append(self.group, encoded, Box::new(written)).await?;
         let mut shared = self.shared.lock();
         shared.tail.append(entries);
@@ -270,6 +388,9 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> io::Result<()> {
+        if self.shared.lock().is_detached {
+            return Ok(());
+        }
         let index = last_log_id.map_or(0, |log_id| log_id.index + 1);
         let (written, wait) = waiter();
         self.log.truncate(self.group, index, written)?;
@@ -286,9 +407,10 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn purge(&mut self, log_id: LogId) -> io::Result<()> {
-        let note: Bytes = codec::encode_log_id(&log_id);
-        self.log.purge(self.group, log_id.index, note)?;
         let mut shared = self.shared.lock();
+        if !shared.is_detached {
+            self.log.purge(self.group, log_id.index, codec::encode_log_id(&log_id))?;
+        }
         if shared.purged.is_some_and(|purged| log_id.index <= purged.index) {
             return Ok(());
         }

@@ -11,6 +11,7 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::raft::AppendEntriesRequest;
 use parking_lot::RwLock;
 use tokio::sync::Mutex;
+use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
 use super::succession::Succession;
@@ -42,7 +43,9 @@ pub(super) struct PeerGroup {
     pub(super) raft: Raft,
     pub(super) snapshot_directory: PathBuf,
     /// Held while a snapshot is received.
-    pub(super) receiving: Mutex<()>,
+    pub(super) receiving: Arc<Mutex<()>>,
+    /// Cancelled when the group is removed.
+    pub(super) removed: CancellationToken,
     pub(super) succession: Succession,
     pub(super) gate: RecoveryGate,
     pub(super) rest: Rest,
@@ -79,16 +82,30 @@ impl Groups {
     pub fn insert(&self, group: GroupId, raft: Raft, snapshot_directory: PathBuf, gate: RecoveryGate, rest: Rest) {
         let (transport, dead_leaders) = (self.transport.clone(), self.metrics.dead_leaders.clone());
         let succession = Succession::new(raft.clone(), self.node, dead_leaders, transport, gate.clone(), rest.clone());
-        let receiving = Mutex::default();
+        let (receiving, removed) = Default::default();
         let (node, identity, announcer) = (self.node, self.identity.clone(), self.announcer.clone());
-        let peer_group =
-            PeerGroup { node, raft, snapshot_directory, receiving, succession, gate, rest, identity, announcer };
+        let peer_group = PeerGroup {
+            node,
+            raft,
+            snapshot_directory,
+            receiving,
+            removed,
+            succession,
+            gate,
+            rest,
+            identity,
+            announcer,
+        };
         self.groups.write().insert(group, Arc::new(peer_group));
     }
 
-    /// Peers no longer reach the group. Calls under way come to their end.
-    pub fn remove(&self, group: GroupId) {
-        self.groups.write().remove(&group);
+    /// Makes the group unreachable, cancels an incoming snapshot, and waits until nothing more of it is written.
+    pub async fn remove(&self, group: GroupId) {
+        let removed = self.groups.write().remove(&group);
+        if let Some(group) = removed {
+            group.removed.cancel();
+            drop(group.receiving.lock().await);
+        }
     }
 
     /// The group that a call is for, if it may answer it.

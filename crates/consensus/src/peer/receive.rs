@@ -1,11 +1,13 @@
 //! The follower's side of a snapshot.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use dwell_proto::peer as wire;
 use dwell_proto::peer::snapshot_part::Part;
 use dwell_storage::snapshot::{Snapshot, SnapshotError, SnapshotReceiver};
 use openraft::async_runtime::WatchReceiver;
+use tokio::sync::OwnedMutexGuard;
 use tonic::{Status, Streaming};
 
 use super::convert::{leader_vote_from_wire, vote_to_wire};
@@ -18,6 +20,9 @@ use crate::types::Vote;
 /// A sender that says nothing for so long has lost its way. Its connection may still stand.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 
+/// A hold on [`PeerGroup::receiving`]. Blocking work shares it, because that work continues if the call is cancelled.
+type ReceiveLock = Arc<OwnedMutexGuard<()>>;
+
 /// Receives a snapshot, checks it, and installs it.
 pub(super) async fn install_snapshot(
     group: &PeerGroup,
@@ -28,18 +33,22 @@ pub(super) async fn install_snapshot(
     if let Some(newer) = newer_vote(group, &vote) {
         return Ok(wire::InstallSnapshotResponse { vote: Some(vote_to_wire(&newer)) });
     }
-    let Ok(_receiving) = group.receiving.try_lock() else {
+    let Ok(receiving) = group.receiving.clone().try_lock_owned().map(Arc::new) else {
         return Err(Status::aborted("another snapshot is being received"));
     };
     let root = group.snapshot_directory.clone();
-    let receiver = beside(move || {
-        let receiver = SnapshotReceiver::new(&root, begin.manifest)?;
-        receiver.check_space()?;
-        Ok(receiver)
-    })
-    .await?;
-    let receiver = receive_files(receiver, parts).await?;
-    let snapshot = beside(move || receiver.finish()).await?;
+    let reception = async {
+        let receiver = beside(&receiving, move || {
+            let receiver = SnapshotReceiver::new(&root, begin.manifest)?;
+            receiver.check_space()?;
+            Ok(receiver)
+        })
+        .await?;
+        let receiver = receive_files(&receiving, receiver, parts).await?;
+        beside(&receiving, move || receiver.finish()).await
+    };
+    let received = group.removed.run_until_cancelled(reception).await;
+    let snapshot = received.ok_or_else(|| stopped("the replica was closed"))??;
     let meta = meta(&snapshot)?;
     tracing::info!(?snapshot, last = ?meta.last_log_id, bytes = snapshot.length(), "snapshot received");
     let snapshot = openraft::Snapshot { meta, snapshot };
@@ -59,6 +68,7 @@ fn meta(snapshot: &Snapshot) -> Result<crate::types::SnapshotMeta, Status> {
 }
 
 async fn receive_files(
+    receiving: &ReceiveLock,
     mut receiver: SnapshotReceiver,
     mut parts: Streaming<wire::SnapshotPart>,
 ) -> Result<SnapshotReceiver, Status> {
@@ -68,7 +78,7 @@ async fn receive_files(
             .map_err(|_| Status::deadline_exceeded("no more of the snapshot came"))??;
         match message.and_then(|message| message.part) {
             Some(Part::Chunk(chunk)) => {
-                receiver = beside(move || {
+                receiver = beside(receiving, move || {
                     receiver.write(&chunk.file, chunk.offset, &chunk.data)?;
                     receiver.check_space()?;
                     Ok(receiver)
@@ -84,10 +94,12 @@ async fn receive_files(
 
 /// Runs what waits for the disk where it may.
 async fn beside<T: Send + 'static>(
+    receiving: &ReceiveLock,
     work: impl FnOnce() -> Result<T, SnapshotError> + Send + 'static,
 ) -> Result<T, Status> {
-    match blocking::apart(work).await {
-        Ok(result) => result.map_err(refusal),
+    let receiving = receiving.clone();
+    match blocking::apart(move || (work(), receiving)).await {
+        Ok((result, _)) => result.map_err(refusal),
         Err(error) => Err(Status::internal(format!("receiving a snapshot was broken off: {error}"))),
     }
 }

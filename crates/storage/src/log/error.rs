@@ -17,6 +17,17 @@ pub enum LogError {
     /// what it acknowledged would break the promise of the majority it was part of.
     #[error("the log is corrupt: {0}")]
     Corrupt(String),
+    /// The directory holds an older copy of this node's log.
+    #[error("the log is an older copy: it ends with batch {found}, but batch {acknowledged} was acknowledged")]
+    Older {
+        /// The last batch in the log.
+        found: u64,
+        /// The last batch that the node is known to have acknowledged.
+        acknowledged: u64,
+    },
+    /// The directory holds the log of another node, or one that this node has replaced since.
+    #[error("the log is not the one that this node last wrote to")]
+    Foreign,
     /// Written by a newer node.
     #[error("the log has format version {got}, this node reads up to {known}")]
     Version {
@@ -79,7 +90,7 @@ impl LogError {
 impl From<LogError> for std::io::Error {
     fn from(error: LogError) -> Self {
         let kind = match &error {
-            LogError::Corrupt(_) => std::io::ErrorKind::InvalidData,
+            LogError::Corrupt(_) | LogError::Older { .. } | LogError::Foreign => std::io::ErrorKind::InvalidData,
             LogError::Options(_) | LogError::Hole { .. } | LogError::Purged { .. } | LogError::ReservedGroup => {
                 std::io::ErrorKind::InvalidInput
             }

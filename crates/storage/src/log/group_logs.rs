@@ -21,6 +21,8 @@ pub trait GroupLogs: Send + Sync + 'static {
     fn used_bytes(&self) -> u64;
     /// See [`Log::idle_bytes`].
     fn idle_bytes(&self) -> u64;
+    /// See [`Log::groups`].
+    fn groups(&self) -> Vec<u64>;
     /// See [`Log::extent`].
     fn extent(&self, group: u64) -> Result<Extent, LogError>;
     /// See [`Log::append`].
@@ -35,6 +37,8 @@ pub trait GroupLogs: Send + Sync + 'static {
     fn erase(&self, group: u64, written: Written) -> Result<(), LogError>;
     /// See [`Log::forget_vote`].
     fn forget_vote(&self, group: u64) -> Result<(), LogError>;
+    /// See [`Log::put`].
+    fn put(&self, group: u64, key: &[u8], value: Bytes, written: Written) -> Result<(), LogError>;
     /// See [`Log::put_vote`].
     fn put_vote(&self, group: u64, key: &[u8], vote: Bytes, written: Written) -> Result<(), LogError>;
     /// See [`Log::kept_votes`].
@@ -86,6 +90,10 @@ impl GroupLogs for Log {
         Log::idle_bytes(self)
     }
 
+    fn groups(&self) -> Vec<u64> {
+        Log::groups(self)
+    }
+
     fn extent(&self, group: u64) -> Result<Extent, LogError> {
         Log::extent(self, group)
     }
@@ -112,6 +120,10 @@ impl GroupLogs for Log {
 
     fn forget_vote(&self, group: u64) -> Result<(), LogError> {
         Log::forget_vote(self, group)
+    }
+
+    fn put(&self, group: u64, key: &[u8], value: Bytes, written: Written) -> Result<(), LogError> {
+        Log::put(self, group, key, value, written)
     }
 
     fn put_vote(&self, group: u64, key: &[u8], vote: Bytes, written: Written) -> Result<(), LogError> {

@@ -19,6 +19,7 @@ mod reader;
 mod tail;
 mod tail_budget;
 mod votes;
+mod witness;
 mod writer;
 
 use std::collections::HashMap;
@@ -39,7 +40,8 @@ pub use self::error::LogError;
 pub use self::group_logs::{GroupLogs, Written};
 pub use self::options::LogOptions;
 pub use self::tail_budget::{TailBudget, TailHolder};
-pub use self::votes::{are_votes_lost, read_votes};
+pub use self::votes::{has_vote_table, read_votes};
+pub use self::witness::has_witnessed_writes;
 
 use self::group::{Group, KEY_CALLER, KEY_PURGED, KEY_TRUNCATED, Located};
 use self::identity::Identity;
@@ -48,6 +50,7 @@ use self::metrics::LogMetrics;
 use self::queue::{Change, Queue, Request, encode_position, encode_purge};
 use self::reader::{ReadRequest, Reader};
 use self::votes::Votes;
+use self::witness::Witness;
 use self::writer::{Cleaner, GROUP_RESERVED, KEY_BATCH, Writer, panic_message};
 use crate::damage::DamagedPart;
 
@@ -105,6 +108,8 @@ impl Log {
         identity::sync_directory(directory).map_err(|error| LogError::open(directory, error))?;
         check_end(&engine, &mut mark)?;
         let groups = load_groups(&engine)?;
+        let witness =
+            options.witness_file.as_deref().map(|path| Witness::open(path, stamp, mark.batch())).transpose()?;
         let votes = options.votes_directory.as_deref().map(Votes::open).transpose();
         let votes = votes.map_err(|error| LogError::open(directory, error))?;
 
@@ -117,8 +122,16 @@ impl Log {
         // One waiting wake-up is enough: it is only looked at when the cleaner is done.
         let (compacted, wake) = mpsc::sync_channel(1);
         let batch_bytes_max = options.batch_bytes_max;
-        let writer =
-            Writer { shared: shared.clone(), stamp, mark, votes, compacted, batch_bytes_max, erased: Vec::new() };
+        let writer = Writer {
+            shared: shared.clone(),
+            stamp,
+            mark,
+            witness,
+            votes,
+            compacted,
+            batch_bytes_max,
+            erased: Vec::new(),
+        };
         let cleaner = Cleaner { shared: shared.clone(), compacted: wake };
         let (reads, requests) = mpsc::channel();
         let reader = Reader { shared: shared.clone(), requests };
@@ -151,6 +164,11 @@ impl Log {
     /// The error after which nothing is written any more, if there was one.
     pub fn failure(&self) -> Option<LogError> {
         self.shared.queue.failure()
+    }
+
+    /// Returns the groups that have entries or values on disk, in no particular order.
+    pub fn groups(&self) -> Vec<u64> {
+        self.shared.engine.raft_groups().into_iter().filter(|id| *id != GROUP_RESERVED).collect()
     }
 
     /// Which entries a group's log has.

@@ -29,6 +29,9 @@ pub struct LogOptions {
     pub tail_bytes_max: usize,
     /// Where the votes are kept besides in the log: outside of its directory. None: nowhere.
     pub votes_directory: Option<PathBuf>,
+    /// A file outside the log directory that records which log the node uses and how far it was acknowledged. Without
+    /// it, an older or foreign log is not detected.
+    pub witness_file: Option<PathBuf>,
     /// Told of damage that a read meets.
     pub damage: DamageSignal,
     /// Where the metrics are registered.
@@ -50,6 +53,7 @@ impl Default for LogOptions {
             // Several times what is under way. A follower that is further behind is sent what the system has cached of the files.
             tail_bytes_max: 12 * MIB as usize,
             votes_directory: None,
+            witness_file: None,
             damage: DamageSignal::default(),
             registry: Registry::new(),
         }

@@ -30,7 +30,7 @@ const VOTE_LENGTH_MAX: usize = 200;
 /// A table is filled up to a multiple of this, so that its files seldom change their length.
 const TABLE_STEP_BYTES: usize = 4000;
 
-/// Writes votes. Files are made with the first vote that goes into them.
+/// The writer of the vote files.
 pub(super) struct Votes {
     first_copies: Copies,
     first: Option<Vec<u8>>,
@@ -55,13 +55,18 @@ impl Votes {
             durable::sync_directory(parent)?;
         }
         // Where the copies differ, the first is the newer.
-        let table = read_copies(directory, TABLE, decode_table)?.into_iter().next().unwrap_or_default();
-        Ok(Votes {
+        let tables = read_copies(directory, TABLE, decode_table)?;
+        let table = tables.first().cloned().unwrap_or_default();
+        let mut votes = Votes {
             first_copies: Copies::new(directory, FIRST),
             first: None,
             table_copies: Copies::new(directory, TABLE),
             table: rows(&table).map(|(group, vote)| (group, vote.to_vec())).collect(),
-        })
+        };
+        // The table is written even if it is empty, so that its absence shows that it was lost.
+        votes.table_copies.is_stale = tables.len() < COPIES.len();
+        votes.write()?;
+        Ok(votes)
     }
 
     /// Notes a group's vote, for [`Votes::write`].
@@ -151,10 +156,9 @@ pub fn read_votes(directory: &Path, group: u64) -> io::Result<Vec<Bytes>> {
     Ok(votes.map(|(_, vote)| Bytes::copy_from_slice(vote)).collect())
 }
 
-/// True if groups other than the first have voted here, and no copy of their votes is readable.
-pub fn are_votes_lost(directory: &Path) -> io::Result<bool> {
-    let were_kept = COPIES.iter().any(|copy| path(directory, TABLE, copy).exists());
-    Ok(were_kept && read_copies(directory, TABLE, decode_table)?.is_empty())
+/// Returns whether a copy of the table, which holds the votes of all groups but the first, is readable.
+pub fn has_vote_table(directory: &Path) -> io::Result<bool> {
+    Ok(!read_copies(directory, TABLE, decode_table)?.is_empty())
 }
 
 fn read_copies(directory: &Path, name: &str, decode: fn(&Bytes) -> Option<Bytes>) -> io::Result<Vec<Bytes>> {
@@ -279,13 +283,13 @@ mod tests {
     }
 
     #[test]
-    fn votes_are_lost_when_they_were_kept_and_no_copy_is_readable() {
+    fn the_table_exists_from_the_first_open_until_both_copies_are_lost() {
         let root = tempfile::tempdir().unwrap();
-        assert!(!are_votes_lost(root.path()).unwrap());
-        keep(&mut Votes::open(root.path()).unwrap(), 2, b"a vote");
+        assert!(!has_vote_table(root.path()).unwrap());
+        Votes::open(root.path()).unwrap();
         for (copy, are_lost) in [("a", false), ("b", true)] {
             fs::write(path(root.path(), TABLE, copy), b"rot").unwrap();
-            assert_eq!(are_votes_lost(root.path()).unwrap(), are_lost);
+            assert_eq!(has_vote_table(root.path()).unwrap(), !are_lost);
         }
     }
 

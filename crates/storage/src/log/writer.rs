@@ -12,6 +12,7 @@ use super::identity::Stamp;
 use super::mark::Mark;
 use super::queue::{Change, Request, Taken};
 use super::votes::Votes;
+use super::witness::Witness;
 use super::{LogError, Shared};
 
 /// The group that belongs to the log itself.
@@ -25,6 +26,7 @@ pub(super) struct Writer {
     pub shared: Arc<Shared>,
     pub stamp: Stamp,
     pub mark: Mark,
+    pub witness: Option<Witness>,
     /// None: votes are in the log alone.
     pub votes: Option<Votes>,
     /// Wakes the [`Cleaner`].
@@ -62,6 +64,7 @@ impl Writer {
     fn write(&mut self, batch: &mut LogBatch, requests: &mut [Request]) -> Result<(), LogError> {
         let number = self.mark.batch() + 1;
         let mut entries_count = 0;
+        let has_vote = changes(requests).any(|(_, change)| matches!(change, Change::KeepVote(_)));
         self.keep_votes(requests).map_err(|error| LogError::failed(format!("keeping votes: {error}")))?;
         // raft-engine panics if entries that it has copied meet those of a group that has begun anew meanwhile.
         let cleaning = self.begins_anew(requests).then(|| self.shared.cleaning.lock());
@@ -83,6 +86,9 @@ impl Writer {
         }
         // Before anybody is answered.
         self.mark.advance(number).map_err(|error| LogError::failed(format!("marking a batch as durable: {error}")))?;
+        if let Some(witness) = self.witness.as_mut().filter(|_| entries_count > 0 || has_vote) {
+            witness.advance(number).map_err(|error| LogError::failed(format!("updating the witness: {error}")))?;
+        }
         timer.observe_duration();
         metrics.batch_entries.observe(entries_count as f64);
         metrics.batch_bytes.observe(bytes as f64);

@@ -28,17 +28,13 @@ impl DataDirectory {
     /// What takes the disk, as far as it can be read: files come and go meanwhile.
     pub fn space(&self) -> Space {
         let mut seen = HashSet::new();
+        let quarantined = self.quarantined().unwrap_or_default();
+        let damaged_bytes = quarantined.iter().map(|path| taken(path, None, &mut seen)).sum();
         let mut snapshots = Vec::new();
         let state_bytes = taken(&self.groups(), Some(&mut snapshots), &mut seen);
         // What the state has too is counted by now.
         let snapshot_bytes = snapshots.iter().map(|path| taken(path, None, &mut seen)).sum();
-        let damaged = self.asides().unwrap_or_default();
-        Space {
-            log_bytes: taken(&self.log(), None, &mut seen),
-            state_bytes,
-            snapshot_bytes,
-            damaged_bytes: damaged.iter().map(|(_, path)| taken(path, None, &mut seen)).sum(),
-        }
+        Space { log_bytes: taken(&self.log(), None, &mut seen), state_bytes, snapshot_bytes, damaged_bytes }
     }
 }
 

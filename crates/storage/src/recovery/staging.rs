@@ -7,7 +7,7 @@ use std::fs;
 use std::io;
 use std::path::PathBuf;
 
-use super::{DataDirectory, DataDirectoryError, GROUPS, failed};
+use super::{DataDirectory, DataDirectoryError, GROUPS, LOCK, failed};
 use crate::durable;
 
 const RESTORING: &str = "restoring";
@@ -65,7 +65,7 @@ impl DataDirectory {
         };
         for entry in entries {
             let name = entry.map_err(failed(&self.root))?.file_name().to_string_lossy().into_owned();
-            if name != RESTORING && name != LOST_AND_FOUND {
+            if ![RESTORING, LOCK, LOST_AND_FOUND].contains(&name.as_str()) {
                 return Ok(Some(name));
             }
         }

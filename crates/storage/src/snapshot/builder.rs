@@ -20,8 +20,9 @@ pub struct SnapshotBuilder {
     committed: Arc<Committed>,
     database: Arc<Database>,
     catalog: Arc<Catalog>,
-    resources: StateResources,
     staging: Staging,
+    /// Dropped last: it keeps the replica's directory in use until `staging` is cleaned up.
+    resources: StateResources,
 }
 
 impl SnapshotBuilder {

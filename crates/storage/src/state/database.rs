@@ -16,6 +16,7 @@ use super::error::StateError;
 use super::family::{APPLIED_TAG, Family, tagged, with_tagged};
 use super::options::StateResources;
 use super::overlay::Overlay;
+use crate::damage::DamageSignal;
 use crate::snapshot::SnapshotError;
 use crate::{durable, file_list};
 
@@ -31,6 +32,8 @@ pub(crate) struct Database {
     db: DB,
     writes: WriteOptions,
     directory: DatabaseDirectory,
+    /// Delays [`DamageSignal::released`] until the files are closed.
+    _in_use: DamageSignal,
 }
 
 /// Removes the directory of a database that was replaced, when its last user is gone.
@@ -57,7 +60,7 @@ impl Database {
         let mut options = resources.database_options();
         options.create_if_missing(create);
         let db = DB::open_cf_descriptors(&options, path, descriptors(resources))?;
-        Ok(Database::new(db, path))
+        Ok(Database::new(db, path, resources))
     }
 
     /// Opens a snapshot's database, which is not to be changed.
@@ -65,15 +68,15 @@ impl Database {
         file_list::check(path)?;
         let options: Options = resources.database_options();
         let db = DB::open_cf_descriptors_read_only(&options, path, descriptors(resources), false)?;
-        Ok(Database::new(db, path))
+        Ok(Database::new(db, path, resources))
     }
 
-    fn new(db: DB, path: &Path) -> Database {
+    fn new(db: DB, path: &Path, resources: &StateResources) -> Database {
         let mut writes = WriteOptions::default();
         // The Raft log is the write-ahead log.
         writes.disable_wal(true);
         let directory = DatabaseDirectory { path: path.to_path_buf(), condemned: AtomicBool::new(false) };
-        Database { db, writes, directory }
+        Database { db, writes, directory, _in_use: resources.damage().clone() }
     }
 
     /// The opaque record of what was applied; none in a database that was never committed to.

@@ -5,6 +5,7 @@ use prometheus::proto::MetricFamily;
 use prometheus::{IntGauge, Registry};
 
 use super::StateResources;
+use crate::damage::DamageSignal;
 
 /// Asks RocksDB at each scrape.
 struct StateMemoryCollector {
@@ -18,7 +19,8 @@ impl StateResources {
     /// scrape.
     pub fn register_metrics(&self, registry: &Registry) -> Result<(), prometheus::Error> {
         registry.register(Box::new(StateMemoryCollector {
-            resources: self.clone(),
+            // The registry may outlive the replica, and must not delay its removal.
+            resources: self.reporting_to(DamageSignal::default()),
             block_cache_bytes: IntGauge::new(
                 "dwell_state_block_cache_bytes",
                 "Bytes in the block cache of the state's databases, memtables included",
