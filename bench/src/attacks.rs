@@ -23,8 +23,8 @@ use self::bystander::{Bystander, Waits};
 use self::kinds::Kind;
 
 const PASSWORD: &str = "a password of everybody";
-/// What each node is told that it may take.
-const MEMORY_WATERMARK_BYTES: u64 = 1 << 30;
+/// What each node is told that it may take. The memory watermark is then about 1 GiB.
+const MEMORY_LIMIT_BYTES: u64 = 1365 << 20;
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
 /// A first login is slow, and the nodes write what was prepared: that would make any attack look harmless.
 const WARM_UP: Duration = Duration::from_secs(2);
@@ -109,7 +109,7 @@ impl Scene {
         let file = directory.join("password");
         std::fs::write(&file, PASSWORD)?;
         let mut options = LocalClusterOptions::new(binary, 3, directory.join("cluster"))
-            .with_environment("DWELL_MEMORY_WATERMARK_BYTES", MEMORY_WATERMARK_BYTES.to_string())
+            .with_environment("DWELL_MEMORY_LIMIT_BYTES", MEMORY_LIMIT_BYTES.to_string())
             .with_environment("DWELL_AUTHENTICATION", "true")
             .with_environment("DWELL_INITIAL_PASSWORD_FILE", &file);
         let mut of_clients = ClientOptions::default();

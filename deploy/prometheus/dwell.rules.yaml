@@ -343,9 +343,13 @@ groups:
           runbook_url: docs/operations.md#dwelllognotpurged
 
       # Of 48 MiB, the bound for a `state_memory_bytes` of 256 MiB and more. An idle node keeps what it has.
+      # Below a memory limit of 2 GiB, the default bound is 3/128 of the limit.
       - alert: DwellStateDiskSlow
         expr: |
-          min_over_time(dwell_state_unwritten_bytes[2m]) > 32 * 1024 * 1024
+          (
+            min_over_time(dwell_state_unwritten_bytes[2m]) > 32 * 1024 * 1024
+            or min_over_time(dwell_state_unwritten_bytes[2m]) > dwell_memory_limit_bytes / 64
+          )
           and rate(dwell_apply_entries_count[2m]) > 0
         for: 5m
         labels:

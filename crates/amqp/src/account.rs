@@ -14,6 +14,8 @@ use dwell_client::{Client, ClientOptions, Error, Publisher, PublisherOptions, To
 use dwell_transport::{CertificateName, Remote};
 use parking_lot::Mutex;
 
+use crate::transfer::INLINE_BYTES_MAX;
+
 /// How long the cluster may take to say whether somebody is a user. His connection holds its place meanwhile, and is not read.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -156,7 +158,7 @@ impl Accounts {
         log_in: impl FnOnce(ClientOptions) -> ClientOptions,
     ) -> Result<Client, Error> {
         let options = (self.way)(Remote { address, certificate, ..Remote::default() });
-        Client::connect_with(&self.addresses, log_in(options))
+        Client::connect_with(&self.addresses, log_in(options.message_bytes_max(INLINE_BYTES_MAX)))
     }
 }
 

@@ -3,6 +3,7 @@
 mod exchanges;
 mod messages;
 mod queues;
+mod sending;
 mod settling;
 
 use std::collections::HashMap;
@@ -12,13 +13,15 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-use dwell_client::{Binding, Delivery, Error, Message, PublishMessage};
+use dwell_client::{Binding, Delivery, Error, PublishMessage};
+use dwell_flow::{DeliveryMemory, Flow};
 use futures::StreamExt;
 use futures::stream::FuturesOrdered;
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio::time::{Instant, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
 
+use self::sending::Sending;
 use self::settling::{Settling, Verdict};
 use crate::account::Account;
 use crate::arguments::{ExchangeFlags, QueueFlags, consumer_priority, with_arguments};
@@ -27,12 +30,12 @@ use crate::confirms::{About, Confirms, Publication};
 use crate::connection::{Command, Terms};
 use crate::consumers::{Arrival, CREDIT_MAX, Consumers};
 use crate::delayed_retry::DelayedRetry;
-use crate::delivering;
 use crate::exclusive::ExclusiveQueues;
 use crate::failure::{Code, Failure};
 use crate::grace::within_grace;
 use crate::metrics::{Counted, Metrics};
 use crate::outbox::{Gone, Outbox};
+use crate::transfer::Announcement;
 use crate::unsettled::{Held, Unsettled, keep_received};
 
 /// How often the leases are extended of what clients asked for: queues give 30 s for it unless told otherwise.
@@ -60,10 +63,19 @@ pub struct Surroundings {
     pub terms: Terms,
     /// The connection's own queues.
     pub exclusive: ExclusiveQueues,
+    /// The memory for messages on their way to clients.
+    pub memory: DeliveryMemory,
     /// What is counted.
     pub metrics: Metrics,
     /// Cancelled when the process is to stop.
     pub stopping: CancellationToken,
+}
+
+impl Surroundings {
+    /// Creates a flow that counts against this user's share of the memory.
+    fn flow(&self) -> Flow {
+        self.memory.flow((self.account.client.namespace(), &self.account.user))
+    }
 }
 
 /// A channel.
@@ -71,6 +83,9 @@ pub struct Surroundings {
 pub struct Channel {
     around: Surroundings,
     outbox: Outbox,
+    flow: Flow,
+    /// The delivery that the outbox is transferring.
+    sending: Option<Box<Sending>>,
     /// The queue that was declared last: an empty name means it.
     last_queue: String,
     /// Exchanges that were there a moment ago.
@@ -128,6 +143,8 @@ impl Channel {
         Channel {
             counted_bytes: Counted::nothing(&around.metrics.unconfirmed_bytes),
             unconfirmed_bytes: 0,
+            flow: around.flow(),
+            sending: None,
             around,
             outbox,
             last_queue: String::new(),
@@ -155,6 +172,9 @@ impl Channel {
         let end = within_grace(&stopping, pin!(self.work_off(&mut work))).await.unwrap_or(End::Lost);
         // Whoever sends something meanwhile is not to wait for it.
         drop(work);
+        // A transfer is left only if the connection is closing, so its failure changes nothing.
+        self.outbox.abort_transfer();
+        let _ = Box::pin(self.finish_transfer()).await;
         let mut outbox = Box::pin(self.leave()).await;
         let failure = match end {
             End::Failed(failure) => Some(failure),
@@ -170,8 +190,18 @@ impl Channel {
 
     async fn work_off(&mut self, work: &mut mpsc::Receiver<Work>) -> End {
         let Err(end) = self.serve(work).await;
-        if matches!(end, End::Lost) {
-            Box::pin(self.do_the_rest(work)).await;
+        match &end {
+            End::Lost => Box::pin(self.do_the_rest(work)).await,
+            End::Failed(failure) if failure.code.closes_connection() => {
+                if self.sending.is_some() {
+                    self.outbox.discard();
+                }
+            }
+            // The method that closes the channel must not interrupt the frames of a message.
+            End::Failed(_) | End::InOrder => {
+                work.close();
+                return Box::pin(self.finish_transfer()).await.map_or_else(End::Failed, |()| end);
+            }
         }
         end
     }
@@ -195,7 +225,12 @@ impl Channel {
             // A client that does not read may write: it is heard all the same, and brought no more messages.
             let (has_output, is_full) = (!self.outbox.is_empty(), self.outbox.is_full());
             tokio::select! {
-                flushed = self.outbox.flush(), if has_output => flushed?,
+                advanced = self.outbox.advance(), if has_output => {
+                    if let Some(result) = advanced? {
+                        self.transfer_ended(result).map_err(End::Failed)?;
+                        self.adjust().await;
+                    }
+                }
                 first = work.recv() => self.take_work(first.ok_or(End::Lost)?, work).await?,
                 arrival = poll_fn(|context| consumers.poll_next(context)), if !is_full => {
                     self.take_arrivals(arrival).await.map_err(End::Failed)?;
@@ -204,7 +239,8 @@ impl Channel {
                 Some(()) = self.settling.next() => {}
                 _ = keep.tick(), if self.has_got => {
                     let settled = self.transaction.iter().flat_map(|transaction| &transaction.settled);
-                    Box::pin(keep_received(self.unsettled.iter().chain(settled.map(|(held, _)| held)))).await;
+                    let others = settled.map(|(held, _)| held).chain(self.sending.iter().map(|sending| &sending.held));
+                    Box::pin(keep_received(self.unsettled.iter().chain(others))).await;
                 }
             }
         }
@@ -406,14 +442,14 @@ impl Channel {
 
     /// Ends a consumer for the client, who gets all that was on its way to it, as from RabbitMQ.
     async fn cancel(&mut self, tag: &str) -> Result<(), Failure> {
-        self.take_arrived().await?;
         let Some(number) = self.consumers.stop(tag).await else { return Ok(()) };
+        self.take_arrived(number).await?;
         let held = self.unsettled.iter().find(|held| held.consumer == Some(number)).map(|held| &held.delivery);
         if let Some(delivery) = held {
             // It changes nothing. The answer comes when nothing more is leased.
             let _ = delivery.extend(Duration::ZERO).await;
         }
-        self.take_arrived().await?;
+        self.take_arrived(number).await?;
         if let Some(consumer) = self.consumers.leave(number) {
             self.settling.close(consumer);
         }
@@ -421,36 +457,33 @@ impl Channel {
         Ok(())
     }
 
-    /// Takes what has arrived by now.
-    async fn take_arrived(&mut self) -> Result<(), Failure> {
-        while let Some(arrival) = poll_fn(|context| Poll::Ready(ready(self.consumers.poll_next(context)))).await {
+    /// Sends the deliveries that have arrived for one consumer.
+    async fn take_arrived(&mut self, number: u64) -> Result<(), Failure> {
+        loop {
+            self.finish_transfer().await?;
+            let arrived = poll_fn(|context| Poll::Ready(ready(self.consumers.poll_one(number, context)))).await;
+            let Some(arrival) = arrived else { return Ok(()) };
             self.take_arrivals(arrival).await?;
         }
-        Ok(())
     }
 
     async fn adjust(&mut self) {
-        self.consumers.adjust(self.limit, self.unsettled.of_consumers()).await;
+        self.consumers.adjust(self.limit, self.prefetched()).await;
     }
 
-    fn deliver(&mut self, number: u64, mut delivery: Delivery) {
-        let Some(consumer) = self.consumers.send(number, delivery.message.body.len()) else { return };
-        self.around.metrics.delivered.inc();
-        let tag = self.unsettled.next_tag();
-        self.outbox.write(&Reply::Deliver { consumer, delivered: delivering::delivered(&delivery, tag) });
-        self.outbox.write_content(&delivering::properties(&delivery), &delivery.message.body);
-        // The client has it: it is not to be held here for as long as that works on it.
-        delivery.message = Message::default();
-        if self.consumers.is_without_acks(number) {
-            self.settling.settle([delivery], Verdict::Ack);
-        } else {
-            self.unsettled.insert(Held { tag, delivery, consumer: Some(number) });
-        }
+    fn deliver(&mut self, number: u64, delivery: Delivery) {
+        let bytes = delivery.message.body.len() + delivery.omitted_bytes as usize;
+        let Some(consumer) = self.consumers.send(number, bytes) else { return };
+        self.send(delivery, Announcement::Deliver(consumer), Some(number), self.consumers.is_without_acks(number));
     }
 
     /// Notes what the client says of its deliveries; in a transaction, until it commits.
     async fn settle(&mut self, tag: u64, multiple: bool, verdict: Verdict) -> Result<(), Failure> {
-        let was_full = self.unsettled.of_consumers() >= self.limit as usize;
+        // The client can answer before this task has seen the end of the transfer. Tag 0 covers all deliveries.
+        if self.sending.as_ref().is_some_and(|sending| tag == sending.held.tag || tag == 0) {
+            Box::pin(self.finish_transfer()).await?;
+        }
+        let was_full = self.prefetched() >= self.limit as usize;
         let settled = self.unsettled.take(tag, multiple)?;
         match &mut self.transaction {
             Some(transaction) => transaction.settled.extend(settled.into_iter().map(|held| (held, verdict))),

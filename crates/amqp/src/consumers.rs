@@ -129,7 +129,16 @@ impl Consumers {
     pub fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Arrival> {
         let next_ones = (Bound::Excluded(self.served), Bound::Unbounded);
         let others = (Bound::Unbounded, Bound::Included(self.served));
-        for range in [next_ones, others] {
+        self.poll_ranges(&[next_ones, others], context)
+    }
+
+    /// Polls only the consumer with this number.
+    pub fn poll_one(&mut self, number: u64, context: &mut Context<'_>) -> Poll<Arrival> {
+        self.poll_ranges(&[(Bound::Included(number), Bound::Included(number))], context)
+    }
+
+    fn poll_ranges(&mut self, ranges: &[(Bound<u64>, Bound<u64>)], context: &mut Context<'_>) -> Poll<Arrival> {
+        for &range in ranges {
             for (number, consuming) in self.all.range_mut(range) {
                 let Poll::Ready(arrived) = consuming.consumer.poll_next_unpin(context) else { continue };
                 let number = *number;
@@ -197,8 +206,11 @@ impl Consumers {
     /// Has a consumer lease nothing more, and make way for others. Answers its number.
     pub async fn stop(&mut self, tag: &str) -> Option<u64> {
         let number = self.find(tag)?;
+        let consuming = self.all.get_mut(&number)?;
+        // Keeps `adjust` from granting credit again.
+        (consuming.window.prefetch, consuming.window.credit) = (0, 0);
         // One that has ended tells so by itself.
-        let _ = self.all.get(&number)?.consumer.cancel().await;
+        let _ = consuming.consumer.cancel().await;
         Some(number)
     }
 

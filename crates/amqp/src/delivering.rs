@@ -34,16 +34,24 @@ pub fn properties(delivery: &Delivery) -> Properties {
         came_back: delivery.delivery_count,
         was_delayed: delivery.ready_at_ms > delivery.published_at_ms,
     };
-    with_history(published_properties(&delivery.message), &delivery.message, history)
+    properties_with(&delivery.message, history)
 }
 
-struct History<'a> {
+/// Returns the properties of a message with this history.
+pub fn properties_with(message: &Message, history: History<'_>) -> Properties {
+    with_history(published_properties(message), message, history)
+}
+
+/// The events in a message's life that its headers report.
+pub struct History<'a> {
     /// The newest first.
-    deaths: &'a [Death],
-    /// That it has now.
-    routing_key: &'a str,
-    came_back: u32,
-    was_delayed: bool,
+    pub deaths: &'a [Death],
+    /// The current routing key.
+    pub routing_key: &'a str,
+    /// The delivery count.
+    pub came_back: u32,
+    /// Whether it was published with a delay.
+    pub was_delayed: bool,
 }
 
 /// As they came, if the message came by AMQP; made of what the API says, if not.

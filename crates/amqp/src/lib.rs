@@ -31,11 +31,13 @@ mod outbox;
 mod publishing;
 mod session;
 mod socket;
+mod transfer;
 mod unsettled;
 mod vhost;
 
 use std::sync::Arc;
 
+use dwell_flow::DeliveryMemory;
 use dwell_transport::Incoming;
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
@@ -71,6 +73,8 @@ pub struct DoorOptions {
     pub identity: Identity,
     /// Who has shown a certificate may log in by it. Only where the [`Way`] has the cluster believe that.
     pub takes_certificates: bool,
+    /// The memory for messages on their way to clients.
+    pub memory: DeliveryMemory,
 }
 
 /// Lets clients of AMQP in.
@@ -99,6 +103,7 @@ impl Door {
             server_properties: options.identity.server_properties(),
             body_bytes_max: options.body_bytes_max as u64,
             takes_certificates: options.takes_certificates,
+            memory: options.memory,
             metrics,
             stopping,
         };

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use dwell_client::Error;
+use dwell_flow::DeliveryMemory;
 use dwell_transport::{CertificateName, Connection as Socket};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::task::JoinSet;
@@ -56,6 +57,8 @@ pub struct Shared {
     pub body_bytes_max: u64,
     /// Who has shown a certificate may log in by it.
     pub takes_certificates: bool,
+    /// The memory for messages on their way to clients.
+    pub memory: DeliveryMemory,
     /// What is counted.
     pub metrics: Metrics,
     /// Cancelled when the process is to stop.
@@ -381,6 +384,7 @@ impl Session {
             account: login.account.clone(),
             terms: self.connection.terms().clone(),
             exclusive: login.exclusive.clone(),
+            memory: self.shared.memory.clone(),
             metrics: self.shared.metrics.clone(),
             stopping: self.shared.stopping.clone(),
         };

@@ -267,7 +267,7 @@ impl Client {
         };
         let policy = Policy { server_wait: wait, ..Policy::WRITE };
         let outcome = self.core.call(policy, |channel| {
-            let request = message.clone();
+            let request = self.core.options.delivery_request(message.clone());
             async move { self::messages(channel).receive(request).await }
         });
         let response = outcome.await.result?;

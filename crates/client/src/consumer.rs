@@ -71,7 +71,8 @@ impl Consumer {
         };
         let (commands, receiver) = mpsc::channel(COMMANDS);
         let retry_deadline = core.options.retry_deadline;
-        let link = Arc::new(Link::new(core.clone(), queue, options.credit.max(options.credit_max), commands));
+        let link =
+            Arc::new(Link::new(core.clone(), queue, options.credit.max(options.credit_max), options.memory, commands));
         let running = CancellationToken::new();
         let (attached, answer) = oneshot::channel();
         let driver = Driver::new(core, attachment, link.clone(), receiver, attached);

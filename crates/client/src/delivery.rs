@@ -27,6 +27,10 @@ pub struct Delivery {
     pub token: u64,
     /// The message as it was published.
     pub message: v1::Message,
+    /// The approximate size of the message if it was omitted, otherwise 0. [`Client::get_message`](crate::Client::get_message)
+    /// returns an omitted message with its routing and history. Messages are omitted only with
+    /// [`message_bytes_max`](crate::ClientOptions::message_bytes_max) or [`memory`](crate::ConsumeOptions::memory).
+    pub omitted_bytes: u64,
     /// How often it was delivered before and came back: 0 on the first delivery.
     pub delivery_count: u32,
     /// How often a consumer gave it back in order before, by closing or leaving its stream: that is no try.
@@ -58,6 +62,11 @@ enum HeldLease {
     Received { settler: UnarySettler, lease: v1::Lease },
 }
 
+/// Returns the encoded size of a message and its deaths.
+pub(crate) fn size_of(message: &v1::Message, deaths: &[v1::Death]) -> usize {
+    prost::Message::encoded_len(message) + deaths.iter().map(prost::Message::encoded_len).sum::<usize>()
+}
+
 impl Drop for HeldLease {
     fn drop(&mut self) {
         if let HeldLease::Consumed { link, lease } = self {
@@ -82,6 +91,7 @@ impl Delivery {
             handle: delivery.handle.unwrap_or_default(),
             token: delivery.token,
             message: delivery.message.unwrap_or_default(),
+            omitted_bytes: delivery.omitted_bytes,
             delivery_count: delivery.delivery_count,
             given_back_count: delivery.given_back_count,
             published_at_ms: delivery.published_at_ms,
@@ -94,6 +104,11 @@ impl Delivery {
             received_at,
             lease,
         }
+    }
+
+    /// Returns the approximate size of the message with its headers and deaths, even if it was omitted.
+    pub fn message_bytes(&self) -> usize {
+        self.omitted_bytes as usize + size_of(&self.message, &self.deaths)
     }
 
     /// The span that the message was published in, for the consumer's own span to be linked to, or to be a child of. None

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dwell_flow::Flow;
 use dwell_transport::{Tcp, Tls, TlsFiles, Transport};
 
 use crate::error::Error;
@@ -43,6 +44,8 @@ pub struct ClientOptions {
     pub transport: Arc<dyn Transport>,
     /// Those of a node in this very process, which are called whatever the addresses are. Default: none.
     pub local_services: Option<LocalServices>,
+    /// Messages of more bytes are [omitted](crate::Delivery::omitted_bytes) from their deliveries. Default: no limit.
+    pub message_bytes_max: Option<u64>,
 }
 
 impl Default for ClientOptions {
@@ -58,6 +61,7 @@ impl Default for ClientOptions {
             login_without_tls: false,
             transport: Arc::new(Tcp::default()),
             local_services: None,
+            message_bytes_max: None,
         }
     }
 }
@@ -146,6 +150,21 @@ impl ClientOptions {
         self.local_services = Some(services);
         self
     }
+
+    /// Sets [`ClientOptions::message_bytes_max`].
+    pub fn message_bytes_max(mut self, bytes: u64) -> ClientOptions {
+        self.message_bytes_max = Some(bytes);
+        self
+    }
+
+    /// Builds the request of a call that returns deliveries.
+    pub(crate) fn delivery_request<T>(&self, message: T) -> tonic::Request<T> {
+        let mut request = tonic::Request::new(message);
+        if let Some(bytes) = self.message_bytes_max {
+            request.metadata_mut().insert(dwell_proto::metadata::MESSAGE_BYTES_MAX, bytes.into());
+        }
+        request
+    }
 }
 
 /// How recent the answer to a read must be.
@@ -209,6 +228,9 @@ pub struct ConsumeOptions {
     /// The [id of a keeper](crate::QueueKeeper::id). It consumes only the queue that this one keeps, and ends with
     /// [`Error::NotFound`](crate::Error::NotFound) if it comes back to another one of that name. Default: none.
     pub kept_by: Option<String>,
+    /// The memory for deliveries that the caller has not taken yet. Messages that do not fit are
+    /// [omitted](crate::Delivery::omitted_bytes). Default: only the credit limits them.
+    pub memory: Option<Flow>,
 }
 
 impl Default for ConsumeOptions {
@@ -222,6 +244,7 @@ impl Default for ConsumeOptions {
             exclusive: false,
             keeper: false,
             kept_by: None,
+            memory: None,
         }
     }
 }
@@ -266,6 +289,12 @@ impl ConsumeOptions {
     /// See [`ConsumeOptions::kept_by`].
     pub fn kept_by(mut self, keeper_id: Option<String>) -> ConsumeOptions {
         self.kept_by = keeper_id;
+        self
+    }
+
+    /// Sets [`ConsumeOptions::memory`].
+    pub fn memory(mut self, flow: Flow) -> ConsumeOptions {
+        self.memory = Some(flow);
         self
     }
 }

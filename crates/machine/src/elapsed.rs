@@ -44,6 +44,7 @@ impl Machine {
             given_back: lease.ticket.given_back,
             ready_at_ms: lease.ready_at_ms,
             deadline_ms: if lease.deadline_ms == 0 { 0 } else { self.to_wall(lease.deadline_ms) },
+            bytes: lease.ticket.bytes.saturating_add(lease.ticket.bytes_beside),
             message: None,
         }
     }

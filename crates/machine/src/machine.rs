@@ -332,6 +332,11 @@ impl Machine {
         self.queues.get(&id).filter(|queue| !queue.deleted).map(|queue| queue.name.as_str())
     }
 
+    /// Returns the idle TTL of the queue with this id (0 if it has no TTL), or `None` if the queue does not exist.
+    pub fn idle_ttl_ms(&self, id: u64) -> Option<u64> {
+        self.queues.get(&id).filter(|queue| !queue.deleted).map(|queue| queue.settings.idle_ttl_ms)
+    }
+
     /// Up to `limit` queues whose names begin with `prefix`, by name, after the name `after`.
     pub fn queues(&self, prefix: &str, after: Option<&str>, limit: usize) -> Vec<QueueView> {
         let ids = named(&self.queue_names, prefix, after);

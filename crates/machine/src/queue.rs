@@ -59,6 +59,9 @@ impl<S: Store> Step<'_, S> {
         if remembers_declarations && queue.declared.is_none() {
             queue.declared = Some(before.clone());
         }
+        if queue.settings.idle_ttl_ms != before.idle_ttl_ms {
+            self.effect(Effect::QueueChanged { queue: id });
+        }
         self.machine.letter_targets.remove(&command.queue, &before);
         self.touch(id);
         // It may have been paused.
@@ -157,6 +160,7 @@ impl<S: Store> Step<'_, S> {
         self.note_sweep(id);
         self.unbind_all(Destination::Queue(id));
         self.close_consumers_of(id);
+        self.effect(Effect::QueueChanged { queue: id });
     }
 
     /// Notes whether a queue is to be swept by now.

@@ -422,6 +422,8 @@ pub enum Effect {
     CloseConsumer { consumer: u64, attachment: u64, reason: CloseReason },
     /// A message of this queue waits and no attached consumer could take it: wake a waiting receive call.
     Wake { queue: u64 },
+    /// The queue was deleted or its idle TTL changed: wake all waiting receive calls.
+    QueueChanged { queue: u64 },
     /// A due time of a schedule has passed, or a schedule was triggered.
     Fired { outcome: FiringOutcome },
     /// Who there is, or what somebody may do, is another than before. For every node, not only the leader.
@@ -456,6 +458,8 @@ pub struct Delivery {
     pub ready_at_ms: u64,
     /// When the lease times out.
     pub deadline_ms: u64,
+    /// The approximate size of the message, for reserving memory before it is read.
+    pub bytes: u64,
     /// The message, if this entry stored it; otherwise it is to be read from the store, so that followers need
     /// not.
     pub message: Option<Arc<MessageRecord>>,

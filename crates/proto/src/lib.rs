@@ -39,6 +39,8 @@ pub mod metadata {
     pub const RETRY_AFTER_MS: &str = "dwell-retry-after-ms";
     /// On requests that read: [`CONSISTENCY_STALE`] asks the addressed node for what it has applied so far.
     pub const CONSISTENCY: &str = "dwell-consistency";
+    /// On `Consume` and `Receive`: messages of more bytes are omitted from their deliveries.
+    pub const MESSAGE_BYTES_MAX: &str = "dwell-message-bytes-max";
     /// Between nodes, on calls that are passed on: the user whose call it is. Nodes take it from each other only.
     pub const CALLER: &str = "dwell-caller";
     /// With [`CALLER`]: the address that the user called from.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use dwell_amqp::{Cluster, Door, DoorOptions};
 use dwell_client::{ClientOptions, LocalServices};
+use dwell_flow::DeliveryMemory;
 use dwell_transport::Incoming;
 use prometheus::Registry;
 use tokio_util::sync::DropGuard;
@@ -27,6 +28,7 @@ impl AmqpDoor {
     pub fn new(
         config: &Config,
         incoming: Option<Incoming>,
+        memory: DeliveryMemory,
         stopping: &Stopping,
         registry: &Registry,
     ) -> Result<AmqpDoor, prometheus::Error> {
@@ -35,6 +37,7 @@ impl AmqpDoor {
             // Checked with the configuration.
             identity: config.amqp_identity.parse().unwrap_or_default(),
             takes_certificates: config.amqp_login_by_certificate,
+            memory,
         };
         let door = Door::new(options, registry, stopping.begin_token())?;
         Ok(AmqpDoor { door, incoming, occupied: stopping.door_guard() })

@@ -20,6 +20,7 @@ use tonic_health::ServingStatus;
 use tonic_health::server::HealthReporter;
 
 use crate::access::{Access, Gated};
+use crate::encoded::Encoded;
 use crate::services::{Backups, SCALER_REQUEST_BYTES_MAX, Scaler, Services};
 
 /// Room for framing and the small fields around bodies.
@@ -39,7 +40,7 @@ fn of_leader(services: &Services, request_bytes_max: usize) -> Routes {
     let schedules = SchedulesServer::new(services.clone()).max_decoding_message_size(request_bytes_max);
     let (queues, exchanges) = (QueuesServer::new(services.clone()), ExchangesServer::new(services.clone()));
     let (inventory, membership) = (InventoryServer::new(services.clone()), MembershipServer::new(services.clone()));
-    Routes::new(Gated::new(messages, access))
+    Routes::new(Gated::new(Encoded(messages), access))
         .add_service(Gated::new(queues.max_decoding_message_size(SMALL_REQUEST_BYTES_MAX), access))
         .add_service(Gated::new(exchanges.max_decoding_message_size(SMALL_REQUEST_BYTES_MAX), access))
         .add_service(Gated::new(inventory.max_decoding_message_size(SMALL_REQUEST_BYTES_MAX), access))

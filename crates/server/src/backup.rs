@@ -139,7 +139,7 @@ impl Restored {
     /// Makes the system group's state, and those of the namespaces that fall to this node.
     fn build(&mut self, staged: &StagedStores, config: &Config) -> Result<(), RestoreError> {
         let Restored { backup, cluster_id, members, placed, left_out } = self;
-        let options = StateOptions { memory_bytes: config.state_memory_bytes, ..StateOptions::default() };
+        let options = StateOptions { memory_bytes: config.memory_budget().state_bytes, ..StateOptions::default() };
         let resources = StateResources::new(options).map_err(StateError::from)?;
         let copy = |group_id: GroupId, part: &Backup| {
             StateStore::from_snapshot(&staged.groups().join(group_id.to_string()), part.snapshot(), &resources)

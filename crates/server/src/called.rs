@@ -32,6 +32,11 @@ pub fn shows_leases(path: &str) -> bool {
     matches!(path.rsplit('/').next().unwrap_or_default(), "Consume" | "Receive")
 }
 
+/// Returns true for the path of calls whose service limits the memory of its own responses.
+pub fn has_flow_control(path: &str) -> bool {
+    is_stream(path) || shows_leases(path)
+}
+
 /// True for the path of calls about the files of the node that is called: its replica answers them, whoever leads.
 pub fn is_about_own_replica(path: &str) -> bool {
     matches!(path.rsplit('/').next().unwrap_or_default(), "GetStateDigest" | "MakeSnapshot" | "Scrub" | "CreateBackup")

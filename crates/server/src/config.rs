@@ -20,8 +20,9 @@ use serde::{Deserialize, Serialize};
 pub use self::check::Problem;
 pub use self::settings::example;
 use crate::access::TokenSettings;
+use crate::memory::{MemoryBudget, MemorySettings, system_limit_bytes};
 use crate::tls;
-use crate::watermarks::{WatermarkLimits, memory_available_bytes};
+use crate::watermarks::WatermarkLimits;
 
 /// Everything a node is told at its start.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -90,7 +91,9 @@ pub struct Config {
     pub body_bytes_max: usize,
     /// Largest request, in bytes; more than `body_bytes_max`.
     pub request_bytes_max: usize,
-    /// Bytes of memory for the state's caches and write buffers.
+    /// The memory that the node may use, in bytes. 0: the cgroup limit, or the physical memory.
+    pub memory_limit_bytes: u64,
+    /// Bytes of memory for the state's caches and write buffers. 0: derived from the memory limit.
     pub state_memory_bytes: usize,
     /// Log entries between two snapshots.
     pub snapshot_log_entries: u64,
@@ -107,14 +110,13 @@ pub struct Config {
     /// How long a node that is told to stop lets calls under way go on, handing over the leadership included, in
     /// milliseconds. Less than what the supervisor grants before it kills.
     pub stop_timeout_ms: u64,
-    /// Resident bytes of the process above which publishes are refused. 0: three quarters of what the machine has, or the
-    /// process's control group is given.
+    /// Resident bytes of the process above which publishes are refused. 0: three quarters of the memory limit.
     pub memory_watermark_bytes: u64,
     /// Bytes that must be free on the disk of `data_dir`; below, publishes are refused. 0: never.
     pub disk_free_watermark_bytes: u64,
     /// Publish calls that may wait to be committed; more are refused. 0: any.
     pub publishes_in_flight_max: u64,
-    /// Bytes of messages that may wait to be committed; more are refused. 0: any.
+    /// Bytes of messages that may wait to be committed; more are refused. 0: derived from the memory limit.
     pub publish_bytes_in_flight_max: u64,
     /// Connections of clients at a time; no address may have more than are left for others.
     pub connections_max: usize,
@@ -242,7 +244,8 @@ impl Default for Config {
             jwt_audience: String::new(),
             body_bytes_max: 16 * 1024 * 1024,
             request_bytes_max: 32 * 1024 * 1024,
-            state_memory_bytes: 256 * 1024 * 1024,
+            memory_limit_bytes: 0,
+            state_memory_bytes: 0,
             snapshot_log_entries: raft.snapshot_log_entries,
             snapshot_log_bytes: raft.snapshot_log_bytes,
             snapshot_log_entries_kept: raft.snapshot_log_entries_kept,
@@ -254,8 +257,7 @@ impl Default for Config {
             // Four segments of the log, and a snapshot of a small state.
             disk_free_watermark_bytes: 512 * 1024 * 1024,
             publishes_in_flight_max: 20_000,
-            // Half of it takes all that one of Dwell's publishers has under way.
-            publish_bytes_in_flight_max: 384 * 1024 * 1024,
+            publish_bytes_in_flight_max: 0,
             connections_max: 10_000,
             otlp_endpoint: None,
         }
@@ -344,23 +346,33 @@ impl Config {
 
     /// Where publishes are refused.
     pub fn watermark_limits(&self) -> WatermarkLimits {
+        let budget = self.memory_budget();
         let memory_bytes = match self.memory_watermark_bytes {
-            0 => memory_available_bytes().map_or(0, |available| available / 4 * 3),
+            0 => budget.limit_bytes as u64 / 4 * 3,
             bytes => bytes,
         };
         WatermarkLimits {
             memory_bytes,
             disk_free_bytes: self.disk_free_watermark_bytes,
-            in_flight_bytes: self.publish_bytes_in_flight_max,
+            in_flight_bytes: budget.publish_bytes as u64,
             in_flight: self.publishes_in_flight_max,
         }
     }
 
-    /// Room for requests that have not come to their end, and as much for answers that are not read: a part of the memory, and some
-    /// of the largest requests at least.
-    pub(crate) fn bytes_under_way(&self) -> usize {
-        let memory = usize::try_from(self.watermark_limits().memory_bytes / 6).unwrap_or(usize::MAX);
-        memory.max(4 * self.request_bytes_max)
+    /// Returns the sizes of the node's caches and buffers.
+    pub fn memory_budget(&self) -> MemoryBudget {
+        self.memory_settings().budget()
+    }
+
+    fn memory_settings(&self) -> MemorySettings {
+        let explicit = |bytes: u64| (bytes > 0).then(|| usize::try_from(bytes).unwrap_or(usize::MAX));
+        MemorySettings {
+            limit: explicit(self.memory_limit_bytes).or_else(|| explicit(system_limit_bytes()?)).unwrap_or(usize::MAX),
+            state: explicit(self.state_memory_bytes as u64),
+            publishes: explicit(self.publish_bytes_in_flight_max),
+            body_max: self.body_bytes_max,
+            request_max: self.request_bytes_max,
+        }
     }
 
     /// The part that is about Raft.
@@ -547,11 +559,12 @@ mod tests {
         assert_eq!(of("snapshot_log_entries"), ("900".into(), file.display().to_string()));
         assert_eq!(of("join"), ("false".into(), "default".into()));
 
-        std::fs::write(&file, "state_memory_bytes = 0\nelection_timeout_ms_max = 100\n").unwrap();
+        std::fs::write(&file, "connections_max = 0\nstate_memory_bytes = 1\nelection_timeout_ms_max = 100\n").unwrap();
         let error = Config::load(Some(&file), ConfigOverrides::default()).unwrap_err().to_string();
         assert_eq!(
             error,
-            "`state_memory_bytes` is 0: must be from 8388608 to 1099511627776\n\
+            "`connections_max` is 0: must be from 10 to 1000000\n\
+             `state_memory_bytes` is 1: must be 0, or at least 8388608\n\
              `election_timeout_ms_max` is 100: must be more than `election_timeout_ms_min`, 250"
         );
     }

@@ -20,14 +20,15 @@ use dwell_consensus::group::{Consistency, Group};
 use dwell_consensus::identity::ClusterId;
 use dwell_consensus::leadership::{Leadership, Tenure};
 use dwell_consensus::types::NodeAddress;
+use dwell_flow::Flow;
 use dwell_machine::FORMAT_OF_OUTCOMES;
 use dwell_proto::{metadata, v1};
 use dwell_shares::{Share, Shares};
 use dwell_transport::{Remote, Transport, connect_lazily};
-use futures::TryFutureExt as _;
 use futures::future::{BoxFuture, Either};
+use futures::{TryFutureExt as _, TryStreamExt as _};
 use http::{HeaderMap, HeaderValue, Request, Response};
-use http_body_util::BodyExt as _;
+use http_body_util::{BodyExt as _, BodyStream, StreamBody};
 use parking_lot::Mutex;
 use tonic::body::Body;
 use tonic::metadata::MetadataMap;
@@ -42,9 +43,10 @@ use self::requests::PassedRequests;
 pub use self::target::Targets;
 use self::target::{Here, Target, no_leader};
 use crate::asker::{Asker, name_address};
-use crate::called::{is_for_everybody, is_stream, service_of, shows_leases};
+use crate::called::{has_flow_control, is_for_everybody, is_stream, service_of, shows_leases};
 use crate::deadline::Deadline;
 use crate::fence::Fences;
+use crate::memory::MemoryBudget;
 use crate::services::{Services, consistency};
 use crate::status::{redirected, unavailable};
 use crate::stop::Stopping;
@@ -55,13 +57,6 @@ const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 /// ([`crate::services`]): what was under way between them is lost with the connection, and not late.
 const PING_INTERVAL: Duration = Duration::from_secs(1);
 const PING_TIMEOUT: Duration = Duration::from_secs(1);
-/// Calls that are passed on at a time, streams among them.
-const CALLS_MAX: usize = 8192;
-/// What the leader may send for a call whose client does not read it: it waits here. A round trip to the leader takes some tenths of a
-/// millisecond, so that a stream may have some 100 MB/s.
-const STREAM_WINDOW_BYTES: u32 = 64 * 1024;
-/// The same for all calls together. With less, clients that read slowly would keep the answers of all others at the leader.
-const CONNECTION_WINDOW_BYTES: u32 = CALLS_MAX as u32 * STREAM_WINDOW_BYTES;
 /// How long the leader may take to end a stream whose requests say that this node stops.
 const PARTING_TIME: Duration = Duration::from_secs(1);
 
@@ -74,6 +69,8 @@ pub struct ForwardLayer {
     /// By the leader's address.
     lines: Arc<Mutex<HashMap<String, Lines<Channel>>>>,
     calls: Shares<Asker>,
+    /// The bytes that the leader may send for a call whose client does not read.
+    window_bytes: u32,
 }
 
 /// Answers here what this node may answer, and passes the rest to the leader.
@@ -85,8 +82,14 @@ pub struct Forward<S> {
 
 impl ForwardLayer {
     /// Follows the leaders of all groups.
-    pub fn new(targets: Targets, transport: Arc<dyn Transport>, fences: Arc<Fences>) -> ForwardLayer {
-        ForwardLayer { targets, transport, fences, lines: Arc::default(), calls: Shares::new(CALLS_MAX) }
+    pub fn new(
+        targets: Targets,
+        transport: Arc<dyn Transport>,
+        fences: Arc<Fences>,
+        budget: &MemoryBudget,
+    ) -> ForwardLayer {
+        let (calls, window_bytes) = (Shares::new(budget.forwarded_calls), budget.forward_window_bytes as u32);
+        ForwardLayer { targets, transport, fences, lines: Arc::default(), calls, window_bytes }
     }
 
     /// A place on a connection to the leader, which is made when first used, and made again by itself after it broke.
@@ -104,8 +107,9 @@ impl ForwardLayer {
             // What the leader still sends for calls that clients have cancelled is counted for ever, and 1024 ends the
             // connection, with the calls of all others. The leader is trusted.
             .http2_max_local_error_reset_streams(None)
-            .initial_stream_window_size(STREAM_WINDOW_BYTES)
-            .initial_connection_window_size(CONNECTION_WINDOW_BYTES);
+            .initial_stream_window_size(self.window_bytes)
+            // With a smaller connection window, clients that read slowly would block all other calls.
+            .initial_connection_window_size(self.calls.whole() as u32 * self.window_bytes);
         let lines = Lines::new(|| connect_lazily(&endpoint, &self.transport));
         let members = self.targets.services.overview.members();
         known.retain(|peer, _| members.values().any(|member| member.peer == *peer));
@@ -165,13 +169,14 @@ where
             let is_here = !matches!(here, Here::Nothing) && (leadership.is_local || !needs_leader(&request));
             let mut response = if is_here {
                 let is_stream = is_stream(request.uri().path());
+                let has_flow_control = has_flow_control(request.uri().path());
                 let request = under_way.receive(asker.clone(), is_stream, request).map(Body::new);
                 let answering = match here {
                     Here::Namespace(routes) => Either::Left(routes.oneshot(request).map_err(|never| match never {})),
                     Here::System | Here::Nothing => Either::Right(inner.call(request)),
                 };
                 let response = under_way.call(&asker, over_at, answering).await?;
-                if is_stream { response } else { under_way.answer(asker, response) }
+                if has_flow_control { response } else { under_way.answer(asker, response) }
             } else {
                 match &leadership.leader {
                     Some((_, address)) => layer.forward(address, asker, request, tenure).await,
@@ -199,11 +204,12 @@ impl ForwardLayer {
         mut request: Request<Body>,
         mut tenure: Tenure,
     ) -> Response<Body> {
-        let Services { group: system, stopping, under_way, .. } = &*self.targets.services;
+        let Services { group: system, stopping, under_way, delivery_memory, .. } = &*self.targets.services;
         let Some(place) = self.calls.take(asker.clone(), 1) else {
             under_way.count_refusal("calls");
+            let limit = self.calls.whole();
             let told =
-                format!("this node passes on {CALLS_MAX} calls at a time, and of nobody more than are left for others");
+                format!("this node passes on {limit} calls at a time, and of nobody more than are left for others");
             return Status::resource_exhausted(told).into_http();
         };
         let seat = match self.seat(address, &asker) {
@@ -218,6 +224,7 @@ impl ForwardLayer {
             None => drop(request.headers_mut().remove(metadata::CLUSTER)),
         }
         let (is_stream, shows_leases) = (is_stream(request.uri().path()), shows_leases(request.uri().path()));
+        let flow = delivery_memory.flow((request.headers().get(metadata::NAMESPACE), &asker));
         // Other calls are let come to their end.
         let is_watch = request.uri().path().ends_with("/StreamIsActive");
         let mut parting = (is_stream || is_watch).then(|| Parting { stopping: stopping.clone(), time: Duration::ZERO });
@@ -232,7 +239,10 @@ impl ForwardLayer {
         };
         match response {
             Ok(response) => response.map(|body| {
-                Body::new(EndingBody { shows_leases, ..EndingBody::new(body, tenure, parting).at(place, seat) })
+                Body::new(EndingBody {
+                    shows_leases,
+                    ..EndingBody::new(accounted(body, flow), tenure, parting).at(place, seat)
+                })
             }),
             Err(error) => unanswered(&address.peer, &error).into_http(),
         }
@@ -254,6 +264,7 @@ pub fn only_passed_on(routes: Routes, client_port: u16, targets: Targets) -> Rou
         let deadline = Deadline::of(request.headers());
         let over_at = deadline.at();
         let (asker, is_stream, under_way) = (Asker::of(&request), is_stream(request.uri().path()), under_way.clone());
+        let has_flow_control = has_flow_control(request.uri().path());
         let request = under_way.receive(asker.clone(), is_stream, request.map(Body::new)).map(axum::body::Body::new);
         async move {
             if is_foreign {
@@ -267,7 +278,7 @@ pub fn only_passed_on(routes: Routes, client_port: u16, targets: Targets) -> Rou
                         Err(status) => return status.into_http(),
                     };
                     let Ok(response) = under_way.call(&asker, over_at, answering).await;
-                    if is_stream {
+                    if has_flow_control {
                         response
                     } else {
                         under_way.answer(asker, response.map(Body::new)).map(axum::body::Body::new)
@@ -288,6 +299,20 @@ fn unanswered(leader: &str, error: &(dyn Error + 'static)) -> Status {
         return Deadline::over();
     }
     unavailable(format!("the leader at {leader} did not answer: {error}"))
+}
+
+/// Accounts for a forwarded response until it is written to the client, and stops reading from the leader when memory is short.
+fn accounted(body: Body, flow: Flow) -> Body {
+    if http_body::Body::is_end_stream(&body) {
+        return body;
+    }
+    Body::new(StreamBody::new(BodyStream::new(body).and_then(move |frame| {
+        let flow = flow.clone();
+        async move {
+            let reservation = flow.reserve_chunk(frame.data_ref().map_or(0, bytes::Bytes::len)).await;
+            Ok(frame.map_data(|data| reservation.attach(data)))
+        }
+    })))
 }
 
 /// An answer that holds a share until it is dropped.

@@ -1,23 +1,22 @@
 //! Where the effects of applied entries meet the streams and calls that wait for them.
 //!
 //! Called in the apply path, so nothing here waits. What a stream does not take is bounded: its events by the
-//! credit of its consumers, and the messages in them by [`INLINE_BYTES_MAX`]; beyond that an event carries none,
+//! credit of its consumers, and the messages in them by [`INLINE_BYTES_MAX`] and the delivery memory; beyond that an event carries none,
 //! and the stream reads it from the store.
 
-use std::collections::HashSet;
+use std::collections::{HashSet, VecDeque};
 use std::sync::Arc;
 
 use dwell_consensus::clock::ClusterClock;
 use dwell_consensus::group::EffectSink;
 use dwell_consensus::leadership::Leadership;
+use dwell_flow::{Flow, Reservation};
 use dwell_machine::{CloseReason, Delivery, Effect, Released};
-use dwell_shares::{Share, Shares};
 use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
-use crate::asker::Asker;
 use crate::metrics::{HubMetrics, QueueTimes};
 
 /// Most consumers of one stream.
@@ -26,8 +25,6 @@ pub const STREAM_CONSUMERS_MAX: usize = 1000;
 pub const STREAM_CREDIT_MAX: usize = 100_000;
 /// Most bytes of bodies and headers waiting for one stream.
 const INLINE_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// The same for a stream whose user has no more room for answers.
-const INLINE_BYTES_MIN: usize = 64 * 1024;
 
 /// What a stream is told of one of its consumers.
 #[derive(Debug)]
@@ -38,14 +35,28 @@ pub enum StreamEvent {
     Close(CloseReason),
 }
 
+impl StreamEvent {
+    /// Drops the cached message, which can be read from the store again.
+    pub fn release_message(&mut self) {
+        if let StreamEvent::Deliver(delivery) = self {
+            delivery.message = None;
+        }
+    }
+
+    fn message_bytes(&self) -> usize {
+        match self {
+            StreamEvent::Deliver(Delivery { message: Some(message), .. }) => message.content.size(),
+            _ => 0,
+        }
+    }
+}
+
 /// The hub's end of a stream.
 struct Sink {
     /// With the attachment that it is about.
     events: mpsc::Sender<(u64, StreamEvent)>,
     inline: Mutex<Inline>,
-    /// Whose stream it is, and the room for answers of which it takes a share.
-    asker: Asker,
-    answers: Shares<Asker>,
+    flow: Flow,
     ended: CancellationToken,
 }
 
@@ -53,15 +64,32 @@ struct Sink {
 #[derive(Default)]
 struct Inline {
     bytes: usize,
-    /// Room for [`INLINE_BYTES_MAX`], taken when it is needed.
-    room: Option<Share<Asker>>,
+    reservation: Reservation,
+    /// Set while the stream cannot send: new events then carry no messages.
+    is_disabled: bool,
+}
+
+/// The signals for the receive calls that wait on one queue.
+#[derive(Default)]
+struct QueueSignals {
+    ready: Notify,
+    changed: watch::Sender<()>,
+}
+
+/// The registration of a waiting receive call, removed on drop.
+pub struct Waiter<'a> {
+    hub: &'a Hub,
+    queue: u64,
+    signals: Arc<QueueSignals>,
+    /// `None` only during drop.
+    changed: Option<watch::Receiver<()>>,
 }
 
 /// The streams and waiting calls of one group on this node.
 pub struct Hub {
     /// The stream of each attachment.
     attachments: Mutex<FxHashMap<u64, Arc<Sink>>>,
-    waiters: Mutex<FxHashMap<u64, Arc<Notify>>>,
+    waiters: Mutex<FxHashMap<u64, Arc<QueueSignals>>>,
     clock: ClusterClock,
     leads: Mutex<Option<watch::Receiver<Leadership>>>,
     metrics: HubMetrics,
@@ -76,6 +104,10 @@ pub struct Subscription {
     hub: Arc<Hub>,
     sink: Arc<Sink>,
     events: mpsc::Receiver<(u64, StreamEvent)>,
+    /// Events that were received but not handled yet.
+    backlog: VecDeque<(u64, StreamEvent)>,
+    /// The part of [`Inline::bytes`] that is released when the backlog is empty.
+    backlog_bytes: usize,
     attachments: HashSet<u64>,
 }
 
@@ -125,28 +157,21 @@ impl Hub {
     }
 
     /// Registers a stream, which has no consumers yet.
-    pub fn subscribe(self: &Arc<Self>, asker: Asker, answers: Shares<Asker>) -> Subscription {
+    pub fn subscribe(self: &Arc<Self>, flow: Flow) -> Subscription {
         // An event for each message that may be on its way, and the end of each consumer.
         let (sender, events) = mpsc::channel(STREAM_CREDIT_MAX + STREAM_CONSUMERS_MAX);
         let (inline, ended) = Default::default();
-        let sink = Sink { events: sender, inline, asker, answers, ended };
+        let sink = Sink { events: sender, inline, flow, ended };
         self.metrics.streams.inc();
-        Subscription { hub: self.clone(), sink: Arc::new(sink), events, attachments: HashSet::new() }
+        let (backlog, backlog_bytes, attachments) = Default::default();
+        Subscription { hub: self.clone(), sink: Arc::new(sink), events, backlog, backlog_bytes, attachments }
     }
 
-    /// Notified when something is ready in the queue that no consumer took. The caller asks once more after
-    /// it has this, and before it waits.
-    pub fn waiter(&self, queue: u64) -> Arc<Notify> {
-        self.waiters.lock().entry(queue).or_default().clone()
-    }
-
-    /// Lets go of a waiter.
-    pub fn leave(&self, queue: u64, waiter: Arc<Notify>) {
+    /// Registers a receive call. The caller must check the queue again before it waits.
+    pub fn waiter(&self, queue: u64) -> Waiter<'_> {
         let mut waiters = self.waiters.lock();
-        drop(waiter);
-        if waiters.get(&queue).is_some_and(|waiter| Arc::strong_count(waiter) == 1) {
-            waiters.remove(&queue);
-        }
+        let signals = waiters.entry(queue).or_default().clone();
+        Waiter { hub: self, queue, changed: Some(signals.changed.subscribe()), signals }
     }
 
     fn deliver(&self, attachment: u64, mut delivery: Delivery) {
@@ -175,22 +200,21 @@ impl Sink {
     fn has_room(&self, bytes: usize) -> bool {
         let mut inline = self.inline.lock();
         let after = inline.bytes + bytes;
-        if after > INLINE_BYTES_MIN && inline.room.is_none() {
-            inline.room = self.answers.take(self.asker.clone(), INLINE_BYTES_MAX);
-        }
-        let fits = after <= if inline.room.is_some() { INLINE_BYTES_MAX } else { INLINE_BYTES_MIN };
+        let fits =
+            !inline.is_disabled && after <= INLINE_BYTES_MAX && self.flow.try_grow(&mut inline.reservation, after);
         if fits {
             inline.bytes = after;
         }
         fits
     }
 
-    /// So many bytes have left.
-    fn taken(&self, bytes: usize) {
+    /// Releases `bytes` of cached messages, and sets whether new ones are refused.
+    fn release(&self, bytes: usize, is_disabled: bool) {
         let mut inline = self.inline.lock();
+        inline.is_disabled = is_disabled;
         inline.bytes -= bytes;
         if inline.bytes == 0 {
-            inline.room = None;
+            inline.reservation = Reservation::default();
         }
     }
 
@@ -220,7 +244,12 @@ impl EffectSink for Hub {
                 Effect::CatalogChanged => self.catalog_changed.notify_one(),
                 Effect::Wake { queue } => {
                     if let Some(waiter) = self.waiters.lock().get(&queue) {
-                        waiter.notify_one();
+                        waiter.ready.notify_one();
+                    }
+                }
+                Effect::QueueChanged { queue } => {
+                    if let Some(waiter) = self.waiters.lock().get(&queue) {
+                        waiter.changed.send_replace(());
                     }
                 }
             }
@@ -257,24 +286,75 @@ impl Subscription {
         self.hub.metrics.consumers.set(attachments.len() as i64);
     }
 
-    /// Waits for events and takes up to `limit` of them, each with the attachment that it is about. Empty: the stream is
-    /// to end, since this node does not lead any more.
-    pub async fn next(&mut self, limit: usize) -> Vec<(u64, StreamEvent)> {
+    /// Waits until [`Self::pop`] has events, receiving up to `limit`. Returns false if the stream must end because the leadership
+    /// changed. With a `limit` of 0 it waits only for that. Cancel safe.
+    pub async fn wait(&mut self, limit: usize) -> bool {
+        if limit > 0 {
+            if !self.backlog.is_empty() {
+                return !self.sink.ended.is_cancelled();
+            }
+            self.sink.release(std::mem::take(&mut self.backlog_bytes), false);
+            self.backlog = VecDeque::new();
+        }
         let mut events = Vec::new();
         tokio::select! {
             biased;
-            () = self.sink.ended.cancelled() => return events,
-            _ = self.events.recv_many(&mut events, limit) => {}
+            () = self.sink.ended.cancelled() => return false,
+            _ = self.events.recv_many(&mut events, limit), if limit > 0 => {}
         }
-        let messages = events.iter().filter_map(|(_, event)| match event {
-            StreamEvent::Deliver(delivery) => delivery.message.as_ref(),
-            StreamEvent::Close(_) => None,
-        });
-        let bytes: usize = messages.map(|message| message.content.size()).sum();
-        if bytes > 0 {
-            self.sink.taken(bytes);
+        self.backlog_bytes = events.iter().map(|(_, event)| event.message_bytes()).sum();
+        self.backlog = events.into();
+        true
+    }
+
+    /// Takes the next received event, with its attachment.
+    pub fn pop(&mut self) -> Option<(u64, StreamEvent)> {
+        self.backlog.pop_front()
+    }
+
+    /// Makes `event` the next one.
+    pub fn push_front(&mut self, attachment: u64, event: StreamEvent) {
+        self.backlog.push_front((attachment, event));
+    }
+
+    /// Drops all cached messages, and caches no more until the backlog is empty.
+    pub fn release_messages(&mut self) {
+        if std::mem::replace(&mut self.sink.inline.lock().is_disabled, true) {
+            return;
         }
-        events
+        while let Ok((attachment, event)) = self.events.try_recv() {
+            self.backlog_bytes += event.message_bytes();
+            self.backlog.push_back((attachment, event));
+        }
+        self.backlog.iter_mut().for_each(|(_, event)| event.release_message());
+        self.sink.release(std::mem::take(&mut self.backlog_bytes), true);
+    }
+}
+
+impl Waiter<'_> {
+    /// Waits until a message may be ready (returns false), or until the queue is deleted or its idle TTL changes (returns true).
+    pub async fn wait(&mut self) -> bool {
+        let Some(changed) = &mut self.changed else { return true };
+        tokio::select! {
+            biased;
+            _ = changed.changed() => true,
+            () = self.signals.ready.notified() => false,
+        }
+    }
+
+    /// Wakes another call, because a queue wakes only one even if several messages are ready.
+    pub fn wake_next(&self) {
+        self.signals.ready.notify_one();
+    }
+}
+
+impl Drop for Waiter<'_> {
+    fn drop(&mut self) {
+        let mut waiters = self.hub.waiters.lock();
+        self.changed = None;
+        if self.signals.changed.is_closed() {
+            waiters.remove(&self.queue);
+        }
     }
 }
 
@@ -302,21 +382,33 @@ mod tests {
         let registry = Registry::new();
         let clock = ClusterClock::new(1, Arc::new(SystemClock), ClockMetrics::register(&registry).unwrap());
         let hub = Hub::new(clock, HubMetrics::register(&registry).unwrap());
-        let mut subscription = hub.subscribe(Asker::at(None), Shares::new(usize::MAX));
+        let memory = dwell_flow::DeliveryMemory::new(1 << 30, 0);
+        let mut subscription = hub.subscribe(memory.flow(()));
         subscription.add(1);
         let mut message = MessageRecord::default();
         message.content.headers.insert("h".into(), "x".repeat(HEADER_BYTES));
         let message = Arc::new(message);
         for sequence in 0..MESSAGES as u64 {
             let message = Some(message.clone());
-            let (token, delivery_count, given_back, ready_at_ms, deadline_ms) = Default::default();
-            let delivery =
-                Delivery { queue: 1, sequence, token, delivery_count, given_back, ready_at_ms, deadline_ms, message };
+            let (token, delivery_count, given_back, ready_at_ms, deadline_ms, bytes) = Default::default();
+            let delivery = Delivery {
+                queue: 1,
+                sequence,
+                token,
+                delivery_count,
+                given_back,
+                ready_at_ms,
+                deadline_ms,
+                bytes,
+                message,
+            };
             hub.deliver(1, delivery);
         }
-        let events = subscription.next(MESSAGES).await;
-        let is_held =
-            |event: &&(u64, StreamEvent)| matches!(&event.1, StreamEvent::Deliver(it) if it.message.is_some());
-        assert_eq!((events.len(), events.iter().filter(is_held).count()), (MESSAGES, INLINE_BYTES_MAX / HEADER_BYTES));
+        assert!(subscription.wait(MESSAGES).await);
+        let cached = |it: &Subscription| it.backlog.iter().filter(|(_, event)| event.message_bytes() > 0).count();
+        assert_eq!(cached(&subscription), INLINE_BYTES_MAX / HEADER_BYTES);
+        assert!(memory.used_bytes() > INLINE_BYTES_MAX - 2 * HEADER_BYTES);
+        subscription.release_messages();
+        assert_eq!((subscription.backlog.len(), cached(&subscription), memory.used_bytes()), (MESSAGES, 0, 0));
     }
 }

@@ -9,6 +9,7 @@ mod called;
 mod config;
 mod deadline;
 mod doors;
+mod encoded;
 mod fence;
 mod forward;
 #[cfg(feature = "fuzz")]
@@ -17,6 +18,7 @@ mod hosting;
 mod http;
 mod hub;
 mod known_hosts;
+mod memory;
 mod metrics;
 mod namespace;
 mod node;
@@ -46,5 +48,6 @@ pub use dwell_machine::build_edition;
 
 pub use config::{Config, ConfigError, ConfigOverrides, Effective, Member, MemberError, Problem, example};
 pub use http::{ENROLMENT_PATH, ENROLMENT_STARTED};
+pub use memory::MemoryBudget;
 pub use node::{Environment, Node, ServerError, run};
 pub use watermarks::{Figures, Meter};

@@ -30,7 +30,7 @@ use tower::Layer as _;
 use crate::access::{Access, AccessMetrics, Authenticate, FirstUser, KeysError, Tokens};
 use crate::amqp::AmqpDoor;
 use crate::api::{self, report_health};
-use crate::config::Config;
+use crate::config::{Config, Problem};
 use crate::doors::Doors;
 use crate::fence::Fences;
 use crate::forward::{ForwardLayer, Targets, only_passed_on};
@@ -38,6 +38,7 @@ use crate::hosting::{self, Host, HostingMetrics};
 use crate::http;
 use crate::hub::Hub;
 use crate::known_hosts::ClusterHosts;
+use crate::memory;
 use crate::metrics::{self, HubMetrics, PublishMetrics};
 use crate::namespace::Namespace;
 use crate::overview::Overview;
@@ -81,6 +82,9 @@ pub enum ServerError {
         /// The operating system's reason.
         source: std::io::Error,
     },
+    /// The memory settings do not fit the memory limit.
+    #[error("{0}")]
+    Memory(Problem),
     /// Certificates or keys are of no use.
     #[error("TLS: {0}")]
     Tls(#[from] dwell_transport::TlsError),
@@ -192,6 +196,7 @@ pub fn run(config: Config) -> BoxFuture<'static, Result<(), ServerError>> {
 }
 
 async fn run_here(config: Config) -> Result<(), ServerError> {
+    config.check_memory().map_err(ServerError::Memory)?;
     let signals = Signals::listen()?;
     let http_listener = TcpListener::bind(config.http_address).await.map_err(|source| ServerError::Listen {
         address: config.http_address,
@@ -311,13 +316,16 @@ impl Node {
             false => Access::off(),
         };
         let watermarks = Watermarks::new(config.watermark_limits(), &registry)?;
-        let under_way = UnderWay::new(config.bytes_under_way(), &registry)?;
+        let budget = config.memory_budget();
+        let under_way = UnderWay::new(budget.request_bytes, budget.response_bytes, &registry)?;
+        let delivery_memory = budget.delivery_memory();
+        memory::register_metrics(budget.limit_bytes, &delivery_memory, &registry)?;
         let stopping = Stopping::default();
         let amqp_incoming = match config.amqp_address {
             Some(address) => Some(listen(&environment.amqp_transport, address, "AMQP").await?),
             None => None,
         };
-        let amqp = AmqpDoor::new(&config, amqp_incoming, &stopping, &registry)?;
+        let amqp = AmqpDoor::new(&config, amqp_incoming, delivery_memory.clone(), &stopping, &registry)?;
         let traces = Traces::start(&config, &registry)?;
         let restorations =
             Restorations::start(overview.clone(), storage.directories.clone(), &storage.resources, &registry)?;
@@ -333,6 +341,7 @@ impl Node {
             watermarks,
             access,
             under_way,
+            delivery_memory,
             traces,
             overview,
             restorations,
@@ -362,6 +371,7 @@ impl Node {
             peer_address = %config.peer_address,
             http_address = %config.http_address,
             data_dir = %config.data_dir.display(),
+            memory_limit_bytes = budget.limit_bytes,
             "node started"
         );
         Ok(Node {
@@ -427,7 +437,7 @@ impl Node {
         let (replicas, groups, log_bytes_max) =
             (host.replicas.clone(), host.groups.clone(), host.raft.snapshot_log_bytes);
         let targets = Targets { services: Arc::new(services.clone()), replicas: replicas.clone() };
-        let forward = ForwardLayer::new(targets.clone(), environment.peer_transport, fences);
+        let forward = ForwardLayer::new(targets.clone(), environment.peer_transport, fences, &config.memory_budget());
         group.spawn(hosting::tend(services.clone(), replicas.clone(), hosting_metrics, config.clone()));
         let system = group.clone();
         group.spawn(async move { bound_log(&system, || replicas.groups(), log_bytes_max).await });

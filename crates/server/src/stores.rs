@@ -205,7 +205,7 @@ fn log_options(config: &Config, directory: &DataDirectory, registry: &Registry, 
         votes_directory: Some(directory.votes()),
         witness_file: Some(directory.witness()),
         damage: damage.clone(),
-        ..LogOptions::default()
+        ..config.memory_budget().log_options()
     };
     options.on_disk(disk_bytes(&config.data_dir))
 }
@@ -213,7 +213,7 @@ fn log_options(config: &Config, directory: &DataDirectory, registry: &Registry, 
 fn state_options(config: &Config, compacts: bool) -> StateOptions {
     let defaults = StateOptions::default();
     StateOptions {
-        memory_bytes: config.state_memory_bytes,
+        memory_bytes: config.memory_budget().state_bytes,
         compacts,
         open_files_max: defaults.open_files_max.min(doors::state_files_max()),
         shared_open_files: defaults.shared_open_files.min(doors::state_files_max()),

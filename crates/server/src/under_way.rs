@@ -17,12 +17,13 @@ use tonic::body::Body;
 use tonic::{Code, Status};
 
 use crate::asker::{Asker, on_behalf_of};
+use crate::encoded::PREFIX_BYTES;
 use crate::processors::Processors;
 use crate::status::{crowded, unavailable};
 
 /// What is no larger needs no share: the connections that it could come by are counted.
 const SMALL_BYTES: usize = 16 * 1024;
-/// An answer is handed to its connection in such pieces: what the connection has does not count here any more.
+/// An answer is handed to its connection in such pieces.
 const PIECE_BYTES: usize = 64 * 1024;
 /// A page of messages is smaller, unless one of them is huge.
 const PAGE_BYTES: usize = 4 * 1024 * 1024;
@@ -32,8 +33,6 @@ const LOOKS_MAX: usize = 4;
 const CALL_BYTES: usize = 4 * 1024;
 /// Open calls that need no login. They have room of their own, so that no number of strangers takes that of users.
 const PUBLIC_CALLS_MAX: usize = 1024;
-/// What a gRPC message begins with: whether it is compressed, and its length.
-const PREFIX_BYTES: usize = 5;
 
 /// Room for requests and for answers, shared out between those who ask. Cheap to clone.
 #[derive(Clone)]
@@ -50,8 +49,12 @@ pub struct UnderWay {
 }
 
 impl UnderWay {
-    /// Room for so many bytes of requests, and as many of answers.
-    pub fn new(bytes: usize, registry: &Registry) -> Result<UnderWay, prometheus::Error> {
+    /// Creates the limits for partly received requests and for unread responses.
+    pub fn new(
+        request_bytes: usize,
+        response_bytes: usize,
+        registry: &Registry,
+    ) -> Result<UnderWay, prometheus::Error> {
         let refused = IntCounterVec::new(
             Opts::new(
                 "dwell_shares_refused_total",
@@ -66,9 +69,9 @@ impl UnderWay {
         registry.register(Box::new(refused.clone()))?;
         registry.register(Box::new(refused_answers.clone()))?;
         let under_way = UnderWay {
-            requests: Shares::new(bytes),
-            answers: Shares::new(bytes),
-            calls: Shares::new(bytes / CALL_BYTES),
+            requests: Shares::new(request_bytes),
+            answers: Shares::new(response_bytes),
+            calls: Shares::new(request_bytes / CALL_BYTES),
             public_calls: Shares::new(PUBLIC_CALLS_MAX),
             looks: Shares::new(LOOKS_MAX),
             processors: Processors::new(registry)?,
@@ -126,17 +129,12 @@ impl UnderWay {
         self.processors.in_turns(party, on_behalf_of(party, work))
     }
 
-    /// Room for answers.
-    pub fn answers(&self) -> Shares<Asker> {
-        self.answers.clone()
-    }
-
     /// Waits for a turn at looking at what queues hold.
     pub async fn look(&self, party: Party) -> Share<Party> {
         self.looks.wait_for(party, 1).await
     }
 
-    /// Refuses a call for messages before any is read or leased, if there would be no room for a page of them.
+    /// Refuses a call for messages before any is read, if there would be no room for a page of them.
     pub fn check_room(&self, asker: Asker) -> Result<(), Status> {
         self.room(asker, PAGE_BYTES.min(self.answers.whole() / 4)).map(drop)
     }
@@ -180,11 +178,12 @@ impl UnderWay {
             Some(Err(status)) => return status.into_http(),
             None => return Response::from_parts(parts, Body::empty()),
         };
-        let share = match (data.len() > SMALL_BYTES).then(|| self.room(asker, data.len())).transpose() {
-            Ok(share) => share,
+        let data = match (data.len() > SMALL_BYTES).then(|| self.room(asker, data.len())).transpose() {
+            Ok(Some(share)) => dwell_flow::guarded(data, share),
+            Ok(None) => data,
             Err(status) => return status.into_http(),
         };
-        Response::from_parts(parts, Body::new(Answer { data, last: None, rest: body, _share: share }))
+        Response::from_parts(parts, Body::new(Answer { data, last: None, rest: body }))
     }
 }
 
@@ -292,12 +291,11 @@ struct Answer {
     /// What came in place of data.
     last: Option<Frame<Bytes>>,
     rest: Body,
-    _share: Option<Share<Asker>>,
 }
 
 impl Answer {
     fn last(last: Frame<Bytes>, rest: Body) -> Answer {
-        Answer { data: Bytes::new(), last: Some(last), rest, _share: None }
+        Answer { data: Bytes::new(), last: Some(last), rest }
     }
 }
 
@@ -355,7 +353,7 @@ mod tests {
     #[tokio::test]
     async fn a_request_that_does_not_end_takes_its_users_room_and_nobody_elses() {
         const BYTES: usize = 60_000;
-        let under_way = UnderWay::new(2 * BYTES, &Registry::new()).unwrap();
+        let under_way = UnderWay::new(2 * BYTES, 2 * BYTES, &Registry::new()).unwrap();
         let begin = async |name, is_stream| {
             let request = Request::new(Body::new(pieces(vec![message(BYTES)[..100].to_vec()])));
             let mut begun = under_way.receive(asker(name), is_stream, request).into_body();
@@ -375,7 +373,7 @@ mod tests {
 
     #[tokio::test]
     async fn who_looks_at_many_pages_waits_for_himself() {
-        let under_way = UnderWay::new(1, &Registry::new()).unwrap();
+        let under_way = UnderWay::new(1, 1, &Registry::new()).unwrap();
         let (ada, bob) = (Party::named("ada"), Party::named("bob"));
         let looks = [under_way.look(ada).await, under_way.look(ada).await];
         assert!(under_way.look(ada).now_or_never().is_none());
@@ -387,7 +385,7 @@ mod tests {
     #[tokio::test]
     async fn answers_that_are_not_read_take_their_users_room_and_nobody_elses() {
         const BYTES: usize = 100_000;
-        let under_way = UnderWay::new(5 * BYTES / 2, &Registry::new()).unwrap();
+        let under_way = UnderWay::new(5 * BYTES / 2, 5 * BYTES / 2, &Registry::new()).unwrap();
         let answer = |name| under_way.answer(asker(name), Response::new(Body::new(pieces(vec![vec![7; BYTES]]))));
         let unread = answer("ada");
         assert_eq!(under_way.answers.taken(), BYTES);

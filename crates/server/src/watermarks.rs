@@ -19,7 +19,7 @@ use dwell_shares::{Share, Shares};
 use parking_lot::Mutex;
 use prometheus::Registry;
 
-pub use self::figures::{Figures, Meter, disk_bytes, memory_available_bytes};
+pub use self::figures::{Figures, Meter, disk_bytes, kibibytes};
 use self::metrics::WatermarkMetrics;
 pub use self::room::DiskSpace;
 

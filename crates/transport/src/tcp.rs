@@ -73,6 +73,7 @@ async fn accept(listener: &TcpListener, door: &Door) -> (TcpStream, Place) {
                 if stream.set_nodelay(true).is_ok()
                     && let Some(place) = door.enter(remote.ip())
                 {
+                    limit_unsent(&stream);
                     return (stream, place);
                 }
             }
@@ -82,5 +83,14 @@ async fn accept(listener: &TcpListener, door: &Door) -> (TcpStream, Place) {
                 tokio::time::sleep(ACCEPT_PAUSE).await;
             }
         }
+    }
+}
+
+/// Limits the data that the kernel queues for a peer that does not read. The default is up to 4 MiB for each socket, which cgroup v2
+/// charges to the process. Data in flight is not limited, so links with high latency keep their throughput.
+fn limit_unsent(stream: &TcpStream) {
+    #[cfg(target_os = "linux")]
+    if let Err(error) = socket2::SockRef::from(stream).set_tcp_notsent_lowat(128 * 1024) {
+        tracing::debug!(%error, "failed to set TCP_NOTSENT_LOWAT");
     }
 }

@@ -47,6 +47,7 @@ resources:
     cpu: 500m
     memory: 1Gi
   limits:
+    # A node sizes its caches and buffers from this limit. The default settings need at least 320Mi.
     memory: 1536Mi
 
 podDisruptionBudget:

@@ -200,6 +200,8 @@ impl SimulatedNode {
             amqp_address: Some(([0, 0, 0, 0], AMQP_PORT).into()),
             members: self.members.clone(),
             join: self.members.is_empty(),
+            // Explicit, so that a seed does not depend on the memory of the machine.
+            memory_limit_bytes: 4 << 30,
             state_memory_bytes: STATE_MEMORY_BYTES,
             snapshot_log_entries: SNAPSHOT_LOG_ENTRIES,
             snapshot_log_entries_kept: SNAPSHOT_LOG_ENTRIES_KEPT,

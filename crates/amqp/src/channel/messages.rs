@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dwell_client::{ConsumeOptions, Error, Message, Queue};
+use dwell_client::{ConsumeOptions, Error, Queue};
 use futures::FutureExt as _;
 
 use super::queues::{REPLIES, of_queue, random_name};
@@ -14,10 +14,9 @@ use crate::connection::Content;
 use crate::consumers::{Window, limit};
 use crate::delay_ladder;
 use crate::delayed_retry::DelayedRetry;
-use crate::delivering;
 use crate::failure::{Code, Failure};
 use crate::publishing;
-use crate::unsettled::Held;
+use crate::transfer::Announcement;
 
 /// How long leases outlive this process: then its clients' messages are others' to try. Longer than it takes to come back to a new
 /// leader, and with an election still less than five seconds.
@@ -237,6 +236,7 @@ impl Channel {
             .credit_max(limit(self.prefetch))
             .session_timeout(SESSION_TIMEOUT)
             .kept_by(keeper_id)
+            .memory(self.around.flow())
             .exclusive(exclusive)
             .priority(priority);
         let consumer = match self.around.account.client.consume(&queue, options).await {
@@ -272,27 +272,19 @@ impl Channel {
     }
 
     pub(super) async fn get(&mut self, queue: String, no_ack: bool) -> Result<(), Failure> {
+        self.finish_transfer().await?;
         let Queue { name: queue, counts, .. } = self.queue_to_take_from(queue).await?;
         let received = match self.around.account.client.receive(&queue, 1, Duration::ZERO).await {
             Err(Error::FailedPrecondition(reason)) => return Err(Failure::new(Code::ResourceLocked, reason)),
             received => received.map_err(|error| of_queue(&queue, error))?,
         };
-        let Some(mut delivery) = received.into_iter().next() else {
+        let Some(delivery) = received.into_iter().next() else {
             self.outbox.write(&Reply::GotNothing);
             return Ok(());
         };
         let messages = u32::try_from(counts.unwrap_or_default().ready.saturating_sub(1)).unwrap_or(u32::MAX);
-        self.around.metrics.delivered.inc();
-        let tag = self.unsettled.next_tag();
-        self.outbox.write(&Reply::Got { delivered: delivering::delivered(&delivery, tag), messages });
-        self.outbox.write_content(&delivering::properties(&delivery), &delivery.message.body);
-        delivery.message = Message::default();
-        if no_ack {
-            self.settling.settle([delivery], Verdict::Ack);
-        } else {
-            self.has_got = true;
-            self.unsettled.insert(Held { tag, delivery, consumer: None });
-        }
+        self.has_got |= !no_ack;
+        self.send(delivery, Announcement::Get(messages), None, no_ack);
         Ok(())
     }
 }

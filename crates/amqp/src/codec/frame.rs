@@ -106,6 +106,7 @@ pub fn write_content(into: &mut BytesMut, channel: u16, properties: &Properties,
         into.put_u64(body.len() as u64);
         properties.write(into);
     });
+    into.reserve(body.len() + body.len().div_ceil(frame_bytes_max - OVERHEAD_BYTES) * OVERHEAD_BYTES);
     for part in body.chunks(frame_bytes_max - OVERHEAD_BYTES) {
         write_frame(into, FrameKind::Body, channel, |into| into.put_slice(part));
     }

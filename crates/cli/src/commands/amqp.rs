@@ -56,6 +56,7 @@ pub async fn run(global: &GlobalArguments, arguments: AmqpArguments) -> anyhow::
         identity: arguments.identity,
         // The cluster would have to take this process's word for it.
         takes_certificates: false,
+        memory: Config::default().memory_budget().delivery_memory(),
     };
     let door = Door::new(options, &Registry::new(), stopping.clone())?;
     let incoming = transport.listen(address).await.with_context(|| format!("cannot listen on {address}"))?;

@@ -5,6 +5,8 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::SystemTime;
 
+use bytes::Bytes;
+use dwell_flow::{Flow, Reservation};
 use dwell_proto::v1;
 use futures::future::join_all;
 use futures::task::AtomicWaker;
@@ -15,7 +17,7 @@ use tokio::sync::{Notify, mpsc, oneshot};
 use super::Command;
 use super::settling::Settle;
 use crate::call::Core;
-use crate::delivery::{Delivery, lease_of};
+use crate::delivery::{Delivery, lease_of, size_of};
 use crate::error::Error;
 use crate::message::since_epoch_ms;
 use crate::settle::{Settlement, UnarySettler};
@@ -30,6 +32,7 @@ pub(crate) struct Link {
     /// For deliveries that outlive the stream.
     unary: UnarySettler,
     credit_max: usize,
+    memory: Option<Flow>,
     state: Mutex<State>,
     reader: AtomicWaker,
     /// Told of deliveries that were dropped unsettled.
@@ -39,7 +42,7 @@ pub(crate) struct Link {
 #[derive(Debug, Default)]
 struct State {
     /// Arrived and not taken by the caller yet. At most as many as the credit, but for [`State::drop_stale`].
-    waiting: VecDeque<(v1::Delivery, SystemTime)>,
+    waiting: VecDeque<(v1::Delivery, SystemTime, Option<Arc<Reservation>>)>,
     /// The token of each lease that is in `waiting`, or in a [`Delivery`] that is alive and unsettled.
     held: FxHashMap<u64, u64>,
     /// Of those: the ones whose deliveries were dropped, to be given back.
@@ -51,11 +54,17 @@ struct State {
 }
 
 impl Link {
-    pub(super) fn new(core: Arc<Core>, queue: String, credit_max: u32, commands: mpsc::Sender<Command>) -> Link {
+    pub(super) fn new(
+        core: Arc<Core>,
+        queue: String,
+        credit_max: u32,
+        memory: Option<Flow>,
+        commands: mpsc::Sender<Command>,
+    ) -> Link {
         let unary = UnarySettler::new(core.clone(), queue);
         let state = Mutex::default();
         let (reader, dropping) = (AtomicWaker::new(), Notify::new());
-        Link { core, commands, unary, credit_max: credit_max as usize, state, reader, dropping }
+        Link { core, commands, unary, credit_max: credit_max as usize, memory, state, reader, dropping }
     }
 
     /// The most that the consumer ever has.
@@ -64,7 +73,8 @@ impl Link {
     }
 
     /// Takes deliveries in, once each.
-    pub(super) fn deliver(&self, deliveries: Vec<v1::Delivery>) {
+    pub(super) fn deliver(&self, mut deliveries: Vec<v1::Delivery>) {
+        let reservation = self.memory.as_ref().map(|flow| Arc::new(reserve_or_omit(flow, &mut deliveries)));
         let received_at = SystemTime::now();
         let mut state = self.state.lock();
         for delivery in deliveries {
@@ -72,10 +82,10 @@ impl Link {
             match state.held.insert(lease.sequence, lease.token) {
                 Some(token) if token == lease.token => continue,
                 // Leased anew: the older lease has ended.
-                Some(_) => state.waiting.retain(|(waiting, _)| lease_of(waiting).sequence != lease.sequence),
+                Some(_) => state.waiting.retain(|(waiting, ..)| lease_of(waiting).sequence != lease.sequence),
                 None => {}
             }
-            state.waiting.push_back((delivery, received_at));
+            state.waiting.push_back((delivery, received_at, reservation.clone()));
             state.drop_stale(self.credit_max, since_epoch_ms(received_at));
         }
         drop(state);
@@ -95,7 +105,7 @@ impl Link {
         let mut state = self.state.lock();
         for lease in leases {
             if state.release(lease) {
-                state.waiting.retain(|(waiting, _)| lease_of(waiting) != *lease);
+                state.waiting.retain(|(waiting, ..)| lease_of(waiting) != *lease);
             }
         }
     }
@@ -156,7 +166,7 @@ impl Link {
     pub(super) fn poll_next(self: &Arc<Link>, context: &mut Context<'_>) -> Poll<Option<Result<Delivery, Error>>> {
         self.reader.register(context.waker());
         let mut state = self.state.lock();
-        if let Some((delivery, received_at)) = state.waiting.pop_front() {
+        if let Some((delivery, received_at, _)) = state.waiting.pop_front() {
             state.begun = state.begun.max(delivery.token);
             return Poll::Ready(Some(Ok(Delivery::consumed(delivery, received_at, self.clone()))));
         }
@@ -223,6 +233,24 @@ impl Link {
     }
 }
 
+/// Reserves memory for the messages that fit, and omits the others. Waiting instead would block all consumers of the stream.
+fn reserve_or_omit(flow: &Flow, deliveries: &mut [v1::Delivery]) -> Reservation {
+    let (mut reservation, mut total) = (Reservation::default(), 0);
+    for delivery in deliveries {
+        let Some(message) = &mut delivery.message else { continue };
+        let bytes = size_of(message, &delivery.deaths);
+        if flow.try_grow(&mut reservation, total + bytes) {
+            total += bytes;
+            // These are slices, which would keep the stream's whole decoding buffer allocated.
+            message.body = Bytes::copy_from_slice(&message.body);
+            message.properties = Bytes::copy_from_slice(&message.properties);
+        } else {
+            (delivery.message, delivery.deaths, delivery.omitted_bytes) = (None, Vec::new(), bytes as u64);
+        }
+    }
+    reservation
+}
+
 enum ByStream {
     Answered(Result<(), Error>),
     Gone { perhaps_sent: bool },
@@ -232,7 +260,7 @@ impl State {
     /// The server leases no more than the credit to a consumer. Beyond it, leases that end by time have done so while the
     /// caller was slow, the oldest first; or a consumer was resumed that had more credit before.
     fn drop_stale(&mut self, credit: usize, now_ms: i64) {
-        while let Some((oldest, _)) = self.waiting.front()
+        while let Some((oldest, ..)) = self.waiting.front()
             && self.waiting.len() > credit
             && (self.waiting.len() > CREDIT_MAX || (1..now_ms).contains(&oldest.lease_deadline_ms))
         {

@@ -136,7 +136,8 @@ async fn read(
     // A server sends a heartbeat each second if nothing else: one that is silent for so long is frozen, or gone.
     let silence_max = core.options.silence_max();
     let reading = async {
-        let response = messages(connection.channel).consume(ReceiverStream::new(requests)).await?;
+        let request = core.options.delivery_request(ReceiverStream::new(requests));
+        let response = messages(connection.channel).consume(request).await?;
         core.directory.observe(response.metadata());
         let mut responses = response.into_inner();
         // A server of before heartbeats may have nothing to say for long.

@@ -256,6 +256,7 @@ impl Pair {
                     effects.push(Effect::Deliver { consumer: *consumer, attachment: *attachment, delivery });
                 }
                 Effect::Fired { outcome } => fired.push(*outcome),
+                Effect::QueueChanged { .. } => {}
                 Effect::CloseConsumer { .. } | Effect::UsersChanged | Effect::CatalogChanged => {
                     effects.push(effect.clone())
                 }
@@ -282,7 +283,7 @@ impl Pair {
             let carried = plain(MessageRecord::clone(carried));
             prop_assert_eq!(&carried, &message.record, "message {} in its delivery", delivery.sequence);
         }
-        Ok(dwell_machine::Delivery { message: None, ..delivery.clone() })
+        Ok(dwell_machine::Delivery { message: None, bytes: 0, ..delivery.clone() })
     }
 }
 

@@ -306,6 +306,7 @@ impl Reference {
             given_back: message.given_back,
             ready_at_ms: message.ready_at_ms,
             deadline_ms,
+            bytes: 0,
             message: None,
         }
     }

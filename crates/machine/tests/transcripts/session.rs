@@ -106,7 +106,8 @@ impl Session {
             let due_ms: Vec<u64> = applied.released.iter().map(|released| released.due_ms).collect();
             lines.push(format!("released: due {}", list(&due_ms)));
         }
-        let effects: Result<Vec<String>, String> = applied.effects.iter().map(|effect| self.effect(effect)).collect();
+        let shown = applied.effects.iter().filter(|effect| !matches!(effect, Effect::QueueChanged { .. }));
+        let effects: Result<Vec<String>, String> = shown.map(|effect| self.effect(effect)).collect();
         lines.extend(abridge(effects?));
         if lines.is_empty() {
             lines.push("nothing".to_owned());
@@ -189,7 +190,9 @@ impl Session {
             Effect::Fired { outcome } => format!("a firing: {}", outcome.name()),
             Effect::UsersChanged => "users changed".to_owned(),
             Effect::CatalogChanged => "catalog changed".to_owned(),
-            Effect::Wake { queue } => format!("wake {}", self.machine.queue_name(*queue).unwrap_or("a deleted queue")),
+            Effect::Wake { queue } | Effect::QueueChanged { queue } => {
+                format!("wake {}", self.machine.queue_name(*queue).unwrap_or("a deleted queue"))
+            }
         })
     }
 
@@ -199,7 +202,7 @@ impl Session {
     }
 
     fn delivery(&mut self, delivery: &Delivery) -> Result<String, String> {
-        let Delivery { queue, sequence, token, delivery_count, given_back, ready_at_ms, deadline_ms, message } =
+        let Delivery { queue, sequence, token, delivery_count, given_back, ready_at_ms, deadline_ms, message, .. } =
             delivery;
         let stored = match message {
             Some(message) => Some(Arc::clone(message)),

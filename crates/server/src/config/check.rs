@@ -11,9 +11,12 @@ use super::Config;
 use super::settings::{self, SETTINGS};
 use crate::access::{FirstUser, Tokens};
 use crate::doors;
+use crate::memory::system_limit_bytes;
 use crate::tls::TlsPorts;
 use crate::traces;
 use crate::validate;
+
+const STATE_MEMORY_BYTES_MIN: usize = 8 << 20;
 
 /// Something that is wrong.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -45,6 +48,10 @@ impl Config {
     /// Everything that is wrong with the values.
     pub(super) fn problems(&self) -> Vec<Problem> {
         let mut problems = self.limits();
+        if (1..STATE_MEMORY_BYTES_MIN).contains(&self.state_memory_bytes) {
+            let problem = format!("is {}: must be 0, or at least {STATE_MEMORY_BYTES_MIN}", self.state_memory_bytes);
+            problems.push(Problem::new("state_memory_bytes", problem));
+        }
         self.check_members(&mut problems);
         self.check_order(&mut problems);
         self.check_tls(&mut problems);
@@ -64,6 +71,26 @@ impl Config {
             (!limits.contains(&value)).then(|| Problem::new(setting.key, problem()))
         };
         SETTINGS.iter().filter_map(outside).collect()
+    }
+
+    /// Checks that the memory settings fit into the memory that this process may use.
+    pub(crate) fn check_memory(&self) -> Result<(), Problem> {
+        let settings = self.memory_settings();
+        for (key, value, limit, name) in [
+            (
+                "memory_limit_bytes",
+                self.memory_limit_bytes,
+                system_limit_bytes(),
+                "the cgroup limit or physical memory",
+            ),
+            ("memory_watermark_bytes", self.memory_watermark_bytes, Some(settings.limit as u64), "the memory limit"),
+        ] {
+            if let Some(limit) = limit.filter(|limit| value > *limit) {
+                return Err(Problem::new(key, format!("is {value}: must not exceed {name}, {limit}")));
+            }
+        }
+        let origin = if self.memory_limit_bytes == 0 { "(detected from the cgroup or machine) " } else { "" };
+        settings.check().map_err(|error| Problem::new("memory_limit_bytes", format!("{origin}is too small: {error}")))
     }
 
     fn check_amqp(&self, problems: &mut Vec<Problem>) {
@@ -190,7 +217,7 @@ impl Config {
     /// Everything that is wrong with what the values name on this machine: certificates and the data directory. Writes
     /// nothing.
     pub fn problems_here(&self) -> Vec<Problem> {
-        let mut problems = Vec::new();
+        let mut problems = Vec::from_iter(self.check_memory().err());
         if let Err(error) = TlsPorts::open(self) {
             problems.push(Problem::new("client_tls_*` or `peer_tls_*", error.to_string()));
         }

@@ -143,9 +143,14 @@ pub(super) const SETTINGS: &[Setting] = &[
         "Largest request; more than `body_bytes_max`. It becomes one log entry, and nodes take entries of up to 64 MiB from each other.",
     ),
     number(
+        "memory_limit_bytes",
+        0..=16 * TIB,
+        "The memory that the node may use. Caches and buffers are sized from it, and the node does not start if they do not fit: the defaults need 320 MiB. 0: the cgroup limit (v1 or v2), or the physical memory.",
+    ),
+    number(
         "state_memory_bytes",
-        8 * MIB..=TIB,
-        "RocksDB's memtables and block cache together. The more, the longer consumed messages stay out of the disk's way. The process takes some 200 to 400 MiB besides.",
+        0..=TIB,
+        "RocksDB's memtables and block cache together. The more, the longer consumed messages stay out of the disk's way. At least 8 MiB. 0: an eighth of the memory limit, at most 256 MiB.",
     ),
     number(
         "snapshot_log_entries",
@@ -185,7 +190,7 @@ pub(super) const SETTINGS: &[Setting] = &[
     number(
         "memory_watermark_bytes",
         0..=16 * TIB,
-        "Resident bytes of the process above which publishes are refused. 0: three quarters of what the machine has, or the control group is given. Above `state_memory_bytes` and some 200 MiB, else it is always reached.",
+        "Resident bytes of the process above which publishes are refused. 0: three quarters of the memory limit. Above `state_memory_bytes` and some 200 MiB, else it is always reached.",
     ),
     number(
         "disk_free_watermark_bytes",
@@ -200,7 +205,7 @@ pub(super) const SETTINGS: &[Setting] = &[
     number(
         "publish_bytes_in_flight_max",
         0..=TIB,
-        "Bytes of their bodies and headers, and 512 for each message, likewise; beyond, more are refused. 0: any.",
+        "Bytes of their bodies and headers, and 512 for each message, likewise; beyond, more are refused. 0: an eighth of the memory limit, at most 384 MiB.",
     ),
     number(
         "connections_max",

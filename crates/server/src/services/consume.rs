@@ -3,6 +3,7 @@
 mod attachment;
 mod batch;
 mod consumer;
+mod delivering;
 mod settling;
 
 use std::collections::HashMap;
@@ -17,22 +18,23 @@ use dwell_proto::v1;
 use dwell_proto::v1::consume_request::Request as ConsumerRequest;
 use dwell_proto::v1::consume_response::Response as ConsumerResponse;
 use futures::future::{BoxFuture, FutureExt};
-use futures::stream::{BoxStream, FuturesUnordered, Stream, StreamExt};
+use futures::stream::{self, FuturesUnordered, StreamExt};
 use rustc_hash::FxHashMap;
-use tokio::sync::mpsc;
 use tokio::time::MissedTickBehavior;
-use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Status, Streaming};
+use tonic::{Response, Status, Streaming};
 
 use self::attachment::{Attached, Parting};
 use self::batch::Batch;
 use self::consumer::{Holding, Phase, StreamConsumer};
+use self::delivering::{Throttled, admitted};
 use super::deliveries::leases_of;
+use super::output::{MessageLimit, Output, not_leader};
 use super::publish_stream::failure_of;
 use super::{Services, accepted};
 use crate::access::Caller;
 use crate::asker::Asker;
-use crate::hub::{STREAM_CONSUMERS_MAX, STREAM_CREDIT_MAX, StreamEvent, Subscription};
+use crate::encoded;
+use crate::hub::{STREAM_CONSUMERS_MAX, STREAM_CREDIT_MAX, Subscription};
 use crate::requests_end::{EndedBy, RequestsEnd};
 use crate::status::{Invalid, RequestError, unavailable};
 use crate::validate;
@@ -43,8 +45,6 @@ const SETTLING_LEASES_MAX: usize = 10_000;
 const PENDING_MAX: usize = 10 * STREAM_CONSUMERS_MAX;
 /// Events taken from the hub, requests read and answers gathered before what came of them is sent.
 const STRIDE: usize = 1024;
-/// Batches of responses waiting for the client to read them.
-const BATCHES_MAX: usize = 4;
 /// When nothing is sent for so long, a heartbeat is.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
 /// A member that passes a stream on and is not heard of for so long is given up, and its consumers are detached: it may stand
@@ -53,7 +53,8 @@ const SILENCE_MAX: Duration = Duration::from_secs(3);
 /// Of a response that is for the stream as a whole.
 const NO_CONSUMER: u32 = 0;
 
-pub(super) type ConsumeResponses = BoxStream<'static, Result<v1::ConsumeResponse, Status>>;
+/// A placeholder: the stream [encodes its own responses](crate::encoded).
+pub(super) type ConsumeResponses = stream::Empty<Result<v1::ConsumeResponse, Status>>;
 
 impl Services {
     pub(super) fn open_consume_stream(
@@ -63,15 +64,16 @@ impl Services {
         requests_end: RequestsEnd,
         passed_on_by: Option<NodeId>,
         asker: Asker,
-    ) -> ConsumeResponses {
-        let (responses, receiver) = mpsc::channel(BATCHES_MAX);
+        message_limit: MessageLimit,
+    ) -> Response<ConsumeResponses> {
+        let (output, body) = Output::open(self.flow(&asker), Standing::of(&self.group));
         // Who consumes does not wait in line behind his own publishes.
         let consumers = Party::named(("consumers", &asker));
         let stream = ConsumerStream {
             services: self.clone(),
             caller,
             passed_on_by,
-            subscription: self.hub.subscribe(asker.clone(), self.under_way.answers()),
+            subscription: self.hub.subscribe(self.flow(&asker)),
             asker,
             consumers: HashMap::new(),
             numbers: FxHashMap::default(),
@@ -82,32 +84,15 @@ impl Services {
             said_all: false,
             last_failure: None,
             batch: Batch::default(),
-            responses,
+            throttled: None,
+            message_limit,
+            output,
             is_silent: false,
         };
         // A task of its own: a client that goes away cancels this call, and its consumers must be detached all the same.
         self.group.spawn_serving(self.under_way.processors().in_turns(consumers, stream.run(requests)));
-        let responses = ReceiverStream::new(receiver).flat_map(futures::stream::iter).boxed();
-        confirmed(responses, Standing::of(&self.group)).boxed()
+        encoded::response(stream::empty(), body)
     }
-}
-
-/// Lets no delivery out that was decided by a leader of whom it is not certain that it leads still. That is looked at when
-/// the connection takes the response: it may have waited for that in a process that was stopped.
-fn confirmed(
-    responses: ConsumeResponses,
-    standing: Standing,
-) -> impl Stream<Item = Result<v1::ConsumeResponse, Status>> + Send {
-    futures::stream::unfold(Some((responses, standing)), |state| async move {
-        let (mut responses, mut standing) = state?;
-        let next = responses.next().await?;
-        let shows_decision =
-            matches!(next, Ok(v1::ConsumeResponse { response: Some(ConsumerResponse::Deliveries(_)), .. }));
-        if shows_decision && standing.confirm().await.is_err() {
-            return Some((Err(unavailable("this node is not the leader any more")), None));
-        }
-        Some((next, Some((responses, standing))))
-    })
 }
 
 struct ConsumerStream {
@@ -131,7 +116,9 @@ struct ConsumerStream {
     /// What the last consumer ended with, if that was a failure and none has come since.
     last_failure: Option<v1::Failure>,
     batch: Batch,
-    responses: mpsc::Sender<batch::Responses>,
+    throttled: Option<Throttled>,
+    message_limit: MessageLimit,
+    output: Output,
     /// Nothing was sent since the last look.
     is_silent: bool,
 }
@@ -173,9 +160,18 @@ impl ConsumerStream {
             end = self.serve(requests) => end,
         };
         let is_sent_away = matches!(end, StreamEnd::Failed(_));
-        if let StreamEnd::Failed(status) | StreamEnd::Refused(status) = end {
-            self.batch.fail(self.services.redirected(status, &tenure).await);
-            let _ = self.flush().await;
+        // The client may never read the status, so the memory is released first.
+        self.throttled = None;
+        self.subscription.release_messages();
+        let result = match end {
+            StreamEnd::Failed(status) | StreamEnd::Refused(status) => {
+                Some(Err(self.services.redirected(status, &tenure).await))
+            }
+            StreamEnd::Done => Some(Ok(())),
+            StreamEnd::Gone => None,
+        };
+        if let Some(result) = result {
+            self.output.end(result).await;
         }
         if is_sent_away {
             self.send_away();
@@ -206,18 +202,22 @@ impl ConsumerStream {
             if let Some(end) = self.end_of_all() {
                 return end;
             }
+            let events_max = if self.throttled.is_some() { 0 } else { STRIDE };
             let step = tokio::select! {
-                Some(done) = self.pending.next() => self.take_done(done),
+                Some(done) = self.pending.next() => self.take_done(done).await,
                 () = stopping.draining(), if !stopping.is_draining() => Ok(()),
                 request = requests.message(), if self.may_read() && self.who_stops().is_none() && !self.said_all => {
                     self.take_requests(request, &mut requests).await
                 }
-                events = self.subscription.next(STRIDE) => self.take_events(events).await,
+                is_leader = self.subscription.wait(events_max) => {
+                    if is_leader { self.take_events() } else { Err(StreamEnd::Failed(not_leader())) }
+                }
+                admission = admitted(&mut self.throttled) => Box::pin(self.send_throttled(admission)).await,
                 _ = heartbeats.tick() => {
                     self.beat();
                     Ok(())
                 }
-                () = self.responses.closed() => Err(StreamEnd::Gone),
+                () = self.output.chunks.closed() => Err(StreamEnd::Gone),
             };
             // What was put together before the end is sent all the same.
             let flushed = self.flush().await;
@@ -256,25 +256,20 @@ impl ConsumerStream {
         }
     }
 
-    /// Sends what was put together.
-    async fn flush(&mut self) -> Result<(), StreamEnd> {
-        let Some(responses) = self.batch.take() else { return Ok(()) };
-        self.is_silent = false;
-        self.responses.send(responses).await.map_err(|_| StreamEnd::Gone)
-    }
-
-    fn take_done(&mut self, first: Done) -> Result<(), StreamEnd> {
-        self.done(first)?;
+    async fn take_done(&mut self, first: Done) -> Result<(), StreamEnd> {
+        self.done(first).await?;
         for _ in 1..STRIDE {
             let Some(Some(done)) = self.pending.next().now_or_never() else { break };
-            self.done(done)?;
+            self.done(done).await?;
         }
         Ok(())
     }
 
-    fn done(&mut self, done: Done) -> Result<(), StreamEnd> {
+    async fn done(&mut self, done: Done) -> Result<(), StreamEnd> {
         match done {
-            Done::Attached { number, attachment, outcome } => self.attached(number, attachment, outcome),
+            Done::Attached { number, attachment, outcome } => {
+                Box::pin(self.attached(number, attachment, outcome)).await
+            }
             Done::Settled { number, leases, outcome } => {
                 self.settling_leases -= leases;
                 let settled = outcome.map_err(StreamEnd::Failed)?;
@@ -354,7 +349,7 @@ impl ConsumerStream {
             Some(ConsumerRequest::Ack(ack)) => self.ack(number, ack).await,
             Some(ConsumerRequest::Nack(nack)) => self.nack(number, nack).await,
             Some(ConsumerRequest::Extend(extend)) => self.extend(number, extend).await,
-            Some(ConsumerRequest::Credit(credit)) => return self.set_credit(number, credit).await,
+            Some(ConsumerRequest::Credit(credit)) => self.set_credit(number, credit).await,
             Some(ConsumerRequest::Close(_)) => self.leave(number, Parting::Closed),
             Some(ConsumerRequest::Detach(_)) => self.leave(number, Parting::InOrder),
             None => return Err(refused("request", "must not be empty")),
@@ -392,7 +387,8 @@ impl ConsumerStream {
         self.subscription.add(attachment_id);
         self.numbers.insert(attachment_id, number);
         let (queue, consumer_id, exclusive) = (attach.queue.clone(), attach.consumer_id.clone(), attach.exclusive);
-        let (holding, phase, keeper) = (Holding::of(&attach), Phase::Attaching { early: Vec::new() }, attach.keeper);
+        let (holding, phase, keeper) =
+            (Holding::of(&attach), Phase::Attaching { early: Vec::new(), credit: None }, attach.keeper);
         let (attachment, outcome) = self.services.attach(self.asker.clone(), attach, kept_by);
         let consumer =
             StreamConsumer { queue, consumer_id, attachment_id, attachment, exclusive, keeper, holding, begun, phase };
@@ -425,7 +421,7 @@ impl ConsumerStream {
         Ok(())
     }
 
-    fn attached(
+    async fn attached(
         &mut self,
         number: u32,
         attachment: u64,
@@ -442,7 +438,7 @@ impl ConsumerStream {
         };
         let consumer_id = consumer.consumer_id.clone();
         let queue = consumer.queue.clone();
-        let early = consumer.attached(machine_consumer);
+        let (early, credit) = consumer.attached(machine_consumer);
         let exclusive = consumer.exclusive;
         tracing::debug!(namespace = self.services.namespace.name(), queue, consumer_id, resumed, "consumer attached");
         let response = v1::Attached { consumer_id, resumed, lost: leases_of(lost), exclusive };
@@ -452,31 +448,31 @@ impl ConsumerStream {
             self.leave(number, Parting::Closed);
             return Ok(());
         }
-        for event in early {
-            self.event(number, event)?;
+        early.into_iter().rev().for_each(|event| self.subscription.push_front(attachment, event));
+        if let Some(credit) = credit {
+            self.set_credit(number, credit).await;
         }
-        Ok(())
+        self.take_events()
     }
 
-    async fn set_credit(&mut self, number: u32, set: v1::SetCredit) -> Result<(), StreamEnd> {
-        let Some(consumer) = self.consumers.get(&number) else {
-            self.end(number, failure_of(RequestError::from(not_attached(number))));
-            return Ok(());
-        };
-        let (attachment, old) = (consumer.attachment_id, consumer.holding.credit);
-        let Phase::Attached { consumer } = consumer.phase else {
-            let problem = format!("{number} is still attaching: it has the credit that it attaches with");
-            return Err(refused("consumer", problem));
-        };
-        let checked = validate::credit("credit", set.credit);
-        if let Err(error) = checked.and_then(|credit| self.admit_credit("credit", credit.saturating_sub(old))) {
-            self.end(number, failure_of(RequestError::from(error)));
-            return Ok(());
+    async fn set_credit(&mut self, number: u32, set: v1::SetCredit) {
+        let old =
+            self.consumers.get(&number).map(|consumer| consumer.holding.credit).ok_or_else(|| not_attached(number));
+        let admit = |old| self.admit_credit("credit", validate::credit("credit", set.credit)?.saturating_sub(old));
+        if let Err(error) = old.and_then(admit) {
+            return self.end(number, failure_of(RequestError::from(error)));
         }
-        let credit = if set.no_more { 0 } else { set.credit };
-        if let Some(consumer) = self.consumers.get_mut(&number) {
-            consumer.attachment.note_credit(credit);
-        }
+        let Some(target) = self.consumers.get_mut(&number) else { return };
+        let consumer = match &mut target.phase {
+            Phase::Attached { consumer } => *consumer,
+            Phase::Attaching { credit, .. } => {
+                // The last request wins, but a cancellation is permanent.
+                *credit = credit.filter(|earlier| earlier.cancel).or(Some(set));
+                return;
+            }
+        };
+        let (attachment, credit) = (target.attachment_id, if set.no_more { 0 } else { set.credit });
+        target.attachment.note_credit(credit);
         let command = self.services.understood(Command::SetCredit(SetCredit {
             consumer,
             attachment,
@@ -489,7 +485,6 @@ impl ConsumerStream {
         let setting = async move { services.in_tenure(pending.wait()).await.and_then(accepted) };
         let done = setting.map(move |outcome| Done::CreditSet { number, attachment, credit, outcome });
         self.pending.push(done.boxed());
-        Ok(())
     }
 
     /// The client ends a consumer, and is told when that is done.
@@ -530,41 +525,6 @@ impl ConsumerStream {
         self.numbers.remove(&consumer.attachment_id);
         self.subscription.remove(consumer.attachment_id);
         Some(consumer)
-    }
-
-    async fn take_events(&mut self, events: Vec<(u64, StreamEvent)>) -> Result<(), StreamEnd> {
-        if events.is_empty() {
-            return Err(StreamEnd::Failed(unavailable("this node is not the leader any more")));
-        }
-        for (attachment, event) in events {
-            let Some(&number) = self.numbers.get(&attachment) else { continue };
-            self.event(number, event)?;
-            if self.batch.is_full() {
-                self.flush().await?;
-            }
-        }
-        Ok(())
-    }
-
-    fn event(&mut self, number: u32, event: StreamEvent) -> Result<(), StreamEnd> {
-        let Some(consumer) = self.consumers.get_mut(&number) else { return Ok(()) };
-        if let Phase::Attaching { early } = &mut consumer.phase {
-            early.push(event);
-            return Ok(());
-        }
-        match event {
-            StreamEvent::Deliver(delivery) => {
-                let delivery = self.services.delivery(&consumer.queue, delivery);
-                let Some(delivery) = delivery.map_err(|error| StreamEnd::Failed(error.into()))? else { return Ok(()) };
-                consumer.holding.take(&delivery);
-                self.batch.deliver(number, delivery);
-            }
-            StreamEvent::Close(reason) => {
-                let failure = failure_of(closed(&consumer.queue, reason));
-                self.end(number, failure);
-            }
-        }
-        Ok(())
     }
 }
 

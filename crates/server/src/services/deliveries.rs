@@ -5,6 +5,7 @@ use std::sync::Arc;
 use dwell_machine::{Death, DeathReason, Delivery, MessageRecord, MessageState, MessageView};
 use dwell_proto::v1;
 
+use super::output::MessageLimit;
 use super::{Services, signed};
 use crate::namespace::Namespace;
 use crate::status::RequestError;
@@ -12,8 +13,25 @@ use crate::status::RequestError;
 impl Services {
     /// The delivery as it is sent, which it is then. `None` if the message is gone by now: its lease timed out, and the
     /// consumer need not hear of it.
-    pub(super) fn delivery(&self, queue: &str, delivery: Delivery) -> Result<Option<v1::Delivery>, RequestError> {
-        let mut delivery = delivery;
+    pub(super) fn delivery(
+        &self,
+        queue: &str,
+        delivery: Delivery,
+        limit: MessageLimit,
+    ) -> Result<Option<v1::Delivery>, RequestError> {
+        if !limit.omits(&delivery) {
+            return self.load_delivery(queue, delivery);
+        }
+        let lease = delivery_of(&self.namespace, queue, &delivery, MessageRecord::default());
+        let lease = v1::Delivery { message: None, routing_key: String::new(), omitted_bytes: delivery.bytes, ..lease };
+        if self.traces.is_enabled() {
+            // The trace context is in the message's headers.
+            self.load_delivery(queue, delivery)?;
+        }
+        Ok(Some(lease))
+    }
+
+    fn load_delivery(&self, queue: &str, mut delivery: Delivery) -> Result<Option<v1::Delivery>, RequestError> {
         let record = match delivery.message.take() {
             // Just stored.
             Some(record) => record,
@@ -44,6 +62,7 @@ fn delivery_of(namespace: &Namespace, queue: &str, delivery: &Delivery, record: 
         routing_key: parts.routing_key,
         group: parts.group,
         deaths: parts.deaths,
+        omitted_bytes: 0,
     }
 }
 
@@ -155,6 +174,7 @@ mod tests {
             given_back: 0,
             ready_at_ms: 5,
             deadline_ms: 6,
+            bytes: 0,
             message: None,
         };
         delivery_of(&Namespace::default(), "orders", &delivery, record)

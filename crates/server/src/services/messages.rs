@@ -8,6 +8,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::consume::ConsumeResponses;
 use super::deliveries::{handle_of, leases_of};
+use super::output::MessageLimit;
 use super::queues::counts_of;
 use super::{Services, accepted, consistency, signed};
 use crate::access::Caller;
@@ -58,14 +59,14 @@ impl v1::messages_server::Messages for Services {
         let asker = asker_of(&request);
         let passed_on_by = request.metadata().get(metadata::PASSED_ON_BY);
         let passed_on_by = passed_on_by.and_then(|node_id| node_id.to_str().ok()?.parse().ok());
-        Ok(Response::new(self.open_consume_stream(caller, request.into_inner(), requests_end, passed_on_by, asker)))
+        let limit = MessageLimit::of(request.metadata())?;
+        Ok(self.open_consume_stream(caller, request.into_inner(), requests_end, passed_on_by, asker, limit))
     }
 
     #[tracing::instrument(skip_all, fields(namespace = self.namespace.name(), queue = %request.get_ref().queue))]
     async fn receive(&self, request: Request<v1::ReceiveRequest>) -> Result<Response<v1::ReceiveResponse>, Status> {
-        self.under_way.check_room(asker_of(&request))?;
-        let deliveries = self.receive_messages(request.into_inner()).await?;
-        Ok(Response::new(v1::ReceiveResponse { deliveries }))
+        let (flow, limit) = (self.flow(&asker_of(&request)), MessageLimit::of(request.metadata())?);
+        Ok(self.receive_messages(request.into_inner(), flow, limit).await?)
     }
 
     #[tracing::instrument(skip_all, fields(namespace = self.namespace.name(), queue = %request.get_ref().queue))]

@@ -12,6 +12,7 @@ mod look;
 mod membership;
 mod messages;
 mod namespaces;
+mod output;
 mod problems;
 mod publish_stream;
 mod queues;
@@ -39,6 +40,7 @@ use dwell_consensus::clock::ClusterClock;
 use dwell_consensus::group::{Consistency, Group};
 use dwell_consensus::leadership::Tenure;
 use dwell_consensus::proposer::{Hurry, ProposeError};
+use dwell_flow::{DeliveryMemory, Flow};
 use dwell_machine::{
     Command, FORMAT_OF_BUDGETS, FORMAT_OF_KEEPERS, FORMAT_OF_OUTCOMES, FORMAT_OF_RUNS, Nack, Refusal, Reply,
 };
@@ -91,6 +93,8 @@ pub struct Services {
     pub access: Access,
     /// Room for requests and answers.
     pub under_way: UnderWay,
+    /// The node's memory for messages on their way to consumers.
+    pub delivery_memory: DeliveryMemory,
     /// Where traced messages are told of.
     pub traces: Traces,
     /// Which namespaces there are, and where.
@@ -135,6 +139,11 @@ impl<T> Page<T> {
 }
 
 impl Services {
+    /// Creates a flow that counts against the share of `asker` in this namespace.
+    fn flow(&self, asker: &Asker) -> Flow {
+        self.delivery_memory.flow((self.namespace.name(), asker))
+    }
+
     /// Takes room for so many bytes of messages, unless a node of the namespace has reached a watermark.
     fn admit_bytes(&self, bytes: usize) -> Result<InFlight, Exhausted> {
         self.watermarks.admit(party(), bytes, || self.group.has_exhausted_member())

@@ -74,6 +74,11 @@ impl Leases {
 }
 
 impl Traces {
+    /// Returns true if traces are exported.
+    pub fn is_enabled(&self) -> bool {
+        self.0.is_some()
+    }
+
     /// A message is handed to a consumer's stream, or to a receive call.
     pub fn delivered(&self, group: GroupId, delivery: &v1::Delivery) {
         let Some(tracer) = &self.0 else { return };

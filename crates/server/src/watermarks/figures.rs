@@ -51,16 +51,8 @@ pub fn disk_bytes(data_directory: &Path) -> u64 {
     disk.map_or(u64::MAX, |disk| disk.f_blocks.saturating_mul(disk.f_frsize))
 }
 
-/// What the process may use: the machine's memory, or what its control group is given.
-pub fn memory_available_bytes() -> Option<u64> {
-    let total = fs::read_to_string("/proc/meminfo").ok().and_then(|text| kibibytes(&text, "MemTotal:"));
-    let group = ["/sys/fs/cgroup/memory.max", "/sys/fs/cgroup/memory/memory.limit_in_bytes"];
-    let given = group.iter().find_map(|path| fs::read_to_string(path).ok()?.trim().parse().ok());
-    total.into_iter().chain(given).min()
-}
-
 /// A line `NAME   123 kB`.
-fn kibibytes(text: &str, name: &str) -> Option<u64> {
+pub fn kibibytes(text: &str, name: &str) -> Option<u64> {
     let line = text.lines().find_map(|line| line.strip_prefix(name))?;
     let kibibytes: u64 = line.trim().strip_suffix("kB")?.trim().parse().ok()?;
     Some(kibibytes * 1024)
@@ -74,7 +66,6 @@ mod tests {
     fn this_process_has_memory_and_a_disk() {
         let figures = read(Path::new("/"));
         assert!(figures.resident_bytes.unwrap() > 100_000 && figures.disk_free_bytes.is_some());
-        assert!(memory_available_bytes().unwrap() > figures.resident_bytes.unwrap());
     }
 
     #[test]

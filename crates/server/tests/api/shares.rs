@@ -65,7 +65,7 @@ async fn clients_that_read_nothing_hold_up_nobody_who_calls_the_same_follower() 
 async fn requests_without_room_are_refused_and_stand_in_nobodys_way() {
     const CALLS: usize = 20;
     // Then there is room for four of the largest, and for two of one user.
-    let (_cluster, addresses) = start(|config| dwell_server::Config { memory_watermark_bytes: 256 << 20, ..config });
+    let (_cluster, addresses) = start(|config| dwell_server::Config { memory_limit_bytes: 1 << 30, ..config });
     let beginning = bytes::Bytes::from([&[0][..], &(30_u32 << 20).to_be_bytes(), &vec![0; 1 << 20]].concat());
     let mut client = connect(follower(&addresses, None).await);
     let unfinished = |_| {

@@ -11,7 +11,6 @@ founders: 1
 persistence:
   enabled: false
 config:
-  state_memory_bytes: 67108864
   snapshot_log_entries: 10000
 resources:
   requests:

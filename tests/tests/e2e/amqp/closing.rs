@@ -35,7 +35,8 @@ async fn who_closes_a_channel_behind_a_publish_that_fails_is_told_of_that() {
 async fn a_consumers_connection_is_closed_when_no_leader_was_reached_for_half_a_minute() {
     let cluster = TestCluster::start_nodes(1, &[]).await.unwrap();
     cluster.client().declare_queue("work", Default::default()).await.unwrap();
-    let options = DoorOptions { body_bytes_max: 1024, identity: Default::default(), takes_certificates: false };
+    let memory = dwell_flow::DeliveryMemory::new(1 << 20, 1 << 20);
+    let options = DoorOptions { body_bytes_max: 1024, identity: Default::default(), takes_certificates: false, memory };
     let door = Door::new(options, &Default::default(), Default::default()).unwrap();
     let (ours, theirs) = tokio::io::duplex(1 << 16);
     let behind = Cluster { addresses: cluster.client_addresses(), way: Arc::new(|_| ClientOptions::default()) };
@@ -94,7 +95,7 @@ async fn a_client_that_does_not_read_holds_no_stop_up() {
         let (_, metrics) = node.http_get("/metrics").await.unwrap();
         let delivered = metrics.lines().find_map(|line| line.strip_prefix("dwell_amqp_delivered_total "));
         let delivered: u32 = delivered.unwrap().parse().unwrap();
-        delivered >= 10 && std::mem::replace(&mut before, delivered) == delivered
+        delivered >= 8 && std::mem::replace(&mut before, delivered) == delivered
     })
     .await;
 

@@ -1,21 +1,25 @@
 //! Responses of a stream that travel together.
 
+use dwell_flow::{Flow, Reservation};
 use dwell_proto::v1;
 use dwell_proto::v1::consume_response::Response;
 use prost::Message as _;
-use tonic::Status;
+
+use crate::encoded::encode;
+use crate::services::output::{Chunk, DELIVERY_OVERHEAD_BYTES};
 
 /// A batch takes no further delivery once it holds this many bytes of bodies, and of headers and deaths beside them. A few batches
 /// wait for each client that does not read.
 const BYTES_MAX: usize = 256 * 1024;
-
-/// In the order in which they are sent.
-pub(super) type Responses = Vec<Result<v1::ConsumeResponse, Status>>;
+/// Bounds a batch of deliveries whose bodies are tiny or omitted.
+const DELIVERIES_MAX: usize = 1024;
 
 /// What is put together to be sent.
 #[derive(Debug, Default)]
 pub(super) struct Batch {
-    responses: Responses,
+    responses: Vec<v1::ConsumeResponse>,
+    reservation: Reservation,
+    deliveries: usize,
     bytes: usize,
     /// In the last response.
     last_bytes: usize,
@@ -24,7 +28,7 @@ pub(super) struct Batch {
 impl Batch {
     pub(super) fn push(&mut self, consumer: u32, response: Response) {
         self.last_bytes = 0;
-        self.responses.push(Ok(v1::ConsumeResponse { consumer, response: Some(response) }));
+        self.responses.push(v1::ConsumeResponse { consumer, response: Some(response) });
     }
 
     /// Joins the last response, if that is one of deliveries to the same consumer with room for it: clients take 4 MiB,
@@ -32,7 +36,8 @@ impl Batch {
     pub(super) fn deliver(&mut self, consumer: u32, delivery: v1::Delivery) {
         let bytes = size_of(&delivery);
         self.bytes += bytes;
-        if let Some(Ok(v1::ConsumeResponse { consumer: last, response: Some(Response::Deliveries(deliveries)) })) =
+        self.deliveries += 1;
+        if let Some(v1::ConsumeResponse { consumer: last, response: Some(Response::Deliveries(deliveries)) }) =
             self.responses.last_mut()
             && *last == consumer
             && self.last_bytes + bytes <= BYTES_MAX
@@ -45,28 +50,31 @@ impl Batch {
         self.last_bytes = bytes;
     }
 
-    /// The last response of the stream.
-    pub(super) fn fail(&mut self, status: Status) {
-        self.responses.push(Err(status));
+    /// Reserves memory for one more delivery of this size. Returns false if there is none.
+    pub(super) fn try_reserve(&mut self, flow: &Flow, bytes: usize) -> bool {
+        flow.try_grow(&mut self.reservation, self.bytes + self.deliveries * DELIVERY_OVERHEAD_BYTES + bytes)
     }
 
     pub(super) fn is_full(&self) -> bool {
-        self.bytes >= BYTES_MAX
+        self.bytes >= BYTES_MAX || self.deliveries >= DELIVERIES_MAX
     }
 
-    /// What there is; none for nothing.
-    pub(super) fn take(&mut self) -> Option<Responses> {
-        self.bytes = 0;
-        self.last_bytes = 0;
-        let responses = std::mem::take(&mut self.responses);
-        (!responses.is_empty()).then_some(responses)
+    /// Encodes and empties the batch. Returns `None` if it has no responses.
+    pub(super) fn take(&mut self) -> Option<Chunk> {
+        let Batch { responses, reservation, deliveries, .. } = std::mem::take(self);
+        (!responses.is_empty()).then(|| match deliveries {
+            0 => Chunk::Control(encode(&responses)),
+            _ => Chunk::Deliveries(reservation.attach(encode(&responses))),
+        })
     }
 }
 
 /// What a delivery adds to a response. Names and ids are short, and most messages have nothing else beside their bodies.
 fn size_of(delivery: &v1::Delivery) -> usize {
     match &delivery.message {
-        Some(message) if message.headers.is_empty() && delivery.deaths.is_empty() => message.body.len(),
+        Some(message) if message.headers.is_empty() && delivery.deaths.is_empty() => {
+            message.body.len() + message.properties.len()
+        }
         _ => delivery.encoded_len(),
     }
 }
@@ -82,9 +90,10 @@ mod tests {
     }
 
     fn shape(batch: &mut Batch) -> Vec<(u32, usize)> {
-        let responses = batch.take().unwrap_or_default();
+        let responses = batch.responses.clone();
+        assert!(matches!(batch.take(), Some(Chunk::Deliveries(_))));
         let shape = responses.into_iter().map(|response| match response {
-            Ok(v1::ConsumeResponse { consumer, response: Some(Response::Deliveries(deliveries)) }) => {
+            v1::ConsumeResponse { consumer, response: Some(Response::Deliveries(deliveries)) } => {
                 (consumer, deliveries.deliveries.len())
             }
             other => panic!("{other:?}"),

@@ -23,7 +23,8 @@ pub(super) struct StreamConsumer {
 
 pub(super) enum Phase {
     /// With what came to it meanwhile: the entry that attaches it may deliver to it too.
-    Attaching { early: Vec<StreamEvent> },
+    /// `credit` is a request that waits for the attach to complete.
+    Attaching { early: Vec<StreamEvent>, credit: Option<v1::SetCredit> },
     /// As this consumer of the machine.
     Attached { consumer: u64 },
 }
@@ -35,10 +36,10 @@ impl StreamConsumer {
     }
 
     /// It is attached. Returns what came to it before.
-    pub(super) fn attached(&mut self, consumer: u64) -> Vec<StreamEvent> {
+    pub(super) fn attached(&mut self, consumer: u64) -> (Vec<StreamEvent>, Option<v1::SetCredit>) {
         match std::mem::replace(&mut self.phase, Phase::Attached { consumer }) {
-            Phase::Attaching { early } => early,
-            Phase::Attached { .. } => Vec::new(),
+            Phase::Attaching { early, credit } => (early, credit),
+            Phase::Attached { .. } => (Vec::new(), None),
         }
     }
 }
@@ -59,7 +60,8 @@ impl Holding {
 
     pub(super) fn take(&mut self, delivery: &v1::Delivery) {
         self.leases += 1;
-        self.in_groups |= !delivery.group.is_empty();
+        // The group of an omitted message is unknown.
+        self.in_groups |= !delivery.group.is_empty() || delivery.omitted_bytes > 0;
     }
 
     /// So many are acknowledged. That is in a hurry if another delivery may wait for it: that of the group's next
