@@ -1,6 +1,6 @@
 //! Programs that were written for RabbitMQ, by a client of others' making.
 
-mod by_hand;
+pub mod by_hand;
 mod certificates;
 mod closing;
 mod delays;
