@@ -54,7 +54,7 @@ impl Client {
         let followers = status.members.iter().filter(|member| member.voter && member.node_id != status.node_id);
         let answers = join_all(followers.map(async |member| {
             let status = self.cluster_status(&member.client_address).await.ok()?;
-            Some((status.applied_index, member.client_address.clone()))
+            status.replication_fault.is_empty().then(|| (status.applied_index, member.client_address.clone()))
         }));
         answers.await.into_iter().flatten().max().map(|(_, address)| address)
     }

@@ -62,6 +62,8 @@ impl Policy {
     pub(crate) const CHANGE: Policy = Policy { wait_when_aborted: true, ..Policy::WRITE };
     /// For calls that make something of which there may be no more than so many: that is a lasting limit.
     pub(crate) const DECLARE: Policy = Policy { wait_when_exhausted: false, ..Policy::WRITE };
+    /// For changes of users and namespaces, which wait for the catalog lease of an unreachable node to expire.
+    pub(crate) const REVOKE: Policy = Policy { server_wait: Duration::from_secs(7), ..Policy::WRITE };
     /// For calls that add something each time.
     pub(crate) const ONCE: Policy = Policy { wait_when_exhausted: false, only_once: true, ..Policy::WRITE };
 }

@@ -4,10 +4,11 @@
 
 use std::time::Duration;
 
-use dwell_proto::v1;
 use dwell_proto::v1::cluster_client::ClusterClient;
 use dwell_proto::v1::membership_client::MembershipClient;
+use dwell_proto::{metadata, v1};
 use futures::future::join_all;
+use tonic::metadata::MetadataValue;
 use tonic::{Code, Status};
 
 use crate::call::{Policy, describe};
@@ -54,13 +55,11 @@ impl ClusterDigest {
         digests.all(|digest| digest == Some(first))
     }
 
-    /// A node was past the index, or did not get there, which another index may cure.
+    /// Returns whether a later index may succeed: a node was past this one, and none has timed out before it.
     fn missed(&self) -> bool {
-        self.nodes.iter().any(|node| match &node.result {
-            Err(Error::FailedPrecondition(_)) => true,
-            Err(Error::Server { code, .. }) => *code == Code::DeadlineExceeded,
-            _ => false,
-        })
+        let errors = || self.nodes.iter().filter_map(|node| node.result.as_ref().err());
+        errors().any(|error| matches!(error, Error::FailedPrecondition(_)))
+            && !errors().any(|error| matches!(error, Error::Server { code: Code::DeadlineExceeded, .. }))
     }
 }
 
@@ -187,7 +186,7 @@ impl Client {
     /// [`Error::Unauthenticated`]; [`Error::Unavailable`].
     pub async fn check_login(&self) -> Result<(), Error> {
         self.core
-            .call(Policy { server_wait: self.core.login_wait(), ..Policy::READ }, get_cluster_status)
+            .call(Policy { server_wait: self.core.login_wait(), ..Policy::READ }, check_login)
             .await
             .result
             .map(drop)
@@ -282,6 +281,13 @@ async fn get_cluster_status(channel: Channel) -> Result<tonic::Response<v1::GetC
     ClusterClient::new(channel).get_cluster_status(v1::GetClusterStatusRequest {}).await
 }
 
+/// A plain status call would be answered even by a node whose users may be out of date.
+async fn check_login(channel: Channel) -> Result<tonic::Response<v1::GetClusterStatusResponse>, Status> {
+    let mut request = tonic::Request::new(v1::GetClusterStatusRequest {});
+    request.metadata_mut().insert(metadata::CONSISTENCY, MetadataValue::from_static(metadata::CONSISTENCY_CURRENT));
+    ClusterClient::new(channel).get_cluster_status(request).await
+}
+
 async fn get_state_digest(channel: Channel, at_index: Option<u64>) -> Result<v1::GetStateDigestResponse, Status> {
     let request = v1::GetStateDigestRequest { at_index };
     Ok(ClusterClient::new(channel).get_state_digest(request).await?.into_inner())
@@ -312,5 +318,7 @@ mod tests {
     fn a_node_that_was_past_the_index_is_asked_for_another_one() {
         assert!(digest_of([Ok(&b"a"[..]), Err(Error::FailedPrecondition("past".into()))]).missed());
         assert!(!digest_of([Ok(&b"a"[..]), Err(Error::Closed)]).missed());
+        let stalled = Error::from_status(&Status::deadline_exceeded("stalled"));
+        assert!(!digest_of([Err(stalled), Err(Error::FailedPrecondition("past".into()))]).missed());
     }
 }

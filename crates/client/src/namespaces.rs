@@ -162,7 +162,7 @@ impl Client {
     /// an attempt whose answer was lost. Errors: [`Error::FailedPrecondition`] for `default`.
     pub async fn delete_namespace(&self, name: impl Into<String>) -> Result<bool, Error> {
         let message = v1::DeleteNamespaceRequest { name: name.into() };
-        let outcome = self.core.call(Policy::WRITE, |channel| {
+        let outcome = self.core.call(Policy::REVOKE, |channel| {
             let request = message.clone();
             async move { namespaces(channel).delete_namespace(request).await }
         });

@@ -57,7 +57,7 @@ impl Client {
         if permission.is_some() {
             self.check_namespace().await?;
         }
-        let outcome = self.core.call(Policy::ONCE, |channel| {
+        let outcome = self.core.call(Policy { server_wait: Policy::REVOKE.server_wait, ..Policy::ONCE }, |channel| {
             let request = message.clone();
             async move { users(channel).add_user(request).await }
         });
@@ -72,7 +72,7 @@ impl Client {
     /// administrator; [`Error::Unknown`] if an answer was lost and the user is gone now.
     pub async fn remove_user(&self, user: impl Into<String>) -> Result<v1::RemoveUserResponse, Error> {
         let message = v1::RemoveUserRequest { user: user.into() };
-        let outcome = self.core.call(Policy::WRITE, |channel| {
+        let outcome = self.core.call(Policy::REVOKE, |channel| {
             let request = message.clone();
             async move { users(channel).remove_user(request).await }
         });
@@ -82,7 +82,7 @@ impl Client {
     /// Gives a user another password. Its streams end. Errors: [`Error::NotFound`].
     pub async fn set_password(&self, user: impl Into<String>, password: impl Into<String>) -> Result<(), Error> {
         let message = v1::SetPasswordRequest { user: user.into(), password: password.into() };
-        let outcome = self.core.call(Policy::WRITE, |channel| {
+        let outcome = self.core.call(Policy::REVOKE, |channel| {
             let request = message.clone();
             async move { users(channel).set_password(request).await }
         });
@@ -96,7 +96,7 @@ impl Client {
             user: user.into(),
             permission: Some(permission),
         };
-        let outcome = self.core.call(Policy::WRITE, |channel| {
+        let outcome = self.core.call(Policy::REVOKE, |channel| {
             let request = message.clone();
             async move { users(channel).set_permission(request).await }
         });
@@ -107,7 +107,7 @@ impl Client {
     /// there is none.
     pub async fn set_proofs(&self, user: impl Into<String>, proofs: v1::Proofs) -> Result<(), Error> {
         let message = v1::SetProofsRequest { user: user.into(), proofs: Some(proofs) };
-        let outcome = self.core.call(Policy::WRITE, |channel| {
+        let outcome = self.core.call(Policy::REVOKE, |channel| {
             let request = message.clone();
             async move { users(channel).set_proofs(request).await }
         });

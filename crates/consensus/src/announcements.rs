@@ -356,6 +356,13 @@ impl Group {
             .any(|(node_id, _)| heard.get(node_id).is_some_and(|it| it.exhausted.is_some()))
     }
 
+    /// Names the members that do not answer, as a suffix for an error message. Empty if all answer.
+    pub fn unreachable_suffix(&self) -> String {
+        let silent =
+            members(&self.raft).into_iter().filter(|(node_id, _)| self.announcements.silence_of(*node_id).is_some());
+        silent.map(|(node_id, _)| format!("; node {node_id} does not answer")).collect()
+    }
+
     /// Whether another member answers now, within the shortest time after which one is taken for gone, and would take part in
     /// an election.
     pub(crate) async fn is_awake(&self, node_id: NodeId) -> bool {

@@ -12,6 +12,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 use crate::blocking;
 use crate::codec::{CodecError, decode_applied, encode_applied, log_id_of};
 use crate::group::{Consistency, Group, ReadError};
+use crate::progress::NotReached;
 use crate::snapshotting::SnapshotError;
 use crate::state_machine::StateMachine;
 use crate::types::{LogId, NodeAddress, NodeId, StoredMembership};
@@ -20,13 +21,8 @@ use crate::types::{LogId, NodeAddress, NodeId, StoredMembership};
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
     /// The node lags.
-    #[error("this node has not applied the log up to index {index} within {waited:?}")]
-    NotReached {
-        /// What it must cover.
-        index: u64,
-        /// For how long it was waited for.
-        waited: Duration,
-    },
+    #[error(transparent)]
+    NotReached(#[from] NotReached),
     /// There is nothing to send.
     #[error("no snapshot was made: {0}")]
     Snapshot(#[from] SnapshotError),
@@ -107,10 +103,13 @@ impl Group {
             while !reached(metrics.borrow_watched().last_applied) {
                 metrics.changed().await.map_err(|_| BackupError::Stopped)?;
             }
-            Ok(())
+            Ok::<(), BackupError>(())
         };
-        let applied = tokio::time::timeout(timeout, applying).await;
-        applied.unwrap_or(Err(BackupError::NotReached { index, waited: timeout }))?;
+        tokio::select! {
+            biased;
+            applied = applying => applied?,
+            error = self.give_up_on(index, timeout) => return Err(error.into()),
+        }
         self.cover_applied(timeout).await?;
         let newest = self.raft.get_snapshot().await.map_err(|_| BackupError::Stopped)?;
         let newest = newest.ok_or(SnapshotError::Nothing)?.snapshot;

@@ -237,6 +237,25 @@ pub fn encode_applied(last_log_id: Option<&LogId>, membership: &StoredMembership
     })
 }
 
+/// An extension of the applied record. Concatenated protobuf messages decode as one, and v0.1.0 ignores the field.
+#[derive(Clone, PartialEq, prost::Message)]
+struct LeaderHistoryRecord {
+    #[prost(message, repeated, tag = "10")]
+    first_entries: Vec<LogIdRecord>,
+}
+
+/// Encodes a leader history as a suffix for a record from [`encode_applied`].
+pub(crate) fn encode_leader_history(first_entries: &[LogId]) -> Vec<u8> {
+    prost::Message::encode_to_vec(&LeaderHistoryRecord {
+        first_entries: first_entries.iter().map(log_id_record).collect(),
+    })
+}
+
+/// Decodes the leader history of an applied record; empty if it has none.
+pub(crate) fn decode_leader_history(applied: Bytes) -> Result<Vec<LogId>, CodecError> {
+    unversioned::<LeaderHistoryRecord>(applied)?.first_entries.iter().map(log_id).collect()
+}
+
 /// Decodes what a state or a snapshot covers.
 pub fn decode_applied(bytes: Bytes) -> Result<SnapshotMeta, CodecError> {
     let record: AppliedRecord = unversioned(bytes)?;

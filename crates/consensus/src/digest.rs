@@ -5,6 +5,7 @@ use std::time::Duration;
 use dwell_machine::{Command, Release, StateDigest};
 
 use crate::group::Group;
+use crate::progress::NotReached;
 use crate::state_machine::{AHEAD_MAX, StateMachine, WAITING_MAX};
 
 /// Between the first pulses with which a leader moves an idle log: time for others to be asked for the same index.
@@ -35,13 +36,8 @@ pub enum DigestError {
     #[error("{WAITING_MAX} digests are waited for already")]
     TooManyWaiting,
     /// The log is idle, or slow.
-    #[error("this node did not reach index {index} within {waited:?}")]
-    NotReached {
-        /// What was asked for.
-        index: u64,
-        /// For how long.
-        waited: Duration,
-    },
+    #[error(transparent)]
+    NotReached(#[from] NotReached),
     /// Storage failed.
     #[error("the state was not readable: {0}")]
     Unreadable(String),
@@ -68,7 +64,7 @@ impl Group {
                     // An error means that it will not be made, which the answer tells.
                     let _ = begun.await;
                 }
-                Ok(pending)
+                Ok::<_, DigestError>(pending)
             })
         });
         let mut pending = pending.await.map_err(|_| DigestError::Stopped)??;
@@ -78,9 +74,7 @@ impl Group {
             // An error means that the digest will not be made; the answer says why.
             _ = &mut pending.begun => {}
             () = self.pulse() => {}
-            () = tokio::time::sleep(reach_timeout) => {
-                return Err(DigestError::NotReached { index, waited: reach_timeout });
-            }
+            error = self.give_up_on(index, reach_timeout) => return Err(error.into()),
         }
         let digest = pending.answer.await.map_err(|_| DigestError::Stopped)??;
         Ok((index, digest))

@@ -51,6 +51,7 @@ use crate::blocking;
 use crate::codec::{Owner, decode_applied, encode_applied, with_owner};
 use crate::digest::DigestError;
 use crate::identity::ClusterIdentity;
+use crate::leader_history::LeaderHistory;
 use crate::shipments::Shipments;
 use crate::types::{GroupId, LogId, Proposal, Replies, SnapshotMeta, StoredMembership, TypeConfig};
 
@@ -80,6 +81,8 @@ pub struct StateMachine {
     machine: Machine,
     last_applied: Option<LogId>,
     membership: StoredMembership,
+    history: LeaderHistory,
+    catalog_version: Option<LogId>,
     observer: Arc<dyn ApplyObserver>,
     metrics: StateMachineMetrics,
     digests: Digests,
@@ -103,6 +106,7 @@ impl StateMachine {
         let digests = Digests::register(registry).map_err(io::Error::other)?;
         store.resources().register_metrics(registry).map_err(io::Error::other)?;
         let SnapshotMeta { last_log_id, last_membership } = applied_meta(store.applied()?)?;
+        let history = LeaderHistory::decode(&store.applied()?.unwrap_or_default())?;
         let machine = Machine::open(&store).map_err(io::Error::other)?;
         if let Some(snapshot) = store.current_snapshot() {
             metrics.set_snapshot_bytes(snapshot.length());
@@ -113,6 +117,8 @@ impl StateMachine {
             machine,
             last_applied: last_log_id,
             membership: last_membership,
+            history,
+            catalog_version: last_log_id,
             observer,
             metrics,
             digests,
@@ -145,6 +151,16 @@ impl StateMachine {
     /// Index of the last applied entry; 0 before the first one.
     pub fn applied_index(&self) -> u64 {
         self.last_applied.map_or(0, |applied| applied.index)
+    }
+
+    /// Returns which leaders wrote the applied entries.
+    pub(crate) fn history(&self) -> &LeaderHistory {
+        &self.history
+    }
+
+    /// Returns an applied entry after which no namespace and no user has changed.
+    pub(crate) fn catalog_version(&self) -> Option<LogId> {
+        self.catalog_version
     }
 
     /// The rows, as of the last applied entry.
@@ -218,15 +234,19 @@ impl StateMachine {
                 }
                 EntryPayload::Normal(proposal) => {
                     let applied = self.apply_proposal(proposal)?;
+                    if applied.effects.iter().any(|it| matches!(it, Effect::CatalogChanged | Effect::UsersChanged)) {
+                        self.catalog_version = Some(entry.log_id);
+                    }
                     outcome.effects.extend(applied.effects);
                     outcome.released.extend(applied.released);
                     applied.replies.into_iter().zip(applied.costs).collect()
                 }
             };
+            self.history.record(entry.log_id);
             last_applied = Some(entry.log_id);
             outcome.answers.extend(responder.map(|responder| (responder, replies)));
         }
-        let mut record = encode_applied(last_applied.as_ref(), &membership);
+        let mut record = self.history.append_to(&encode_applied(last_applied.as_ref(), &membership));
         if let Some((cluster, group_id)) = &self.owner {
             record = with_owner(&record, Owner { cluster_id: cluster.id(), group_id: *group_id });
         }
@@ -252,6 +272,8 @@ impl StateMachine {
         self.store.install(snapshot)?;
         self.machine = Machine::open(&self.store).map_err(io::Error::other)?;
         self.last_applied = meta.last_log_id;
+        self.history = LeaderHistory::decode(snapshot.applied())?;
+        self.catalog_version = meta.last_log_id;
         self.membership = meta.last_membership.clone();
         Ok(())
     }

@@ -54,6 +54,8 @@ pub mod metadata {
     pub const STOPPING: &str = "dwell-stopping";
     /// See [`CONSISTENCY`].
     pub const CONSISTENCY_STALE: &str = "stale";
+    /// See [`CONSISTENCY`]. The default, except for status calls, where it requires the node to hold a catalog lease.
+    pub const CONSISTENCY_CURRENT: &str = "current";
 }
 
 /// The namespace that is there from the start, and that a call is for which names none.

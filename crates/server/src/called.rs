@@ -1,7 +1,7 @@
 //! What a call is for, as far as its path tells.
 
 use dwell_proto::externalscaler::external_scaler_server;
-use dwell_proto::v1;
+use dwell_proto::{metadata, v1};
 use http::Request;
 use tonic::body::Body;
 use tonic::server::NamedService;
@@ -10,6 +10,12 @@ use tonic::server::NamedService;
 pub fn is_for_everybody(request: &Request<Body>) -> bool {
     type Health = tonic_health::pb::health_server::HealthServer<tonic_health::server::HealthService>;
     service_of(request) == <Health as NamedService>::NAME
+}
+
+/// Returns whether a call only reports the node's condition. Such calls need no catalog lease, so they work without a quorum.
+pub fn is_diagnostic<B>(request: &Request<B>) -> bool {
+    matches!(request.uri().path(), "/dwell.v1.Cluster/GetClusterStatus" | "/dwell.v1.Cluster/GetStateDigest")
+        && request.headers().get(metadata::CONSISTENCY).is_none_or(|value| value != metadata::CONSISTENCY_CURRENT)
 }
 
 /// The full name of its service.

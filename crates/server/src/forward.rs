@@ -5,6 +5,7 @@
 //! told by its mark from that of a client who was given the wrong port, and refused if it is meant for another cluster.
 
 mod lines;
+mod permit;
 mod requests;
 mod target;
 
@@ -47,6 +48,7 @@ use crate::called::{has_flow_control, is_for_everybody, is_stream, service_of, s
 use crate::deadline::Deadline;
 use crate::fence::Fences;
 use crate::memory::MemoryBudget;
+use crate::revocation;
 use crate::services::{Services, consistency};
 use crate::status::{redirected, unavailable};
 use crate::stop::Stopping;
@@ -157,32 +159,39 @@ where
                 Ok(open) => open,
                 Err(status) => return Ok(status.into_http()),
             };
-            let Target { leadership: leaders, here, names_leader } = match layer.targets.find(&mut request).await {
-                Ok(target) => target,
-                Err(status) => return Ok(status.into_http()),
-            };
+            let Target { leadership: leaders, here, names_leader, permit } =
+                match layer.targets.find(&mut request).await {
+                    Ok(target) => target,
+                    Err(status) => return Ok(status.into_http()),
+                };
             if !matches!(here, Here::System) && shows_leases(request.uri().path()) {
                 layer.fences.note_namespace();
             }
             let tenure = Tenure::current(&leaders);
             let leadership = tenure.leadership().clone();
             let is_here = !matches!(here, Here::Nothing) && (leadership.is_local || !needs_leader(&request));
-            let mut response = if is_here {
-                let is_stream = is_stream(request.uri().path());
-                let has_flow_control = has_flow_control(request.uri().path());
-                let request = under_way.receive(asker.clone(), is_stream, request).map(Body::new);
-                let answering = match here {
-                    Here::Namespace(routes) => Either::Left(routes.oneshot(request).map_err(|never| match never {})),
-                    Here::System | Here::Nothing => Either::Right(inner.call(request)),
-                };
-                let response = under_way.call(&asker, over_at, answering).await?;
-                if has_flow_control { response } else { under_way.answer(asker, response) }
-            } else {
-                match &leadership.leader {
-                    Some((_, address)) => layer.forward(address, asker, request, tenure).await,
-                    None => no_leader(&request).into_http(),
-                }
+            let layer = &layer;
+            let call = move |request: Request<Body>| async move {
+                Ok(if is_here {
+                    let is_stream = is_stream(request.uri().path());
+                    let has_flow_control = has_flow_control(request.uri().path());
+                    let request = under_way.receive(asker.clone(), is_stream, request).map(Body::new);
+                    let answering = match here {
+                        Here::Namespace(routes) => {
+                            Either::Left(routes.oneshot(request).map_err(|never| match never {}))
+                        }
+                        Here::System | Here::Nothing => Either::Right(inner.call(request)),
+                    };
+                    let response = under_way.call(&asker, over_at, answering).await?;
+                    if has_flow_control { response } else { under_way.answer(asker, response) }
+                } else {
+                    match &leadership.leader {
+                        Some((_, address)) => layer.forward(address, asker, request, tenure).await,
+                        None => no_leader(&request, &layer.targets.services.group.unreachable_suffix()).into_http(),
+                    }
+                })
             };
+            let mut response = revocation::run(permit, request, call).await?;
             // As of now: it may have changed meanwhile, and an error sends the client to the one that is named. A node of another
             // cluster, which has refused the call, is not it.
             if response.headers_mut().remove(metadata::CLUSTER).is_none() && names_leader {
@@ -265,26 +274,27 @@ pub fn only_passed_on(routes: Routes, client_port: u16, targets: Targets) -> Rou
         let over_at = deadline.at();
         let (asker, is_stream, under_way) = (Asker::of(&request), is_stream(request.uri().path()), under_way.clone());
         let has_flow_control = has_flow_control(request.uri().path());
-        let request = under_way.receive(asker.clone(), is_stream, request.map(Body::new)).map(axum::body::Body::new);
+        let request = under_way.receive(asker.clone(), is_stream, request.map(Body::new)).map(Body::new);
+        let targets = targets.clone();
         async move {
             if is_foreign {
                 return meant_for_another(own);
             }
             if is_answered {
                 let answering = async {
-                    let answering = match of_namespace {
-                        Ok(None) => Either::Left(next.oneshot(request)),
-                        Ok(Some(routes)) => Either::Right(routes.into_axum_router().oneshot(request)),
-                        Err(status) => return status.into_http(),
-                    };
+                    let (group_id, routes) = of_namespace?.unzip();
+                    let permit = targets.forwarded_permit(group_id).await?;
+                    let answering = revocation::run(permit, request, |request| match routes {
+                        None => Either::Left(
+                            next.oneshot(request.map(axum::body::Body::new)).map_ok(|it| it.map(Body::new)),
+                        ),
+                        Some(routes) => Either::Right(routes.oneshot(request)),
+                    });
                     let Ok(response) = under_way.call(&asker, over_at, answering).await;
-                    if has_flow_control {
-                        response
-                    } else {
-                        under_way.answer(asker, response.map(Body::new)).map(axum::body::Body::new)
-                    }
+                    let response = if has_flow_control { response } else { under_way.answer(asker, response) };
+                    Ok(response.map(axum::body::Body::new))
                 };
-                return deadline.wait_for(answering).await.unwrap_or_else(Status::into_http);
+                return deadline.wait_for(answering).await.and_then(|answer| answer).unwrap_or_else(Status::into_http);
             }
             let told = format!("{}: clients connect to port {client_port}", dwell_proto::PEER_PORT);
             Status::unimplemented(told).into_http()

@@ -9,6 +9,7 @@ use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
+use dwell_consensus::catalog_lease::CatalogLease;
 use dwell_consensus::clock::{ClockMode, ClockStatus};
 use dwell_consensus::group::Group;
 use dwell_consensus::recovery::RecoveryGate;
@@ -21,6 +22,7 @@ use hyper_util::service::TowerToHyperService;
 use prometheus::Registry;
 use tokio::net::TcpListener;
 
+use crate::following::Following;
 use crate::metrics::{QueueTimes, Replica, Scraper};
 use crate::namespace::Namespace;
 use crate::replicas::{self, Replicas};
@@ -66,6 +68,10 @@ pub struct Node {
     pub registry: Registry,
     /// Those of each queue's messages.
     pub queue_times: QueueTimes,
+    /// The node's catalog lease.
+    pub lease: CatalogLease,
+    /// Whether the replicas follow their leaders.
+    pub following: Following,
     /// The other namespaces that are on this node.
     pub replicas: Replicas,
     /// Closed while the node recovers.
@@ -122,6 +128,10 @@ async fn readyz(State(node): State<Node>) -> (StatusCode, String) {
     if node.gate.is_recovering() {
         return (StatusCode::SERVICE_UNAVAILABLE, "recovering from damage of this node's files\n".into());
     }
+    let faults: Vec<_> = node.replicas.groups().iter().filter_map(|group| node.following.describe(group)).collect();
+    if !faults.is_empty() {
+        return (StatusCode::SERVICE_UNAVAILABLE, faults.join("\n") + "\n");
+    }
     let Some(leader_id) = status.leader_id else {
         let detail = node.group.founding.obstacle().map(|obstacle| format!(": {obstacle}")).unwrap_or_default();
         return (StatusCode::SERVICE_UNAVAILABLE, format!("there is no leader{detail}\n"));
@@ -139,7 +149,10 @@ async fn readyz(State(node): State<Node>) -> (StatusCode, String) {
             "this node has no vote: it is copying what there is, or was removed\n".into(),
         );
     }
-    let lag = status.committed_index.saturating_sub(status.applied_index);
+    if let Err(error) = node.lease.holder().try_acquire() {
+        return (StatusCode::SERVICE_UNAVAILABLE, format!("{error}\n"));
+    }
+    let lag = status.committed_index.max(node.lease.leader_commit()).saturating_sub(status.applied_index);
     if lag > LAG_MAX {
         return (StatusCode::SERVICE_UNAVAILABLE, format!("{lag} log entries are still to be applied\n"));
     }

@@ -11,6 +11,7 @@ mod deadline;
 mod doors;
 mod encoded;
 mod fence;
+mod following;
 mod forward;
 #[cfg(feature = "fuzz")]
 pub mod fuzz;
@@ -29,6 +30,7 @@ mod recovery;
 mod replicas;
 mod requests_end;
 mod restoring;
+mod revocation;
 pub mod salvage;
 mod scrubber;
 mod services;

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use dwell_client::LocalServices;
 use dwell_consensus::announcements::Announcer;
+use dwell_consensus::catalog_lease::CatalogLease;
 use dwell_consensus::clock::{Clock, ClockMetrics, ClusterClock, SystemClock};
 use dwell_consensus::group::{Group, GroupError, GroupOptions};
 use dwell_consensus::identity::{ClusterIdentity, IdentityError};
@@ -33,6 +34,7 @@ use crate::api::{self, report_health};
 use crate::config::{Config, Problem};
 use crate::doors::Doors;
 use crate::fence::Fences;
+use crate::following::Following;
 use crate::forward::{ForwardLayer, Targets, only_passed_on};
 use crate::hosting::{self, Host, HostingMetrics};
 use crate::http;
@@ -236,6 +238,8 @@ async fn run_here(config: Config) -> Result<(), ServerError> {
         group: group.clone(),
         registry: node.registry.clone(),
         queue_times: node.services.hub.queue_times(),
+        lease: node.services.lease.clone(),
+        following: node.services.following.clone(),
         replicas: replicas.clone(),
         gate: group.gate.clone(),
         stopping: stopping.clone(),
@@ -315,6 +319,11 @@ impl Node {
             true => Access::on(tokens, access_metrics, group.clone(), hub.users_changed()).await,
             false => Access::off(),
         };
+        let lease = start_lease(overview.clone(), access.clone());
+        let groups = groups.with_leases(lease.clone());
+        let following = Following::new(groups.clone(), overview.clone(), &registry)?;
+        let monitored = replicas.clone();
+        group.spawn(following.clone().run(lease.clone(), move || monitored.groups()));
         let watermarks = Watermarks::new(config.watermark_limits(), &registry)?;
         let budget = config.memory_budget();
         let under_way = UnderWay::new(budget.request_bytes, budget.response_bytes, &registry)?;
@@ -344,6 +353,8 @@ impl Node {
             delivery_memory,
             traces,
             overview,
+            lease,
+            following,
             restorations,
             scrubber: Scrubber::new(config.scrub_bytes_per_second, &registry)?,
         };
@@ -445,7 +456,7 @@ impl Node {
         let mut hosting = JoinSet::new();
         hosting.spawn(host.run());
         // In this order, so that the leader is told whose a call is that is passed on.
-        let layers = (Authenticate::layer(&services.access), forward);
+        let layers = (Authenticate::layer(&services.access, services.lease.holder()), forward);
         let local_services = LocalServices::new(layers.layer(for_clients.clone().prepare()));
         let client_server = Server::builder()
             .initial_stream_window_size(STREAM_WINDOW_BYTES)
@@ -490,6 +501,20 @@ fn identity_of(config: &Config) -> Result<ClusterIdentity, ServerError> {
     let noted = directory.cluster_id().map_err(StoresError::from)?;
     let keep = move |id| directory.note_cluster_id(id).map_err(std::io::Error::other);
     Ok(ClusterIdentity::new(noted, rand::random(), keep))
+}
+
+/// Starts the catalog lease, which covers the node's caches of the namespaces and of the users.
+fn start_lease(overview: Overview, access: Access) -> CatalogLease {
+    let system = overview.system().clone();
+    let reload = move || {
+        let (overview, access) = (overview.clone(), access.clone());
+        async move {
+            overview.refresh().await;
+            access.refresh().await;
+        }
+        .boxed()
+    };
+    CatalogLease::start(system, Box::new(reload))
 }
 
 /// The clock of a node whose process before this one may have left a note.

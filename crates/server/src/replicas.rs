@@ -124,7 +124,7 @@ impl Replicas {
             Some(replica) if replica.services.group.gate.is_recovering() => {
                 is_starting || system.reports.leadership(record.group_id).borrow().leader.is_some()
             }
-            Some(replica) => is_starting && replica.services.group.leadership.borrow().leader.is_none(),
+            Some(replica) => is_starting && !has_joined(&replica.services.group),
             // An only replica that needs an operator must not keep clients from the other namespaces.
             None if self.offline.lock().contains_key(&record.group_id) => record.nodes.len() > 1,
             None => is_starting,
@@ -133,4 +133,12 @@ impl Replicas {
         self.have_begun.fetch_or(awaited == 0, Ordering::Relaxed);
         awaited
     }
+}
+
+/// Returns whether a replica has applied an entry of its current leader, which shows that their logs match.
+fn has_joined(group: &Group) -> bool {
+    let own = group.leadership.borrow().clone();
+    // After a restart, a follower still names the leader that it had before.
+    let current = if own.is_local { own } else { group.reports.leadership(group.group_id).borrow().clone() };
+    current.leader.is_some() && group.last_applied().is_some_and(|applied| applied.leader_id.term >= current.term)
 }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use dwell_consensus::backup::BackupError;
+use dwell_consensus::catalog_lease::{BarrierError, NoLease};
 use dwell_consensus::digest::DigestError;
 use dwell_consensus::group::ReadError;
 use dwell_consensus::leadership::Tenure;
@@ -88,6 +89,20 @@ pub enum RequestError {
     /// The read did not get through.
     #[error(transparent)]
     Read(#[from] ReadError),
+    /// This node's namespaces and users may be stale.
+    #[error(transparent)]
+    NoLease(#[from] NoLease),
+    /// A change of a namespace or user is not known to be in effect everywhere.
+    #[error(transparent)]
+    Barrier(#[from] BarrierError),
+    /// The replica would not reach the index that the call waits for.
+    #[error("node {node_id} cannot follow its leader: {reason}")]
+    NotFollowing {
+        /// This node.
+        node_id: u64,
+        /// The replica's fault.
+        reason: String,
+    },
     /// The store did not answer.
     #[error(transparent)]
     Store(#[from] StoreError),
@@ -198,6 +213,9 @@ impl From<RequestError> for Status {
             RequestError::Password(PasswordError::Hash(_)) => Code::Internal,
             RequestError::Propose(_)
             | RequestError::Read(_)
+            | RequestError::NoLease(_)
+            | RequestError::Barrier(_)
+            | RequestError::NotFollowing { .. }
             | RequestError::CatchingUp { .. }
             | RequestError::NoReplica { .. } => {
                 return unavailable(error.to_string());

@@ -13,7 +13,7 @@ use crate::types::{Entry, LogId, NodeId, TypeConfig, Vote};
 
 /// A message from another node that makes no sense.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum WireError {
+pub(crate) enum WireError {
     #[error("`{0}` is missing")]
     Missing(&'static str),
     #[error("`{0}` is not a leader's vote")]
@@ -65,7 +65,7 @@ pub(super) fn leader_vote_from_wire(
     Ok(vote)
 }
 
-pub(super) fn log_id_to_wire(log_id: &LogId) -> wire::LogId {
+pub(crate) fn log_id_to_wire(log_id: &LogId) -> wire::LogId {
     wire::LogId { term: log_id.leader_id.term, node_id: log_id.leader_id.node_id, index: log_id.index }
 }
 
@@ -74,7 +74,7 @@ pub(super) fn log_id_from_wire(log_id: wire::LogId, field: &'static str) -> Resu
 }
 
 /// A log id that may be absent, of an empty log say.
-pub(super) fn optional_log_id(log_id: Option<wire::LogId>, field: &'static str) -> Result<Option<LogId>, WireError> {
+pub(crate) fn optional_log_id(log_id: Option<wire::LogId>, field: &'static str) -> Result<Option<LogId>, WireError> {
     log_id.map(|log_id| log_id_from_wire(log_id, field)).transpose()
 }
 
@@ -177,7 +177,7 @@ pub(super) fn append_result_from_wire(
     })
 }
 
-pub(super) fn transfer_request_to_wire(
+pub(crate) fn transfer_request_to_wire(
     route: wire::Route,
     request: &TransferLeaderRequest<TypeConfig>,
 ) -> wire::TransferLeaderRequest {

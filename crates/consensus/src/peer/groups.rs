@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use dwell_proto::peer::{AnnounceResponse, Route};
+use dwell_proto::peer::{AnnounceResponse, RenewLeaseResponse, Route};
 use dwell_transport::{Tcp, Transport};
 use openraft::RaftState;
 use openraft::async_runtime::WatchReceiver;
@@ -14,14 +14,25 @@ use tokio::sync::Mutex;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
+use super::PeerMetrics;
+use super::history::{Divergence, HistoryCheck};
 use super::succession::Succession;
-use super::{PeerMetrics, history};
 use crate::announcements::{Announcer, members};
 use crate::identity::{ClusterIdentity, IdentityError, Purpose};
 use crate::recovery::RecoveryGate;
 use crate::reports::Reports;
 use crate::rest::Rest;
-use crate::types::{GroupId, NodeId, Raft, TypeConfig};
+use crate::types::{GroupId, LogId, NodeId, Raft, TypeConfig};
+
+/// The handler of the peer calls that concern catalog leases.
+#[tonic::async_trait]
+pub trait LeaseService: Send + Sync {
+    /// Grants a lease to `holder`, whose last committed entry is `committed`. Fails unless this node leads the system group.
+    async fn grant(&self, holder: NodeId, committed: Option<LogId>) -> Result<RenewLeaseResponse, Status>;
+
+    /// Waits until this node serves clients with this catalog version or a later one. Fails if that takes too long.
+    async fn sync(&self, version: Option<LogId>) -> Result<(), Status>;
+}
 
 /// The groups of a node; cheap to clone. Groups may come and go while the node serves its peers.
 #[derive(Clone)]
@@ -32,6 +43,7 @@ pub struct Groups {
     identity: ClusterIdentity,
     announcer: Announcer,
     pub(super) reports: Reports,
+    leases: Option<Arc<dyn LeaseService>>,
     /// Why a call was refused last for where it comes from.
     refused: Arc<parking_lot::Mutex<String>>,
     groups: Arc<RwLock<BTreeMap<GroupId, Arc<PeerGroup>>>>,
@@ -47,6 +59,7 @@ pub(super) struct PeerGroup {
     /// Cancelled when the group is removed.
     pub(super) removed: CancellationToken,
     pub(super) succession: Succession,
+    pub(super) history: HistoryCheck,
     pub(super) gate: RecoveryGate,
     pub(super) rest: Rest,
     identity: ClusterIdentity,
@@ -59,7 +72,7 @@ impl Groups {
         let (transport, reports) = (Arc::new(Tcp::default()), Reports::new(0));
         let (identity, announcer) = (ClusterIdentity::default(), Announcer::default());
         let (refused, groups) = (Arc::default(), Arc::default());
-        Self { node, metrics, transport, identity, announcer, reports, refused, groups }
+        Self { node, metrics, transport, identity, announcer, reports, leases: None, refused, groups }
     }
 
     /// Reaches peers over another transport than TCP. Before groups are inserted.
@@ -70,6 +83,20 @@ impl Groups {
     /// Tells peers what this node says of the groups of namespaces.
     pub fn reporting(self, reports: Reports) -> Self {
         Self { reports, ..self }
+    }
+
+    /// Serves the calls that concern catalog leases.
+    pub fn with_leases(self, leases: impl LeaseService + 'static) -> Self {
+        Self { leases: Some(Arc::new(leases)), ..self }
+    }
+
+    pub(super) fn leases(&self) -> Result<&dyn LeaseService, Status> {
+        self.leases.as_deref().ok_or_else(|| Status::unimplemented("this node does not use catalog leases"))
+    }
+
+    /// Returns how this node's replica of a group has diverged from its leader, if it has.
+    pub fn divergence(&self, group: GroupId) -> Option<Divergence> {
+        self.groups.read().get(&group)?.history.divergence()
     }
 
     /// Refuses calls from other clusters, and tells peers what this node is. Before groups are inserted.
@@ -83,6 +110,7 @@ impl Groups {
         let (transport, dead_leaders) = (self.transport.clone(), self.metrics.dead_leaders.clone());
         let succession = Succession::new(raft.clone(), self.node, dead_leaders, transport, gate.clone(), rest.clone());
         let (receiving, removed) = Default::default();
+        let history = HistoryCheck::new(raft.clone());
         let (node, identity, announcer) = (self.node, self.identity.clone(), self.announcer.clone());
         let peer_group = PeerGroup {
             node,
@@ -91,6 +119,7 @@ impl Groups {
             receiving,
             removed,
             succession,
+            history,
             gate,
             rest,
             identity,
@@ -176,6 +205,6 @@ impl PeerGroup {
             let message = format!("node {from} leads another cluster than that of node {}", self.node);
             return Err(Status::failed_precondition(message));
         }
-        history::check(&self.raft, request).await.map_err(|error| Status::failed_precondition(error.to_string()))
+        Ok(self.history.check_append(request).await?)
     }
 }

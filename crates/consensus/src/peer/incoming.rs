@@ -55,7 +55,10 @@ async fn next_request(mut incoming: Incoming) -> Option<(AppendEntriesRequest<Ty
         }
         Err(refusal) => refusal,
     };
-    tracing::warn!(from, %refusal, "append request refused");
+    // Divergence is logged once, not at each of the leader's retries.
+    if incoming.watch.group.history.divergence().is_none() {
+        tracing::warn!(from, %refusal, "append request refused");
+    }
     incoming.watch.ended = true;
     *incoming.refusal.lock() = Some(refusal);
     None

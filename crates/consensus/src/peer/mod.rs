@@ -9,7 +9,7 @@
 
 mod append;
 mod commits;
-mod convert;
+pub(crate) mod convert;
 mod groups;
 mod history;
 mod incoming;
@@ -25,7 +25,8 @@ mod service;
 mod ship;
 mod succession;
 
-pub use groups::Groups;
+pub use groups::{Groups, LeaseService};
+pub use history::Divergence;
 pub use links::{LinkError, PeerLink, PeerLinks};
 pub use metrics::PeerMetrics;
 pub use network::{PeerClient, PeerNetwork};

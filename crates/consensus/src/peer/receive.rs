@@ -15,6 +15,7 @@ use super::groups::PeerGroup;
 use super::service::stopped;
 use crate::blocking;
 use crate::codec;
+use crate::leader_history::LeaderHistory;
 use crate::types::Vote;
 
 /// A sender that says nothing for so long has lost its way. Its connection may still stand.
@@ -44,6 +45,9 @@ pub(super) async fn install_snapshot(
             Ok(receiver)
         })
         .await?;
+        let history = LeaderHistory::decode(receiver.applied())
+            .map_err(|error| Status::invalid_argument(format!("`manifest` has an invalid applied record: {error}")))?;
+        group.history.check_snapshot(vote, &history).await?;
         let receiver = receive_files(&receiving, receiver, parts).await?;
         beside(&receiving, move || receiver.finish()).await
     };

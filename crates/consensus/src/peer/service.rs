@@ -9,7 +9,8 @@ use futures::stream::BoxStream;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::convert::{
-    transfer_request_from_wire, transfer_response_to_wire, vote_request_from_wire, vote_response_to_wire,
+    optional_log_id, transfer_request_from_wire, transfer_response_to_wire, vote_request_from_wire,
+    vote_response_to_wire,
 };
 use super::groups::PeerGroup;
 use super::{Groups, MESSAGE_BYTES_MAX, incoming, position, receive};
@@ -106,6 +107,26 @@ impl RaftService for PeerService {
         let purpose = if request.founds { Purpose::Founding } else { Purpose::Other };
         let group = self.groups.route(request.route.as_ref(), purpose)?;
         Ok(Response::new(group.announce().await))
+    }
+
+    async fn renew_lease(
+        &self,
+        request: Request<wire::RenewLeaseRequest>,
+    ) -> Result<Response<wire::RenewLeaseResponse>, Status> {
+        let wire::RenewLeaseRequest { route, committed } = request.into_inner();
+        self.groups.route(route.as_ref(), Purpose::Other)?;
+        let (holder, committed) = (route.unwrap_or_default().from_node_id, optional_log_id(committed, "committed")?);
+        Ok(Response::new(self.groups.leases()?.grant(holder, committed).await?))
+    }
+
+    async fn sync_catalog(
+        &self,
+        request: Request<wire::SyncCatalogRequest>,
+    ) -> Result<Response<wire::SyncCatalogResponse>, Status> {
+        let wire::SyncCatalogRequest { route, catalog_version } = request.into_inner();
+        self.groups.route(route.as_ref(), Purpose::Other)?;
+        self.groups.leases()?.sync(optional_log_id(catalog_version, "catalog_version")?).await?;
+        Ok(Response::new(wire::SyncCatalogResponse {}))
     }
 
     async fn report(&self, request: Request<wire::ReportRequest>) -> Result<Response<wire::ReportResponse>, Status> {

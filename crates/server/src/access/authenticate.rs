@@ -1,42 +1,44 @@
 //! Whose call it is: found out where clients come in.
 
-use std::pin::Pin;
+use std::sync::{Arc, Once};
 use std::task::{Context, Poll};
 use std::time::SystemTime;
 
+use dwell_consensus::catalog_lease::{LeaseGuard, LeaseHolder};
 use dwell_proto::metadata;
 use dwell_proto::v1::{namespaces_server, users_server};
 use dwell_transport::Remote;
 use futures::future::{BoxFuture, OptionFuture};
 use http::header::AUTHORIZATION;
-use http::{HeaderMap, HeaderValue, Request, Response};
-use prometheus::IntCounter;
+use http::{HeaderValue, Request, Response};
 use tonic::Status;
 use tonic::body::Body;
 use tower::{Layer, Service};
 
 use super::directory::Changed;
 use super::token::KeyInUse;
-use super::{Access, Identified};
+use super::{Access, Guard, Identified};
 use crate::asker::name_address;
-use crate::called::{is_for_everybody, service_of};
-use crate::status::unavailable;
+use crate::called::{is_diagnostic, is_for_everybody, service_of};
+use crate::revocation::{self, Permit};
+use crate::status::{RequestError, unavailable};
 
 /// Lets in who proves to be a user, and says who it is.
 #[derive(Clone)]
 pub struct Authenticate<S> {
     inner: S,
     access: Access,
+    lease: LeaseHolder,
 }
 
 /// Puts [`Authenticate`] around the services of the client port.
 #[derive(Clone)]
-pub struct AuthenticateLayer(Access);
+pub struct AuthenticateLayer(Access, LeaseHolder);
 
 impl Authenticate<()> {
     /// Around the services of the client port.
-    pub fn layer(access: &Access) -> AuthenticateLayer {
-        AuthenticateLayer(access.clone())
+    pub fn layer(access: &Access, lease: &LeaseHolder) -> AuthenticateLayer {
+        AuthenticateLayer(access.clone(), lease.clone())
     }
 }
 
@@ -44,7 +46,7 @@ impl<S> Layer<S> for AuthenticateLayer {
     type Service = Authenticate<S>;
 
     fn layer(&self, inner: S) -> Authenticate<S> {
-        Authenticate { inner, access: self.0.clone() }
+        Authenticate { inner, access: self.0.clone(), lease: self.1.clone() }
     }
 }
 
@@ -72,29 +74,17 @@ where
         // The clone that was polled ready is the one to call.
         let ready = self.inner.clone();
         let mut inner = std::mem::replace(&mut self.inner, ready);
+        let lease = self.lease.clone();
         Box::pin(async move {
-            let remote = request.extensions().get::<Remote>().cloned().unwrap_or_default();
-            let Identified { user, until, key } = match guard.authenticate(request.headers(), &remote).await {
-                Ok(identified) => identified,
+            let login = match Login::verify(guard, &lease, &mut request).await {
+                Ok(login) => login,
                 Err(status) => return Ok(status.into_http()),
             };
-            if let Err(status) = name_caller(&mut request, &user.record.name) {
-                return Ok(status.into_http());
-            }
             // These change what is looked at, since permissions go with their namespace: who changes himself is to get his answer.
             if [users_server::SERVICE_NAME, namespaces_server::SERVICE_NAME].contains(&service_of(&request)) {
-                return inner.call(request).await;
+                return inner.call(revocation::check_request(Arc::new(login), request)).await;
             }
-            let mut changed: BoxFuture<'static, Changed> = Box::pin(end_of(guard.directory.changed(user), until, key));
-            let response = tokio::select! {
-                response = inner.call(request) => response?,
-                now = &mut changed => {
-                    guard.metrics.ended.inc();
-                    return Ok(status_of(now).into_http());
-                }
-            };
-            let ended = guard.metrics.ended.clone();
-            Ok(response.map(|body| Body::new(RevocableBody { body: Some(body), changed, ended })))
+            revocation::run(Some(login), request, move |request| inner.call(request)).await
         })
     }
 }
@@ -131,47 +121,49 @@ async fn end_of(changed: impl Future<Output = Changed>, until: Option<SystemTime
     }
 }
 
-/// A response that ends when its user is not what it was.
-struct RevocableBody {
-    /// `None` once it has ended.
-    body: Option<Body>,
-    changed: BoxFuture<'static, Changed>,
-    /// How many ended so.
-    ended: IntCounter,
+/// The authentication of one call. It is revoked when the user changes, the credential expires, or the catalog lease lapses.
+struct Login {
+    guard: Arc<Guard>,
+    identified: Identified,
+    /// `None` for diagnostic calls.
+    lease: Option<LeaseGuard>,
+    counted: Once,
 }
 
-impl http_body::Body for RevocableBody {
-    type Data = bytes::Bytes;
-    type Error = Status;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<Result<http_body::Frame<Self::Data>, Status>>> {
-        let Some(body) = &mut self.body else { return Poll::Ready(None) };
-        let frame = Pin::new(body).poll_frame(context);
-        if let Poll::Ready(None) = frame {
-            self.body = None;
-            return frame;
-        }
-        match self.changed.as_mut().poll(context) {
-            Poll::Pending => frame,
-            Poll::Ready(changed) => {
-                self.body = None;
-                self.ended.inc();
-                let mut trailers = HeaderMap::new();
-                status_of(changed).add_header(&mut trailers)?;
-                Poll::Ready(Some(Ok(http_body::Frame::trailers(trailers))))
-            }
-        }
+impl Login {
+    /// Authenticates a call, and names its user in the metadata.
+    async fn verify(guard: Arc<Guard>, lease: &LeaseHolder, request: &mut Request<Body>) -> Result<Login, Status> {
+        let lease =
+            if is_diagnostic(request) { None } else { Some(lease.acquire().await.map_err(RequestError::from)?) };
+        let remote = request.extensions().get::<Remote>().cloned().unwrap_or_default();
+        let identified = guard.authenticate(request.headers(), &remote).await?;
+        name_caller(request, &identified.user.record.name)?;
+        Ok(Login { guard, identified, lease, counted: Once::new() })
     }
 
-    fn is_end_stream(&self) -> bool {
-        self.body.as_ref().is_none_or(|body| body.is_end_stream())
+    fn end(&self, changed: Changed) -> Status {
+        self.counted.call_once(|| self.guard.metrics.ended.inc());
+        status_of(changed)
+    }
+}
+
+impl Permit for Login {
+    fn check(&self) -> Result<(), Status> {
+        self.lease.as_ref().map(LeaseGuard::check).transpose().map_err(RequestError::from)?;
+        let Identified { user, until, key } = &self.identified;
+        let has_expired =
+            until.is_some_and(|until| until <= SystemTime::now()) || key.as_ref().is_some_and(KeyInUse::is_removed);
+        let changed = self.guard.directory.change_of(user).or(has_expired.then_some(Changed::Expired));
+        changed.map_or(Ok(()), |changed| Err(self.end(changed)))
     }
 
-    fn size_hint(&self) -> http_body::SizeHint {
-        self.body.as_ref().map(|body| body.size_hint()).unwrap_or_default()
+    async fn revoked(&self) -> Status {
+        let Identified { user, until, key } = &self.identified;
+        tokio::select! {
+            biased;
+            changed = end_of(self.guard.directory.changed(user), *until, key.clone()) => self.end(changed),
+            Some(lapsed) = OptionFuture::from(self.lease.as_ref().map(LeaseGuard::lapsed)) => RequestError::from(lapsed).into(),
+        }
     }
 }
 

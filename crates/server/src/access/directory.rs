@@ -70,24 +70,25 @@ impl Directory {
         self.users.borrow().is_empty()
     }
 
-    /// Waits until the user is not what it was.
-    pub fn changed(&self, user: Arc<User>) -> impl Future<Output = Changed> + Send + use<> {
-        let mut users = self.users.subscribe();
-        async move {
-            let now = users.wait_for(|users| {
-                let now = users.get(&user.record.name);
-                // The same one unless it has changed: its permissions may be many.
-                now.is_none_or(|now| !Arc::ptr_eq(now, &user) && now.record != user.record)
-            });
-            let changed = now.await.ok().map(|users| match users.get(&user.record.name) {
-                Some(now) if is_same_login(&now.record, &user.record) => Changed::Permission,
-                _ => Changed::Login,
-            });
-            match changed {
-                Some(changed) => changed,
-                // The node is on its way out.
-                None => std::future::pending().await,
+    /// Returns how a user differs from this earlier record, if at all.
+    pub fn change_of(&self, user: &Arc<User>) -> Option<Changed> {
+        match self.users.borrow().get(&user.record.name) {
+            // Pointers first: a user may have many permissions.
+            Some(now) if Arc::ptr_eq(now, user) || now.record == user.record => None,
+            Some(now) if is_same_login(&now.record, &user.record) => Some(Changed::Permission),
+            _ => Some(Changed::Login),
+        }
+    }
+
+    /// Waits until a user differs from this earlier record.
+    pub async fn changed(&self, user: &Arc<User>) -> Changed {
+        let mut changes = self.changes();
+        loop {
+            if let Some(changed) = self.change_of(user) {
+                return changed;
             }
+            // Cannot fail: `self` owns the sender.
+            let _ = changes.changed().await;
         }
     }
 }

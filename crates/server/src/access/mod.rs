@@ -26,7 +26,7 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime};
 
 use dwell_consensus::group::Group;
-use dwell_proto::{DEFAULT_NAMESPACE, metadata};
+use dwell_proto::DEFAULT_NAMESPACE;
 use dwell_transport::{CertificateName, Remote};
 use http::HeaderMap;
 use http::header::AUTHORIZATION;
@@ -105,6 +105,11 @@ impl Access {
             tokio::spawn(reload_keys(Arc::downgrade(&guard)));
         }
         Access { guard: Some(guard), ..Access::off() }
+    }
+
+    /// Returns whether calls are authenticated.
+    pub fn is_on(&self) -> bool {
+        self.guard.is_some()
     }
 
     /// The same users, by their permissions in this namespace.
@@ -194,20 +199,7 @@ impl Guard {
             Err(_) => "not_decided",
         };
         self.metrics.authentications.with_label_values(&[label]).inc();
-        let identified = outcome?;
-        self.check_current(headers, &identified.user).await?;
-        Ok(identified)
-    }
-
-    /// A node that hears no leader does not know who was removed, and answers stale reads by itself. Administrators need those just then.
-    async fn check_current(&self, headers: &HeaderMap, user: &User) -> Result<(), Status> {
-        let is_stale = headers.get(metadata::CONSISTENCY).is_some_and(|value| value == metadata::CONSISTENCY_STALE);
-        if is_stale && !user.record.administrator && !self.group.hears_leader().await {
-            return Err(crate::status::unavailable(
-                "this node hears no leader: only administrators may read what it has",
-            ));
-        }
-        Ok(())
+        outcome
     }
 
     /// What a call says itself counts before the certificate of its connection, which may be that of a proxy.

@@ -83,13 +83,18 @@ pub struct Proven {
 }
 
 /// The key that a token was verified with.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct KeyInUse {
     jwk: Arc<Value>,
     keys: watch::Receiver<Arc<Keys>>,
 }
 
 impl KeyInUse {
+    /// Returns whether the key has been removed from the set.
+    pub fn is_removed(&self) -> bool {
+        self.keys.borrow().keys.iter().all(|key| key.jwk != self.jwk)
+    }
+
     /// Resolves when the set does not hold it any more.
     pub async fn taken_out(mut self) {
         if self.keys.wait_for(|keys| keys.keys.iter().all(|key| key.jwk != self.jwk)).await.is_err() {

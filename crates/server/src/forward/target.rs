@@ -15,8 +15,9 @@ use tonic::Status;
 use tonic::body::Body;
 use tonic::service::Routes;
 
+use super::permit::CatalogPermit;
 use crate::api;
-use crate::called::{is_about_own_replica, is_of_a_scaler, is_of_namespace, service_of};
+use crate::called::{is_about_own_replica, is_diagnostic, is_of_a_scaler, is_of_namespace, service_of};
 use crate::replicas::Replicas;
 use crate::services::{Elsewhere, SCALER_REQUEST_BYTES_MAX, Services};
 use crate::status::{RequestError, unavailable};
@@ -33,6 +34,8 @@ pub(super) struct Target {
     pub here: Here,
     /// The caller's own namespace has that leader.
     pub names_leader: bool,
+    /// Present if the call depends on the catalog.
+    pub permit: Option<CatalogPermit>,
 }
 
 pub(super) enum Here {
@@ -60,10 +63,10 @@ fn named(headers: &HeaderMap) -> Option<String> {
 }
 
 /// What a call is told whose group has no leader.
-pub(super) fn no_leader<B>(request: &Request<B>) -> Status {
+pub(super) fn no_leader<B>(request: &Request<B>, unreachable: &str) -> Status {
     match named(request.headers()).filter(|_| is_of_namespace(request.uri().path())) {
-        Some(name) => unavailable(format!("there is no leader of namespace `{name}` at the moment")),
-        None => unavailable("there is no leader at the moment"),
+        Some(name) => unavailable(format!("there is no leader of namespace `{name}` at the moment{unreachable}")),
+        None => unavailable(format!("there is no leader at the moment{unreachable}")),
     }
 }
 
@@ -76,15 +79,17 @@ impl Targets {
             && overview.catalog().namespaces().next().is_some()
             && let Some(leadership) = self.scaled_elsewhere(request).await?
         {
-            return Ok(Target { leadership, here: Here::Nothing, names_leader: false });
+            return Ok(Target { leadership, here: Here::Nothing, names_leader: false, permit: None });
         }
         let name = match named(request.headers()) {
             Some(name) if is_of_namespace(request.uri().path()) => name,
             name => {
                 let leadership = system.leadership.clone();
-                return Ok(Target { leadership, here: Here::System, names_leader: name.is_none() });
+                return Ok(Target { leadership, here: Here::System, names_leader: name.is_none(), permit: None });
             }
         };
+        // Before the catalog is read.
+        let permit = if is_diagnostic(request) { None } else { Some(self.permit(None).await?) };
         let record = match overview.catalog().get(&name) {
             Some(record) => record.clone(),
             None => {
@@ -95,6 +100,7 @@ impl Targets {
             }
         };
         request.headers_mut().insert(metadata::GROUP, record.group_id.into());
+        let permit = permit.map(|permit| CatalogPermit { group_id: Some(record.group_id), ..permit });
         let reported = system.reports.leadership(record.group_id);
         let replica = self.replicas.get(record.group_id);
         let is_own = is_about_own_replica(request.uri().path());
@@ -102,7 +108,12 @@ impl Targets {
             replica.filter(|it| is_own || knows_best(&it.services.group.leadership.borrow(), &reported.borrow()))
         {
             let leadership = replica.services.group.leadership.clone();
-            return Ok(Target { leadership, here: Here::Namespace(replica.routes.clone()), names_leader: true });
+            return Ok(Target {
+                leadership,
+                here: Here::Namespace(replica.routes.clone()),
+                names_leader: true,
+                permit,
+            });
         }
         let here = if service_of(request) == cluster_server::SERVICE_NAME {
             let elsewhere = Elsewhere { system: self.services.clone(), record, leadership: reported.borrow().clone() };
@@ -110,7 +121,7 @@ impl Targets {
         } else {
             Here::Nothing
         };
-        Ok(Target { leadership: reported, here, names_leader: true })
+        Ok(Target { leadership: reported, here, names_leader: true, permit })
     }
 
     /// Who leads the namespace that a scaler asks about, if that is not on this node. KEDA names it in the request, so this reads it.
@@ -139,8 +150,19 @@ impl Targets {
         Ok(elsewhere.map(|group_id| self.services.group.reports.leadership(group_id)))
     }
 
+    async fn permit(&self, group_id: Option<GroupId>) -> Result<CatalogPermit, RequestError> {
+        let Services { lease, overview, .. } = &*self.services;
+        Ok(CatalogPermit { lease: lease.holder().acquire().await?, overview: overview.clone(), group_id })
+    }
+
+    /// Returns the permit for a forwarded call, if it needs one: this node authorizes it by its own copy of the users.
+    pub(super) async fn forwarded_permit(&self, group_id: Option<GroupId>) -> Result<Option<CatalogPermit>, Status> {
+        let needs_permit = group_id.is_some() || self.services.access.is_on();
+        Ok(if needs_permit { Some(self.permit(group_id).await?) } else { None })
+    }
+
     /// What answers a call that was passed on; none: the system group's services. Errors: its group is not on this node.
-    pub(super) fn passed_on<B>(&self, request: &Request<B>) -> Result<Option<Routes>, Status> {
+    pub(super) fn passed_on<B>(&self, request: &Request<B>) -> Result<Option<(GroupId, Routes)>, Status> {
         let Some(name) = named(request.headers()).filter(|_| is_of_namespace(request.uri().path())) else {
             return Ok(None);
         };
@@ -150,7 +172,7 @@ impl Targets {
         let replica = self.replicas.get(group_id).filter(|replica| replica.services.namespace.name() == name);
         let replica =
             replica.ok_or_else(|| unavailable("the call was passed on to a node that has not got the namespace"))?;
-        Ok(Some(replica.routes.clone()))
+        Ok(Some((group_id, replica.routes.clone())))
     }
 }
 

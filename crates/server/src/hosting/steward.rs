@@ -27,6 +27,8 @@ const ARRIVAL_TIME: Duration = Duration::from_secs(3);
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3600);
 /// After a change of the voters that did not get through.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
+/// How often the reported commit index is updated. Every change sends the whole report to all nodes.
+const COMMIT_REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
 type Members = BTreeMap<NodeId, NodeAddress>;
 
@@ -36,7 +38,9 @@ struct Tended {
     resting: Resting,
     lead: Option<Lead>,
     said: Said,
-    /// Held by the task that changes its voters.
+    /// The reported commit index, and when it was read.
+    committed: Option<(u64, Instant)>,
+    /// Held by the task that changes its voters or its leader.
     changing: Weak<()>,
 }
 
@@ -54,7 +58,8 @@ pub(super) async fn run(services: &Services, replicas: &Replicas, metrics: &Host
         if is_news {
             looked_at_all = Instant::now();
         }
-        let is_passing = stopping.has_begun() || replicas.uptime() < ARRIVAL_TIME;
+        let has_lease = services.lease.holder().try_acquire().is_ok();
+        let is_passing = stopping.has_begun() || !has_lease || replicas.uptime() < ARRIVAL_TIME;
         let is_stirred = system.rest.activity().take_stirred() || running.has_changed().unwrap_or(false);
         if is_news || is_stirred || !all_rest || is_passing != system.reports.own().is_passing {
             let (heard, catalog) = (hearing.borrow_and_update().clone(), catalogs.borrow_and_update().clone());
@@ -92,6 +97,15 @@ pub(super) async fn run(services: &Services, replicas: &Replicas, metrics: &Host
 }
 
 impl Tended {
+    fn change(&mut self, group: &Group, task: impl Future<Output = ()> + Send + 'static) {
+        let changing = Arc::new(());
+        self.changing = Arc::downgrade(&changing);
+        group.spawn(async move {
+            let _changing = changing;
+            task.await;
+        });
+    }
+
     fn look(&mut self, services: &Services, record: &NamespaceRecord, heard: &Heard, members: &Members) {
         let Services { group, namespace, overview, .. } = services;
         namespace.set_quotas(record.quotas);
@@ -100,22 +114,46 @@ impl Tended {
             (leadership.is_local && !leadership.is_cut_off).then_some(leadership.term)
         };
         let is_placed = term.is_some() && group.has_voters(&record.nodes, |node_id| members.get(&node_id));
-        if term.is_some() && !is_placed && self.changing.strong_count() == 0 {
-            let changing = Arc::new(());
-            self.changing = Arc::downgrade(&changing);
-            let placing = place(group.clone(), overview.clone());
-            group.spawn(async move {
-                let _changing = changing;
-                placing.await;
-            });
+        if term.is_some() && self.changing.strong_count() == 0 {
+            if let Some(successor) = successor_with_lease(services, record, heard) {
+                self.change(group, hand_over(group.clone(), successor));
+            } else if !is_placed {
+                self.change(group, place(group.clone(), overview.clone()));
+            }
         }
         let said = self.resting.look(group, heard);
         self.said = said;
         self.lead = term.map(|term| {
             let Usage { queues, messages, bytes } = namespace.usage();
             let settled_epoch = is_placed.then_some(record.epoch);
-            Lead { group_id: group.group_id, term, rests_at: said.rests_at, settled_epoch, queues, messages, bytes }
+            self.committed.take_if(|(_, read_at)| read_at.elapsed() >= COMMIT_REPORT_INTERVAL);
+            let read = || (said.rests_at.unwrap_or_else(|| group.status().committed_index), Instant::now());
+            let (committed_index, _) = *self.committed.get_or_insert_with(read);
+            Lead {
+                group_id: group.group_id,
+                term,
+                rests_at: said.rests_at,
+                settled_epoch,
+                queues,
+                messages,
+                bytes,
+                committed_index,
+            }
         });
+    }
+}
+
+/// Returns a voter that can serve the namespace, if this node cannot because it has no catalog lease.
+fn successor_with_lease(services: &Services, record: &NamespaceRecord, heard: &Heard) -> Option<NodeId> {
+    services.lease.holder().try_acquire().err()?;
+    let mut voters = record.nodes.iter().copied().filter(|node_id| !record.joining.contains(node_id));
+    voters.find(|node_id| heard.get(node_id).is_some_and(|report| !report.is_passing))
+}
+
+async fn hand_over(group: Group, successor: NodeId) {
+    if let Err(error) = group.transfer_leader(Some(successor), None).await {
+        tracing::debug!(%error, "a leader without a catalog lease could not hand over");
+        tokio::time::sleep(RETRY_PAUSE).await;
     }
 }
 

@@ -65,6 +65,9 @@ impl v1::backups_server::Backups for Backups {
         &self,
         request: Request<v1::CreateBackupRequest>,
     ) -> Result<Response<Self::CreateBackupStream>, Status> {
+        if request.get_ref().index_min > 0 {
+            self.services.check_following()?;
+        }
         let permit = self.running.clone().try_acquire_owned();
         let permit = permit.map_err(|_| RequestError::from(BackupError::TooMany { max: BACKUPS_MAX }))?;
         let (parts, sent) = mpsc::channel(PARTS_AHEAD);

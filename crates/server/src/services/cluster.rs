@@ -56,6 +56,7 @@ impl v1::cluster_server::Cluster for Services {
             clock: Some(clock_status(self.clock.status())),
             zones_edition: zones.ok().and_then(Result::ok).unwrap_or_default(),
             build_zones_edition: dwell_machine::build_edition().to_owned(),
+            replication_fault: self.following.fault(&self.group).map(|fault| fault.to_string()).unwrap_or_default(),
             disk: Some(disk_space(self.watermarks.disk())),
         }))
     }
@@ -65,6 +66,7 @@ impl v1::cluster_server::Cluster for Services {
         &self,
         request: Request<v1::GetStateDigestRequest>,
     ) -> Result<Response<v1::GetStateDigestResponse>, Status> {
+        self.check_following()?;
         let at_index = request.into_inner().at_index;
         let digest = self.group.state_digest(at_index, DIGEST_REACH_TIMEOUT).await;
         let (index, digest) = digest.map_err(RequestError::from)?;

@@ -50,6 +50,7 @@ impl Cluster for Elsewhere {
             snapshot_index: 0,
             purged_index: 0,
             zones_edition: String::new(),
+            replication_fault: String::new(),
             ..status
         }))
     }

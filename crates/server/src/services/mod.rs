@@ -36,6 +36,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dwell_consensus::announcements::Announcer;
+use dwell_consensus::catalog_lease::CatalogLease;
 use dwell_consensus::clock::ClusterClock;
 use dwell_consensus::group::{Consistency, Group};
 use dwell_consensus::leadership::Tenure;
@@ -50,6 +51,7 @@ use tonic::{Code, Status};
 
 use crate::access::Access;
 use crate::asker::{Asker, party};
+use crate::following::Following;
 use crate::hub::Hub;
 use crate::metrics::PublishMetrics;
 use crate::namespace::Namespace;
@@ -99,6 +101,10 @@ pub struct Services {
     pub traces: Traces,
     /// Which namespaces there are, and where.
     pub overview: Overview,
+    /// The right to serve clients from this node's copy of the namespaces and users.
+    pub lease: CatalogLease,
+    /// Whether this node's replicas follow their leaders.
+    pub following: Following,
     /// Takes backups that are to become namespaces.
     pub restorations: Restorations,
     /// Verifies the checksums of this node's replicas.
@@ -196,6 +202,21 @@ impl Services {
         accepted(self.commit(command).await?)
     }
 
+    /// Commits a change of a namespace or user, and waits until no node serves clients from the old state.
+    ///
+    /// A refusal waits too: "not found" may be the answer to a retry whose first attempt was committed but did not finish waiting.
+    async fn propose_everywhere(&self, command: Command) -> Result<Reply, RequestError> {
+        let reply = self.commit(command).await?;
+        self.lease.barrier().await?;
+        accepted(reply)
+    }
+
+    /// Fails if this replica is known not to follow its leader, so that a call does not wait for it.
+    fn check_following(&self) -> Result<(), RequestError> {
+        let Some(fault) = self.following.fault(&self.group) else { return Ok(()) };
+        Err(RequestError::NotFollowing { node_id: self.group.node_id, reason: fault.to_string() })
+    }
+
     /// Commits a command. Gives up as [`Self::in_tenure`] does.
     async fn commit(&self, command: Command) -> Result<Reply, RequestError> {
         self.in_tenure(async { self.group.proposer.submit_for(party(), command, Hurry::Now).await.wait().await }).await
@@ -212,7 +233,7 @@ impl Services {
             biased;
             reply = proposal => reply,
             () = tenure.ended() => Err(ProposeError::Unknown("the leadership ended meanwhile".into())),
-            () = tokio::time::sleep(COMMIT_TIMEOUT) => Err(ProposeError::Unknown("no majority answered".into())),
+            () = tokio::time::sleep(COMMIT_TIMEOUT) => Err(ProposeError::Unknown(format!("no majority answered{}", self.group.unreachable_suffix()))),
         };
         if let Ok(Reply::Refused(Refusal::ShareUsedUp { good, .. })) = &reply {
             // Without what explains it to people.

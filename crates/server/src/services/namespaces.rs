@@ -95,7 +95,7 @@ impl v1::namespaces_server::Namespaces for Services {
     ) -> Result<Response<v1::DeleteNamespaceResponse>, Status> {
         let name = request.into_inner().name;
         validate::namespace_name("name", &name).map_err(RequestError::from)?;
-        match self.change_catalog(Command::DeleteNamespace(DeleteNamespace { name })).await? {
+        match self.propose_everywhere(Command::DeleteNamespace(DeleteNamespace { name })).await? {
             Reply::NamespaceDeleted { deleted } => Ok(Response::new(v1::DeleteNamespaceResponse { deleted })),
             _ => Err(RequestError::UnexpectedReply.into()),
         }
@@ -200,6 +200,8 @@ impl Services {
             return Err(RequestError::UnexpectedReply);
         };
         drop(planning);
+        // A node may still serve a deleted namespace of the same name, if the deletion did not finish waiting.
+        self.lease.barrier().await?;
         let leads = self.await_leader(&record).await?;
         Ok(v1::CreateNamespaceResponse { namespace: Some(namespace_of(&record, &leads)), created })
     }

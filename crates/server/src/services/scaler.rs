@@ -140,6 +140,7 @@ impl Scaler {
         if namespace == self.services.namespace.name() {
             return Ok(Replica { services: self.services.clone(), gate: self.gate.clone() });
         }
+        self.services.lease.holder().acquire().await?;
         if let Some((services, gate)) = (self.lookup)(namespace) {
             return Ok(Replica { services, gate });
         }
@@ -244,6 +245,7 @@ impl Replica {
         if self.gate.is_recovering() {
             return Err(RequestError::CatchingUp { reason: "it recovers from damage of its files".into() });
         }
+        self.services.check_following()?;
         let status = self.services.group.status();
         let lag = status.committed_index.saturating_sub(status.applied_index);
         if lag > LAG_MAX {

@@ -29,8 +29,7 @@ impl v1::users_server::Users for Services {
     ) -> Result<Response<v1::RemoveUserResponse>, Status> {
         let user = request.into_inner().user;
         validate::user_name("user", &user).map_err(RequestError::from)?;
-        let removed = self.propose(Command::RemoveUser(RemoveUser { user })).await?;
-        self.access.refresh().await;
+        let removed = self.propose_everywhere(Command::RemoveUser(RemoveUser { user })).await?;
         let Reply::UserRemoved { queues, exchanges, schedules } = removed else {
             return Err(RequestError::UnexpectedReply.into());
         };
@@ -57,11 +56,12 @@ impl v1::users_server::Users for Services {
         let of_call = named_namespace(request.metadata());
         let put = validate::set_permission(request.into_inner(), of_call).map_err(RequestError::from)?;
         let (user, is_of_default) = (put.user.clone(), put.namespace.is_empty());
-        self.put_user(put, None).await?;
+        self.done(Command::PutUser(put)).await?;
         // The leaders of other namespaces see to theirs when they hear of it.
         if is_of_default {
             self.pause_forbidden(&user).await?;
         }
+        self.lease.barrier().await.map_err(RequestError::from)?;
         Ok(Response::new(v1::SetPermissionResponse {}))
     }
 
@@ -97,9 +97,7 @@ impl Services {
         if let Some(secret) = secret {
             put.password_hash = Some(hash(secret).await?);
         }
-        self.done(Command::PutUser(put)).await?;
-        self.access.refresh().await;
-        Ok(())
+        self.propose_everywhere(Command::PutUser(put)).await.map(drop)
     }
 }
 

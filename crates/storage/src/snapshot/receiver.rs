@@ -64,6 +64,11 @@ impl SnapshotReceiver {
         space::check(&self.reception.path, length.saturating_sub(self.received_bytes))
     }
 
+    /// Returns the applied record from the snapshot's manifest.
+    pub fn applied(&self) -> &Bytes {
+        &self.manifest.applied
+    }
+
     /// Writes a chunk of a file. Chunks may come in any order, and again.
     pub fn write(&mut self, file: &str, offset: u64, data: &[u8]) -> Result<(), SnapshotError> {
         let Some(expected) = self.manifest.file(file) else {

@@ -1,0 +1,148 @@
+//! The catalog lease that this node holds.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep_until, timeout};
+
+use crate::types::NodeId;
+
+/// The duration of a catalog lease: several elections at the default timeouts.
+///
+/// It is part of the peer protocol and not a setting, because a leader relies on the value that all other nodes use.
+pub const LEASE_DURATION: Duration = Duration::from_secs(6);
+
+/// How long a call waits for a lease before it is sent to another node.
+const ACQUIRE_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// The node's copy of the namespaces and users may be stale.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("node {node_id} has no catalog lease, so its namespaces and users may be out of date: {reason}")]
+pub struct NoLease {
+    node_id: NodeId,
+    reason: String,
+}
+
+/// This node's lease. Cheap to clone.
+#[derive(Debug, Clone)]
+pub struct LeaseHolder(Arc<Inner>);
+
+#[derive(Debug)]
+struct Inner {
+    node_id: NodeId,
+    period: watch::Sender<Period>,
+    /// The error of the last renewal, if it failed.
+    failure: Mutex<Option<String>>,
+}
+
+/// A period in which the lease is held without interruption.
+#[derive(Debug, Clone, Copy)]
+struct Period {
+    number: u64,
+    expiry: Instant,
+}
+
+impl Period {
+    fn is_valid(&self) -> bool {
+        Instant::now() < self.expiry
+    }
+}
+
+/// Proof that the lease was held when a call began. It stays invalid once the lease has lapsed.
+#[derive(Debug, Clone)]
+pub struct LeaseGuard {
+    holder: LeaseHolder,
+    period: u64,
+}
+
+impl LeaseHolder {
+    pub(super) fn new(node_id: NodeId) -> LeaseHolder {
+        let period = watch::Sender::new(Period { number: 0, expiry: Instant::now() });
+        LeaseHolder(Arc::new(Inner { node_id, period, failure: Mutex::default() }))
+    }
+
+    /// Takes a lease that was requested at `requested_at`, and whose catalog version is loaded.
+    pub(super) fn extend(&self, requested_at: Instant) {
+        *self.0.failure.lock() = None;
+        self.0.period.send_modify(|period| {
+            period.number += u64::from(!period.is_valid());
+            period.expiry = requested_at + LEASE_DURATION;
+        });
+    }
+
+    pub(super) fn record_failure(&self, reason: &str) {
+        *self.0.failure.lock() = Some(reason.to_owned());
+    }
+
+    /// Returns a guard if the lease is valid now.
+    pub fn try_acquire(&self) -> Result<LeaseGuard, NoLease> {
+        let period = *self.0.period.borrow();
+        period
+            .is_valid()
+            .then(|| LeaseGuard { holder: self.clone(), period: period.number })
+            .ok_or_else(|| self.error())
+    }
+
+    /// Returns a guard, waiting up to half a second for the lease.
+    pub async fn acquire(&self) -> Result<LeaseGuard, NoLease> {
+        if let Ok(guard) = self.try_acquire() {
+            return Ok(guard);
+        }
+        drop(timeout(ACQUIRE_TIMEOUT, self.0.period.subscribe().wait_for(Period::is_valid)).await);
+        self.try_acquire()
+    }
+
+    fn error(&self) -> NoLease {
+        let reason = self.0.failure.lock().clone().unwrap_or_else(|| "it is waiting for a renewal".to_owned());
+        NoLease { node_id: self.0.node_id, reason }
+    }
+}
+
+impl LeaseGuard {
+    /// Returns the current expiry, or an error if the lease has lapsed. Reads the clock, so it is correct right after a freeze.
+    pub fn check(&self) -> Result<Instant, NoLease> {
+        let period = *self.holder.0.period.borrow();
+        (period.number == self.period && period.is_valid()).then_some(period.expiry).ok_or_else(|| self.holder.error())
+    }
+
+    /// Waits until the lease has lapsed.
+    pub async fn lapsed(&self) -> NoLease {
+        loop {
+            match self.check() {
+                Ok(expiry) => sleep_until(expiry).await,
+                Err(error) => return error,
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::advance;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_late_answer_gives_no_lease() {
+        let (holder, requested_at) = (LeaseHolder::new(1), Instant::now());
+        assert!(holder.try_acquire().is_err());
+        advance(LEASE_DURATION).await;
+        holder.extend(requested_at);
+        assert!(holder.acquire().await.is_err());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_guard_survives_a_renewal_but_not_a_gap() {
+        let (holder, began) = (LeaseHolder::new(1), Instant::now());
+        holder.extend(began);
+        let guard = holder.try_acquire().unwrap();
+        advance(LEASE_DURATION / 2).await;
+        holder.extend(Instant::now());
+        guard.lapsed().await;
+        assert_eq!(began.elapsed(), LEASE_DURATION * 3 / 2);
+        holder.extend(Instant::now());
+        assert!(guard.check().is_err() && holder.try_acquire().is_ok());
+    }
+}
