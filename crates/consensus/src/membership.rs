@@ -157,7 +157,7 @@ impl Group {
             self.await_quorum(&members.voters).await?;
             self.await_quorum(&remaining).await?;
             if node_id == self.node_id {
-                let to = self.hand_over(None).await?;
+                let to = self.yield_leadership(None, ANSWER_TIMEOUT).await?;
                 return Err(MembershipError::HandedOver { from: node_id, to });
             }
             // It stays a learner for a moment, and so hears that it has no vote, and does not stand for election.
@@ -185,22 +185,10 @@ impl Group {
         if to == Some(self.node_id) || from.is_some_and(|from| from != self.node_id) {
             return Ok(self.node_id);
         }
-        let leader = self.hand_over(to).await?;
+        let leader = self.yield_leadership(to, ANSWER_TIMEOUT).await?;
         match to {
             Some(wanted) if wanted != leader => Err(MembershipError::NotTakenOver(to)),
             _ => Ok(leader),
-        }
-    }
-
-    /// Ends this node's leadership in favour of another voter. Answers who leads now.
-    async fn hand_over(&self, to: Option<NodeId>) -> Result<NodeId, MembershipError> {
-        let group = self.clone();
-        // Once begun it must end with another leader, also if nobody waits for it: this one takes no more commands.
-        let yielding = tokio::spawn(async move { group.yield_leadership(to, ANSWER_TIMEOUT).await });
-        match tokio::time::timeout(ANSWER_TIMEOUT + self.succession_timeout() * 3, yielding).await {
-            Ok(Ok(outcome)) => outcome,
-            Ok(Err(error)) => Err(MembershipError::Unknown(error.to_string())),
-            Err(_) => Err(MembershipError::NotTakenOver(to)),
         }
     }
 
@@ -217,7 +205,7 @@ impl Group {
             },
             () = tenure.ended() => Err(MembershipError::Unknown("the leadership ended meanwhile".into())),
             () = tokio::time::sleep(COMMIT_TIMEOUT) => {
-                Err(MembershipError::Unknown(format!("it was not committed within {COMMIT_TIMEOUT:?}")))
+                Err(MembershipError::Unknown(format!("it was not committed within {COMMIT_TIMEOUT:?}{}", self.unreachable_suffix())))
             }
         }
     }

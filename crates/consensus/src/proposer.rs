@@ -11,6 +11,7 @@ mod pending;
 mod turns;
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::time::Duration;
 
 use dwell_machine::{Batch, Command, DetachAll, FORMAT_OF_RUNS, Identify, Reply};
@@ -22,7 +23,7 @@ use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::impls::ProgressResponder;
 use openraft::raft::ClientWriteResult;
 use prometheus::{Histogram, HistogramOpts, IntGauge, Registry, exponential_buckets};
-use tokio::sync::oneshot;
+use tokio::sync::{RwLock, RwLockWriteGuard, oneshot};
 
 use self::batch::{Batches, Queues, Taken};
 pub use self::pending::{Hurry, Party, ProposeError};
@@ -44,6 +45,8 @@ const ENTRIES_IN_FLIGHT_MAX: usize = 3;
 #[derive(Clone)]
 pub struct Proposer {
     queues: Queues,
+    /// Held shared while an entry is handed to Raft, and exclusively to pause.
+    writing: Arc<RwLock<()>>,
     raft: Raft,
     announcements: Announcements,
 }
@@ -70,7 +73,9 @@ impl Proposer {
     ) -> Result<Proposer, prometheus::Error> {
         let metrics = Metrics::register(registry)?;
         let (queues, batches) = Queues::new(QUEUE_COMMANDS_MAX);
+        let writing = Arc::new(RwLock::new(()));
         let worker = Worker {
+            writing: writing.clone(),
             raft: raft.clone(),
             rest,
             clock,
@@ -82,7 +87,12 @@ impl Proposer {
             introducing: false,
         };
         tokio::spawn(worker.run());
-        Ok(Proposer { queues, raft, announcements })
+        Ok(Proposer { queues, writing, raft, announcements })
+    }
+
+    /// Refuses commands with [`ProposeError::NotLeader`] until the guard is dropped. All earlier entries have reached Raft.
+    pub(crate) async fn pause(&self) -> RwLockWriteGuard<'_, ()> {
+        self.writing.write().await
     }
 
     /// Hands a command over as the node's own, waiting for room.
@@ -150,6 +160,7 @@ struct Worker {
     raft: Raft,
     rest: Rest,
     clock: ClusterClock,
+    writing: Arc<RwLock<()>>,
     announcements: Announcements,
     metrics: Metrics,
     batches: Batches,
@@ -230,7 +241,7 @@ impl Worker {
     async fn propose(&mut self, batch: Vec<Taken>) -> Option<(impl Future<Output = WriteOutcome> + use<>, Waiting)> {
         let (commands, callers): (Vec<_>, Vec<_>) =
             batch.into_iter().map(|(pending, turn)| (pending.command, (pending.reply, turn))).unzip();
-        let Ok(leader) = self.raft.as_leader() else {
+        let (Ok(leader), Ok(_writing)) = (self.raft.as_leader(), self.writing.clone().try_read_owned()) else {
             self.answer(callers, Err(ProposeError::NotLeader));
             return None;
         };

@@ -2,7 +2,7 @@
 //! [`crate::resting`].
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -44,8 +44,6 @@ struct Inner {
     raft: Raft,
     timers: watch::Sender<Timers>,
     needed_at: Mutex<Option<Instant>>,
-    /// The last term in which this node began to hand over. 0, in which nobody leads: none.
-    handover_term: AtomicU64,
     is_stirred: AtomicBool,
     activity: Activity,
 }
@@ -53,9 +51,8 @@ struct Inner {
 impl Rest {
     /// Of a group whose timers run, on a node with this activity.
     pub fn of(raft: &Raft, activity: Activity) -> Rest {
-        let ((needed_at, handover_term, is_stirred), timers) =
-            (Default::default(), watch::Sender::new(Timers::Running));
-        Rest(Arc::new(Inner { raft: raft.clone(), timers, needed_at, handover_term, is_stirred, activity }))
+        let ((needed_at, is_stirred), timers) = (Default::default(), watch::Sender::new(Timers::Running));
+        Rest(Arc::new(Inner { raft: raft.clone(), timers, needed_at, is_stirred, activity }))
     }
 
     /// Of all groups of its node.
@@ -85,16 +82,6 @@ impl Rest {
 
     pub(crate) fn is_needed(&self) -> bool {
         self.0.needed_at.lock().is_some_and(|at| at.elapsed() < NEEDED_TIME)
-    }
-
-    /// This node, the leader of `term`, begins to hand over. That cannot be taken back: only another term ends it.
-    pub(crate) fn note_handover(&self, term: u64) {
-        self.0.handover_term.store(term, Ordering::Relaxed);
-        self.stir();
-    }
-
-    pub(crate) fn hands_over(&self, term: u64) -> bool {
-        self.0.handover_term.load(Ordering::Relaxed) == term
     }
 
     /// Something has happened: the group is to be looked at.

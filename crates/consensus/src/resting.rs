@@ -62,8 +62,6 @@ struct Sight {
     /// Where the log ends, if all of it is applied.
     level_at: Option<u64>,
     voters: Vec<NodeId>,
-    /// As the leader of this term, it has begun to hand over.
-    hands_over: bool,
 }
 
 impl Resting {
@@ -114,19 +112,16 @@ impl Sight {
         let level_at =
             metrics.last_applied.map(|applied| applied.index).filter(|at| Some(*at) == metrics.last_log_index);
         let voters = metrics.membership_config.voter_ids().collect();
-        let hands_over = group.rest.hands_over(term);
-        Sight { group_id: group.group_id, node_id: group.node_id, term, leader, level_at, voters, hands_over }
+        Sight { group_id: group.group_id, node_id: group.node_id, term, leader, level_at, voters }
     }
 
-    /// It needs heartbeats to find out that it is cut off, or was replaced. And nothing vouches for one that hands over: it takes
-    /// no more commands, so if its successor does not take over it must be found silent, as in any Raft.
+    /// It needs heartbeats to find out that it is cut off, or was replaced.
     fn as_leader(&self, heard: &Heard, rests_at: Option<u64>) -> Said {
         let answering = self.voters.iter().filter(|voter| **voter == self.node_id || heard.contains_key(voter));
         let mut rivals =
             heard.iter().filter_map(|(node_id, report)| Some((lead_in(report, self.group_id)?.term, *node_id)));
-        let wants_timers = self.hands_over
-            || answering.count() * 2 <= self.voters.len()
-            || rivals.any(|rival| rival > (self.term, self.node_id));
+        let wants_timers =
+            answering.count() * 2 <= self.voters.len() || rivals.any(|rival| rival > (self.term, self.node_id));
         Said { rests_at, calls: false, wants_timers }
     }
 
@@ -183,7 +178,7 @@ mod tests {
 
     fn sight(node_id: NodeId) -> Sight {
         let voters = vec![1, 2, 3];
-        Sight { group_id: 7, node_id, term: 4, leader: Some(1), level_at: Some(9), voters, hands_over: false }
+        Sight { group_id: 7, node_id, term: 4, leader: Some(1), level_at: Some(9), voters }
     }
 
     fn leading(node_id: NodeId, term: u64, rests_at: Option<u64>) -> Heard {
@@ -203,11 +198,6 @@ mod tests {
         assert!(!wants_timers(sight(1), leading(2, 3, None)));
         assert!(wants_timers(sight(1), answering(&[4, 5])));
         assert!(wants_timers(sight(1), leading(2, 5, None)));
-    }
-
-    #[test]
-    fn nothing_vouches_for_a_leader_that_has_begun_to_hand_over() {
-        assert!(Sight { hands_over: true, ..sight(1) }.as_leader(&answering(&[2, 3]), None).wants_timers);
     }
 
     #[test]
