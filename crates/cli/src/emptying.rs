@@ -6,22 +6,25 @@ use anyhow::ensure;
 use dwell_client::{Client, Placement};
 
 use crate::arguments::Output;
+use crate::move_timeout::MoveTimeout;
 use crate::output;
 
 /// How often the cluster is asked.
 const ASK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Says how far it is whenever that changes. Errors: somebody ends the draining; the cluster does not answer.
-pub async fn wait(client: &Client, node_id: u64, format: Output) -> anyhow::Result<()> {
+/// Says how far it is whenever that changes. Errors: somebody ends the draining; the cluster does not answer; `timeout` expires.
+pub async fn wait(client: &Client, node_id: u64, format: Output, mut timeout: MoveTimeout) -> anyhow::Result<()> {
     let mut told = String::new();
-    while let Some(progress) = progress(&client.placement().await?, node_id)? {
+    loop {
+        let placement = client.placement().await?;
+        let Some(progress) = progress(&placement, node_id)? else { return Ok(()) };
+        timeout.check(&placement)?;
         if progress != told {
             output::note(format, &progress);
             told = progress;
         }
         tokio::time::sleep(ASK_INTERVAL).await;
     }
-    Ok(())
 }
 
 /// None if nothing is left on the node.

@@ -28,6 +28,9 @@ pub fn next_step(error: &anyhow::Error) -> Option<&'static str> {
         Error::Unavailable { reason, .. } if reason.contains("no leader of namespace") => {
             "`dwell namespace list` shows on which nodes it is, `dwell cluster moves` which of them answer: most of them must."
         }
+        Error::Unavailable { reason, .. } if reason.contains("no catalog lease") => {
+            "The node must be in contact with a majority of the cluster. `dwell cluster status` shows which nodes answer."
+        }
         Error::Unavailable { .. } => {
             "Is a node running there? It takes clients at one port (7600, unless configured otherwise), and not at that of metrics \
              and health. `dwell dev` starts a cluster on this machine; --server or DWELL_SERVER says \

@@ -196,10 +196,9 @@ fn print(nodes: &BTreeMap<u64, Node>) -> anyhow::Result<()> {
     let statuses = nodes.iter().filter_map(|(id, node)| Some((*id, node.status.as_ref().ok()?.disk.as_ref()?)));
     output::print_table(&disk::table(statuses))?;
     for (id, node) in nodes {
-        if let Ok(ClusterStatus { exhausted, .. }) = &node.status
-            && !exhausted.is_empty()
-        {
-            output::line(format!("node {id}: {exhausted}"))?;
+        let problems = node.status.iter().flat_map(|status| [&status.exhausted, &status.replication_fault]);
+        for problem in problems.filter(|problem| !problem.is_empty()) {
+            output::line(format!("node {id}: {problem}"))?;
         }
     }
     Ok(())
@@ -232,6 +231,7 @@ fn to_json(id: u64, node: &Node) -> Value {
             value["zones_edition"] = json!(status.zones_edition);
             value["build_zones_edition"] = json!(status.build_zones_edition);
             value["exhausted"] = json!(status.exhausted);
+            value["replication_fault"] = json!(status.replication_fault);
             value["disk"] = json!(status.disk.as_ref().map(disk::to_json));
         }
         Err(error) => value["error"] = json!(error.to_string()),
@@ -272,8 +272,9 @@ async fn digest(global: &GlobalArguments) -> anyhow::Result<()> {
         Output::Json => digest.nodes.iter().try_for_each(|node| output::line(digest_json(digest.index, node)))?,
         Output::Table => print_digest(&digest)?,
     }
-    let missing = digest.nodes.iter().filter(|node| node.result.is_err()).count();
-    anyhow::ensure!(missing == 0, "{missing} of {} members gave no digest", digest.nodes.len());
+    let missing = digest.nodes.iter().filter(|node| node.result.is_err());
+    let missing: Vec<_> = missing.map(|node| format!("node {}", node.member.node_id)).collect();
+    anyhow::ensure!(missing.is_empty(), "no digest from {}", missing.join(", "));
     anyhow::ensure!(digest.is_equal(), "the members do not hold the same as of index {}", digest.index);
     Ok(())
 }

@@ -110,7 +110,7 @@ pub async fn run(global: &GlobalArguments, arguments: NamespaceArguments) -> any
         }
         NamespaceCommand::Restore { name, source, zones, settings } => {
             let settings = zones.into_iter().fold(settings.settings(), NamespaceSettings::zone);
-            let namespace = source.restore(&client, &name, settings, format).await?;
+            let namespace = source.restore(&client, &name, settings, format, global.timeout).await?;
             let text = format!("namespace {name}: restored, on nodes {}", nodes_text(&namespace.node_ids));
             output::say(format, text, to_json(&namespace))
         }

@@ -7,6 +7,7 @@ use dwell_client::{Client, ClusterStatus, Error};
 use super::place::{HostTemplate, Place};
 use crate::arguments::Output;
 use crate::emptying;
+use crate::move_timeout::MoveTimeout;
 
 /// How long one call may wait for this node to catch up; it is repeated.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(600);
@@ -97,7 +98,8 @@ async fn drain(client: &Client, node_ids: &[u64], format: Output) -> anyhow::Res
         }
     }
     for node_id in node_ids {
-        emptying::wait(client, *node_id, format).await?;
+        // Pods may be restarting, and this runs unattended.
+        emptying::wait(client, *node_id, format, MoveTimeout::new(Some(std::time::Duration::MAX))).await?;
     }
     Ok(())
 }

@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 
 use crate::arguments::{GlobalArguments, Output};
 use crate::emptying;
+use crate::move_timeout::MoveTimeout;
 use crate::output::{self, bytes_text};
 use crate::render::{amount_text, move_json, nodes_text};
 use crate::times::show_ms;
@@ -36,7 +37,7 @@ pub async fn drain(global: &GlobalArguments, arguments: DrainArguments) -> anyho
         )
     } else {
         client.drain_node(node_id).await?;
-        emptying::wait(&client, node_id, global.output).await?;
+        emptying::wait(&client, node_id, global.output, MoveTimeout::new(global.timeout)).await?;
         (0, "is drained: it holds `default` alone, and can be removed".to_owned())
     };
     let value = json!({ "node_id": node_id, "draining": !cancel, "replicas": replicas });

@@ -13,6 +13,7 @@ use tokio::task::block_in_place;
 
 use crate::arguments::Output;
 use crate::commands::backup::Key;
+use crate::move_timeout::MoveTimeout;
 use crate::output;
 
 const CHUNK_BYTES: usize = 1 << 20;
@@ -40,6 +41,7 @@ impl Source {
         name: &str,
         settings: NamespaceSettings,
         format: Output,
+        timeout: Option<Duration>,
     ) -> anyhow::Result<Namespace> {
         let snapshot = block_in_place(|| self.open(name)).context("nothing is restored")?;
         let manifest = (snapshot.manifest_bytes(), snapshot.length());
@@ -47,7 +49,9 @@ impl Source {
         if !is_placed(client, &namespace).await? {
             output::note(format, "it is on one node, and is copied to the others; that goes on if this is interrupted");
         }
+        let mut timeout = MoveTimeout::new(timeout);
         while !is_placed(client, &namespace).await? {
+            timeout.check(&client.placement().await?)?;
             tokio::time::sleep(LOOK_INTERVAL).await;
             namespace = client.describe_namespace(name).await?;
         }
