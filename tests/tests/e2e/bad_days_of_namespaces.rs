@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::{Command, Output};
 use std::time::Duration;
 
-use dwell_client::{Client, ClientOptions, Error, NamespaceSettings, Permission, PublishMessage, QueueSettings};
+use dwell_client::{Client, Error, NamespaceSettings, Permission, PublishMessage, QueueSettings};
 use dwell_local_cluster::{LocalCluster, LocalNode};
 use dwell_tests::environment::{READY_TIMEOUT, TestCluster, binary, patient, until};
 use futures::stream;
@@ -230,34 +230,6 @@ async fn a_node_that_is_killed_amid_a_restore_removes_what_it_has_of_it() {
     node.start().unwrap();
     until("nothing is left of it", async || !has_part_of_a_backup(node)).await;
     assert!(client.create_namespace("copy", NamespaceSettings::default().replicas(1)).await.is_ok());
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_starts_alone_serves_its_namespace_only_if_it_knows_the_time() {
-    let cluster = filled().await;
-    let node = cluster.node(cluster.client().describe_namespace("a").await.unwrap().node_ids[0]).unwrap();
-    let note = node.data_directory().join("CLOCK");
-    until("it has noted the time", async || note.exists()).await;
-    // What it has applied of the catalog is then on its disk.
-    node.stop().await.unwrap();
-    cluster.kill_all().await.unwrap();
-    let connect =
-        |options: ClientOptions| Client::connect_with([node.client_address()], options.namespace("a")).unwrap();
-    let (client, hasty) = (connect(patient()), connect(patient().retry_deadline(Duration::from_secs(5))));
-    node.start().unwrap();
-    until("it takes a command", async || client.declare_queue("noted", QueueSettings::default()).await.is_ok()).await;
-
-    // After a start of its machine the note says nothing.
-    node.stop().await.unwrap();
-    std::fs::remove_file(&note).unwrap();
-    node.start().unwrap();
-    until("it says why it takes none", async || {
-        let refused = hasty.declare_queue("guessed", QueueSettings::default()).await.unwrap_err();
-        refused.to_string().contains("does not know what time it is")
-    })
-    .await;
-    cluster.node(node.id() % 3 + 1).unwrap().start().unwrap();
-    check_messages(&client, "a").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

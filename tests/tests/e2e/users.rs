@@ -9,7 +9,7 @@ use dwell_client::{
     QueueSettings, ScheduleDefinition,
 };
 use dwell_tests::certificates::{Authority, environment};
-use dwell_tests::environment::{READY_TIMEOUT, TestCluster, binary, leader_status, now_ms, until};
+use dwell_tests::environment::{READY_TIMEOUT, TestCluster, binary, leader_status, now_ms, patient, until};
 use dwell_tests::history::Recorder;
 use dwell_tests::workload::{Consumption, Production, wait_until_drained};
 use rcgen::{PublicKeyData as _, SigningKey as _};
@@ -240,20 +240,37 @@ async fn only_an_administrator_restores_a_namespace_and_nobody_has_his_rights_in
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_hears_no_leader_lets_only_administrators_read() {
+async fn a_node_that_missed_a_password_change_answers_only_status_calls() {
     let (cluster, _secret) = start().await;
-    admin_and_shop(&cluster).await;
-    let read = async |user| {
-        let options = ClientOptions::default().login(user, PASSWORD).retry_deadline(Duration::from_secs(3));
-        let client = Client::connect_with([cluster.nodes()[0].client_address()], options).unwrap();
-        client.with_consistency(Consistency::Stale).list_queues("").await.map_err(|error| error.to_string())
-    };
-    until("the user reads", async || read("shop").await.is_ok()).await;
-    for node in &cluster.nodes()[1..] {
-        node.kill().await.unwrap();
+    let (admin, _) = admin_and_shop(&cluster).await;
+    let node = cluster.node(1).unwrap();
+    node.stop().await.unwrap();
+    admin.set_password("admin", "another password").await.unwrap();
+    cluster.kill_all().await.unwrap();
+    node.start().unwrap();
+
+    let options = ClientOptions::default().login("admin", PASSWORD).retry_deadline(Duration::ZERO).follow_leader(false);
+    let revoked = Client::connect_with([node.client_address()], options).unwrap().with_consistency(Consistency::Stale);
+    until("the node reports its status", async || revoked.discover().await.is_ok()).await;
+    // AMQP logins are verified by `check_login`.
+    for refused in [revoked.list_queues("").await.unwrap_err(), revoked.check_login().await.unwrap_err()] {
+        assert!(matches!(refused, Error::Unavailable { .. }), "{refused}");
     }
-    until("he is refused", async || read("shop").await.is_err_and(|error| error.contains("only administrators"))).await;
-    until("the administrator reads", async || read("admin").await.is_ok()).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_frozen_node_does_not_serve_a_user_who_was_removed_meanwhile() {
+    let (cluster, _secret) = start().await;
+    let (admin, _) = admin_and_shop(&cluster).await;
+    let node = cluster.node(leader_status(&admin).await.node_id % 3 + 1).unwrap();
+    let options = patient().login("shop", PASSWORD).follow_leader(false);
+    let shop = Client::connect_with([node.client_address()], options).unwrap().with_consistency(Consistency::Stale);
+    known(&shop).await;
+    node.pause().unwrap();
+    admin.remove_user("shop").await.unwrap();
+    node.resume().unwrap();
+    let refused = shop.list_queues("").await.unwrap_err();
+    assert!(matches!(refused, Error::Unauthenticated(_)), "{refused}");
 }
 
 /// The issuer of tokens: its public keys as a JWKS, and tokens signed with its key.

@@ -1,0 +1,89 @@
+//! A replica whose committed entries the leader lacks reports that, and keeps them.
+
+use std::process::Command;
+
+use dwell_client::{Client, Consistency, NamespaceSettings, PublishMessage, QueueSettings};
+use dwell_tests::environment::{TestCluster, leader_status, patient, until};
+
+use crate::command_line::Shell;
+
+/// The queue that only the diverged replica has.
+const LOST: &str = "lost";
+
+async fn fill(client: &Client, queue: &str, entries: usize) {
+    client.declare_queue(queue, QueueSettings::default()).await.unwrap();
+    for _ in 0..entries {
+        client.publish_one(PublishMessage::new(queue, "confirmed")).await.unwrap();
+    }
+}
+
+/// Nodes 1 and 2 confirm messages. Node 2 is then rolled back, and elects a leader with node 3 before node 1 returns.
+async fn check_divergence(namespace: &str, new_entries: usize, purge: bool) {
+    let settings = [("DWELL_SNAPSHOT_LOG_ENTRIES_KEPT", "0"), ("DWELL_BALANCE_LEADERS", "false")];
+    let cluster = TestCluster::start(&settings).await.unwrap();
+    let [diverged, rolled_back, absent] = cluster.nodes() else { panic!("three nodes") };
+    cluster.client().create_namespace("shop", NamespaceSettings::default()).await.unwrap();
+    let client = cluster.client().within(namespace);
+    for client in [cluster.client(), client.within("shop")] {
+        until("node 1 leads", async || client.transfer_leader(Some(1)).await.is_ok()).await;
+        until("the replicas are equal", async || client.digest().await.is_ok_and(|it| it.is_equal())).await;
+    }
+    let (data, copy) = (rolled_back.data_directory(), rolled_back.data_directory().with_extension("copy"));
+    rolled_back.stop().await.unwrap();
+    assert!(Command::new("cp").arg("-a").args([&data, &copy]).status().unwrap().success());
+    absent.stop().await.unwrap();
+    rolled_back.start().unwrap();
+    fill(&client, LOST, 20).await;
+    cluster.kill_all().await.unwrap();
+
+    std::fs::remove_dir_all(&data).unwrap();
+    std::fs::rename(copy, data).unwrap();
+    rolled_back.start().unwrap();
+    absent.start().unwrap();
+    let client = cluster.client().within(namespace);
+    fill(&client, "other", new_entries).await;
+    if purge {
+        let leader = cluster.node(leader_status(&client).await.node_id).unwrap().client_address();
+        let index = client.make_snapshot(&leader).await.unwrap().snapshot_index;
+        until("the log is purged", async || leader_status(&client).await.purged_index >= index).await;
+    }
+
+    diverged.start().unwrap();
+    until("the node reports the divergence", async || {
+        let Ok((code, reason)) = diverged.http_get("/readyz").await else { return false };
+        assert_eq!(code, 503, "{reason}");
+        reason.contains(&format!("namespace `{namespace}`: the log has diverged"))
+    })
+    .await;
+    let is_counted = async || !diverged.http_get("/metrics").await.unwrap().1.contains("dwell_replicas_diverged 0");
+    until("the metric counts it", is_counted).await;
+    let shell = Shell { servers: cluster.client_addresses() };
+    shell.refuses(&format!("cluster digest --namespace {namespace}"), "no digest from node 1").await;
+    let backup = client.create_backup(Some(1)).await.unwrap_err().to_string();
+    assert!(backup.contains("node 1 cannot follow its leader"), "{backup}");
+
+    if namespace == "default" {
+        let local = Client::connect_with([diverged.client_address()], patient().follow_leader(false)).unwrap();
+        assert!(local.with_consistency(Consistency::Stale).queue_counts(LOST).await.unwrap().ready > 0);
+        // Without a catalog lease, the node gives up the leadership of a namespace that it cannot serve.
+        let shop = client.within("shop");
+        until("node 1 has led", async || shop.transfer_leader(Some(1)).await.is_ok()).await;
+        fill(&shop, "served", 1).await;
+    }
+    assert_eq!(client.cluster_status(&diverged.client_address()).await.unwrap().snapshot_index, 0);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_diverged_node_refuses_the_log_of_its_leader() {
+    check_divergence("default", 40, false).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_diverged_node_refuses_a_snapshot_that_ends_before_its_own_log() {
+    check_divergence("default", 1, true).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_diverged_replica_of_a_namespace_is_not_overwritten_by_a_snapshot() {
+    check_divergence("shop", 40, true).await;
+}
