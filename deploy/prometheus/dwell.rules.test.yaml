@@ -5,6 +5,38 @@ rule_files:
 evaluation_interval: 15s
 
 tests:
+  # Replicas that cannot follow their leader, and the catalog lease.
+  - interval: 30s
+    input_series:
+      - series: 'dwell_replicas_diverged{job="dwell", cluster="fires", instance="1"}'
+        values: 1+0x20
+      - series: 'dwell_replicas_diverged{job="dwell", cluster="holds", instance="1"}'
+        values: 1 0+0x19
+      - series: 'dwell_replicas_stalled{job="dwell", cluster="fires", instance="1"}'
+        values: 1+0x20
+      - series: 'dwell_replicas_stalled{job="dwell", cluster="holds", instance="1"}'
+        values: 1 0+0x19
+      - series: 'dwell_catalog_lease_valid{job="dwell", cluster="fires", instance="1"}'
+        values: 0+0x20
+      - series: 'dwell_catalog_lease_valid{job="dwell", cluster="holds", instance="1"}'
+        values: 0 1+0x19
+    promql_expr_test:
+      - expr: ALERTS{alertname="DwellReplicaDiverged", alertstate="firing"}
+        eval_time: 6m
+        exp_samples:
+          - labels: ALERTS{alertname="DwellReplicaDiverged", alertstate="firing", cluster="fires", instance="1", job="dwell", severity="critical"}
+            value: 1
+      - expr: ALERTS{alertname="DwellReplicaStalled", alertstate="firing"}
+        eval_time: 6m
+        exp_samples:
+          - labels: ALERTS{alertname="DwellReplicaStalled", alertstate="firing", cluster="fires", instance="1", job="dwell", severity="warning"}
+            value: 1
+      - expr: ALERTS{alertname="DwellNoCatalogLease", alertstate="firing"}
+        eval_time: 6m
+        exp_samples:
+          - labels: ALERTS{alertname="DwellNoCatalogLease", alertstate="firing", cluster="fires", instance="1", job="dwell", severity="warning"}
+            value: 1
+
   # The last scrape, after five minutes, is looked at for another five. The alert is of no cluster, since there is none to name.
   - interval: 15s
     input_series:

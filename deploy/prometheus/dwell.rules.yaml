@@ -272,6 +272,36 @@ groups:
           description: For five minutes the node has not applied what was committed a minute before.
           runbook_url: docs/operations.md#dwellfollowerlags
 
+      - alert: DwellReplicaDiverged
+        expr: dwell_replicas_diverged > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: Dwell node {{ $labels.instance }} has a diverged replica
+          description: The leader lacks entries that are committed on this node, which may hold the only copy of confirmed messages.
+          runbook_url: docs/operations.md#dwellreplicadiverged
+
+      - alert: DwellReplicaStalled
+        expr: dwell_replicas_stalled > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Dwell node {{ $labels.instance }} has a stalled replica
+          description: A replica is behind its leader and has applied nothing for five minutes.
+          runbook_url: docs/operations.md#dwellreplicastalled
+
+      - alert: DwellNoCatalogLease
+        expr: dwell_catalog_lease_valid == 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Dwell node {{ $labels.instance }} has no catalog lease
+          description: The node cannot confirm that its namespaces and users are current, so it refuses calls.
+          runbook_url: docs/operations.md#dwellnocataloglease
+
       # Only a leader calls its peers all the time: what another node says of them may be old.
       - alert: DwellPeerUnreachable
         expr: |
