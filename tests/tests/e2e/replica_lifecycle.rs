@@ -231,7 +231,7 @@ async fn an_operator_can_start_a_single_node_that_lost_its_log() {
     drop(hide(node, "log"));
     node.start().unwrap();
     wait_for_log(node, "Accepting data loss").await;
-    node.kill().await.unwrap();
+    until("it refuses to start", async || !node.is_running()).await;
     let consents = [1, 2, 3].map(|group| node.data_directory().join(format!("groups/{group}/ACCEPT_LOSS")));
     consents.iter().for_each(|file| fs::write(file, "").unwrap());
     node.start().unwrap();
