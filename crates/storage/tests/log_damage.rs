@@ -156,3 +156,19 @@ fn a_missing_file_is_noticed() {
     fs::remove_file(&files(directory.path())[2]).unwrap();
     assert!(matches!(Log::open(directory.path(), small_files()), Err(LogError::Corrupt(_))));
 }
+
+#[test]
+fn corruption_found_while_old_files_are_rewritten_is_reported() {
+    let (directory, options) = (tempfile::tempdir().unwrap(), small_files());
+    let log = Log::open(directory.path(), options.clone()).unwrap();
+    append(&log, 2, entries(2, 1, 0..1));
+    let file = files(directory.path()).remove(0);
+    flip(&file, position(&file, b"group 2 term 1").unwrap());
+    // Another group fills and purges the log until the idle group's entry is copied out of the oldest file.
+    for index in (0..10_000).take_while(|_| log.failure().is_none()) {
+        let (written, wait) = waiter();
+        let _ = futures::executor::block_on(log.append(1, vec![entry(1, 1, index, 32 << 10)], written));
+        let _ = (wait.recv(), log.purge(1, index, Default::default()));
+    }
+    assert!(options.damage.damage().is_some(), "{:?}", log.failure());
+}

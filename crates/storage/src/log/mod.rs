@@ -132,7 +132,7 @@ impl Log {
             batch_bytes_max,
             erased: Vec::new(),
         };
-        let cleaner = Cleaner { shared: shared.clone(), compacted: wake };
+        let cleaner = Cleaner { shared: shared.clone(), compacted: wake, damage: options.damage.clone() };
         let (reads, requests) = mpsc::channel();
         let reader = Reader { shared: shared.clone(), requests };
         let threads = vec![

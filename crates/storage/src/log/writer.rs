@@ -14,6 +14,7 @@ use super::queue::{Change, Request, Taken};
 use super::votes::Votes;
 use super::witness::Witness;
 use super::{LogError, Shared};
+use crate::damage::{DamageSignal, DamagedPart};
 
 /// The group that belongs to the log itself.
 pub(super) const GROUP_RESERVED: u64 = 0;
@@ -160,6 +161,7 @@ pub(super) struct Cleaner {
     pub shared: Arc<Shared>,
     /// Something was compacted. Ends with the writer.
     pub compacted: Receiver<()>,
+    pub damage: DamageSignal,
 }
 
 impl Cleaner {
@@ -174,6 +176,11 @@ impl Cleaner {
                         tracing::debug!(groups = ?heavy_groups, "groups hold back old log files");
                     }
                     continue;
+                }
+                // Unless it is recorded, the same entry stops the node again after every restart.
+                Ok(Err(error @ raft_engine::Error::Corruption(_))) => {
+                    self.damage.report(DamagedPart::Log, &error);
+                    error.to_string()
                 }
                 Ok(Err(error)) => error.to_string(),
                 Err(panic) => panic_message(&*panic),
