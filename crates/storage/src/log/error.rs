@@ -25,7 +25,7 @@ pub enum LogError {
         /// The last batch that the node is known to have acknowledged.
         acknowledged: u64,
     },
-    /// The directory holds the log of another node, or one that this node has replaced since.
+    /// The directory holds the log of another node, or one that this node no longer remembers.
     #[error("the log is not the one that this node last wrote to")]
     Foreign,
     /// Written by a newer node.

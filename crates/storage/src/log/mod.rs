@@ -110,6 +110,7 @@ impl Log {
         let groups = load_groups(&engine)?;
         let witness =
             options.witness_file.as_deref().map(|path| Witness::open(path, stamp, mark.batch())).transpose()?;
+        let outdated_groups = witness.as_ref().map(Witness::outdated_groups).unwrap_or_default();
         let votes = options.votes_directory.as_deref().map(Votes::open).transpose();
         let votes = votes.map_err(|error| LogError::open(directory, error))?;
 
@@ -142,7 +143,9 @@ impl Log {
         ];
         let room = Arc::new(Semaphore::new(options.queue_bytes_max.min(Semaphore::MAX_PERMITS)));
         let tail_budget = Arc::new(TailBudget::new(options.tail_bytes_max));
-        Ok(Arc::new(Self { shared, room, options, tail_budget, reads: Some(reads), threads: Mutex::new(threads) }))
+        let log = Self { shared, room, options, tail_budget, reads: Some(reads), threads: Mutex::new(threads) };
+        outdated_groups.into_iter().try_for_each(|group| log.erase(group, drop))?;
+        Ok(Arc::new(log))
     }
 
     /// What the log was opened with.

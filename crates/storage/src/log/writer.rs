@@ -69,7 +69,7 @@ impl Writer {
         self.keep_votes(requests).map_err(|error| LogError::failed(format!("keeping votes: {error}")))?;
         // raft-engine panics if entries that it has copied meet those of a group that has begun anew meanwhile.
         let cleaning = self.begins_anew(requests).then(|| self.shared.cleaning.lock());
-        for request in requests {
+        for request in &mut *requests {
             entries_count += add(batch, request).map_err(LogError::failed)?;
         }
         // The stamp comes last, so that the record ends with it.
@@ -88,7 +88,10 @@ impl Writer {
         // Before anybody is answered.
         self.mark.advance(number).map_err(|error| LogError::failed(format!("marking a batch as durable: {error}")))?;
         if let Some(witness) = self.witness.as_mut().filter(|_| entries_count > 0 || has_vote) {
-            witness.advance(number).map_err(|error| LogError::failed(format!("updating the witness: {error}")))?;
+            let appends = changes(requests).filter(|(_, change)| matches!(change, Change::Append(_)));
+            witness
+                .advance(number, appends.map(|(group, _)| group))
+                .map_err(|error| LogError::failed(format!("updating the witness: {error}")))?;
         }
         timer.observe_duration();
         metrics.batch_entries.observe(entries_count as f64);
