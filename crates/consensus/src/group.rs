@@ -225,6 +225,7 @@ impl Group {
         let (reader, damage) = (state.reader(), state.resources().damage().clone());
         let mut state_machine =
             StateMachine::open(state, observer, registry)?.owned_by(options.identity.clone(), options.group_id);
+        state_machine.replay(&mut log_store).await?;
         // After a crash the flushed state may be ahead of this node's own log. openraft then drops that log, and
         // other nodes can be brought to where it ended by a snapshot only.
         let log = log_store.get_log_state().await?;

@@ -33,10 +33,12 @@ use bytes::Bytes;
 use dwell_machine::{Applied, Batch, Effect, Machine, Released, StoreError};
 use dwell_storage::snapshot::Snapshot;
 use dwell_storage::state::{StateReader, StateStore};
-use futures::Stream;
-use openraft::storage::{ApplyResponder, EntryResponder, LogState, RaftStateMachine, Snapshot as RaftSnapshot};
+use futures::{Stream, StreamExt as _};
+use openraft::storage::{
+    ApplyResponder, EntryResponder, LogState, RaftLogStorage as _, RaftStateMachine, Snapshot as RaftSnapshot,
+};
 use openraft::type_config::alias::SnapshotOf;
-use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
+use openraft::{EntryPayload, LogIdOptionExt as _, OptionalSend, RaftLogReader as _, RaftSnapshotBuilder};
 use prometheus::Registry;
 
 pub use builder::SnapshotBuilder;
@@ -52,6 +54,7 @@ use crate::codec::{Owner, decode_applied, encode_applied, with_owner};
 use crate::digest::DigestError;
 use crate::identity::ClusterIdentity;
 use crate::leader_history::LeaderHistory;
+use crate::log_store::LogStore;
 use crate::shipments::Shipments;
 use crate::types::{GroupId, LogId, Proposal, Replies, SnapshotMeta, StoredMembership, TypeConfig};
 
@@ -206,6 +209,24 @@ impl StateMachine {
     /// Begins the digest that is wanted as of the last applied entry, if there is one.
     fn begin_digest(&mut self) -> Option<Begun> {
         self.digests.reached(self.last_applied?.index, &self.store)
+    }
+
+    /// Brings the state up to the committed position of its log, before Raft is started.
+    ///
+    /// openraft would do the same, but reads 64 entries at a time whatever their size, which can exceed the node's memory.
+    pub async fn replay(&mut self, log: &mut LogStore) -> io::Result<()> {
+        if let Some(RaftSnapshot { meta, snapshot }) = self.get_current_snapshot().await?
+            && meta.last_log_id > self.last_applied
+        {
+            self.install_snapshot(&meta, snapshot).await?;
+        }
+        let unapplied = self.last_applied.next_index()..log.read_committed().await?.next_index();
+        let mut expected = unapplied.clone();
+        let entries = log.entries_stream(unapplied).await.map(move |entry| match entry? {
+            entry if expected.next() == Some(entry.log_id.index) => Ok((entry, None)),
+            entry => Err(io::Error::other(format!("the log has a gap before entry {}", entry.log_id))),
+        });
+        self.apply(Box::pin(entries.fuse())).await
     }
 
     /// Holds the state against its log, before Raft is started. Makes a snapshot if the state is ahead: Raft will drop
