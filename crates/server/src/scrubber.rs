@@ -106,7 +106,7 @@ impl Scrubber {
 
     async fn run(self, group: Group, status: watch::Sender<ScrubStatus>) {
         let group_id = group.group_id;
-        let (outcome, corruption) = match self.scrub(group, &status).await {
+        let (outcome, corruption) = match self.scrub(group.clone(), &status).await {
             Ok(outcome) => (outcome, None),
             Err(ScrubError::Stopped) => return,
             Err(ScrubError::Corrupt(corruption)) => (Outcome::Corrupt(corruption.to_string()), Some(corruption)),
@@ -117,7 +117,9 @@ impl Scrubber {
         }
         self.outcomes.with_label_values(&[outcome.label()]).inc();
         status.send_modify(|status| status.outcome = Some(outcome));
-        if let Some(corruption) = corruption {
+        // An only replica has no peer to be rebuilt from. It keeps serving, so that its intact messages can be drained.
+        let has_peers = group.status().members.iter().any(|(node_id, _, votes)| *votes && *node_id != group.node_id);
+        if let Some(corruption) = corruption.filter(|_| has_peers) {
             let _ = timeout(DELIVERY_TIMEOUT, status.closed()).await;
             blocking::in_place(|| corruption.report());
         }

@@ -217,3 +217,16 @@ async fn deleting_a_namespace_ends_its_scrub() {
     assert_eq!(total(test.victim(), "dwell_corruption_total").await, 0);
     test.victim().check_alive().unwrap();
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_scrubber_leaves_an_only_replica_in_service() {
+    let cluster = TestCluster::start_nodes(1, &[("DWELL_SCRUB_INTERVAL_MS", "200")]).await.unwrap();
+    let (client, node) = (cluster.client(), cluster.node(1).unwrap());
+    client.declare_queue(QUEUE, QueueSettings::default()).await.unwrap();
+    client.publish((0..10).map(|_| random_message(QUEUE, BLOBS.0)).collect()).await.unwrap();
+    client.make_snapshot(&node.client_address()).await.unwrap();
+    let path = largest(&node.data_directory().join("groups/1/db-1"), BLOBS.1);
+    flip(&path, fs::metadata(&path).unwrap().len() / 2);
+    until("several passes find it", async || total(node, "dwell_scrubs_total{outcome=\"corrupt\"}").await > 2).await;
+    assert_eq!(client.receive(QUEUE, 1, Duration::ZERO).await.unwrap().len(), 1);
+}
