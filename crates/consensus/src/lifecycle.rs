@@ -15,7 +15,7 @@ use dwell_storage::log::GroupLogs;
 use dwell_storage::replicas::{Quarantine, ReplicaDirectories};
 use dwell_storage::state::{StateResources, StateStore};
 
-pub use self::decision::{Action, Assignment, Condition, HaltReason, Inventory, Placement, decide};
+pub use self::decision::{Action, Assignment, Condition, HaltReason, Inventory, Placement, Voting, decide};
 use self::inspection::{Inspection, Inspector};
 use crate::blocking;
 use crate::codec::Owner;
@@ -93,7 +93,7 @@ impl ReplicaStorage {
     ) -> io::Result<Outcome> {
         let group_id = owner.group_id;
         let (log, Inspection { inventory, findings, state }) =
-            self.on_disk(move |storage| storage.inspect(owner)).await?;
+            self.on_disk(move |storage| storage.inspect(owner, placement)).await?;
         let action = decide(inventory, placement);
         tracing::debug!(group_id, ?inventory, ?placement, ?action, "replica inspected");
         if matches!(action, Action::Start { .. } | Action::Halt(_)) {
@@ -115,19 +115,23 @@ impl ReplicaStorage {
                 self.on_disk(remove).await?;
                 Ok(Outcome::Removed)
             }
-            Action::Start { quarantine, keeps_log, votes } => {
+            Action::Start { quarantine, keeps_log, voting } => {
                 let state = self.on_disk(move |storage| storage.open_state(group_id, state, quarantine)).await?;
+                let gate = match voting {
+                    Voting::Full => RecoveryGate::default(),
+                    Voting::ByStoredLog => RecoveryGate::remembering(log.last_log_id()),
+                    Voting::Abstain => RecoveryGate::recovering(),
+                };
                 if !keeps_log {
                     log.start_empty();
                 }
-                if votes && (!keeps_log || inventory.is_recovering) {
+                if voting == Voting::Full && (!keeps_log || inventory.is_recovering) {
                     log.mark_complete().await?;
                 }
                 if inventory.is_loss_accepted {
                     tracing::warn!(group_id, "an operator accepted data loss: the replica votes with the data it has");
                     self.on_disk(move |storage| storage.directories.clear_loss_accepted(group_id)).await?;
                 }
-                let gate = if votes { RecoveryGate::default() } else { RecoveryGate::recovering() };
                 Ok(Outcome::Opened(Box::new(ReplicaStores { log, state, gate })))
             }
         }
@@ -142,11 +146,18 @@ impl ReplicaStorage {
         blocking::apart(move || work(&storage)).await.map_err(io::Error::other)?
     }
 
-    fn inspect(&self, owner: Owner) -> io::Result<(LogStore, Inspection)> {
+    fn inspect(&self, owner: Owner, placement: Placement) -> io::Result<(LogStore, Inspection)> {
         let log = LogStore::open(self.logs.clone(), owner.group_id)?;
         let resources = &self.resources_of(owner.group_id);
-        let inspection = Inspector { owner, log: &log, directories: &self.directories, resources }.inspect()?;
-        Ok((log, inspection))
+        let inspection = Inspector { owner, log: &log, directories: &self.directories, resources }.inspect();
+        match inspection {
+            // Opening a database takes disk space, which is what the removal may be meant to free.
+            Err(error) if matches!(decide(Inventory::INTACT, placement), Action::Remove { .. }) => {
+                tracing::warn!(group_id = owner.group_id, %error, "removing a replica that could not be inspected");
+                Ok((log, Inspection { inventory: Inventory::INTACT, findings: Vec::new(), state: None }))
+            }
+            inspection => Ok((log, inspection?)),
+        }
     }
 
     /// Returns the `inspected` state if no files have to move. Otherwise moves them and opens what remains.

@@ -14,6 +14,8 @@
 //! leader's log, asked for after this node began anew, is not before `e`, and a node that has applied everything up
 //! to there has `e` again: what is applied is committed, and in all later leaders' logs.
 //!
+//! A replica that lost only its state still knows where its log ended, and [votes by that](RecoveryGate::admits).
+//!
 //! That holds while at most a minority is damaged at a time. If more are, no majority votes, and the group waits.
 
 use std::sync::Arc;
@@ -33,12 +35,25 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 #[derive(Debug, Clone, Default)]
 pub struct RecoveryGate {
     recovering: Arc<AtomicBool>,
+    /// The end of the log before the recovery, if that log was intact.
+    acknowledged: Option<LogId>,
 }
 
 impl RecoveryGate {
     /// Of a node that recovers. The default is one that does not.
     pub fn recovering() -> RecoveryGate {
-        RecoveryGate { recovering: Arc::new(AtomicBool::new(true)) }
+        RecoveryGate::remembering(None)
+    }
+
+    /// Creates the gate of a recovering replica that knows the last entry it has `acknowledged`.
+    pub fn remembering(acknowledged: Option<LogId>) -> RecoveryGate {
+        RecoveryGate { recovering: Arc::new(AtomicBool::new(true)), acknowledged }
+    }
+
+    /// Returns whether the replica may vote for a candidate whose log ends with `candidate_last`. During a recovery,
+    /// this is Raft's election restriction applied to the previous log; Raft itself applies it to the new one.
+    pub fn admits(&self, candidate_last: Option<LogId>) -> bool {
+        !self.is_recovering() || (self.acknowledged.is_some() && candidate_last >= self.acknowledged)
     }
 
     /// True while it recovers.

@@ -88,9 +88,10 @@ impl Replica {
     async fn assert_complete(&self, expected_faults: &[DamagedPart]) {
         let ReplicaStores { mut log, state, gate } = self.open(ALONE, expected_faults).await;
         let mut machine = machine(state);
+        machine.replay(&mut log).await.unwrap();
+        assert_eq!(rows(machine.store()), rows(&self.workload.stores[ENTRIES - 1]));
         StorageHelper::new(&mut log, &mut machine).with_id(1).get_initial_state().await.unwrap();
         assert!(!gate.is_recovering());
-        assert_eq!(rows(machine.store()), rows(&self.workload.stores[ENTRIES - 1]));
     }
 
     async fn report(&self, part: DamagedPart) {
@@ -191,4 +192,14 @@ async fn every_handle_to_the_files_delays_their_release() {
         drop(handle);
         released.await;
     }
+}
+
+#[tokio::test]
+async fn a_replica_that_cannot_be_opened_can_be_removed() {
+    let replica = Replica::new(OWNER).await;
+    fs::remove_file(replica.path().join("CURRENT")).unwrap();
+    fs::create_dir(replica.path().join("CURRENT")).unwrap();
+    assert!(replica.storage.reconcile(OWNER, ALONE, |_| {}).await.is_err());
+    replica.reconcile(Placement { assignment: Assignment::Deleted, ..ALONE }, &[]).await;
+    assert!(!replica.path().exists());
 }

@@ -43,7 +43,7 @@ pub struct Kept {
     pub last_term: u64,
 }
 
-/// Looks at what a node that does not run has. The node may be started afterwards, as if nobody had looked.
+/// Inspects a stopped node. It changes only what starting the node would change, so the node may rejoin its cluster afterwards.
 ///
 /// # Errors
 /// If it runs, has no data, is no member of its cluster, or its files are damaged.

@@ -230,7 +230,7 @@ async fn an_operator_can_start_a_single_node_that_lost_its_log() {
     node.kill().await.unwrap();
     drop(hide(node, "log"));
     node.start().unwrap();
-    wait_for_log(node, "Accepting data loss").await;
+    wait_for_log(node, "no other replica to recover from").await;
     until("it refuses to start", async || !node.is_running()).await;
     let consents = [1, 2, 3].map(|group| node.data_directory().join(format!("groups/{group}/ACCEPT_LOSS")));
     consents.iter().for_each(|file| fs::write(file, "").unwrap());
@@ -262,4 +262,40 @@ async fn deleting_a_namespace_during_its_snapshot_stops_no_node() {
     for node in cluster.nodes() {
         assert!(!fs::read_to_string(node.log_path()).unwrap().contains("corruption detected"));
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_log_that_is_put_back_after_the_node_has_recovered_brings_its_only_replicas_back() {
+    let mut test = Test::start(3).await;
+    test.client.create_namespace("single", NamespaceSettings::default().replicas(1)).await.unwrap();
+    let single = test.client.within("single");
+    single.declare_queue(QUEUE, QueueSettings::default()).await.unwrap();
+    single.publish_one(PublishMessage::new(QUEUE, "only here")).await.unwrap();
+    let id = test.client.describe_namespace("single").await.unwrap().node_ids[0];
+    test.node(id).kill().await.unwrap();
+    let put_back = hide(test.node(id), "log");
+    test.node(id).start().unwrap();
+    test.publish().await;
+    test.assert_complete().await;
+    test.node(id).kill().await.unwrap();
+    put_back();
+    test.node(id).start().unwrap();
+    test.assert_complete().await;
+    assert_eq!(single.queue_counts(QUEUE).await.unwrap().ready, 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_replica_that_lost_only_its_state_helps_to_elect_a_complete_leader() {
+    let mut test = Test::start(3).await;
+    test.purge_logs().await;
+    test.node(3).kill().await.unwrap();
+    // As a follower, node 2 has no entry that node 1 lacks.
+    until("node 1 leads", async || test.client.within("shop").transfer_leader(Some(1)).await.is_ok()).await;
+    test.publish().await;
+    test.node(2).kill().await.unwrap();
+    test.node(1).kill().await.unwrap();
+    drop(hide(test.node(2), "groups/2"));
+    [1, 2].into_iter().for_each(|id| test.node(id).start().unwrap());
+    test.publish().await;
+    assert_eq!(test.client.within("shop").queue_counts(QUEUE).await.unwrap().ready, test.confirmed);
 }

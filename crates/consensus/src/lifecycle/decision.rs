@@ -3,7 +3,7 @@
 //! # To ensure correctness
 //!
 //! - Only a committed catalog entry leads to deletion. A missing, outdated or foreign file never does.
-//! - A replica votes only if it holds everything that it ever acknowledged.
+//! - A replica votes only if its log covers everything that it ever acknowledged.
 //! - A replica that may have forgotten its vote does not run at all: it could accept entries from a deposed leader.
 
 use dwell_storage::replicas::Quarantine;
@@ -81,11 +81,11 @@ pub enum Action {
     Start {
         /// The files to move aside first.
         quarantine: Quarantine,
-        /// If false, the replica starts with an empty log. A non-voting replica leaves the old entries on disk until a
+        /// If false, the replica starts with an empty log. A recovering replica leaves the old entries on disk until a
         /// leader replaces them.
         keeps_log: bool,
-        /// If false, the replica takes no part in elections until it has caught up with a leader.
-        votes: bool,
+        /// The replica's part in elections until it has caught up with a leader.
+        voting: Voting,
     },
     /// Delete the replica.
     Remove {
@@ -94,6 +94,18 @@ pub enum Action {
         /// Whether the vote is kept, because the replica may be moved back to this node.
         keeps_vote: bool,
     },
+}
+
+/// A replica's part in elections.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Voting {
+    /// The replica votes and stands for election.
+    Full,
+    /// The replica has lost its state but not its log. It cannot lead, but it knows what it has acknowledged, and votes
+    /// for a candidate whose log is at least as up to date. Otherwise a group of two could never recover.
+    ByStoredLog,
+    /// The replica may have forgotten entries, and takes no part.
+    Abstain,
 }
 
 /// The reason why a replica cannot run, with the remedy.
@@ -111,7 +123,7 @@ pub enum HaltReason {
     /// Data is missing and this is the only replica.
     #[error(
         "there is no other replica to recover from; put the files back, restore a backup (`dwell backup restore` or \
-         `dwell namespace restore`), or see \"Accepting data loss\" in the operations guide"
+         `dwell namespace restore`), or see \"Corrupt or missing files\" in the operations guide"
     )]
     NoPeers,
 }
@@ -162,12 +174,16 @@ pub fn decide(inventory: Inventory, placement: Placement) -> Action {
     let keeps_log = log == Present && (state == Present || snapshot == Present || !inventory.is_log_purged);
     let is_complete = (is_new || keeps_log) && !inventory.is_recovering;
     let has_data = keeps_log || matches!(state, Present | Older) || matches!(snapshot, Present | Older);
-    let votes = is_complete || (inventory.is_loss_accepted && (has_data || placement.has_peers));
-    if votes || placement.has_peers {
-        Action::Start { quarantine, keeps_log, votes }
+    let voting = if is_complete || (inventory.is_loss_accepted && (has_data || placement.has_peers)) {
+        Voting::Full
+    } else if !placement.has_peers {
+        return Action::Halt(HaltReason::NoPeers);
+    } else if log == Present && !inventory.is_recovering {
+        Voting::ByStoredLog
     } else {
-        Action::Halt(HaltReason::NoPeers)
-    }
+        Voting::Abstain
+    };
+    Action::Start { quarantine, keeps_log, voting }
 }
 
 #[cfg(test)]
@@ -224,8 +240,13 @@ mod tests {
     fn a_replica_that_may_have_forgotten_an_entry_does_not_vote() {
         for_all(|disk, _, action| {
             let has_participated = disk.vote != Missing || disk.log != Missing;
-            let may_have_forgotten = disk.is_recovering || (has_participated && (disk.log != Present || has_gap(disk)));
-            !matches!(action, Action::Start { votes: true, .. }) || !may_have_forgotten || disk.is_loss_accepted
+            let may_have_forgotten = disk.is_recovering || (has_participated && disk.log != Present);
+            let is_incomplete = may_have_forgotten || (has_participated && has_gap(disk));
+            match action {
+                Action::Start { voting: Voting::Full, .. } => !is_incomplete || disk.is_loss_accepted,
+                Action::Start { voting: Voting::ByStoredLog, .. } => !may_have_forgotten,
+                _ => true,
+            }
         });
     }
 
@@ -275,7 +296,7 @@ mod tests {
             let is_new = [disk.vote, disk.log, disk.state] == [Missing; 3];
             let has_all = (is_new || (disk.log == Present && !has_gap(disk))) && !disk.is_recovering;
             match action {
-                Action::Start { votes, .. } => votes || (!has_all && placement.has_peers),
+                Action::Start { voting, .. } => voting == Voting::Full || (!has_all && placement.has_peers),
                 _ => !has_all && !placement.has_peers,
             }
         });

@@ -40,7 +40,9 @@ impl RaftService for PeerService {
     async fn vote(&self, request: Request<wire::VoteRequest>) -> Result<Response<wire::VoteResponse>, Status> {
         let message = request.into_inner();
         let group = self.groups.route(message.route.as_ref(), Purpose::Election)?;
-        refuse_recovering(&group)?;
+        if !group.gate.admits(optional_log_id(message.last_log_id, "last_log_id")?) {
+            refuse_recovering(&group)?;
+        }
         let pre_vote = message.pre_vote;
         if pre_vote && group.rest.timers() == Timers::Vouched {
             // In place of the lease, which ran out: one who alone does not hear the leader's node is not to depose it.
