@@ -31,6 +31,7 @@ impl Replica {
     fn new() -> anyhow::Result<Replica> {
         let store = MemoryStore::default();
         let mut replica = Replica { machine: Machine::open(&store)?, store, now_ms: START_MS };
+        replica.apply(Command::adopt_current_format())?;
         let settings = QueueSettings { lease_timeout_ms: 30_000, ..QueueSettings::default() };
         replica.apply(Command::DeclareQueue(DeclareQueue { queue: QUEUE.into(), settings, ..Default::default() }))?;
         Ok(replica)

@@ -9,7 +9,7 @@ use crate::rows::golden;
 use crate::rows::hostile::{entry_bound, look_around};
 use crate::subject::Subject;
 
-const LOGS: [&str; 12] = [
+const LOGS: [&str; 15] = [
     include_str!("../../../crates/machine/tests/golden/log-v1.txt"),
     include_str!("../../../crates/machine/tests/golden/log-v2.txt"),
     include_str!("../../../crates/machine/tests/golden/log-v3.txt"),
@@ -22,6 +22,9 @@ const LOGS: [&str; 12] = [
     include_str!("../../../crates/machine/tests/golden/log-v6-owned.txt"),
     include_str!("../../../crates/machine/tests/golden/log-v7-runs.txt"),
     include_str!("../../../crates/machine/tests/golden/log-v11-turns.txt"),
+    include_str!("../../../crates/machine/tests/golden/log-v14-keepers.txt"),
+    include_str!("../../../crates/machine/tests/golden/log-v15-namespaces.txt"),
+    include_str!("../../../crates/machine/tests/golden/log-v16-origins.txt"),
 ];
 /// What is applied after the entry, and how much later, in milliseconds.
 const LATER_MS: [u64; 3] = [0, 2000, 100_000_000];

@@ -13,7 +13,7 @@ use dwell_machine::{Machine, MemoryStore, Store as _, Table};
 use crate::subject::Subject;
 use hostile::look_around;
 
-/// The rows that earlier versions left, and none.
+/// An empty store and the golden stores, each before and after an upgrade to the current command format.
 pub static STORES: LazyLock<Vec<MemoryStore>> = LazyLock::new(|| {
     let texts = [
         "",
@@ -28,8 +28,11 @@ pub static STORES: LazyLock<Vec<MemoryStore>> = LazyLock::new(|| {
         include_str!("../../../crates/machine/tests/golden/rows-v6-owned.txt"),
         include_str!("../../../crates/machine/tests/golden/rows-v7-runs.txt"),
         include_str!("../../../crates/machine/tests/golden/rows-v11-turns.txt"),
+        include_str!("../../../crates/machine/tests/golden/rows-v14-keepers.txt"),
+        include_str!("../../../crates/machine/tests/golden/rows-v15-namespaces.txt"),
+        include_str!("../../../crates/machine/tests/golden/rows-v16-origins.txt"),
     ];
-    texts.map(golden::store).into()
+    hostile::before_and_after_upgrade(&texts.map(golden::store)).unwrap()
 });
 
 /// Of which store the row is, which one it is, at which place its key is changed, and by which bits.

@@ -81,7 +81,10 @@ impl Writer {
 
     fn proposal(&mut self, effects: &mut Vec<Effect>) -> Proposal {
         self.clock_ms += self.random.below(40);
-        let commands: Vec<Command> = (0..1 + self.random.below(6)).map(|_| self.command()).collect();
+        let mut commands: Vec<Command> = (0..1 + self.random.below(6)).map(|_| self.command()).collect();
+        if self.machine.command_format_applied() < dwell_machine::COMMAND_FORMAT {
+            commands.insert(0, Command::adopt_current_format());
+        }
         let encoded = Batch::encode(self.clock_ms, commands.clone());
         let applied = self.machine.apply(&mut self.store, self.clock_ms, commands.clone()).unwrap();
         self.learn(&commands, &applied.replies, &applied.effects);
@@ -175,7 +178,7 @@ impl Writer {
             session_timeout_ms: 150,
             holding: Vec::new(),
             attachment: self.last_attachment,
-            rules: 0,
+            rules: Attach::RULES,
             ..Default::default()
         })
     }
