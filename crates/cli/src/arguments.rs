@@ -1,5 +1,6 @@
 //! The command line.
 
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::LazyLock;
 use std::time::Duration;
@@ -205,14 +206,38 @@ pub struct NodeArguments {
     /// One of the cluster's first members; once for each, the same on all. Without it: this node alone
     #[arg(long = "member", value_name = "ID=PEER_ADDRESS,CLIENT_ADDRESS")]
     members: Vec<Member>,
+    /// Where to listen for clients
+    #[arg(long, value_name = "IP:PORT")]
+    client_address: Option<SocketAddr>,
+    /// Where to listen for clients that speak AMQP 0-9-1, as RabbitMQ's do [default: nowhere]
+    #[arg(long, value_name = "IP:PORT")]
+    amqp_address: Option<SocketAddr>,
+    /// Where to listen for the other nodes
+    #[arg(long, value_name = "IP:PORT")]
+    peer_address: Option<SocketAddr>,
+    /// Where to serve metrics and health by HTTP
+    #[arg(long, value_name = "IP:PORT")]
+    http_address: Option<SocketAddr>,
+    /// Listen beyond loopback without TLS, in a network where everybody is trusted
+    #[arg(long)]
+    allow_insecure: bool,
 }
 
 impl NodeArguments {
     /// The configuration file, and what the flags override of it.
     pub fn into_overrides(self) -> (Option<PathBuf>, ConfigOverrides) {
-        let NodeArguments { config, node_id, data_dir, members } = self;
-        let members = (!members.is_empty()).then_some(members);
-        (config, ConfigOverrides { node_id, data_dir, members, ..ConfigOverrides::default() })
+        let overrides = ConfigOverrides {
+            node_id: self.node_id,
+            data_dir: self.data_dir,
+            members: (!self.members.is_empty()).then_some(self.members),
+            client_address: self.client_address,
+            amqp_address: self.amqp_address,
+            peer_address: self.peer_address,
+            http_address: self.http_address,
+            allow_insecure: self.allow_insecure.then_some(true),
+            ..ConfigOverrides::default()
+        };
+        (self.config, overrides)
     }
 }
 

@@ -529,3 +529,21 @@ async fn a_backup_that_was_signed_with_another_key_is_not_restored() {
         backup(&[command, &["--key-file", &right]].concat()).await.unwrap();
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_single_node_is_restored_with_the_addresses_from_its_flags() {
+    let directory = TempDir::with_prefix("dwell-backup-").unwrap();
+    let to = directory.path().to_str().unwrap();
+    let cluster = TestCluster::start_nodes(1, &[]).await.unwrap();
+    cluster.client().declare_queue(KEPT, QueueSettings::default()).await.unwrap();
+    backup(&["create", "--to", to, "--server", &cluster.client_addresses()[0]]).await.unwrap();
+
+    let fresh = Fresh::new(1);
+    let (node, data) = (fresh.cluster.node(1).unwrap(), fresh.data(1).display().to_string());
+    let (peer, client) = (node.peer_address().to_string(), node.client_address().to_string());
+    backup(&["restore", to, "--data-dir", &data, "--peer-address", &peer, "--client-address", &client]).await.unwrap();
+
+    let members = leader_status(&fresh.start().await).await.members;
+    let recorded: Vec<_> = members.into_iter().map(|member| (member.peer_address, member.client_address)).collect();
+    assert_eq!(recorded, [(peer, client)]);
+}

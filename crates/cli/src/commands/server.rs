@@ -1,7 +1,5 @@
 //! `dwell server`: runs a node.
 
-use std::net::SocketAddr;
-
 use anyhow::Context;
 use clap::Args;
 use dwell_server::{Config, ConfigOverrides, Effective};
@@ -15,24 +13,9 @@ use crate::output;
 pub struct ServerArguments {
     #[command(flatten)]
     node: NodeArguments,
-    /// Where to listen for clients
-    #[arg(long, value_name = "IP:PORT")]
-    client_address: Option<SocketAddr>,
-    /// Where to listen for clients that speak AMQP 0-9-1, as RabbitMQ's do [default: nowhere]
-    #[arg(long, value_name = "IP:PORT")]
-    amqp_address: Option<SocketAddr>,
-    /// Where to listen for the other nodes
-    #[arg(long, value_name = "IP:PORT")]
-    peer_address: Option<SocketAddr>,
-    /// Where to serve metrics and health by HTTP
-    #[arg(long, value_name = "IP:PORT")]
-    http_address: Option<SocketAddr>,
     /// Start without members, and wait for `dwell cluster add`. Ignored once the node belongs to a cluster
     #[arg(long, conflicts_with = "members")]
     join: bool,
-    /// Listen beyond loopback without TLS, in a network where everybody is trusted
-    #[arg(long)]
-    allow_insecure: bool,
     /// Read and check the configuration, print every value with its source, and end: with an error if anything is wrong
     #[arg(long)]
     check_config: bool,
@@ -50,15 +33,7 @@ pub async fn run(arguments: ServerArguments) -> anyhow::Result<()> {
     }
     logging::start(arguments.log_format, logging::SERVER_LEVELS);
     let (file, overrides) = arguments.node.into_overrides();
-    let overrides = ConfigOverrides {
-        client_address: arguments.client_address,
-        amqp_address: arguments.amqp_address,
-        peer_address: arguments.peer_address,
-        http_address: arguments.http_address,
-        join: arguments.join.then_some(true),
-        allow_insecure: arguments.allow_insecure.then_some(true),
-        ..overrides
-    };
+    let overrides = ConfigOverrides { join: arguments.join.then_some(true), ..overrides };
     let loaded = Config::load_with_sources(file.as_deref(), overrides);
     let (config, effective) = loaded.context("the node cannot start with this configuration")?;
     if arguments.check_config {
