@@ -104,7 +104,7 @@ sim: setup ## simulated clusters with faults: SEEDS of them (1000), from the see
 JEPSEN_BUILD = $(BUILD) $(if $(DWELL),,--bin dwell) --bin dwell-jepsen
 JEPSEN = $(SUDO) $(BUILT)/dwell-jepsen $(1) --binary $(or $(DWELL),$(BUILT)/dwell) $(if $(SEED),--seed $(SEED))
 
-jepsen: setup jepsen-setup ## real servers, each fault in turn and then several at a time, and what clients saw: some 14 minutes
+jepsen: setup jepsen-setup ## real servers, each fault in turn and then several at a time, and what clients saw: some 17 minutes
 	$(JEPSEN_BUILD)
 	$(call JEPSEN,suite) --minutes 10
 

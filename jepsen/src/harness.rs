@@ -16,6 +16,7 @@ mod plan;
 mod probe;
 mod sandbox;
 mod service;
+mod testbed;
 mod usage;
 
 pub use self::amqp::ClusterDoors;
@@ -26,6 +27,7 @@ pub use self::nemesis::{Choice, Evidence, Fault, Injected, Nemesis, Situation};
 pub use self::network::{CLIENTS, LinkRule, LinkTraffic, Network, Overhead};
 pub use self::plan::{Episode, Outcome, Pace, Plan, Selection};
 pub use self::sandbox::{Abilities, Sandbox};
+pub use self::testbed::LOG_ENTRIES_KEPT;
 pub use self::usage::Usage;
 
 /// A node's number, from 1.

@@ -12,6 +12,7 @@ use dwell_proto::DEFAULT_NAMESPACE;
 use tokio::time::{sleep, timeout};
 
 pub use self::neighbours::Neighbours;
+pub(crate) use self::neighbours::write_and_compare;
 pub use self::operations::{Operation, drain_and_remove, restore};
 
 /// Where the workload is.
@@ -63,7 +64,9 @@ pub async fn check_settled(client: &Client, data_directory: impl Fn(u64) -> Path
     for node in everywhere.flat_map(|namespace| &namespace.node_ids) {
         let placed = namespaces.iter().filter(|namespace| namespace.node_ids.contains(node));
         let placed: BTreeSet<String> = placed.map(|namespace| namespace.group_id.to_string()).collect();
-        let stored = names_in(&data_directory(*node).join("groups"));
+        let mut stored = names_in(&data_directory(*node).join("groups"));
+        // Files that belong to another group stay in quarantine until an operator removes them.
+        stored.retain(|name| !name.contains(".foreign-"));
         if stored != placed {
             return Err(format!("node {node} is to have the groups {placed:?}, and has files of {stored:?}"));
         }

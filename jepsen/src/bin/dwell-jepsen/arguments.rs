@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand};
+use dwell_jepsen::scenarios::Scenario;
 
 /// Breaks a cluster of `dwell` servers on purpose, and checks what its clients saw
 #[derive(Debug, Parser)]
@@ -83,6 +84,10 @@ pub struct RunArguments {
     #[arg(long, default_value = "mixed", value_delimiter = ',')]
     pub nemesis: Vec<String>,
 
+    /// Staged faults to run before the others, separated by commas. All of them run, even past the time limit
+    #[arg(long, value_delimiter = ',')]
+    pub scenarios: Vec<Scenario>,
+
     /// Not in turn, but up to three of them at a time, and with little rest in between
     #[arg(long)]
     pub together: bool,
@@ -104,6 +109,10 @@ pub struct SuiteArguments {
     /// How long all runs take together, about; each fault comes at least once
     #[arg(long, default_value_t = 10)]
     pub minutes: u64,
+
+    /// Repeat only the run with this name. --seed is then the seed that was printed for that run
+    #[arg(long, value_name = "NAME", conflicts_with = "minutes")]
+    pub only: Option<String>,
 
     /// Have the workload of all runs in a namespace, and not only of some
     #[arg(long)]

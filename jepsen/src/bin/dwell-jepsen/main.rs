@@ -4,6 +4,7 @@ mod arguments;
 mod check;
 mod outcome;
 mod run;
+mod scenarios;
 mod soak;
 mod suite;
 

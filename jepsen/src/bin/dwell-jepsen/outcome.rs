@@ -8,6 +8,8 @@ use comfy_table::presets::UTF8_FULL_CONDENSED;
 use dwell_jepsen::checkers::Report;
 use dwell_jepsen::harness::{Fault, NodeId, Outcome};
 
+use crate::scenarios::ScenarioResults;
+
 /// Violations that are printed in full; the history has them all.
 const PRINTED_MAX: usize = 20;
 
@@ -18,6 +20,7 @@ pub struct RunOutcome {
     pub seed: u64,
     pub report: Report,
     pub faults: Outcome,
+    pub scenarios: ScenarioResults,
     /// Faults that were asked for, and why they were not injected.
     pub not_run: Vec<(Fault, String)>,
     /// What was not up again at the end.
@@ -39,7 +42,7 @@ impl RunOutcome {
         let missing = self.faults.recoveries.iter().flat_map(|recovery| {
             recovery.missing.iter().map(|missing| format!("{:.0?} after a fault was healed, {missing}", recovery.took))
         });
-        missing.chain(self.faults.violations.iter().cloned())
+        missing.chain(self.faults.violations.iter().chain(&self.scenarios.violations).cloned())
     }
 
     /// Everything that the table does not tell, one a line.
@@ -48,6 +51,7 @@ impl RunOutcome {
         for (fault, reason) in &self.not_run {
             lines.push(format!("NOT RUN: {}: {reason}", fault.name()));
         }
+        lines.extend(self.scenarios.skipped.iter().map(|(scenario, reason)| format!("NOT RUN: {scenario}: {reason}")));
         for (fault, _) in self.faults.injected.iter().filter(|(_, seen)| !seen) {
             lines.push(format!("NOT SEEN: {} was injected, and nothing showed that it took effect", fault.name()));
         }
@@ -82,7 +86,7 @@ impl RunOutcome {
         vec![
             self.name.clone(),
             self.seed.to_string(),
-            format!("{seen}/{}", self.faults.injected.len()),
+            format!("{}/{}", seen + self.scenarios.run, self.faults.injected.len() + self.scenarios.run),
             (total(0) + total(1) + total(2)).to_string(),
             summary.confirmed.to_string(),
             summary.delivered.to_string(),

@@ -12,10 +12,11 @@ use dwell_client::{Client, ClientOptions};
 use dwell_jepsen::checkers::check_all;
 use dwell_jepsen::harness::ClusterDoors;
 use dwell_jepsen::harness::{
-    Cluster, ClusterOptions, Event, EventKind, Events, Fault, NodeId, Pace, Plan, Sandbox, Selection,
+    Cluster, ClusterOptions, Event, EventKind, Events, Fault, LOG_ENTRIES_KEPT, NodeId, Pace, Plan, Sandbox, Selection,
 };
 use dwell_jepsen::history::Recorder;
 use dwell_jepsen::report::write_all;
+use dwell_jepsen::scenarios::Scenario;
 use dwell_jepsen::workload::Workload;
 use dwell_jepsen::workload::namespaces::{MAIN, Neighbours};
 use futures::FutureExt as _;
@@ -24,6 +25,7 @@ use parking_lot::Mutex;
 
 use crate::arguments::{CommonArguments, RunArguments};
 use crate::outcome::{RunOutcome, table};
+use crate::scenarios;
 
 /// How long all nodes may take to be up and to agree: at first, and after the last fault.
 const UP_TIMEOUT: Duration = Duration::from_secs(90);
@@ -41,6 +43,7 @@ pub async fn run(arguments: &RunArguments, sandbox: &Sandbox) -> anyhow::Result<
     let planned = PlannedRun {
         name: arguments.nemesis.join(","),
         selection: select(arguments)?,
+        scenarios: arguments.scenarios.clone(),
         in_namespace: arguments.namespaces,
         pace: if arguments.together { Pace::FAST } else { Pace::USUAL },
         seed: arguments.common.seed.unwrap_or_else(rand::random),
@@ -83,6 +86,8 @@ pub fn mix(mut faults: Vec<Fault>, in_namespace: bool) -> Selection {
 pub struct PlannedRun {
     pub name: String,
     pub selection: Selection,
+    /// Staged faults, which run before the selection.
+    pub scenarios: Vec<Scenario>,
     pub pace: Pace,
     /// The workload is in a namespace of its own.
     pub in_namespace: bool,
@@ -152,7 +157,7 @@ pub async fn start(
         // Snapshots and purges within a minute, and not in an hour.
         environment: vec![
             ("DWELL_SNAPSHOT_LOG_ENTRIES".into(), "2000".into()),
-            ("DWELL_SNAPSHOT_LOG_ENTRIES_KEPT".into(), "500".into()),
+            ("DWELL_SNAPSHOT_LOG_ENTRIES_KEPT".into(), LOG_ENTRIES_KEPT.to_string().into()),
             ("DWELL_DISK_FREE_WATERMARK_BYTES".into(), watermark_bytes.to_string().into()),
         ],
     };
@@ -199,7 +204,8 @@ impl Act {
             Workload::new(seed, time_limit, common.processes, common.rate, Arc::new(ClusterDoors(cluster.clone())));
         let mut neighbours = None;
         if planned.in_namespace {
-            let damages = Fault::all().iter().any(|fault| fault.is_corruption() && plan.count(*fault) > 0);
+            let damages = !planned.scenarios.is_empty()
+                || Fault::all().iter().any(|fault| fault.is_corruption() && plan.count(*fault) > 0);
             let created = Neighbours::create(&clients(cluster)?[0], !damages).await;
             neighbours = Some(created.context("cannot make the namespaces")?);
             cluster.enter(MAIN);
@@ -210,6 +216,7 @@ impl Act {
         let deadline = load_end - LAST_FAULT.min(time_limit);
         let load = workload.run(clients.clone(), recorder).shared();
         let breaking = async {
+            let scenarios = scenarios::run_all(&planned.scenarios, seed, cluster, recorder).await?;
             let outcome = plan.run(cluster, deadline).await?;
             tokio::time::sleep_until(load_end.into()).await;
             cluster.network().heal();
@@ -217,11 +224,11 @@ impl Act {
             recorder.healed();
             let finishing = workload.finish(clients, recorder, load.clone());
             let (last, emptied) = tokio::join!(cluster.wait_recovered(UP_TIMEOUT, UP_TIMEOUT), finishing);
-            anyhow::Ok((outcome, last, emptied))
+            anyhow::Ok((outcome, scenarios, last, emptied))
         };
         let beside = OptionFuture::from(neighbours.as_mut().map(|neighbours| neighbours.run(seed, time_limit)));
         let ((), _, broken) = tokio::join!(load.clone(), beside, breaking);
-        let (mut outcome, last, emptied) = broken?;
+        let (mut outcome, scenarios, last, emptied) = broken?;
         if let Some(neighbours) = neighbours {
             outcome.violations.extend(neighbours.judge().await);
         }
@@ -243,6 +250,7 @@ impl Act {
             seed,
             report,
             faults: outcome,
+            scenarios,
             not_run,
             not_back: last.missing.into_iter().chain(gone).collect(),
             emptied,

@@ -49,6 +49,7 @@ pub async fn soak(arguments: &SoakArguments, sandbox: &Sandbox) -> anyhow::Resul
                 outcomes.iter().map(|outcome| outcome.faults.injected.len()).sum::<usize>() % FAULTS.len(),
             );
             let planned = PlannedRun {
+                scenarios: Vec::new(),
                 name: format!("soak-{}", outcomes.len() + 1),
                 selection: Selection::Alone(faults.to_vec()),
                 pace: PACE,

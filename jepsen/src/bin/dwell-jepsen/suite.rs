@@ -3,6 +3,10 @@
 use std::time::{Duration, Instant};
 
 use dwell_jepsen::harness::{Fault, Pace, Sandbox, Selection};
+use dwell_jepsen::scenarios::Scenario;
+use rand::SeedableRng as _;
+use rand::rngs::StdRng;
+use rand::seq::IndexedRandom as _;
 
 use crate::arguments::SuiteArguments;
 use crate::outcome::table;
@@ -18,6 +22,11 @@ const MIXED: Duration = Duration::from_secs(90);
 const MIXED_SHORT: Duration = Duration::from_secs(45);
 /// About what a run takes beyond its time: starting, emptying the queues, checking.
 const OVERHEAD: Duration = Duration::from_secs(15);
+
+/// The name of the run with staged faults.
+const SCENARIOS: &str = "scenarios";
+/// Typical duration of a scenario.
+const SCENARIO: Duration = Duration::from_secs(10);
 
 /// Faults that share a run, in turn. Those that destroy what was stored come in one of their own: they may leave nodes
 /// behind that do not come back.
@@ -51,13 +60,17 @@ const OF_NAMESPACES: [Fault; 3] = [Fault::Moves, Fault::Membership, Fault::Corru
 pub async fn suite(arguments: &SuiteArguments, sandbox: &Sandbox) -> anyhow::Result<bool> {
     let start = Instant::now();
     let first_seed = arguments.common.seed.unwrap_or_else(|| rand::random::<u64>() >> 32);
-    let budget = if arguments.short { Duration::ZERO } else { Duration::from_secs(arguments.minutes * 60) };
+    let is_one_round = arguments.short || arguments.only.is_some();
+    let budget = if is_one_round { Duration::ZERO } else { Duration::from_secs(arguments.minutes * 60) };
     let mut outcomes = Vec::new();
     for round in 0.. {
         let all_in_namespace = arguments.namespaces || round % 2 == 1;
         let usual = round_of_runs(arguments.short, all_in_namespace).into_iter().map(|run| (run, all_in_namespace));
         let besides = runs_of_namespaces(arguments.short).map(|run| (run, true));
         for ((name, selection, time_limit), in_namespace) in usual.chain(besides) {
+            if arguments.only.as_ref().is_some_and(|only| *only != name) {
+                continue;
+            }
             // The first round is whole in any case: each fault comes at least once.
             if round > 0 && start.elapsed() + time_limit + OVERHEAD > budget {
                 continue;
@@ -65,7 +78,8 @@ pub async fn suite(arguments: &SuiteArguments, sandbox: &Sandbox) -> anyhow::Res
             let seed = first_seed.wrapping_add(outcomes.len() as u64);
             let directory = arguments.common.directory.join(format!("{:02}-{name}", outcomes.len() + 1));
             let pace = if arguments.short { Pace::FAST } else { Pace::USUAL };
-            let planned = PlannedRun { name, selection, pace, in_namespace, seed, time_limit, directory };
+            let scenarios = if name == SCENARIOS { scenarios(arguments.short, seed) } else { Vec::new() };
+            let planned = PlannedRun { name, selection, scenarios, pace, in_namespace, seed, time_limit, directory };
             let outcome = once(&arguments.common, &planned, sandbox).await?;
             print!("{}", outcome.text());
             outcomes.push(outcome);
@@ -74,6 +88,7 @@ pub async fn suite(arguments: &SuiteArguments, sandbox: &Sandbox) -> anyhow::Res
             break;
         }
     }
+    anyhow::ensure!(!outcomes.is_empty(), "--only matches no run; names that end in `-in-namespace` need --namespaces");
     for outcome in outcomes.iter().filter(|outcome| outcome.passed()) {
         print!("{}", outcome.text());
     }
@@ -106,10 +121,21 @@ fn round_of_runs(short: bool, in_namespace: bool) -> Vec<Run> {
     alone.chain(several).collect()
 }
 
-fn runs_of_namespaces(short: bool) -> [Run; 2] {
+fn runs_of_namespaces(short: bool) -> [Run; 3] {
     let time_limit = if short { MIXED_SHORT } else { MIXED };
     let mixed = ("namespaces-mixed".to_owned(), mix(mixable_with_right_majority(), true), time_limit);
-    [in_turn("namespaces".to_owned(), &OF_NAMESPACES, short), mixed]
+    let count = u32::try_from(scenarios(short, 0).len()).unwrap_or(1);
+    let staged = (SCENARIOS.to_owned(), Selection::Alone(Vec::new()), SCENARIO * count);
+    [in_turn("namespaces".to_owned(), &OF_NAMESPACES, short), mixed, staged]
+}
+
+/// Returns all scenarios, or one of each class for the short suite.
+fn scenarios(short: bool, seed: u64) -> Vec<Scenario> {
+    if !short {
+        return Scenario::CLASSES.concat();
+    }
+    let mut random = StdRng::seed_from_u64(seed);
+    Scenario::CLASSES.iter().filter_map(|class| class.choose(&mut random).copied()).collect()
 }
 
 fn in_turn(name: String, faults: &[Fault], short: bool) -> Run {

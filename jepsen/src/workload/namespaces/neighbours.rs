@@ -122,7 +122,8 @@ impl Neighbour {
     }
 }
 
-async fn write_and_compare(client: &Client) -> Result<(), String> {
+/// Checks that a namespace accepts a write, and that all its replicas have the same digest.
+pub(crate) async fn write_and_compare(client: &Client) -> Result<(), String> {
     let name = client.namespace();
     let writing = || async {
         client.declare_queue(LAST, QueueSettings::default()).await?;
