@@ -129,6 +129,18 @@ impl Disk {
         }
     }
 
+    /// Deletes the logs of all groups, but not the separate copies of their votes. The process must be down.
+    pub fn lose_log(&self) {
+        for log in self.state.lock().synced.values_mut() {
+            *log = GroupLog { vote: log.vote.take(), ..GroupLog::default() };
+        }
+    }
+
+    /// Deletes the copies of the votes that are kept outside the logs. The process must be down.
+    pub fn lose_votes(&self) {
+        self.state.lock().synced.values_mut().for_each(|log| log.vote = None);
+    }
+
     /// The logs on this disk, for a process that just started. Must be called on its runtime.
     pub fn open(&self) -> Arc<dyn GroupLogs> {
         let current = self.state.lock().synced.clone();
@@ -308,7 +320,16 @@ impl GroupLogs for SimulatedLogs {
     }
 
     fn put_vote(&self, group: u64, key: &[u8], vote: Bytes, written: Written) -> Result<(), LogError> {
-        self.push(group, ChangeKind::PutVote(key.to_vec(), vote), Some(written))
+        let repairs_copy = self.look(group, |log| log.vote.is_none() && log.values.get(key) == Some(&vote));
+        let change = ChangeKind::PutVote(key.to_vec(), vote);
+        if !repairs_copy {
+            return self.push(group, change, Some(written));
+        }
+        // The log store blocks the node's only thread until a lost copy is rewritten, so the writer task cannot confirm it.
+        self.push(group, change.clone(), None)?;
+        apply(&mut self.shared.disk.state.lock().synced, Change { group, kind: change });
+        written(Ok(()));
+        Ok(())
     }
 
     fn kept_votes(&self, group: u64) -> Result<Option<Vec<Bytes>>, LogError> {

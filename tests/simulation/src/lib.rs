@@ -13,5 +13,6 @@ pub mod epilogue;
 pub mod faults;
 pub mod network;
 pub mod node;
+mod testbed;
 pub mod trial;
 pub mod world;

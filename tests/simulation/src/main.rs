@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use anyhow::Context as _;
 use clap::Parser;
 use dwell_allocator as _;
+use dwell_jepsen::scenarios::Scenario;
 use dwell_simulation::epilogue::Epilogue;
 use dwell_simulation::trial::{Outcome, Sabotage, Trial};
 use rand::SeedableRng;
@@ -40,6 +41,10 @@ struct Arguments {
     /// End with this fault, whatever the seed says
     #[arg(long)]
     epilogue: Option<Epilogue>,
+
+    /// End with this staged fault, regardless of the seed
+    #[arg(long, conflicts_with = "epilogue")]
+    scenario: Option<Scenario>,
 
     /// Write the history here, as EDN and as JSON lines
     #[arg(long, value_name = "DIRECTORY")]
@@ -102,6 +107,9 @@ fn main() -> anyhow::Result<ExitCode> {
 }
 
 fn run(arguments: &Arguments) -> anyhow::Result<Outcome> {
+    if let Some(scenario) = arguments.scenario.filter(|scenario| scenario.needs_log_files()) {
+        anyhow::bail!("scenario {scenario} needs the files of a real log; run it with dwell-jepsen");
+    }
     // A name by lot would be the same one for everybody who runs a seed now.
     let directory = arguments.scratch.join(format!("dwell-simulation-{}", std::process::id()));
     // A run that was killed has left its nodes' states behind, and numbers of processes come again.
@@ -114,6 +122,7 @@ fn run(arguments: &Arguments) -> anyhow::Result<Outcome> {
         namespaces: arguments.namespaces,
         sabotage: arguments.sabotage,
         epilogue: arguments.epilogue,
+        scenario: arguments.scenario,
     };
     let outcome = trial.run(&directory);
     fs::remove_dir_all(&directory)?;

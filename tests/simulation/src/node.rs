@@ -5,7 +5,7 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
 use dwell_client::{Client, ClientOptions};
 use dwell_consensus::group::Group;
@@ -23,7 +23,7 @@ const AMQP_PORT: u16 = 5672;
 
 /// Small, so that snapshots are made, the log is purged, and followers that were away need a snapshot.
 const SNAPSHOT_LOG_ENTRIES: u64 = 150;
-const SNAPSHOT_LOG_ENTRIES_KEPT: u64 = 30;
+pub(crate) const SNAPSHOT_LOG_ENTRIES_KEPT: u64 = 30;
 /// So much that the database never writes anything by itself, at a moment that no seed decides: only snapshots do.
 const STATE_MEMORY_BYTES: usize = 256 << 20;
 /// The room for the log, and what of it is to stay free. The state does not count: when it is compacted no seed decides.
@@ -40,7 +40,7 @@ pub struct SimulatedNode {
     /// Its machine's clocks.
     pub clock: Arc<SimulatedClock>,
     /// Where its state is, on the machine's own disk.
-    directory: PathBuf,
+    pub directory: PathBuf,
     members: Vec<Member>,
     process: Arc<Process>,
 }
@@ -50,6 +50,7 @@ pub struct SimulatedNode {
 struct Process {
     group: Mutex<Option<Group>>,
     ended: AtomicBool,
+    exits: AtomicU32,
 }
 
 /// The name by which a node is known in the network.
@@ -104,6 +105,16 @@ impl SimulatedNode {
         self.process.ended.load(Ordering::Relaxed)
     }
 
+    /// Returns how often the process has exited by itself.
+    pub fn exits(&self) -> u32 {
+        self.process.exits.load(Ordering::Relaxed)
+    }
+
+    /// Drops the handle to the running group, so that its database closes together with the host.
+    pub fn release_group(&self) {
+        *self.process.group.lock() = None;
+    }
+
     /// The process, from start to end. It is over when the host is crashed, or when the node gives up; somebody has
     /// to start it again then.
     pub async fn run(self) {
@@ -131,8 +142,9 @@ impl SimulatedNode {
             }
             Err(error) => tracing::warn!(node = self.id, %error, "node did not start"),
         }
-        *self.process.group.lock() = None;
+        self.release_group();
         self.process.ended.store(true, Ordering::Relaxed);
+        self.process.exits.fetch_add(1, Ordering::Relaxed);
         std::future::pending().await
     }
 
@@ -150,7 +162,7 @@ impl SimulatedNode {
             }
             remove(&saved)?;
         }
-        *self.process.group.lock() = None;
+        self.release_group();
         Ok(())
     }
 

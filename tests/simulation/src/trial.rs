@@ -12,6 +12,7 @@ use clap::ValueEnum;
 use dwell_client::{BrowseOptions, Client, ClientOptions, MessageState};
 use dwell_jepsen::checkers::{Report, check_all};
 use dwell_jepsen::history::{History, Recorder};
+use dwell_jepsen::scenarios::Scenario;
 use dwell_jepsen::workload::Workload;
 use dwell_jepsen::workload::namespaces::{MAIN, Neighbours, check_settled, persist, restore};
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _};
@@ -28,6 +29,7 @@ use crate::disk::Behaviour;
 use crate::epilogue::Epilogue;
 use crate::faults::{Planned, plan};
 use crate::node::{connect, host_name};
+use crate::testbed::{SimulatedTestbed, draw_scenario};
 use crate::world::World;
 
 /// How long a run is, and how busy.
@@ -74,6 +76,8 @@ pub struct Trial {
     pub sabotage: Option<Sabotage>,
     /// What it ends with, instead of what is drawn.
     pub epilogue: Option<Epilogue>,
+    /// The scenario to end with, instead of a random epilogue or scenario.
+    pub scenario: Option<Scenario>,
 }
 
 /// What came of it.
@@ -169,9 +173,12 @@ impl Trial {
         let doors = SimulatedDoors { nodes: hosts.clone(), virtual_host: if self.namespaces { MAIN } else { "/" } };
         let workload = Workload::new(random.random(), pace.load, PROCESSES, pace.rate, Arc::new(doors));
         let epilogue = self.epilogue.or(Epilogue::draw(&mut random).filter(|_| self.faults));
+        let scenario = self.scenario.or(draw_scenario(&mut random).filter(|_| self.faults && epilogue.is_none()));
         let clients = Clients {
             workload,
             epilogue,
+            scenario,
+            testbed: SimulatedTestbed::new(&world),
             recorder: recorder.clone(),
             changes: changes.clone(),
             operations: operations.clone(),
@@ -219,6 +226,9 @@ impl Trial {
 struct Clients {
     workload: Workload,
     epilogue: Option<Epilogue>,
+    /// Takes precedence over the epilogue.
+    scenario: Option<Scenario>,
+    testbed: SimulatedTestbed,
     recorder: Recorder,
     changes: Changes,
     /// What is asked of the namespaces, if there are any.
@@ -314,6 +324,12 @@ impl Clients {
 
     async fn conclude(&self, client: &Client) -> anyhow::Result<()> {
         self.compare(client).await?;
+        if let Some(scenario) = self.scenario {
+            let placement = persist("listing the members", || client.placement()).await.map_err(anyhow::Error::msg)?;
+            let members: Vec<u64> = placement.nodes.iter().map(|node| node.node_id).collect();
+            let testbed = self.testbed.clone().with_members(&members);
+            return scenario.run(&testbed, self.workload.seed).await.with_context(|| format!("scenario {scenario}"));
+        }
         let Some(epilogue) = self.epilogue else { return Ok(()) };
         epilogue.play(client).await.with_context(|| format!("{epilogue:?}"))
     }

@@ -8,6 +8,7 @@ use anyhow::Context as _;
 use dwell_jepsen::history::Recorder;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
+use tokio::sync::{mpsc, oneshot};
 use turmoil::Sim;
 
 use crate::disk::Behaviour;
@@ -20,6 +21,22 @@ const RESTART_PAUSE: Duration = Duration::from_millis(300);
 const TICK: Duration = Duration::from_millis(2);
 /// The host that all clients run on.
 const CLIENTS: &str = "clients";
+
+/// A change to a node's process.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Action {
+    Kill,
+    /// Stops the process, and keeps what its databases flush when they close.
+    ShutDown,
+    Start,
+}
+
+/// An action requested from inside the simulation. Hosts can be stopped and started only between steps.
+pub(crate) struct Request {
+    pub node: u64,
+    pub action: Action,
+    pub done: oneshot::Sender<()>,
+}
 
 /// The nodes of a cluster in their simulation, and the faults that are on.
 pub struct World<'a> {
@@ -37,6 +54,8 @@ pub struct World<'a> {
     /// Whether one wrong clock is recorded at most, and which one, once there was one.
     clocks_are_hidden: bool,
     told_clock: Option<u64>,
+    requests: mpsc::UnboundedSender<Request>,
+    requested: mpsc::UnboundedReceiver<Request>,
 }
 
 impl World<'_> {
@@ -67,6 +86,7 @@ impl World<'_> {
                 }
             });
         }
+        let (requests, requested) = mpsc::unbounded_channel();
         World {
             sim,
             nodes,
@@ -77,6 +97,8 @@ impl World<'_> {
             recorder: None,
             clocks_are_hidden: false,
             told_clock: None,
+            requests,
+            requested,
         }
     }
 
@@ -121,7 +143,35 @@ impl World<'_> {
         let due: Vec<u64> =
             self.down.iter().filter(|(_, at)| at.is_some_and(|at| at <= now)).map(|(id, _)| *id).collect();
         due.into_iter().for_each(|id| self.start(id));
+        while let Ok(request) = self.requested.try_recv() {
+            self.perform(request.node, request.action)?;
+            // The requester may have been cancelled.
+            let _ = request.done.send(());
+        }
         Ok(done)
+    }
+
+    /// Returns the sender of requests, which are performed after the current step.
+    pub(crate) fn requests(&self) -> mpsc::UnboundedSender<Request> {
+        self.requests.clone()
+    }
+
+    fn perform(&mut self, id: u64, action: Action) -> anyhow::Result<()> {
+        match action {
+            Action::Start => self.start(id),
+            Action::Kill => {
+                self.kill(id)?;
+                self.down.insert(id, None);
+            }
+            Action::ShutDown => {
+                let node = self.nodes.get(&id).with_context(|| format!("node {id} does not exist"))?;
+                node.release_group();
+                self.sim.crash(node.host());
+                node.disk.crash();
+                self.down.insert(id, None);
+            }
+        }
+        Ok(())
     }
 
     fn begin(&mut self, fault: &Fault) -> anyhow::Result<()> {

@@ -3,6 +3,8 @@
 
 use std::process::{Command, Output};
 
+use dwell_jepsen::scenarios::Scenario;
+
 /// Within so many seeds a broken cluster is found out. Of lying disks, most seeds tell.
 const SEEDS: u64 = 40;
 
@@ -60,5 +62,14 @@ fn clients_leave_a_leader_that_is_cut_off_alone_or_with_a_follower() {
     for (seed, nodes) in [(26, "nodes 3"), (16, "nodes 5")] {
         let run = simulate(seed, &["--without-faults", "--epilogue", "cut-off"]);
         assert!(run.status.success() && String::from_utf8_lossy(&run.stdout).contains(nodes), "{run:?}");
+    }
+}
+
+#[test]
+fn a_cluster_survives_each_scenario() {
+    for scenario in Scenario::CLASSES.concat().into_iter().filter(|scenario| !scenario.needs_log_files()) {
+        // Five nodes, so that a replica can be moved.
+        let run = simulate(16, &["--without-faults", "--scenario", &scenario.to_string()]);
+        assert!(run.status.success() && String::from_utf8_lossy(&run.stdout).contains("nodes 5"), "{run:?}");
     }
 }
