@@ -164,7 +164,7 @@ impl StateStore {
 
     /// Something that makes a digest of all committed rows, on any thread, while the state goes on.
     pub fn digester(&self) -> Digester {
-        Digester::new(self.committed.clone())
+        Digester::new(self.committed.clone(), self.resources.damage().clone())
     }
 
     /// Returns an incremental verification of the files of the state and of its snapshot, for use on any thread.

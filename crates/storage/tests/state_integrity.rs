@@ -90,6 +90,15 @@ fn every_byte_of_a_table_or_blob_file_is_verified_even_if_cached_or_shadowed() {
 }
 
 #[test]
+fn a_digest_reports_the_corruption_that_it_finds() {
+    let (directory, store) = filled(3);
+    let path = largest(&directory.path().join("db-1"), ".blob");
+    flip(&path, length(&path) / 3);
+    assert!(store.digester().digest(|| (), || true).unwrap_err().is_damage());
+    assert_eq!(reported(&store), Some(DamagedPart::State));
+}
+
+#[test]
 fn a_truncated_or_missing_file_is_corruption() {
     for (pattern, step) in [(".sst", 37), (".blob", 1), ("CURRENT", 1)] {
         let (directory, store) = filled(3);
