@@ -35,7 +35,7 @@ use crate::reports::Reports;
 use crate::rest::{Activity, Rest};
 use crate::shipments::Shipments;
 use crate::state_machine::{ApplyObserver, DiskFullRetry, StateMachine};
-use crate::timer;
+use crate::timer::{self, TimerGate};
 use crate::types::{DEFAULT_GROUP, GroupId, LogId, NodeAddress, NodeId, Raft};
 
 /// How often it is looked whether Raft still runs.
@@ -69,6 +69,8 @@ pub struct GroupOptions {
     pub clock: ClusterClock,
     /// Where the effects go.
     pub effects: Arc<dyn EffectSink>,
+    /// Delays timers and schedules while they must not fire.
+    pub timer_gate: Option<Arc<dyn TimerGate>>,
     /// Which cluster the node's data is of.
     pub identity: ClusterIdentity,
 }
@@ -273,8 +275,8 @@ impl Group {
             disk_full,
             damage,
         };
-        group.spawn(timer::run(proposer.clone(), clock, next_wake_ms, leadership.clone()));
-        group.spawn(timer::fire_schedules(proposer, any_in_line, leadership.clone()));
+        group.spawn(timer::run(proposer.clone(), options.timer_gate.clone(), clock, next_wake_ms, leadership.clone()));
+        group.spawn(timer::fire_schedules(proposer, options.timer_gate, any_in_line, leadership.clone()));
         group.spawn(membership::complete_changes(raft, leadership));
         Ok(group)
     }

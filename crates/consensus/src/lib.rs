@@ -34,5 +34,5 @@ mod shipments;
 pub mod snapshotting;
 pub mod standing;
 pub mod state_machine;
-mod timer;
+pub mod timer;
 pub mod types;

@@ -24,6 +24,7 @@ use crate::options::RaftOptions;
 use crate::peer::PeerNetwork;
 use crate::recovery;
 use crate::rest::Timers;
+use crate::timer::TimerGate;
 use crate::types::{Entry, GroupId, LogId, NodeAddress, NodeId};
 
 /// How often something awaited is looked at.
@@ -47,6 +48,8 @@ pub struct ReplicaOptions {
     pub founders: Vec<(NodeId, NodeAddress)>,
     /// Where the effects go.
     pub effects: Arc<dyn EffectSink>,
+    /// Delays timers and schedules while they must not fire.
+    pub timer_gate: Option<Arc<dyn TimerGate>>,
 }
 
 impl Group {
@@ -56,7 +59,7 @@ impl Group {
         options: ReplicaOptions,
         registry: &'a Registry,
     ) -> BoxFuture<'a, Result<Group, GroupError>> {
-        let ReplicaOptions { group_id, stores, raft, founders, effects } = options;
+        let ReplicaOptions { group_id, stores, raft, founders, effects, timer_gate } = options;
         let log = stores.log.clone();
         let may_found = !stores.gate.is_recovering() && founders.iter().any(|(node_id, _)| *node_id == self.node_id);
         let options = GroupOptions {
@@ -68,6 +71,7 @@ impl Group {
             raft,
             clock: self.clock.clone(),
             effects,
+            timer_gate,
             identity: self.identity.clone(),
         };
         Box::pin(async move {

@@ -5,9 +5,11 @@
 //! machine, on every node and after every entry, so a new leader, a restart or an earlier message need no
 //! special care: the wake-up time changes, and the service sleeps anew.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use dwell_machine::{Command, FireSchedules, Release};
+use futures::future::BoxFuture;
 use tokio::sync::watch;
 
 use crate::clock::ClusterClock;
@@ -19,9 +21,16 @@ const SLEEP_MAX: Duration = Duration::from_secs(1);
 /// Pause after a pulse that did not get through.
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
 
+/// A precondition for the proposals of the timer service.
+pub trait TimerGate: Send + Sync {
+    /// Waits until timers and schedules may fire.
+    fn opened(&self) -> BoxFuture<'_, ()>;
+}
+
 /// Runs until the node stops. `next_wake_ms` is what the machine last asked for.
 pub(crate) async fn run(
     proposer: Proposer,
+    gate: Option<Arc<dyn TimerGate>>,
     clock: ClusterClock,
     mut next_wake_ms: watch::Receiver<Option<u64>>,
     mut leadership: watch::Receiver<Leadership>,
@@ -57,6 +66,9 @@ pub(crate) async fn run(
             }
             continue;
         }
+        if let Some(gate) = &gate {
+            gate.opened().await;
+        }
         match proposer.propose(Command::Release(Release {})).await {
             Ok(_) => pulsed_in = Some(era),
             Err(error) => {
@@ -70,12 +82,16 @@ pub(crate) async fn run(
 /// Runs until the node stops. Unlike pulses these commands take turns with those of users, and no pulse waits for them.
 pub(crate) async fn fire_schedules(
     proposer: Proposer,
+    gate: Option<Arc<dyn TimerGate>>,
     mut any_in_line: watch::Receiver<bool>,
     mut leadership: watch::Receiver<Leadership>,
 ) {
     for turn in 0.. {
         let Ok(()) = any_in_line.wait_for(|any| *any).await.map(drop) else { return };
         let Ok(()) = leadership.wait_for(|now| now.is_local).await.map(drop) else { return };
+        if let Some(gate) = &gate {
+            gate.opened().await;
+        }
         if let Err(error) = proposer.propose(Command::FireSchedules(FireSchedules { turn })).await {
             tracing::debug!(%error, "a turn of schedules did not get through");
             tokio::time::sleep(RETRY_PAUSE).await;

@@ -295,6 +295,7 @@ impl Node {
             raft: raft.clone(),
             clock: clock.clone(),
             effects: hub.clone(),
+            timer_gate: None,
             identity: identity.clone(),
         };
         let started = Group::start(options, config.first_members(), announcer.clone(), &registry).await;

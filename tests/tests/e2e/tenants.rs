@@ -11,7 +11,7 @@ use dwell_client::{
 use dwell_proto::externalscaler::external_scaler_client::ExternalScalerClient;
 use dwell_proto::externalscaler::{GetMetricsRequest, ScaledObjectRef};
 use dwell_proto::{metadata, v1};
-use dwell_tests::environment::{READY_TIMEOUT, STEADY, TestCluster, until};
+use dwell_tests::environment::{READY_TIMEOUT, STEADY, TestCluster, now_ms, until};
 use dwell_tests::raw::{RawClient, message};
 use futures::StreamExt as _;
 use futures::future::join_all;
@@ -223,4 +223,27 @@ async fn the_scaler_tells_of_the_namespace_that_its_key_names_to_those_who_may_r
     until("a node without a replica passes it on", async || scaled(&elsewhere, "ann", SHOP).await.ok() == Some(4))
         .await;
     assert_eq!(scaled(&elsewhere, "admin", SHOP).await.unwrap_err().code(), Code::PermissionDenied);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_schedule_does_not_fire_for_a_user_who_was_removed_while_its_node_was_down() {
+    let (cluster, admin, _secret) = with_users().await;
+    admin.create_namespace(SHOP, NamespaceSettings::default().replicas(1)).await.unwrap();
+    let shop = admin.within(SHOP);
+    shop.set_permission("admin", on(".*")).await.unwrap();
+    shop.add_user("ann", Some(PASSWORD.into()), false, on(QUEUE), None).await.unwrap();
+    let ann = logged_in(&cluster, "ann").await.within(SHOP);
+    declare_when_permitted(&ann).await;
+    let tick = ScheduleDefinition::every(Duration::from_millis(200)).message(PublishMessage::new(QUEUE, "tick"));
+    ann.declare_schedule(QUEUE, tick).await.unwrap();
+    until("it fires", async || shop.queue_counts(QUEUE).await.unwrap().ready > 0).await;
+
+    let host = cluster.node(admin.describe_namespace(SHOP).await.unwrap().node_ids[0]).unwrap();
+    host.stop().await.unwrap();
+    admin.remove_user("ann").await.unwrap();
+    let removed_at = now_ms() as i64;
+    host.start().unwrap();
+    until("it is paused", async || shop.list_schedules("").await.is_ok_and(|all| all[0].paused)).await;
+    let fired = shop.receive(QUEUE, 1000, Duration::ZERO).await.unwrap();
+    assert!(fired.iter().map(|delivery| delivery.published_at_ms).max().unwrap() < removed_at);
 }

@@ -138,12 +138,14 @@ impl Host {
         let (system, registry) = (&self.services, Registry::new());
         let hub = Hub::new(system.clock.clone(), HubMetrics::register(&registry)?);
         let published = PublishMetrics::register(&registry)?;
+        let schedule_gate = system.schedule_gate();
         let options = ReplicaOptions {
             group_id,
             stores,
             raft: self.raft.clone(),
             founders: founders_of(record),
             effects: hub.clone(),
+            timer_gate: schedule_gate.clone().map(|gate| gate as _),
         };
         let group = system.group.start_replica(options, &registry).await?;
         hub.follow(group.leadership.clone());
@@ -152,7 +154,9 @@ impl Host {
         let (namespace, access) = (Namespace::new(&record.name, record.quotas), system.access.within(&record.name));
         group.spawn(count_usage(group.clone(), namespace.clone()));
         let services = Services { group: group.clone(), hub, published, namespace, access, ..system.clone() };
-        services.group.spawn(services.clone().keep_schedule_rights());
+        if let Some(gate) = schedule_gate {
+            group.spawn(services.clone().keep_schedule_rights(gate));
+        }
         let (served, backups, bytes_max) =
             (services.clone(), self.backups.within(services.clone()), self.request_bytes_max);
         let routes = Box::new(move || api::of_namespace(&served, backups, bytes_max));

@@ -2,11 +2,15 @@
 //!
 //! The machine reads no patterns. So schedules are paused here when a permission changes, and looked at again when they are to fire.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use dwell_consensus::catalog_lease::LeaseHolder;
 use dwell_consensus::group::Consistency;
+use dwell_consensus::timer::TimerGate;
 use dwell_machine::{Command, ControlSchedule, ScheduleControl, ScheduleView};
-use futures::future::try_join_all;
+use futures::future::{BoxFuture, try_join_all};
+use tokio::sync::watch;
 use tonic::Status;
 
 use super::Services;
@@ -17,7 +21,38 @@ const STEP: usize = 200;
 /// How long to wait when the schedules could not be looked at, or the users here may be out of date.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
+/// Holds a namespace's timers back until its leader has checked all schedules against the current users.
+pub struct ScheduleGate {
+    lease: LeaseHolder,
+    /// A subscription to the users as of this leader's last complete check.
+    checked: watch::Sender<Option<watch::Receiver<()>>>,
+}
+
+impl TimerGate for ScheduleGate {
+    fn opened(&self) -> BoxFuture<'_, ()> {
+        let is_current = |users: &Option<watch::Receiver<()>>| {
+            users.as_ref().is_some_and(|users| matches!(users.has_changed(), Ok(false)))
+        };
+        Box::pin(async move {
+            loop {
+                let Ok(lease) = self.lease.acquire().await else { continue };
+                // Cannot fail: `self` owns the sender.
+                let _ = self.checked.subscribe().wait_for(is_current).await;
+                if lease.check().is_ok() {
+                    return;
+                }
+            }
+        })
+    }
+}
+
 impl Services {
+    /// Creates the gate for one replica. Returns `None` without authentication, when nothing can be revoked.
+    pub fn schedule_gate(&self) -> Option<Arc<ScheduleGate>> {
+        self.access.changes()?;
+        Some(Arc::new(ScheduleGate { lease: self.lease.holder().clone(), checked: watch::Sender::new(None) }))
+    }
+
     /// Pauses those of a user's schedules that publish where he may not: all, if there is no such user.
     pub(super) async fn pause_forbidden(&self, user: &str) -> Result<(), RequestError> {
         let mut after = None;
@@ -36,7 +71,7 @@ impl Services {
 
     /// For a namespace besides `default`, whose users are changed in another group: while this node leads it, pauses the
     /// schedules that publish where their users may not. Ends with the group.
-    pub async fn keep_schedule_rights(self) {
+    pub async fn keep_schedule_rights(self, gate: Arc<ScheduleGate>) {
         let Some(mut users) = self.access.changes() else { return };
         let mut leadership = self.group.leadership.clone();
         // A new leader may not have applied all schedules yet. Later on, an idle group is not woken for a look.
@@ -45,6 +80,7 @@ impl Services {
             users.mark_unchanged();
             let leads = leadership.borrow_and_update().is_local;
             let is_done = !leads || self.pause_all_forbidden(consistency).await.unwrap_or(false);
+            gate.checked.send_replace((leads && is_done).then(|| users.clone()));
             if is_done {
                 consistency = Consistency::Stale;
             }
