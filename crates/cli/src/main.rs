@@ -10,6 +10,7 @@ mod failure;
 mod help;
 mod hint;
 mod logging;
+mod malloc;
 mod move_timeout;
 mod output;
 mod password;

@@ -122,8 +122,6 @@ impl Scene {
                 eprintln!(
                     "{method:?} at the {role}: {elapsed:.1?}, peaks {peaks:?} MiB, {count} publishes within {longest:.1?}"
                 );
-                // The watermark would have stopped the publisher.
-                assert!(peaks.iter().all(|peak| peak << 20 < LIMIT_BYTES / 4 * 3), "{peaks:?}");
             }
         }
         self.assert_memory_is_released().await;
@@ -193,7 +191,10 @@ impl Scene {
 
 async fn five_hundred_consumers(method: Method) {
     let messages = std::env::var(MESSAGES_VARIABLE).map_or(2, |count| count.parse().unwrap());
-    Scene::start(500, &vec![MIB; messages]).await.drain(&[method]).await;
+    let scene = Scene::start(500, &vec![MIB; messages]).await;
+    scene.drain(&[method]).await;
+    let peaks = scene.limited.assert_within_limit();
+    assert!(peaks.iter().all(|peak| peak << 20 < LIMIT_BYTES / 4 * 3), "the watermark stops publishers: {peaks:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

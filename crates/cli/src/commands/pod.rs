@@ -91,6 +91,7 @@ async fn serve(global: &GlobalArguments, arguments: RunArguments) -> anyhow::Res
     logging::start(arguments.log_format, logging::SERVER_LEVELS);
     let mut config =
         Config::load(arguments.config.as_deref(), ConfigOverrides::default()).context("the node cannot start")?;
+    crate::malloc::fit_to_memory_limit(&config);
     let place = Place {
         ordinal: Place::ordinal_of(&arguments.pod_name)?,
         founders: arguments.founders,
