@@ -15,7 +15,7 @@ use tonic::Response;
 use super::Services;
 use super::output::{MessageLimit, Output};
 use crate::encoded::{self, encode};
-use crate::status::RequestError;
+use crate::status::{RequestError, crowded};
 use crate::validate;
 
 /// Bodies that one answer brings, but for a first one that is larger. Clients take 4 MiB, unless they are told otherwise.
@@ -48,6 +48,9 @@ impl Services {
         let bytes = leased.iter().map(|delivery| limit.size_of(delivery)).sum();
         let leases = leased.iter().map(|it| Lease { sequence: it.sequence, token: it.token }).collect();
         let give_back = Nack { queue: command.queue.clone(), leases, untried: true, ..Nack::default() };
+        // A lease that expired while waiting for memory would count as a failed attempt.
+        let expires_at_ms = leased.first().map_or(0, |delivery| delivery.deadline_ms);
+        let wait_max = Duration::from_millis(expires_at_ms.saturating_sub(self.clock.now_ms()) / 2);
         let load = move |services: &Services| {
             let loaded =
                 leased.iter().filter_map(|it| services.delivery(&command.queue, it.clone(), limit).transpose());
@@ -61,12 +64,15 @@ impl Services {
         let (services, (output, body)) = (self.clone(), Output::open(flow, standing));
         self.group.spawn_serving(async move {
             let admission = tokio::select! {
-                admission = output.flow.clone().admit(bytes) => admission,
-                () = output.chunks.closed() => {
-                    // The client has seen nothing. If this fails, the leases time out.
-                    let _ = services.propose(Command::Nack(give_back)).await;
-                    return;
-                }
+                admission = tokio::time::timeout(wait_max, output.flow.clone().admit(bytes)) => admission.ok(),
+                () = output.chunks.closed() => None,
+            };
+            let Some(admission) = admission else {
+                // The client has seen nothing. If this fails, the leases time out.
+                let _ = services.propose(Command::Nack(give_back)).await;
+                let reason =
+                    format!("no delivery memory for {bytes} bytes within {wait_max:?}, half of the lease: retry later");
+                return output.end(Err(crowded(reason))).await;
             };
             let sent = output.transfer(admission, || Ok(Some(encode(&[load(&services)?])))).await;
             output.end(sent).await;
