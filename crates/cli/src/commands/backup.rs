@@ -49,7 +49,7 @@ enum BackupCommand {
     },
     /// Begin a new cluster with a backup: make the empty data directory of one of its first members. Needs no cluster;
     /// into one that runs, `dwell namespace restore` brings a namespace
-    Restore(RestoreArguments),
+    Restore(Box<RestoreArguments>),
 }
 
 /// Settings are those of the node, as `dwell server` finds them: flags override `DWELL_*` variables, which override the
@@ -81,7 +81,7 @@ pub async fn run(global: &GlobalArguments, arguments: BackupArguments) -> anyhow
         }
         BackupCommand::Restore(arguments) => {
             check_signed(&arguments.directory).context("nothing is restored")?;
-            restore(global, arguments)
+            restore(global, *arguments)
         }
     }
 }
