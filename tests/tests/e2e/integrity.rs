@@ -8,7 +8,7 @@ use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use dwell_client::{Client, DEFAULT_NAMESPACE, NamespaceSettings, PublishMessage, QueueSettings};
+use dwell_client::{Client, DEFAULT_NAMESPACE, Error, NamespaceSettings, PublishMessage, QueueSettings};
 use dwell_local_cluster::LocalNode;
 use dwell_tests::environment::{TestCluster, until};
 
@@ -211,7 +211,7 @@ async fn deleting_a_namespace_ends_its_scrub() {
         test.client.delete_namespace(NAMESPACE).await.unwrap();
     };
     let (scrubbed, ()) = tokio::join!(test.client.scrub(&address, |_| started.notify_one()), delete);
-    assert!(scrubbed.unwrap_err().to_string().contains("the replica stopped"));
+    assert!(matches!(scrubbed, Err(Error::Unavailable { .. })), "{scrubbed:?}");
     let directory = test.victim().data_directory().join(format!("groups/{}", test.group_id));
     until("the replica is removed", async || !directory.exists()).await;
     assert_eq!(total(test.victim(), "dwell_corruption_total").await, 0);

@@ -239,10 +239,16 @@ async fn a_schedule_does_not_fire_for_a_user_who_was_removed_while_its_node_was_
     until("it fires", async || shop.queue_counts(QUEUE).await.unwrap().ready > 0).await;
 
     let host = cluster.node(admin.describe_namespace(SHOP).await.unwrap().node_ids[0]).unwrap();
+    // Without this file the node would not know the time, and commit nothing on its own.
+    until("it has stored the time", async || host.data_directory().join("CLOCK").exists()).await;
     host.stop().await.unwrap();
     admin.remove_user("ann").await.unwrap();
     let removed_at = now_ms() as i64;
+    cluster.kill_all().await.unwrap();
     host.start().unwrap();
+    let leads = |(_, metrics): (u16, String)| metrics.contains(r#"dwell_namespace_is_leader{namespace="shop"} 1"#);
+    until("it leads the namespace on its own", async || host.http_get("/metrics").await.is_ok_and(leads)).await;
+    cluster.start_all().unwrap();
     until("it is paused", async || shop.list_schedules("").await.is_ok_and(|all| all[0].paused)).await;
     let fired = shop.receive(QUEUE, 1000, Duration::ZERO).await.unwrap();
     assert!(fired.iter().map(|delivery| delivery.published_at_ms).max().unwrap() < removed_at);
