@@ -23,7 +23,7 @@ use self::bystander::{Bystander, Waits};
 use self::kinds::Kind;
 
 const PASSWORD: &str = "a password of everybody";
-/// What each node is told that it may take. The memory watermark is then about 1 GiB.
+/// The memory limit of each node. The memory watermark is then about 1 GiB.
 const MEMORY_LIMIT_BYTES: u64 = 1365 << 20;
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
 /// A first login is slow, and the nodes write what was prepared: that would make any attack look harmless.

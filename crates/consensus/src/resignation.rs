@@ -28,7 +28,7 @@ impl Group {
     /// now; none if this node did not lead.
     ///
     /// [`MembershipError::NoSuccessor`] comes at once if this node is the only voter, and soon if no other one answers.
-    /// What was begun when it is dropped may come about all the same.
+    /// Dropping the future does not cancel a transfer that has started.
     pub async fn resign(&self) -> Result<Option<NodeId>, MembershipError> {
         if matches!(self.members(), Err(MembershipError::NotLeader)) {
             return Ok(None);
