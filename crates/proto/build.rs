@@ -1,4 +1,4 @@
-//! Generates Rust from `proto/` with protox, a protobuf compiler in Rust: no `protoc` is needed.
+//! Generates Rust code from `proto/`. Uses protox, a pure Rust protobuf compiler, so `protoc` is not required.
 
 use std::path::PathBuf;
 
@@ -12,9 +12,10 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "dwell/v1/messages.proto",
         "dwell/v1/queues.proto",
         "dwell/v1/exchanges.proto",
+        "dwell/v1/policies.proto",
         "dwell/v1/inventory.proto",
         "dwell/v1/schedules.proto",
-        "dwell/v1/zones.proto",
+        "dwell/v1/time_zones.proto",
         "dwell/v1/cluster.proto",
         "dwell/v1/namespaces.proto",
         "dwell/v1/users.proto",

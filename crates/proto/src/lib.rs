@@ -1,17 +1,20 @@
 //! Dwell's gRPC API and peer protocol, generated from `proto/`.
 //!
-//! Byte fields are [`bytes::Bytes`], so that a body is shared and not copied on its way through a node.
-#![allow(missing_docs, reason = "generated; the documentation stands in the .proto files")]
+//! Byte fields use [`bytes::Bytes`], so message bodies pass through a node without being copied.
+#![allow(missing_docs, reason = "generated code is documented in the .proto files")]
 
 pub mod request;
 pub mod trace_context;
 
+pub use request::FILE_DESCRIPTOR_SET;
+
 /// The client API, `dwell.v1`.
+#[allow(clippy::doc_lazy_continuation, reason = "tonic drops one space of indentation from service comments")]
 pub mod v1 {
     tonic::include_proto!("dwell.v1");
 }
 
-/// What the nodes say to each other, `dwell.peer.v1`.
+/// The node-to-node protocol, `dwell.peer.v1`.
 pub mod peer {
     tonic::include_proto!("dwell.peer.v1");
 }
@@ -21,42 +24,48 @@ pub mod externalscaler {
     tonic::include_proto!("externalscaler");
 }
 
-/// The file descriptors of all of `proto/`, for gRPC reflection.
-pub const FILE_DESCRIPTOR_SET: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
-
-/// What a node says to clients that call its peer port begins so.
+/// The prefix of the error returned to a client that calls a node's peer port.
 pub const PEER_PORT: &str = "this port is for the nodes of the cluster among themselves";
 
 /// Metadata keys of the client API.
 pub mod metadata {
-    /// On requests: the namespace that the call is for. Without it, [`crate::DEFAULT_NAMESPACE`].
+    /// The request header that selects the namespace. Defaults to [`crate::DEFAULT_NAMESPACE`].
     pub const NAMESPACE: &str = "dwell-namespace";
-    /// Between nodes, on calls that are passed on: the Raft group that the namespace has where the call came in.
+    /// The header that identifies the target Raft group of a forwarded call. The forwarding node looks up the group
+    /// from the call's namespace.
     pub const GROUP: &str = "dwell-group";
-    /// On responses: the leader's client address (host:port).
+    /// The response header that carries the leader's client address (`host:port`).
     pub const LEADER: &str = "dwell-leader";
-    /// On UNAVAILABLE: milliseconds to wait before the next attempt.
+    /// The header that tells a client how many milliseconds to wait before retrying. It is set on `UNAVAILABLE`
+    /// responses.
     pub const RETRY_AFTER_MS: &str = "dwell-retry-after-ms";
-    /// On requests that read: [`CONSISTENCY_STALE`] asks the addressed node for what it has applied so far.
+    /// The request header that selects the read consistency. With [`CONSISTENCY_STALE`], the node that receives the
+    /// request serves it from its local state.
     pub const CONSISTENCY: &str = "dwell-consistency";
-    /// On `Consume` and `Receive`: messages of more bytes are omitted from their deliveries.
+    /// The request header on `Consume` and `Receive` that limits the message size, in bytes. If a message is larger,
+    /// the client receives the delivery without the message content.
     pub const MESSAGE_BYTES_MAX: &str = "dwell-message-bytes-max";
-    /// Between nodes, on calls that are passed on: the user whose call it is. Nodes take it from each other only.
+    /// The header that carries the authenticated user's name when a request is forwarded. It is accepted only from
+    /// other nodes.
     pub const CALLER: &str = "dwell-caller";
-    /// With [`CALLER`]: the address that the user called from.
+    /// The header that accompanies [`CALLER`] and carries the client's address.
     pub const CALLER_ADDRESS: &str = "dwell-caller-address";
-    /// Between nodes, on calls that are passed on: the id of the node that passes them on.
-    pub const PASSED_ON_BY: &str = "dwell-passed-on-by";
-    /// Between nodes, on calls that are passed on: the id of the cluster that they are for. On the response of a node that
-    /// refuses them because it belongs to another one: that one's.
+    /// The header on forwarded calls that carries the ID of the forwarding node.
+    ///
+    /// The header keeps its v0.1.0 name, because it is part of the peer protocol.
+    pub const FORWARDED_BY: &str = "dwell-passed-on-by";
+    /// The header that carries the target cluster's ID in forwarded calls. A node in a different cluster rejects the
+    /// call and returns its own cluster ID in this header.
     pub const CLUSTER: &str = "dwell-cluster";
-    /// Between nodes, behind the requests of a stream that is passed on: the node that passes it on is told to stop.
+    /// The trailer that a node appends to a forwarded request stream to signal that it is shutting down.
     pub const STOPPING: &str = "dwell-stopping";
-    /// See [`CONSISTENCY`].
+    /// The [`CONSISTENCY`] value that allows stale reads.
     pub const CONSISTENCY_STALE: &str = "stale";
-    /// See [`CONSISTENCY`]. The default, except for status calls, where it requires the node to hold a catalog lease.
+    /// The [`CONSISTENCY`] value for up-to-date reads. It is the default for all RPCs except status requests. A status
+    /// request that sets this value succeeds only if the node holds a catalog lease, which guarantees that its cached
+    /// users and namespaces are current.
     pub const CONSISTENCY_CURRENT: &str = "current";
 }
 
-/// The namespace that is there from the start, and that a call is for which names none.
+/// The built-in namespace, used by calls that do not specify one.
 pub const DEFAULT_NAMESPACE: &str = "default";

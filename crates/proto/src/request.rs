@@ -1,11 +1,9 @@
-//! Decoding requests within a bound on memory.
+//! Decodes requests with bounded memory use.
 //!
-//! An empty message takes two bytes on the wire, and some hundred in memory: a request within the limit on its bytes
-//! could take gigabytes before anybody looks at how many messages it has. So the elements of its repeated fields are
-//! counted first, on the wire, by what [`FILE_DESCRIPTOR_SET`](crate::FILE_DESCRIPTOR_SET) says of its type.
+//! An empty message takes two bytes on the wire but hundreds in memory, so a request within the size limit could
+//! allocate gigabytes before it is validated. To prevent this, the elements of repeated fields are counted in the
+//! encoded request first, using the schema in [`FILE_DESCRIPTOR_SET`].
 
-use std::any::Any;
-use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::marker::PhantomData;
 use std::sync::LazyLock;
@@ -18,21 +16,27 @@ use prost_types::{DescriptorProto, FileDescriptorSet, MethodDescriptorProto};
 use tonic::Status;
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 
-/// Most elements that the repeated fields of one request may have together, those of inner messages included. It is
-/// above what the limits on messages and on their headers make possible.
+/// The encoded descriptors of all files in `proto/`, used for gRPC reflection.
+pub const FILE_DESCRIPTOR_SET: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
+
+/// The maximum total number of elements in a request's repeated fields, including those of nested messages. Valid
+/// requests never reach this limit, because the number of messages and headers is limited too.
 pub const ELEMENTS_MAX: usize = 1 << 18;
 
-/// Deeper messages do not decode.
+/// The maximum nesting depth. Deeper messages fail to decode.
 const DEPTH_MAX: usize = 100;
 
-/// Why a request was refused before anybody looked into it.
+/// The reason that a request was rejected during decoding.
 #[derive(Debug, thiserror::Error)]
 pub enum RequestError {
-    /// Its repeated fields have too many elements.
-    #[error("the request's repeated fields have more than {ELEMENTS_MAX} elements")]
+    /// The request's repeated fields have too many elements.
+    #[error("too many elements in the request's repeated fields (limit {ELEMENTS_MAX})")]
     Elements,
-    /// It is no protobuf message of its type.
-    #[error("the request does not decode: {0}")]
+    /// The request's elements cannot be counted, because its framing is invalid.
+    #[error("cannot decode the request: a field is truncated, nested too deeply, or has an unexpected wire type")]
+    Framing,
+    /// The request is not a valid protobuf message of the expected type.
+    #[error("cannot decode the request: {0}")]
     Decode(#[from] prost::DecodeError),
 }
 
@@ -42,12 +46,12 @@ impl From<RequestError> for Status {
     }
 }
 
-/// Decodes a request; bytes fields share its memory. What is not the request of some call is not counted: answers are
-/// as large as what was asked for.
+/// Decodes a message. Its `bytes` fields share the input buffer.
 ///
-/// It takes no more memory than [`ELEMENTS_MAX`] elements, besides the request itself.
+/// For request types, this allocates at most [`ELEMENTS_MAX`] elements. Responses are not limited, because the caller
+/// controls their size.
 pub fn decode<M: Message + Name + Default>(bytes: Bytes) -> Result<M, RequestError> {
-    // An element takes a byte at least.
+    // Each element takes at least one byte, so a request of at most `ELEMENTS_MAX` bytes cannot have too many elements.
     if bytes.len() > ELEMENTS_MAX
         && let Some(shape) = REQUESTS.get(M::PACKAGE, M::NAME)
     {
@@ -57,20 +61,7 @@ pub fn decode<M: Message + Name + Default>(bytes: Bytes) -> Result<M, RequestErr
     Ok(M::decode(bytes)?)
 }
 
-/// Looks at each request of a call before the service sees it, and may refuse it.
-pub type Check = Box<dyn Fn(&dyn Any) -> Result<(), Status> + Send + Sync>;
-
-tokio::task_local! {
-    /// Taken by the decoder that is made first, which is that of the requests.
-    static CHECK: RefCell<Option<Check>>;
-}
-
-/// Serves one call whose requests, those that come later in its stream as well, are to pass `check`.
-pub async fn checked<F: Future>(check: Check, call: F) -> F::Output {
-    CHECK.scope(RefCell::new(Some(check)), call).await
-}
-
-/// Encodes as protobuf, and decodes by [`decode`]. Requests of a call that is [`checked`] are checked.
+/// A protobuf codec that decodes with [`decode`].
 #[derive(Debug)]
 pub struct RequestCodec<E, D>(PhantomData<(E, D)>);
 
@@ -95,19 +86,19 @@ where
     }
 
     fn decoder(&mut self) -> RequestDecoder<D> {
-        let check = CHECK.try_with(|check| check.borrow_mut().take()).ok().flatten();
-        RequestDecoder(check, PhantomData)
+        RequestDecoder(PhantomData)
     }
 }
 
-/// See [`RequestCodec`].
+/// The encoder used by [`RequestCodec`].
 pub struct MessageEncoder<E>(PhantomData<E>);
 
 impl<E: Message> Encoder for MessageEncoder<E> {
     type Item = E;
     type Error = Status;
 
-    /// Makes room first, which tonic's own encoder does not: a buffer that grows copies the bodies that it has so far.
+    /// Encodes `item`. Unlike tonic's encoder, this method reserves space first, because growing the buffer would copy
+    /// the message bodies that were already written.
     fn encode(&mut self, item: E, buffer: &mut EncodeBuf<'_>) -> Result<(), Status> {
         buffer.reserve(item.encoded_len());
         item.encode_raw(buffer);
@@ -115,8 +106,8 @@ impl<E: Message> Encoder for MessageEncoder<E> {
     }
 }
 
-/// See [`RequestCodec`].
-pub struct RequestDecoder<D>(Option<Check>, PhantomData<D>);
+/// The decoder used by [`RequestCodec`].
+pub struct RequestDecoder<D>(PhantomData<D>);
 
 impl<D: Message + Name + Default + 'static> Decoder for RequestDecoder<D> {
     type Item = D;
@@ -124,19 +115,15 @@ impl<D: Message + Name + Default + 'static> Decoder for RequestDecoder<D> {
 
     fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<D>, Status> {
         let bytes = buffer.copy_to_bytes(buffer.remaining());
-        let item: D = decode(bytes)?;
-        if let Some(check) = &self.0 {
-            check(&item)?;
-        }
-        Ok(Some(item))
+        Ok(Some(decode(bytes)?))
     }
 }
 
-/// The fields of each message type that repeat, or hold messages.
+/// An index of the protobuf fields that are repeated or contain a nested message.
 struct Shapes {
-    /// By number: the fields of which something is to be known.
+    /// For each message type, the fields that are repeated or hold a nested message, keyed by field number.
     messages: Vec<BTreeMap<u32, FieldShape>>,
-    /// The requests of all calls, by package and name.
+    /// The index in `messages` of each request type, keyed by package and name.
     requests: BTreeMap<String, BTreeMap<String, usize>>,
 }
 
@@ -148,17 +135,17 @@ struct FieldShape {
 
 #[derive(Clone, Copy)]
 enum Content {
-    /// A message, by its place in [`Shapes::messages`].
+    /// A nested message, as an index into [`Shapes::messages`].
     Message(usize),
-    /// Text or bytes.
+    /// A `string` or `bytes` field.
     Opaque,
-    /// Numbers, which are packed if they repeat, the shortest of one byte.
+    /// Numeric values. Repeated values are packed, and each occupies at least one byte.
     Numbers,
 }
 
 static REQUESTS: LazyLock<Shapes> = LazyLock::new(|| {
-    let files = FileDescriptorSet::decode(crate::FILE_DESCRIPTOR_SET);
-    // The build encoded it; a test decodes it.
+    let files = FileDescriptorSet::decode(FILE_DESCRIPTOR_SET);
+    // Decoding cannot fail, because the build script encodes the descriptors and a test verifies them.
     Shapes::new(&files.unwrap_or_default())
 });
 
@@ -198,26 +185,24 @@ impl Shapes {
         self.requests.get(package)?.get(name).copied()
     }
 
-    /// Takes the elements in a message from those that are `left`. What is malformed is left to the decoder: it stops at
-    /// the same place.
+    /// Counts the elements of an encoded message's repeated fields, and deducts them from the remaining budget, `left`.
+    ///
+    /// Fails if any part of the input cannot be parsed. If this function stopped silently instead, the decoder might
+    /// read further and allocate elements that were never counted.
     fn count(&self, shape: usize, mut bytes: &[u8], left: &mut usize, depth: usize) -> Result<(), RequestError> {
-        let Some(fields) = self.messages.get(shape).filter(|_| depth < DEPTH_MAX) else { return Ok(()) };
+        let fields = self.messages.get(shape).filter(|_| depth < DEPTH_MAX).ok_or(RequestError::Framing)?;
         while bytes.has_remaining() {
-            let Ok((number, wire_type)) = decode_key(&mut bytes) else { return Ok(()) };
-            let field = fields.get(&number);
+            let (number, wire_type) = decode_key(&mut bytes)?;
             let length = match wire_type {
-                WireType::Varint if decode_varint(&mut bytes).is_ok() => 0,
+                WireType::Varint => decode_varint(&mut bytes).map(|_| 0)?,
                 WireType::SixtyFourBit => 8,
                 WireType::ThirtyTwoBit => 4,
-                WireType::LengthDelimited => match decode_varint(&mut bytes) {
-                    Ok(length) => usize::try_from(length).unwrap_or(usize::MAX),
-                    Err(_) => return Ok(()),
-                },
-                _ => return Ok(()),
+                WireType::LengthDelimited => usize::try_from(decode_varint(&mut bytes)?).unwrap_or(usize::MAX),
+                // Groups are a proto2 feature that proto3 does not support.
+                WireType::StartGroup | WireType::EndGroup => return Err(RequestError::Framing),
             };
-            let Some((content, rest)) = bytes.split_at_checked(length) else { return Ok(()) };
-            bytes = rest;
-            let Some(field) = field else { continue };
+            let content = bytes.split_off(..length).ok_or(RequestError::Framing)?;
+            let Some(field) = fields.get(&number) else { continue };
             if field.is_repeated {
                 let elements = match field.content {
                     Content::Numbers if wire_type == WireType::LengthDelimited => content.len(),
@@ -226,6 +211,9 @@ impl Shapes {
                 *left = left.checked_sub(elements).ok_or(RequestError::Elements)?;
             }
             if let Content::Message(inner) = field.content {
+                if wire_type != WireType::LengthDelimited {
+                    return Err(RequestError::Framing);
+                }
                 self.count(inner, content, left, depth + 1)?;
             }
         }
@@ -233,7 +221,7 @@ impl Shapes {
     }
 }
 
-/// All message types of a scope by their full names, which begin with a dot.
+/// Adds `messages` and their nested types to `types`, keyed by fully qualified name with a leading dot.
 fn collect<'d>(scope: &str, messages: &'d [DescriptorProto], types: &mut BTreeMap<String, &'d DescriptorProto>) {
     for message in messages {
         let name = format!("{scope}.{}", message.name());
@@ -244,7 +232,7 @@ fn collect<'d>(scope: &str, messages: &'d [DescriptorProto], types: &mut BTreeMa
 
 #[cfg(test)]
 mod tests {
-    use dwell_hostile_bytes::{Bound, decode_within};
+    use dwell_test_support::decoding::{Bound, decode_within};
 
     use super::*;
     use crate::v1::{Message as Content, PublishMessage, PublishRequest, TransactRequest};
@@ -260,14 +248,16 @@ mod tests {
 
     #[test]
     fn a_request_of_empty_elements_takes_no_memory() {
-        // `messages` of a publish request, and an unknown field of the same length.
+        // Parse the descriptors now, so that their one-time allocations do not count toward the memory bound.
+        LazyLock::force(&REQUESTS);
+        // Each pair of bytes encodes one empty element of `PublishRequest.messages`.
         let messages = Bytes::from([0x12, 0x00].repeat(REQUEST_BYTES / 2));
         let refused = decode_within(messages.len(), Bound::times(0), || decode::<PublishRequest>(messages.clone()));
         assert!(matches!(refused, Ok(Err(RequestError::Elements))));
 
         let most = messages.slice(..2 * ELEMENTS_MAX);
         let elements = size_of::<PublishMessage>() * ELEMENTS_MAX;
-        // The vector of elements takes three times their size while it grows.
+        // While a vector reallocates, it briefly uses three times as much memory as its contents.
         let bound = Bound { multiple: 0, constant: 3 * elements };
         let decoded = decode_within(most.len(), bound, || decode::<PublishRequest>(most.clone()));
         assert_eq!(decoded.unwrap().unwrap().messages.len(), ELEMENTS_MAX);
@@ -284,8 +274,18 @@ mod tests {
     }
 
     #[test]
+    fn a_large_request_that_cannot_be_counted_is_not_decoded() {
+        let valid = request(1000, 100).encode_to_vec();
+        let (group, wrong_wire_type, truncated) = (&[0x7b, 0x7c][..], &[0x10, 0x00], &[0x12, 0x02, 0x0a, 0x05]);
+        for prefix in [group, wrong_wire_type, truncated] {
+            let decoded = decode::<PublishRequest>([prefix, &valid].concat().into());
+            assert!(matches!(decoded, Err(RequestError::Framing)), "{prefix:?}");
+        }
+    }
+
+    #[test]
     fn all_requests_are_known() {
-        let files = FileDescriptorSet::decode(crate::FILE_DESCRIPTOR_SET).unwrap();
+        let files = FileDescriptorSet::decode(FILE_DESCRIPTOR_SET).unwrap();
         let shapes = Shapes::new(&files);
         for method in files.file.iter().flat_map(|file| &file.service).flat_map(|service| &service.method) {
             let (package, name) = method.input_type()[1..].rsplit_once('.').unwrap();
@@ -295,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_malformed_is_refused_by_its_field() {
+    fn malformed_requests_name_the_field() {
         let error = decode::<PublishRequest>(Bytes::from_static(&[0x12, 0x05, 0x01])).unwrap_err();
         assert!(matches!(error, RequestError::Decode(_)));
     }

@@ -1,29 +1,32 @@
-//! W3C trace context as messages carry it, in two of their headers: <https://www.w3.org/TR/trace-context/>.
+//! Support for W3C Trace Context, which is propagated in two message headers. See
+//! <https://www.w3.org/TR/trace-context/>.
 
 use std::fmt;
 
-/// The header with the context of whoever published the message.
+/// The header that carries the publisher's trace context.
 pub const TRACEPARENT: &str = "traceparent";
-/// The header with what tracing systems add to it; of no use alone.
+/// The header that carries vendor-specific trace data. It is meaningful only with `traceparent`.
 pub const TRACESTATE: &str = "tracestate";
 
-/// What follows the version: trace id, span id and flags, with dashes between.
+/// The combined length of the fields after the version (trace ID, span ID and flags), including the dashes between
+/// them.
 const FIELDS_LEN: usize = 32 + 1 + 16 + 1 + 2;
 const SAMPLED: u8 = 1;
 
-/// A well-formed `traceparent`.
+/// A valid W3C `traceparent` header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TraceParent {
-    /// Names the trace; not 0.
+    /// The trace ID. Never zero.
     pub trace_id: u128,
-    /// Names the span in it that the message was published in; not 0.
+    /// The ID of the span in which the message was published. Never zero.
     pub span_id: u64,
-    /// Bit 0: the trace is recorded.
+    /// The trace flags. Bit 0 is the sampled flag.
     pub flags: u8,
 }
 
 impl TraceParent {
-    /// Reads the value of a [`TRACEPARENT`] header. None if it is malformed; of versions to come, what this one knows.
+    /// Parses a [`TRACEPARENT`] header. Ignores any fields added by later versions of the format. Returns `None` if the
+    /// header is malformed.
     pub fn parse(text: &str) -> Option<TraceParent> {
         let (version, rest) = text.split_once('-')?;
         let version = hexadecimal(version, 2)?;
@@ -40,20 +43,20 @@ impl TraceParent {
         (is_whole && trace_id != 0 && span_id != 0).then_some(TraceParent { trace_id, span_id, flags })
     }
 
-    /// True if who began the trace wants it recorded.
+    /// Returns true if the sampled flag is set.
     pub fn is_sampled(&self) -> bool {
         self.flags & SAMPLED != 0
     }
 }
 
 impl fmt::Display for TraceParent {
-    /// As the value of the header, in version 00.
+    /// Formats the value as a version 00 `traceparent` header.
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(formatter, "00-{:032x}-{:016x}-{:02x}", self.trace_id, self.span_id, self.flags)
     }
 }
 
-/// So many digits, small ones: others are malformed.
+/// Parses exactly `digits` lowercase hexadecimal digits.
 fn hexadecimal(text: &str, digits: usize) -> Option<u128> {
     let are_digits = text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
     if text.len() != digits || !are_digits {
@@ -69,7 +72,7 @@ mod tests {
     const SAMPLED_PARENT: &str = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
 
     #[test]
-    fn a_traceparent_is_read_and_written_alike() {
+    fn a_traceparent_round_trips() {
         let parent = TraceParent::parse(SAMPLED_PARENT).unwrap();
         assert_eq!((parent.trace_id, parent.span_id), (0x0af7651916cd43dd8448eb211c80319c, 0xb7ad6b7169203331));
         assert!(parent.is_sampled());
@@ -78,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn versions_to_come_may_add_fields_and_this_one_may_not() {
+    fn only_future_versions_may_add_fields() {
         let later = SAMPLED_PARENT.replacen("00", "cc", 1);
         assert!(TraceParent::parse(&later).is_some());
         assert!(TraceParent::parse(&format!("{later}-what-comes")).is_some());
@@ -87,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_malformed_is_none() {
+    fn a_malformed_traceparent_is_ignored() {
         let zero_trace = SAMPLED_PARENT.replace("0af7651916cd43dd8448eb211c80319c", &"0".repeat(32));
         let zero_span = SAMPLED_PARENT.replace("b7ad6b7169203331", &"0".repeat(16));
         let moved_dash = SAMPLED_PARENT.replace("319c-b7", "319-cb7");
