@@ -1,97 +1,69 @@
 //! The deterministic state machine of Dwell.
 //!
-//! It is a function from state, machine time and commands to new state, replies and effects. It does no I/O,
-//! reads no clock, draws no random number and knows neither gRPC nor Raft nor RocksDB: it sees ordered rows
-//! through the small [`Store`] trait. Every rule of `docs/semantics.md` lives here.
+//! The state machine takes commands and the cluster time as input, updates its state, and returns replies and effects.
+//! It performs no I/O, reads no clock, uses no randomness, and does not depend on gRPC, Raft or RocksDB. It keeps its
+//! data in ordered key-value tables, which it accesses through the small [`Store`] trait. This crate implements every
+//! rule in `docs/reference/semantics.md`.
+//!
+//! The modules are layered. Each module depends only on the modules listed above it.
+//!
+//! | module | role |
+//! |---|---|
+//! | [`limits`] | fixed limits and work budgets |
+//! | `name_pattern` | regular expressions for permissions and policies |
+//! | `cron` | the cron expression parser |
+//! | `command`, `record`, `reply` | the data in log entries, in rows, and in replies and effects |
+//! | `store` | the [`Store`] trait, tables, keys and values |
+//! | `recurrence` | due times of schedules, and time zones |
+//! | `routing` | matching messages against an exchange's bindings |
+//! | `state` | components with private state: timers, leases, consumers, queues, schedules and so on |
+//! | `apply` | command handlers, which coordinate the components |
+//! | `machine` | [`Machine`] and its queries |
 
 #![warn(clippy::iter_over_hash_type)]
 
-mod backoff;
-mod body;
-mod browse;
-mod capacity;
-mod catalog;
-mod command;
-mod consumer;
-mod death;
-mod dedupe;
-mod digest;
-mod dispatch;
-mod dry_run;
-mod due;
-mod elapsed;
-mod ending;
-mod exchange;
-mod group;
-mod holding;
-mod identity;
-mod key;
-mod known_counts;
-mod lease;
-mod letter_targets;
-mod lifecycle;
 pub mod limits;
-mod machine;
-mod migrate;
-mod namespace;
-mod onward;
-mod outcome;
-mod owner;
-mod passing;
-mod problem;
-mod producer;
-mod publish;
-mod queue;
-mod ready;
+mod name_pattern;
+mod cron;
+mod command;
 mod record;
-mod recurrence;
-mod redrive;
-mod release;
-mod renewal;
-mod replan;
 mod reply;
-mod revise;
-mod revise_matching;
-mod routing;
-mod row_key;
-mod schedule;
-mod set_time;
-mod sorted_map;
-mod state;
 mod store;
-mod topology;
-mod transact;
-mod usage;
-mod user;
-mod value;
-mod view;
-mod walk;
-mod zones;
+mod recurrence;
+mod routing;
+mod state;
+mod apply;
+mod machine;
 
-pub use body::read_message;
-pub use browse::{Browse, Page};
-pub use catalog::Catalog;
 pub use command::*;
-pub use digest::{DigestBuilder, StateDigest};
-pub use due::{DueCount, Forecast};
-pub use identity::{found_anew, found_namespace};
-pub use machine::{Machine, read_catalog};
-pub use problem::{DeadEnd, Inspector, Problem};
-pub use producer::{ProducerView, of_user};
+pub use cron::error::CronError;
+pub use cron::recurrence_error::RecurrenceError;
+pub use machine::browse::{Browse, Page};
+pub use machine::core::Machine;
+pub use machine::diagnostics::{DeadEnd, Inspector, Problem};
+pub use machine::forecast::{DueCount, Forecast};
+pub use machine::message_lookup::{Found, MessageView};
+pub use machine::restore::{bootstrap_namespace, rebootstrap};
+pub use machine::status::{TimeZonesView, Usage};
+pub use machine::views::{ExchangeView, ExclusiveOwner, ProducerView, QueueView, ScheduleView};
+pub use name_pattern::{NamePattern, PatternError};
 pub use record::{
-    Counts, Death, DeathReason, FiringRecord, MessageRecord, MovedSchedule, NamespaceRecord, Totals, UserRecord,
+    AppliedPolicies, Counts, Death, DeathReason, FiringOutcome, FiringRecord, MessageRecord, MovedSchedule,
+    MutationOutcome, NamespaceRecord, Totals, UserRecord,
 };
-pub use recurrence::{CronError, RecurrenceError};
-pub use renewal::ZonesView;
+pub use recurrence::preview;
+pub use recurrence::tzdb::{TimeZoneDatabase, TimeZonesError, build_tzdb_version, bundled_tzdb_update, is_newer};
 pub use reply::{
-    Applied, CloseReason, Delivery, Effect, FirstState, PublishResult, Refusal, Released, Reply, RevisionOutcome,
-    RoutedCopy, Stayed, TimeSet,
+    Applied, CloseReason, Delivery, Effect, NotRedriven, OriginalState, PublishResult, Refusal, Released, Reply,
+    RoutedCopy, TimeSet,
 };
-pub use row_key::RowKey;
-pub use schedule::{FiringOutcome, preview};
-pub use sorted_map::SortedMap;
-pub use store::{MemoryStore, Store, StoreError, StoreRead, Table};
-pub use usage::Usage;
-pub use value::Value;
-pub use view::{ExchangeView, Found, Keeper, MessageState, MessageView, QueueView, ScheduleView};
-pub use zones::{ZoneDatabase, ZonesError, build_edition, is_newer, renewal_by_build};
+pub use state::catalog::{Catalog, read_catalog};
+pub use state::messages::{MessageState, read_message};
+pub use store::digest::{DigestBuilder, StateDigest};
+pub use store::error::StoreError;
+pub use store::memory::MemoryStore;
+pub use store::row_key::RowKey;
+pub use store::sorted_map::SortedMap;
+pub use store::table::Table;
+pub use store::traits::{Store, StoreRead};
+pub use store::value::Value;

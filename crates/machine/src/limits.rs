@@ -1,201 +1,237 @@
-//! The limits that hold for every namespace, whatever the configuration says.
+//! Fixed limits that apply to every namespace, regardless of configuration.
 //!
-//! The front end refuses what breaks them with a message that names the field; the machine relies on them for
-//! its bounds on memory and on the work of one step.
+//! The server rejects a request that exceeds a limit, with an error that names the field. The state machine relies on
+//! the limits to bound its memory use and the amount of work that it does at a time.
 
-/// Longest name of a queue, consumer or producer, in bytes.
+/// Maximum length of a queue, consumer or producer name, in bytes.
 pub const NAME_BYTES_MAX: usize = 255;
-/// Longest delay, and furthest absolute time from now in either direction: ten years.
+/// Maximum delay (ten years). This also limits how far in the past or future an absolute time can be.
 pub const HORIZON_MS: u64 = 10 * 365 * 24 * 60 * 60 * 1000;
-/// Most messages in one publish command.
+/// Maximum number of messages in one publish command.
 pub const PUBLISH_MESSAGES_MAX: usize = 1000;
-/// Most keys that a message goes by beside its own.
-pub const FURTHER_KEYS_MAX: usize = 64;
-/// Most headers of a message.
+/// Maximum number of additional routing keys per message.
+pub const ADDITIONAL_KEYS_MAX: usize = 64;
+/// Maximum number of headers per message.
 pub const HEADERS_MAX: usize = 256;
-/// Most bytes in the keys and values of a message's headers together.
+/// Maximum total size of a message's header names and values, in bytes.
 pub const HEADERS_BYTES_MAX: usize = 64 * 1024;
-/// Most bytes of a message's properties in another protocol's own form. With what dead letters add they go into a frame of AMQP, which has
-/// 128 KiB.
+/// Maximum size of a message's raw protocol properties, in bytes. The properties must fit in a 128 KiB AMQP frame, with
+/// room left for the headers that are added when the message is dead-lettered.
 pub const PROPERTIES_BYTES_MAX: usize = 120 * 1024;
-/// Most messages one consumer may hold unacknowledged.
+/// Maximum credit (prefetch count) of a consumer, excluding extra credit.
 pub const CREDIT_MAX: u32 = 10_000;
-/// Most leases that one settling command may name.
+/// Maximum number of unacknowledged messages per consumer, including extra credit. A consumer that reconnects lists all
+/// its leases in one request.
+pub const CONSUMER_LEASES_MAX: u32 = 250_000;
+/// Time added to the work timeout of an AMQP queue, so that the gateway closes the consumer's channel before the
+/// message is redelivered.
+pub const AMQP_WORK_TIMEOUT_GRACE_MS: u64 = 5000;
+/// Maximum number of leases in one ack, nack or extend command.
 pub const SETTLE_LEASES_MAX: usize = 10_000;
-/// Most messages that one receive command may lease.
+/// Maximum number of messages that one receive command can lease.
 pub const RECEIVE_MESSAGES_MAX: u32 = 1000;
-/// Longest wait of a receive call.
+/// Maximum time that a receive request can wait for messages.
 pub const RECEIVE_WAIT_MS_MAX: u64 = 60_000;
-/// Shortest lease timeout and session timeout.
+/// Minimum value of a lease timeout or session timeout.
 pub const TIMEOUT_MS_MIN: u64 = 100;
-/// Longest lease timeout and session timeout.
+/// Maximum value of a lease timeout or session timeout.
 pub const TIMEOUT_MS_MAX: u64 = 24 * 60 * 60 * 1000;
-/// Used where a queue does not say.
+/// Default lease timeout for a queue.
 pub const LEASE_TIMEOUT_MS_DEFAULT: u64 = 30_000;
-/// Used where a consumer does not say.
+/// Default consumer session timeout.
 pub const SESSION_TIMEOUT_MS_DEFAULT: u64 = 30_000;
-/// Highest delivery limit a queue may set.
-pub const DELIVERY_LIMIT_MAX: u32 = 1_000_000;
-/// Most queues in a namespace: they are held in memory.
+/// Largest value allowed for a queue's limit on delivery attempts.
+pub const DELIVERY_LIMIT_MAX: u32 = 2_147_483_647;
+/// Maximum number of queues per namespace. Queue metadata is held in memory.
 pub const QUEUES_MAX: usize = 100_000;
-/// Most consumers in a namespace: they are held in memory.
+/// Maximum number of consumers per namespace. Consumers are held in memory.
 pub const CONSUMERS_MAX: usize = 100_000;
-/// Consumers of a removed user whose sessions end with it; those of more end by their timeouts.
+/// Maximum number of consumer sessions to revoke when a user is removed. Any remaining sessions stay open until they
+/// time out.
 pub const CONSUMERS_ENDED_MAX: usize = 5000;
-/// Most leases in a namespace, promised as credit or granted to receive calls: they are held in memory, some
-/// 150 bytes each.
+/// Maximum number of leases per namespace. This counts both the credit (prefetch) of consumers and the leases granted
+/// by receive requests. Each lease uses about 150 bytes of memory.
 pub const LEASES_MAX: usize = 1_000_000;
-/// How many outcomes a namespace remembers for each producer, and so how many requests a producer may have in
-/// flight.
+/// Number of replies stored per producer, so that a retried request can receive its original reply. This also limits
+/// the number of requests that a producer can have in flight.
 pub const PRODUCER_WINDOW: u64 = 256;
-/// Most due rows that one release step works through. More are left to the next step, so that other commands
-/// come in between.
+/// Maximum number of due timers to process in one timer tick. Any remaining timers wait for the next tick, so that
+/// other commands can run in between.
 pub const RELEASE_STEP_MAX: usize = 1000;
-/// Most exchanges in a namespace: they are held in memory.
+/// Maximum number of exchanges per namespace. Exchanges are held in memory.
 pub const EXCHANGES_MAX: usize = 10_000;
-/// Most bindings in a namespace: they are held in memory, some 500 bytes each and more with long patterns.
+/// Maximum number of bindings per namespace. Each binding uses about 500 bytes of memory, or more if its pattern is
+/// long.
 pub const BINDINGS_MAX: usize = 200_000;
-/// Most queues that one message may be routed to.
+/// Maximum number of queues that one message can be routed to.
 pub const TARGETS_MAX: usize = 1000;
-/// Most copies that the messages of one publish command may be stored as: storing them takes some 2 us each, for which
-/// the commands of others wait.
+/// Maximum number of message copies (one per message and target queue) that a publish command can store. Storing a copy
+/// takes about 2 µs, during which no other command runs.
 pub const COPIES_MAX: usize = 10_000;
-/// The same for a command that reaches more than [`NARROW_QUEUES_MAX`] queues: these are not in the processor's cache, and a copy
-/// takes up to twice as long.
+/// Maximum number of message copies for a publish command that is routed to more than [`NARROW_QUEUES_MAX`] queues.
+/// This is lower than `COPIES_MAX`, because storing a copy takes up to twice as long once the queues' state no longer
+/// fits in the CPU cache.
 pub const WIDE_COPIES_MAX: usize = 5000;
-/// See [`WIDE_COPIES_MAX`].
+/// Number of target queues above which [`WIDE_COPIES_MAX`] applies.
 pub const NARROW_QUEUES_MAX: usize = 100;
-/// Most bytes beside their bodies, headers above all, that the further copies of one publish command's messages may have together: each
-/// copy has its own.
+/// Maximum amount of metadata (mainly headers) that one publish command can duplicate, in bytes. When a message is
+/// routed to several queues, the body is stored once but the metadata is copied for each additional queue.
 pub const COPIED_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// Most bytes beside its body that the copies of a dead letter have which are stored at a time, in some 4 ms; or as many as the body
-/// has, which is stored once for each such part. It reaches further queues by the next release steps.
-pub const LETTER_PART_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// What a header takes in memory beside its name and value, in bytes.
+/// Maximum amount of metadata to copy per batch when a dead letter is routed to many queues, in bytes. A full batch
+/// takes about 4 ms to store. The remaining batches are stored on later timer ticks.
+///
+/// Each batch also stores the message body once, so the limit is raised to the body size if the body is larger.
+pub const FAN_OUT_BATCH_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// Memory overhead of one header, excluding its name and value, in bytes.
 pub const HEADER_BYTES: usize = 128;
-/// So many bytes are read and written anew in the time of a look.
-pub const BYTES_PER_LOOK: usize = 32;
-/// Most messages that waited which an entry leases to consumers: some 2 us each. The others are left to the next release steps.
+/// Number of bytes that count as one unit of work (about 100 ns) when data is read and rewritten.
+pub const BYTES_PER_COST_UNIT: usize = 32;
+/// Maximum number of backlogged messages to deliver to consumers while applying one log entry. Each delivery takes
+/// about 2 µs. The remaining messages are delivered on later timer ticks.
 pub const DISPATCHED_MAX: usize = 4000;
-/// Most bytes that the keys and headers of bindings, and the messages and dates of schedules, take in memory together, about.
+/// The approximate limit on the total memory used by bindings and schedules, in bytes. It covers the keys and headers
+/// of bindings, and the messages and dates of schedules.
 pub const DEFINITION_BYTES_MAX: usize = 256 * 1024 * 1024;
-/// Most looks that it may take to find the queues of one command's messages: at a word of a pattern, a header of a binding, a
-/// destination. Some 100 ns each, for which the commands of others wait.
-pub const LOOKS_MAX: usize = 50_000;
-/// What it costs to store a copy of a message, or to end a message's life, in looks.
-pub const LOOKS_PER_COPY: usize = 100;
-/// What an entry may spend, in looks, on dead letters and on the firings of schedules, which nobody waits for: what is left is done
-/// by the next release steps.
-pub const ERRANDS_MAX: usize = 200_000;
-/// A release step, or a turn of the schedules that stand in line, begins no further schedule when firings have cost it so many looks: some fifty
-/// plain ones, which take half a millisecond.
-pub const FIRINGS_LOOKS_MAX: usize = 10_000;
-/// Most exchanges that a message goes through on its way to the queues.
+/// Work budget for routing the messages of one command, in *cost units*. It limits how long routing can block other
+/// commands. One unit is about 100 ns, the time needed to examine one pattern word, binding header or destination.
+pub const ROUTING_COST_MAX: usize = 50_000;
+/// Estimated work to store or remove one copy of a message, in cost units (about 100 ns each).
+pub const COST_PER_COPY: usize = 100;
+/// Work budget per log entry for dead-lettering messages and firing schedules, in cost units (about 100 ns each). Any
+/// remaining work is deferred to later timer ticks.
+pub const BACKGROUND_COST_MAX: usize = 200_000;
+/// Maximum amount of work that one command can spend on firing schedules. This is enough for about 50 simple firings,
+/// which take about half a millisecond in total.
+pub const FIRINGS_COST_MAX: usize = 10_000;
+/// Maximum number of exchanges that a message can be routed through.
 pub const HOPS_MAX: usize = 100;
-/// For how long a holding queue is empty before it goes, once its exchange has gone.
+/// The idle timeout for the queue that holds a deleted exchange's delayed messages. The queue is deleted once it has
+/// been empty for this long.
 pub const HOLDING_QUEUE_IDLE_MS: u64 = 10_000;
-/// Most deaths that a dead letter remembers, the newest.
+/// Maximum number of entries in a message's dead-letter history. The newest entries are kept.
 pub const DEATHS_MAX: usize = 32;
-/// How many messages one newcomer to a full queue may push out. More are pushed out by the newcomers after it.
+/// Maximum number of messages that one new message can evict from a full queue. If the queue is still over its limit,
+/// eviction continues when the next message arrives.
 pub const OVERFLOW_STEP_MAX: usize = 64;
-/// How many messages the dead letters of one entry may push out that become dead letters themselves. Each may push out further
-/// ones; beyond this, those that come stand above their queue's limit.
-pub const LETTERS_DISPLACED_MAX: usize = 1000;
-/// Used where a queue does not say.
+/// Maximum number of messages that one log entry can evict and dead-letter to make room for other dead letters. This
+/// limit bounds cascading evictions. Once it is reached, dead letters are stored even if their target queue is full.
+pub const DEAD_LETTER_EVICTIONS_MAX: usize = 1000;
+/// Maximum number of copies that one message can multiply into through successive expiries and overflows. Queues that
+/// dead-letter to each other could otherwise create a factorial number. A dead letter beyond the limit is retained.
+pub const CASCADE_COPIES_MAX: u32 = 10_000;
+/// Default deduplication window of a queue.
 pub const DEDUPE_WINDOW_MS_DEFAULT: u64 = 5 * 60 * 1000;
-/// Longest dedupe window.
+/// Maximum deduplication window of a queue.
 pub const DEDUPE_WINDOW_MS_MAX: u64 = 7 * 24 * 60 * 60 * 1000;
-/// Most `dedupe_id`s that a queue remembers: a newcomer with another one is rejected until some are over.
+/// Maximum number of deduplication IDs retained per queue. At the limit, messages with new IDs are rejected until older
+/// IDs expire.
 pub const DEDUPE_ENTRIES_MAX: u64 = 1_000_000;
-/// A producer that was not heard of for this long is forgotten, with its outcomes.
+/// How long a producer may be idle before its state and stored replies are deleted.
 pub const PRODUCER_IDLE_MS: u64 = 24 * 60 * 60 * 1000;
-/// Most messages that one step of a revision looks at.
-pub const REVISE_STEP_MAX: usize = 2000;
-/// A step of a revision or a redrive ends when it has read this many bytes of bodies, for the headers beside them or to be written anew.
-pub const REVISE_BYTES_MAX: u64 = 8 * 1024 * 1024;
-/// Most handles that one revision may name, and most messages of one id that one step revises.
-pub const REVISE_HANDLES_MAX: usize = 1000;
-/// Endings of messages that a queue remembers at least, the last ones, to say what became of a message: some 20 bytes each.
+/// Maximum number of messages that a bulk recall, reschedule or expiry examines per batch.
+pub const MUTATE_STEP_MAX: usize = 2000;
+/// Maximum number of message body bytes to read in one batch of a bulk mutation or redrive. These operations must read
+/// entire messages in order to filter them by header or rewrite them.
+pub const MUTATE_BYTES_MAX: u64 = 8 * 1024 * 1024;
+/// Maximum number of messages that one recall, reschedule or expire command can select by handle or by message ID.
+pub const MUTATE_HANDLES_MAX: usize = 1000;
+/// Minimum number of recent message outcomes (such as acknowledged or expired) that a queue retains. Each outcome takes
+/// about 20 bytes.
 pub const ENDINGS_KEPT_MIN: u64 = 1024;
-/// Endings that share a row; so many more than [`ENDINGS_KEPT_MIN`] may be remembered.
+/// Number of message outcomes that are stored together in one database row. A queue may retain up to this many outcomes
+/// in addition to [`ENDINGS_KEPT_MIN`].
 pub const ENDINGS_PER_ROW: u64 = 64;
-/// Most settling commands in a transaction.
+/// Maximum number of ack commands in one transaction.
 pub const TRANSACT_ACKS_MAX: usize = 100;
-/// Most schedules in a namespace: they are held in memory.
+/// Maximum number of schedules per namespace. Schedules are held in memory.
 pub const SCHEDULES_MAX: usize = 100_000;
-/// Largest body and headers of a schedule's message: they are held in memory, and written anew at each firing.
+/// Maximum size of a schedule's message (body plus headers), in bytes. The message is held in memory and rewritten each
+/// time the schedule fires.
 pub const SCHEDULE_MESSAGE_BYTES_MAX: usize = 64 * 1024;
-/// Most dates of a schedule.
+/// Maximum number of dates per schedule.
 pub const DATES_MAX: usize = 1000;
-/// Shortest interval of a schedule.
+/// Minimum interval between a schedule's firings.
 pub const INTERVAL_MS_MIN: u64 = 100;
-/// Most misfires that a schedule catches up with.
+/// Maximum number of missed firings that a schedule can catch up on.
 pub const MISFIRES_MAX: u32 = 1000;
-/// Longest jitter of a schedule.
+/// Maximum jitter of a schedule.
 pub const SCHEDULE_JITTER_MS_MAX: u64 = 24 * 60 * 60 * 1000;
-/// Used where a schedule does not say when a due time counts as missed.
+/// Default misfire threshold of a schedule. A firing that is late by more than this counts as missed.
 pub const MISFIRE_AFTER_MS_DEFAULT: u64 = 60_000;
-/// Firings that a schedule remembers.
+/// Maximum number of firings in a schedule's history.
 pub const FIRINGS_MAX: usize = 20;
-/// Due times of replaced definitions whose firings a schedule keeps; of more, the oldest fires at once.
+/// Maximum number of pending firings that a schedule keeps when its definition is replaced. If there are more, the
+/// oldest ones fire immediately.
 pub const FIRINGS_HELD_MAX: usize = 20;
-/// Schedules of which a forecast counts the firings; of more, it counts as many.
+/// Maximum number of schedules that a forecast examines. Schedules beyond this limit are left out of the forecast.
 pub const SCHEDULES_FORECAST_MAX: usize = 1000;
-/// Due times that a forecast looks at one by one; what lies beyond is estimated.
+/// Maximum number of schedule firings that a forecast counts individually. Beyond this limit, the count is
+/// extrapolated.
 pub const FIRINGS_FORECAST_MAX: usize = 2000;
-/// How long a firing is remembered, and a schedule that has no due time any more.
+/// Retention period for finished schedules and for each schedule's firing history.
 pub const SCHEDULE_KEPT_MS: u64 = 7 * 24 * 60 * 60 * 1000;
-/// Most due times of schedules that one release step works through for one schedule.
+/// Maximum number of due times to process for each schedule in one timer tick.
 pub const FIRINGS_STEP_MAX: usize = 100;
-/// Shortest time of becoming one priority higher by waiting.
+/// Minimum priority aging interval. A waiting message gains one priority level per interval.
 pub const AGING_MS_MIN: u64 = 100;
-/// Most names of time zones.
+/// Maximum number of names in a time zone database.
 pub const ZONES_MAX: usize = 2000;
-/// Most bytes of all time zones' rules and names together: they are held in memory, and go through the log as one entry.
+/// Maximum total size of the rules and names in a time zone database, in bytes. The database is held in memory and
+/// replicated as a single log entry.
 pub const ZONES_BYTES_MAX: usize = 2 * 1024 * 1024;
-/// Longest name of a time zone, in bytes.
+/// Maximum length of a time zone name, in bytes.
 pub const ZONE_NAME_BYTES_MAX: usize = 100;
-/// Longest name of an edition of the time-zone database, in bytes.
-pub const ZONE_EDITION_BYTES_MAX: usize = 32;
-/// Most schedules that a renewal of the time zones names as moved; all are counted.
+/// Maximum length of a tzdb version, in bytes.
+pub const TZDB_VERSION_BYTES_MAX: usize = 32;
+/// Maximum number of affected schedules to list by name after a time zone database update. The reported total still
+/// counts all affected schedules.
 pub const MOVED_SCHEDULES_MAX: usize = 100;
-/// Most messages in one page of a browse.
+/// Maximum number of messages in one page of browse results.
 pub const BROWSE_PAGE_MAX: usize = 1000;
-/// Most messages that one page of a browse looks at, if not all of them match.
+/// Maximum number of messages examined for one page of filtered browse results.
 pub const BROWSE_STEP_MAX: usize = 2000;
-/// A page of a browse, or a step of a dry run, ends when it has read this many bytes of bodies to see the headers beside
-/// them: messages are not applied meanwhile.
-pub const LOOK_BYTES_MAX: u64 = 8 * 1024 * 1024;
-/// Most users: they are held in memory, each with three compiled patterns.
+/// Maximum total size of the message bodies read for one page of browse results or one batch of a dry run, in bytes.
+/// Filtering by header requires reading whole messages, and no commands can be applied while the query runs.
+pub const QUERY_READ_BYTES_MAX: u64 = 8 * 1024 * 1024;
+/// Maximum number of users. Each is held in memory with its compiled permission patterns.
 pub const USERS_MAX: usize = 1000;
-/// Longest pattern of a permission, in bytes.
+/// Maximum number of policies per namespace, including operator policies. Each is held in memory with its compiled
+/// pattern.
+pub const POLICIES_MAX: usize = 1000;
+/// Work budget for applying a policy change to one batch of queues and exchanges, in cost units (about 100 ns each).
+pub const POLICY_BATCH_COST_MAX: usize = 50_000;
+/// Maximum length of a permission or policy pattern, in bytes.
 pub const PATTERN_BYTES_MAX: usize = 1000;
-/// Most horizons of a forecast.
+/// Maximum number of horizons (look-ahead periods) in one forecast request.
 pub const HORIZONS_MAX: usize = 100;
 
-/// Machine time is not set if it is further than this from what the administrator saw.
+/// The tolerance for requests that set cluster time. As a safety check, such a request includes the cluster time that
+/// the administrator last read. It is rejected if that time is off by more than this amount.
 pub const SET_TIME_TOLERANCE_MS: u64 = 10 * 60 * 1000;
-/// Latest time that machine time may be set to: the end of the year 9999.
+/// Latest time that cluster time may be set to: the end of the year 9999.
 pub const SET_TIME_MS_MAX: u64 = 253_402_300_799_999;
-/// Most timers that one release step moves after machine time was set.
+/// Batch size for the timer migration that runs after an administrator sets cluster time.
 pub const MOVE_STEP_MAX: usize = 500;
-/// Most schedules that one release step plans anew after machine time was set: some 100 us each.
+/// Batch size for recomputing the due times of schedules after an administrator sets cluster time. Each schedule takes
+/// about 100 µs.
 pub const REPLAN_STEP_MAX: usize = 100;
 
-/// Most nodes that are remembered to hold, or to have held, data of the cluster.
+/// Maximum length of the list of nodes that have ever stored cluster data.
 pub const HOLDERS_MAX: usize = 1000;
 
-/// Most namespaces besides `default`: their catalog is held in memory.
+/// The maximum number of namespaces, excluding `default`. The number is limited because the namespace catalog is held
+/// in memory.
 pub const NAMESPACES_MAX: usize = 1000;
-/// Longest name of a namespace, in bytes.
+/// Maximum length of a namespace name, in bytes.
 pub const NAMESPACE_NAME_BYTES_MAX: usize = 63;
-/// Most zones that a namespace may be confined to.
+/// Maximum number of zones that a namespace can be restricted to.
 pub const NAMESPACE_ZONES_MAX: usize = 16;
-/// Most nodes that a namespace is placed on at a time.
+/// Maximum number of nodes in a namespace's placement.
 pub const NAMESPACE_NODES_MAX: usize = 16;
-/// Longest address of a namespace's founder, in bytes.
+/// Maximum length of a bootstrap node's address, in bytes.
 pub const ADDRESS_BYTES_MAX: usize = 1024;
-/// Most nodes that are being drained, or were and are still noted so.
+/// Maximum number of nodes marked as draining, including those that have finished draining.
 pub const DRAINING_MAX: usize = 1000;
-/// Most permissions for namespaces besides `default`, of all users together: they are held in memory, with compiled patterns.
+/// Maximum number of user permissions across all namespaces except `default`. This limit bounds the memory used by
+/// permissions and their compiled patterns.
 pub const NAMESPACE_PERMISSIONS_MAX: usize = 10_000;

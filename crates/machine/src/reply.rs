@@ -1,407 +1,419 @@
-//! Answers to commands, and effects for the leader to carry out.
+//! The state machine's output: replies to commands, and side effects for the Raft leader to execute.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 
 use crate::command::Lease;
-use crate::record::{FiringRecord, MessageRecord, MovedSchedule, NamespaceRecord};
-use crate::schedule::FiringOutcome;
+use crate::record::{FiringOutcome, FiringRecord, MessageRecord, MovedSchedule, MutationOutcome, NamespaceRecord};
 
-/// Everything that came of one log entry.
+/// The result of applying one log entry.
 #[derive(Debug, Default)]
 pub struct Applied {
-    /// One for each command, in order.
+    /// The reply to each command, in order.
     pub replies: Vec<Reply>,
-    /// For each command, refused or not, what it took to find the queues of its messages and to store further copies of them, in
-    /// [looks](crate::limits::LOOKS_MAX). No row depends on it.
+    /// The cost of each command, in [cost units](crate::limits::ROUTING_COST_MAX). It covers routing messages and
+    /// copying them to additional queues. Refused commands also have a cost. These values do not affect the stored
+    /// state.
     pub costs: Vec<usize>,
-    /// For the leader to carry out, in order; followers drop them.
+    /// The effects for the leader to execute, in order. Followers discard them.
     pub effects: Vec<Effect>,
-    /// The scheduled messages that this entry released, for metrics of lateness.
+    /// The scheduled messages that became ready while this log entry was applied. Used to measure how late they were.
     pub released: Vec<Released>,
 }
 
 /// A scheduled message that has become ready.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Released {
-    /// Id of its queue.
+    /// The ID of the message's queue.
     pub queue: u64,
-    /// When it was due.
+    /// The message's due time.
     pub due_ms: u64,
 }
 
-/// The answer to one command.
+/// The reply to one command.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Reply {
-    /// To a declaration.
+    /// The result of declaring a queue.
     QueueDeclared {
-        /// False if it was there already.
+        /// Whether the queue was created. This is `false` if it already existed.
         created: bool,
     },
-    /// To a deletion.
+    /// The result of deleting a queue.
     QueueDeleted {
-        /// How many went with it.
+        /// The number of messages deleted with the queue.
         messages: u64,
     },
-    /// To a publish.
+    /// The result of publishing messages.
     Published {
-        /// One for each message of the command.
+        /// The result for each message in the command.
         results: Vec<PublishResult>,
-        /// The command was applied before, and this is its first outcome.
+        /// Whether the command was a retry. If so, the reply to the original command is returned again.
         duplicate: bool,
     },
-    /// To an attach.
+    /// The reply to an `Attach` command.
     Attached {
-        /// Key of the consumer.
+        /// The consumer's key.
         consumer: u64,
-        /// It existed, and kept its leases.
+        /// Whether the consumer resumed an existing session and kept its leases.
         resumed: bool,
-        /// What the client said it holds and does not.
+        /// The leases that the client asked to keep but has already lost.
         lost: Vec<Lease>,
     },
-    /// To a receive.
+    /// The reply to a receive request.
     Received {
-        /// For matching [`Effect::Wake`] when nothing was ready.
+        /// The queue ID, used to wait for an [`Effect::Wake`] if no message was ready.
         queue: u64,
-        /// In order.
+        /// The leased messages, in delivery order.
         deliveries: Vec<Delivery>,
     },
-    /// To an ack, nack or extend.
+    /// The reply to an ack, a nack or a lease extension.
     Settled {
-        /// Leases that were no longer held; nothing was done to them.
+        /// The leases that were ignored because the client no longer held them.
         lost: Vec<Lease>,
     },
-    /// To a declaration of an exchange.
+    /// The reply to a command that declares an exchange.
     ExchangeDeclared {
-        /// False if it was there already.
+        /// `false` if the exchange already existed.
         created: bool,
     },
-    /// To a bind.
+    /// The reply to a command that adds a binding.
     Bound {
-        /// False if it was there already.
+        /// `false` if the binding already existed.
         created: bool,
     },
-    /// To an unbind.
+    /// The reply to removing a binding.
     Unbound {
-        /// False if there was no such binding.
+        /// `false` if the binding did not exist.
         existed: bool,
     },
-    /// To a revision by handle or by id.
-    Revised {
-        /// Sequence and outcome of each message named or found. By id, if none is there: of those that the queue
-        /// remembers, or 0 and [`RevisionOutcome::Unknown`].
-        outcomes: Vec<(u64, RevisionOutcome)>,
-        /// There are more with this id, after the last of the outcomes.
+    /// The reply to recalling, rescheduling or expiring messages by handle or by message ID.
+    Mutated {
+        /// The sequence number and outcome of each selected message.
+        ///
+        /// If no stored message has the requested ID, this lists the recently removed messages with that ID. If there
+        /// are none of those either, it has one entry with sequence number 0 and [`MutationOutcome::Unknown`].
+        outcomes: Vec<(u64, MutationOutcome)>,
+        /// Whether more messages with this ID follow the last one in `outcomes`.
         has_more: bool,
-        /// The command was applied before, and this is its first outcome.
+        /// Whether the command was a retry. If so, this reply is a copy of the original reply.
         duplicate: bool,
     },
-    /// To a step of a revision, or of a redrive, by filter.
-    RevisedMatching {
-        /// How many messages were looked at.
+    /// The reply to one batch of a bulk mutation or redrive.
+    MutatedMatching {
+        /// The number of messages examined.
         examined: u64,
-        /// How many were revised, or redriven.
-        revised: u64,
-        /// How many matched and were left alone because a consumer has them.
+        /// The number of messages mutated or redriven.
+        mutated: u64,
+        /// The number of matching messages that were skipped because they are leased.
         leased: u64,
-        /// Summed over all steps of a run: how many matched and are where they were to be moved, and were so before. A step may
-        /// take away what a later one adds, since it moves messages to where the run comes by again.
+        /// The number of matching messages that already had the requested due time.
+        ///
+        /// Only the sum over all batches is meaningful. Rescheduling can move a message ahead of the scan cursor, where
+        /// a later batch counts it as unchanged. To compensate, the batch that moves the message subtracts 1.
         unchanged: i64,
-        /// How many matched and could not be redriven.
-        stayed: Stayed,
-        /// Where to go on. `None`: that was all.
+        /// The number of matching messages that could not be redriven.
+        not_redriven: NotRedriven,
+        /// The cursor for the next batch, or `None` if the scan is complete.
         next: Option<Bytes>,
     },
-    /// To a declaration of a schedule.
+    /// The reply to a command that declares a schedule.
     ScheduleDeclared {
-        /// False if it was there already.
+        /// `false` if the schedule already existed.
         created: bool,
     },
-    /// To a trigger of a schedule: what became of the message.
+    /// The reply to a command that triggers a schedule manually.
     Triggered {
-        /// As in the history.
+        /// The firing, as recorded in the schedule's history.
         firing: FiringRecord,
     },
-    /// To a removal of a user: how much it declared is still there.
+    /// The reply to a command that removes a user. Resources declared by the user are not deleted.
     UserRemoved {
-        /// With their messages.
+        /// The number of queues that the user owned. The queues and their messages are kept.
         queues: usize,
-        /// With their bindings.
+        /// The number of exchanges that the user owned. The exchanges and their bindings are kept.
         exchanges: usize,
-        /// They do not fire any more.
+        /// The number of schedules that the user owned. These schedules no longer fire.
         schedules: usize,
     },
-    /// To a setting of machine time.
-    MachineTimeSet(TimeSet),
-    /// To a renewal of the time zones.
-    ZonesRenewed {
-        /// The edition that was in force before.
-        previous_edition: String,
-        /// How many schedules have another next due time now.
+    /// The reply to a `SetClusterTime` command.
+    ClusterTimeSet(TimeSet),
+    /// The reply to a command that updates the time zone database.
+    TimeZonesRenewed {
+        /// The tzdb version that was active before the update.
+        previous_tzdb_version: String,
+        /// The number of schedules whose next due time changed.
         moved_count: u64,
-        /// The first of them, by name.
+        /// The first few schedules whose next due time changed, sorted by name.
         moved: Vec<MovedSchedule>,
     },
-    /// To the making or changing of a namespace.
+    /// The reply to creating or updating a namespace.
     Namespace {
-        /// As it is now.
+        /// The namespace after the change.
         record: Box<NamespaceRecord>,
-        /// False if it was there already.
+        /// `false` if the namespace already existed.
         created: bool,
     },
-    /// To a deletion of a namespace.
+    /// The reply to deleting a namespace.
     NamespaceDeleted {
-        /// False if it was not there.
+        /// `false` if the namespace did not exist.
         deleted: bool,
     },
-    /// Of commands with nothing to tell but that they were done.
+    /// The command succeeded and returns no data.
     Done,
-    /// The command changed nothing.
+    /// The command was refused and changed nothing.
     Refused(Refusal),
 }
 
-/// How many messages stayed that were to be redriven, by the reason.
+/// The number of messages that could not be redriven, by reason.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
-pub struct Stayed {
-    /// They came from no other queue: they are nobody's dead letters, or were to go where they are.
+pub struct NotRedriven {
+    /// Messages that are not dead letters, or that are already in their target queue.
     pub without_origin: u64,
-    /// The queue that they came from does not exist any more.
+    /// The number of messages whose original queue no longer exists.
     pub queue_missing: u64,
-    /// The queue that they were to go to is full, and rejects.
+    /// Messages that the target queue rejected because it is full.
     pub queue_full: u64,
 }
 
-/// What a setting of machine time did.
+/// The result of setting cluster time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TimeSet {
-    /// Machine time before.
+    /// The cluster time before the change.
     pub before_ms: u64,
-    /// Machine time after.
+    /// The cluster time after the change.
     pub after_ms: u64,
-    /// Leases that kept what was left of them.
+    /// The number of active leases. Their remaining duration is preserved when cluster time is set.
     pub leases: u64,
-    /// Sessions of detached consumers that kept what was left of them.
+    /// The number of disconnected consumer sessions. Setting cluster time does not change how long each session has
+    /// left before it expires.
     pub sessions: u64,
-    /// Dedupe ids whose windows kept what was left of them.
+    /// The number of active deduplication windows. Setting cluster time does not change how long they have left to run.
     pub dedupe_ids: u64,
-    /// Schedules that find their next due times anew.
+    /// The number of schedules whose next due time is recomputed.
     pub schedules: u64,
 }
 
-/// What became of one published message.
+/// The result of publishing one message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PublishResult {
-    /// Stored in the queue that its routing key named.
+    /// The message was stored in the queue named by its routing key.
     Stored {
-        /// Its handle's.
+        /// The sequence number assigned to the message.
         sequence: u64,
     },
-    /// Routed by an exchange, or known by its `dedupe_id`: at least one.
+    /// The message was routed by an exchange or recognized as a duplicate. The list has one entry per target queue and
+    /// is never empty.
     Routed(Vec<RoutedCopy>),
-    /// No queue wanted it; it is not stored.
+    /// The message matched no queue and was not stored.
     Unroutable,
-    /// This queue is full; it is stored in none.
+    /// A target queue is full. The message was not stored in any other queue either, unless it was published with the
+    /// `independent` flag.
     Rejected {
-        /// The first such queue's name.
+        /// The name of the queue that rejected the message.
         queue: String,
     },
 }
 
-/// A message's copy in one queue.
+/// The result of routing a message to one of its target queues.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RoutedCopy {
     /// The queue's name.
     pub queue: String,
-    /// Its handle's.
+    /// The message's sequence number in this queue.
     pub sequence: u64,
-    /// It was stored earlier, with the same `dedupe_id`: where it stands now.
-    pub first: Option<FirstState>,
+    /// The current state of the original message with the same `dedupe_id`. Set only if this queue identified the new
+    /// message as a duplicate.
+    pub first: Option<OriginalState>,
 }
 
-/// Where a message stands that others are duplicates of.
+/// The current state of a previously published message. It is reported to a client that publishes a duplicate of that
+/// message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum FirstState {
-    /// It waits for its due time.
+pub enum OriginalState {
+    /// The message is not due yet.
     Scheduled,
-    /// It waits for a consumer.
+    /// The message is waiting for a consumer.
     Ready,
-    /// A consumer has it.
+    /// The message is leased to a consumer.
     Leased,
-    /// It was acknowledged, or ended in another way.
+    /// The message was acknowledged or otherwise removed.
     Gone,
 }
 
-/// What became of one message that was to be revised. The numbers are those of the rows that remember it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, prost::Enumeration)]
-#[repr(i32)]
-pub enum RevisionOutcome {
-    /// It is recalled, rescheduled or expired.
-    Done = 0,
-    /// A consumer has it, and it was left alone.
-    Leased = 1,
-    /// It is gone, and the queue does not remember how; or it is in another queue.
-    Gone = 2,
-    /// There was no message with this sequence so far. By message id: the queue neither holds nor remembers one.
-    Unknown = 3,
-    /// It was recalled before.
-    Recalled = 4,
-    /// A consumer has acknowledged it.
-    Acknowledged = 5,
-    /// It has expired.
-    Expired = 6,
-    /// It was rejected, came back too often, or had to make room.
-    Discarded = 7,
-}
-
-/// Why a command changed nothing.
+/// The reason that a command was refused.
+///
+/// The error messages are never stored, but clients match on parts of them: the "does not exist" and "there is no
+/// namespace" messages, the first word of the "already exists" messages, the suffix "is mandatory", and
+/// "publish fewer at a time".
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[allow(missing_docs, reason = "the messages say it")]
+#[allow(missing_docs, reason = "the error messages document the variants")]
 pub enum Refusal {
     #[error("queue `{queue}` does not exist")]
     QueueNotFound { queue: String },
-    #[error("queue `{queue}` exists with another `{field}`")]
+    #[error("queue `{queue}` already exists with a different `{field}`")]
     QueueDiffers { queue: String, field: &'static str },
-    #[error("queue `{queue}` holds {messages} messages and `if_empty` is set")]
+    #[error("cannot delete queue `{queue}`: it holds {messages} message(s) and `if_empty` is set")]
     QueueNotEmpty { queue: String, messages: u64 },
-    #[error("{messages} messages wait in queue `{queue}` and `if_empty` is set")]
-    MessagesWait { queue: String, messages: u64 },
-    #[error("queue `{queue}` has {consumers} consumers and `if_unused` is set")]
+    #[error("cannot delete queue `{queue}`: it has {messages} waiting message(s) and `if_empty` is set")]
+    QueueHasBacklog { queue: String, messages: u64 },
+    #[error("cannot delete queue `{queue}`: it has {consumers} consumer(s) and `if_unused` is set")]
     QueueInUse { queue: String, consumers: u64 },
-    #[error("setting `{field}` of a queue cannot be changed: delete and declare it anew")]
+    #[error("queue setting `{field}` cannot be changed; delete the queue and declare it again")]
     SettingFixed { field: String },
-    #[error("there is no setting `{field}`")]
+    #[error("unknown setting `{field}`")]
     SettingUnknown { field: String },
-    #[error("queue `{queue}` serves a single active consumer, and no receive calls")]
+    #[error(
+        "queue `{queue}` does not allow `Receive` calls because `single_active_consumer` is set; use a consumer instead"
+    )]
     SingleActiveConsumer { queue: String },
     #[error("exchange `{exchange}` does not exist")]
     ExchangeNotFound { exchange: String },
-    #[error("exchange `{exchange}` exists with another `{field}`")]
+    #[error("exchange `{exchange}` already exists with a different `{field}`")]
     ExchangeDiffers { exchange: String, field: &'static str },
-    #[error("exchange `{exchange}` is internal: other exchanges may lead to it, and nobody may publish to it")]
+    #[error("exchange `{exchange}` is internal and accepts messages only from other exchanges")]
     ExchangeIsInternal { exchange: String },
-    #[error("exchange `{exchange}` has {bindings} bindings and `if_unused` is set")]
+    #[error("cannot delete exchange `{exchange}`: it has {bindings} binding(s) and `if_unused` is set")]
     ExchangeInUse { exchange: String, bindings: u64 },
-    #[error("the namespace has {limit} exchanges, its limit")]
+    #[error(
+        "the binding key for consistent-hash exchange `{exchange}` must be an integer weight between 1 and {limit} \
+         (got `{routing_key}`)"
+    )]
+    InvalidWeight { exchange: String, routing_key: String, limit: u32 },
+    #[error("the namespace has reached its limit of {limit} exchanges")]
     TooManyExchanges { limit: usize },
-    #[error("the namespace has {limit} bindings, its limit")]
+    #[error("the namespace has reached its limit of {limit} bindings")]
     TooManyBindings { limit: usize },
     #[error("no queue is bound to exchange `{exchange}` for the key `{routing_key}`, and the message is mandatory")]
     Unroutable { exchange: String, routing_key: String },
-    #[error("a message would reach more than {limit} queues, the limit")]
+    #[error("a message cannot be routed to more than {limit} queues")]
     TooManyTargets { limit: usize },
     #[error(
-        "the messages of the request would be stored {copies} times, over the limit of {limit} for so many queues: publish fewer at \
-         a time"
+        "too many messages: the request would store {copies} message copies (limit {limit} for this number of target \
+         queues); publish fewer at a time"
     )]
     TooManyCopies { copies: usize, limit: usize },
     #[error(
-        "the headers and properties of the request's messages would take {bytes} bytes of memory in further queues, over the limit of {limit}: \
-         publish fewer at a time, or put what is large into the body, which is stored once"
+        "too many messages with large headers or properties: copying this metadata to the target queues requires \
+         {bytes} bytes of memory (limit {} MiB); publish fewer at a time, or move large values to the body",
+        .limit / (1024 * 1024)
     )]
     TooMuchCopying { bytes: usize, limit: usize },
-    #[error("the bindings and schedules of the namespace would take more than {limit} bytes in memory, its limit")]
+    #[error("the namespace's bindings and schedules would exceed their memory limit of {} MiB", .limit / (1024 * 1024))]
     DefinitionsTooLarge { limit: usize },
     #[error(
-        "finding the queues of the request's messages takes more than {limit} looks at patterns and headers, the limit: \
-         publish fewer at a time, or use exchanges with fewer bindings, or with simpler ones"
+        "routing limit exceeded: these messages require more than {limit} pattern and header comparisons; publish \
+         fewer at a time, or use fewer or simpler bindings"
     )]
     TooMuchRouting { limit: usize },
     #[error("queue `{queue}` is full")]
     QueueFull { queue: String },
-    #[error("the lease of message {sequence} in queue `{queue}` is lost")]
+    #[error("the lease on message {sequence} in queue `{queue}` is no longer held")]
     LeaseLost { queue: String, sequence: u64 },
-    #[error("the command says nothing of what to do, or was made by a newer version")]
+    #[error("empty or unsupported command; a newer version of Dwell may be required")]
     NothingToDo,
-    #[error("the cursor is not one that this queue gave out")]
+    #[error("the cursor is not valid for this queue")]
     BadCursor,
     #[error("schedule `{schedule}` does not exist")]
     ScheduleNotFound { schedule: String },
-    #[error("schedule `{schedule}` exists with another definition")]
+    #[error("schedule `{schedule}` already exists with a different definition")]
     ScheduleDiffers { schedule: String },
-    #[error("the namespace has {limit} schedules, its limit")]
+    #[error("the namespace has reached its limit of {limit} schedules")]
     TooManySchedules { limit: usize },
     #[error("{reason}")]
     BadRecurrence { reason: String },
-    #[error("the namespace has {limit} queues, its limit")]
+    #[error("the namespace has reached its limit of {limit} queues")]
     TooManyQueues { limit: usize },
-    #[error("the namespace has {limit} consumers, its limit")]
+    #[error("the namespace has reached its limit of {limit} consumers")]
     TooManyConsumers { limit: usize },
-    #[error("the namespace has {limit} leases granted or promised as credit, its limit")]
+    #[error("the namespace would exceed its limit of {limit} leases (including unused consumer credit)")]
     TooManyLeases { limit: usize },
     #[error(
-        "user `{user}` has {has} of the namespace's {good}, {left} are left, and nobody may have more than are left"
+        "quota exceeded: user `{user}` has {has} {good}; the per-user limit equals the namespace's remaining capacity \
+         (currently {left})"
     )]
-    ShareUsedUp { user: String, good: &'static str, has: usize, left: usize },
-    #[error("producer `{producer_id}` is expected to send sequence {expected}, not {got}")]
+    UserQuotaExceeded { user: String, good: &'static str, has: usize, left: usize },
+    #[error("out-of-order sequence number from producer `{producer_id}`: expected {expected}, got {got}")]
     SequenceGap { producer_id: String, expected: u64, got: u64 },
-    #[error("producer `{producer_id}` has ended with sequence {last}, which was refused: go on under another id")]
+    #[error("producer `{producer_id}` is closed because request {last} was rejected; use a new producer ID")]
     ProducerEnded { producer_id: String, last: u64 },
-    #[error("sequence {got} of producer `{producer_id}` is older than the remembered ones, from {oldest}")]
+    #[error(
+        "producer `{producer_id}` cannot retry sequence number {got}: the oldest retained sequence number is {oldest}"
+    )]
     SequenceTooOld { producer_id: String, oldest: u64, got: u64 },
     #[error(
-        "sequence {sequence} of producer `{producer_id}` was used for another request: ask for the producer's next \
-         sequence, or take a producer id that nobody else uses"
+        "producer `{producer_id}` already used sequence number {sequence} for another request; query the next sequence \
+         number, or use a unique producer ID"
     )]
     SequenceReused { producer_id: String, sequence: u64 },
-    #[error("queue `{queue}` is in exclusive use: it has another consumer, and one of the two is to be the only one")]
+    #[error("queue `{queue}` already has a consumer; exclusive consumers require sole access to the queue")]
     QueueInExclusiveUse { queue: String },
-    #[error("queue `{queue}` has another keeper")]
-    QueueIsKept { queue: String },
-    #[error("consumer `{consumer_id}` belongs to queue `{queue}`")]
-    ConsumerOfAnotherQueue { consumer_id: String, queue: String },
+    #[error("queue `{queue}` is exclusively owned by another client")]
+    QueueHasExclusiveOwner { queue: String },
     #[error("user `{user}` does not exist")]
     UserNotFound { user: String },
-    #[error("user `{user}` exists")]
+    #[error("user `{user}` already exists")]
     UserExists { user: String },
-    #[error("there are users already")]
+    #[error("cannot create the first user because the cluster already has users")]
     NotTheFirstUser,
-    #[error("user `{user}` is the last administrator: make another one first")]
+    #[error("user `{user}` is the last administrator; add another administrator first")]
     LastAdministrator { user: String },
-    #[error("there are {limit} users, the limit")]
+    #[error("the cluster has reached its limit of {limit} users")]
     TooManyUsers { limit: usize },
-    #[error("machine time was set since you looked ({settings} times by now, {expected} then): look at it again")]
+    #[error("policy `{policy}` does not exist")]
+    PolicyNotFound { policy: String },
+    #[error("the namespace has reached its limit of {limit} policies; delete a policy first")]
+    TooManyPolicies { limit: usize },
+    #[error(
+        "cluster time was changed concurrently (change count is {settings}, expected {expected}); read the current \
+         time and retry"
+    )]
     TimeWasSet { settings: u64, expected: u64 },
     #[error(
-        "machine time is {now_ms}, further than {tolerance_ms} ms from the {expected_ms} that you saw: look at it again"
+        "cluster time ({now_ms}) differs from the expected time ({expected_ms}) by more than {tolerance_ms} ms; read \
+         the current time and retry"
     )]
-    TimeElsewhere { now_ms: u64, expected_ms: u64, tolerance_ms: u64 },
-    #[error("the last setting of machine time is still being worked off: try again in a moment")]
+    TimeMismatch { now_ms: u64, expected_ms: u64, tolerance_ms: u64 },
+    #[error("another change to cluster time is in progress; try again in a moment")]
     TimeBeingSet,
-    #[error("machine time cannot be set to {at_ms}: write a time from 1 to {limit_ms} ms after the Unix epoch")]
+    #[error("cluster time must be a Unix timestamp between 1 and {limit_ms} ms (got {at_ms})")]
     TimeOutOfRange { at_ms: u64, limit_ms: u64 },
     #[error("{reason}")]
-    BadZones { reason: String },
-    #[error("time zones of edition {edition} are not newer than those of {than}")]
-    ZonesNotNewer { edition: String, than: String },
+    BadTimeZones { reason: String },
+    #[error("tzdb version {tzdb_version} is not newer than {than}")]
+    TimeZonesNotNewer { tzdb_version: String, than: String },
     #[error(
-        "schedule `{schedule}` follows the time zone `{time_zone}`, which the edition does not have: change or delete the \
-         schedule first"
+        "schedule `{schedule}` uses time zone `{time_zone}`, which is missing from the new time zone database; \
+         change or delete the schedule first"
     )]
-    ZoneInUse { schedule: String, time_zone: String },
+    TimeZoneInUse { schedule: String, time_zone: String },
     #[error("there is no namespace `{namespace}`")]
     NamespaceNotFound { namespace: String },
-    #[error("no namespace has the group {group_id}")]
+    #[error("no namespace has group ID {group_id}")]
     GroupNotFound { group_id: u64 },
-    #[error("namespace `{namespace}` exists with other `{field}`")]
+    #[error("namespace `{namespace}` already exists with a different value for `{field}`")]
     NamespaceDiffers { namespace: String, field: &'static str },
-    #[error("namespace `default` is on all members, and can be neither changed nor deleted")]
+    #[error("namespace `default` is hosted on all members and cannot be changed or deleted")]
     DefaultNamespace,
     #[error("`{field}` {problem}")]
     BadNamespace { field: &'static str, problem: String },
-    #[error("namespace `{namespace}` is in epoch {epoch} of its placement, not in {expected}: look at it again")]
-    PlacedMeanwhile { namespace: String, epoch: u64, expected: u64 },
-    #[error("there are {limit} namespaces besides `default`, the limit")]
+    #[error(
+        "the placement of namespace `{namespace}` changed concurrently (epoch is {epoch}, expected {expected}); read \
+         the current placement and retry"
+    )]
+    PlacementConflict { namespace: String, epoch: u64, expected: u64 },
+    #[error("the cluster has reached its limit of {limit} namespaces, not counting `default`")]
     TooManyNamespaces { limit: usize },
-    #[error("{limit} nodes are being drained, the limit")]
+    #[error("cannot drain more than {limit} nodes at a time")]
     TooManyDraining { limit: usize },
-    #[error("the users have {limit} permissions for namespaces besides `default` together, the limit")]
+    #[error("too many user permissions: the cluster-wide limit is {limit}, excluding those in namespace `default`")]
     TooManyPermissions { limit: usize },
 }
 
 impl Refusal {
-    /// True if the command was refused for what it would cost, after some of that was spent to find out.
-    pub fn is_of_too_much_work(&self) -> bool {
+    /// Returns `true` if the command was refused for exceeding a routing or fan-out limit. Such a refusal is expensive,
+    /// because the work up to the limit has already been done.
+    pub fn exceeds_cost_limit(&self) -> bool {
         matches!(
             self,
             Refusal::TooManyTargets { .. }
@@ -412,55 +424,57 @@ impl Refusal {
     }
 }
 
-/// What the leader does about an applied entry.
+/// An action for the leader to take after applying an entry.
 #[derive(Debug, Clone, PartialEq)]
-#[allow(missing_docs, reason = "ids, and what the variants say")]
+#[allow(missing_docs, reason = "the fields are IDs or are documented by their variants")]
 pub enum Effect {
-    /// Send this to the consumer's stream.
+    /// Send a delivery on the consumer's stream.
     Deliver { consumer: u64, attachment: u64, delivery: Delivery },
-    /// End the consumer's stream.
+    /// Close the consumer's stream.
     CloseConsumer { consumer: u64, attachment: u64, reason: CloseReason },
-    /// A message of this queue waits and no attached consumer could take it: wake a waiting receive call.
+    /// Wake one blocked receive request, because the queue has a ready message that no connected consumer can accept.
     Wake { queue: u64 },
-    /// The queue was deleted or its idle TTL changed: wake all waiting receive calls.
+    /// The queue was deleted or its idle TTL changed. All receive requests that are blocked on it must be woken.
     QueueChanged { queue: u64 },
-    /// A due time of a schedule has passed, or a schedule was triggered.
+    /// Warn that an `x-delay` header had no effect. Emitted once per queue.
+    DelayIgnored { queue: String },
+    /// Report that a schedule reached a due time or was triggered manually.
     Fired { outcome: FiringOutcome },
-    /// Who there is, or what somebody may do, is another than before. For every node, not only the leader.
+    /// The users or their permissions changed. Every node handles this effect, not only the leader.
     UsersChanged,
-    /// The catalog of namespaces is another than before. For every node, not only the leader.
+    /// The namespace catalog changed. Every node handles this effect, not only the leader.
     CatalogChanged,
 }
 
-/// Why a stream is ended from this side.
+/// The server's reason for closing a consumer's stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CloseReason {
-    /// Another stream attached with the same consumer id.
+    /// Another stream connected with the same consumer ID and replaced this stream.
     Displaced,
-    /// Its queue is gone.
+    /// The consumer's queue was deleted.
     QueueDeleted,
 }
 
-/// One message leased to somebody.
+/// A message that is leased to a client.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Delivery {
-    /// Id of the queue.
+    /// The queue ID.
     pub queue: u64,
-    /// Names the message.
+    /// The message's sequence number.
     pub sequence: u64,
-    /// Names this delivery of it.
+    /// The lease token, which identifies this delivery of the message.
     pub token: u64,
-    /// How often it came back before, and that was a try.
+    /// The number of earlier delivery attempts.
     pub delivery_count: u32,
-    /// How often a consumer gave it back in order, which was none.
-    pub given_back: u32,
-    /// When it became, or was to become, ready.
+    /// The number of graceful requeues, which do not count as delivery attempts.
+    pub requeued: u32,
+    /// The time at which the message became ready, or was scheduled to become ready.
     pub ready_at_ms: u64,
-    /// When the lease times out.
+    /// The time at which the lease expires.
     pub deadline_ms: u64,
-    /// The approximate size of the message, for reserving memory before it is read.
+    /// The approximate size of the message. Used to reserve memory before the message is read from the store.
     pub bytes: u64,
-    /// The message, if this entry stored it; otherwise it is to be read from the store, so that followers need
-    /// not.
+    /// The message record, if the same log entry both stored and delivered the message. Otherwise, this is `None` and
+    /// the leader loads the record from the store later, so that followers never have to read it.
     pub message: Option<Arc<MessageRecord>>,
 }

@@ -1,158 +1,115 @@
-//! Where the messages of an exchange go.
+//! Matches messages against an exchange's bindings.
 //!
-//! A [`Router`] holds one exchange's bindings in memory, in the form in which a message finds the matching ones
-//! without looking at the others.
+//! A [`Router`] indexes one exchange's bindings in memory, so that routing finds the matching bindings without scanning
+//! all of them.
 
+mod destination;
+mod consistent_hash;
+mod hash_key;
 mod headers;
 mod topic;
 
-use std::borrow::Borrow;
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::command::ExchangeKind;
-
+use crate::command::{Binding, DeclareExchange, ExchangeKind};
+use consistent_hash::HashIndex;
+use destination::{DestinationCounts, add_under, remove_under};
+use hash_key::HashKey;
 use headers::HeaderIndex;
-pub use headers::Headers;
 use topic::Trie;
 
-/// What a binding leads to.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Destination {
-    /// The queue with this id.
-    Queue(u64),
-    /// The exchange with this id.
-    Exchange(u64),
-}
+pub(crate) use consistent_hash::parse_weight;
+pub(crate) use destination::Destination;
+pub(crate) use headers::Headers;
 
-/// One exchange's bindings.
+/// An index of one exchange's bindings.
 #[derive(Debug)]
 pub struct Router(Table);
 
 #[derive(Debug)]
 enum Table {
-    Direct(BTreeMap<String, Tally>),
+    Direct(BTreeMap<String, DestinationCounts>),
     Topic(Trie),
-    Fanout(Tally),
+    Fanout(DestinationCounts),
     Headers(HeaderIndex),
+    ConsistentHash(HashKey, HashIndex),
 }
 
 impl Router {
-    /// An exchange without bindings.
-    pub fn new(kind: ExchangeKind) -> Router {
-        let table = match kind {
+    /// Creates a router with no bindings.
+    pub fn new(exchange: &DeclareExchange) -> Router {
+        let table = match exchange.kind() {
             ExchangeKind::Direct => Table::Direct(BTreeMap::new()),
             ExchangeKind::Topic => Table::Topic(Trie::default()),
-            ExchangeKind::Fanout => Table::Fanout(Tally::default()),
+            ExchangeKind::Fanout => Table::Fanout(DestinationCounts::default()),
             ExchangeKind::Headers => Table::Headers(HeaderIndex::default()),
+            ExchangeKind::ConsistentHash => Table::ConsistentHash(HashKey::new(exchange), HashIndex::default()),
         };
         Router(table)
     }
 
-    /// Adds a binding. One that is added twice has to be removed twice.
+    /// Adds the binding with the given ID. IDs increase in creation order.
     ///
-    /// The exchange's kind decides which of key and headers counts; bindings that differ only in what does not are
-    /// still two.
-    pub fn bind(&mut self, destination: Destination, routing_key: &str, headers: Headers<'_>, match_any: bool) {
+    /// The exchange type determines whether the routing key or the headers are used for matching. Two bindings are
+    /// counted separately even if they differ only in an argument that the exchange type ignores.
+    pub fn bind(&mut self, id: u64, destination: Destination, binding: &Binding) {
+        let routing_key = binding.routing_key.as_str();
         match &mut self.0 {
             Table::Direct(keys) => add_under(keys, routing_key, destination),
             Table::Topic(trie) => trie.bind(destination, routing_key),
             Table::Fanout(bound) => bound.add(destination),
-            Table::Headers(index) => index.bind(destination, headers, match_any),
+            Table::Headers(index) => index.bind(destination, binding.into(), binding.match_any),
+            Table::ConsistentHash(_, index) => {
+                index.set(id, destination, &binding.destination, parse_weight(routing_key));
+            }
         }
     }
 
-    /// Removes a binding, and no other that leads to the same destination. Does nothing if it does not exist.
-    pub fn unbind(&mut self, destination: Destination, routing_key: &str, headers: Headers<'_>, match_any: bool) {
+    /// Removes a binding if it exists. Other bindings to the same destination are not affected.
+    pub fn unbind(&mut self, id: u64, destination: Destination, binding: &Binding) {
+        let routing_key = binding.routing_key.as_str();
         match &mut self.0 {
             Table::Direct(keys) => remove_under(keys, routing_key, destination),
             Table::Topic(trie) => trie.unbind(destination, routing_key),
             Table::Fanout(bound) => bound.remove(destination),
-            Table::Headers(index) => index.unbind(destination, headers, match_any),
+            Table::Headers(index) => index.unbind(destination, binding.into(), binding.match_any),
+            Table::ConsistentHash(_, index) => {
+                index.set(id, destination, &binding.destination, None);
+                true
+            }
         };
     }
 
-    /// Adds to `found` where a message with this key and these headers goes. `looks` is what that may cost, and counts down: it
-    /// ends at 0, and what is found then is not all.
-    pub fn route(&self, routing_key: &str, headers: Headers<'_>, found: &mut BTreeSet<Destination>, looks: &mut usize) {
+    /// Finds the destinations that match a routing key and headers, and adds them to `found`.
+    ///
+    /// The cost of matching is subtracted from `budget`. If the budget reaches 0, routing stops and `found` may be
+    /// incomplete.
+    pub fn route(
+        &self,
+        routing_key: &str,
+        headers: Headers<'_>,
+        found: &mut BTreeSet<Destination>,
+        budget: &mut usize,
+    ) {
         match &self.0 {
             Table::Direct(keys) => {
                 if let Some(bound) = keys.get(routing_key) {
-                    bound.add_to(found, looks);
+                    bound.add_to(found, budget);
                 }
             }
-            Table::Topic(trie) => trie.route(routing_key, found, looks),
-            Table::Fanout(bound) => bound.add_to(found, looks),
-            Table::Headers(index) => index.route(headers, found, looks),
+            Table::Topic(trie) => trie.route(routing_key, found, budget),
+            Table::Fanout(bound) => bound.add_to(found, budget),
+            Table::Headers(index) => index.route(headers, found, budget),
+            Table::ConsistentHash(key, index) => {
+                found.extend(index.route(key.extract(routing_key, headers.content).unwrap_or_default(), budget));
+            }
         }
     }
-}
-
-/// Destinations, and how many bindings lead to each.
-#[derive(Debug, Default)]
-struct Tally(BTreeMap<Destination, u32>);
-
-impl Tally {
-    fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
-    fn add(&mut self, destination: Destination) {
-        *self.0.entry(destination).or_default() += 1;
-    }
-
-    /// Takes one back; whether there was one.
-    fn remove(&mut self, destination: Destination) -> bool {
-        let Some(count) = self.0.get_mut(&destination) else {
-            return false;
-        };
-        *count -= 1;
-        if *count == 0 {
-            self.0.remove(&destination);
-        }
-        true
-    }
-
-    fn add_to(&self, found: &mut BTreeSet<Destination>, looks: &mut usize) {
-        found.extend(self.0.keys().take(*looks));
-        look(looks, self.0.len());
-    }
-}
-
-/// Takes from what routing may cost; whether something is left.
-fn look(looks: &mut usize, count: usize) -> bool {
-    *looks = looks.saturating_sub(count);
-    *looks > 0
-}
-
-fn add_under<Q, K>(bindings: &mut BTreeMap<K, Tally>, key: &Q, destination: Destination)
-where
-    Q: ToOwned<Owned = K> + Ord + ?Sized,
-    K: Borrow<Q> + Ord,
-{
-    match bindings.get_mut(key) {
-        Some(bound) => bound.add(destination),
-        None => bindings.entry(key.to_owned()).or_default().add(destination),
-    }
-}
-
-/// Whether there was one.
-fn remove_under<Q, K>(bindings: &mut BTreeMap<K, Tally>, key: &Q, destination: Destination) -> bool
-where
-    Q: Ord + ?Sized,
-    K: Borrow<Q> + Ord,
-{
-    let Some(bound) = bindings.get_mut(key) else {
-        return false;
-    };
-    let removed = bound.remove(destination);
-    if bound.is_empty() {
-        bindings.remove(key);
-    }
-    removed
 }
 
 #[cfg(test)]
 mod tests {
+
     use proptest::prelude::*;
 
     use super::*;
@@ -165,40 +122,48 @@ mod tests {
         pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
     }
 
+    fn router_of(kind: ExchangeKind) -> Router {
+        Router::new(&DeclareExchange { kind: kind.into(), ..DeclareExchange::default() })
+    }
+
+    fn rule(key: &str, headers: &BTreeMap<String, String>, match_any: bool) -> Binding {
+        Binding { routing_key: key.to_owned(), headers: headers.clone(), match_any, ..Binding::default() }
+    }
+
     fn routed(router: &Router, key: &str, pairs: &[(&str, &str)]) -> Vec<Destination> {
         let mut found = BTreeSet::new();
-        router.route(key, Headers::of_texts(&headers(pairs)), &mut found, &mut usize::MAX.clone());
+        router.route(key, Headers::from_texts(&headers(pairs)), &mut found, &mut usize::MAX.clone());
         found.into_iter().collect()
     }
 
     #[test]
-    fn direct_asks_for_an_equal_key() {
-        let mut router = Router::new(ExchangeKind::Direct);
-        router.bind(Q1, "a", Headers::of_texts(&headers(&[])), false);
-        router.bind(E1, "a", Headers::of_texts(&headers(&[])), false);
-        router.bind(Q2, "a.#", Headers::of_texts(&headers(&[])), false);
+    fn direct_requires_an_equal_key() {
+        let mut router = router_of(ExchangeKind::Direct);
+        router.bind(0, Q1, &rule("a", &headers(&[]), false));
+        router.bind(0, E1, &rule("a", &headers(&[]), false));
+        router.bind(0, Q2, &rule("a.#", &headers(&[]), false));
         assert_eq!(routed(&router, "a", &[]), [Q1, E1]);
         assert_eq!(routed(&router, "a.b", &[]), []);
         assert_eq!(routed(&router, "a.#", &[]), [Q2]);
     }
 
     #[test]
-    fn fanout_takes_every_binding() {
-        let mut router = Router::new(ExchangeKind::Fanout);
-        router.bind(Q1, "a", Headers::of_texts(&headers(&[])), false);
-        router.bind(E1, "b", Headers::of_texts(&headers(&[("c", "d")])), true);
+    fn fanout_matches_every_binding() {
+        let mut router = router_of(ExchangeKind::Fanout);
+        router.bind(0, Q1, &rule("a", &headers(&[]), false));
+        router.bind(0, E1, &rule("b", &headers(&[("c", "d")]), true));
         assert_eq!(routed(&router, "x", &[]), [Q1, E1]);
     }
 
     #[test]
-    fn headers_may_begin_with_anything() {
-        let mut router = Router::new(ExchangeKind::Headers);
-        router.bind(Q1, "", Headers::of_texts(&headers(&[("x-kind", "pdf")])), false);
+    fn headers_with_an_x_prefix_are_matched() {
+        let mut router = router_of(ExchangeKind::Headers);
+        router.bind(0, Q1, &rule("", &headers(&[("x-kind", "pdf")]), false));
         assert_eq!(routed(&router, "", &[("x-kind", "pdf")]), [Q1]);
         assert_eq!(routed(&router, "", &[("x-kind", "zip")]), []);
     }
 
-    /// What may be said in a binding: a key, headers, whether any of them is enough, and a queue.
+    /// Generates a binding as a tuple of routing key, headers, `match_any` and queue ID.
     fn binding() -> impl Strategy<Value = (String, BTreeMap<String, String>, bool, u64)> {
         let key = prop::collection::vec(prop_oneof!["[ab]", Just("*".to_owned()), Just("#".to_owned())], 0..4);
         let headers = prop::collection::btree_map("[a-d]", "[12]", 0..4);
@@ -206,29 +171,30 @@ mod tests {
     }
 
     proptest! {
-        /// Replicas that were started anew know the bindings that there are, and not their history.
+        /// The routing cost must not depend on earlier binds and unbinds, because a restarted replica rebuilds its
+        /// index from the current bindings only.
         #[test]
-        fn what_it_costs_to_route_depends_on_the_bindings_alone(
+        fn routing_cost_depends_only_on_the_bindings(
             bound in prop::collection::vec(binding(), 0..30),
             unbound in prop::collection::vec(binding(), 0..30),
             messages in prop::collection::vec(binding(), 1..10),
         ) {
             for kind in [ExchangeKind::Direct, ExchangeKind::Topic, ExchangeKind::Fanout, ExchangeKind::Headers] {
-                let (mut router, mut other) = (Router::new(kind), Router::new(kind));
+                let (mut router, mut other) = (router_of(kind), router_of(kind));
                 for (key, headers, match_any, queue) in unbound.iter().chain(&bound) {
-                    router.bind(Destination::Queue(*queue), key, Headers::of_texts(headers), *match_any);
+                    router.bind(0, Destination::Queue(*queue), &rule(key, headers, *match_any));
                 }
                 for (key, headers, match_any, queue) in &unbound {
-                    router.unbind(Destination::Queue(*queue), key, Headers::of_texts(headers), *match_any);
+                    router.unbind(0, Destination::Queue(*queue), &rule(key, headers, *match_any));
                 }
                 for (key, headers, match_any, queue) in bound.iter().rev() {
-                    other.bind(Destination::Queue(*queue), key, Headers::of_texts(headers), *match_any);
+                    other.bind(0, Destination::Queue(*queue), &rule(key, headers, *match_any));
                 }
                 for (key, headers, ..) in &messages {
                     let route = |router: &Router| {
-                        let (mut found, mut looks) = (BTreeSet::new(), 1_000_000);
-                        router.route(key, Headers::of_texts(headers), &mut found, &mut looks);
-                        (found, looks)
+                        let (mut found, mut budget) = (BTreeSet::new(), 1_000_000);
+                        router.route(key, Headers::from_texts(headers), &mut found, &mut budget);
+                        (found, budget)
                     };
                     prop_assert_eq!(route(&router), route(&other), "{:?}", kind);
                 }
@@ -237,11 +203,11 @@ mod tests {
     }
 
     #[test]
-    fn what_is_found_is_added() {
-        let mut router = Router::new(ExchangeKind::Fanout);
-        router.bind(Q1, "", Headers::of_texts(&headers(&[])), false);
+    fn routing_extends_the_result_set() {
+        let mut router = router_of(ExchangeKind::Fanout);
+        router.bind(0, Q1, &rule("", &headers(&[]), false));
         let mut found = BTreeSet::from([Q2]);
-        router.route("", Headers::of_texts(&headers(&[])), &mut found, &mut usize::MAX.clone());
+        router.route("", Headers::from_texts(&headers(&[])), &mut found, &mut usize::MAX.clone());
         assert_eq!(found, BTreeSet::from([Q1, Q2]));
     }
 
@@ -251,19 +217,19 @@ mod tests {
         let (first, second) = (headers(&[("a", "1")]), headers(&[("a", "1"), ("b", "2")]));
         for kind in kinds {
             for match_any in [false, true] {
-                let mut router = Router::new(kind);
-                router.bind(Q1, "a", Headers::of_texts(&first), match_any);
-                router.bind(Q1, "a", Headers::of_texts(&second), match_any);
-                router.bind(Q2, "a", Headers::of_texts(&first), match_any);
+                let mut router = router_of(kind);
+                router.bind(0, Q1, &rule("a", &first, match_any));
+                router.bind(0, Q1, &rule("a", &second, match_any));
+                router.bind(0, Q2, &rule("a", &first, match_any));
                 let message = [("a", "1"), ("b", "2")];
                 assert_eq!(routed(&router, "a", &message), [Q1, Q2], "{kind:?}");
-                router.unbind(Q1, "a", Headers::of_texts(&first), match_any);
+                router.unbind(0, Q1, &rule("a", &first, match_any));
                 assert_eq!(routed(&router, "a", &message), [Q1, Q2], "{kind:?}");
-                router.unbind(Q1, "a", Headers::of_texts(&second), match_any);
+                router.unbind(0, Q1, &rule("a", &second, match_any));
                 assert_eq!(routed(&router, "a", &message), [Q2], "{kind:?}");
-                router.unbind(Q1, "a", Headers::of_texts(&second), match_any);
+                router.unbind(0, Q1, &rule("a", &second, match_any));
                 assert_eq!(routed(&router, "a", &message), [Q2], "{kind:?}");
-                router.unbind(Q2, "a", Headers::of_texts(&first), match_any);
+                router.unbind(0, Q2, &rule("a", &first, match_any));
                 assert_eq!(routed(&router, "a", &message), [], "{kind:?}");
             }
         }

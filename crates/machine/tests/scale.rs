@@ -1,6 +1,6 @@
-//! What must not cost more, or come later, because there is much of it.
+//! Tests that cost and latency do not grow with the number of messages.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking, in its helpers too")]
+#![allow(clippy::unwrap_used, reason = "tests and their helpers report failures by panicking")]
 
 use std::cell::Cell;
 
@@ -10,7 +10,7 @@ use dwell_machine::*;
 const START_MS: u64 = 1_800_000_000_000;
 const HOUR_MS: u64 = 60 * 60 * 1000;
 
-/// Counts the rows that are read.
+/// A store that counts the rows read.
 struct CountingStore<'a> {
     inner: &'a MemoryStore,
     rows: Cell<usize>,
@@ -29,7 +29,7 @@ impl StoreRead for CountingStore<'_> {
     }
 }
 
-/// A machine with its store.
+/// A state machine with its store.
 struct Node {
     machine: Machine,
     store: MemoryStore,
@@ -52,7 +52,7 @@ impl Node {
         self.machine.apply(&mut self.store, at_ms, vec![command]).unwrap().replies.remove(0)
     }
 
-    /// Publishes so many messages with the times that `timing` gives them.
+    /// Publishes `count` messages, calling `timing` to customize each one.
     fn fill(&mut self, count: u64, timing: impl Fn(u64, &mut PublishMessage)) {
         for first in (0..count).step_by(1000) {
             let messages = (first..count.min(first + 1000)).map(|number| {
@@ -80,7 +80,7 @@ fn message(queue: &str, body: &'static [u8]) -> PublishMessage {
 }
 
 #[test]
-fn a_message_of_3_s_behind_a_million_of_an_hour_expires_at_3_s() {
+fn a_short_ttl_expires_on_time_behind_a_million_long_ttls() {
     let mut node = Node::with_queues(&["q"], &settings());
     node.fill(1_000_000, |_, message| message.ttl_ms = HOUR_MS);
     node.fill(1, |_, message| message.ttl_ms = 3_000);
@@ -93,7 +93,7 @@ fn a_message_of_3_s_behind_a_million_of_an_hour_expires_at_3_s() {
 }
 
 #[test]
-fn a_message_of_3_s_before_one_of_5_s_or_behind_it_is_due_at_3_s() {
+fn a_short_delay_ends_on_time_regardless_of_publish_order() {
     for delays_ms in [[3_000, 5_000], [5_000, 3_000]] {
         let mut node = Node::with_queues(&["q"], &settings());
         node.fill(2, |number, message| message.delay_ms = delays_ms[number as usize]);
@@ -103,7 +103,7 @@ fn a_message_of_3_s_before_one_of_5_s_or_behind_it_is_due_at_3_s() {
 }
 
 #[test]
-fn a_forecast_reads_some_hundred_rows_however_many_messages_there_are() {
+fn a_forecast_reads_a_bounded_number_of_rows() {
     let horizons_ms = [60_000, 7 * 60_000 + 17, HOUR_MS, 30 * HOUR_MS];
     let mut read = Vec::new();
     for count in [2_000, 400_000] {
@@ -123,7 +123,7 @@ fn a_forecast_reads_some_hundred_rows_however_many_messages_there_are() {
 }
 
 #[test]
-fn a_forecast_of_a_million_messages_due_in_one_second_estimates_their_share() {
+fn a_forecast_estimates_when_the_horizon_splits_a_burst() {
     let mut node = Node::with_queues(&["q"], &settings());
     node.fill(100_000, |number, message| message.delay_ms = HOUR_MS + number % 1000);
     let store = CountingStore { inner: &node.store, rows: Cell::new(0) };
@@ -156,7 +156,7 @@ fn firings(node: &Node, queue: &str, horizon_ms: u64) -> (u64, bool) {
 }
 
 #[test]
-fn a_forecast_counts_the_firings_of_schedules_exactly_or_by_their_pace() {
+fn a_forecast_counts_or_extrapolates_schedule_firings() {
     let mut node = Node::with_queues(&["q", "other"], &settings());
     let hourly = || Pattern::Cron(Cron::new("@hourly", "UTC").unwrap());
     let every = |every_ms| Pattern::Interval(Interval { every_ms, anchor_ms: START_MS });
@@ -172,7 +172,7 @@ fn a_forecast_counts_the_firings_of_schedules_exactly_or_by_their_pace() {
     node.apply(START_MS, schedule("elsewhere", "", "other", every(1000)));
     assert_eq!(firings(&node, "q", 24 * HOUR_MS), (48, true));
     assert_eq!(firings(&node, "other", 60_000), (60, true));
-    // What does not fit into the work that a forecast may do is estimated.
+    // Once the forecast reaches its work limit, it estimates the remaining schedule firings instead of counting them.
     let (counted, exact) = firings(&node, "other", 100 * HOUR_MS);
     assert!(!exact && counted.abs_diff(360_000) < 3_600, "{counted}");
 
@@ -205,7 +205,7 @@ fn a_message_to_a_hundred_queues_is_stored_with_one_body() {
     let added = bytes(&node) - before;
     assert!((100_000..130_000).contains(&added), "{added} bytes for a body of 100000 in 100 queues");
 
-    // The last one to go takes the body along.
+    // The shared body is deleted when the last queue removes its copy of the message.
     for (position, name) in names.iter().enumerate() {
         let queue = (*name).to_owned();
         let receive = Receive { queue: queue.clone(), messages_max: 1, lease_timeout_ms: 0, bytes_max: 0 };
@@ -223,31 +223,31 @@ fn a_message_to_a_hundred_queues_is_stored_with_one_body() {
 }
 
 #[test]
-fn recalling_half_a_million_by_filter_goes_in_bounded_steps_between_other_commands() {
+fn a_large_recall_runs_in_bounded_steps_between_other_commands() {
     let mut node = Node::with_queues(&["q", "other"], &settings());
     node.fill(500_000, |number, message| {
         message.delay_ms = HOUR_MS + number % 1_000;
         message.priority = (number % 2) as u32;
     });
     let mut cursor = Bytes::new();
-    let (mut revised, mut steps) = (0, 0);
+    let (mut mutated, mut steps) = (0, 0);
     loop {
         let filter = Filter { scheduled: true, priority_min: 1, ..Filter::default() };
-        let revision = Some(Revision::Recall(Recall {}));
-        let step = ReviseMatching { queue: "q".into(), filter, revoke: false, cursor, revision };
-        let Reply::RevisedMatching { examined, revised: now, next, .. } =
-            node.apply(START_MS, Command::ReviseMatching(step))
+        let mutation = Some(Mutation::Recall(Recall {}));
+        let step = MutateMatching { queue: "q".into(), filter, revoke: false, cursor, mutation };
+        let Reply::MutatedMatching { examined, mutated: now, next, .. } =
+            node.apply(START_MS, Command::MutateMatching(step))
         else {
             panic!("a step was refused")
         };
-        assert!(examined <= 2 * limits::REVISE_STEP_MAX as u64, "{examined} messages in one step");
-        (revised, steps) = (revised + now, steps + 1);
+        assert!(examined <= 2 * limits::MUTATE_STEP_MAX as u64, "{examined} messages in one step");
+        (mutated, steps) = (mutated + now, steps + 1);
         let publish = Publish { messages: vec![message("other", b"x")], producer: None };
         assert!(matches!(node.apply(START_MS, Command::Publish(publish)), Reply::Published { .. }));
         let Some(next) = next else { break };
         cursor = next;
     }
-    assert_eq!((revised, node.counts().scheduled), (250_000, 250_000));
+    assert_eq!((mutated, node.counts().scheduled), (250_000, 250_000));
     assert_eq!(node.machine.queue("other").unwrap().counts.ready, steps);
     assert_eq!(node.machine.queue("q").unwrap().totals.recalled, 250_000);
 }
@@ -261,7 +261,7 @@ fn header(name: &str, value: &str) -> Filter {
 }
 
 #[test]
-fn a_browse_that_meets_next_to_nothing_looks_at_a_bounded_number_of_messages_and_says_where_to_go_on() {
+fn a_selective_browse_scans_a_bounded_number_of_messages_and_returns_a_cursor() {
     const MESSAGES: u64 = 100_000;
     let mut node = Node::with_queues(&["q"], &settings());
     node.fill(MESSAGES, |number, message| {
@@ -281,7 +281,7 @@ fn a_browse_that_meets_next_to_nothing_looks_at_a_bounded_number_of_messages_and
     }
     assert_eq!((pages, shown), (MESSAGES as usize / limits::BROWSE_STEP_MAX, vec![START_MS + HOUR_MS + 70_000]));
 
-    // Due times bound what is looked at from the first.
+    // Filtering by due time narrows the index scan, so messages outside the range are not examined.
     let filter = Filter {
         due_from_ms: START_MS + HOUR_MS + 90_000,
         due_before_ms: START_MS + HOUR_MS + 90_003,
@@ -294,7 +294,7 @@ fn a_browse_that_meets_next_to_nothing_looks_at_a_bounded_number_of_messages_and
 }
 
 #[test]
-fn a_look_for_headers_beside_large_bodies_ends_early() {
+fn a_header_scan_over_large_bodies_ends_early() {
     const MESSAGES: u64 = 100;
     static BODY: [u8; 1024 * 1024] = [7; 1024 * 1024];
     let mut node = Node::with_queues(&["q"], &settings());
@@ -305,15 +305,15 @@ fn a_look_for_headers_beside_large_bodies_ends_early() {
     let filter = header("customer", "42");
     let page = node.machine.browse(&node.store, &browse(filter.clone(), Bytes::new())).unwrap().unwrap();
     assert!(page.messages.is_empty() && page.next.is_some());
-    let revision = Some(Revision::Recall(Recall {}));
-    let command = ReviseMatching { queue: "q".into(), filter, revision, ..ReviseMatching::default() };
+    let mutation = Some(Mutation::Recall(Recall {}));
+    let command = MutateMatching { queue: "q".into(), filter, mutation, ..MutateMatching::default() };
     let counted = node.machine.count_matching(&node.store, &command, START_MS).unwrap();
-    let is_early = matches!(counted, Reply::RevisedMatching { examined: 8, revised: 0, leased: 0, next: Some(_), .. });
+    let is_early = matches!(counted, Reply::MutatedMatching { examined: 8, mutated: 0, leased: 0, next: Some(_), .. });
     assert!(is_early, "{counted:?}");
 }
 
 #[test]
-fn a_redrive_of_large_bodies_goes_in_steps_of_8_mib_and_keeps_the_order() {
+fn a_redrive_moves_8_mib_per_step_and_preserves_order() {
     static BODY: [u8; 1024 * 1024] = [7; 1024 * 1024];
     let mut node = Node::with_queues(&["q", "other"], &settings());
     node.fill(20, |number, message| {
@@ -324,11 +324,11 @@ fn a_redrive_of_large_bodies_goes_in_steps_of_8_mib_and_keeps_the_order() {
     let mut step = RedriveMatching { queue: "q".into(), filter, cursor: Bytes::new(), to: "other".into() };
     let mut moved = Vec::new();
     loop {
-        let Reply::RevisedMatching { revised, next, .. } = node.apply(START_MS, Command::RedriveMatching(step.clone()))
+        let Reply::MutatedMatching { mutated, next, .. } = node.apply(START_MS, Command::RedriveMatching(step.clone()))
         else {
             panic!("a step was refused")
         };
-        moved.push(revised);
+        moved.push(mutated);
         let Some(next) = next else { break };
         step.cursor = next;
     }
@@ -353,14 +353,14 @@ fn a_dry_run_counts_in_bounded_steps_and_changes_nothing() {
     );
     let before = node.store.clone();
     let filter = Filter { priority_min: 1, ..Filter::default() };
-    let revision = Some(Revision::Recall(Recall {}));
-    let mut command = ReviseMatching { queue: "q".into(), filter, revision, ..ReviseMatching::default() };
+    let mutation = Some(Mutation::Recall(Recall {}));
+    let mut command = MutateMatching { queue: "q".into(), filter, mutation, ..MutateMatching::default() };
     let (mut sums, mut steps) = ((0, 0, 0), 0);
     loop {
         let counted = node.machine.count_matching(&node.store, &command, START_MS).unwrap();
-        let Reply::RevisedMatching { examined, revised, leased, next, .. } = counted else { panic!("{counted:?}") };
-        assert!(examined <= limits::REVISE_STEP_MAX as u64, "{examined} messages in one step");
-        sums = (sums.0 + examined, sums.1 + revised, sums.2 + leased);
+        let Reply::MutatedMatching { examined, mutated, leased, next, .. } = counted else { panic!("{counted:?}") };
+        assert!(examined <= limits::MUTATE_STEP_MAX as u64, "{examined} messages in one step");
+        sums = (sums.0 + examined, sums.1 + mutated, sums.2 + leased);
         steps += 1;
         let Some(next) = next else { break };
         command.cursor = next;
@@ -370,7 +370,7 @@ fn a_dry_run_counts_in_bounded_steps_and_changes_nothing() {
 }
 
 #[test]
-fn a_setting_of_machine_time_is_worked_off_in_bounded_steps_between_other_commands() {
+fn a_time_correction_proceeds_in_bounded_steps() {
     const IDS: u64 = 20_000;
     const SCHEDULES: usize = 350;
     let settings = QueueSettings { dedupe_window_ms: limits::DEDUPE_WINDOW_MS_MAX, ..settings() };
@@ -397,33 +397,33 @@ fn a_setting_of_machine_time_is_worked_off_in_bounded_steps_between_other_comman
         node.apply(START_MS + 2 * HOUR_MS, Command::DeclareSchedule(Box::new(declare)));
     }
 
-    // Back to before all that was due an hour after the start, of which nothing is released yet.
-    let set = SetMachineTime { at_ms: START_MS + 1, expected_now_ms: START_MS + 2 * HOUR_MS, expected_settings: 0 };
-    let reply = node.apply(START_MS + 1, Command::SetMachineTime(set));
-    assert!(matches!(reply, Reply::MachineTimeSet(TimeSet { dedupe_ids: IDS, .. })), "{reply:?}");
+    // Rewind cluster time to a point before the messages are due. None of them has been marked as ready yet.
+    let set = SetClusterTime { at_ms: START_MS + 1, expected_now_ms: START_MS + 2 * HOUR_MS, expected_epoch: 0 };
+    let reply = node.apply(START_MS + 1, Command::SetClusterTime(set));
+    assert!(matches!(reply, Reply::ClusterTimeSet(TimeSet { dedupe_ids: IDS, .. })), "{reply:?}");
     let windows = |node: &Node| node.store.rows().filter(|(table, ..)| *table == Table::Windows).count();
-    assert_eq!(windows(&node), 0, "the command itself moves nothing");
+    assert_eq!(windows(&node), 0, "the command must not migrate timers");
     let upcoming: Vec<u64> =
         (0..SCHEDULES).map(|number| node.machine.schedule(&number.to_string(), 1).unwrap().next_due_ms).collect();
-    let mut pulses = 0;
+    let mut ticks = 0;
     while node.machine.is_setting_time() {
         let before = windows(&node);
-        assert_eq!(node.machine.next_wake_ms(), Some(0), "a pulse is wanted at once");
+        assert_eq!(node.machine.next_wake_ms(), Some(0), "the next step must be due immediately");
         node.apply(START_MS + 1, Command::Release(Release {}));
         assert!(windows(&node) - before <= limits::MOVE_STEP_MAX);
-        // Ids are known whether or not their timer has moved.
-        let again = PublishMessage { dedupe_id: (pulses * 97 % IDS).to_string(), ..message("q", b"x") };
+        // Deduplication must work whether or not the ID's expiry timer has been migrated to `Table::Windows`.
+        let again = PublishMessage { dedupe_id: (ticks * 97 % IDS).to_string(), ..message("q", b"x") };
         let reply = node.apply(START_MS + 1, Command::Publish(Publish { messages: vec![again], producer: None }));
         let Reply::Published { results, .. } = reply else { panic!("{reply:?}") };
         assert!(
             matches!(results.as_slice(), [PublishResult::Routed(copies)] if copies[0].first.is_some()),
             "{results:?}"
         );
-        pulses += 1;
-        assert!(pulses < 200, "it comes to an end");
+        ticks += 1;
+        assert!(ticks < 200, "the time change must finish");
     }
     assert_eq!(windows(&node), IDS as usize);
-    assert!(pulses > 40, "{pulses} pulses");
+    assert!(ticks > 40, "{ticks} ticks");
     for (number, next_due_ms) in upcoming.into_iter().enumerate() {
         assert_eq!(node.machine.schedule(&number.to_string(), 1).unwrap().next_due_ms, next_due_ms);
     }
@@ -431,7 +431,7 @@ fn a_setting_of_machine_time_is_worked_off_in_bounded_steps_between_other_comman
 }
 
 #[test]
-fn renewing_the_zones_writes_only_the_schedules_that_move() {
+fn a_tzdb_update_writes_only_the_schedules_that_move() {
     let mut node = Node::with_queues(&[], &settings());
     let zones = ["Europe/Vienna", "America/Vancouver", "Asia/Tokyo", "UTC"];
     for number in 0..2_000_u64 {
@@ -452,8 +452,8 @@ fn renewing_the_zones_writes_only_the_schedules_that_move() {
         node.apply(START_MS, Command::DeclareSchedule(Box::new(declare)));
     }
     let before = node.store.clone();
-    let reply = node.apply(START_MS, Command::RenewZones(renewal_by_build()));
-    let Reply::ZonesRenewed { moved_count, moved, .. } = reply else { panic!("{reply:?}") };
+    let reply = node.apply(START_MS, Command::RenewTimeZones(bundled_tzdb_update()));
+    let Reply::TimeZonesRenewed { moved_count, moved, .. } = reply else { panic!("{reply:?}") };
     assert_eq!((moved_count, moved.len()), (500, limits::MOVED_SCHEDULES_MAX));
     let rows = |store: &MemoryStore| -> Vec<_> {
         let schedules = store.rows().filter(|(table, ..)| *table == Table::Schedules);

@@ -1,15 +1,16 @@
-//! Commands about the cluster itself.
+//! The command that records the cluster's identity.
 
-/// Gives the cluster its id, and notes who holds its data.
+/// A command that assigns the cluster ID and records which nodes hold the cluster's data.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Identify {
-    /// Becomes the cluster's id, if it has none yet. 0: none is offered.
+    /// The cluster ID to assign, or 0 to assign none. Ignored if the cluster already has an ID.
     #[prost(fixed64, tag = "1")]
     pub cluster_id: u64,
-    /// Nodes that hold data of the cluster: none of them may come back on an empty disk.
+    /// The nodes that hold cluster data. They must not rejoin with an empty disk.
     #[prost(uint64, repeated, tag = "2")]
     pub holders: Vec<u64>,
-    /// All members understand commands up to this format, which is so from now on. 0: nothing is said of it.
+    /// The command format to upgrade to, or 0 to keep the current format. The upgrade is permanent, and every member
+    /// must support the new format.
     #[prost(uint32, tag = "3")]
     pub format: u32,
 }

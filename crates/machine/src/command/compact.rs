@@ -1,17 +1,19 @@
-//! Commands as they are written since [`super::FORMAT_OF_RUNS`]: what messages or leases have in common is written once.
+//! A compact encoding for commands, in which fields that repeat across messages or leases are written only once.
 //!
-//! Most entries hold many messages of one client that differ in their bodies alone, and acknowledge leases that follow one
-//! another. An older node finds no command that it knows in such an envelope, and stops.
+//! It is designed for the two most common cases: publishing many messages that differ only in their bodies, and
+//! acknowledging consecutive leases.
 
 use bytes::Bytes;
 
-use super::{Ack, Command, Content, Envelope, Lease, ProducerSequence, Publish, PublishMessage, Transact};
+use super::consumer::{Ack, Lease};
+use super::kind::Command;
+use super::message::{Content, ProducerSequence, Publish, PublishMessage, Transact};
 
-/// Only messages with so many bytes of text beside their bodies share it, so that no entry comes to much more in memory than
-/// its own size.
+/// The maximum total size of the text fields that several messages share in a log entry, in bytes. These fields are
+/// encoded once but copied into each message during decoding, so this limit bounds how much an entry can expand.
 pub const SHARED_TEXT_BYTES_MAX: usize = 256;
 
-/// A command in few bytes.
+/// A command in the compact encoding.
 #[derive(Clone, PartialEq, prost::Oneof)]
 pub(super) enum Compact {
     #[prost(message, tag = "50")]
@@ -30,17 +32,17 @@ pub(super) struct CompactPublish {
     producer: Option<ProducerSequence>,
 }
 
-/// Messages that differ in their bodies alone.
+/// Consecutive messages that differ only in their bodies.
 #[derive(Clone, PartialEq, prost::Message)]
 struct Run {
-    /// Each of them, without its body.
+    /// A template message that holds the shared fields. Its body is empty.
     #[prost(message, required, tag = "1")]
     message: PublishMessage,
     #[prost(bytes = "bytes", repeated, tag = "2")]
     bodies: Vec<Bytes>,
 }
 
-/// Of each lease what its sequence and token are above, or below, those of the one before.
+/// A delta-encoded `Ack` command. Each lease's sequence number and token are stored relative to the previous lease.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(super) struct CompactAck {
     #[prost(string, tag = "1")]
@@ -60,7 +62,7 @@ pub(super) struct CompactTransact {
 }
 
 impl Command {
-    /// The command in as few bytes as it can be written in.
+    /// Wraps the command in an [`Envelope`], using the compact encoding if the command type supports it.
     pub(super) fn compact(self) -> Envelope {
         let compact = match self {
             Command::Publish(publish) => Compact::Publish(publish.into()),
@@ -76,7 +78,7 @@ impl Command {
 }
 
 impl Compact {
-    /// What was written. `None`: nobody writes it so.
+    /// Expands the compact encoding into a command. Returns `None` if the encoding is malformed.
     pub(super) fn command(self) -> Option<Command> {
         Some(match self {
             Compact::Publish(publish) => Command::Publish(publish.publish()?),
@@ -92,16 +94,16 @@ impl Compact {
 impl From<Publish> for CompactPublish {
     fn from(mut publish: Publish) -> CompactPublish {
         let mut runs: Vec<Run> = Vec::new();
-        // Whether others may join the last one.
-        let mut is_open = false;
+        // Whether more messages can be appended to the most recent group of similar messages.
+        let mut can_extend = false;
         for message in &mut publish.messages {
             let body = std::mem::take(&mut message.content.body);
             match runs.last_mut() {
-                Some(run) if is_open && message.content.headers.is_empty() && run.message.is_alike(message) => {
+                Some(run) if can_extend && message.content.headers.is_empty() && run.message.is_alike(message) => {
                     run.bodies.push(body);
                 }
                 _ => {
-                    is_open = message.may_be_shared();
+                    can_extend = message.may_be_shared();
                     runs.push(Run { message: std::mem::take(message), bodies: vec![body] });
                 }
             }
@@ -129,7 +131,7 @@ impl CompactPublish {
 }
 
 impl PublishMessage {
-    /// True if two messages differ in their bodies and headers, with their types, at most.
+    /// Returns whether two messages are equal apart from their bodies, headers and header types.
     pub(super) fn is_alike(&self, other: &PublishMessage) -> bool {
         let PublishMessage {
             routing_key,
@@ -156,13 +158,16 @@ impl PublishMessage {
             immediate,
             unique,
             independent,
-            aim,
+            routing_override,
+            from_x_delay,
+            zero_ttl,
         } = self;
         is_same(message_id, &other.content.message_id)
             && (*priority, *delay_ms, *deliver_at_ms) == (other.priority, other.delay_ms, other.deliver_at_ms)
             && (*ttl_ms, *expire_at_ms) == (other.ttl_ms, other.expire_at_ms)
             && (*mandatory, *immediate) == (other.mandatory, other.immediate)
             && (*unique, *independent) == (other.unique, other.independent)
+            && (*from_x_delay, *zero_ttl) == (other.from_x_delay, other.zero_ttl)
             && is_same(routing_key, &other.routing_key)
             && is_same(exchange, &other.exchange)
             && is_same(dedupe_id, &other.dedupe_id)
@@ -171,10 +176,11 @@ impl PublishMessage {
             && is_same(correlation_id, &other.content.correlation_id)
             && is_same(reply_to, &other.content.reply_to)
             && is_same(properties, &other.content.properties)
-            && (aim.is_none() && other.aim.is_none() || *aim == other.aim)
+            && (routing_override.is_none() && other.routing_override.is_none()
+                || *routing_override == other.routing_override)
     }
 
-    /// The same message with another body.
+    /// Returns a copy of the message with a different body.
     fn with_body(&self, body: Bytes) -> PublishMessage {
         let Content {
             body: _,
@@ -191,7 +197,7 @@ impl PublishMessage {
             content: Content {
                 body,
                 headers: headers.clone(),
-                // Those that are shared have no headers.
+                // The compact encoding is used only for messages without headers, so there are no header types to copy.
                 header_types: Default::default(),
                 content_type: copy(content_type),
                 correlation_id: copy(correlation_id),
@@ -202,7 +208,7 @@ impl PublishMessage {
             exchange: copy(&self.exchange),
             dedupe_id: copy(&self.dedupe_id),
             group: copy(&self.group),
-            aim: self.aim.clone(),
+            routing_override: self.routing_override.clone(),
             ..*self
         }
     }
@@ -210,18 +216,18 @@ impl PublishMessage {
     fn may_be_shared(&self) -> bool {
         let texts = [&self.routing_key, &self.exchange, &self.dedupe_id, &self.group].map(String::len);
         self.content.headers.is_empty()
-            && self.aim.is_none()
+            && self.routing_override.is_none()
             && texts.into_iter().sum::<usize>() + self.content.texts_bytes() <= SHARED_TEXT_BYTES_MAX
     }
 }
 
-/// As `==`, which calls for texts that are empty, too: most of a message's are.
+/// Returns `true` if two values are equal. Empty values take a fast path, because most message fields are empty.
 fn is_same<T: AsRef<[u8]>>(one: &T, other: &T) -> bool {
     let (one, other) = (one.as_ref(), other.as_ref());
     one.len() == other.len() && (one.is_empty() || one == other)
 }
 
-/// As `clone`, of which the same is to be said.
+/// Clones a value, with a fast path for empty values.
 fn copy<T: AsRef<[u8]> + Clone + Default>(text: &T) -> T {
     if text.as_ref().is_empty() { T::default() } else { text.clone() }
 }
@@ -258,8 +264,30 @@ impl CompactAck {
     }
 }
 
+/// A wrapper for one command, needed because a protobuf `oneof` cannot be repeated.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Envelope {
+    /// The command. This is `None` if the command uses the compact encoding, or if this node is too old to recognize
+    /// its type.
+    #[prost(
+        oneof = "Command",
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 40, 41, 42, 43, 44, 45, 46, 47, 60, 61, 62, 63"
+    )]
+    pub command: Option<Command>,
+    /// The command, if it uses the compact encoding.
+    #[prost(oneof = "Compact", tags = "50, 51, 52")]
+    compact: Option<Compact>,
+}
+
+impl Envelope {
+    pub(super) fn into_command(self) -> Option<Command> {
+        self.command.or_else(|| self.compact?.command())
+    }
+}
+
 #[cfg(test)]
 mod tests {
+
     use prost::Message as _;
 
     use super::*;
@@ -273,7 +301,7 @@ mod tests {
         Command::Publish(Publish { messages, producer: None })
     }
 
-    /// The length of what is written, which must be read as it was.
+    /// Asserts that a command survives an encoding round trip, and returns its encoded length.
     fn written(command: Command) -> usize {
         let bytes = command.clone().compact().encode_to_vec();
         let read = Envelope::decode(&bytes[..]).unwrap();
@@ -282,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn what_messages_have_in_common_is_written_once() {
+    fn shared_fields_are_encoded_once() {
         let alike = of(vec![message("a-long-name-of-a-queue", "body"); 100]);
         assert!(written(alike) < 700);
         let mut all = vec![message("q", "1"), message("q", ""), message("r", "3"), message("r", "3")];
@@ -301,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn leases_that_follow_one_another_take_two_bytes() {
+    fn consecutive_leases_take_two_bytes_each() {
         let leases = |sequences: &[u64]| {
             let lease =
                 |(place, sequence): (usize, &u64)| Lease { sequence: *sequence, token: u64::MAX - place as u64 };

@@ -1,184 +1,198 @@
-//! Commands about consumers and leases, and of the node itself.
+//! Commands for consumers and leases, and internal commands that the leader generates.
 
-/// The right to settle one delivery.
+/// A lease, which identifies one delivery of a message. A consumer uses it to ack, nack or reject the message.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, prost::Message)]
 pub struct Lease {
-    /// A number in the namespace or of the producer, from 1.
+    /// The message's sequence number within the namespace, starting at 1.
     #[prost(uint64, tag = "1")]
     pub sequence: u64,
-    /// Changes with every delivery of the message.
+    /// A token that changes with every delivery of the message.
     #[prost(uint64, tag = "2")]
     pub token: u64,
 }
 
-/// Opens a consumer on a queue, or resumes it, displacing the stream that had it.
+/// A command that opens or resumes a consumer session on a queue. When a session is resumed, the new stream replaces
+/// the previous stream.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Attach {
     /// The queue's name.
     #[prost(string, tag = "1")]
     pub queue: String,
-    /// Unique in the namespace; what a consumer is resumed by.
+    /// The consumer's ID within its queue, used to resume the session.
     #[prost(string, tag = "2")]
     pub consumer_id: String,
-    /// How many messages it may hold.
+    /// The maximum number of unacknowledged messages that the consumer may hold.
     #[prost(uint32, tag = "3")]
     pub credit: u32,
-    /// How long its leases outlive a broken stream.
+    /// The grace period for a consumer to reconnect after its stream breaks. The consumer keeps its leases during this
+    /// period.
     #[prost(uint64, tag = "4")]
     pub session_timeout_ms: u64,
-    /// Leases that the client says it holds; the consumer's other leases are delivered again.
+    /// The leases that the client reports holding. Any other messages leased to this consumer are redelivered.
     #[prost(message, repeated, tag = "5")]
     pub holding: Vec<Lease>,
-    /// Identifies the stream; chosen by the front end, never twice. Effects are addressed to it, so that the
-    /// front end can expect them before the command is committed.
+    /// The unique ID of the consumer's stream, used to route deliveries and notifications to that stream. The server
+    /// assigns the ID in advance, so that it can forward deliveries as soon as the command commits.
     #[prost(uint64, tag = "6")]
     pub attachment: u64,
-    /// By which rules its leases end. 0: each by the queue's lease timeout, and whatever comes back counts as a try. From 1
-    /// on: with its stream, or by the queue's work timeout; and what is given back in order, or was never begun, does not
-    /// count.
+    /// The version of the lease semantics that this command uses. Must be [`Attach::RULES`].
     #[prost(uint32, tag = "7")]
     pub rules: u32,
-    /// Whose it is; empty: nobody is told apart. Its session ends with the user.
+    /// The user that the consumer authenticated as, or empty if authentication is disabled. Deleting the user closes
+    /// the session.
     #[prost(string, tag = "8")]
     pub user: String,
-    /// While consumers of a higher one have credit left, this one is given nothing. Without meaning in a queue with a single
-    /// active consumer.
+    /// The consumer's priority. A consumer receives messages only when no higher-priority consumer has spare credit.
+    /// Ignored if the queue uses a single active consumer.
     #[prost(sint32, tag = "9")]
     pub priority: i32,
-    /// Nobody else is to consume from the queue.
+    /// Whether this must be the queue's only consumer.
     #[prost(bool, tag = "10")]
     pub exclusive: bool,
-    /// The client holds nothing and has begun nothing: if the consumer is there, it was another process. Heeded since
-    /// [`super::FORMAT_OF_RETRIES`].
+    /// Whether the client has just started and has no leases or work in progress. If `true`, any existing session with
+    /// this consumer ID was created by another process.
     #[prost(bool, tag = "11")]
     pub is_new_client: bool,
-    /// It is the queue's keeper, and no consumer: it is given nothing, and the queue goes when its session ends. A queue has one at most.
+    /// Whether this session exists only to own an exclusive queue. Such a session receives no messages, and the queue
+    /// is deleted when the session closes. A queue has at most one such owner.
     #[prost(bool, tag = "12")]
-    pub keeper: bool,
-    /// It comes back as one that is [cancelled](SetCredit::cancel).
+    pub exclusive_owner: bool,
+    /// Whether the consumer resumes in the [cancelled](SetCredit::cancel) state.
     #[prost(bool, tag = "13")]
     pub cancelled: bool,
 }
 
 impl Attach {
-    /// The newest rules.
+    /// The current version of the lease semantics. It must be set in every `Attach` command, because Dwell 0.1.0
+    /// otherwise falls back to pre-release behavior.
     pub const RULES: u32 = 1;
 }
 
-/// The consumer's stream ended.
+/// A command that marks a consumer's stream as disconnected.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Detach {
-    /// The consumer's key, from the reply to its attach.
+    /// The consumer's internal ID, from the reply to `Attach`.
     #[prost(uint64, tag = "1")]
     pub consumer: u64,
-    /// The attachment that ended; another one by now, or none, makes this command do nothing.
+    /// The ID of the stream that disconnected. The command is ignored unless this is still the consumer's current
+    /// stream.
     #[prost(uint64, tag = "2")]
     pub attachment: u64,
-    /// True: the client closed, and its leases return at once. False: after its session timeout.
+    /// Whether the client closed the session. If so, its messages are requeued immediately instead of after the session
+    /// timeout.
     #[prost(bool, tag = "3")]
     pub close: bool,
-    /// The client asked for it, or the leader ended the stream, so that what it leaves does not count as a try. Of consumers
-    /// with rules alone.
+    /// Whether the client or the leader closed the stream gracefully. If so, unacknowledged deliveries do not count
+    /// toward the delivery limit.
     #[prost(bool, tag = "4")]
     pub in_order: bool,
-    /// If the stream broke: the newest token that the client said it had begun to work on; 0: none. Absent: it does not tell,
-    /// and all that it leaves counts. Of consumers with rules alone.
+    /// The lease token of the newest message that the client had started processing before it disconnected, or 0 if
+    /// there is no such message. `None` means that the client does not report its progress, so all unacknowledged
+    /// deliveries count toward the delivery limit.
     #[prost(uint64, optional, tag = "5")]
-    pub begun: Option<u64>,
+    pub started: Option<u64>,
 }
 
-/// Changes how much an attached consumer may hold.
+/// A command that changes an attached consumer's credit (its limit on unacknowledged messages).
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct SetCredit {
-    /// The consumer's key, from the reply to its attach.
+    /// The consumer's internal ID, from the reply to `Attach`.
     #[prost(uint64, tag = "1")]
     pub consumer: u64,
-    /// The stream that asks; another one by now makes this command do nothing.
+    /// The ID of the requesting stream. The command has no effect unless this is still the consumer's current stream.
     #[prost(uint64, tag = "2")]
     pub attachment: u64,
-    /// How many messages it may hold; 0: nothing more comes.
+    /// The maximum number of unacknowledged messages that the consumer may hold. A value of 0 stops deliveries.
     #[prost(uint32, tag = "3")]
     pub credit: u32,
-    /// From now on it only settles what it holds: it is given nothing, is not counted, and is neither exclusive nor the active one.
+    /// Whether to cancel the consumer. A cancelled consumer can still ack, nack or reject the messages that it holds,
+    /// but receives no new ones. It is excluded from the consumer count and loses its status as the exclusive or active
+    /// consumer.
     #[prost(bool, tag = "4")]
     pub cancel: bool,
 }
 
-/// Leases ready messages to nobody in particular.
+/// A command that leases ready messages without a consumer session.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Receive {
     /// The queue's name.
     #[prost(string, tag = "1")]
     pub queue: String,
-    /// Leases no more than these.
+    /// The maximum number of messages to lease.
     #[prost(uint32, tag = "2")]
     pub messages_max: u32,
-    /// 0: the queue's.
+    /// The lease timeout, or 0 to use the queue's lease timeout.
     #[prost(uint64, tag = "3")]
     pub lease_timeout_ms: u64,
-    /// Leases no more than so many bytes of bodies, and of what stands beside them, but for a first message that is larger;
-    /// 0: without limit.
+    /// The maximum total size of the messages to lease, including bodies and metadata, or 0 for no limit. The first
+    /// message is leased even if it exceeds the limit.
     #[prost(uint64, tag = "4")]
     pub bytes_max: u64,
 }
 
-/// Ends leases, and the messages with them.
+/// A command that acknowledges leases and removes their messages.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Ack {
     /// The queue's name.
     #[prost(string, tag = "1")]
     pub queue: String,
-    /// What to settle; those that are not held are reported and left alone.
+    /// The leases to acknowledge. Leases that are no longer held are skipped and reported as lost.
     #[prost(message, repeated, tag = "2")]
     pub leases: Vec<Lease>,
 }
 
-/// Returns leased messages to the queue.
+/// A command that requeues or rejects leased messages.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Nack {
     /// The queue's name.
     #[prost(string, tag = "1")]
     pub queue: String,
-    /// What to settle; those that are not held are reported and left alone.
+    /// The leases of the messages to requeue or reject. Leases that are no longer valid are skipped and reported as
+    /// lost.
     #[prost(message, repeated, tag = "2")]
     pub leases: Vec<Lease>,
-    /// Ready again after this; 0: see `immediate`.
+    /// The delay before the messages become ready again. If it is 0, the queue's backoff applies unless `immediate` is
+    /// set.
     #[prost(uint64, tag = "3")]
     pub delay_ms: u64,
-    /// Not to be tried again: to the dead letters.
+    /// Whether to dead-letter the messages instead of retrying them.
     #[prost(bool, tag = "4")]
     pub reject: bool,
-    /// Without a delay: true means back to the old position, false means after the queue's backoff, if it has one.
+    /// Whether to bypass the queue's backoff and restore the messages to their previous positions. Applies only if
+    /// `delay_ms` is 0.
     #[prost(bool, tag = "5")]
     pub immediate: bool,
-    /// With `reject`: what the dead letters are to say of it. Empty: nothing.
+    /// The explanation to record in the dead-lettered messages. Used only if `reject` is set, and may be empty.
     #[prost(string, tag = "10")]
     pub reason: String,
-    /// They were not tried: back to their old positions at once, or after `delay_ms`, and nothing is counted but that they were given back.
+    /// Whether to requeue the messages without counting a delivery attempt. If `delay_ms` is set, the messages become
+    /// ready after that delay. Otherwise, they return to their previous positions immediately.
     #[prost(bool, tag = "11")]
-    pub untried: bool,
+    pub skip_delivery_count: bool,
 }
 
-/// Moves the deadline of leases.
+/// A command that extends the deadlines of leases.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Extend {
     /// The queue's name.
     #[prost(string, tag = "1")]
     pub queue: String,
-    /// What to settle; those that are not held are reported and left alone.
+    /// The leases to extend. Leases that are no longer held are skipped and reported as lost.
     #[prost(message, repeated, tag = "2")]
     pub leases: Vec<Lease>,
-    /// 0: the queue's.
+    /// The new lease timeout, measured from now, or 0 to use the queue's lease timeout.
     #[prost(uint64, tag = "3")]
     pub lease_timeout_ms: u64,
 }
 
-/// A pulse of the timer service. It is only a hint: the machine decides what is due by its own time, works
-/// through a bounded number of due things, and reports when it wants the next pulse.
+/// A tick: a command proposed by the timer service to trigger time-based work, such as releasing delayed messages.
+///
+/// The command is only a hint. The state machine uses cluster time to determine which work is due, performs a limited
+/// amount of that work, and reports when it needs the next tick.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Release {}
 
-/// A new leader took over: no consumer is attached to it yet, so all session timeouts begin. It is nobody's fault: what
-/// consumers with rules leave by it does not count as a try.
+/// A command that detaches all consumers after a leader change and starts their session timeouts. The consumers are not
+/// at fault, so their unacknowledged deliveries do not count toward the delivery limit.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct DetachAll {}

@@ -1,4 +1,4 @@
-//! What tells one numbered request from another.
+//! Request digests, which detect when a producer reuses a sequence number for a different request.
 
 use std::hash::Hasher as _;
 
@@ -6,38 +6,42 @@ use bytes::Bytes;
 use prost::Message as _;
 use siphasher::sip::SipHasher13;
 
-use super::{Ack, Command, FORMAT_OF_RUNS, ProducerSequence, PublishMessage};
+use super::consumer::Ack;
+use super::kind::Command;
+use super::message::{ProducerSequence, PublishMessage};
 
-/// Headers that say where a request comes from, and not what it asks for: who sends a request again from a store of its
-/// own may trace it anew.
+/// The version of this module's digest algorithm, stored in [`ProducerSequence::digest_rule`].
+const DIGEST_RULE: u32 = 1;
+
+/// The tracing headers. They are excluded from the request digest, because a client may attach a new trace context when
+/// it resends a stored request.
 const TRACE_HEADERS: [&str; 2] = ["traceparent", "tracestate"];
 
 impl Command {
-    /// The same with the digest of what it asks for, if a producer has numbered it. It is made where a request comes
-    /// in, so that applying it costs no more the larger it is. The same on every machine and in every version that makes it
-    /// for nodes that understand commands of this `format`: fields that are not set do not count.
-    pub fn with_digest(mut self, format: u32) -> Command {
-        let digest_rule = u32::from(format >= FORMAT_OF_RUNS);
-        let of_publish = if digest_rule == 0 { of_encoded_publish } else { of_publish };
+    /// Adds a digest (hash) of the request to the command, if the command has a producer sequence number.
+    ///
+    /// The digest lets the state machine compare requests in constant time. It is computed by the node that receives
+    /// the request. Unset fields are not hashed, so adding fields in a later release does not change existing digests.
+    pub fn with_digest(mut self) -> Command {
         let digest = match &self {
-            Command::Publish(publish) if publish.producer.is_some() => of_publish(1, &[], &publish.messages),
+            Command::Publish(publish) if publish.producer.is_some() => hash_publish(1, &[], &publish.messages),
             Command::Transact(transact) if transact.publish.producer.is_some() => {
-                of_publish(2, &transact.acks, &transact.publish.messages)
+                hash_publish(2, &transact.acks, &transact.publish.messages)
             }
-            Command::Revise(revise) if revise.producer.is_some() => {
-                let mut revise = revise.clone();
-                revise.producer = None;
-                of_parts(3, [revise.encode_to_vec()])
+            Command::Mutate(mutate) if mutate.producer.is_some() => {
+                let mut mutate = mutate.clone();
+                mutate.producer = None;
+                hash_encoded(3, &mutate.encode_to_vec())
             }
-            Command::ReviseById(revise) if revise.producer.is_some() => {
-                let mut revise = revise.clone();
-                revise.producer = None;
-                of_parts(4, [revise.encode_to_vec()])
+            Command::MutateById(mutate) if mutate.producer.is_some() => {
+                let mut mutate = mutate.clone();
+                mutate.producer = None;
+                hash_encoded(4, &mutate.encode_to_vec())
             }
             _ => return self,
         };
         if let Some(producer) = self.producer_mut() {
-            (producer.digest, producer.digest_rule) = (digest, digest_rule);
+            (producer.digest, producer.digest_rule) = (digest, DIGEST_RULE);
         }
         self
     }
@@ -46,16 +50,19 @@ impl Command {
         match self {
             Command::Publish(publish) => publish.producer.as_mut(),
             Command::Transact(transact) => transact.publish.producer.as_mut(),
-            Command::Revise(revise) => revise.producer.as_mut(),
-            Command::ReviseById(revise) => revise.producer.as_mut(),
+            Command::Mutate(mutate) => mutate.producer.as_mut(),
+            Command::MutateById(mutate) => mutate.producer.as_mut(),
             _ => None,
         }
     }
 }
 
-/// Of bodies their lengths and checksums count: it is to tell a mistake, and to hash them costs more than to store them. What a
-/// message has in common with the one before is not looked at again.
-fn of_publish(kind: u8, acks: &[Ack], messages: &[PublishMessage]) -> u64 {
+/// Hashes a publish or a transaction. Never returns 0.
+///
+/// For each message body, only the length and checksum are hashed. That is enough to detect accidental reuse of a
+/// sequence number, and hashing the full body would cost more than storing it. Fields that are the same as in the
+/// previous message are not hashed again.
+fn hash_publish(kind: u8, acks: &[Ack], messages: &[PublishMessage]) -> u64 {
     let mut hasher = SipHasher13::new();
     hasher.write(&[kind]);
     for ack in acks {
@@ -63,11 +70,11 @@ fn of_publish(kind: u8, acks: &[Ack], messages: &[PublishMessage]) -> u64 {
     }
     let mut before: Option<&PublishMessage> = None;
     for message in messages {
-        let is_traced_at_most = message.content.headers.keys().all(|header| TRACE_HEADERS.contains(&header.as_str()));
-        if !is_traced_at_most || !before.is_some_and(|before| before.is_alike(message)) {
+        let only_trace_headers = message.content.headers.keys().all(|header| TRACE_HEADERS.contains(&header.as_str()));
+        if !only_trace_headers || !before.is_some_and(|before| before.is_alike(message)) {
             write_part(&mut hasher, &without_body(message).encode_to_vec());
         }
-        before = Some(message).filter(|_| is_traced_at_most);
+        before = Some(message).filter(|_| only_trace_headers);
         let body = &message.content.body;
         let [length, checksum] = [body.len() as u64, crc32fast::hash(body).into()];
         hasher.write(&(length << 32 | checksum).to_be_bytes());
@@ -76,10 +83,11 @@ fn of_publish(kind: u8, acks: &[Ack], messages: &[PublishMessage]) -> u64 {
 }
 
 fn without_body(message: &PublishMessage) -> PublishMessage {
-    // Bodies may be large: they are not copied.
+    // Cloning is cheap even for a large message, because the body is reference-counted.
     let mut rest = message.clone();
     rest.content.body = Bytes::new();
-    // They are left out while a member is too old for them, and a request may come again when none is.
+    // Hash the same fields as Dwell 0.1.0, so that a request retried after an upgrade has the same digest.
+    rest.clear_v0_2_fields();
     rest.content.header_types.clear();
     for header in TRACE_HEADERS {
         rest.content.headers.remove(header);
@@ -87,38 +95,15 @@ fn without_body(message: &PublishMessage) -> PublishMessage {
     rest
 }
 
-/// The same before [`FORMAT_OF_RUNS`].
-fn of_encoded_publish(kind: u8, acks: &[Ack], messages: &[PublishMessage]) -> u64 {
-    let acks = acks.iter().map(|ack| ack.encode_to_vec());
-    let messages = messages.iter().flat_map(|message| {
-        [Part::Encoded(without_body(message).encode_to_vec()), Part::Body(message.content.body.clone())]
-    });
-    of_parts(kind, acks.map(Part::Encoded).chain(messages))
-}
-
-enum Part {
-    Encoded(Vec<u8>),
-    Body(Bytes),
-}
-
-impl AsRef<[u8]> for Part {
-    fn as_ref(&self) -> &[u8] {
-        match self {
-            Part::Encoded(bytes) => bytes,
-            Part::Body(bytes) => bytes,
-        }
-    }
-}
-
-/// Never 0.
-fn of_parts(kind: u8, parts: impl IntoIterator<Item = impl AsRef<[u8]>>) -> u64 {
+/// Hashes an encoded request. Never returns 0.
+fn hash_encoded(kind: u8, request: &[u8]) -> u64 {
     let mut hasher = SipHasher13::new();
     hasher.write(&[kind]);
-    parts.into_iter().for_each(|part| write_part(&mut hasher, part.as_ref()));
+    write_part(&mut hasher, request);
     hasher.finish().max(1)
 }
 
-/// Lengths before contents: no two lists of parts are the same bytes.
+/// Hashes a byte string with a length prefix, so that the boundaries between consecutive strings are unambiguous.
 fn write_part(hasher: &mut SipHasher13, part: &[u8]) {
     hasher.write(&(part.len() as u64).to_be_bytes());
     hasher.write(part);
@@ -126,8 +111,11 @@ fn write_part(hasher: &mut SipHasher13, part: &[u8]) {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{COMMAND_FORMAT, Content, Lease, Publish, Recall, Revise, Revision, Transact};
+
     use super::*;
+    use crate::command::consumer::Lease;
+    use crate::command::message::{Content, Publish, Transact};
+    use crate::command::mutation::{Mutate, Mutation, Recall};
 
     fn producer() -> Option<ProducerSequence> {
         Some(ProducerSequence { producer_id: "p".into(), sequence: 1, ..Default::default() })
@@ -140,51 +128,49 @@ mod tests {
     }
 
     fn digest(command: Command) -> u64 {
-        command.with_digest(COMMAND_FORMAT).producer_mut().map_or(0, |producer| producer.digest)
+        command.with_digest().producer_mut().map_or(0, |producer| producer.digest)
     }
 
     fn publish(messages: Vec<PublishMessage>) -> Command {
         Command::Publish(Publish { messages, producer: producer() })
     }
 
-    fn of_messages(messages: Vec<PublishMessage>) -> u64 {
+    fn hash_messages(messages: Vec<PublishMessage>) -> u64 {
         digest(publish(messages))
     }
 
     #[test]
     fn the_digest_of_a_request_is_the_same_in_every_version() {
-        let of_format = |format| publish(vec![message("b", &[("h", "v")])]).with_digest(format).producer_mut().cloned();
-        let numbers = |producer: ProducerSequence| (producer.digest, producer.digest_rule);
-        assert_eq!(of_format(6).map(numbers), Some((8_210_228_400_365_560_352, 0)));
-        assert_eq!(of_format(7).map(numbers), Some((6_714_271_221_886_832_605, 1)));
+        let producer = publish(vec![message("b", &[("h", "v")])]).with_digest().producer_mut().cloned().unwrap();
+        assert_eq!((producer.digest, producer.digest_rule), (6_714_271_221_886_832_605, 1));
     }
 
     #[test]
-    fn requests_that_ask_for_something_else_have_other_digests() {
-        let plain = of_messages(vec![message("b", &[])]);
+    fn different_requests_have_different_digests() {
+        let plain = hash_messages(vec![message("b", &[])]);
         let traced = message("b", &[("traceparent", "00-1"), ("tracestate", "x")]);
-        assert_eq!(plain, of_messages(vec![traced.clone()]));
-        let two = of_messages(vec![message("b", &[]), message("b", &[])]);
-        assert_eq!(two, of_messages(vec![traced.clone(), message("b", &[])]));
-        assert_eq!(two, of_messages(vec![message("b", &[]), traced]));
+        assert_eq!(plain, hash_messages(vec![traced.clone()]));
+        let two = hash_messages(vec![message("b", &[]), message("b", &[])]);
+        assert_eq!(two, hash_messages(vec![traced.clone(), message("b", &[])]));
+        assert_eq!(two, hash_messages(vec![message("b", &[]), traced]));
         let acks = vec![Ack { queue: "q".into(), leases: vec![Lease { sequence: 1, token: 1 }] }];
         let publish = Publish { messages: vec![message("b", &[])], producer: producer() };
         let others = [
-            of_messages(vec![message("c", &[])]),
-            of_messages(vec![message("b", &[("h", "v")])]),
-            of_messages(vec![message("b", &[]), message("b", &[])]),
-            of_messages(vec![PublishMessage { delay_ms: 1, ..message("b", &[]) }]),
+            hash_messages(vec![message("c", &[])]),
+            hash_messages(vec![message("b", &[("h", "v")])]),
+            hash_messages(vec![message("b", &[]), message("b", &[])]),
+            hash_messages(vec![PublishMessage { delay_ms: 1, ..message("b", &[]) }]),
             digest(Command::Transact(Transact { acks, publish })),
         ];
         assert!(others.iter().all(|other| *other != plain), "{plain} {others:?}");
     }
 
     #[test]
-    fn the_number_is_no_part_of_the_digest() {
+    fn the_digest_excludes_the_sequence() {
         let recall = |sequence| {
             let producer = Some(ProducerSequence { producer_id: "p".into(), sequence, ..Default::default() });
-            let revision = Some(Revision::Recall(Recall {}));
-            digest(Command::Revise(Revise { queue: "q".into(), sequences: vec![1], producer, revision, revoke: false }))
+            let mutation = Some(Mutation::Recall(Recall {}));
+            digest(Command::Mutate(Mutate { queue: "q".into(), sequences: vec![1], producer, mutation, revoke: false }))
         };
         assert_ne!(recall(1), 0);
         assert_eq!(recall(1), recall(2));

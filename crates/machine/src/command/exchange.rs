@@ -1,98 +1,131 @@
-//! Commands about exchanges and bindings.
+//! Commands for exchanges and bindings.
 
 use std::collections::BTreeMap;
 
-use super::HeaderType;
+use super::message::HeaderType;
 
-/// Makes an exchange, or confirms that it exists with these settings.
+/// A command that creates an exchange. If the exchange already exists, the command checks that its settings match.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct DeclareExchange {
-    /// The exchange's name; not empty.
+    /// The exchange's name. Must not be empty.
     #[prost(string, tag = "1")]
     pub exchange: String,
-    /// How it routes.
+    /// The exchange type.
     #[prost(enumeration = "ExchangeKind", tag = "2")]
     pub kind: i32,
-    /// Gets what this exchange routes nowhere. Empty: none. It need not exist.
+    /// The name of the alternate exchange, which receives unroutable messages. Empty if there is none. The named
+    /// exchange does not have to exist.
     #[prost(string, tag = "3")]
     pub alternate: String,
-    /// The user who declares it; empty: nobody is told apart.
+    /// The user who declares the exchange, or empty if authentication is disabled.
     #[prost(string, tag = "4")]
     pub owner: String,
-    /// It goes with the last binding from it. One that has had none stays.
+    /// Whether to delete the exchange when its last outgoing binding is removed. An exchange that never had a binding
+    /// is kept.
     #[prost(bool, tag = "5")]
     pub auto_delete: bool,
-    /// Nobody may publish to it. Other exchanges, and queues with their dead letters, may lead to it.
+    /// Whether clients are prohibited from publishing directly to the exchange. It can still receive dead letters, as
+    /// well as messages from other exchanges.
     #[prost(bool, tag = "6")]
     pub internal: bool,
-    /// What is published to it for later waits in its [holding queue](holding_queue), and is routed when it is due.
+    /// Whether delayed messages wait in the exchange's [holding queue](holding_queue) and are routed when they are due.
     #[prost(bool, tag = "7")]
     pub routes_when_due: bool,
-    /// See [`super::DeclareQueue::declared_with`].
+    /// Protocol-specific declaration arguments, such as AMQP arguments, that have no equivalent Dwell setting. See
+    /// [`super::DeclareQueue::declared_with`].
     #[prost(string, tag = "8")]
     pub declared_with: String,
+    /// The header that a consistent-hash exchange hashes instead of the routing key, or empty for none.
+    #[prost(string, tag = "9")]
+    pub hash_header: String,
+    /// The property that a consistent-hash exchange hashes instead of the routing key.
+    #[prost(enumeration = "HashProperty", tag = "10")]
+    pub hash_property: i32,
 }
 
-/// What the names of holding queues end with.
+/// An exchange's delayed messages are held in a queue whose name is the exchange name followed by this suffix.
 pub const HOLDING_QUEUE_SUFFIX: &str = "@delayed";
 
-/// The name of the queue in which messages wait that an exchange routes when they are due.
+/// Returns the name of an exchange's holding queue, where delayed messages wait until they are due to be routed.
 pub fn holding_queue(exchange: &str) -> String {
     format!("{exchange}{HOLDING_QUEUE_SUFFIX}")
 }
 
-/// How an exchange chooses among its bindings.
+/// The type of an exchange, which determines how messages are matched against bindings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
 pub enum ExchangeKind {
-    /// The binding's key equals the message's.
+    /// Matches bindings whose key equals the message's routing key.
     Direct = 0,
-    /// The binding's key is a pattern of words between dots: `*` is one word, `#` any number of them.
+    /// Matches the routing key against patterns of dot-separated words, where `*` matches one word and `#` matches zero
+    /// or more words.
     Topic = 1,
-    /// Every binding.
+    /// Routes each message to all bound destinations.
     Fanout = 2,
-    /// The binding's headers are among the message's: all of them, or any.
+    /// Routes by headers. A binding matches if the message has all of the binding's headers, or at least one of them if
+    /// `match_any` is set.
     Headers = 3,
+    /// Routes each message to one destination, selected by a hash of the routing key. Binding keys are weights.
+    ConsistentHash = 4,
 }
 
-/// Removes an exchange with its bindings.
+/// A message property that a consistent-hash exchange can hash.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, prost::Enumeration)]
+#[repr(i32)]
+pub enum HashProperty {
+    /// No property is hashed.
+    Unspecified = 0,
+    /// The message ID.
+    MessageId = 1,
+    /// The correlation ID.
+    CorrelationId = 2,
+    /// The AMQP `timestamp` property.
+    Timestamp = 3,
+}
+
+/// A command that deletes an exchange and its bindings.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct DeleteExchange {
     /// The exchange's name.
     #[prost(string, tag = "1")]
     pub exchange: String,
-    /// Refuse if it has a binding.
+    /// Whether to refuse the deletion if the exchange has bindings.
     #[prost(bool, tag = "2")]
     pub if_unused: bool,
 }
 
-/// Messages of an exchange that match go to a queue or another exchange.
+/// A rule that routes matching messages from an exchange to a queue or another exchange.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, prost::Message)]
 pub struct Binding {
-    /// The exchange that routes.
+    /// The name of the source exchange.
     #[prost(string, tag = "1")]
     pub exchange: String,
-    /// What is bound to it.
+    /// Whether the destination is a queue or an exchange.
     #[prost(enumeration = "DestinationKind", tag = "2")]
     pub destination_kind: i32,
-    /// The name of that.
+    /// The name of the destination queue or exchange.
     #[prost(string, tag = "3")]
     pub destination: String,
-    /// The key or pattern; unused by fanout and headers exchanges.
+    /// The routing key or pattern to match, or a consistent-hash weight. Ignored by fanout and headers exchanges.
     #[prost(string, tag = "4")]
     pub routing_key: String,
-    /// Of a headers exchange: what to match.
+    /// The headers to match. Used only by headers exchanges.
     #[prost(btree_map = "string, string", tag = "5")]
     pub headers: BTreeMap<String, String>,
-    /// Of a headers exchange: one match is enough.
+    /// Whether one matching header is enough. Used only by headers exchanges.
     #[prost(bool, tag = "6")]
     pub match_any: bool,
-    /// Of some of `headers`: the type that the message's must have. The others are compared as texts, whatever their types.
+    /// The types that the headers in `headers` must have to match. Headers not listed here are compared as text,
+    /// regardless of their type.
     #[prost(btree_map = "string, enumeration(HeaderType)", tag = "7")]
     pub header_types: BTreeMap<String, i32>,
+    /// Protocol-specific data that distinguishes otherwise identical bindings. An empty value matches any other. This
+    /// must remain the last field, because lookups rely on the sort order.
+    #[prost(string, tag = "8")]
+    pub declared_with: String,
 }
 
-/// What can be bound to an exchange.
+/// The kind of destination that a binding routes to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
 pub enum DestinationKind {
@@ -102,10 +135,25 @@ pub enum DestinationKind {
     Exchange = 1,
 }
 
-/// Removes a binding.
+/// A command that removes a binding.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Unbind {
-    /// Exactly as it was bound.
+    /// The binding to remove, exactly as it was created.
     #[prost(message, required, tag = "1")]
     pub binding: Binding,
+}
+
+impl Binding {
+    /// Estimates the binding's memory use in bytes, excluding the fixed overhead. The estimate includes one routing
+    /// index node for each header and for each word of the routing key.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        const WORD_BYTES: usize = 300;
+        const HEADER_BYTES: usize = 2000;
+        /// Each binding is stored three times: in the ID index, in the value index and in the exchange's router.
+        const TIMES_KEPT: usize = 3;
+        let texts: usize = self.headers.iter().map(|(name, value)| name.len() + value.len()).sum();
+        let nodes = self.routing_key.matches('.').count() * WORD_BYTES + self.headers.len() * HEADER_BYTES;
+        let types: usize = self.header_types.keys().map(|name| name.len() + crate::limits::HEADER_BYTES).sum();
+        nodes + (self.routing_key.len() + self.declared_with.len() + texts + types) * TIMES_KEPT
+    }
 }

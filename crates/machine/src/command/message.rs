@@ -4,102 +4,114 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::Ack;
+use super::consumer::Ack;
 
-/// Stores messages, all or none.
+/// A command that stores messages atomically.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Publish {
-    /// All are stored, or none.
+    /// The messages to store.
     #[prost(message, repeated, tag = "1")]
     pub messages: Vec<PublishMessage>,
-    /// Makes the command safe to repeat.
+    /// The producer sequence number, which makes the command idempotent.
     #[prost(message, optional, tag = "2")]
     pub producer: Option<ProducerSequence>,
 }
 
-impl Publish {
-    /// Whether nodes before format 5 would overlook something of it.
-    pub(crate) fn is_of_the_first_format(&self) -> bool {
-        self.producer.as_ref().is_none_or(|producer| producer.digest == 0)
-            && !self.messages.iter().any(|message| message.unique)
-    }
-}
-
-/// One message on its way in.
+/// A message to publish.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct PublishMessage {
-    /// What the exchange routes by; with the default exchange, the queue's name.
+    /// The routing key. For the default exchange, this is the queue's name.
     #[prost(string, tag = "1")]
     pub routing_key: String,
-    /// What the application put in.
+    /// The body, headers and properties set by the application.
     #[prost(message, required, tag = "2")]
     pub content: Content,
-    /// 0 to 255; higher first.
+    /// The priority, from 0 to 255. Higher priorities are delivered first.
     #[prost(uint32, tag = "3")]
     pub priority: u32,
-    /// Ready this long after machine time. Ignored if `deliver_at_ms` is set.
+    /// The delay until the message becomes ready. Ignored if `deliver_at_ms` is set.
     #[prost(uint64, tag = "4")]
     pub delay_ms: u64,
-    /// Ready at this time; 0: not set.
+    /// The time at which the message becomes ready, or 0 if unset.
     #[prost(uint64, tag = "5")]
     pub deliver_at_ms: u64,
-    /// Expires this long after becoming ready; 0: not set.
+    /// The time to live, measured from when the message becomes ready, or 0 if unset.
     #[prost(uint64, tag = "6")]
     pub ttl_ms: u64,
-    /// Expires at this time; 0: not set.
+    /// The time at which the message expires, or 0 if unset.
     #[prost(uint64, tag = "7")]
     pub expire_at_ms: u64,
-    /// The exchange's name; empty: the default one, which routes to the queue named by the key.
+    /// The exchange name. An empty name selects the default exchange, which treats the routing key as a queue name.
     #[prost(string, tag = "8")]
     pub exchange: String,
-    /// If this message reaches no queue, the whole command is refused.
+    /// Whether to refuse the whole command if this message is unroutable.
     #[prost(bool, tag = "9")]
     pub mandatory: bool,
-    /// Within a queue's window, a message with the same id is not stored again; see also `unique`. Empty: none.
+    /// The deduplication ID, or empty for none. A queue does not store another message with the same ID within its
+    /// deduplication window. See also `unique`.
     #[prost(string, tag = "10")]
     pub dedupe_id: String,
-    /// Messages of one group are delivered one after the other. Empty: none.
+    /// The ordering group, or empty for none. Messages in the same group are delivered one at a time.
     #[prost(string, tag = "11")]
     pub group: String,
-    /// Ready at once also where the queue has a default delay.
+    /// Whether to bypass the queue's default delay.
     #[prost(bool, tag = "12")]
     pub immediate: bool,
-    /// The `dedupe_id` holds for as long as this message is not gone, instead of for the queue's window.
+    /// Whether `dedupe_id` suppresses duplicates for as long as the message is in the queue, rather than for a fixed
+    /// window.
     #[prost(bool, tag = "20")]
     pub unique: bool,
-    /// An exchange or a queue that does not exist is as one that leads nowhere: the message is not stored, and the others of
-    /// the command are; and a queue that rejects it keeps it from no other one. `mandatory` says nothing then.
+    /// Whether the command's other messages are still published if this message cannot be stored. If set:
+    ///
+    /// - A missing exchange or queue makes the message unroutable instead of failing the command.
+    /// - A rejection by one queue does not affect other queues.
+    /// - `mandatory` is ignored.
     #[prost(bool, tag = "21")]
     pub independent: bool,
-    /// Where it goes besides, or instead.
+    /// Optional routing instructions that add routing keys or name the destination queue directly.
     #[prost(message, optional, boxed, tag = "22")]
-    pub aim: Option<Box<Aim>>,
+    pub routing_override: Option<Box<RoutingOverride>>,
+    /// Whether `delay_ms` comes from the `x-delay` header. If so, the delay applies only at delayed exchanges.
+    #[prost(bool, tag = "23")]
+    pub from_x_delay: bool,
+    /// Whether the message has an AMQP TTL of 0: it expires if the queue has no consumer or if it is requeued.
+    /// `ttl_ms` is then the time that a consumer has to make room for it.
+    #[prost(bool, tag = "24")]
+    pub zero_ttl: bool,
 }
 
-/// Where a message goes that does not go by its exchange and its key alone.
+/// An override that either gives a message additional routing keys or sends it directly to a queue, bypassing the
+/// exchange.
 #[derive(Clone, PartialEq, prost::Message)]
-pub struct Aim {
-    /// Its exchange routes it by these keys, too. A queue to which several of them lead gets one copy.
+pub struct RoutingOverride {
+    /// Additional routing keys. A queue that matches several keys receives only one copy.
     #[prost(string, repeated, tag = "1")]
-    pub further_keys: Vec<String>,
-    /// Not empty: it goes to this queue and nowhere else. Exchange and key stay with it: for who reads it, and for its dead letter.
+    pub additional_keys: Vec<String>,
+    /// The destination queue. If set, the message bypasses routing, but its original exchange and routing key are still
+    /// shown to consumers and used for dead-lettering. If empty, the message is routed normally.
     #[prost(string, tag = "2")]
     pub queue: String,
 }
 
 impl PublishMessage {
-    /// What it is routed by beside its own key.
-    pub(crate) fn further_keys(&self) -> &[String] {
-        self.aim.as_ref().map_or(&[], |aim| &aim.further_keys)
+    /// Clears the fields that Dwell 0.1.0 does not decode.
+    pub(super) fn clear_v0_2_fields(&mut self) {
+        (self.from_x_delay, self.zero_ttl) = (false, false);
     }
 
-    /// Whether nodes before [`super::FORMAT_OF_DOORS`] would overlook something of it.
-    pub(crate) fn is_of_a_door(&self) -> bool {
-        self.independent || !self.content.properties.is_empty()
+    /// Returns the routing keys that apply in addition to `routing_key`.
+    pub(crate) fn additional_keys(&self) -> &[String] {
+        self.routing_override.as_ref().map_or(&[], |routing_override| &routing_override.additional_keys)
+    }
+
+    /// Returns the additional routing keys to store with the message. For the default exchange, the keys are queue
+    /// names, which only AMQP messages keep. Dwell 0.1.0 never keeps them.
+    pub(crate) fn stored_keys(&self, has_v0_2: bool) -> &[String] {
+        if !self.exchange.is_empty() || has_v0_2 && self.content.is_amqp() { self.additional_keys() } else { &[] }
     }
 }
 
-/// What the application put into a message; the machine stores it and does not look inside.
+/// The application-defined content of a message. The state machine treats it as opaque data.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Content {
     /// The payload.
@@ -111,29 +123,31 @@ pub struct Content {
     /// MIME type of the body.
     #[prost(string, tag = "3")]
     pub content_type: String,
-    /// Ties a reply to its request.
+    /// The ID that correlates a reply with its request.
     #[prost(string, tag = "4")]
     pub correlation_id: String,
-    /// Where a reply should go.
+    /// The address to send replies to.
     #[prost(string, tag = "5")]
     pub reply_to: String,
-    /// The application's own id.
+    /// The message ID assigned by the application.
     #[prost(string, tag = "6")]
     pub message_id: String,
-    /// What another protocol carries beside the body, as it came. Not a slice of the log entry, which it would hold.
+    /// The raw properties of a message that was published over another protocol, such as AMQP. This is a `Vec` because
+    /// a `Bytes` slice would keep the whole log entry in memory.
     #[prost(bytes = "vec", tag = "7")]
     pub properties: Vec<u8>,
-    /// Of those of `headers` that are no texts: what they are.
+    /// The type of each non-text header in `headers`.
     #[prost(btree_map = "string, enumeration(HeaderType)", tag = "8")]
     pub header_types: BTreeMap<String, i32>,
 }
 
-/// What the text of a header stands for. The machine compares types, and does not look whether a text is of one.
+/// The original type of a header value. Values are always stored as text. The state machine compares types, but does
+/// not check that a value is valid for its type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
-#[allow(missing_docs, reason = "the API tells what their texts are")]
+#[allow(missing_docs, reason = "the API reference documents the text format of each type")]
 pub enum HeaderType {
-    /// In a binding: any type.
+    /// No specific type. In a binding, matches any type.
     Unspecified = 0,
     Text = 1,
     Integer = 2,
@@ -144,19 +158,24 @@ pub enum HeaderType {
     Bytes = 7,
     List = 8,
     Table = 9,
-    /// It has no value. In a binding: any value, of any type.
+    /// A header without a value. When used in a binding, it matches any value of any type.
     Void = 10,
 }
 
 impl Content {
-    /// Of the headers' names and values together, of their types, and of the properties, in bytes.
+    /// Returns whether the message was published over AMQP.
+    pub(crate) fn is_amqp(&self) -> bool {
+        !self.properties.is_empty()
+    }
+
+    /// Returns the combined size of the headers (names, values and types) and the raw properties, in bytes.
     pub fn headers_bytes(&self) -> usize {
         let headers = self.headers.iter().map(|(name, value)| name.len() + value.len());
         let types = self.header_types.keys().map(|name| name.len() + 1);
         headers.chain(types).sum::<usize>() + self.properties.len()
     }
 
-    /// Of all texts beside the headers together, and of the properties, in bytes.
+    /// Returns the combined size of the text fields and the raw properties, in bytes. Headers are not included.
     pub(crate) fn texts_bytes(&self) -> usize {
         let Content {
             body: _,
@@ -171,46 +190,82 @@ impl Content {
         content_type.len() + correlation_id.len() + reply_to.len() + message_id.len() + properties.len()
     }
 
-    /// What the message brings along, in bytes: its body and headers.
+    /// Returns the size of the body and headers, in bytes.
     pub fn size(&self) -> usize {
         self.body.len() + self.headers_bytes()
     }
 
-    /// What a copy takes in memory that shares the body, in bytes, about.
+    /// Estimates the memory used by one copy of the message, in bytes. The body is excluded because copies share it.
     pub(crate) fn copy_bytes(&self) -> usize {
         self.headers_bytes() + (self.headers.len() + self.header_types.len()) * crate::limits::HEADER_BYTES
     }
 }
 
-/// Numbers a producer's commands from 1, so that a repeated one is done once.
+/// The sequence number that a producer assigns to a command, so that a retried command takes effect only once.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct ProducerSequence {
-    /// Unique to the producer.
+    /// The producer's unique ID.
     #[prost(string, tag = "1")]
     pub producer_id: String,
-    /// A number in the namespace or of the producer, from 1.
+    /// The command's sequence number, starting at 1 for each producer.
     #[prost(uint64, tag = "2")]
     pub sequence: u64,
-    /// What tells this request from another one under the same number: see [`super::Command::with_digest`]. 0: it is not
-    /// known, and nothing is compared.
+    /// A hash of the request, used to detect reuse of the sequence number for a different request. 0 disables the
+    /// check. See [`super::Command::with_digest`].
     #[prost(fixed64, tag = "3")]
     pub digest: u64,
-    /// By which rule the digest was made: only those of one rule are compared.
+    /// The version of the digest algorithm. Only digests of the same version are compared.
     #[prost(uint32, tag = "4")]
     pub digest_rule: u32,
-    /// If the command is refused, the producer takes no later number. Heeded since [`super::FORMAT_OF_RETRIES`].
+    /// Whether to close the producer if this command is rejected, so that its subsequent commands are rejected too.
     #[prost(bool, tag = "5")]
-    pub ends_if_refused: bool,
+    pub close_on_error: bool,
 }
 
-/// Acknowledges leases and publishes messages, all or nothing: if a lease is not held any more, or a message
-/// cannot be stored, nothing happens.
+/// A command that acknowledges leases and publishes messages atomically. It has no effect if a lease is no longer held
+/// or a message cannot be stored.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Transact {
-    /// What to acknowledge.
+    /// The leases to acknowledge.
     #[prost(message, repeated, tag = "1")]
     pub acks: Vec<Ack>,
-    /// What to store.
+    /// The messages to publish.
     #[prost(message, required, tag = "2")]
     pub publish: Publish,
+}
+
+/// The requested due time of a message.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Due {
+    /// No due time was requested, so the queue's default delay applies.
+    Unset,
+    After(u64),
+    At(u64),
+}
+
+impl Due {
+    pub fn requested_by(message: &PublishMessage) -> Due {
+        match (message.deliver_at_ms, message.delay_ms) {
+            (0, 0) if message.immediate => Due::After(0),
+            (0, 0) => Due::Unset,
+            (0, _) if message.from_x_delay => Due::Unset,
+            (0, delay_ms) => Due::After(delay_ms),
+            (at_ms, _) => Due::At(at_ms),
+        }
+    }
+
+    /// Returns the time at which a message becomes ready if it is stored at `now_ms`.
+    #[inline]
+    pub fn resolve(self, now_ms: u64, default_delay_ms: u64) -> u64 {
+        match self {
+            Due::Unset => now_ms.saturating_add(default_delay_ms),
+            Due::After(delay_ms) => now_ms.saturating_add(delay_ms),
+            Due::At(at_ms) => at_ms.max(now_ms),
+        }
+    }
+}
+
+/// Estimates the memory used by additional routing keys, in bytes.
+pub(crate) fn keys_bytes(keys: &[String]) -> usize {
+    keys.iter().map(|key| key.len() + size_of::<String>()).sum()
 }

@@ -1,70 +1,75 @@
-//! Commands about the catalog of namespaces, which the first group keeps.
+//! Commands for the namespace catalog, which is stored in the system group.
 
-/// The namespace of the first group. It is on all members, and not in the catalog.
+/// The name of the default namespace, which is stored in the system Raft group. This namespace is replicated on every
+/// member and is not listed in the catalog.
 pub(crate) const DEFAULT_NAMESPACE: &str = "default";
 
-/// The most that a namespace may hold; 0: no limit. The front end sees to it.
+/// A namespace's quotas. A value of 0 means unlimited. Quotas are enforced by the server, not by the state machine.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct Quotas {
-    /// How many queues.
+    /// The maximum number of queues.
     #[prost(uint64, tag = "1")]
     pub queues: u64,
-    /// Scheduled, ready and leased ones together.
+    /// The maximum total number of scheduled, ready and leased messages.
     #[prost(uint64, tag = "2")]
     pub messages: u64,
-    /// Of their bodies and headers.
+    /// The maximum total size of message bodies and headers, in bytes.
     #[prost(uint64, tag = "3")]
     pub bytes: u64,
-    /// Of AMQP, at each node.
+    /// The maximum number of AMQP connections per node.
     #[prost(uint64, tag = "4")]
     pub connections: u64,
 }
 
-/// One of the first members of a namespace's group. Each of them must begin with the same list, addresses included.
+/// An initial member of a namespace's Raft group. All initial members must bootstrap with the same list of node IDs and
+/// addresses.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
-pub struct Founder {
-    /// The node's id in the cluster.
+pub struct BootstrapNode {
+    /// The node's ID in the cluster.
     #[prost(uint64, tag = "1")]
     pub node_id: u64,
-    /// Where other nodes reach it.
+    /// The address that other nodes connect to.
     #[prost(string, tag = "2")]
     pub peer_address: String,
-    /// Where clients reach it.
+    /// The address that clients connect to.
     #[prost(string, tag = "3")]
     pub client_address: String,
 }
 
-/// Makes a namespace, with a group id that none had before. One that is there with the same replicas and zones is left as it is.
+/// A command that creates a namespace and assigns it a unique Raft group ID. The command has no effect if the namespace
+/// already exists with the same replica count and zones.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct CreateNamespace {
-    /// Letters, digits, `-`, `_` and `.`; the first one a letter or a digit.
+    /// The namespace's name. It may contain letters, digits, `-`, `_` and `.`, and must start with a letter or digit.
     #[prost(string, tag = "1")]
     pub name: String,
-    /// On how many nodes it is to be: 1, 3 or 5.
+    /// The number of replicas: 1, 3 or 5.
     #[prost(uint32, tag = "2")]
     pub replicas: u32,
-    /// It is placed in these zones only; empty: in any. Their order means nothing.
+    /// The zones in which replicas may be placed. The order does not matter. If empty, all zones are allowed.
     #[prost(string, repeated, tag = "3")]
     pub zones: Vec<String>,
-    /// The most that it may hold.
+    /// The namespace's quotas.
     #[prost(message, required, tag = "4")]
     pub quotas: Quotas,
-    /// The nodes that it begins on. Not looked at if it is there already.
+    /// The nodes that host the initial replicas. Ignored if the namespace already exists.
     #[prost(message, repeated, tag = "5")]
-    pub founders: Vec<Founder>,
-    /// 0: it begins with nothing. Else it has one founder, which has its first rows under this number; and one that is there
-    /// already is not the same unless it has that number too.
+    pub bootstrap_nodes: Vec<BootstrapNode>,
+    /// The ID of the restored data that the namespace starts with, or 0 to start empty.
+    ///
+    /// If this is set, the node that holds the restored data must be the only bootstrap node. If the namespace already
+    /// exists, it must have the same `origin`.
     #[prost(fixed64, tag = "6")]
     pub origin: u64,
 }
 
-/// Changes what is given of a namespace. It moves nothing: see [`PlaceNamespace`].
+/// A command that updates the given settings of a namespace. It does not move replicas; see [`PlaceNamespace`].
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct UpdateNamespace {
     /// The namespace's name.
     #[prost(string, tag = "1")]
     pub name: String,
-    /// 1, 3 or 5.
+    /// The number of replicas: 1, 3 or 5.
     #[prost(uint32, optional, tag = "2")]
     pub replicas: Option<u32>,
     /// See [`Quotas::queues`].
@@ -81,7 +86,7 @@ pub struct UpdateNamespace {
     pub connections_max: Option<u64>,
 }
 
-/// Takes a namespace out of the catalog, and the permissions for it from the users.
+/// A command that removes a namespace from the catalog and revokes all permissions for it.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct DeleteNamespace {
     /// The namespace's name.
@@ -89,38 +94,42 @@ pub struct DeleteNamespace {
     pub name: String,
 }
 
-/// Says on which nodes a namespace is to be, also while it is being moved.
+/// A command that assigns a namespace's replicas to nodes. It is accepted even if replicas are still being moved for an
+/// earlier assignment.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct PlaceNamespace {
-    /// By its group, so that a late command does not hit another namespace of the same name.
+    /// The ID of the namespace's Raft group. Unlike names, group IDs are never reused, so a stale command cannot affect
+    /// a new namespace with the same name.
     #[prost(uint64, tag = "1")]
     pub group_id: u64,
-    /// Its epoch when this was planned. Refused if it has another by now.
+    /// The expected placement epoch, a version number that increases whenever the namespace's replicas are reassigned.
+    /// The command is rejected if the current epoch differs.
     #[prost(uint64, tag = "2")]
     pub epoch: u64,
-    /// All of them, each once.
+    /// The complete list of nodes that should host a replica, without duplicates.
     #[prost(uint64, repeated, tag = "3")]
     pub nodes: Vec<u64>,
 }
 
-/// Notes that a namespace is where it was placed.
+/// A command that marks the migration of a namespace's replicas as complete.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct SettleNamespace {
-    /// The namespace's group.
+    /// The namespace's group ID.
     #[prost(uint64, tag = "1")]
     pub group_id: u64,
-    /// The epoch whose move was carried out. Refused if it has another by now.
+    /// The version of the replica assignment to mark as complete. The command is rejected if there is a newer
+    /// assignment.
     #[prost(uint64, tag = "2")]
     pub epoch: u64,
 }
 
-/// Notes that a node is to hold no replicas, or may again.
+/// A command that starts or cancels a drain, which moves all namespace replicas off a node.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct DrainNode {
-    /// Whether it is a member is for the front end to know.
+    /// The node's ID. The server must check that the node is a cluster member, because the state machine does not.
     #[prost(uint64, tag = "1")]
     pub node_id: u64,
-    /// It takes replicas again.
+    /// Whether to cancel the drain, so that the node can host replicas again.
     #[prost(bool, tag = "2")]
     pub cancel: bool,
 }

@@ -1,103 +1,177 @@
-//! Commands about queues.
+//! Commands for queues.
 
-/// Makes a queue, or confirms that it exists with these settings.
+use super::amqp::{AmqpOverflow, AmqpSettings, QueueType};
+
+/// A command that creates a queue. If the queue already exists, the command checks that its settings match.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct DeclareQueue {
     /// The queue's name.
     #[prost(string, tag = "1")]
     pub queue: String,
-    /// With the defaults filled in.
+    /// The queue's settings, with defaults filled in.
     #[prost(message, required, tag = "2")]
     pub settings: QueueSettings,
-    /// The user who declares it; empty: nobody is told apart.
+    /// The user who declares the queue, or empty if authentication is disabled.
     #[prost(string, tag = "3")]
     pub owner: String,
-    /// What another protocol declares it with that no setting stands for. If it has one, and is declared with another one, that is refused.
-    /// Empty: nothing is said, and nothing compared.
+    /// Protocol-specific declaration arguments, such as AMQP arguments, that have no equivalent Dwell setting.
+    /// Redeclaring the queue with a different value fails, unless the old or new value is empty.
     #[prost(string, tag = "4")]
     pub declared_with: String,
 }
 
-/// A queue's settings, with the defaults filled in by the front end. What is 0 or absent is off.
+/// A queue's settings, with defaults filled in by the server. A value of 0 or `None` disables a setting.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct QueueSettings {
-    /// How long a delivered message may go unacknowledged.
+    /// The maximum time that a delivered message may remain unacknowledged.
     #[prost(uint64, tag = "1")]
     pub lease_timeout_ms: u64,
-    /// How often a message may come back; 0: without limit; [`QueueSettings::TRIED_ONCE`]: never.
+    /// The maximum number of redeliveries of a message. 0 means unlimited, and [`QueueSettings::TRIED_ONCE`] disables
+    /// redelivery.
     #[prost(uint32, tag = "2")]
     pub delivery_limit: u32,
-    /// Delay of messages that bring no time of their own.
+    /// The default delay, used for messages that specify neither a delay nor a delivery time.
     #[prost(uint64, tag = "3")]
     pub default_delay_ms: u64,
-    /// Longest time that a message is ready before it expires; a message's own shorter one wins.
+    /// The maximum time to live of a message, measured from when it becomes ready. A shorter per-message TTL takes
+    /// precedence.
     #[prost(uint64, tag = "4")]
     pub message_ttl_ms: u64,
-    /// The queue is deleted when nobody has used it for this long.
+    /// How long the queue can remain unused before it is deleted.
     #[prost(uint64, tag = "5")]
     pub idle_ttl_ms: u64,
-    /// Most messages it holds, in any state.
+    /// The maximum number of messages in the queue, regardless of their state. See also `limits_ready`.
     #[prost(uint64, tag = "6")]
     pub messages_max: u64,
-    /// Most body bytes it holds, in any state.
+    /// The maximum total size of all message bodies and headers, in bytes. Messages in every state count toward this
+    /// limit.
     #[prost(uint64, tag = "7")]
     pub bytes_max: u64,
-    /// What gives way when it is full.
+    /// The policy that applies when the queue is full.
     #[prost(enumeration = "Overflow", tag = "8")]
     pub overflow: i32,
-    /// Where its dead letters go; absent: nowhere.
+    /// The dead-letter target, or `None` to discard dead letters.
     #[prost(message, optional, tag = "9")]
     pub dead_letter: Option<DeadLetter>,
-    /// Higher priorities are lowered to this; absent: 255.
+    /// The maximum message priority. Higher priorities are clamped to this value. Defaults to 255.
     #[prost(uint32, optional, tag = "10")]
     pub priority_max: Option<u32>,
-    /// How long a `dedupe_id` is remembered.
+    /// The length of the deduplication window. A message that repeats a `dedupe_id` within this window is treated as a
+    /// duplicate.
     #[prost(uint64, tag = "11")]
     pub dedupe_window_ms: u64,
-    /// All messages go to one consumer, until its session ends.
+    /// Whether messages are delivered to only one consumer at a time. That consumer stays active until its session
+    /// closes.
     #[prost(bool, tag = "12")]
     pub single_active_consumer: bool,
-    /// Nothing is delivered.
+    /// Whether delivery is paused.
     #[prost(bool, tag = "13")]
     pub paused: bool,
-    /// When a returned message becomes ready again; absent: at once, at its old position.
+    /// The backoff policy for requeued messages. If `None`, messages immediately return to their previous positions in
+    /// the queue.
     #[prost(message, optional, tag = "14")]
     pub backoff: Option<Backoff>,
-    /// A ready message gains one priority for each such time that it waits.
+    /// The priority aging interval. A ready message gains one priority level for each interval that it waits.
     #[prost(uint64, tag = "15")]
     pub aging_ms: u64,
-    /// How long a message that a consumer's stream brought may go unsettled; 0: as long as the stream lives.
+    /// The maximum time that a message delivered on a consumer stream may remain unsettled. If 0, there is no limit
+    /// while the stream is open.
     #[prost(uint64, tag = "16")]
     pub work_timeout_ms: u64,
-    /// The queue is deleted, with what it holds, when its last consumer has gone.
+    /// Whether to delete the queue and its messages when its last consumer unsubscribes.
     #[prost(bool, tag = "17")]
     pub auto_delete: bool,
-    /// An idle queue is deleted with what it holds, and whatever comes to it.
+    /// Whether to delete an idle queue even if it holds messages or is still receiving them.
     #[prost(bool, tag = "18")]
     pub idle_discards: bool,
-    /// `messages_max` is of ready messages alone.
+    /// Whether `messages_max` counts only ready messages.
     #[prost(bool, tag = "19")]
     pub limits_ready: bool,
-    /// Most bytes that the bodies of its ready messages have together.
+    /// The maximum total size of the bodies of ready messages, in bytes.
     #[prost(uint64, tag = "20")]
     pub ready_bytes_max: u64,
+    /// Whether unroutable dead letters are retained or dropped.
+    #[prost(enumeration = "DeadLetterStrategy", tag = "21")]
+    pub dead_letter_strategy: i32,
+    /// The AMQP options. If they are set, the queue follows RabbitMQ's semantics.
+    #[prost(message, optional, tag = "22")]
+    pub amqp: Option<AmqpSettings>,
 }
 
 impl QueueSettings {
-    /// The delivery limit by which no message comes back: 0 says something else.
+    /// The `delivery_limit` value that disables redelivery. A sentinel is needed because 0 means unlimited.
     pub const TRIED_ONCE: u32 = u32::MAX;
 
-    /// Whether nodes before [`super::FORMAT_OF_DOORS`] would overlook something of them.
-    pub(crate) fn are_of_a_door(&self) -> bool {
-        self.auto_delete || self.idle_discards || self.limits_ready
-    }
-
-    /// Whether the queue can be full.
+    /// Returns whether the queue has a length or size limit.
     pub(crate) fn has_limit(&self) -> bool {
         self.messages_max > 0 || self.bytes_max > 0 || self.ready_bytes_max > 0
     }
 
-    /// How often a message may come back. `None`: without limit.
+    /// Returns whether unroutable dead letters stay in the queue.
+    pub(crate) fn retains_dead_letters(&self) -> bool {
+        match self.dead_letter_strategy() {
+            DeadLetterStrategy::Unspecified => self.amqp.is_none(),
+            strategy => strategy == DeadLetterStrategy::AtLeastOnce,
+        }
+    }
+
+    /// Returns whether the queue tracks the size of its ready messages. An AMQP queue always does, because a policy may
+    /// limit it later.
+    pub(crate) fn tracks_ready_bytes(&self) -> bool {
+        self.ready_bytes_max > 0 || self.amqp.is_some()
+    }
+
+    /// Returns whether the queue emulates a quorum queue.
+    pub(crate) fn is_quorum(&self) -> bool {
+        self.amqp.is_some_and(|amqp| amqp.queue_type() == QueueType::Quorum)
+    }
+
+    /// Returns whether the queue accepts every message and then drops from its front, like RabbitMQ's `drop-head`.
+    pub(crate) fn trims_front(&self) -> bool {
+        self.amqp.is_some() && self.has_limit() && self.overflow() != Overflow::Reject
+    }
+
+    /// Returns whether a message that the full queue rejects is also dead-lettered.
+    pub(crate) fn dead_letters_rejected(&self) -> bool {
+        self.amqp.is_some_and(|amqp| amqp.overflow() == AmqpOverflow::RejectPublishDlx) && self.dead_letter.is_some()
+    }
+
+    /// Returns the name of the first setting that conflicts with a redeclaration. The AMQP options are compared only
+    /// if both sides have them, so that gRPC clients, AMQP clients and Dwell 0.1.0 can declare the same queue.
+    pub fn conflict_with(&self, requested: &QueueSettings) -> Option<&'static str> {
+        let is_explicit = requested.dead_letter_strategy() != DeadLetterStrategy::Unspecified;
+        // Dwell 0.1.0 did not store the strategy of an AMQP queue.
+        let is_unknown = requested.amqp.is_some() && self.amqp.is_none() && self.dead_letter_strategy == 0;
+        if is_explicit && !is_unknown && requested.retains_dead_letters() != self.retains_dead_letters() {
+            return Some("dead_letter_strategy");
+        }
+        let comparable = |settings: &QueueSettings| {
+            settings.amqp.map(|amqp| (settings.is_quorum(), AmqpSettings { queue_type: 0, ..amqp }))
+        };
+        let differs = comparable(self).zip(comparable(requested)).is_some_and(|(one, other)| one != other);
+        self.first_difference(requested).or(differs.then_some("amqp"))
+    }
+
+    /// Copies one setting from `other`, and resets the AMQP option that refines it. Returns `false` if there is no
+    /// setting with this name.
+    pub(crate) fn copy_field(&mut self, other: &QueueSettings, name: &str) -> bool {
+        match (name, &mut self.amqp) {
+            ("dead_letter_strategy", _) => {
+                self.dead_letter_strategy = other.dead_letter_strategy;
+                return true;
+            }
+            ("message_ttl_ms", Some(amqp)) => amqp.zero_ttl = false,
+            ("messages_max" | "ready_bytes_max", Some(amqp)) => amqp.zero_length = false,
+            ("overflow", Some(amqp)) => amqp.set_overflow(match other.overflow() {
+                Overflow::Reject => AmqpOverflow::RejectPublish,
+                Overflow::DropHead | Overflow::DeadLetterHead => AmqpOverflow::DropHead,
+            }),
+            _ => {}
+        }
+        self.copy_by_name(other, name)
+    }
+
+    /// Returns the maximum number of redeliveries of a message, or `None` if there is no limit.
     pub(crate) fn returns_max(&self) -> Option<u32> {
         match self.delivery_limit {
             0 => None,
@@ -107,65 +181,77 @@ impl QueueSettings {
     }
 }
 
-/// What gives way when a message comes to a full queue.
+/// The policy that applies when a message arrives at a full queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, prost::Enumeration)]
 #[repr(i32)]
 pub enum Overflow {
-    /// The newcomer.
+    /// Rejects the new message.
     Reject = 0,
-    /// The first ready message of the lowest priority.
+    /// Drops the first ready message at the lowest priority level.
     DropHead = 1,
-    /// The same, as a dead letter.
+    /// Dead-letters the first ready message among those with the lowest priority.
     DeadLetterHead = 2,
 }
 
-/// Where dead letters go.
+/// The handling of dead letters that match no queue.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, prost::Enumeration)]
+#[repr(i32)]
+pub enum DeadLetterStrategy {
+    /// `AtMostOnce` for a queue that was declared over AMQP, and `AtLeastOnce` for any other queue.
+    Unspecified = 0,
+    /// Retains the dead letter in its source queue until it can be routed.
+    AtLeastOnce = 1,
+    /// Drops the dead letter.
+    AtMostOnce = 2,
+}
+
+/// The destination of a queue's dead letters.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct DeadLetter {
-    /// Empty: the default exchange.
+    /// The dead-letter exchange, or empty for the default exchange.
     #[prost(string, tag = "1")]
     pub exchange: String,
-    /// Absent: the key that the message was published with.
+    /// The routing key for dead letters, or `None` to keep each message's original key.
     #[prost(string, optional, tag = "2")]
     pub routing_key: Option<String>,
 }
 
-/// How long a returned message waits before it is ready again, by how often it came back.
+/// A retry policy that delays a requeued message based on its delivery count.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Backoff {
-    /// How the wait grows.
+    /// The backoff strategy: fixed, linear or exponential.
     #[prost(enumeration = "BackoffKind", tag = "1")]
     pub kind: i32,
-    /// The first wait.
+    /// The delay before the first retry.
     #[prost(uint64, tag = "2")]
     pub base_ms: u64,
-    /// The longest wait; 0: ten years.
+    /// The maximum delay. 0 means ten years.
     #[prost(uint64, tag = "3")]
     pub cap_ms: u64,
-    /// Up to this share of the wait, in percent, is taken off, by chance.
+    /// The maximum percentage by which each delay is randomly shortened.
     #[prost(uint32, tag = "4")]
     pub jitter_percent: u32,
 }
 
-/// How a wait grows.
+/// The strategy that determines how the delay grows with each retry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, prost::Enumeration)]
 #[repr(i32)]
 pub enum BackoffKind {
-    /// `base`, always.
+    /// The delay is always `base_ms`.
     Fixed = 0,
-    /// `base`, 2 `base`, 3 `base`…
+    /// The delay increases by `base_ms` with each retry.
     Linear = 1,
-    /// `base`, 2 `base`, 4 `base`…
+    /// The delay starts at `base_ms` and doubles with each retry.
     Exponential = 2,
 }
 
-/// Changes a queue's settings.
+/// A command that changes a queue's settings.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct UpdateQueue {
     /// The queue's name.
     #[prost(string, tag = "1")]
     pub queue: String,
-    /// The new values; only those of `fields` are looked at.
+    /// The new values. Only the settings named in `fields` are used.
     #[prost(message, required, tag = "2")]
     pub settings: QueueSettings,
     /// Names of the settings to change.
@@ -173,19 +259,51 @@ pub struct UpdateQueue {
     pub fields: Vec<String>,
 }
 
-/// Removes a queue at once from sight; its messages are swept in bounded steps by [`Release`].
+/// A command that deletes a queue. The queue disappears immediately, and later [`Release`](crate::Release) commands
+/// delete its messages in batches.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct DeleteQueue {
     /// The queue's name.
     #[prost(string, tag = "1")]
     pub queue: String,
-    /// Refuse if it holds a message.
+    /// Whether to refuse the deletion if the queue has messages.
     #[prost(bool, tag = "2")]
     pub if_empty: bool,
-    /// Refuse if it has a consumer.
+    /// Whether to refuse the deletion if the queue has consumers.
     #[prost(bool, tag = "3")]
     pub if_unused: bool,
-    /// Refuse if a message is ready or scheduled. Those that are leased go with it.
+    /// Whether to refuse the deletion if the queue has ready or scheduled messages. Leased messages do not prevent the
+    /// deletion, and are deleted with the queue.
     #[prost(bool, tag = "4")]
     pub if_none_waits: bool,
+}
+
+/// Implements access to the settings by field name.
+macro_rules! settings_by_name {
+    ($($field:ident),*) => {
+        impl QueueSettings {
+            /// Returns the name of the first setting that differs.
+            pub(crate) fn first_difference(&self, other: &QueueSettings) -> Option<&'static str> {
+                $(if self.$field != other.$field {
+                    return Some(stringify!($field));
+                })*
+                None
+            }
+
+            /// Copies one setting from `other`. Returns `false` if there is no setting with this name.
+            fn copy_by_name(&mut self, other: &QueueSettings, name: &str) -> bool {
+                match name {
+                    $(stringify!($field) => self.$field.clone_from(&other.$field),)*
+                    _ => return false,
+                }
+                true
+            }
+        }
+    };
+}
+
+settings_by_name! {
+    lease_timeout_ms, delivery_limit, default_delay_ms, message_ttl_ms, idle_ttl_ms, messages_max, bytes_max, overflow,
+    dead_letter, priority_max, dedupe_window_ms, single_active_consumer, paused, backoff, aging_ms, work_timeout_ms,
+    auto_delete, idle_discards, limits_ready, ready_bytes_max
 }

@@ -1,92 +1,74 @@
-//! Commands about schedules.
+//! Commands for schedules.
 
-use super::PublishMessage;
+use super::message::PublishMessage;
+use crate::cron::{GRAMMAR, RecurrenceError, parse_expression, parse_times};
 
-/// Makes a recurring publication, or changes it.
+/// A command that creates or replaces a schedule.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct DeclareSchedule {
     /// The schedule's name.
     #[prost(string, tag = "1")]
     pub schedule: String,
-    /// With the defaults filled in.
+    /// The schedule's definition, with defaults filled in.
     #[prost(message, required, tag = "2")]
     pub definition: ScheduleDefinition,
-    /// If it exists with another definition: change it, instead of refusing.
+    /// Whether to replace an existing schedule whose definition differs. If `false`, such a conflict is an error.
     #[prost(bool, tag = "3")]
     pub replace: bool,
-    /// Which rules it is applied by: 0 are those of the first version, 1 has [`DeclareSchedule::RULES`].
+    /// The version of the rules for replacing an existing schedule. Must be [`DeclareSchedule::RULES`].
     #[prost(uint32, tag = "4")]
     pub rules: u32,
-    /// The user who declares it; empty: nobody is told apart. It does not fire while there is no such user.
+    /// The user who declares the schedule, or empty if authentication is disabled. The schedule fires only while this
+    /// user exists.
     #[prost(string, tag = "5")]
     pub owner: String,
 }
 
 impl DeclareSchedule {
-    /// The present rules: a due time whose firing is still to come fires with the definition that replaces the one it
-    /// was planned by, and definitions are the same if they mean the same.
+    /// The current version of the rules for replacing an existing schedule. Every `DeclareSchedule` command must set
+    /// `rules` to this value. Otherwise, a node running Dwell 0.1.0 would fall back to the behavior of pre-release
+    /// builds.
     pub const RULES: u32 = 1;
-
-    /// The same declaration for nodes that know neither grammars nor these rules; none if it would mean something else
-    /// to them. Replacing loses a due time whose firing is still to come then.
-    pub fn in_first_format(&self) -> Option<DeclareSchedule> {
-        if self.definition.message.unique {
-            return None;
-        }
-        let mut old = DeclareSchedule { rules: 0, ..self.clone() };
-        if let Some(Pattern::Cron(cron)) = &mut old.definition.recurrence.pattern {
-            *cron = cron.in_first_grammar()?;
-        }
-        Some(old)
-    }
-
-    /// Whether nodes before format 4 must not apply it.
-    pub(crate) fn is_of_the_first_format(&self) -> bool {
-        let cron = match &self.definition.recurrence.pattern {
-            Some(Pattern::Cron(cron)) => cron.grammar,
-            _ => 0,
-        };
-        self.rules == 0 && cron == 0
-    }
 }
 
-/// A recurring publication.
+/// The definition of a schedule: a message and the times at which to publish it.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct ScheduleDefinition {
-    /// When.
+    /// The rule that determines the due times.
     #[prost(message, required, tag = "1")]
     pub recurrence: Recurrence,
-    /// No due time before this; 0: not set.
+    /// The schedule's start time (inclusive), or 0 if unset.
     #[prost(uint64, tag = "2")]
     pub start_at_ms: u64,
-    /// No due time at or after this; 0: not set.
+    /// The schedule's end time (exclusive), or 0 if unset.
     #[prost(uint64, tag = "3")]
     pub end_at_ms: u64,
-    /// Each firing comes up to this much after its due time.
+    /// The maximum random delay added to each due time before the schedule fires.
     #[prost(uint64, tag = "4")]
     pub jitter_ms: u64,
-    /// A due time handled later than this after it has been missed.
+    /// The misfire threshold. A firing that is late by more than this counts as missed.
     #[prost(uint64, tag = "5")]
     pub misfire_after_ms: u64,
-    /// How many due times missed in a row fire nevertheless, the oldest first: 0 skips them all.
+    /// The maximum number of consecutive missed firings to catch up on, oldest first. 0 skips them all.
     #[prost(uint32, tag = "6")]
     pub misfires_max: u32,
-    /// What to publish; a delay or absolute time in it is counted from the firing.
+    /// The message to publish. Its delay and expiry are evaluated each time the schedule fires.
     #[prost(message, required, tag = "7")]
     pub message: PublishMessage,
 }
 
-/// When a schedule is due.
+/// The rule that determines when a schedule is due.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Recurrence {
-    /// Absent only in what a newer node wrote.
+    /// The recurrence pattern. It is `None` only if the command was written by a newer version and uses a pattern type
+    /// that this version does not support.
     #[prost(oneof = "Pattern", tags = "1, 2, 3")]
     pub pattern: Option<Pattern>,
 }
 
-/// See [`Recurrence`].
+/// The kind of a [`Recurrence`], with its parameters.
 #[derive(Clone, PartialEq, Eq, prost::Oneof)]
-#[allow(missing_docs, reason = "documented at the structs")]
+#[allow(missing_docs, reason = "each variant is documented on the struct that it wraps")]
 pub enum Pattern {
     #[prost(message, tag = "1")]
     Cron(Cron),
@@ -96,40 +78,40 @@ pub enum Pattern {
     Dates(Dates),
 }
 
-/// Due when the clock on the wall of a time zone says so.
+/// A recurrence defined by a cron expression and the time zone in which it is evaluated.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Cron {
-    /// Five fields, or six with seconds in front.
+    /// The cron expression: five fields, or six with a leading seconds field.
     #[prost(string, tag = "1")]
     pub expression: String,
-    /// IANA name, such as `Europe/Vienna`.
+    /// The IANA time zone name, such as `Europe/Vienna`.
     #[prost(string, tag = "2")]
     pub time_zone: String,
-    /// The grammar of the expression; 0: that of the versions which knew one alone.
+    /// The version of the expression's grammar, as set by [`Cron::new`].
     #[prost(uint32, tag = "3")]
     pub grammar: u32,
 }
 
-/// Due at regular intervals.
+/// A recurrence with a fixed interval.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Interval {
-    /// The interval.
+    /// The interval, in milliseconds.
     #[prost(uint64, tag = "1")]
     pub every_ms: u64,
-    /// Due at this time and at whole intervals before and after it.
+    /// The reference time. The schedule is due at this time and at every multiple of the interval before and after it.
     #[prost(uint64, tag = "2")]
     pub anchor_ms: u64,
 }
 
-/// Due at certain times.
+/// A recurrence defined by an explicit list of times.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Dates {
-    /// Ascending.
+    /// The due times, in ascending order.
     #[prost(uint64, repeated, tag = "1")]
     pub at_ms: Vec<u64>,
 }
 
-/// Removes a schedule.
+/// A command that deletes a schedule.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct DeleteSchedule {
     /// The schedule's name.
@@ -137,33 +119,81 @@ pub struct DeleteSchedule {
     pub schedule: String,
 }
 
-/// Fires some of the schedules that stand in line: one of each user in turn.
+/// A command that fires a batch of due schedules, taking them from each user in round-robin order.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct FireSchedules {
-    /// Says which user is first: one more each time, so that each of them is.
+    /// A counter that selects which user's schedules fire first. It increases with each command, so that users take
+    /// turns going first.
     #[prost(uint64, tag = "1")]
     pub turn: u64,
 }
 
-/// Pauses, resumes or triggers a schedule.
+/// A command that pauses, resumes or triggers a schedule.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct ControlSchedule {
     /// The schedule's name.
     #[prost(string, tag = "1")]
     pub schedule: String,
-    /// What to do.
+    /// The action to perform.
     #[prost(enumeration = "ScheduleControl", tag = "2")]
     pub control: i32,
 }
 
-/// See [`ControlSchedule`].
+/// The action that a [`ControlSchedule`] command performs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, prost::Enumeration)]
 #[repr(i32)]
 pub enum ScheduleControl {
-    /// No firing until it is resumed.
+    /// Stops the schedule from firing until it is resumed.
     Pause = 0,
-    /// Due times from now on fire again; those of the pause do not.
+    /// Resumes firing. Due times that passed during the pause are skipped.
     Resume = 1,
-    /// Publish now, besides the due times, paused or not.
+    /// Fires once immediately, even if the schedule is paused. Regular due times are not affected.
     Trigger = 2,
+}
+
+impl ScheduleDefinition {
+    /// Returns whether two definitions are equivalent. Cron expressions are considered equal if they match the same
+    /// times.
+    pub(crate) fn is_equivalent(&self, other: &ScheduleDefinition) -> bool {
+        let recurrence = other.recurrence.clone();
+        self.recurrence.is_equivalent(&recurrence) && ScheduleDefinition { recurrence, ..self.clone() } == *other
+    }
+
+    /// Estimates the definition's memory use in bytes, excluding the fixed overhead.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        let dates = match &self.recurrence.pattern {
+            Some(Pattern::Dates(dates)) => dates.at_ms.len(),
+            _ => 0,
+        };
+        // Count the dates twice, because the schedule's in-memory timetable holds a second copy.
+        self.message.content.body.len() + self.message.content.copy_bytes() + 2 * dates * size_of::<u64>()
+    }
+}
+
+impl Cron {
+    /// Parses a cron expression with the current grammar, and stores the expression in canonical form.
+    ///
+    /// # Errors
+    /// Fails if the expression is invalid or too long. A syntax error identifies the invalid field and value, and
+    /// suggests a fix.
+    pub fn new(expression: &str, time_zone: impl Into<String>) -> Result<Cron, RecurrenceError> {
+        let expression = parse_expression(expression)?.text();
+        Ok(Cron { expression, time_zone: time_zone.into(), grammar: GRAMMAR })
+    }
+
+    /// Returns whether two cron recurrences have the same time zone and match the same times.
+    fn is_equivalent(&self, other: &Cron) -> bool {
+        let parse = |cron: &Cron| parse_times(cron.grammar, &cron.expression);
+        self.time_zone == other.time_zone && parse(self).is_ok_and(|times| parse(other) == Ok(times))
+    }
+}
+
+impl Recurrence {
+    /// Returns whether two recurrences are equivalent. Cron expressions are equivalent if they match the same times.
+    pub(crate) fn is_equivalent(&self, other: &Recurrence) -> bool {
+        match (&self.pattern, &other.pattern) {
+            (Some(Pattern::Cron(own)), Some(Pattern::Cron(other))) => own == other || own.is_equivalent(other),
+            (own, other) => own == other,
+        }
+    }
 }

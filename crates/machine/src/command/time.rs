@@ -1,17 +1,18 @@
-//! The command that sets machine time.
+//! The command that sets cluster time.
 
-/// Sets machine time, back or forward: an administrator's way out, when a wrong clock has moved it.
+/// A command that moves cluster time backward or forward. Administrators use it to correct an error caused by a faulty
+/// clock.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
-pub struct SetMachineTime {
-    /// Milliseconds since the Unix epoch: machine time from now on.
+pub struct SetClusterTime {
+    /// The new cluster time, in milliseconds since the Unix epoch.
     #[prost(uint64, tag = "1")]
     pub at_ms: u64,
-    /// Machine time as the administrator saw it. Refused if it is further away than
-    /// [`crate::limits::SET_TIME_TOLERANCE_MS`].
+    /// The cluster time that the administrator observed. The command is refused if this value differs from the current
+    /// cluster time by more than [`crate::limits::SET_TIME_TOLERANCE_MS`].
     #[prost(uint64, tag = "2")]
     pub expected_now_ms: u64,
-    /// How often machine time had been set then. Refused if that is not so any more: repeated, the command changes
-    /// nothing.
+    /// The number of times that cluster time is expected to have been set so far. The command is rejected if the actual
+    /// number differs, so a retry cannot set the time twice.
     #[prost(uint64, tag = "3")]
-    pub expected_settings: u64,
+    pub expected_epoch: u64,
 }

@@ -1,103 +1,112 @@
-//! Commands about users and what they may do.
+//! Commands for users and their permissions.
+
+use std::collections::BTreeMap;
 
 use super::namespace::DEFAULT_NAMESPACE;
 
-/// Makes a user, or changes what is given of one.
+/// The name under which write patterns refer to the default exchange. A match allows publishing to every queue.
+pub const DEFAULT_EXCHANGE_ALIAS: &str = "amq.default";
+
+/// A command that creates a user or updates the given fields of an existing user.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct PutUser {
-    /// The user's name; not empty.
+    /// The user's name. Must not be empty.
     #[prost(string, tag = "1")]
     pub user: String,
-    /// Which users it is about.
+    /// The command's precondition (for example, the user must not exist yet).
     #[prost(enumeration = "PutUserWhen", tag = "2")]
     pub when: i32,
-    /// A hash of the password, which only the front end understands; never the password. Unset: as it was; a new user
-    /// cannot log in by password then.
+    /// The password hash, which is opaque to the state machine. The password itself is never stored. If `None`, an
+    /// existing user's hash is unchanged, and a new user has no password.
     #[prost(string, optional, tag = "3")]
     pub password_hash: Option<String>,
-    /// May change the cluster and the users. Unset: as it was; a new user may not.
+    /// Whether the user may manage the cluster and its users. If `None`, an existing user's setting is unchanged, and a
+    /// new user is not an administrator.
     #[prost(bool, optional, tag = "4")]
     pub administrator: Option<bool>,
-    /// Unset: as it was; a new user may nothing.
+    /// The user's permissions in `namespace`. If `None`, an existing user's permissions are unchanged, and a new user
+    /// has no permissions.
     #[prost(message, optional, tag = "5")]
     pub permission: Option<Permission>,
-    /// Unset: as it was; a new user may prove itself in any way.
+    /// The allowed authentication methods. If `None`, an existing user's methods are unchanged, and a new user may use
+    /// any method.
     #[prost(message, optional, tag = "6")]
-    pub proofs: Option<Proofs>,
-    /// Where `permission` holds; empty: in `default`. Refused if there is no such namespace.
+    pub auth_methods: Option<AuthMethods>,
+    /// The namespace that `permission` applies to, or empty for `default`. The command is refused if the namespace does
+    /// not exist.
     #[prost(string, tag = "7")]
     pub namespace: String,
 }
 
 impl PutUser {
-    /// The namespace that it names, unless that is `default`.
+    /// Returns the command's namespace, or `None` if it is `default`.
     pub(crate) fn other_namespace(&self) -> Option<&str> {
         Some(self.namespace.as_str()).filter(|name| !matches!(*name, "" | DEFAULT_NAMESPACE))
     }
-
-    /// Whether nodes before [`super::FORMAT_OF_IMPORTS`] could not verify the password: the hashes that they know begin with `$`.
-    pub(crate) fn has_imported_password(&self) -> bool {
-        self.password_hash.as_ref().is_some_and(|hash| !hash.is_empty() && !hash.starts_with('$'))
-    }
-
-    /// Whether nodes before [`super::FORMAT_OF_BUDGETS`] overlook nothing of it.
-    pub(crate) fn is_of_the_first_format(&self) -> bool {
-        self.proofs.is_none() && self.permission.as_ref().is_none_or(|permission| permission.recall.is_none())
-    }
 }
 
-/// Whether a user may be there already.
+/// The precondition for creating or updating a user.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
 pub enum PutUserWhen {
-    /// It must not be there.
+    /// The user must not exist.
     New = 0,
-    /// It must be there.
+    /// The user must exist.
     Existing = 1,
-    /// There must be no user at all. It becomes an administrator, whatever the command says.
+    /// This must be the first user. The first user is always an administrator.
     First = 2,
 }
 
-/// What a user may do in a namespace: regular expressions, each to match a whole name. An empty one matches nothing.
+/// A user's permissions in a namespace. Each permission is a regular expression that must match an entire resource
+/// name. An empty expression matches nothing.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Permission {
-    /// What it may declare, change and delete.
+    /// The resources that the user may declare, update and delete.
     #[prost(string, tag = "1")]
     pub configure: String,
-    /// Where it may publish.
+    /// The resources that the user may publish to.
     #[prost(string, tag = "2")]
     pub write: String,
-    /// Where it may consume, and look at messages.
+    /// The resources that the user may consume from and browse.
     #[prost(string, tag = "3")]
     pub read: String,
-    /// Where it may recall, reschedule, expire and redrive messages, whoever published them. Absent: where it may publish, which was
-    /// the rule before this had a pattern of its own.
+    /// The queues in which the user may recall, reschedule, expire and redrive messages, including messages published
+    /// by other users. Defaults to the `write` pattern.
     #[prost(string, optional, tag = "4")]
     pub recall: Option<String>,
 }
 
 impl Permission {
-    /// True if it allows nothing.
+    /// Returns whether all patterns are empty, so that nothing is allowed.
     pub(crate) fn is_empty(&self) -> bool {
         [&self.configure, &self.write, &self.read].into_iter().chain(&self.recall).all(String::is_empty)
     }
 }
 
-/// In which ways a user may prove who it is.
+/// The authentication methods that a user is allowed to use.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
-pub struct Proofs {
-    /// By its password.
+pub struct AuthMethods {
+    /// Whether the user may authenticate with a password.
     #[prost(bool, tag = "1")]
     pub password: bool,
-    /// By a token with its name.
+    /// Whether the user may authenticate with a token issued for the user's name.
     #[prost(bool, tag = "2")]
     pub token: bool,
-    /// By a certificate with its name.
+    /// Whether the user may authenticate with a client certificate issued for the user's name.
     #[prost(bool, tag = "3")]
     pub certificate: bool,
 }
 
-/// Removes a user. The last administrator stays.
+/// A command that updates a namespace's copy of the users' write patterns. The state machine uses the copy to authorize
+/// dead letters whose routing key selects the destination queue.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct SetWriteGrants {
+    /// The new write patterns, by user name. An empty pattern removes the user's grant. Other users are unaffected.
+    #[prost(btree_map = "string, string", tag = "1")]
+    pub patterns: BTreeMap<String, String>,
+}
+
+/// A command that removes a user. The last administrator cannot be removed.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct RemoveUser {
     /// The user's name.

@@ -1,251 +1,313 @@
-//! Rows about messages.
+//! Records for messages and their state.
 
 use bytes::Bytes;
 use prost::Message;
 
+use super::encoding::encoded_len;
 use crate::command::Content;
 
-/// A row of [`crate::Table::Messages`]: what never changes in a message's life.
+/// A row of [`crate::Table::Messages`]: the immutable part of a message.
 #[derive(Clone, PartialEq, Message)]
 pub struct MessageRecord {
-    /// What the application put in.
+    /// The body, headers and properties set by the application.
     #[prost(message, required, tag = "1")]
     pub content: Content,
-    /// 0 to 255.
+    /// The priority, from 0 to 255.
     #[prost(uint32, tag = "2")]
     pub priority: u32,
-    /// Machine time of the publish.
+    /// The cluster time at which the message was published.
     #[prost(uint64, tag = "3")]
     pub published_at_ms: u64,
-    /// When it was to become ready.
+    /// The original due time.
     #[prost(uint64, tag = "4")]
     pub ready_at_ms: u64,
-    /// When it was to expire; 0: never.
+    /// The original expiry time, or 0 if the message never expires.
     #[prost(uint64, tag = "5")]
     pub expires_at_ms: u64,
-    /// The exchange that it was published to; empty: the default one.
+    /// The exchange that the message was published to, or empty for the default exchange.
     #[prost(string, tag = "6")]
     pub exchange: String,
-    /// The key that it was published with; empty with the default exchange: the queue's name.
+    /// The routing key that the message was published with. For the default exchange, an empty key stands for the
+    /// queue's name.
     #[prost(string, tag = "7")]
     pub routing_key: String,
-    /// Its ordering group; empty: none.
+    /// The ordering group, or empty for none.
     #[prost(string, tag = "8")]
     pub group: String,
-    /// How long it may be ready, the queue's limit included; 0: as long as it likes.
+    /// The message's TTL, measured from the time that it becomes ready, or 0 for no limit. It is capped by the queue's
+    /// message TTL.
     #[prost(uint64, tag = "9")]
     pub ttl_ms: u64,
-    /// The absolute time that it was to expire at at the latest; 0: none.
+    /// The absolute expiry time requested by the publisher, or 0 if unset.
     #[prost(uint64, tag = "10")]
     pub expire_at_ms: u64,
-    /// The body is in this row of [`crate::Table::Bodies`], shared with other queues' copies; 0: it is here.
+    /// The body's ID in [`crate::Table::Bodies`] if several queues share the body, or 0 if the body is stored inline.
     #[prost(uint64, tag = "11")]
     pub shared_body: u64,
-    /// How it came to be a dead letter, the newest first.
+    /// The dead-letter history, newest first.
     #[prost(message, repeated, tag = "12")]
     pub deaths: Vec<Death>,
-    /// By which others are known as its duplicates; empty: it has none, or came before these were kept here.
+    /// The deduplication ID. Empty if the message has none or was stored before this field was added.
     #[prost(string, tag = "20")]
     pub dedupe_id: String,
-    /// What it is routed by beside `routing_key`, if it is routed again. Nobody is shown them.
+    /// Extra routing keys, used together with `routing_key` if the message is routed again. They are not exposed to
+    /// clients.
     #[prost(string, repeated, tag = "21")]
-    pub further_keys: Vec<String>,
+    pub additional_keys: Vec<String>,
+    /// Whether the message has a [TTL of 0](crate::PublishMessage::zero_ttl).
+    #[prost(bool, tag = "22")]
+    pub zero_ttl: bool,
+    /// The published priority if an AMQP queue has lowered it, and otherwise 0. It is restored when the message moves
+    /// to another queue.
+    #[prost(uint32, tag = "23")]
+    pub published_priority: u32,
+    /// Whether this is an at-least-once dead letter that waits in a delayed exchange. If it is unroutable when it
+    /// becomes due, it is retained in the holding queue.
+    #[prost(bool, tag = "24")]
+    pub at_least_once: bool,
+    /// The product of the numbers of target queues of the message's consecutive expiries and overflows, or 0 if it has
+    /// had none. See [`crate::limits::CASCADE_COPIES_MAX`].
+    #[prost(uint32, tag = "25")]
+    pub cascade_copies: u32,
 }
 
-/// How often, when and why a message died in a queue.
+/// An entry in a message's dead-letter history. There is one entry for each combination of queue and reason.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Death {
-    /// The queue that it died in.
+    /// The queue that dead-lettered the message.
     #[prost(string, tag = "1")]
     pub queue: String,
-    /// Why.
+    /// The reason that the message was dead-lettered.
     #[prost(enumeration = "DeathReason", tag = "2")]
     pub reason: i32,
-    /// The exchange that it had come to the queue by.
+    /// The exchange through which the message reached the queue.
     #[prost(string, tag = "3")]
     pub exchange: String,
-    /// The key that it had come to the queue with.
+    /// The routing key with which the message reached the queue.
     #[prost(string, tag = "4")]
     pub routing_key: String,
-    /// How often it died there for this reason.
+    /// The number of times that the queue dead-lettered the message for this reason.
     #[prost(uint64, tag = "5")]
     pub count: u64,
-    /// Machine time of the first of those.
+    /// The cluster time at which the queue first dead-lettered the message for this reason.
     #[prost(uint64, tag = "6")]
     pub first_at_ms: u64,
-    /// Machine time of the last of those.
+    /// The cluster time at which the queue last dead-lettered the message for this reason.
     #[prost(uint64, tag = "7")]
     pub last_at_ms: u64,
-    /// What the consumer said that rejected it, the last time. Empty: nothing.
+    /// The explanation that the consumer gave with the most recent rejection. May be empty.
     #[prost(string, tag = "10")]
     pub explanation: String,
-    /// Somebody redrove the message since, and before the next death that is listed: what it comes by after that is no circle.
+    /// Whether the message was redriven after this dead-letter event, but before any later one. A redrive resets
+    /// dead-letter cycle detection.
     #[prost(bool, tag = "11")]
     pub redriven: bool,
+    /// Whether an AMQP message reached the queue with additional routing keys.
+    #[prost(bool, tag = "12")]
+    pub had_additional_keys: bool,
 }
 
-/// Why a message became a dead letter.
+/// The reason that a message was dead-lettered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
 pub enum DeathReason {
-    /// Its time was over.
+    /// The message expired.
     Expired = 0,
-    /// A consumer rejected it.
+    /// A consumer rejected the message.
     Rejected = 1,
-    /// It came back too often.
+    /// The message exceeded the queue's delivery limit.
     DeliveryLimit = 2,
-    /// It had to make room.
+    /// The message was evicted from a full queue.
     Overflow = 3,
 }
 
-/// What must be known of a message to move it between the states, wherever its row stands, so that the
-/// message itself need not be read.
+/// A compact summary of a message. It is stored in the message's timer, index entry or lease, so that the message can
+/// change state without being read from the store.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub(crate) struct Ticket {
     #[prost(uint32, tag = "1")]
     pub priority: u32,
     #[prost(uint32, tag = "2")]
     pub delivery_count: u32,
-    /// 0: never.
+    /// The expiry time, or 0 if the message never expires.
     #[prost(uint64, tag = "3")]
     pub expires_at_ms: u64,
     #[prost(uint64, tag = "4")]
     pub bytes: u64,
-    /// A delayed return gave it another `ready_at_ms` than its message row says: it has a row in
-    /// [`crate::Table::Places`].
+    /// Whether the due time has changed because the message was rescheduled or was requeued with a delay. If so, the
+    /// new due time is in [`crate::Table::Places`].
     #[prost(bool, tag = "5")]
     pub moved: bool,
-    /// The row of [`crate::Table::Bodies`] that its body is in; 0: none.
+    /// The body's ID in [`crate::Table::Bodies`] if the body is shared, or 0 if it is stored inline.
     #[prost(uint64, tag = "6")]
     pub shared_body: u64,
-    /// Hash of its application message id, under which it stands in [`crate::Table::MessageIds`]; 0: it has none.
+    /// The hash of the message ID, as indexed in [`crate::Table::MessageIds`], or 0 if the message has no ID.
     #[prost(fixed64, tag = "7")]
     pub message_id: u64,
-    /// Hash of its ordering group; 0: none.
+    /// The hash of the ordering group, or 0 for none.
     #[prost(fixed64, tag = "8")]
     pub group: u64,
-    /// What becomes of its `dedupe_id` when it ends.
+    /// The deduplication mode, which determines whether the `dedupe_id` can be reused as soon as the message is
+    /// removed.
     #[prost(enumeration = "DedupeKind", tag = "20")]
     pub dedupe: i32,
-    /// How often it was given back in order, which is not in the delivery count.
+    /// The number of requeues that did not count as delivery attempts.
     #[prost(uint32, tag = "21")]
-    pub given_back: u32,
-    /// Its consumer died of something that may have been this: until it is settled it is delivered to one that holds nothing
-    /// else.
+    pub requeued: u32,
+    /// Whether this is a suspected poison message, which may have crashed a consumer. Until the message is settled, it
+    /// is delivered only to a consumer that holds no other messages.
     #[prost(bool, tag = "22")]
     pub alone: bool,
-    /// What it has beside its body, in bytes, if that is much: see [`BYTES_BESIDE_MIN`].
+    /// The size of the message's metadata (everything except the body), in bytes. Sizes below [`METADATA_BYTES_MIN`]
+    /// are recorded as 0.
     #[prost(uint64, tag = "23")]
-    pub bytes_beside: u64,
-    /// What its headers count in the queue's size, beside [`Self::bytes`]. 0 if it was stored when they did not count.
+    pub metadata_bytes: u64,
+    /// The size of the headers, or 0 if the message was stored before this field was added. Both this value and
+    /// [`Self::bytes`] count toward the queue's size.
     #[prost(uint64, tag = "24")]
     pub headers_bytes: u64,
-    /// It never becomes ready: when it is due, its exchange routes it. See [`crate::passing`].
+    /// Whether routing is deferred until the message is due. If `true`, the message is routed through its exchange at
+    /// that time, instead of becoming ready in this queue. See [`crate::apply::message::delayed_routing`].
     #[prost(bool, tag = "25")]
-    pub passes_on: bool,
+    pub routes_due: bool,
+    /// Whether the message has a [TTL of 0](crate::PublishMessage::zero_ttl).
+    #[prost(bool, tag = "26")]
+    pub zero_ttl: bool,
 }
 
 impl Ticket {
-    /// What the message counts in the queue's size.
+    /// Returns whether the message has expired at `now_ms`.
+    pub fn is_expired(&self, now_ms: u64) -> bool {
+        self.expires_at_ms != 0 && self.expires_at_ms <= now_ms
+    }
+
+    /// Returns the number of bytes that the message adds to its queue's size.
     pub fn size(&self) -> u64 {
         self.bytes.saturating_add(self.headers_bytes)
     }
 }
 
-/// What a message has beside its body (headers, and deaths) is noted from here on: few have as much, and what a thousand
-/// others have together does not matter.
-pub(crate) const BYTES_BESIDE_MIN: u64 = 1024;
+/// The size below which message metadata (headers and dead-letter history) is counted as 0 bytes. Most messages fall
+/// below this threshold, and their metadata is negligible even in a batch of 1,000 messages.
+pub(crate) const METADATA_BYTES_MIN: u64 = 1024;
 
-/// How long a message's `dedupe_id` keeps others out.
+/// The deduplication mode, which determines how long a message's `dedupe_id` suppresses duplicates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, prost::Enumeration)]
 #[repr(i32)]
 pub(crate) enum DedupeKind {
-    /// It has none, or it is not known.
+    /// The message has no `dedupe_id`, or the deduplication mode was not recorded.
     None = 0,
-    /// For the queue's window; a recall forgets it.
+    /// Duplicates are suppressed until the queue's deduplication window ends or the message is recalled.
     Window = 1,
-    /// For as long as the message is not gone.
+    /// Duplicates are suppressed for as long as the message is in the queue.
     Unique = 2,
 }
 
-/// How a message's life ended.
+/// The final outcome of a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, prost::Enumeration)]
 #[repr(i32)]
 pub(crate) enum EndingKind {
     Acknowledged = 0,
     Recalled = 1,
     Expired = 2,
-    /// It was rejected, came back too often, or had to make room.
+    /// The message was rejected, exceeded the delivery limit, or was evicted from a full queue.
     Discarded = 3,
 }
 
-/// What a queue remembers of a message that is gone.
+/// A record of why a message was removed from its queue.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub(crate) struct EndingRecord {
     #[prost(uint64, tag = "1")]
     pub sequence: u64,
     #[prost(enumeration = "EndingKind", tag = "2")]
     pub kind: i32,
-    /// Hash of its application message id; 0: it has none.
+    /// The hash of the message ID, or 0 if the message had no ID.
     #[prost(fixed64, tag = "3")]
     pub message_id: u64,
 }
 
-/// A row of [`crate::Table::Endings`]: some of a queue's endings, in their order.
+/// A row of [`crate::Table::Endings`]. It lists the outcomes of messages recently removed from a queue, oldest first.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct EndingsRecord {
     #[prost(message, repeated, tag = "1")]
     pub endings: Vec<EndingRecord>,
 }
 
-/// A row of [`crate::Table::Places`]: where a message stands that is not where its publish put it.
+/// A row of [`crate::Table::Places`], which holds a message's current due time and expiry time. It is used for messages
+/// whose due time has changed since they were published.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub(crate) struct PlaceRecord {
     #[prost(uint64, tag = "1")]
     pub ready_at_ms: u64,
-    /// Absent: when its message row says.
+    /// The updated expiry time, or `None` if the message's original expiry time still applies.
     #[prost(uint64, optional, tag = "2")]
     pub expires_at_ms: Option<u64>,
 }
 
-/// A row of [`crate::Table::Timers`] that ends a message's life: the ticket, and where the message waits.
+/// The value stored for an expiry timer in [`crate::Table::Timers`]. It holds the message's summary and queue position.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub(crate) struct ExpiryRecord {
     #[prost(message, required, tag = "1")]
     pub ticket: Ticket,
-    /// When it becomes, or became, ready.
+    /// The time at which the message becomes or became ready.
     #[prost(uint64, tag = "2")]
     pub ready_at_ms: u64,
 }
 
-/// A row of [`crate::Table::Timers`] that makes a dead letter of a message whose life has ended.
+/// A removed message that has yet to be dead-lettered or routed: a row of [`crate::Table::Timers`] or
+/// [`crate::Table::Retained`].
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct DeathRecord {
     #[prost(message, required, tag = "1")]
     pub ticket: Ticket,
     #[prost(enumeration = "DeathReason", tag = "2")]
     pub reason: i32,
-    /// It did not die, and `reason` says nothing: it is due, and passed on.
+    /// `true` for a delayed message that is now due and must be routed by its exchange, or `false` for a dead letter.
+    /// `reason` applies only to dead letters.
     #[prost(bool, tag = "5")]
-    pub is_passed_on: bool,
-    /// What the consumer said that rejected it.
+    pub is_routed: bool,
+    /// The explanation given by the consumer that rejected the message.
     #[prost(string, tag = "3")]
     pub explanation: String,
-    /// The letter has been to the queues up to this id. 0: to none.
+    /// The highest ID of any target queue processed so far, or 0 if none has been processed. Copying resumes with the
+    /// next target queue.
     #[prost(uint64, tag = "4")]
     pub reached: u64,
+    /// The cluster time at which the dead letter was retained, or 0 if it was not.
+    #[prost(uint64, tag = "6")]
+    pub retained_at_ms: u64,
 }
 
-/// A row of [`crate::Table::Groups`]: an ordering group of a queue that has messages ready or delivered.
+impl DeathRecord {
+    /// Builds the history entry for a message that leaves `queue`. A retained message left it when it was retained.
+    pub fn history_entry(&self, queue: &str, message: &MessageRecord, now_ms: u64) -> Death {
+        let at_ms = if self.retained_at_ms == 0 { now_ms } else { self.retained_at_ms };
+        Death {
+            queue: queue.to_owned(),
+            reason: self.reason().into(),
+            exchange: message.exchange.clone(),
+            routing_key: message.routing_key_in(queue).to_owned(),
+            count: 1,
+            first_at_ms: at_ms,
+            last_at_ms: at_ms,
+            explanation: self.explanation.clone(),
+            ..Death::default()
+        }
+    }
+}
+
+/// A row of [`crate::Table::Groups`]: an ordering group that has ready or delivered messages.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub(crate) struct GroupRecord {
-    /// The message that was delivered and is not gone, leased or returned; 0: none.
+    /// The sequence number of the message that is in progress for this ordering group, or 0 if there is none. A message
+    /// is in progress if it is leased or has been requeued after a delivery.
     #[prost(uint64, tag = "1")]
     pub current: u64,
-    /// Without a current one: the message that stands in [`crate::Table::Ready`] for the group; 0: none.
+    /// The next message to deliver from this ordering group. The message appears in [`crate::Table::Ready`] whenever
+    /// the group has no `current` message.
     #[prost(message, optional, tag = "2")]
     pub candidate: Option<CandidateRecord>,
-    /// How many stand in [`crate::Table::Waiting`].
+    /// The number of the group's messages in [`crate::Table::Waiting`].
     #[prost(uint64, tag = "3")]
     pub waiting: u64,
 }
@@ -261,16 +323,86 @@ pub(crate) struct CandidateRecord {
     pub sequence: u64,
 }
 
-/// A row of [`crate::Table::Bodies`].
+/// A message body that is shared by several queues, stored in [`crate::Table::Bodies`].
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct BodyRecord {
     #[prost(bytes = "bytes", tag = "1")]
     pub body: Bytes,
 }
 
-/// A row of [`crate::Table::BodyShares`] or [`crate::Table::DueCounts`].
+/// A counter stored in [`crate::Table::BodyShares`] or [`crate::Table::DueCounts`].
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub(crate) struct CountRecord {
     #[prost(uint64, tag = "1")]
     pub count: u64,
+}
+
+impl DeathReason {
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            DeathReason::Expired => "expired",
+            DeathReason::Rejected => "rejected",
+            DeathReason::DeliveryLimit => "delivery-limit",
+            DeathReason::Overflow => "overflow",
+        }
+    }
+
+    /// Returns whether a consumer caused the message to be dead-lettered. If such a message returns to the same queue,
+    /// it is treated as a retry rather than a dead-letter cycle.
+    pub(crate) fn is_verdict(self) -> bool {
+        matches!(self, DeathReason::Rejected | DeathReason::DeliveryLimit)
+    }
+}
+
+impl MessageRecord {
+    /// Returns the routing key with which the message reached `queue`.
+    pub fn routing_key_in<'a>(&'a self, queue: &'a str) -> &'a str {
+        if self.exchange.is_empty() && self.routing_key.is_empty() && self.additional_keys.is_empty() {
+            queue
+        } else {
+            &self.routing_key
+        }
+    }
+
+    /// Returns the message's current due time and expiry time. `place` is the message's record in
+    /// [`crate::Table::Places`], if any, and overrides the original times.
+    pub(crate) fn current_times(&self, place: Option<PlaceRecord>) -> (u64, u64) {
+        let Some(place) = place else { return (self.ready_at_ms, self.expires_at_ms) };
+        (place.ready_at_ms, place.expires_at_ms.unwrap_or(self.expires_at_ms))
+    }
+
+    /// Returns the expiry time if the message becomes ready at `ready_at_ms`, or 0 if it never expires.
+    pub(crate) fn expiry_if_ready_at(&self, ready_at_ms: u64) -> u64 {
+        let by_age = if self.ttl_ms == 0 { 0 } else { ready_at_ms.saturating_add(self.ttl_ms) };
+        min_nonzero(by_age, self.expire_at_ms)
+    }
+
+    /// Returns the size of the record excluding the message body, or 0 if that size is below [`METADATA_BYTES_MIN`].
+    pub(crate) fn metadata_bytes(&self) -> u64 {
+        let texts = [&self.exchange, &self.routing_key, &self.group, &self.dedupe_id].map(String::len);
+        let texts_bytes = texts.into_iter().sum::<usize>() + self.content.texts_bytes();
+        // Fast path: almost all messages have far less metadata than `METADATA_BYTES_MIN`. Do not compute their exact
+        // size, because that would take longer than storing them.
+        if self.content.headers.is_empty()
+            && self.deaths.is_empty()
+            && self.additional_keys.is_empty()
+            && texts_bytes < SMALL_TEXT_BYTES
+        {
+            return 0;
+        }
+        let bytes = encoded_len(self) - self.content.body.len();
+        Some(bytes as u64).filter(|bytes| *bytes >= METADATA_BYTES_MIN).unwrap_or_default()
+    }
+}
+
+/// The threshold for skipping the metadata size calculation. If a message has no headers and its text fields total
+/// fewer bytes than this, its metadata is guaranteed to be smaller than [`METADATA_BYTES_MIN`].
+const SMALL_TEXT_BYTES: usize = 512;
+
+/// Returns the smaller of two times or durations, ignoring a value of 0 (unset).
+pub(crate) fn min_nonzero(one: u64, other: u64) -> u64 {
+    match (one, other) {
+        (0, set) | (set, 0) => set,
+        (one, other) => one.min(other),
+    }
 }

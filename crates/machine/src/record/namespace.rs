@@ -1,72 +1,74 @@
-//! Rows of the catalog of namespaces.
+//! The stored records of the namespace catalog.
 
 use prost::Message;
 
-use crate::command::{Founder, Quotas};
+use crate::command::{BootstrapNode, Quotas};
 
-/// A row of [`crate::Table::Catalog`]: a namespace, and where it is.
+/// A row of [`crate::Table::Catalog`] that describes a namespace and its placement.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct NamespaceRecord {
-    /// Unique among the namespaces that there are.
+    /// The namespace's name, unique among existing namespaces.
     #[prost(string, tag = "1")]
     pub name: String,
-    /// Of its Raft group; never given out again.
+    /// The ID of the namespace's Raft group. Group IDs are never reused.
     #[prost(uint64, tag = "2")]
     pub group_id: u64,
-    /// On how many nodes it is to be.
+    /// The desired number of replicas.
     #[prost(uint32, tag = "3")]
     pub replicas: u32,
-    /// It is placed in these zones only; empty: in any.
+    /// The zones in which replicas may be placed. An empty list allows any zone.
     #[prost(string, repeated, tag = "4")]
     pub zones: Vec<String>,
-    /// The most that it may hold.
+    /// The namespace's storage quotas.
     #[prost(message, required, tag = "5")]
     pub quotas: Quotas,
-    /// The nodes that it began on, wherever it is now.
+    /// The nodes that bootstrapped the namespace. This list does not change when the namespace moves.
     #[prost(message, repeated, tag = "6")]
-    pub founders: Vec<Founder>,
-    /// Where it is to be.
+    pub bootstrap_nodes: Vec<BootstrapNode>,
+    /// The nodes that should host the namespace.
     #[prost(uint64, repeated, tag = "7")]
     pub nodes: Vec<u64>,
-    /// Those of `nodes` that are not known to have it yet.
+    /// The members of `nodes` that are not yet known to have a replica.
     #[prost(uint64, repeated, tag = "8")]
     pub joining: Vec<u64>,
-    /// Not among `nodes`, and host it until the move is settled.
+    /// The nodes that the namespace is moving away from. They are no longer in `nodes`, but keep their replicas until
+    /// the move completes.
     #[prost(uint64, repeated, tag = "9")]
     pub leaving: Vec<u64>,
-    /// How often it was placed since it was made.
+    /// The number of placement changes since the namespace was created.
     #[prost(uint64, tag = "10")]
     pub epoch: u64,
-    /// Machine time of the last placing, or of its making.
+    /// The cluster time of the last placement change. Initially, this is the namespace's creation time.
     #[prost(uint64, tag = "11")]
     pub placed_at_ms: u64,
-    /// Machine time of its making.
+    /// The cluster time at which the namespace was created.
     #[prost(uint64, tag = "12")]
     pub created_at_ms: u64,
-    /// See [`crate::CreateNamespace::origin`].
+    /// An ID for the data that the namespace was restored from, or 0 if the namespace was created empty. See
+    /// [`crate::CreateNamespace::origin`].
     #[prost(fixed64, tag = "13")]
     pub origin: u64,
 }
 
 impl NamespaceRecord {
-    /// True from a placing that changes its nodes until that is settled.
+    /// Returns `true` while the namespace is moving to a different set of nodes.
     pub fn is_moving(&self) -> bool {
         !self.joining.is_empty() || !self.leaving.is_empty()
     }
 
-    /// True if this node is to host a replica now.
+    /// Returns `true` if the node should currently host a replica.
     pub fn is_on(&self, node_id: u64) -> bool {
         self.nodes.contains(&node_id) || self.leaving.contains(&node_id)
     }
 }
 
-/// The row of [`crate::Table::Catalog`] that is of no namespace. Absent until one is made, or a node drained.
+/// The header row of [`crate::Table::Catalog`]. Absent until a namespace is created or a node is drained.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(crate) struct CatalogRecord {
-    /// Last id given to a namespace's group; 0: none was.
+    /// The last allocated group ID, or 0 if none has been allocated.
     #[prost(uint64, tag = "1")]
     pub last_group: u64,
-    /// Nodes that are to hold no replicas, in order.
+    /// The IDs of the draining nodes, in ascending order.
     #[prost(uint64, repeated, tag = "2")]
     pub draining: Vec<u64>,
 }

@@ -1,59 +1,114 @@
-//! Rows about the namespace and its queues.
+//! The stored records for queues and for namespace-wide metadata.
 
 use bytes::Bytes;
 use prost::Message;
 
-use super::TimeRecord;
-use crate::command::QueueSettings;
+use super::policy::{AppliedPolicies, PolicyCursor};
+use super::time::TimeRecord;
+use crate::command::{QueueSettings, QueueType, UnsupportedFormat};
 
-/// The single row of [`crate::Table::Meta`].
+/// Namespace-wide metadata, stored as the only row of [`crate::Table::Meta`].
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct MetaRecord {
-    /// Machine time: the largest time of any batch since it was last set.
+    /// The current cluster time. This is the largest log entry timestamp seen since an administrator last set the time.
     #[prost(uint64, tag = "1")]
     pub now_ms: u64,
-    /// Last id given to a queue.
+    /// The last allocated queue ID.
     #[prost(uint64, tag = "2")]
     pub last_queue: u64,
-    /// Last sequence given to a message.
+    /// The last allocated message sequence number.
     #[prost(uint64, tag = "3")]
     pub last_sequence: u64,
-    /// Last token given to a lease.
+    /// The last allocated lease token.
     #[prost(uint64, tag = "4")]
     pub last_token: u64,
-    /// Last key given to a consumer.
+    /// The last allocated consumer key.
     #[prost(uint64, tag = "5")]
     pub last_consumer: u64,
-    /// No row of [`crate::Table::Timers`] stands below this key.
+    /// A lower bound on the keys in [`crate::Table::Timers`].
     #[prost(bytes = "bytes", tag = "6")]
     pub timer_floor: Bytes,
-    /// Which tables the rows fill: see [`crate::migrate`].
+    /// The version of the table layout. Always [`MetaRecord::LAYOUT`].
     #[prost(uint32, tag = "7")]
     pub layout: u32,
-    /// Last id given to an exchange.
+    /// The last allocated exchange ID.
     #[prost(uint64, tag = "8")]
     pub last_exchange: u64,
-    /// Last id given to a binding.
+    /// The last allocated binding ID.
     #[prost(uint64, tag = "9")]
     pub last_binding: u64,
-    /// Last id given to a schedule.
+    /// The last allocated schedule ID.
     #[prost(uint64, tag = "10")]
     pub last_schedule: u64,
-    /// Last number given to a producer.
+    /// The last allocated producer number.
     #[prost(uint64, tag = "11")]
     pub last_producer: u64,
-    /// The cluster's id; 0: it has none yet.
+    /// The cluster ID, or 0 if none has been assigned yet.
     #[prost(fixed64, tag = "12")]
     pub cluster_id: u64,
-    /// Nodes that hold, or held, data of the cluster, in order.
+    /// The IDs of all nodes that have ever stored the cluster's data, in ascending order.
     #[prost(uint64, repeated, tag = "13")]
     pub holders: Vec<u64>,
-    /// The newest format of which a command was applied, from format 5 on: all members understand it.
+    /// The newest command format version that has been enabled, or 0 if there is none yet.
     #[prost(uint32, tag = "20")]
     pub command_format: u32,
-    /// Absent until machine time was set for the first time.
+    /// Bookkeeping for manual changes to cluster time. `None` until an administrator first sets the time.
     #[prost(message, optional, tag = "30")]
     pub time: Option<TimeRecord>,
+    /// Bookkeeping for retained dead letters. `None` until the first one is retained.
+    #[prost(message, optional, tag = "31")]
+    pub retention: Option<RetentionRecord>,
+    /// The progress of applying the latest policy change, or `None` if it has been applied everywhere.
+    #[prost(message, optional, tag = "32")]
+    pub policy_cursor: Option<PolicyCursor>,
+    /// The type of durable AMQP queues that are declared without one.
+    #[prost(enumeration = "QueueType", tag = "33")]
+    pub default_queue_type: i32,
+}
+
+impl MetaRecord {
+    /// The version of the table layout. It has never changed, but it must be stored because Dwell 0.1.0 tries to
+    /// migrate data that has no version.
+    const LAYOUT: u32 = 1;
+
+    /// Returns the metadata for a new, empty store.
+    pub fn initial() -> MetaRecord {
+        MetaRecord { layout: MetaRecord::LAYOUT, ..MetaRecord::default() }
+    }
+
+    /// Checks that this build supports the format of the stored data. A store without a format version is accepted only
+    /// if it has never been used.
+    pub fn check_supported(&self) -> Result<(), UnsupportedFormat> {
+        let is_unused = [self.last_queue, self.last_exchange, self.last_schedule] == [0; 3];
+        match self.command_format {
+            0 if is_unused && self.layout == MetaRecord::LAYOUT => Ok(()),
+            format => UnsupportedFormat::check(format),
+        }
+    }
+}
+
+/// The namespace-wide state of dead-letter retention.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct RetentionRecord {
+    /// The number of rows in [`crate::Table::Retained`].
+    #[prost(uint64, tag = "1")]
+    pub messages: u64,
+    #[prost(message, optional, tag = "2")]
+    pub scan: Option<RetryScanRecord>,
+    /// The earliest time for the next batch of a scan, on the monotonic clock.
+    #[prost(uint64, tag = "3")]
+    pub paused_until_ms: u64,
+}
+
+/// A pending scan that tries to route every retained dead letter.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct RetryScanRecord {
+    /// The key at which the scan resumes. Empty if it has not started.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub from: Bytes,
+    /// Whether another scan must follow, because routes changed after this one started.
+    #[prost(bool, tag = "2")]
+    pub repeats: bool,
 }
 
 /// A row of [`crate::Table::Queues`].
@@ -71,136 +126,155 @@ pub(crate) struct QueueRecord {
     pub totals: Totals,
     #[prost(message, repeated, tag = "6")]
     pub lanes: Vec<LaneRecord>,
-    /// The consumer that was served last: the next one in order is served next.
+    /// The key of the consumer that received the last delivery. Round-robin dispatch resumes with the next consumer.
     #[prost(uint64, tag = "7")]
     pub last_served: u64,
-    /// Deleted: out of sight, its messages still to be swept.
+    /// Whether the queue has been deleted. A deleted queue is hidden from clients, and its messages are removed in the
+    /// background.
     #[prost(bool, tag = "8")]
     pub deleted: bool,
-    /// While deleted: messages below this sequence are swept already.
+    /// The sequence number that the cleanup of a deleted queue has reached. All earlier messages have been removed.
     #[prost(uint64, tag = "9")]
     pub swept_below: u64,
-    /// With a single active consumer: which; 0: none.
+    /// The key of the single active consumer, or 0 if there is none.
     #[prost(uint64, tag = "10")]
     pub active_consumer: u64,
-    /// How many rows of [`crate::Table::Dedupe`] it has.
+    /// The number of rows that the queue has in [`crate::Table::Dedupe`].
     #[prost(uint64, tag = "11")]
     pub dedupe_entries: u64,
-    /// When its idle timer fires, in elapsed time; 0: it has none.
+    /// The deadline of the queue's idle timer on the monotonic (elapsed time) clock, or 0 if the timer is not set.
     #[prost(uint64, tag = "12")]
     pub idle_timer_ms: u64,
-    /// That timer stands in [`crate::Table::Windows`].
+    /// Whether the idle timer is stored in [`crate::Table::Windows`].
     #[prost(bool, tag = "20")]
     pub idle_in_windows: bool,
-    /// How many endings it has noted, the forgotten ones included.
+    /// The total number of outcomes recorded for messages removed from this queue, including outcomes that are no
+    /// longer retained.
     #[prost(uint64, tag = "25")]
     pub endings: u64,
-    /// When a message last came or went, in elapsed time; noted only while it has an idle timer.
+    /// The time at which a message last entered or left the queue, on the monotonic (elapsed time) clock. Tracked only
+    /// if the queue has an idle TTL.
     #[prost(uint64, tag = "40")]
-    pub last_moved_ms: u64,
-    /// The user who declared it; empty: nobody was told apart.
+    pub last_activity_ms: u64,
+    /// The user who declared the queue. Empty if authentication was disabled.
     #[prost(string, tag = "41")]
     pub owner: String,
-    /// What it was declared with, if it was updated since.
+    /// The originally declared settings, if the queue has since been updated.
     #[prost(message, optional, tag = "42")]
     pub declared: Option<QueueSettings>,
-    /// It has ready messages and consumers with credit, which an entry has left to the next release step.
+    /// Whether deliveries were deferred to the next timer tick, even though the queue has ready messages and consumers
+    /// that can accept them.
     #[prost(bool, tag = "43")]
     pub is_behind: bool,
-    /// Deaths of its messages that are left to later release steps. Once deleted, it is not swept before they are worked off.
+    /// The number of messages that are waiting to be dead-lettered on a later timer tick. Cleanup of a deleted queue
+    /// waits until these messages have been processed.
     #[prost(uint64, tag = "44")]
-    pub deaths_postponed: u64,
-    /// See [`crate::DeclareQueue::declared_with`].
+    pub deferred_departures: u64,
+    /// Protocol-specific declaration arguments. See [`crate::DeclareQueue::declared_with`].
     #[prost(string, tag = "45")]
     pub declared_with: String,
-    /// Of the bodies of its ready messages. Counted only while it has a limit on them.
+    /// The total body size of the ready messages. Tracked only for AMQP queues and with `ready_bytes_max`.
     #[prost(uint64, tag = "46")]
     pub ready_bytes: u64,
+    /// The part of `counts.bytes` that belongs to retained dead letters.
+    #[prost(uint64, tag = "47")]
+    pub retained_bytes: u64,
+    /// The policies that apply to the queue, if any. `settings` includes their effect.
+    #[prost(message, optional, boxed, tag = "50")]
+    pub policies: Option<Box<AppliedPolicies>>,
 }
 
-/// Messages of a queue, by state.
+/// The number of messages in a queue, by state.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct Counts {
-    /// Waiting for their due time.
+    /// Messages that are not due yet.
     #[prost(uint64, tag = "1")]
     pub scheduled: u64,
-    /// Waiting for a consumer.
+    /// Messages that are waiting for a consumer.
     #[prost(uint64, tag = "2")]
     pub ready: u64,
-    /// Held by consumers.
+    /// Messages that are leased to consumers.
     #[prost(uint64, tag = "3")]
     pub leased: u64,
-    /// Of the bodies of all of them, and since [`crate::FORMAT_OF_BUDGETS`] of their headers.
+    /// Dead letters that cannot be routed yet.
+    #[prost(uint64, tag = "5")]
+    pub retained: u64,
+    /// The total size of all message bodies and headers.
     #[prost(uint64, tag = "4")]
     pub bytes: u64,
 }
 
-/// What happened in a queue since it was declared. Replicated, so that they go on over a failover.
+/// Cumulative counters that start at zero when a queue is declared. They are replicated, so they survive a failover.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct Totals {
-    /// Messages stored.
+    /// The total number of messages added to the queue since it was declared.
     #[prost(uint64, tag = "1")]
     pub published: u64,
-    /// Leases granted.
+    /// The number of deliveries, including redeliveries.
     #[prost(uint64, tag = "2")]
     pub delivered: u64,
-    /// Leases acknowledged.
+    /// The number of deliveries that were acknowledged.
     #[prost(uint64, tag = "3")]
     pub acknowledged: u64,
-    /// Leases that ended without an acknowledgement.
+    /// The number of deliveries that ended without an acknowledgement.
     #[prost(uint64, tag = "4")]
     pub returned: u64,
-    /// Messages that ended because their time was over.
+    /// The number of messages that expired.
     #[prost(uint64, tag = "5")]
     pub expired: u64,
-    /// Messages that ended because they came back too often.
+    /// The number of messages that reached the delivery limit.
     #[prost(uint64, tag = "6")]
     pub exhausted: u64,
-    /// Messages that ended because a consumer rejected them.
+    /// Messages that a consumer rejected.
     #[prost(uint64, tag = "7")]
     pub rejected: u64,
-    /// Messages that ended to make room.
+    /// Messages that were evicted because the queue was full.
     #[prost(uint64, tag = "8")]
     pub overflowed: u64,
     /// Messages that were recalled.
     #[prost(uint64, tag = "9")]
     pub recalled: u64,
-    /// Of those that ended by expiry, delivery limit, rejection or overflow: how many went on as dead letters.
+    /// Messages that were dead-lettered because of expiry, the delivery limit, rejection or overflow.
     #[prost(uint64, tag = "10")]
     pub dead_lettered: u64,
     /// Publishes that were refused because the queue was full.
     #[prost(uint64, tag = "11")]
     pub refused: u64,
-    /// Publishes that were not stored because their `dedupe_id` was known.
+    /// The number of publishes that were dropped because of a duplicate `dedupe_id`.
     #[prost(uint64, tag = "12")]
     pub deduplicated: u64,
-    /// Of those that ended by expiry, delivery limit, rejection or overflow, where the queue says where its dead letters go: how
-    /// many found no queue there, and were dropped.
+    /// The number of messages dropped because their dead-letter target did not resolve to any queue.
     #[prost(uint64, tag = "20")]
     pub dead_letters_lost: u64,
-    /// Of the leases that ended without an acknowledgement: how many were given back in order, which is no try.
+    /// The number of deliveries that were requeued without counting as a failed attempt. These are also counted in
+    /// `returned`.
     #[prost(uint64, tag = "21")]
-    pub given_back: u64,
+    pub requeued: u64,
     /// Messages that were redriven to other queues.
     #[prost(uint64, tag = "22")]
     pub redriven: u64,
-    /// Messages that waited here for their exchange, and went on to some queue when they were due.
+    /// The number of delayed messages that were routed to at least one queue when they became due. Applies only to the
+    /// queue that holds an exchange's delayed messages.
     #[prost(uint64, tag = "23")]
-    pub passed_on: u64,
-    /// Those for which it found none then.
+    pub routed: u64,
+    /// The number of delayed messages that matched no queue when they became due. Applies only to the queue that holds
+    /// an exchange's delayed messages.
     #[prost(uint64, tag = "24")]
     pub unroutable: u64,
+    /// The number of messages whose `x-delay` header was ignored because they reached no delayed exchange.
+    #[prost(uint64, tag = "25")]
+    pub delays_ignored: u64,
 }
 
-/// The ready messages of one priority.
+/// Bookkeeping for a queue's ready messages at one priority level.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct LaneRecord {
     #[prost(uint32, tag = "1")]
     pub priority: u32,
     #[prost(uint64, tag = "2")]
     pub count: u64,
-    /// No ready message of this priority stands before this position: where the next read begins, so that it
-    /// does not wade through the tombstones of what was consumed.
+    /// A position at or before the first message of this priority in the ready index. Scans start here to skip the
+    /// tombstones of consumed messages.
     #[prost(uint64, tag = "3")]
     pub head_ready_at_ms: u64,
     #[prost(uint64, tag = "4")]

@@ -1,9 +1,8 @@
-//! Rows about producers, consumers and what they were told.
+//! Stored records for producers, cached replies, consumers, leases and deduplication IDs.
 
 use prost::Message;
 
-use super::Ticket;
-use crate::reply::RevisionOutcome;
+use super::message::Ticket;
 
 /// A row of [`crate::Table::Consumers`].
 #[derive(Clone, PartialEq, Message)]
@@ -18,31 +17,35 @@ pub(crate) struct ConsumerRecord {
     pub credit: u32,
     #[prost(uint64, tag = "5")]
     pub session_timeout_ms: u64,
-    /// When its leases return, in elapsed time; 0 while a stream is attached.
+    /// The session's deadline on the monotonic (elapsed time) clock, or 0 while the consumer is connected. At the
+    /// deadline, the session expires and its messages are requeued.
     #[prost(uint64, tag = "6")]
     pub session_deadline_ms: u64,
-    /// As it attached with: see [`crate::Attach::rules`].
+    /// The version of the lease rules. Always [`crate::Attach::RULES`].
     #[prost(uint32, tag = "7")]
     pub rules: u32,
-    /// Its client took it off its stream, or the stream ended with a leadership: what it leaves does not count as a try.
+    /// Whether the consumer's stream closed cleanly, meaning that the client disconnected gracefully or the leader
+    /// changed. If so, the consumer's unacknowledged deliveries do not count as attempts.
     #[prost(bool, tag = "8")]
-    pub left_in_order: bool,
-    /// Its stream broke: what it leaves counts as a try up to this token. Absent: all of it does.
+    pub detached_cleanly: bool,
+    /// The lease token of the last message that the consumer may have started processing before its stream failed.
+    /// No delivery attempt is counted for messages delivered after that one. If `None`, every delivery counts as an
+    /// attempt.
     #[prost(uint64, optional, tag = "9")]
-    pub tried_through: Option<u64>,
-    /// Whose it is; empty: nobody was told apart.
+    pub attempted_through: Option<u64>,
+    /// The user who attached the consumer. Empty if authentication was disabled.
     #[prost(string, tag = "10")]
     pub user: String,
-    /// See [`crate::Attach::priority`].
+    /// The consumer's priority. See [`crate::Attach::priority`].
     #[prost(sint32, tag = "11")]
     pub priority: i32,
-    /// See [`crate::Attach::exclusive`].
+    /// Whether this must be the queue's only consumer. See [`crate::Attach::exclusive`].
     #[prost(bool, tag = "12")]
     pub exclusive: bool,
-    /// See [`crate::Attach::keeper`].
+    /// Whether this session is the queue's exclusive owner. See [`crate::Attach::exclusive_owner`].
     #[prost(bool, tag = "13")]
-    pub keeper: bool,
-    /// See [`crate::SetCredit::cancel`].
+    pub exclusive_owner: bool,
+    /// Whether the consumer was cancelled and receives no more messages. See [`crate::SetCredit::cancel`].
     #[prost(bool, tag = "14")]
     pub cancelled: bool,
 }
@@ -52,76 +55,79 @@ pub(crate) struct ConsumerRecord {
 pub(crate) struct ProducerRecord {
     #[prost(uint64, tag = "1")]
     pub last_sequence: u64,
-    /// In elapsed time.
+    /// The time of the producer's last command, according to the monotonic elapsed-time clock.
     #[prost(uint64, tag = "2")]
     pub last_seen_ms: u64,
-    /// Names its timer.
+    /// The number that identifies the producer's idle timer.
     #[prost(uint64, tag = "3")]
     pub number: u64,
-    /// Its last command was refused, and it takes no later one.
+    /// Whether the producer was closed because one of its commands was refused. All later commands from a closed
+    /// producer are refused too.
     #[prost(bool, tag = "4")]
     pub has_ended: bool,
 }
 
-/// A row of [`crate::Table::Outcomes`]: what the producer's command was answered with.
+/// A row of [`crate::Table::Outcomes`] that stores the reply to a producer's command.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct OutcomeRecord {
-    /// If each message was simply stored in the queue that it named: their sequences.
+    /// The sequence numbers of the published messages. This compact form is used only if every message was stored
+    /// directly in a queue, without routing.
     #[prost(uint64, repeated, tag = "1")]
     pub sequences: Vec<u64>,
-    /// If the command was refused: the queue that was not there.
+    /// The name of the missing queue, if the command was refused because a queue did not exist.
     #[prost(string, optional, tag = "2")]
     pub queue_not_found: Option<String>,
-    /// If not each message was simply stored: what became of them.
+    /// The result for each published message. Used when the results cannot be represented by `sequences` alone.
     #[prost(message, repeated, tag = "3")]
     pub results: Vec<ResultRecord>,
-    /// If the command was refused for another reason.
+    /// The error, if the command was rejected for a reason other than a missing queue.
     #[prost(message, optional, tag = "4")]
     pub refusal: Option<RefusalRecord>,
-    /// If messages were revised: what became of them.
+    /// The result of a recall, reschedule or expire command.
     #[prost(message, optional, tag = "20")]
-    pub revised: Option<RevisedRecord>,
-    /// Of the request; 0: it is not known.
+    pub mutated: Option<MutatedRecord>,
+    /// The hash of the request, or 0 if it is unknown.
     #[prost(fixed64, tag = "21")]
     pub digest: u64,
-    /// See [`crate::ProducerSequence::digest_rule`].
+    /// The version of the algorithm that computed `digest`. See [`crate::ProducerSequence::digest_rule`].
     #[prost(uint32, tag = "22")]
     pub digest_rule: u32,
 }
 
-/// What a revision was answered with.
+/// The stored reply to a recall, reschedule or expire command.
 #[derive(Clone, PartialEq, Message)]
-pub(crate) struct RevisedRecord {
+pub(crate) struct MutatedRecord {
     #[prost(message, repeated, tag = "1")]
-    pub messages: Vec<RevisedMessageRecord>,
+    pub messages: Vec<MutatedMessageRecord>,
     #[prost(bool, tag = "2")]
     pub has_more: bool,
 }
 
-/// What became of one message that was to be revised.
+/// The stored outcome of recalling, rescheduling or expiring one message.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
-pub(crate) struct RevisedMessageRecord {
+pub(crate) struct MutatedMessageRecord {
     #[prost(uint64, tag = "1")]
     pub sequence: u64,
-    #[prost(enumeration = "RevisionOutcome", tag = "2")]
+    #[prost(enumeration = "MutationOutcome", tag = "2")]
     pub outcome: i32,
 }
 
-/// What became of one message.
+/// The stored result of publishing one message.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct ResultRecord {
-    /// Stored in the queue that it named, with this sequence; 0: see the others.
+    /// The message's sequence number. This is 0 unless the message bypassed routing and was stored directly in a queue.
     #[prost(uint64, tag = "1")]
     pub sequence: u64,
-    /// Its copies. None, and no sequence: unroutable or rejected.
+    /// One entry for each queue that the message was routed to. If this is empty and `sequence` is 0, the message was
+    /// unroutable or rejected.
     #[prost(message, repeated, tag = "2")]
     pub copies: Vec<CopyRecord>,
-    /// The queue that was full.
+    /// The name of the full queue that rejected the message, if any.
     #[prost(string, optional, tag = "3")]
     pub rejected_by: Option<String>,
 }
 
-/// One copy of a routed message.
+/// The stored result of routing a message to one of its target queues.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct CopyRecord {
     #[prost(string, tag = "1")]
@@ -132,7 +138,7 @@ pub(crate) struct CopyRecord {
     pub duplicate: bool,
 }
 
-/// Why a producer's command was refused: what [`crate::Refusal`] needs to say it again.
+/// The stored form of a [`crate::Refusal`], used to return the same error when the producer retries.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct RefusalRecord {
     #[prost(enumeration = "RefusalKind", tag = "1")]
@@ -169,10 +175,11 @@ pub(crate) struct LeaseRecord {
     pub ready_at_ms: u64,
     #[prost(uint64, tag = "3")]
     pub token: u64,
-    /// 0: leased by a receive call.
+    /// The key of the consumer that holds the lease, or 0 if the message was fetched by a receive request.
     #[prost(uint64, tag = "4")]
     pub consumer: u64,
-    /// In elapsed time; 0: none, it lasts while its consumer's session does.
+    /// The lease's deadline on the monotonic (elapsed time) clock, or 0 if the lease lasts as long as the consumer's
+    /// session.
     #[prost(uint64, tag = "5")]
     pub deadline_ms: u64,
 }
@@ -182,7 +189,8 @@ pub(crate) struct LeaseRecord {
 pub(crate) struct DedupeRecord {
     #[prost(uint64, tag = "1")]
     pub sequence: u64,
-    /// In elapsed time; [`DedupeRecord::UNIQUE`]: until the message is gone.
+    /// The time at which the deduplication window ends, measured on the monotonic clock. This is
+    /// [`DedupeRecord::UNIQUE`] if the window lasts until the message is removed.
     #[prost(uint64, tag = "2")]
     pub until_ms: u64,
 }
@@ -191,9 +199,32 @@ impl DedupeRecord {
     pub const UNIQUE: u64 = u64::MAX;
 }
 
-/// The value of a [`crate::Table::Timers`] row that forgets a `dedupe_id` or a producer.
+/// The value stored in [`crate::Table::Timers`] for a timer that expires a deduplication ID or a producer.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct ForgetRecord {
     #[prost(string, tag = "1")]
     pub name: String,
+}
+
+/// The outcome of recalling, rescheduling or expiring one message. The discriminants are persisted and must not change.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, prost::Enumeration)]
+#[repr(i32)]
+pub enum MutationOutcome {
+    /// The message was recalled, rescheduled or expired as requested.
+    Done = 0,
+    /// The message is leased to a consumer and was not changed.
+    Leased = 1,
+    /// The message is not in this queue. Either it belongs to another queue, or it was removed so long ago that the
+    /// queue no longer has a record of it.
+    Gone = 2,
+    /// No message has been given this sequence number yet, or the queue has no record of this message ID.
+    Unknown = 3,
+    /// The message was already recalled.
+    Recalled = 4,
+    /// The message was already acknowledged.
+    Acknowledged = 5,
+    /// The message has already expired.
+    Expired = 6,
+    /// The message was rejected, reached the delivery limit, or was evicted from a full queue.
+    Discarded = 7,
 }

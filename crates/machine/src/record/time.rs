@@ -1,41 +1,45 @@
-//! What a setting of machine time leaves behind.
+//! The stored record that tracks manual changes to cluster time.
 
 use bytes::Bytes;
 use prost::Message;
 
-/// Part of the row of [`crate::Table::Meta`], absent until machine time was set for the first time.
+/// Bookkeeping for manual changes to cluster time. It is added to [`crate::Table::Meta`] when an administrator first
+/// sets the time.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct TimeRecord {
-    /// How often machine time was set.
+    /// The number of times cluster time has been set.
     #[prost(uint64, tag = "1")]
     pub settings: u64,
-    /// Machine time less elapsed time: the sum of all steps by which it was set, negative if it was set back.
+    /// The offset of cluster time from the monotonic (elapsed time) clock. This is the sum of all manual adjustments,
+    /// where backward adjustments are negative.
     #[prost(sint64, tag = "2")]
     pub shift_ms: i64,
-    /// No row of [`crate::Table::Windows`] stands below this key.
+    /// A lower bound on the keys in [`crate::Table::Windows`].
     #[prost(bytes = "bytes", tag = "3")]
     pub window_floor: Bytes,
-    /// Below this key a row of [`crate::Table::Timers`] may have fired already, though its time is still to come;
-    /// empty: none has.
+    /// The position that the scan of [`crate::Table::Timers`] had reached before the clock was set back. A timer with a
+    /// lower key may have fired already, even if its due time is now in the future. Empty if there are no such timers.
     #[prost(bytes = "bytes", tag = "4")]
-    pub spent_floor: Bytes,
-    /// Where the walk goes on that moves rows from [`crate::Table::Timers`] to [`crate::Table::Windows`]; empty: it is
-    /// over.
+    pub fired_below: Bytes,
+    /// The key at which the migration from [`crate::Table::Timers`] to [`crate::Table::Windows`] resumes. Empty once
+    /// the migration is complete.
     #[prost(bytes = "bytes", tag = "5")]
-    pub moving_from: Bytes,
-    /// Where that walk ends.
+    pub migrate_from: Bytes,
+    /// The due time at which the timer migration stops scanning.
     #[prost(uint64, tag = "6")]
-    pub moving_until_ms: u64,
-    /// The next schedule that is to be planned anew; 0: all are.
+    pub migrate_until_ms: u64,
+    /// The ID of the next schedule whose due time must be recomputed, or 0 if there is none. Due times are recomputed
+    /// after the clock is set back.
     #[prost(uint64, tag = "7")]
     pub replan_from: u64,
-    /// Machine time before the last setting that went back.
+    /// The cluster time just before the clock was last set back.
     #[prost(uint64, tag = "8")]
     pub before_ms: u64,
-    /// Machine time after it.
+    /// The cluster time just after the clock was last set back.
     #[prost(uint64, tag = "9")]
     pub after_ms: u64,
-    /// So many of `settings` were made in another cluster, and do not count in this one.
+    /// The number of cluster time changes that were made in another cluster before its data was restored here. Subtract
+    /// this from `settings` to get the number of changes made in this cluster.
     #[prost(uint64, tag = "10")]
-    pub foreign_settings: u64,
+    pub foreign_changes: u64,
 }

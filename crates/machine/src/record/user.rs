@@ -1,36 +1,48 @@
-//! Rows about users.
+//! The stored record for a user.
 
 use std::collections::BTreeMap;
 
 use prost::Message;
 
-use crate::command::{Permission, Proofs};
+use crate::command::{AuthMethods, Permission};
 
 /// A row of [`crate::Table::Users`].
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct UserRecord {
-    /// Unique among the users.
+    /// The unique user name.
     #[prost(string, tag = "1")]
     pub name: String,
-    /// As the front end made it; empty: none, and no login by password.
+    /// The password hash, as computed by the server. If empty, the user cannot authenticate with a password.
     #[prost(string, tag = "2")]
     pub password_hash: String,
-    /// May change the cluster and the users.
+    /// Whether the user may manage the cluster and its users.
     #[prost(bool, tag = "3")]
     pub administrator: bool,
-    /// What it may do in `default`.
+    /// The user's permissions in the `default` namespace.
     #[prost(message, required, tag = "4")]
     pub permission: Permission,
-    /// Machine time of its making.
+    /// The cluster time at which the user was created.
     #[prost(uint64, tag = "5")]
     pub created_at_ms: u64,
-    /// How often a password was set: whoever proved an earlier one has proved nothing of this user.
+    /// The number of times a password has been set. Incrementing it invalidates logins made with an earlier password.
     #[prost(uint64, tag = "6")]
     pub passwords: u64,
-    /// In which ways it may prove who it is; absent: in any.
+    /// The authentication methods that the user may use. `None` allows all methods.
     #[prost(message, optional, tag = "7")]
-    pub proofs: Option<Proofs>,
-    /// What it may do in other namespaces, by their names; in one that is not here, nothing.
+    pub auth_methods: Option<AuthMethods>,
+    /// The user's permissions in namespaces other than `default`, keyed by namespace name. The user has no access to
+    /// unlisted namespaces.
     #[prost(btree_map = "string, message", tag = "8")]
     pub namespaces: BTreeMap<String, Permission>,
+}
+
+/// A row of [`crate::Table::WriteGrants`].
+#[derive(Clone, PartialEq, Eq, Message)]
+pub(crate) struct WriteGrantRecord {
+    /// The user's name.
+    #[prost(string, tag = "1")]
+    pub user: String,
+    /// The user's write pattern in this namespace. Never empty.
+    #[prost(string, tag = "2")]
+    pub pattern: String,
 }

@@ -1,33 +1,35 @@
-//! Cron expressions, on the wall clock of a time zone.
+//! Evaluation of cron expressions in the local (wall-clock) time of a time zone.
 //!
-//! What an expression says is a matter of its grammar: [`super::cron`]. Here are the due times of what it says.
+//! [`crate::cron`] parses the expressions. This module computes their due times.
 //!
-//! # When the clock is changed
+//! # Daylight saving time
 //!
-//! If the hour field has a `*` in it (`*/15 * * * *`, `0 */2 * * *`), the expression goes on in real time: every
-//! instant matches whose wall time does. It fires in both of two repeated hours, and not for the missing one.
+//! If the hour field contains a `*` (`*/15 * * * *`, `0 */2 * * *`), the expression follows real time and fires at
+//! every instant whose local time matches. It fires in both occurrences of a repeated hour and does not fire for a
+//! skipped hour.
 //!
-//! Otherwise the expression names times of day (`30 2 * * *`, `0 9-17 * * *`, `*/15 2 * * *`), and each of them
-//! comes once. One that the clock jumps over fires at the first instant after the gap; several in one gap fire once
-//! there. One that occurs twice fires the first time.
+//! Otherwise, the expression specifies fixed times of day (`30 2 * * *`, `0 9-17 * * *`, `*/15 2 * * *`) and fires once
+//! for each of them. If the clock skips one or more of those times, the expression fires once, immediately after the
+//! gap. If a time occurs twice, the expression fires only the first time.
 //!
-//! Where the clock goes on being changed by a rule, it does so for ever.
+//! A time zone's recurring transition rule is assumed to apply indefinitely.
 
 use jiff::civil::Date;
 
-use super::RecurrenceError;
-use super::cron::Times;
-use super::times_of;
+use super::time_zone::{Occurrence, Zone, civil};
+use super::tzdb::TimeZoneDatabase;
 use crate::command::Cron;
-use crate::zones::{Occurrence, Zone, ZoneDatabase, civil};
+use crate::cron::{RecurrenceError, Times, parse_times};
 
-/// How far ahead a match is looked for. The rarest, such as a fifth Monday in February, come within 40 years.
+/// The number of years to search for a match. The rarest dates, such as a fifth Monday in February, recur within 40
+/// years.
 const YEARS_MAX: i16 = 100;
 const DAY_S: i64 = 24 * 3600;
 
-/// A cron expression as the set of its times, and the zone on whose wall they show. Bit `n` of a set stands for `n`.
+/// A compiled cron expression and its time zone. Each cron field is a bit set, in which bit `n` is set if the field
+/// matches the value `n`.
 ///
-/// Instants and wall times are seconds, as in [`Zone`].
+/// Instants and local times are in seconds, as in [`Zone`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Calendar {
     zone: Zone,
@@ -35,39 +37,42 @@ pub(super) struct Calendar {
     minutes: u64,
     hours: u64,
     months: u64,
-    /// The days of a month, by its length from 28 and by the weekday of its first, from Sunday.
+    /// A lookup table of the days of a month that match the cron expression. The first index is the number of days in
+    /// the month minus 28. The second index is the weekday on which the month starts (Sunday is 0).
     days: [[u64; 7]; 4],
-    /// The hour field has a `*` in it.
+    /// Whether the hour field contains a `*`.
     any_hour: bool,
 }
 
 impl Calendar {
-    pub fn new(cron: &Cron, zones: &ZoneDatabase) -> Result<Calendar, RecurrenceError> {
-        let Times { seconds, minutes, hours, months, days, any_hour } = times_of(cron)?;
+    pub fn new(cron: &Cron, zones: &TimeZoneDatabase) -> Result<Calendar, RecurrenceError> {
+        let Times { seconds, minutes, hours, months, days, any_hour } = parse_times(cron.grammar, &cron.expression)?;
         let unknown = || RecurrenceError::TimeZone { name: cron.time_zone.clone() };
         let zone = zones.zone(&cron.time_zone).ok_or_else(unknown)?.clone();
         let calendar = Calendar { zone, seconds, minutes, hours, months, days, any_hour };
-        // The hundred years have every kind of year, leap or not and beginning on each weekday: what does not match
-        // in them never does.
+        // The search spans 100 years, which covers every combination of date and weekday. If the expression has no
+        // match in that period, it can never match.
         calendar.first_wall_at(0).ok_or(RecurrenceError::ExpressionNever)?;
         Ok(calendar)
     }
 
-    /// The first due time after `after_ms`.
+    /// Returns the first due time after `after_ms`.
     pub fn next_after(&self, after_ms: u64) -> Option<u64> {
-        // Due times are whole seconds, so that one after this second is one after this millisecond.
+        // Due times are whole seconds, so rounding `after_ms` down does not change the result.
         let due = self.next_instant(i64::try_from(after_ms / 1000).ok()?)?;
         u64::try_from(due).ok()?.checked_mul(1000)
     }
 
-    /// The time after which the due times are that come in place of `due_ms`, the next one by the rules that the zone had
-    /// `before`, and of those after it.
+    /// Returns the time from which a schedule resumes after its time zone rules change. The next firing is the first
+    /// due time after the returned time. `before` holds the old rules, and `due_ms` is the next due time under those
+    /// rules.
     ///
-    /// Each time of day comes once also when the rules change: what was waited for is the same time on the wall, even if
-    /// that has passed by now. What goes on in real time does so from `now_ms` on.
+    /// A schedule with a fixed time of day must neither skip nor repeat a firing. It therefore resumes at the same
+    /// local time, even if that time is now in the past. A schedule with a `*` in its hour field resumes from `now_ms`.
     pub fn resumes_after(&self, before: &Zone, due_ms: u64, now_ms: u64) -> u64 {
         let wall = i64::try_from(due_ms / 1000).ok().map(|due| {
-            // A due time at the end of a gap stands for the first wall time in it.
+            // If a daylight saving transition skips the scheduled local time, the schedule fires at the end of the gap.
+            // In that case, map the due time back to the start of the gap.
             before.wall_at(due).min(before.wall_at(due - 1) + 1)
         });
         let occurrence = if self.any_hour { None } else { wall.and_then(|wall| self.zone.when(wall)) };
@@ -87,7 +92,8 @@ impl Calendar {
             let change = self.zone.change_between(first, again);
             let end_of_first = self.zone.wall_at(change - 1) + 1;
             if !self.any_hour && after != first {
-                // These wall times had their turn.
+                // The clock was set back, so these local times occur twice. Skip the second occurrence, because the
+                // schedule already fired during the first.
                 from = end_of_first;
             } else if self.any_hour && after == first {
                 let wall = self.first_wall_at(from)?;
@@ -108,7 +114,7 @@ impl Calendar {
         }
     }
 
-    /// The first wall time at or after `from` that matches.
+    /// Returns the first matching local time at or after `from`.
     fn first_wall_at(&self, from: i64) -> Option<i64> {
         let (midnight, time) = (from - from.rem_euclid(DAY_S), from.rem_euclid(DAY_S));
         let first_date = civil(from)?.date();
@@ -131,7 +137,7 @@ impl Calendar {
         None
     }
 
-    /// The days that match in the month of `date`.
+    /// Returns the matching days in the month of `date`, as a bit set.
     fn days_of_month(&self, date: Date) -> u64 {
         if self.months & (1 << date.month()) == 0 {
             return 0;
@@ -141,7 +147,7 @@ impl Calendar {
         self.days[usize::from(length.unsigned_abs()) - 28][usize::from(first_weekday.unsigned_abs())]
     }
 
-    /// The first time of day at or after `from` that matches, in seconds since midnight.
+    /// Returns the first matching time of day at or after `from`, in seconds since midnight.
     fn first_time_at(&self, from: u32) -> Option<u32> {
         let (hour, minute, second) = (from / 3600, from / 60 % 60, from % 60);
         let first_second = first_bit_from(self.seconds, 0)?;
@@ -160,7 +166,7 @@ impl Calendar {
     }
 }
 
-/// The lowest of the set's bits that is not below `from`.
+/// Returns the index of the lowest set bit at or above `from`.
 fn first_bit_from(bits: u64, from: u32) -> Option<u32> {
     let rest = bits >> from << from;
     (rest != 0).then(|| rest.trailing_zeros())
@@ -168,32 +174,31 @@ fn first_bit_from(bits: u64, from: u32) -> Option<u32> {
 
 #[cfg(test)]
 mod tests {
+
+    use croner::{CronPattern, Weekday};
     use proptest::prelude::*;
 
     use super::*;
-    use croner::{CronPattern, Weekday};
+    use crate::cron::oracle::parse;
+    use crate::{build_tzdb_version, bundled_tzdb_update};
 
-    use crate::recurrence::first_grammar::parse;
-    use crate::zones::{build_edition, renewal_by_build};
-
-    fn calendar_by(zones: &ZoneDatabase, expression: &str, zone: &str) -> Calendar {
-        let (expression, time_zone) = (expression.to_owned(), zone.to_owned());
-        Calendar::new(&Cron { expression, time_zone, grammar: 0 }, zones).unwrap()
+    fn calendar_by(zones: &TimeZoneDatabase, expression: &str, zone: &str) -> Calendar {
+        Calendar::new(&Cron::new(expression, zone).unwrap(), zones).unwrap()
     }
 
     fn calendar(expression: &str, zone: &str) -> Calendar {
-        calendar_by(&ZoneDatabase::original(), expression, zone)
+        calendar_by(&TimeZoneDatabase::original(), expression, zone)
     }
 
-    fn newest() -> ZoneDatabase {
-        ZoneDatabase::read(build_edition(), &renewal_by_build().zones).unwrap()
+    fn newest() -> TimeZoneDatabase {
+        TimeZoneDatabase::read(build_tzdb_version(), &bundled_tzdb_update().zones).unwrap()
     }
 
     fn instant(text: &str) -> u64 {
         text.parse::<jiff::Timestamp>().unwrap().as_millisecond().unsigned_abs()
     }
 
-    /// The due times after `from` and before `to`, with the wall's day, time and offset.
+    /// Returns the due times strictly between `from` and `to`, formatted as local day, time and UTC offset.
     fn due_by(calendar: &Calendar, from: &str, to: &str) -> Vec<String> {
         let mut found = Vec::new();
         let mut after = instant(from);
@@ -222,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn a_time_of_day_that_the_clock_jumps_over_fires_once_after_the_gap() {
+    fn a_skipped_time_of_day_fires_once_after_the_gap() {
         assert_eq!(vienna_spring("30 2 * * *"), ["30 03:00 +02:00"]);
         assert_eq!(vienna_spring("*/15 2 * * *"), ["30 03:00 +02:00"]);
         assert_eq!(vienna_spring("0,30 2-3 * * *"), ["30 03:00 +02:00", "30 03:30 +02:00"]);
@@ -231,7 +236,7 @@ mod tests {
         assert_eq!(york, ["09 03:00 -04:00", "10 02:30 -04:00"]);
         let howe = due("15 2 * * *", "Australia/Lord_Howe", "2025-10-04T00:00:00Z", "2025-10-06T00:00:00Z");
         assert_eq!(howe, ["05 02:30 +11:00", "06 02:15 +11:00"]);
-        // The gap of Havana begins at midnight, that of Apia was a whole day.
+        // In Havana, daylight saving time starts at midnight. Apia once skipped a whole day.
         let havana = due("15 0 * * *", "America/Havana", "2025-03-08T12:00:00Z", "2025-03-10T12:00:00Z");
         assert_eq!(havana, ["09 01:00 -04:00", "10 00:15 -04:00"]);
         let apia = due("0 12 30 * *", "Pacific/Apia", "2011-12-01T00:00:00Z", "2012-02-01T00:00:00Z");
@@ -239,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn a_time_of_day_that_comes_twice_fires_the_first_time() {
+    fn a_repeated_time_of_day_fires_at_its_first_occurrence() {
         assert_eq!(vienna_autumn("30 2 * * *"), ["26 02:30 +02:00"]);
         assert_eq!(vienna_autumn("*/30 2 * * *"), ["26 02:00 +02:00", "26 02:30 +02:00"]);
         assert_eq!(vienna_autumn("0 2-3 * * *"), ["26 02:00 +02:00", "26 03:00 +01:00"]);
@@ -250,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn with_a_wildcard_in_the_hours_it_goes_on_in_real_time() {
+    fn a_wildcard_hour_follows_real_time() {
         let spring = ["30 01:00 +01:00", "30 03:00 +02:00", "30 04:00 +02:00", "30 05:00 +02:00"];
         assert_eq!(vienna_spring("0 * * * *"), spring);
         assert_eq!(vienna_spring("0 */2 * * *"), ["30 04:00 +02:00"]);
@@ -284,13 +289,13 @@ mod tests {
     }
 
     #[test]
-    fn seconds_stand_in_front() {
+    fn seconds_are_the_first_field() {
         let found = due("15,45 59 23 * * *", "UTC", "2025-08-31T23:59:15Z", "2025-09-01T23:59:45Z");
         assert_eq!(found, ["31 23:59:45 +00:00", "01 23:59:15 +00:00"]);
     }
 
     #[test]
-    fn rare_days_are_found_far_ahead_and_the_end_of_time_is_none() {
+    fn rare_days_are_found_and_out_of_range_times_return_none() {
         let leap = calendar("0 0 29 2 *", "UTC");
         assert_eq!(leap.next_after(instant("2096-02-29T00:00:00Z")), Some(instant("2104-02-29T00:00:00Z")));
         let monday = calendar("0 0 * 2 MON#5", "UTC");
@@ -310,7 +315,7 @@ mod tests {
         })
     }
 
-    /// True if an expression names a wall time, by the parser's own matcher.
+    /// Returns `true` if the local time `wall` matches `pattern`, according to the reference implementation.
     fn names(pattern: &CronPattern, wall: i64) -> bool {
         let at = civil(wall).unwrap();
         let [month, day, hour, minute, second] =
@@ -323,7 +328,7 @@ mod tests {
             && pattern.day_match(at.year().into(), month, day, weekday).unwrap()
     }
 
-    /// Every due time on a full minute of `from..to`, found by looking at each minute.
+    /// Finds the due times in `from..to` by brute force, testing every whole minute.
     fn all_due(expression: &str, zone: &Zone, from: u64, to: u64) -> Vec<u64> {
         let pattern = parse(expression).unwrap();
         let is_due = |at: &u64| {
@@ -362,7 +367,8 @@ mod tests {
         prop::collection::vec((-36 * 3_600_000i64..36 * 3_600_000, any::<bool>()), 50)
     }
 
-    /// Zones whose rules for 2025 to 2027 were changed in those years.
+    /// The time zones whose rules for 2025 to 2027 changed between two tzdb versions: the one that a new cluster starts
+    /// with, and the one bundled in this binary.
     const CHANGED: [&str; 15] = [
         "America/Vancouver",
         "America/Edmonton",
@@ -381,11 +387,12 @@ mod tests {
         "Europe/Tiraspol",
     ];
 
-    /// When the clocks of a zone are changed in 2025 to 2028, by either edition.
+    /// Returns the times at which a zone's UTC offset changes from 2025 through 2027. Combines the results from the
+    /// original and newest time zone databases.
     fn changes(zone: &str) -> Vec<u64> {
         let days = (instant("2025-01-01T00:00:00Z")..instant("2028-01-01T00:00:00Z")).step_by(86_400_000);
         let mut changes = Vec::new();
-        for zones in [&*ZoneDatabase::original(), &newest()] {
+        for zones in [&*TimeZoneDatabase::original(), &newest()] {
             let zone = zones.zone(zone).unwrap();
             for day in days.clone().map(|day| (day / 1000) as i64) {
                 if zone.offset_at(day) != zone.offset_at(day + 86_400) {
@@ -402,7 +409,7 @@ mod tests {
     }
 
     #[test]
-    fn the_zones_that_changed_are_right_in_the_edition_of_the_build() {
+    fn the_bundled_tzdb_has_the_new_rules_of_changed_zones() {
         let zones = newest();
         let at_nine = |zone: &str| {
             let calendar = calendar_by(&zones, "0 9 * * *", zone);
@@ -418,7 +425,7 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(200))]
 
         #[test]
-        fn due_times_are_those_of_an_exhaustive_search(
+        fn due_times_match_an_exhaustive_search(
             expression in expression(),
             change in prop::sample::select(vec![
                 ("Europe/Vienna", "2025-03-30T01:00:00Z"), ("Europe/Vienna", "2031-10-26T01:00:00Z"),
@@ -432,20 +439,20 @@ mod tests {
             renewed: bool,
         ) {
             let (zone, change) = change;
-            let zones = if renewed { &newest() } else { &*ZoneDatabase::original() };
+            let zones = if renewed { &newest() } else { &*TimeZoneDatabase::original() };
             check_against_all(&calendar_by(zones, &expression, zone), &expression, instant(change), &starts);
         }
 
         #[test]
-        fn due_times_in_zones_that_changed_are_those_of_an_exhaustive_search(
+        fn due_times_in_changed_zones_match_an_exhaustive_search(
             expression in expression(), (zone, change) in changed_zones(), starts in starts(), renewed: bool,
         ) {
-            let zones = if renewed { &newest() } else { &*ZoneDatabase::original() };
+            let zones = if renewed { &newest() } else { &*TimeZoneDatabase::original() };
             check_against_all(&calendar_by(zones, &expression, zone), &expression, change, &starts);
         }
 
         #[test]
-        fn each_time_of_day_comes_once_though_the_rules_change_in_between(
+        fn each_time_of_day_fires_once_across_a_tzdb_update(
             expression in expression(), (zone, change) in changed_zones(), start in -36 * 60i64..36 * 60,
         ) {
             let now = change.checked_add_signed(start * 60_000).unwrap();
@@ -459,7 +466,7 @@ mod tests {
                 let first_of = |zone: &Zone, wall| match zone.when(wall).unwrap() {
                     Occurrence::Once(at) | Occurrence::Twice { first: at, .. } | Occurrence::Skipped { end: at } => at as u64 * 1000,
                 };
-                // All that came before, by the former rules, is over.
+                // Local times that have passed under the old rules must not fire again.
                 let pattern = parse(&expression).unwrap();
                 let mut walls = (before.zone.wall_at(now as i64 / 1000) / 60 * 60 - 7200..).step_by(60);
                 let wall = walls.find(|wall| names(&pattern, *wall) && first_of(&before.zone, *wall) > now).unwrap();

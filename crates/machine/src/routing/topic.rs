@@ -1,49 +1,50 @@
 //! The bindings of a topic exchange.
 //!
-//! A pattern is words between dots, where `*` stands for exactly one word and `#` for any number of them, none
-//! included. The empty key has no words; a dot at either end, or two in a row, make an empty word.
+//! A pattern is a list of words separated by dots, where `*` matches exactly one word and `#` matches zero or more. The
+//! empty key has no words. A leading, trailing or doubled dot produces an empty word.
 //!
-//! The patterns stand in a trie. A message walks down all paths that its words allow at once: the nodes where it
-//! may be after each word are a set, so the work is at most the number of its words times the number of nodes that
-//! part of the key can reach, whatever the patterns. Bindings whose first words do not match are not looked at.
+//! The patterns are stored in a trie. Routing follows all matching paths simultaneously by tracking the set of nodes
+//! reached after each word. Regardless of the patterns, the cost is therefore bounded by the number of words in the key
+//! multiplied by the number of nodes that match a prefix of the key. Bindings whose leading words do not match are
+//! never visited.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Destination, Tally, look};
+use super::destination::{Destination, DestinationCounts, charge};
 
-/// Index of the node without words.
+/// The index of the root node, which represents the empty pattern.
 const ROOT: u32 = 0;
 
-/// Patterns, and what is bound with them.
+/// A trie of topic patterns and their destinations.
 #[derive(Debug)]
 pub(super) struct Trie {
     nodes: Vec<Node>,
-    /// Indexes of nodes that are not in use.
+    /// The indexes of unused trie nodes, available for reuse.
     free: Vec<u32>,
-    /// The words of all patterns, each held once, so that what leads from node to node is small.
+    /// The words of all patterns. They are interned so that trie edges can store a small ID instead of a string.
     words: BTreeMap<Box<str>, Word>,
     words_seen: u64,
-    /// From a node by a word to the next.
+    /// The child nodes, keyed by parent node and word ID.
     edges: BTreeMap<(u32, u64), u32>,
 }
 
 #[derive(Debug, Default)]
 struct Node {
-    bound: Tally,
-    /// How many edges by a word lead on.
+    bound: DestinationCounts,
+    /// The number of outgoing edges that are labeled with a literal word.
     edges: u32,
-    /// Where `*` leads.
+    /// The child node for `*`.
     one: Option<u32>,
-    /// Where `#` leads.
+    /// The child node for `#`.
     many: Option<u32>,
-    /// This is where a `#` leads: every further word may stay here.
+    /// Whether this node represents a `#`, and can therefore consume any number of further words.
     stays: bool,
 }
 
 #[derive(Debug)]
 struct Word {
     id: u64,
-    /// How many edges it labels.
+    /// The number of edges labeled with this word.
     uses: u32,
 }
 
@@ -78,7 +79,7 @@ impl Trie {
         self.node_mut(node).bound.add(destination);
     }
 
-    /// Whether there was such a binding.
+    /// Removes a binding. Returns whether it existed.
     pub fn unbind(&mut self, destination: Destination, pattern: &str) -> bool {
         let mut node = ROOT;
         let mut path = Vec::new();
@@ -99,15 +100,16 @@ impl Trie {
         removed
     }
 
-    /// Adds what matches to `found`: nothing, perhaps, once `looks` is 0, from which each node that is visited is taken.
-    pub fn route(&self, routing_key: &str, found: &mut BTreeSet<Destination>, looks: &mut usize) {
+    /// Adds the matching destinations to `found`. Decrements `budget` each time a trie node is visited. If the budget
+    /// reaches 0, `found` may be incomplete.
+    pub fn route(&self, routing_key: &str, found: &mut BTreeSet<Destination>, budget: &mut usize) {
         let mut reached = Vec::new();
         self.reach(ROOT, &mut reached);
         let mut next = Vec::new();
         for word in words(routing_key) {
             let word = self.words.get(word).map(|word| word.id);
             for index in reached.drain(..) {
-                if !look(looks, 1) {
+                if !charge(budget, 1) {
                     return;
                 }
                 let node = self.node(index);
@@ -127,17 +129,17 @@ impl Trie {
             if next.is_empty() {
                 return;
             }
-            // A node where a `#` leads may have been reached twice: by staying, and by getting there anew.
+            // Remove duplicates, because a `#` node can be reached both from itself and from its parent.
             next.sort_unstable();
             next.dedup();
             std::mem::swap(&mut reached, &mut next);
         }
         for index in reached {
-            self.node(index).bound.add_to(found, looks);
+            self.node(index).bound.add_to(found, budget);
         }
     }
 
-    /// Adds a node, and the one that a `#` without words leads to.
+    /// Adds a node to `reached`. The node's `#` child is also added, because `#` can match zero words.
     fn reach(&self, index: u32, reached: &mut Vec<u32>) {
         reached.push(index);
         reached.extend(self.node(index).many);
@@ -185,7 +187,7 @@ impl Trie {
         index
     }
 
-    /// Removes a node to which `part` leads from `parent`, and that leads nowhere.
+    /// Removes the leaf node `index` and the edge labeled `part` that leads to it from `parent`.
     fn prune(&mut self, parent: u32, part: Part<'_>, index: u32) {
         *self.node_mut(index) = Node::default();
         self.free.push(index);
@@ -207,7 +209,7 @@ impl Trie {
 }
 
 impl Node {
-    /// Whether nothing is bound here and nothing leads on.
+    /// Returns whether the node has no bindings and no children.
     fn is_bare(&self) -> bool {
         self.bound.is_empty() && self.edges == 0 && self.one.is_none() && self.many.is_none()
     }
@@ -217,7 +219,7 @@ fn words(key: &str) -> impl Iterator<Item = &str> {
     key.split('.').take(if key.is_empty() { 0 } else { usize::MAX })
 }
 
-/// A pattern's parts. One `#` stands for several in a row.
+/// Splits a topic pattern into words and wildcards, collapsing consecutive `#` wildcards into one.
 fn parts(pattern: &str) -> impl Iterator<Item = Part<'_>> {
     let mut after_many = false;
     words(pattern)
@@ -235,6 +237,7 @@ fn parts(pattern: &str) -> impl Iterator<Item = Part<'_>> {
 
 #[cfg(test)]
 mod tests {
+
     use proptest::prelude::*;
 
     use super::*;
@@ -269,14 +272,14 @@ mod tests {
     }
 
     #[test]
-    fn stars_and_hashes_in_a_key_are_words_like_others() {
+    fn wildcards_in_a_routing_key_are_literal_words() {
         let trie = trie(&["a", "*", "#", "a.b"]);
         assert_eq!(routed(&trie, "*"), [1, 2]);
         assert_eq!(routed(&trie, "a.#"), [2]);
     }
 
     #[test]
-    fn bindings_that_do_not_match_cost_no_visit() {
+    fn non_matching_bindings_are_not_visited() {
         let visited = |others: u32| {
             let mut trie = trie(&["order.*.paid", "order.#", "#.paid"]);
             for number in 0..others {
@@ -291,16 +294,16 @@ mod tests {
                     trie.bind(Destination::Queue(1000 + u64::from(number)), &pattern);
                 }
             }
-            let (mut found, mut looks) = (BTreeSet::new(), usize::MAX);
-            trie.route("order.eu.paid", &mut found, &mut looks);
+            let (mut found, mut budget) = (BTreeSet::new(), usize::MAX);
+            trie.route("order.eu.paid", &mut found, &mut budget);
             assert_eq!(found.len(), 3);
-            usize::MAX - looks
+            usize::MAX - budget
         };
         assert_eq!(visited(10), visited(10_000));
     }
 
     #[test]
-    fn many_hashes_and_words_cost_words_times_nodes_at_most() {
+    fn routing_cost_is_bounded_by_words_times_nodes() {
         let key = vec!["a"; 127].join(".");
         let patterns = [vec!["#"; 127].join("."), vec!["#.a"; 63].join("."), vec!["#.*"; 63].join("."), "#.b".into()];
         let mut trie = Trie::default();
@@ -309,12 +312,12 @@ mod tests {
         }
         let nodes = trie.nodes.len();
         assert!(nodes <= 2 + 2 * 126 + 1, "{nodes}");
-        let mut looks = usize::MAX;
-        trie.route(&key, &mut BTreeSet::new(), &mut looks);
-        assert!(usize::MAX - looks <= 128 * nodes, "{looks}");
+        let mut budget = usize::MAX;
+        trie.route(&key, &mut BTreeSet::new(), &mut budget);
+        assert!(usize::MAX - budget <= 128 * nodes, "{budget}");
     }
 
-    /// By the definition of the patterns.
+    /// A naive implementation of topic matching, used to check the results of the trie.
     fn matches(pattern: &[&str], key: &[&str]) -> bool {
         match (pattern, key) {
             ([], []) => true,
@@ -330,7 +333,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_matches_is_what_the_definition_says(
+        fn the_index_agrees_with_a_naive_matcher(
             patterns in prop::collection::vec((dotted(&["a", "b", "", "*", "#", "#"]), 0u64..4), 0..40),
             unbound in prop::collection::vec(any::<prop::sample::Index>(), 0..30),
             keys in prop::collection::vec(dotted(&["a", "b", "c", ""]), 1..10),

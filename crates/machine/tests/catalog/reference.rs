@@ -1,4 +1,4 @@
-//! The catalog as `docs/semantics.md` tells it, without rows or indexes.
+//! A simple in-memory reference model of the namespace catalog, based on `docs/reference/semantics.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,12 +7,12 @@ use dwell_machine::*;
 #[derive(Default, Clone)]
 pub struct Reference {
     pub namespaces: BTreeMap<String, NamespaceRecord>,
-    /// How many were ever made.
+    /// The number of namespaces ever created.
     pub made: u64,
     pub draining: BTreeSet<u64>,
-    /// User and namespace → what it may read there.
+    /// The read permission pattern for each user and namespace.
     pub permissions: BTreeMap<(String, String), String>,
-    /// By group: the nodes that have been among its nodes ever since it was last settled.
+    /// For each Raft group, the nodes that have hosted it continuously since its last completed move.
     steady: BTreeMap<u64, Vec<u64>>,
 }
 
@@ -36,7 +36,7 @@ impl Reference {
         self.permissions.retain(|(_, namespace), _| namespace == "default");
     }
 
-    pub fn of_group(&self, group_id: u64) -> Option<&NamespaceRecord> {
+    pub fn by_group_id(&self, group_id: u64) -> Option<&NamespaceRecord> {
         self.namespaces.values().find(|known| known.group_id == group_id)
     }
 
@@ -78,7 +78,7 @@ impl Reference {
     }
 
     fn create(&mut self, now_ms: u64, create: CreateNamespace) -> Result<Reply, Refusal> {
-        let CreateNamespace { name, replicas, zones, quotas, founders, origin } = create;
+        let CreateNamespace { name, replicas, zones, quotas, bootstrap_nodes, origin } = create;
         check(replicas)?;
         let known = self.namespaces.get(&name);
         if origin != 0 && known.is_some_and(|known| known.origin != origin) {
@@ -99,8 +99,8 @@ impl Reference {
             replicas,
             zones,
             quotas,
-            nodes: founders.iter().map(|founder| founder.node_id).collect(),
-            founders,
+            nodes: bootstrap_nodes.iter().map(|bootstrap_node| bootstrap_node.node_id).collect(),
+            bootstrap_nodes,
             origin,
             placed_at_ms: now_ms,
             created_at_ms: now_ms,
@@ -143,7 +143,7 @@ impl Reference {
             None => Err(Refusal::GroupNotFound { group_id }),
             Some(known) if known.epoch == expected => Ok(known),
             Some(known) => {
-                Err(Refusal::PlacedMeanwhile { namespace: known.name.clone(), epoch: known.epoch, expected })
+                Err(Refusal::PlacementConflict { namespace: known.name.clone(), epoch: known.epoch, expected })
             }
         }
     }

@@ -1,12 +1,12 @@
-//! Leads a machine and the reference through the same work and compares them after every entry.
+//! Applies the same workload to the state machine and the reference model, and compares them after every log entry.
 
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use dwell_machine::{
-    Ack, Applied, Command, DeleteExchange, DeleteQueue, DeleteSchedule, DetachAll, Effect, Lease, Machine, MemoryStore,
-    MessageRecord, QueueSettings, Recall, Receive, RedriveMatching, Release, Reply, ReviseMatching, Revision,
-    SetMachineTime, Stayed, StoreError, Table, UpdateQueue,
+    Ack, Applied, Command, DeleteExchange, DeleteQueue, DeleteSchedule, DetachAll, Effect, Filter, Lease, Machine,
+    MemoryStore, MessageRecord, MutateMatching, Mutation, NotRedriven, QueueSettings, Recall, Receive, RedriveMatching,
+    Release, Reply, SetClusterTime, StoreError, Table, UpdateQueue,
 };
 use proptest::prelude::*;
 use proptest::test_runner::TestCaseError;
@@ -17,14 +17,15 @@ use crate::workload::{Client, Clock, EXCHANGES, QUEUES, SCHEDULES, START_MS, Ste
 
 pub type Checked = Result<(), TestCaseError>;
 
-/// Release pulses after which a machine with so little to do must have come to rest.
-const PULSES_MAX: usize = 100;
-/// Rounds of receiving after which everything must be consumed: of an ordering group each gives out one message.
+/// The maximum number of ticks or batches that the state machine may take to finish its pending work.
+pub const TICKS_MAX: usize = 100;
+/// The limit on the number of receive rounds when draining the queues. Each ordering group yields only one message per
+/// round.
 const ROUNDS_MAX: usize = 1000;
-/// Longer than anything is remembered that was not declared.
-const FORGOTTEN_AFTER_MS: u64 = 8 * 24 * 60 * 60 * 1000;
+/// The time after which all temporary state, such as deduplication IDs and stored replies, has expired.
+pub const FORGOTTEN_AFTER_MS: u64 = 8 * 24 * 60 * 60 * 1000;
 
-/// A machine beside its reference.
+/// A state machine and the reference model that it is compared with.
 pub struct Pair {
     pub machine: Machine,
     pub store: MemoryStore,
@@ -41,7 +42,7 @@ impl Pair {
         Ok(Self { machine, store, reference, client, clock_ms: START_MS })
     }
 
-    /// Takes one generated step.
+    /// Runs one step of the generated workload.
     pub fn step(&mut self, step: &Step) -> Checked {
         match step {
             Step::Entry { clock, ops } => {
@@ -49,9 +50,9 @@ impl Pair {
                 let mut entry = Vec::new();
                 for op in ops {
                     match self.client.command(op, self.clock_ms) {
-                        Command::ReviseMatching(revise) => {
+                        Command::MutateMatching(mutate) => {
                             self.entry(std::mem::take(&mut entry))?;
-                            self.revise_matching(revise)?;
+                            self.mutate_matching(mutate)?;
                         }
                         Command::RedriveMatching(redrive) => {
                             self.entry(std::mem::take(&mut entry))?;
@@ -70,10 +71,10 @@ impl Pair {
             Step::SetTime { clock, is_stale } => {
                 let after_ms = clock.after(self.clock_ms);
                 let before_ms = std::mem::replace(&mut self.clock_ms, after_ms);
-                let (expected_now_ms, expected_settings) = (self.machine.now_ms(), self.machine.time_settings());
-                let expected_settings = expected_settings + u64::from(*is_stale);
-                let set = SetMachineTime { at_ms: self.clock_ms, expected_now_ms, expected_settings };
-                if let [Reply::Refused(_)] = self.entry(vec![Command::SetMachineTime(set)])?.as_slice() {
+                let (expected_now_ms, expected_epoch) = (self.machine.now_ms(), self.machine.time_changes());
+                let expected_epoch = expected_epoch + u64::from(*is_stale);
+                let set = SetClusterTime { at_ms: self.clock_ms, expected_now_ms, expected_epoch };
+                if let [Reply::Refused(_)] = self.entry(vec![Command::SetClusterTime(set)])?.as_slice() {
                     self.clock_ms = before_ms;
                 }
                 Ok(())
@@ -81,7 +82,8 @@ impl Pair {
         }
     }
 
-    /// Applies one entry to both, compares, and hands out the replies.
+    /// Applies one log entry to both the state machine and the reference model, compares the results, and returns the
+    /// replies.
     pub fn entry(&mut self, commands: Vec<Command>) -> Result<Vec<Reply>, TestCaseError> {
         let expected = self.reference.apply(self.clock_ms, &commands);
         let actual = self.apply(commands)?;
@@ -97,22 +99,25 @@ impl Pair {
         Ok(applied)
     }
 
-    /// Revises by filter, step by step, each an entry; and the reference in one.
-    pub fn revise_matching(&mut self, mut revise: ReviseMatching) -> Checked {
-        if let Some(Revision::ExpireNow(_)) = revise.revision
-            && self.has_waiting(&revise.queue)
+    /// Runs a bulk mutation. The state machine processes it in batches, while the reference model processes it all at
+    /// once.
+    pub fn mutate_matching(&mut self, mut mutate: MutateMatching) -> Checked {
+        if let Some(Mutation::ExpireNow(_)) = mutate.mutation
+            && self.has_waiting(&mutate.queue)
         {
-            // In which order the groups' waiting messages come is not said, and dead letters would show it.
-            revise.revision = Some(Revision::Recall(Recall {}));
+            // Recall the messages instead of expiring them. Messages blocked by their ordering group are processed in
+            // an unspecified order, so the order of their dead letters could differ from the model's.
+            mutate.mutation = Some(Mutation::Recall(Recall {}));
         }
-        let step = |cursor| ReviseMatching { cursor, ..revise.clone() };
+        let step = |cursor| MutateMatching { cursor, ..mutate.clone() };
         self.in_steps(
-            |cursor| Command::ReviseMatching(step(cursor)),
+            |cursor| Command::MutateMatching(step(cursor)),
             |pair, cursor| pair.machine.count_matching(&pair.store, &step(cursor), pair.reference.now_ms),
         )
     }
 
-    /// Redrives in the same way; but nothing of a queue where the order would show in which the groups' waiting messages come.
+    /// Runs a redrive on the state machine and the reference model. Does nothing if any message is blocked by its
+    /// ordering group, because such messages are redriven in an unspecified order.
     fn redrive_matching(&mut self, redrive: RedriveMatching) -> Checked {
         if self.has_waiting(&redrive.queue) {
             return Ok(());
@@ -124,7 +129,7 @@ impl Pair {
         )
     }
 
-    /// True if messages of the queue wait for others of their groups.
+    /// Returns whether the queue has ready messages that are blocked by their ordering group.
     fn has_waiting(&self, queue: &str) -> bool {
         let queue = self.reference.find(queue);
         queue.is_ok_and(|queue| (self.reference.eligible(queue).len() as u64) < self.reference.counts(queue).ready)
@@ -136,11 +141,11 @@ impl Pair {
         count: impl Fn(&Pair, Bytes) -> Result<Reply, StoreError>,
     ) -> Checked {
         let expected = self.reference.apply(self.clock_ms, &[command(Bytes::new())]);
-        // A dry run, before the work itself, counts what that will do, if there is room for it.
+        // A dry run must predict the real result, except that it ignores the capacity of target queues.
         let counted = summed(|cursor| count(self, cursor).map_err(fault))?;
         prop_assert_eq!(
             &[counted][..],
-            &expected.replies.iter().map(if_there_is_room).collect::<Vec<_>>()[..],
+            &expected.replies.iter().map(if_within_capacity).collect::<Vec<_>>()[..],
             "dry run"
         );
         let mut actual = Applied::default();
@@ -154,7 +159,8 @@ impl Pair {
         self.compare_views()
     }
 
-    /// Lets time pass, sends the machine pulses for as long as it wants them, and the reference one.
+    /// Advances the clock and processes all due timers. The state machine may need several timer ticks for this, while
+    /// the reference model needs only one.
     pub fn settle(&mut self, clock: Clock) -> Checked {
         self.clock_ms = clock.after(self.clock_ms);
         let expected = self.reference.apply(self.clock_ms, &[]);
@@ -162,7 +168,7 @@ impl Pair {
         self.compare_outcomes(&expected, &actual)?;
         let mut expected = self.reference.apply(self.clock_ms, &[Command::Release(Release {})]);
         expected.replies.clear();
-        for _ in 0..PULSES_MAX {
+        for _ in 0..TICKS_MAX {
             if self.machine.next_wake_ms().is_none_or(|wake_ms| wake_ms > self.machine.now_ms()) {
                 self.compare_outcomes(&expected, &actual)?;
                 self.compare_views()?;
@@ -172,12 +178,13 @@ impl Pair {
             actual.effects.extend(unknown(applied.effects, &actual.effects));
             actual.released.extend(applied.released);
         }
-        Err(TestCaseError::fail(format!("still wants pulses after {PULSES_MAX} of them")))
+        Err(TestCaseError::fail(format!("work is still due after {TICKS_MAX} release entries")))
     }
 
-    /// Consumes all that is left, deletes all that was declared, and looks for rows left behind.
+    /// Consumes all remaining messages, deletes all declared resources, and checks that no data is leaked in the store.
     pub fn drain(&mut self) -> Checked {
-        // Nobody but the receive calls below is to take anything, nothing is to come, and nothing to come back.
+        // Disable consumers, schedules, dead-lettering and backoff, so that they do not interfere with the receive
+        // requests below.
         let fields = ["paused", "dead_letter", "backoff", "default_delay_ms"];
         let calm = |queue: &str| UpdateQueue {
             queue: queue.into(),
@@ -188,11 +195,11 @@ impl Pair {
         let schedules = SCHEDULES.map(|schedule| DeleteSchedule { schedule: schedule.into() });
         commands.extend(schedules.map(Command::DeleteSchedule));
         commands.extend(QUEUES.map(calm).map(Command::UpdateQueue));
-        // A clock that is behind would let no session end.
+        // Advance the test clock to cluster time, because sessions cannot time out while the clock is behind.
         self.clock_ms = self.clock_ms.max(self.machine.now_ms());
         self.entry(commands)?;
         for _ in 0..ROUNDS_MAX {
-            // Where machine time was set back, what is scheduled may be far away.
+            // If cluster time was set back, scheduled messages may be due far in the future.
             let last_ms = self.reference.messages.values().map(|message| message.ready_at_ms).max().unwrap_or(0);
             self.settle(Clock::Forward(last_ms.saturating_sub(self.clock_ms).max(60_000)))?;
             if self.reference.messages.is_empty() {
@@ -214,33 +221,41 @@ impl Pair {
         commands.extend(exchanges.map(Command::DeleteExchange));
         self.entry(commands)?;
         self.settle(Clock::Forward(FORGOTTEN_AFTER_MS))?;
-        let left: Vec<_> =
-            self.store.rows().filter(|(table, ..)| !matches!(table, Table::Meta | Table::Users)).collect();
+        let left: Vec<_> = self
+            .store
+            .rows()
+            .filter(|(table, ..)| !matches!(table, Table::Meta | Table::Users | Table::WriteGrants))
+            .collect();
         prop_assert!(left.is_empty(), "rows left behind: {left:02x?}");
-        // The machine wakes once for a timer that was cancelled. That may be far away, where machine time was set back.
+        // A cancelled timer can cause one spurious wakeup, which may be far in the future if cluster time was set back.
         if let Some(wake_ms) = self.machine.next_wake_ms() {
             self.settle(Clock::Forward(wake_ms.saturating_sub(self.clock_ms)))?;
         }
-        prop_assert_eq!(self.machine.next_wake_ms(), None, "nothing is pending any more");
+        prop_assert_eq!(self.machine.next_wake_ms(), None, "no timers must remain");
         Ok(())
     }
 
-    /// Takes what is ready in a queue, or recalls it where only consumers may take it.
+    /// Receives and acknowledges a queue's ready messages. If the receive request is rejected, recalls the messages
+    /// instead. Retained dead letters are always recalled.
     fn take_all(&mut self, queue: &str) -> Checked {
         let receive = Receive { queue: queue.into(), messages_max: 1000, lease_timeout_ms: 0, bytes_max: 0 };
-        let recall = ReviseMatching {
+        let recall = MutateMatching {
             queue: queue.into(),
             revoke: true,
-            revision: Some(Revision::Recall(Recall {})),
-            ..ReviseMatching::default()
+            mutation: Some(Mutation::Recall(Recall {})),
+            ..MutateMatching::default()
         };
+        if self.machine.queue(queue).is_some_and(|view| view.counts.retained > 0) {
+            let filter = Filter { retained: true, ..Filter::default() };
+            self.mutate_matching(MutateMatching { filter, ..recall.clone() })?;
+        }
         match self.entry(vec![Command::Receive(receive)])?.as_slice() {
             [Reply::Received { deliveries, .. }] => {
                 let leases = deliveries.iter().map(|of| Lease { sequence: of.sequence, token: of.token });
                 let ack = Ack { queue: queue.into(), leases: leases.collect() };
                 self.entry(vec![Command::Ack(ack)]).map(|_| ())
             }
-            _ => self.revise_matching(recall),
+            _ => self.mutate_matching(recall),
         }
     }
 
@@ -257,18 +272,19 @@ impl Pair {
                 }
                 Effect::Fired { outcome } => fired.push(*outcome),
                 Effect::QueueChanged { .. } => {}
-                Effect::CloseConsumer { .. } | Effect::UsersChanged | Effect::CatalogChanged => {
-                    effects.push(effect.clone())
-                }
+                Effect::CloseConsumer { .. }
+                | Effect::UsersChanged
+                | Effect::CatalogChanged
+                | Effect::DelayIgnored { .. } => effects.push(effect.clone()),
             }
         }
         prop_assert_eq!(&effects, &expected.effects, "effects");
         let required = &expected.wakes_required;
-        prop_assert!(woken.is_superset(required), "queues {required:?} wait and only {woken:?} were woken");
+        prop_assert!(woken.is_superset(required), "expected wakeups for queues {required:?}, got {woken:?}");
         let allowed = &expected.wakes_allowed;
         prop_assert!(
             woken.is_subset(allowed),
-            "only in queues {allowed:?} something waits and {woken:?} were woken at {}",
+            "wakeups are allowed only for queues {allowed:?}, got {woken:?} at {}",
             self.reference.now_ms
         );
         prop_assert_eq!(&fired, &expected.fired, "outcomes of firings");
@@ -277,7 +293,7 @@ impl Pair {
         Ok(())
     }
 
-    /// Checks the message that a delivery carries, and takes it off.
+    /// Checks the message record in a delivery against the model, then returns the delivery with the record removed.
     fn without_message(&self, delivery: &dwell_machine::Delivery) -> Result<dwell_machine::Delivery, TestCaseError> {
         if let (Some(carried), Some(message)) = (&delivery.message, self.reference.messages.get(&delivery.sequence)) {
             let carried = plain(MessageRecord::clone(carried));
@@ -287,39 +303,40 @@ impl Pair {
     }
 }
 
-/// What the steps of a run have done together: how many messages were looked at is the machine's affair.
+/// Runs a bulk operation to completion and sums the counts from all batches. Sets `examined` to 0, because the
+/// reference model does not compute that count.
 fn summed(mut step: impl FnMut(Bytes) -> Result<Reply, TestCaseError>) -> Result<Reply, TestCaseError> {
-    let (mut cursor, mut sums, mut all_stayed) = (Bytes::new(), (0, 0, 0), Stayed::default());
-    for _ in 0..PULSES_MAX {
+    let (mut cursor, mut sums, mut all_not_redriven) = (Bytes::new(), (0, 0, 0), NotRedriven::default());
+    for _ in 0..TICKS_MAX {
         let reply = step(cursor)?;
-        let Reply::RevisedMatching { examined, revised, leased, unchanged, stayed, next } = reply else {
+        let Reply::MutatedMatching { examined, mutated, leased, unchanged, not_redriven, next } = reply else {
             return Ok(reply);
         };
-        prop_assert!(revised + leased <= examined, "more matched than were looked at");
-        sums = (sums.0 + revised, sums.1 + leased, sums.2 + unchanged);
-        all_stayed.without_origin += stayed.without_origin;
-        all_stayed.queue_missing += stayed.queue_missing;
-        all_stayed.queue_full += stayed.queue_full;
+        prop_assert!(mutated + leased <= examined, "more messages matched than were examined");
+        sums = (sums.0 + mutated, sums.1 + leased, sums.2 + unchanged);
+        all_not_redriven.without_origin += not_redriven.without_origin;
+        all_not_redriven.queue_missing += not_redriven.queue_missing;
+        all_not_redriven.queue_full += not_redriven.queue_full;
         let Some(next) = next else {
-            let (revised, leased, unchanged) = sums;
-            let stayed = all_stayed;
-            return Ok(Reply::RevisedMatching { examined: 0, revised, leased, unchanged, stayed, next: None });
+            let (mutated, leased, unchanged) = sums;
+            let not_redriven = all_not_redriven;
+            return Ok(Reply::MutatedMatching { examined: 0, mutated, leased, unchanged, not_redriven, next: None });
         };
         cursor = next;
     }
-    Err(TestCaseError::fail(format!("a run does not end after {PULSES_MAX} steps")))
+    Err(TestCaseError::fail(format!("the bulk operation did not finish in {TICKS_MAX} steps")))
 }
 
-/// The reply if no queue were full.
-fn if_there_is_room(reply: &Reply) -> Reply {
-    let Reply::RevisedMatching { examined, revised, leased, unchanged, stayed, next } = reply.clone() else {
+/// Returns the reply that would result if no target queue were full.
+fn if_within_capacity(reply: &Reply) -> Reply {
+    let Reply::MutatedMatching { examined, mutated, leased, unchanged, not_redriven, next } = reply.clone() else {
         return reply.clone();
     };
-    let (revised, stayed) = (revised + stayed.queue_full, Stayed { queue_full: 0, ..stayed });
-    Reply::RevisedMatching { examined, revised, leased, unchanged, stayed, next }
+    let (mutated, not_redriven) = (mutated + not_redriven.queue_full, NotRedriven { queue_full: 0, ..not_redriven });
+    Reply::MutatedMatching { examined, mutated, leased, unchanged, not_redriven, next }
 }
 
-/// Replies without the messages.
+/// Checks the delivered messages against the reference model, and returns the replies with the messages stripped.
 fn without_messages(replies: &[Reply], pair: &Pair) -> Result<Vec<Reply>, TestCaseError> {
     let strip = |reply: &Reply| match reply {
         Reply::Received { queue, deliveries } => {
@@ -331,12 +348,13 @@ fn without_messages(replies: &[Reply], pair: &Pair) -> Result<Vec<Reply>, TestCa
     replies.iter().map(strip).collect()
 }
 
-/// A record without the number that its body is kept under: that is the machine's own affair.
+/// Clears a record's shared body ID, because the reference model stores a separate body for each message.
 pub fn plain(record: MessageRecord) -> MessageRecord {
     MessageRecord { shared_body: 0, ..record }
 }
 
-/// Without the wakes that are known: of one thing done in steps, each may wake a queue again.
+/// Removes wakeup effects that are already in `known`, because several batches of one operation may wake the same
+/// queue.
 fn unknown(effects: Vec<Effect>, known: &[Effect]) -> Vec<Effect> {
     let is_known = |effect: &Effect| matches!(effect, Effect::Wake { .. }) && known.contains(effect);
     effects.into_iter().filter(|effect| !is_known(effect)).collect()

@@ -1,30 +1,31 @@
-//! The reference machine's rules for the life of a message: it is settled, comes back, becomes due.
+//! The reference model's implementation of acks, nacks, requeues and timers.
 
 use dwell_machine::{
-    Ack, BackoffKind, DeathReason, Extend, Lease, Nack, QueueSettings, Refusal, Reply, RevisionOutcome,
+    Ack, BackoffKind, DeathReason, Extend, Lease, MutationOutcome, Nack, QueueSettings, Refusal, Reply,
     limits::{HORIZON_MS, PRODUCER_IDLE_MS, SCHEDULE_KEPT_MS},
 };
 
 use crate::reference::{Place, Reference};
 
-/// How a lease ended without an acknowledgement.
+/// The reason that a lease ended without an acknowledgement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Return {
-    /// Nacked; a delay of 0 is none.
+    /// The consumer sent a nack. A `delay_ms` of 0 means that it specified no delay.
     Nack { delay_ms: u64, immediate: bool },
-    /// Its own timeout, or its consumer's.
+    /// The lease timed out.
     Timeout,
-    /// The consumer closed.
+    /// The consumer closed its session.
     Close,
-    /// The client gave it back, or never began it: that is no try.
+    /// The client requeued the message gracefully or never started processing it. This does not count as a delivery
+    /// attempt.
     InOrder,
-    /// The same, for later.
-    Untried { delay_ms: u64 },
-    /// Its consumer, with rules, did not come back.
+    /// The client requeued the message with a delay. This does not count as a delivery attempt.
+    Uncounted { delay_ms: u64 },
+    /// The consumer's session timed out.
     Death,
 }
 
-/// What falls due by time, in the order in which that of the same time is worked through.
+/// A timer. Timers with the same due time are processed in the order in which the variants are declared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Timer {
     Release { queue: u64, sequence: u64 },
@@ -38,17 +39,17 @@ pub enum Timer {
 impl Reference {
     pub fn ack(&mut self, ack: &Ack) -> Result<Reply, Refusal> {
         let (queue, reply) = self.settle(&ack.queue, &ack.leases, |this, queue, sequence| {
-            this.take_away(sequence, RevisionOutcome::Acknowledged);
+            this.remove_message(sequence, MutationOutcome::Acknowledged);
             this.totals(queue).acknowledged += 1;
         })?;
-        // Others of the messages' groups may have come to their turn.
+        // The acknowledgements may have unblocked other messages in the same ordering groups.
         self.dispatch_returned(queue);
         Ok(reply)
     }
 
     pub fn nack(&mut self, nack: &Nack) -> Result<Reply, Refusal> {
-        let how = match nack.untried {
-            true if nack.delay_ms > 0 => Return::Untried { delay_ms: nack.delay_ms },
+        let how = match nack.skip_delivery_count {
+            true if nack.delay_ms > 0 => Return::Uncounted { delay_ms: nack.delay_ms },
             true => Return::InOrder,
             false => Return::Nack { delay_ms: nack.delay_ms, immediate: nack.immediate },
         };
@@ -59,7 +60,7 @@ impl Reference {
                 this.totals(queue).rejected += 1;
                 this.die(sequence, DeathReason::Rejected);
             } else {
-                this.give_back(sequence, how);
+                this.requeue(sequence, how);
             }
             if let Some(dead) = this.deaths.get_mut(deaths).filter(|dead| dead.reason != Some(DeathReason::Expired)) {
                 dead.explanation.clone_from(&nack.reason);
@@ -76,14 +77,14 @@ impl Reference {
             let timeout_ms = if extend.lease_timeout_ms == 0 { own_ms } else { extend.lease_timeout_ms };
             let now_ms = this.now_ms;
             if let Place::Leased { deadline_ms: deadline_ms @ 1.., .. } = &mut this.message(sequence).place {
-                // The queue may not bound work any more.
+                // The queue's work timeout may have been removed since the delivery.
                 *deadline_ms = if timeout_ms == 0 { 0 } else { now_ms + timeout_ms };
             }
         });
         settled.map(|(_, reply)| reply)
     }
 
-    /// Does something to each lease that is held, and lists those that are not.
+    /// Applies `change` to each valid lease in the request, and reports the invalid leases as lost.
     fn settle(
         &mut self,
         name: &str,
@@ -108,16 +109,16 @@ impl Reference {
         })
     }
 
-    /// Ends a lease without an acknowledgement.
-    pub fn give_back(&mut self, sequence: u64, how: Return) {
+    /// Releases a message's lease without acknowledging the message.
+    pub fn requeue(&mut self, sequence: u64, how: Return) {
         let now_ms = self.now_ms;
-        let is_try = !matches!(how, Return::InOrder | Return::Untried { .. });
+        let is_try = !matches!(how, Return::InOrder | Return::Uncounted { .. });
         let message = self.message(sequence);
         message.delivery_count += u32::from(is_try);
-        message.given_back += u32::from(!is_try);
+        message.requeued += u32::from(!is_try);
         let (queue, delivery_count) = (message.queue, message.delivery_count);
         self.totals(queue).returned += 1;
-        self.totals(queue).given_back += u64::from(!is_try);
+        self.totals(queue).requeued += u64::from(!is_try);
         let delivery_limit = self.queue(queue).settings.delivery_limit;
         let tries_max = if delivery_limit == QueueSettings::TRIED_ONCE { 1 } else { delivery_limit + 1 };
         if is_try && delivery_limit > 0 && delivery_count >= tries_max {
@@ -129,11 +130,11 @@ impl Reference {
             self.message(sequence).alone = true;
         }
         let delay_ms = match how {
-            Return::Nack { delay_ms: delay_ms @ 1.., .. } | Return::Untried { delay_ms } => delay_ms,
+            Return::Nack { delay_ms: delay_ms @ 1.., .. } | Return::Uncounted { delay_ms } => delay_ms,
             Return::Nack { immediate: true, .. } | Return::Close | Return::InOrder => 0,
             Return::Nack { .. } | Return::Timeout | Return::Death => self.backoff_ms(queue, delivery_count),
         };
-        if delay_ms > 0 && !self.is_over(sequence) {
+        if delay_ms > 0 && !self.is_expired(sequence) {
             let message = self.message(sequence);
             message.ready_at_ms = now_ms + delay_ms;
             message.place = Place::Scheduled;
@@ -142,10 +143,10 @@ impl Reference {
         }
     }
 
-    /// How long a message waits that came back so often.
+    /// Returns the retry backoff for a message with delivery count `count`.
     fn backoff_ms(&self, queue: u64, count: u32) -> u64 {
         let Some(backoff) = &self.queue(queue).settings.backoff else { return 0 };
-        assert_eq!(backoff.jitter_percent, 0, "chance is the machine's own");
+        assert_eq!(backoff.jitter_percent, 0, "the model does not support jitter");
         let wait_ms = match backoff.kind() {
             BackoffKind::Fixed => backoff.base_ms,
             BackoffKind::Linear => backoff.base_ms.saturating_mul(count.into()),
@@ -157,9 +158,9 @@ impl Reference {
         wait_ms.min(if backoff.cap_ms == 0 { HORIZON_MS } else { backoff.cap_ms })
     }
 
-    /// Makes a message ready, unless its time is over.
+    /// Makes a message ready, or expires it if its expiry time has passed.
     pub fn become_ready(&mut self, sequence: u64) {
-        if self.is_over(sequence) {
+        if self.is_expired(sequence) {
             self.expire(sequence);
         } else {
             self.message(sequence).place = Place::Ready;
@@ -167,21 +168,22 @@ impl Reference {
         }
     }
 
-    /// All that is due, without a bound: callers keep it below the bound of the machine's step.
+    /// Processes all due timers. Unlike the real state machine, the model has no limit on timers per log entry, so
+    /// tests must stay below the real limit.
     pub fn release(&mut self) -> Reply {
         let now_ms = self.now_ms;
         self.is_time_being_set = false;
         while let Some((at_ms, timer)) = self.timers().into_iter().filter(|due| due.0 <= now_ms).min() {
             match timer {
-                Timer::Release { sequence, .. } if self.messages[&sequence].passes_on => {
+                Timer::Release { sequence, .. } if self.messages[&sequence].routes_due => {
                     self.released_due_ms.push(self.messages[&sequence].ready_at_ms);
                     self.leave_holding_queue(sequence);
-                    self.work_off();
+                    self.process_deaths();
                 }
                 Timer::Release { queue, sequence } => {
-                    // Also if it came so late that the message expired meanwhile: that is an expiry like the next.
+                    // Report the due time for the lateness metrics even if the message has already expired.
                     self.released_due_ms.push(self.messages[&sequence].ready_at_ms);
-                    let is_over = self.is_over(sequence);
+                    let is_over = self.is_expired(sequence);
                     self.become_ready(sequence);
                     if is_over {
                         self.allow_wake(queue);
@@ -189,8 +191,9 @@ impl Reference {
                         self.dispatch_returned(queue);
                     }
                 }
-                // It makes nothing ready. Whose turn in its group comes by it has it at the end of the command, or with
-                // what becomes ready before: the higher priority goes first.
+                // Expiring a message does not trigger deliveries. If the expiry unblocks another message in the same
+                // ordering group, that message is delivered later in priority order, when the next `Release` timer
+                // fires or the command finishes.
                 Timer::Expiry { queue, sequence } => {
                     self.expire(sequence);
                     self.allow_wake(queue);
@@ -204,21 +207,24 @@ impl Reference {
             }
         }
         while let Some((_, queue, sequence)) = self.lease_deadlines().filter(|due| due.0 <= now_ms).min() {
-            self.give_back(sequence, Return::Timeout);
+            self.requeue(sequence, Return::Timeout);
             self.dispatch_returned(queue);
         }
         while let Some((_, consumer)) = self.session_deadlines().filter(|due| due.0 <= now_ms).min() {
-            self.close(consumer, if self.consumers[&consumer].rules > 0 { Return::Death } else { Return::Timeout });
+            self.close(consumer, Return::Death);
         }
+        self.process_deaths();
+        self.retry_retained();
+        self.has_unswept_letters = false;
         Reply::Done
     }
 
-    /// When something falls due next, if nothing else happens.
+    /// Returns the earliest timer, lease deadline or session deadline.
     pub fn next_due_ms(&self) -> Option<u64> {
         let timers = self.timers().into_iter().map(|due| due.0);
         let leases = self.lease_deadlines().map(|due| due.0);
         let sessions = self.session_deadlines().map(|due| due.0);
-        timers.chain(leases).chain(sessions).min()
+        timers.chain(leases).chain(sessions).chain(self.retry_due_ms()).min()
     }
 
     fn timers(&self) -> Vec<(u64, Timer)> {
@@ -252,7 +258,7 @@ impl Reference {
     fn lease_deadlines(&self) -> impl Iterator<Item = (u64, u64, u64)> {
         self.messages.iter().filter_map(|(&sequence, message)| match message.place {
             Place::Leased { deadline_ms: deadline_ms @ 1.., .. } => Some((deadline_ms, message.queue, sequence)),
-            Place::Leased { .. } | Place::Scheduled | Place::Ready => None,
+            Place::Leased { .. } | Place::Scheduled | Place::Ready | Place::Retained(_) => None,
         })
     }
 

@@ -1,33 +1,36 @@
-//! The machine against a naive reference of it, over random work.
+//! Property tests that run random workloads. They check that the state machine is deterministic and matches a naive
+//! reference model.
 //!
-//! `PROPTEST_CASES` sets how many cases are tried.
+//! `PROPTEST_CASES` sets the number of cases.
 
+mod amqp;
 mod compare;
-mod deaths;
+mod consumers;
+mod dead_letters;
+mod determinism;
 mod lifecycle;
+mod mutations;
 mod publish;
 mod queues;
 mod reference;
-mod revise;
+mod retention;
 mod routing;
 mod schedules;
-mod sessions;
 mod store;
 mod time;
 mod users;
 mod views;
-#[path = "../workload/mod.rs"]
 mod workload;
 
 use compare::Pair;
 use dwell_machine::{
-    Command, DeclareQueue, ProducerSequence, Publish, PublishMessage, QueueSettings, Recall, Revise, Revision,
+    Command, DeclareQueue, Mutate, Mutation, ProducerSequence, Publish, PublishMessage, QueueSettings, Recall,
 };
 use proptest::prelude::*;
 use proptest::test_runner::{FileFailurePersistence, TestCaseError};
 use workload::{Clock, QUEUES, Step};
 
-/// One `share`th of the usual number of cases.
+/// Returns a proptest configuration that divides the default number of test cases by `share`.
 fn config(share: u32) -> ProptestConfig {
     let usual = ProptestConfig::default();
     ProptestConfig {
@@ -49,7 +52,7 @@ proptest! {
     #![proptest_config(config(1))]
 
     #[test]
-    fn the_machine_does_what_the_reference_does(steps in workload::steps()) {
+    fn the_machine_matches_the_model(steps in workload::steps()) {
         compare(&steps)?;
     }
 }
@@ -58,7 +61,7 @@ proptest! {
     #![proptest_config(config(16))]
 
     #[test]
-    fn the_machine_does_so_with_more_messages_than_it_keeps_at_hand(steps in workload::floods()) {
+    fn the_machine_matches_the_model_with_a_large_backlog(steps in workload::floods()) {
         compare(&steps)?;
     }
 }
@@ -76,16 +79,16 @@ fn publish(queue: &str, delay_ms: u64, producer: Option<(&str, u64)>) -> Command
 }
 
 #[test]
-fn a_producer_is_answered_alike_within_its_window_and_refused_beyond_it() -> Result<(), TestCaseError> {
+fn a_producer_retry_is_idempotent_within_its_window_and_refused_beyond_it() -> Result<(), TestCaseError> {
     let mut pair = Pair::new()?;
     pair.entry(vec![Command::adopt_current_format(), declare(QUEUES[0])])?;
     for sequence in 1..=600_u64 {
-        // Every seventh is refused, and is so again when it is repeated.
+        // Every seventh request is refused, and its retries must be refused too.
         let queue = if sequence % 7 == 0 { "missing" } else { QUEUES[0] };
         let repeated = [sequence.saturating_sub(255), sequence.saturating_sub(256), sequence + 1];
         let again = repeated.into_iter().map(|sequence| publish(QUEUES[0], 0, Some(("press", sequence))));
         let first = publish(queue, 0, Some(("press", sequence)));
-        // The gap is asked for before the sequence that would fill it, so that it stays one.
+        // Do not send `sequence + 1`, so that publishing `sequence + 2` below creates a sequence gap.
         pair.entry(std::iter::once(first).chain(again.take(2)).collect())?;
         pair.entry(vec![publish(queue, 0, Some(("press", sequence + 2)))])?;
     }
@@ -93,7 +96,7 @@ fn a_producer_is_answered_alike_within_its_window_and_refused_beyond_it() -> Res
 }
 
 #[test]
-fn a_release_of_several_steps_does_what_one_of_a_single_step_would() -> Result<(), TestCaseError> {
+fn a_multi_step_release_matches_a_single_step_release() -> Result<(), TestCaseError> {
     let mut pair = Pair::new()?;
     pair.entry(vec![Command::adopt_current_format(), declare(QUEUES[0]), declare(QUEUES[1])])?;
     for delay_ms in [30, 10, 20] {
@@ -106,16 +109,16 @@ fn a_release_of_several_steps_does_what_one_of_a_single_step_would() -> Result<(
 }
 
 #[test]
-fn a_queue_remembers_its_last_endings_and_no_more() -> Result<(), TestCaseError> {
+fn a_queue_retains_only_recent_final_outcomes() -> Result<(), TestCaseError> {
     let mut pair = Pair::new()?;
     pair.entry(vec![Command::adopt_current_format(), declare(QUEUES[0])])?;
     for round in 1..=30_u64 {
         pair.entry((0..50).map(|_| publish(QUEUES[0], 1000, None)).collect())?;
-        // Those that are gone, remembered or not, among those that go now.
+        // Recall every message published so far. The outcomes of the oldest messages may already have been evicted.
         let sequences = (1..=50 * round).rev().collect();
-        let revision = Some(Revision::Recall(Recall {}));
-        let recall = Revise { queue: QUEUES[0].into(), sequences, revoke: false, revision, producer: None };
-        pair.entry(vec![Command::Revise(recall.clone()), Command::Revise(recall)])?;
+        let mutation = Some(Mutation::Recall(Recall {}));
+        let recall = Mutate { queue: QUEUES[0].into(), sequences, revoke: false, mutation, producer: None };
+        pair.entry(vec![Command::Mutate(recall.clone()), Command::Mutate(recall)])?;
     }
     pair.drain()
 }

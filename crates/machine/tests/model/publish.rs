@@ -1,16 +1,16 @@
-//! The reference machine's rules for what comes in: publish, producers, duplicates, full queues, transactions.
+//! The reference model's implementation of publishing: producers, deduplication, overflow and transactions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use dwell_machine::{
-    Content, Death, DeathReason, FirstState, MessageRecord, Overflow, ProducerSequence, Publish, PublishMessage,
-    PublishResult, Refusal, Reply, RevisionOutcome, RoutedCopy, Transact,
+    Content, Death, DeathReason, MessageRecord, MutationOutcome, OriginalState, Overflow, ProducerSequence, Publish,
+    PublishMessage, PublishResult, Refusal, Reply, RoutedCopy, Transact,
     limits::{DEDUPE_ENTRIES_MAX, DEDUPE_WINDOW_MS_DEFAULT, OVERFLOW_STEP_MAX, PRODUCER_WINDOW},
 };
 
 use crate::reference::{Message, Place, Queue, Reference};
 
-/// Whether a full queue may refuse.
+/// Whether a full queue may reject a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Admission {
     IfItFits,
@@ -30,7 +30,7 @@ impl Reference {
         self.numbered(publish.producer.as_ref(), false, |this| {
             let acknowledged = this.check_acks(transact)?;
             let routes = this.routes(&publish.messages)?;
-            this.check_room(&publish.messages, &routes, &acknowledged)?;
+            this.check_capacity(&publish.messages, &routes, &acknowledged)?;
             for ack in &transact.acks {
                 this.ack(ack)?;
             }
@@ -38,11 +38,11 @@ impl Reference {
         })
     }
 
-    /// Does what a producer asks for the first time, and otherwise answers as then.
+    /// Runs `act` at most once per producer sequence number. A retry returns the original outcome.
     pub fn numbered(
         &mut self,
         producer: Option<&ProducerSequence>,
-        is_revision: bool,
+        is_mutation: bool,
         act: impl FnOnce(&mut Self) -> Result<Reply, Refusal>,
     ) -> Result<Reply, Refusal> {
         let Some(ProducerSequence { producer_id, sequence: got, digest, .. }) = producer.cloned() else {
@@ -61,8 +61,8 @@ impl Reference {
         if got < expected {
             let (first_digest, outcome) = outcomes[got as usize - 1].clone();
             let is_of_the_other_kind = match outcome {
-                Reply::Published { .. } => is_revision,
-                Reply::Revised { .. } => !is_revision,
+                Reply::Published { .. } => is_mutation,
+                Reply::Mutated { .. } => !is_mutation,
                 _ => false,
             };
             if is_of_the_other_kind || first_digest != 0 && digest != 0 && first_digest != digest {
@@ -70,10 +70,10 @@ impl Reference {
             }
             return match outcome {
                 Reply::Published { results, .. } => {
-                    let results = results.into_iter().map(|result| self.looked_at_anew(result)).collect();
+                    let results = results.into_iter().map(|result| self.with_current_states(result)).collect();
                     Ok(Reply::Published { results, duplicate: true })
                 }
-                Reply::Revised { outcomes, has_more, .. } => Ok(Reply::Revised { outcomes, has_more, duplicate: true }),
+                Reply::Mutated { outcomes, has_more, .. } => Ok(Reply::Mutated { outcomes, has_more, duplicate: true }),
                 refused => Ok(refused),
             };
         }
@@ -85,24 +85,24 @@ impl Reference {
         Ok(outcome)
     }
 
-    /// The same result, with where those stand now that its messages were duplicates of.
-    fn looked_at_anew(&self, result: PublishResult) -> PublishResult {
+    /// Updates each duplicate in `result` with the current state of its original message.
+    fn with_current_states(&self, result: PublishResult) -> PublishResult {
         let PublishResult::Routed(copies) = result else { return result };
         let copies = copies.into_iter().map(|copy| {
             let queue = self.find(&copy.queue).ok();
-            let first = copy.first.map(|_| self.first_state(queue, copy.sequence));
+            let first = copy.first.map(|_| self.original_state(queue, copy.sequence));
             RoutedCopy { first, ..copy }
         });
         PublishResult::Routed(copies.collect())
     }
 
-    fn first_state(&self, queue: Option<u64>, sequence: u64) -> FirstState {
+    fn original_state(&self, queue: Option<u64>, sequence: u64) -> OriginalState {
         let message = self.messages.get(&sequence).filter(|message| Some(message.queue) == queue);
         match message.map(|message| message.place) {
-            Some(Place::Scheduled) => FirstState::Scheduled,
-            Some(Place::Ready) => FirstState::Ready,
-            Some(Place::Leased { .. }) => FirstState::Leased,
-            None => FirstState::Gone,
+            Some(Place::Scheduled) => OriginalState::Scheduled,
+            Some(Place::Ready) => OriginalState::Ready,
+            Some(Place::Leased { .. }) => OriginalState::Leased,
+            Some(Place::Retained(_)) | None => OriginalState::Gone,
         }
     }
 
@@ -111,7 +111,7 @@ impl Reference {
         Reply::Published { results: stored.collect(), duplicate: false }
     }
 
-    /// Publishes a message of the machine's own.
+    /// Publishes a schedule's message when the schedule fires.
     pub fn publish_own(&mut self, message: &PublishMessage) -> Result<PublishResult, Refusal> {
         let routes = self.routes(std::slice::from_ref(message))?;
         Ok(self.store(message, &routes[0], Admission::IfItFits))
@@ -129,14 +129,14 @@ impl Reference {
         }
         let rejected_by = |this: &mut Self, queue: u64| {
             this.totals(queue).refused += 1;
-            this.note_move(queue);
+            this.record_activity(queue);
             PublishResult::Rejected { queue: this.queue(queue).name.clone() }
         };
         let mut known = BTreeMap::new();
         for &queue in targets {
             if let Some(first) = self.known(queue, &message.dedupe_id) {
                 self.totals(queue).deduplicated += 1;
-                self.note_move(queue);
+                self.record_activity(queue);
                 known.insert(queue, first);
             } else if self.is_memory_full(queue, message) {
                 return rejected_by(self, queue);
@@ -144,7 +144,7 @@ impl Reference {
         }
         let (mut rejected, mut full) = (None, BTreeSet::new());
         for &queue in targets.iter().filter(|queue| !known.contains_key(queue)) {
-            if !self.find_room(queue, &message.content, message.priority) && admission == Admission::IfItFits {
+            if !self.reserve_capacity(queue, &message.content, message.priority) && admission == Admission::IfItFits {
                 let result = rejected_by(self, queue);
                 if !message.independent {
                     return result;
@@ -157,27 +157,30 @@ impl Reference {
         for &queue in targets.difference(&full) {
             let name = self.queue(queue).name.clone();
             let copy = match known.get(&queue) {
-                Some(&sequence) => RoutedCopy { queue: name, sequence, first: Some(FirstState::Gone) },
+                Some(&sequence) => RoutedCopy { queue: name, sequence, first: Some(OriginalState::Gone) },
                 None => RoutedCopy { queue: name, sequence: self.store_copy(message, queue), first: None },
             };
             copies.push(copy);
         }
-        // As it is when all of the message is done: one copy may have pushed another's first one out.
+        // For duplicates, look up the original message's state last, because storing the message in another queue may
+        // have caused the original to be evicted.
         for copy in copies.iter_mut().filter(|copy| copy.first.is_some()) {
-            copy.first = Some(self.first_state(self.find(&copy.queue).ok(), copy.sequence));
+            copy.first = Some(self.original_state(self.find(&copy.queue).ok(), copy.sequence));
         }
         if let Some(rejected) = rejected {
             return rejected;
         }
         match copies.as_slice() {
-            [RoutedCopy { sequence, first: None, .. }] if message.exchange.is_empty() && message.aim.is_none() => {
+            [RoutedCopy { sequence, first: None, .. }]
+                if message.exchange.is_empty() && message.routing_override.is_none() =>
+            {
                 PublishResult::Stored { sequence: *sequence }
             }
             _ => PublishResult::Routed(copies),
         }
     }
 
-    /// The first message with this `dedupe_id`, while the queue remembers it.
+    /// Returns the sequence number of the original message with this `dedupe_id`, if the queue still tracks the ID.
     fn known(&self, queue: u64, dedupe_id: &str) -> Option<u64> {
         let (first, until_ms) = self.dedupe.get(&(queue, dedupe_id.to_owned()))?;
         until_ms.is_none_or(|until_ms| until_ms > self.now_ms).then_some(*first)
@@ -202,7 +205,7 @@ impl Reference {
             exchange => (exchange.to_owned(), message.routing_key.clone()),
         };
         let ttl_ms = earliest([message.ttl_ms, settings.message_ttl_ms]);
-        let keeps_keys = self.keeps_keys && !exchange.is_empty();
+        let keeps_keys = !exchange.is_empty();
         let record = MessageRecord {
             content: message.content.clone(),
             priority: message.priority.min(settings.priority_max.unwrap_or(255)),
@@ -216,8 +219,14 @@ impl Reference {
             expire_at_ms: message.expire_at_ms,
             shared_body: 0,
             deaths: Vec::new(),
-            dedupe_id: if self.remembers { message.dedupe_id.clone() } else { String::new() },
-            further_keys: message.aim.iter().filter(|_| keeps_keys).flat_map(|aim| aim.further_keys.clone()).collect(),
+            dedupe_id: message.dedupe_id.clone(),
+            additional_keys: message
+                .routing_override
+                .iter()
+                .filter(|_| keeps_keys)
+                .flat_map(|routing_override| routing_override.additional_keys.clone())
+                .collect(),
+            ..MessageRecord::default()
         };
         let sequence = self.last_sequence + 1;
         if !message.dedupe_id.is_empty() {
@@ -228,21 +237,21 @@ impl Reference {
             let until_ms = (!message.unique).then_some(now_ms + window_ms);
             self.dedupe.insert((queue, message.dedupe_id.clone()), (sequence, until_ms));
         }
-        let passes_on = self.holding_queue(message).is_some();
+        let routes_due = self.holding_queue(message).is_some();
         self.admit(queue, record, None);
-        self.messages.entry(sequence).and_modify(|stored| stored.passes_on = passes_on);
+        self.messages.entry(sequence).and_modify(|stored| stored.routes_due = routes_due);
         sequence
     }
 
-    /// Takes a message into a queue.
+    /// Adds a message to a queue and returns the message's sequence number.
     pub fn admit(&mut self, queue: u64, record: MessageRecord, first_death: Option<Death>) -> u64 {
         self.last_sequence += 1;
         let sequence = self.last_sequence;
         self.totals(queue).published += 1;
-        self.note_move(queue);
+        self.record_activity(queue);
         let (ready_at_ms, expires_at_ms) = (record.ready_at_ms, record.expires_at_ms);
         let place = Place::Scheduled;
-        let (delivery_count, given_back, alone) = (0, 0, false);
+        let (delivery_count, requeued, alone) = (0, 0, false);
         let size = self.size_of(&record.content);
         let message = Message {
             queue,
@@ -251,14 +260,15 @@ impl Reference {
             ready_at_ms,
             expires_at_ms,
             delivery_count,
-            given_back,
+            requeued,
             alone,
             place,
             first_death,
-            passes_on: false,
+            routes_due: false,
+            explanation: String::new(),
         };
         self.messages.insert(sequence, message);
-        if self.is_over(sequence) {
+        if self.is_expired(sequence) {
             self.expire(sequence);
         } else if ready_at_ms <= self.now_ms {
             self.become_ready(sequence);
@@ -269,24 +279,25 @@ impl Reference {
 
     pub fn fits(&self, queue: u64, content: &Content) -> bool {
         let settings = &self.queue(queue).settings;
-        let counted = if settings.limits_ready { self.counts(queue).ready } else { self.total(queue) };
-        let messages = counted + 1;
-        let bytes = self.counts(queue).bytes + self.size_of(content);
+        let (messages, bytes) = self.load(queue);
+        let (messages, bytes) = (messages + 1, bytes + self.size_of(content));
         (settings.messages_max == 0 || messages <= settings.messages_max)
             && (settings.bytes_max == 0 || bytes <= settings.bytes_max)
             && !self.has_too_much_ready(queue, content.body.len())
     }
 
-    /// Pushes others out of a full queue as its policy allows. False if the message still does not fit.
-    pub fn find_room(&mut self, queue: u64, content: &Content, priority: u32) -> bool {
+    /// Applies the queue's overflow policy to make room for a new message, and returns whether the message fits. Evicts
+    /// nothing if the message is too large even for an empty queue.
+    pub fn reserve_capacity(&mut self, queue: u64, content: &Content, priority: u32) -> bool {
         let settings = &self.queue(queue).settings;
         let can_never_fit = (1..self.size_of(content)).contains(&settings.bytes_max)
             || (1..content.body.len() as u64).contains(&settings.ready_bytes_max);
-        !can_never_fit && self.push_out_for(queue, content, priority)
+        !can_never_fit && self.evict_for(queue, content, priority)
     }
 
-    /// The same for a message that is stored in any case, or whose size is no matter.
-    pub fn push_out_for(&mut self, queue: u64, content: &Content, priority: u32) -> bool {
+    /// Applies the queue's overflow policy to make room for a new message, and returns whether the message fits. Unlike
+    /// `reserve_capacity`, this evicts messages even if the new message can never fit.
+    pub fn evict_for(&mut self, queue: u64, content: &Content, priority: u32) -> bool {
         let settings = self.queue(queue).settings.clone();
         let priority = priority.min(settings.priority_max.unwrap_or(255));
         if settings.overflow() == Overflow::Reject {
@@ -307,7 +318,7 @@ impl Reference {
             if settings.overflow() == Overflow::DeadLetterHead {
                 self.die(victim, DeathReason::Overflow);
             } else {
-                self.take_away(victim, RevisionOutcome::Discarded);
+                self.remove_message(victim, MutationOutcome::Discarded);
             }
             if was_alone {
                 self.allow_wake(queue);
@@ -316,7 +327,8 @@ impl Reference {
         self.fits(queue, content)
     }
 
-    /// Messages and bytes that the acknowledgements of a transaction take from each queue, if all leases are held.
+    /// Checks that all leases acknowledged by a transaction are still valid. Returns the number of messages and bytes
+    /// that the transaction removes from each queue.
     fn check_acks(&self, transact: &Transact) -> Result<BTreeMap<u64, (u64, u64)>, Refusal> {
         let mut named = BTreeSet::new();
         let mut taken: BTreeMap<u64, (u64, u64)> = BTreeMap::new();
@@ -334,8 +346,8 @@ impl Reference {
         Ok(taken)
     }
 
-    /// That queues which reject have room for all that the transaction brings.
-    fn check_room(
+    /// Checks that queues with the reject policy have room for all of a transaction's messages.
+    fn check_capacity(
         &self,
         messages: &[PublishMessage],
         routes: &[BTreeSet<u64>],
@@ -350,10 +362,10 @@ impl Reference {
             let bodies = coming.clone().map(|(message, _)| message.content.body.len()).sum();
             let sizes: Vec<u64> = coming.map(|(message, _)| self.size_of(&message.content)).collect();
             let (messages_gone, bytes_gone) = acknowledged.get(&queue).copied().unwrap_or_default();
-            let counted =
-                if settings.limits_ready { self.counts(queue).ready } else { self.total(queue) - messages_gone };
+            let (counted, bytes) = self.load(queue);
+            let counted = if settings.limits_ready { counted } else { counted - messages_gone };
             let total = counted + sizes.len() as u64;
-            let bytes = self.counts(queue).bytes - bytes_gone + sizes.iter().sum::<u64>();
+            let bytes = bytes - bytes_gone + sizes.iter().sum::<u64>();
             let is_full = (settings.messages_max != 0 && total > settings.messages_max)
                 || (settings.bytes_max != 0 && bytes > settings.bytes_max)
                 || self.has_too_much_ready(queue, bodies);
@@ -365,12 +377,12 @@ impl Reference {
     }
 }
 
-/// The smallest of those that are set.
+/// Returns the earlier of two timestamps, treating 0 as unset. Returns 0 if both are unset.
 pub fn earliest(times_ms: [u64; 2]) -> u64 {
     times_ms.into_iter().filter(|time_ms| *time_ms != 0).min().unwrap_or(0)
 }
 
-/// When a message expires; 0: never.
+/// Returns a message's expiry time, or 0 if it never expires.
 pub fn expiry(ready_at_ms: u64, ttl_ms: u64, expire_at_ms: u64) -> u64 {
     earliest([if ttl_ms == 0 { 0 } else { ready_at_ms + ttl_ms }, expire_at_ms])
 }

@@ -1,4 +1,4 @@
-//! The reference machine's rules for queues: their settings, and who gets their messages.
+//! The reference model's implementation of queue settings and message dispatch.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,11 +9,12 @@ use dwell_machine::{
 };
 
 use crate::reference::{Message, Place, Queue, Reference};
+use crate::retention::retains;
 
-/// Priorities end here.
+/// The highest message priority.
 const PRIORITY_MAX: u64 = 255;
 
-/// Each setting's name and value, in the order of their tags.
+/// Returns each setting's name and value, in protobuf tag order.
 fn listed(settings: &QueueSettings) -> [(&'static str, String); 20] {
     [
         ("lease_timeout_ms", settings.lease_timeout_ms.to_string()),
@@ -39,7 +40,15 @@ fn listed(settings: &QueueSettings) -> [(&'static str, String); 20] {
     ]
 }
 
-/// Whether both say what they are declared with, and not the same.
+/// Returns the first setting that conflicts with a redeclaration. An unspecified strategy never conflicts.
+fn conflict(there: &QueueSettings, asked: &QueueSettings) -> Option<&'static str> {
+    if asked.dead_letter_strategy != 0 && retains(there) != retains(asked) {
+        return Some("dead_letter_strategy");
+    }
+    listed(there).into_iter().zip(listed(asked)).find(|(there, asked)| there != asked).map(|(there, _)| there.0)
+}
+
+/// Returns `true` if two `declared_with` values conflict. An empty value never conflicts.
 pub fn differ(there: &str, asked: &str) -> bool {
     ![asked, ""].contains(&there) && !asked.is_empty()
 }
@@ -51,11 +60,10 @@ impl Reference {
             if differ(&queue.declared_with, &declare.declared_with) {
                 return Err(Refusal::QueueDiffers { queue: declare.queue.clone(), field: "declared_with" });
             }
-            let (there, asked) = (listed(&queue.settings), listed(&declare.settings));
-            if queue.declared.as_ref() != Some(&declare.settings)
-                && let Some((there, _)) = there.iter().zip(&asked).find(|(there, asked)| there != asked)
+            if queue.declared.as_ref().is_none_or(|declared| conflict(declared, &declare.settings).is_some())
+                && let Some(field) = conflict(&queue.settings, &declare.settings)
             {
-                return Err(Refusal::QueueDiffers { queue: declare.queue.clone(), field: there.0 });
+                return Err(Refusal::QueueDiffers { queue: declare.queue.clone(), field });
             }
             queue.last_used_ms = now_ms;
             return Ok(Reply::QueueDeclared { created: false });
@@ -67,6 +75,7 @@ impl Reference {
             settings: declare.settings.clone(),
             declared: None,
             declared_with: declare.declared_with.clone(),
+            owner: declare.owner.clone(),
             created_at_ms: now_ms,
             totals: Totals::default(),
             last_served: 0,
@@ -82,19 +91,17 @@ impl Reference {
         let id = self.find(&update.queue)?;
         let known = listed(&update.settings);
         for field in &update.fields {
-            if !known.iter().any(|(name, _)| name == field) {
+            if field != "dead_letter_strategy" && !known.iter().any(|(name, _)| name == field) {
                 return Err(Refusal::SettingUnknown { field: field.clone() });
             }
             if ["priority_max", "single_active_consumer"].contains(&field.as_str()) {
                 return Err(Refusal::SettingFixed { field: field.clone() });
             }
         }
-        let (now_ms, new, remembers) = (self.now_ms, update.settings.clone(), self.remembers_declarations);
+        let (now_ms, new) = (self.now_ms, update.settings.clone());
         let queue = self.queue_mut(id);
         queue.last_used_ms = now_ms;
-        if remembers {
-            queue.declared.get_or_insert_with(|| queue.settings.clone());
-        }
+        queue.declared.get_or_insert_with(|| queue.settings.clone());
         let settings = &mut queue.settings;
         for field in &update.fields {
             match field.as_str() {
@@ -108,6 +115,7 @@ impl Reference {
                 "overflow" => settings.overflow = new.overflow,
                 "dead_letter" => settings.dead_letter = new.dead_letter.clone(),
                 "dedupe_window_ms" => settings.dedupe_window_ms = new.dedupe_window_ms,
+                "dead_letter_strategy" => settings.dead_letter_strategy = new.dead_letter_strategy,
                 "paused" => settings.paused = new.paused,
                 "backoff" => settings.backoff = new.backoff.clone(),
                 "aging_ms" => settings.aging_ms = new.aging_ms,
@@ -115,7 +123,7 @@ impl Reference {
                 "auto_delete" => settings.auto_delete = new.auto_delete,
                 "idle_discards" => settings.idle_discards = new.idle_discards,
                 "limits_ready" => settings.limits_ready = new.limits_ready,
-                field => panic!("setting {field} was let through"),
+                field => panic!("unexpected setting {field} passed validation"),
             }
         }
         self.dispatch_returned(id);
@@ -124,13 +132,13 @@ impl Reference {
 
     pub fn delete(&mut self, delete: &DeleteQueue) -> Result<Reply, Refusal> {
         let id = self.find(&delete.queue)?;
-        let (messages, consumers) = (self.total(id), self.taker_count(id));
+        let (messages, consumers) = (self.total(id), self.active_consumer_count(id));
         if delete.if_empty && messages > 0 {
             return Err(Refusal::QueueNotEmpty { queue: delete.queue.clone(), messages });
         }
         let waiting = messages - self.leased_count(id);
         if delete.if_none_waits && waiting > 0 {
-            return Err(Refusal::MessagesWait { queue: delete.queue.clone(), messages: waiting });
+            return Err(Refusal::QueueHasBacklog { queue: delete.queue.clone(), messages: waiting });
         }
         if delete.if_unused && consumers > 0 {
             return Err(Refusal::QueueInUse { queue: delete.queue.clone(), consumers });
@@ -139,10 +147,10 @@ impl Reference {
         Ok(Reply::QueueDeleted { messages })
     }
 
-    /// Takes a queue from sight, with all that is its.
+    /// Removes a queue, along with its consumers, bindings, messages and other state.
     pub fn remove_queue(&mut self, id: u64) {
         let mut sessions: Vec<_> = self.consumers.iter().filter(|(_, session)| session.queue == id).collect();
-        sessions.sort_by_key(|(_, session)| session.keeper);
+        sessions.sort_by_key(|(_, session)| session.exclusive_owner);
         for (&consumer, session) in sessions {
             if session.session_deadline_ms.is_none() {
                 let (attachment, reason) = (session.attachment, CloseReason::QueueDeleted);
@@ -156,37 +164,37 @@ impl Reference {
         self.dedupe.retain(|(queue, _), _| *queue != id);
         self.endings.remove(&id);
         self.consumers.retain(|_, consumer| consumer.queue != id);
+        self.has_unswept_letters |= self.counts(id).retained > 0;
         self.messages.retain(|_, message| message.queue != id);
         self.queues.retain(|queue| queue.id != id);
     }
 
-    /// When a queue is to be deleted because nobody used it.
+    /// Returns the time at which a queue's idle TTL expires, or `None` if the queue is not idle.
     pub fn idle_at_ms(&self, queue: &Queue) -> Option<u64> {
-        let is_idle =
-            queue.settings.idle_ttl_ms > 0 && self.consumer_count(queue.id) == 0 && self.keeper(queue.id).is_none();
+        let is_idle = queue.settings.idle_ttl_ms > 0
+            && self.consumer_count(queue.id) == 0
+            && self.exclusive_owner(queue.id).is_none();
         is_idle.then_some(queue.last_used_ms + queue.settings.idle_ttl_ms)
     }
 
-    /// Notes that a message came to a queue, or went, once that keeps the queue from being idle.
-    pub fn note_move(&mut self, id: u64) {
-        if self.remembers {
-            self.queue_mut(id).last_moved_ms = self.now_ms;
-        }
+    /// Records that a message entered or left a queue. This resets the queue's idle timeout.
+    pub fn record_activity(&mut self, id: u64) {
+        self.queue_mut(id).last_moved_ms = self.now_ms;
     }
 
-    /// Deletes a queue whose time is over, unless messages have used it since: then it is looked at again.
+    /// Deletes a queue whose idle timer has fired, or restarts the timer if the queue is still in use.
     pub fn release_idle(&mut self, id: u64) {
-        let (now_ms, remembers, is_needed) = (self.now_ms, self.remembers, self.total(id) > 0 || self.is_target(id));
+        let (now_ms, is_needed) = (self.now_ms, self.total(id) > 0 || self.is_target(id));
         let queue = self.queue_mut(id);
         let moved_ms = if is_needed { now_ms } else { queue.last_moved_ms };
-        if remembers && !queue.settings.idle_discards && moved_ms + queue.settings.idle_ttl_ms > now_ms {
+        if !queue.settings.idle_discards && moved_ms + queue.settings.idle_ttl_ms > now_ms {
             queue.last_used_ms = moved_ms;
         } else {
             self.remove_queue(id);
         }
     }
 
-    /// Whether schedules, or other queues' dead letters, go to a queue by its name.
+    /// Returns whether the queue is named as the target of a schedule or as another queue's dead-letter target.
     fn is_target(&self, id: u64) -> bool {
         let name = &self.queue(id).name;
         let by_letter = self.queues.iter().filter(|queue| queue.id != id).any(|queue| {
@@ -205,7 +213,7 @@ impl Reference {
         self.queue_mut(queue).last_used_ms = self.now_ms;
         let (mut deliveries, mut bytes) = (Vec::new(), 0);
         while deliveries.len() < receive.messages_max as usize && !self.queue(queue).settings.paused {
-            let Some(sequence) = self.first_lasting(queue) else { break };
+            let Some(sequence) = self.first_unexpired(queue) else { break };
             bytes += self.messages[&sequence].record.content.body.len() as u64;
             let is_alone = self.messages[&sequence].alone;
             if (receive.bytes_max > 0 && bytes > receive.bytes_max || is_alone) && !deliveries.is_empty() {
@@ -213,7 +221,8 @@ impl Reference {
             }
             deliveries.push(self.lease(sequence, 0, receive.lease_timeout_ms));
             if is_alone {
-                // The others have waited for it.
+                // A suspected poison message is never batched with other messages. Other receive requests may therefore
+                // be woken to take the remaining messages.
                 self.allow_wake(queue);
                 break;
             }
@@ -221,7 +230,7 @@ impl Reference {
         Ok(Reply::Received { queue, deliveries })
     }
 
-    /// Ready messages of a queue that need not wait for others of their group.
+    /// Returns the queue's ready messages that are not blocked by their ordering group.
     pub fn eligible(&self, id: u64) -> BTreeSet<u64> {
         let current = &self.queue(id).current;
         let (mut eligible, mut first_of_group) = (BTreeSet::new(), BTreeMap::new());
@@ -241,7 +250,7 @@ impl Reference {
         eligible
     }
 
-    /// The ready message that is to be delivered next.
+    /// Returns the next ready message in delivery order.
     fn first_ready(&self, queue: u64) -> Option<u64> {
         let aging_ms = self.queue(queue).settings.aging_ms;
         let position = |sequence: &u64| {
@@ -254,10 +263,11 @@ impl Reference {
         self.eligible(queue).into_iter().min_by_key(position)
     }
 
-    /// The same, once those before it are dropped whose time is over: a pulse need not have come for them.
-    fn first_lasting(&mut self, queue: u64) -> Option<u64> {
+    /// Returns the next ready message that has not expired. Expired messages ahead of it are removed immediately,
+    /// without waiting for their timers.
+    fn first_unexpired(&mut self, queue: u64) -> Option<u64> {
         while let Some(sequence) = self.first_ready(queue) {
-            if !self.is_over(sequence) {
+            if !self.is_expired(sequence) {
                 return Some(sequence);
             }
             let was_alone = self.messages[&sequence].alone;
@@ -269,7 +279,8 @@ impl Reference {
         None
     }
 
-    /// Leases a message to a consumer, or to nobody (0); a timeout of 0 is the queue's.
+    /// Leases a message to a consumer, or to a receive request if `consumer` is 0. A timeout of 0 selects the queue's
+    /// default.
     fn lease(&mut self, sequence: u64, consumer: u64, timeout_ms: u64) -> Delivery {
         self.last_token += 1;
         let (now_ms, token) = (self.now_ms, self.last_token);
@@ -285,14 +296,13 @@ impl Reference {
         self.delivery(sequence)
     }
 
-    /// How long a lease lasts by itself; 0: as long as the consumer's session.
+    /// Returns the default lease duration, or 0 if the lease lasts as long as the consumer's session.
     pub fn lease_timeout_ms(&self, queue: u64, consumer: u64) -> u64 {
         let settings = &self.queue(queue).settings;
-        let keeps_leases = self.consumers.get(&consumer).is_some_and(|consumer| consumer.rules > 0);
-        if keeps_leases { settings.work_timeout_ms } else { settings.lease_timeout_ms }
+        if self.consumers.contains_key(&consumer) { settings.work_timeout_ms } else { settings.lease_timeout_ms }
     }
 
-    /// A leased message as its consumer is told of it.
+    /// Builds the delivery for a leased message.
     pub fn delivery(&self, sequence: u64) -> Delivery {
         let message = &self.messages[&sequence];
         let Place::Leased { token, deadline_ms, .. } = message.place else {
@@ -303,7 +313,7 @@ impl Reference {
             sequence,
             token,
             delivery_count: message.delivery_count,
-            given_back: message.given_back,
+            requeued: message.requeued,
             ready_at_ms: message.ready_at_ms,
             deadline_ms,
             bytes: 0,
@@ -311,24 +321,26 @@ impl Reference {
         }
     }
 
-    /// Leases ready messages while anybody can take one. Who has one that is delivered alone has nothing else.
+    /// Delivers ready messages for as long as any consumer has credit. A consumer that holds a suspected poison message
+    /// receives no other messages.
     pub fn dispatch(&mut self, queue: u64) {
-        while self.next_taker(queue, false).is_some() {
-            let Some(sequence) = self.first_lasting(queue) else { break };
-            let Some(consumer) = self.next_taker(queue, self.messages[&sequence].alone) else { break };
+        while self.next_consumer(queue, false).is_some() {
+            let Some(sequence) = self.first_unexpired(queue) else { break };
+            let Some(consumer) = self.next_consumer(queue, self.messages[&sequence].alone) else { break };
             self.queue_mut(queue).last_served = consumer;
             let (attachment, delivery) = (self.consumers[&consumer].attachment, self.lease(sequence, consumer, 0));
             self.effects.push(Effect::Deliver { consumer, attachment, delivery });
         }
     }
 
-    /// The consumer whose turn it is, of those that may hold one more; or of those among them that hold nothing.
-    fn next_taker(&self, id: u64, idle: bool) -> Option<u64> {
+    /// Returns the next consumer that has credit. Higher-priority consumers come first, and ties are broken
+    /// round-robin. If `idle` is set, only consumers that hold no leases are considered.
+    fn next_consumer(&self, id: u64, idle: bool) -> Option<u64> {
         let queue = self.queues.iter().find(|queue| queue.id == id && !queue.settings.paused)?;
         let takes = |key: u64| {
             let (consumer, held) = (&self.consumers[&key], self.held_by(key));
             consumer.queue == id
-                && !consumer.keeper
+                && !consumer.exclusive_owner
                 && !consumer.cancelled
                 && consumer.session_deadline_ms.is_none()
                 && (held.len() as u64) < consumer.credit
@@ -340,13 +352,14 @@ impl Reference {
         takers.min_by_key(|key| (Reverse(priority(*key)), *key <= queue.last_served, *key))
     }
 
-    /// Dispatches after messages came, or came back, which is when waiting receive calls may have to be woken.
+    /// Dispatches newly added or requeued messages, and allows the state machine under test to wake blocked receive
+    /// requests.
     pub fn dispatch_returned(&mut self, queue: u64) {
         self.dispatch(queue);
         self.allow_wake(queue);
     }
 
-    /// A receive call may be woken, if there is something for it.
+    /// Allows the state machine under test to wake blocked receive requests if the queue has a deliverable message.
     pub fn allow_wake(&mut self, queue: u64) {
         if !self.queue(queue).settings.paused && !self.eligible(queue).is_empty() {
             self.wakes_allowed.insert(queue);
@@ -354,7 +367,7 @@ impl Reference {
     }
 }
 
-/// Where a message stands among the ready ones, but for aging.
+/// Returns the key that sorts ready messages into delivery order. Priority aging is ignored.
 pub fn lane_position(sequence: u64, message: &Message) -> (Reverse<u32>, u64, u64) {
     (Reverse(message.record.priority), message.ready_at_ms, sequence)
 }

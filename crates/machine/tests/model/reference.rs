@@ -1,85 +1,104 @@
-//! What the machine is to do, said as plainly as it can be: plain structs, and every question answered by
-//! looking at everything. It shares nothing with the machine but the types of commands and replies.
+//! The reference model: plain structs without indexes, queried by linear search.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use dwell_machine::{
-    Binding, Command, Content, Counts, Death, DeathReason, DeclareExchange, Effect, FiringOutcome, FiringRecord,
-    MessageRecord, QueueSettings, Refusal, Reply, RevisionOutcome, ScheduleDefinition, Totals, UserRecord,
+    Binding, Command, Content, Counts, Death, DeathReason, DeclareExchange, Effect, FORMAT_V0_2, FiringOutcome,
+    FiringRecord, MessageRecord, MutationOutcome, Overflow, QueueSettings, Refusal, Reply, ScheduleDefinition, Totals,
+    UserRecord,
 };
 
-/// A queue in sight.
+/// A queue that has not been deleted.
 #[derive(Debug, Clone)]
 pub struct Queue {
     pub id: u64,
     pub name: String,
     pub settings: QueueSettings,
-    /// What it was declared with, from when it is updated.
+    /// The originally declared settings, saved at the first update.
     pub declared: Option<QueueSettings>,
     pub declared_with: String,
+    pub owner: String,
     pub created_at_ms: u64,
     pub totals: Totals,
-    /// The consumer that got the last lease.
+    /// The consumer that received the most recent lease.
     pub last_served: u64,
-    /// When it was last declared, updated, received from, or left by its last consumer.
+    /// The time at which the queue was last used. Declaring the queue, updating it, receiving from it and removing its
+    /// last consumer all count as use.
     pub last_used_ms: u64,
-    /// When a message last came, went, or was kept out.
+    /// The time at which a message was last added, removed, rejected or deduplicated.
     pub last_moved_ms: u64,
-    /// With a single active consumer: which; 0: none.
+    /// The key of the single active consumer, or 0 if there is none.
     pub active_consumer: u64,
-    /// Of each ordering group that has one: the message whose turn it is.
+    /// Maps each ordering group to the sequence number of its in-progress message.
     pub current: BTreeMap<String, u64>,
 }
 
-/// Where a message stands.
+/// The state of a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Place {
     Scheduled,
     Ready,
-    /// A deadline of 0 is none.
+    /// The message is leased. A `deadline_ms` of 0 means that the lease has no timeout.
     Leased {
         token: u64,
         consumer: u64,
         deadline_ms: u64,
     },
+    /// The message is a dead letter that could not be routed.
+    Retained(DeathReason),
 }
 
-/// A message that is not gone.
+/// A stored message.
 #[derive(Debug, Clone)]
 pub struct Message {
     pub queue: u64,
     pub record: MessageRecord,
-    /// Its position among the ready ones; moved by a delay or a new due time, while the record's stays.
+    /// The ready time that determines the delivery order. Unlike the ready time in `record`, it is updated when the
+    /// message is rescheduled or is requeued with a delay.
     pub ready_at_ms: u64,
-    /// 0: never. Moved by a new due time, while the record's stays.
+    /// The expiry time, or 0 if the message never expires. Unlike the expiry time in `record`, it is updated when the
+    /// message is rescheduled.
     pub expires_at_ms: u64,
     pub delivery_count: u32,
-    pub given_back: u32,
-    /// Its consumer died of something that may have been this, and nobody has settled it since.
+    pub requeued: u32,
+    /// Whether the message must be delivered in isolation, because it may have crashed a consumer.
     pub alone: bool,
     pub place: Place,
-    /// What it counts in its queue's size.
+    /// The number of bytes that the message adds to its queue's size.
     pub size: u64,
-    /// Where, why and by which exchange it died for the first time.
+    /// The queue, reason and exchange that were recorded when the message was first dead-lettered.
     pub first_death: Option<Death>,
-    /// It waits for its exchange to route it.
-    pub passes_on: bool,
+    /// Whether routing of this message is deferred until its due time.
+    pub routes_due: bool,
+    /// The reason that the consumer gave in its nack, if the message is retained.
+    pub explanation: String,
 }
 
-/// A message that died and is to become a dead letter.
+impl Message {
+    pub fn is_retained(&self) -> bool {
+        matches!(self.place, Place::Retained(_))
+    }
+}
+
+/// A removed message that is waiting to be dead-lettered or routed.
 #[derive(Debug, Clone)]
 pub struct Dead {
+    pub sequence: u64,
     pub message: Message,
-    /// None: it is passed on.
+    /// The dead-letter reason, or `None` if this is a delayed message that is due to be routed.
     pub reason: Option<DeathReason>,
-    /// What the consumer said that rejected it.
+    /// The reason that the consumer gave in its nack.
     pub explanation: String,
-    /// Its queue's, which may be gone when the death is worked off.
+    /// The name of the source queue. It is copied here because the queue may be deleted before the message is
+    /// processed.
     pub name: String,
+    pub owner: String,
     pub settings: QueueSettings,
+    /// The time at which the message was removed.
+    pub at_ms: u64,
 }
 
-/// A consumer, attached or within its session timeout.
+/// A consumer session. After a disconnect, the session stays alive until its timeout expires.
 #[derive(Debug, Clone)]
 pub struct Consumer {
     pub consumer_id: String,
@@ -87,93 +106,92 @@ pub struct Consumer {
     pub attachment: u64,
     pub credit: u64,
     pub session_timeout_ms: u64,
-    /// None while a stream is attached.
+    /// The time at which the session expires, or `None` while a stream is attached.
     pub session_deadline_ms: Option<u64>,
-    pub rules: u32,
     pub left_in_order: bool,
-    /// What it had begun when its stream broke, and the next one: the last token of these. None: it did not tell.
+    /// The highest lease token whose delivery counts as an attempt if the stream fails. This covers every delivery that
+    /// the client reported as started, plus the next one. `None` if the client did not report its progress.
     pub tried_through: Option<u64>,
     pub priority: i32,
     pub exclusive: bool,
-    pub keeper: bool,
+    pub exclusive_owner: bool,
     pub cancelled: bool,
 }
 
-/// A producer that was not forgotten.
+/// The retained state of an idempotent producer.
 #[derive(Debug, Default, Clone)]
 pub struct Producer {
-    /// Every outcome that it ever got, with the digest of what was asked.
+    /// The digest and outcome of every request that the producer has sent.
     pub outcomes: Vec<(u64, Reply)>,
     pub last_seen_ms: u64,
 }
 
-/// A schedule.
 #[derive(Debug, Clone)]
 pub struct Schedule {
     pub id: u64,
     pub definition: ScheduleDefinition,
     pub paused: bool,
     pub next_due_ms: Option<u64>,
-    /// When it had no due time any more.
+    /// The time at which the schedule finished. A schedule finishes when it will never fire again.
     pub finished_at_ms: u64,
     pub misfires: u32,
-    /// How often it fired, and how often it skipped what was missed.
+    /// The number of firings, excluding skipped ones.
     pub fired: u64,
     pub skipped: u64,
     pub history: Vec<FiringRecord>,
-    /// Due times that a definition before has left, and when they are looked at.
+    /// The firings still pending from earlier definitions of the schedule, as `(due time, firing time)`.
     pub held: Vec<(u64, u64)>,
 }
 
-/// What came of one entry.
+/// The result of applying one log entry to the reference model.
 #[derive(Debug, Default)]
 pub struct Outcome {
     pub replies: Vec<Reply>,
-    /// Deliveries and closed consumers, in order; deliveries without their message.
+    /// The side effects, in order. Delivery effects do not include the message itself.
     pub effects: Vec<Effect>,
-    /// Queues that have messages which came to their turn in this entry and still wait: they must be woken.
+    /// The queues whose blocked receive requests must be woken, because this log entry made a message available but did
+    /// not deliver it.
     pub wakes_required: BTreeSet<u64>,
-    /// Queues in which messages waited when others had come or come back in this entry: they may be.
+    /// The queues that had a message available at some point while this log entry was being applied. Receive requests
+    /// that are blocked on these queues may be woken, but do not have to be.
     pub wakes_allowed: BTreeSet<u64>,
     pub released_due_ms: Vec<u64>,
-    /// What became of the due times of schedules.
+    /// The outcomes of schedule firings.
     pub fired: Vec<FiringOutcome>,
 }
 
-/// The naive machine.
+/// A naive implementation of the state machine.
 #[derive(Debug, Default, Clone)]
 pub struct Reference {
     pub now_ms: u64,
-    /// How often it was set, and whether no pulse came since.
-    pub time_settings: u64,
+    /// The number of times that cluster time has been set.
+    pub time_changes: u64,
     pub is_time_being_set: bool,
-    /// Ascending by id.
+    pub has_v0_2: bool,
+    /// Write patterns by user name.
+    pub write_grants: BTreeMap<String, String>,
+    /// Whether retained dead letters are waiting for another routing attempt.
+    pub is_retry_pending: bool,
+    pub retry_paused_until_ms: u64,
+    /// Whether a deleted queue has retained dead letters that the next tick will clean up.
+    pub has_unswept_letters: bool,
+    /// Queues in ascending ID order.
     pub queues: Vec<Queue>,
-    /// By sequence.
+    /// Messages by sequence number.
     pub messages: BTreeMap<u64, Message>,
-    /// By key.
+    /// Consumers by key.
     pub consumers: BTreeMap<u64, Consumer>,
     pub producers: BTreeMap<String, Producer>,
     pub exchanges: BTreeMap<String, DeclareExchange>,
-    /// By number, in the order in which they were bound.
+    /// The bindings, keyed by ID. IDs are assigned in creation order.
     pub bindings: BTreeMap<u64, Binding>,
     pub schedules: BTreeMap<String, Schedule>,
     pub users: BTreeMap<String, UserRecord>,
-    /// Queue and `dedupe_id` to the first message and the time until which it is remembered; `None`: until that is gone.
+    /// The deduplication entries, keyed by queue ID and `dedupe_id`. Each value holds the original message's sequence
+    /// number and the entry's expiry time. An entry without an expiry time is kept until the message is removed.
     pub dedupe: BTreeMap<(u64, String), (u64, Option<u64>)>,
-    /// A command of format 5 was applied: endings are remembered, and messages their `dedupe_id`.
-    pub remembers: bool,
-    /// Likewise: what queues were declared with.
-    pub remembers_declarations: bool,
-    /// A command of format 13 was applied: a redrive pushes nothing out.
-    pub has_retry_rules: bool,
-    /// A command of format 14 was applied: messages keep their further keys.
-    pub keeps_keys: bool,
-    /// A command of format 6 was applied: without a key, dead letters for the default exchange stay with their queue, and headers
-    /// count as bodies do.
-    pub has_budgets: bool,
-    /// By queue: sequence, message id and end of each message that ended since then, in that order.
-    pub endings: BTreeMap<u64, Vec<(u64, String, RevisionOutcome)>>,
+    /// The messages removed from each queue, oldest first, as (sequence number, message ID, final outcome) tuples.
+    pub endings: BTreeMap<u64, Vec<(u64, String, MutationOutcome)>>,
     pub last_queue: u64,
     pub last_sequence: u64,
     pub last_token: u64,
@@ -183,34 +201,37 @@ pub struct Reference {
     pub deaths: VecDeque<Dead>,
     pub effects: Vec<Effect>,
     pub released_due_ms: Vec<u64>,
-    /// What became of the due times of schedules.
+    /// The outcomes of the schedule firings in the current log entry.
     pub fired: Vec<FiringOutcome>,
-    /// Sequences that became ready in this entry.
+    /// The sequence numbers of the messages that became ready while the current log entry was being applied.
     pub fresh: BTreeSet<u64>,
-    /// Those that could have been delivered before this entry.
+    /// The sequence numbers of the messages that were deliverable before the current log entry.
     waited_before: BTreeSet<u64>,
-    /// Queues in which a message of a group ended in this command: another one's turn may have come, and passed.
+    /// The queues in which the current command unblocked an ordering group. The state machine may wake receivers on
+    /// these queues, because the group's next message may have become deliverable, even if only briefly.
     pub turns_ended: BTreeSet<u64>,
     pub wakes_allowed: BTreeSet<u64>,
 }
 
 impl Reference {
-    /// Does what the commands say at the given time.
+    /// Applies the commands of one log entry at time `at_ms`.
     pub fn apply(&mut self, at_ms: u64, commands: &[Command]) -> Outcome {
         self.now_ms = self.now_ms.max(at_ms);
         self.fresh.clear();
         self.waited_before = self.waiting();
         let mut replies = Vec::new();
         for command in commands {
+            self.has_v0_2 |= command.format() >= FORMAT_V0_2;
+            self.request_retry(command);
             replies.push(self.command(command).unwrap_or_else(Reply::Refused));
-            self.work_off();
+            self.process_deaths();
         }
-        // A queue with a single active consumer has no receive calls that could be woken.
+        // Single-active-consumer queues never have blocked receive requests, so there is nothing to wake.
         let lasting = |sequence: &u64| {
             let single = self.queue(self.messages[sequence].queue).settings.single_active_consumer;
-            !single && !self.is_over(*sequence)
+            !single && !self.is_expired(*sequence)
         };
-        let come = self.come_to_turn().into_iter().filter(lasting);
+        let come = self.promote_group_head().into_iter().filter(lasting);
         Outcome {
             replies,
             wakes_required: come.map(|sequence| self.messages[&sequence].queue).collect(),
@@ -222,11 +243,6 @@ impl Reference {
     }
 
     fn command(&mut self, command: &Command) -> Result<Reply, Refusal> {
-        self.remembers |= command.format() >= 5;
-        self.remembers_declarations |= command.format() >= 9;
-        self.has_budgets |= command.format() >= 6;
-        self.has_retry_rules |= command.format() >= 13;
-        self.keeps_keys |= command.format() >= 14;
         match command {
             Command::DeclareQueue(declare) => self.declare(declare),
             Command::UpdateQueue(update) => self.update(update),
@@ -246,40 +262,48 @@ impl Reference {
             Command::DeleteExchange(delete) => self.delete_exchange(delete),
             Command::Bind(binding) => self.bind(binding),
             Command::Unbind(unbind) => self.unbind(&unbind.binding),
-            Command::Revise(revise) => self.revise(revise),
-            Command::ReviseById(revise) => self.revise_by_id(revise),
-            Command::ReviseMatching(revise) => self.revise_matching(revise),
+            Command::Mutate(mutate) => self.mutate(mutate),
+            Command::MutateById(mutate) => self.mutate_by_id(mutate),
+            Command::MutateMatching(mutate) => self.mutate_matching(mutate),
             Command::RedriveMatching(redrive) => self.redrive_matching(redrive),
             Command::DeclareSchedule(declare) => self.declare_schedule(declare),
             Command::DeleteSchedule(delete) => self.delete_schedule(delete),
             Command::ControlSchedule(control) => self.control_schedule(control),
-            // Of no meaning to queues.
+            // The cluster's identity does not affect queues.
             Command::Identify(_) => Ok(Reply::Done),
-            Command::FireSchedules(_) => panic!("too few schedules are generated for a line"),
-            Command::RenewZones(_) => panic!("renewals are not generated, as cron patterns are not"),
+            Command::FireSchedules(_) => panic!("workloads have too few schedules to leave firings pending"),
+            Command::RenewTimeZones(_) => panic!("workloads contain no cron schedules or tzdb updates"),
             Command::CreateNamespace(_)
             | Command::UpdateNamespace(_)
             | Command::DeleteNamespace(_)
             | Command::PlaceNamespace(_)
             | Command::SettleNamespace(_)
-            | Command::DrainNode(_) => panic!("the catalog has a model of its own"),
+            | Command::DrainNode(_) => panic!("catalog commands are tested by a separate model"),
+            Command::SetPolicy(_) | Command::DeletePolicy(_) | Command::SetDefaultQueueType(_) => {
+                panic!("policy commands are tested separately")
+            }
+            Command::SetWriteGrants(grants) => {
+                self.write_grants.extend(grants.patterns.clone());
+                Ok(Reply::Done)
+            }
             Command::PutUser(put) => self.put_user(put),
             Command::RemoveUser(remove) => self.remove_user(remove),
-            Command::SetMachineTime(set) => self.set_machine_time(set),
+            Command::SetClusterTime(set) => self.set_cluster_time(set),
         }
     }
 
-    /// Works off the deaths and lets the queues deliver, until neither is left to do.
-    pub fn work_off(&mut self) {
+    /// Routes dead letters and dispatches ready messages until no work remains.
+    pub fn process_deaths(&mut self) {
         loop {
             while let Some(dead) = self.deaths.pop_front() {
-                self.bury(&dead);
+                self.route_dead_letter(&dead);
             }
             let queues: Vec<u64> = self.queues.iter().map(|queue| queue.id).collect();
             for queue in queues {
                 self.dispatch(queue);
             }
-            let come: Vec<u64> = self.come_to_turn().iter().map(|sequence| self.messages[sequence].queue).collect();
+            let come: Vec<u64> =
+                self.promote_group_head().iter().map(|sequence| self.messages[sequence].queue).collect();
             self.wakes_allowed.extend(come);
             for queue in std::mem::take(&mut self.turns_ended) {
                 if self.queues.iter().any(|at| at.id == queue) {
@@ -292,30 +316,30 @@ impl Reference {
         }
     }
 
-    /// Messages that could be delivered if anybody asked.
+    /// Returns the deliverable messages of all queues.
     fn waiting(&self) -> BTreeSet<u64> {
         let open = self.queues.iter().filter(|queue| !queue.settings.paused);
         open.flat_map(|queue| self.eligible(queue.id)).collect()
     }
 
-    /// Of those: the ones that could not before this entry, or came back in it.
-    fn come_to_turn(&self) -> Vec<u64> {
+    /// Returns the deliverable messages that became available or were requeued during the current log entry.
+    fn promote_group_head(&self) -> Vec<u64> {
         let is_new = |sequence: &u64| self.fresh.contains(sequence) || !self.waited_before.contains(sequence);
         self.waiting().into_iter().filter(is_new).collect()
     }
 
-    /// The id of the queue of this name.
+    /// Returns the ID of the queue called `name`.
     pub fn find(&self, name: &str) -> Result<u64, Refusal> {
         let queue = self.queues.iter().find(|queue| queue.name == name);
         queue.map(|queue| queue.id).ok_or_else(|| Refusal::QueueNotFound { queue: name.into() })
     }
 
     pub fn queue(&self, id: u64) -> &Queue {
-        self.queues.iter().find(|queue| queue.id == id).expect("messages and consumers go with their queue")
+        self.queues.iter().find(|queue| queue.id == id).expect("a referenced queue should exist")
     }
 
     pub fn queue_mut(&mut self, id: u64) -> &mut Queue {
-        self.queues.iter_mut().find(|queue| queue.id == id).expect("messages and consumers go with their queue")
+        self.queues.iter_mut().find(|queue| queue.id == id).expect("a referenced queue should exist")
     }
 
     pub fn totals(&mut self, queue: u64) -> &mut Totals {
@@ -323,17 +347,17 @@ impl Reference {
     }
 
     pub fn message(&mut self, sequence: u64) -> &mut Message {
-        self.messages.get_mut(&sequence).expect("asked only for messages that are there")
+        self.messages.get_mut(&sequence).expect("a referenced message should exist")
     }
 
-    /// What a message with this content counts in a queue's size, if it comes now.
+    /// Returns the number of bytes that a message with this content adds to a queue's size.
     pub fn size_of(&self, content: &Content) -> u64 {
         let headers: usize = content.headers.iter().map(|(name, value)| name.len() + value.len()).sum();
         let types: usize = content.header_types.keys().map(|name| name.len() + 1).sum();
-        (content.body.len() + if self.has_budgets { headers + types } else { 0 }) as u64
+        (content.body.len() + headers + types) as u64
     }
 
-    /// A queue's messages by state.
+    /// Counts a queue's messages by state.
     pub fn counts(&self, queue: u64) -> Counts {
         let mut counts = Counts::default();
         for message in self.messages.values().filter(|message| message.queue == queue) {
@@ -342,72 +366,89 @@ impl Reference {
                 Place::Scheduled => counts.scheduled += 1,
                 Place::Ready => counts.ready += 1,
                 Place::Leased { .. } => counts.leased += 1,
+                Place::Retained(_) => counts.retained += 1,
             }
         }
         counts
     }
 
-    /// How many messages a queue has, in any state.
+    /// Counts a queue's messages in all states.
     pub fn total(&self, queue: u64) -> u64 {
         self.messages.values().filter(|message| message.queue == queue).count() as u64
     }
 
-    /// How many of them are leased.
+    /// Counts a queue's leased messages.
     pub fn leased_count(&self, queue: u64) -> u64 {
         let leased = |message: &&Message| message.queue == queue && matches!(message.place, Place::Leased { .. });
         self.messages.values().filter(leased).count() as u64
     }
 
-    /// How many consumers a queue has.
+    /// Counts a queue's consumers, including cancelled ones.
     pub fn consumer_count(&self, queue: u64) -> u64 {
-        self.consumers.values().filter(|consumer| consumer.queue == queue && !consumer.keeper).count() as u64
+        self.consumers.values().filter(|consumer| consumer.queue == queue && !consumer.exclusive_owner).count() as u64
     }
 
-    /// Those of them that are not cancelled.
-    pub fn taker_count(&self, queue: u64) -> u64 {
+    /// Counts a queue's consumers, excluding cancelled ones.
+    pub fn active_consumer_count(&self, queue: u64) -> u64 {
         self.consumers
             .values()
-            .filter(|consumer| consumer.queue == queue && !consumer.keeper && !consumer.cancelled)
+            .filter(|consumer| consumer.queue == queue && !consumer.exclusive_owner && !consumer.cancelled)
             .count() as u64
     }
 
-    /// A queue's keeper, with its key.
-    pub fn keeper(&self, queue: u64) -> Option<(&u64, &Consumer)> {
-        self.consumers.iter().find(|(_, consumer)| consumer.queue == queue && consumer.keeper)
+    /// Returns the consumer key and session of a queue's exclusive owner.
+    pub fn exclusive_owner(&self, queue: u64) -> Option<(&u64, &Consumer)> {
+        self.consumers.iter().find(|(_, consumer)| consumer.queue == queue && consumer.exclusive_owner)
     }
 
-    /// True if the bodies of a queue's ready messages are too many with so many bytes more.
+    /// Returns whether adding `more` body bytes would exceed the queue's `ready_bytes_max`.
     pub fn has_too_much_ready(&self, queue: u64, more: usize) -> bool {
-        let ready = self.messages.values().filter(|message| message.queue == queue && message.place == Place::Ready);
-        let bytes = ready.map(|message| message.record.content.body.len()).sum::<usize>() + more;
-        (1..bytes as u64).contains(&self.queue(queue).settings.ready_bytes_max)
+        let sizes = self.limited(queue).map(|message| match message.place {
+            Place::Ready => message.record.content.body.len() as u64,
+            Place::Scheduled | Place::Retained(_) | Place::Leased { .. } => 0,
+        });
+        (1..sizes.sum::<u64>() + more as u64).contains(&self.queue(queue).settings.ready_bytes_max)
     }
 
-    /// Messages leased to a consumer, by sequence.
+    /// Returns the values that a queue compares with `messages_max` and `bytes_max`.
+    pub fn load(&self, queue: u64) -> (u64, u64) {
+        let limits_ready = self.queue(queue).settings.limits_ready;
+        let counts = |message: &&Message| !limits_ready || message.place == Place::Ready;
+        (self.limited(queue).filter(counts).count() as u64, self.limited(queue).map(|message| message.size).sum())
+    }
+
+    /// Returns the messages that a queue's limits apply to. A queue that evicts ignores its retained dead letters.
+    fn limited(&self, queue: u64) -> impl Iterator<Item = &Message> {
+        let rejects = self.queue(queue).settings.overflow() == Overflow::Reject;
+        self.messages.values().filter(move |message| message.queue == queue && (rejects || !message.is_retained()))
+    }
+
+    /// Returns the sequence numbers of the messages leased to a consumer, in ascending order.
     pub fn held_by(&self, consumer: u64) -> Vec<u64> {
         let held = |message: &Message| matches!(message.place, Place::Leased { consumer: by, .. } if by == consumer);
         self.messages.iter().filter(|(_, message)| held(message)).map(|(sequence, _)| *sequence).collect()
     }
 
-    /// Takes a message away that ended so: its group's turn is over.
-    pub fn take_away(&mut self, sequence: u64, end: RevisionOutcome) -> Message {
-        self.give_up_turn(sequence);
-        let message = self.messages.remove(&sequence).expect("asked only for messages that are there");
-        self.note_move(message.queue);
-        // One that goes on in another queue is just gone.
-        if self.remembers && end != RevisionOutcome::Gone {
+    /// Removes a message, records its final outcome, and unblocks its ordering group.
+    pub fn remove_message(&mut self, sequence: u64, end: MutationOutcome) -> Message {
+        self.release_group(sequence);
+        let message = self.messages.remove(&sequence).expect("a referenced message should exist");
+        self.record_activity(message.queue);
+        // No outcome is recorded for a message that moves to another queue.
+        if end != MutationOutcome::Gone {
             let message_id = message.record.content.message_id.clone();
             self.endings.entry(message.queue).or_default().push((sequence, message_id, end));
         }
-        // What came before that is not known by its id any more, and stays in the window.
+        // If the message was recalled or was published as `unique`, allow its deduplication ID to be reused. This
+        // requires the ID to be stored in the message's record.
         let is_kept = !message.record.dedupe_id.is_empty();
-        let is_recalled = end == RevisionOutcome::Recalled;
+        let is_recalled = end == MutationOutcome::Recalled;
         self.dedupe.retain(|_, (first, until_ms)| *first != sequence || !is_kept || until_ms.is_some() && !is_recalled);
         message
     }
 
-    /// Another message of the group may be delivered.
-    pub fn give_up_turn(&mut self, sequence: u64) {
+    /// Unblocks the message's ordering group so that its next message can be delivered.
+    pub fn release_group(&mut self, sequence: u64) {
         let queue = self.messages[&sequence].queue;
         self.queue_mut(queue).current.retain(|_, current| *current != sequence);
         if !self.messages[&sequence].record.group.is_empty() {

@@ -1,19 +1,19 @@
-//! The reference machine's rules for exchanges, bindings and routes.
+//! The reference model's implementation of exchanges, bindings and routing.
 
 use std::collections::BTreeSet;
 
 use dwell_machine::{
-    Aim, Binding, Content, DeclareExchange, DeclareQueue, DeleteExchange, DestinationKind, ExchangeKind, HeaderType,
-    PublishMessage, QueueSettings, Refusal, Reply,
+    Binding, Content, DeclareExchange, DeclareQueue, DeleteExchange, DestinationKind, ExchangeKind, HeaderType,
+    PublishMessage, QueueSettings, Refusal, Reply, RoutingOverride,
     limits::{HOLDING_QUEUE_IDLE_MS, TARGETS_MAX},
 };
 
 use crate::queues::differ;
 use crate::reference::Reference;
 
-/// All that a message goes by.
-pub fn keys<'a>(first: &'a str, further: &'a [String]) -> Vec<&'a str> {
-    std::iter::once(first).chain(further.iter().map(String::as_str)).collect()
+/// Returns a message's routing key followed by its additional keys.
+pub fn keys<'a>(first: &'a str, additional: &'a [String]) -> Vec<&'a str> {
+    std::iter::once(first).chain(additional.iter().map(String::as_str)).collect()
 }
 
 impl Reference {
@@ -41,12 +41,14 @@ impl Reference {
         Ok(Reply::ExchangeDeclared { created: true })
     }
 
-    /// Makes an exchange's holding queue, unless it is there, and says for how long that may be idle. Nobody else touches these here.
+    /// Ensures that an exchange has an internal queue for its delayed messages, and sets that queue's idle TTL. Test
+    /// workloads never modify the queue directly.
     fn hold_for(&mut self, exchange: &str, idle_ttl_ms: u64) {
         let queue = format!("{exchange}@delayed");
         let settings =
             QueueSettings { lease_timeout_ms: 30_000, dedupe_window_ms: 300_000, ..QueueSettings::default() };
-        // Refused if it is there, and idles.
+        // If the queue already exists and has an idle TTL, this declaration fails with a conflict, which can be
+        // ignored.
         let _ = self.declare(&DeclareQueue {
             queue: queue.clone(),
             settings,
@@ -54,21 +56,24 @@ impl Reference {
             owner: String::new(),
         });
         let now_ms = self.now_ms;
-        let queue = self.queue_mut(self.find(&queue).expect("it was just declared"));
+        let queue = self.queue_mut(self.find(&queue).expect("the holding queue was just declared"));
         (queue.settings.idle_ttl_ms, queue.last_used_ms) = (idle_ttl_ms, now_ms);
     }
 
-    /// Where a message waits for its exchange to route it, if it does.
+    /// Returns the internal queue that holds a delayed message until it is due, or `None` if the message is routed
+    /// immediately.
     pub fn holding_queue(&self, message: &PublishMessage) -> Option<u64> {
         let is_for_later =
             if message.deliver_at_ms > 0 { message.deliver_at_ms > self.now_ms } else { message.delay_ms > 0 };
         let holds = self.exchange_of(message)?.routes_when_due && is_for_later;
-        holds.then(|| self.find(&format!("{}@delayed", message.exchange)).expect("it came with its exchange"))
+        holds.then(|| self.find(&format!("{}@delayed", message.exchange)).expect("the holding queue should exist"))
     }
 
-    /// The one that routes a message.
+    /// Returns the exchange that routes a message, or `None` if the message targets a queue directly.
     fn exchange_of(&self, message: &PublishMessage) -> Option<&DeclareExchange> {
-        self.exchanges.get(&message.exchange).filter(|_| message.aim.as_ref().is_none_or(|aim| aim.queue.is_empty()))
+        self.exchanges.get(&message.exchange).filter(|_| {
+            message.routing_override.as_ref().is_none_or(|routing_override| routing_override.queue.is_empty())
+        })
     }
 
     pub fn delete_exchange(&mut self, delete: &DeleteExchange) -> Result<Reply, Refusal> {
@@ -92,7 +97,7 @@ impl Reference {
         });
     }
 
-    /// Removes bindings, and what goes with them.
+    /// Removes the matching bindings. Also deletes any auto-delete exchange that loses its last binding as a result.
     pub fn unbind_where(&mut self, is_going: impl Fn(&Binding) -> bool) {
         let sources: BTreeSet<String> = self.bindings.values().map(|binding| binding.exchange.clone()).collect();
         self.bindings.retain(|_, binding| !is_going(binding));
@@ -134,7 +139,7 @@ impl Reference {
         Ok(Reply::Unbound { existed: self.bindings.len() < before })
     }
 
-    /// The queues of each message, if the command may go on.
+    /// Returns the target queues of each message, or an error that fails the whole request.
     pub fn routes(&self, messages: &[PublishMessage]) -> Result<Vec<BTreeSet<u64>>, Refusal> {
         let route = |message: &PublishMessage| {
             if self.exchange_of(message).is_some_and(|exchange| exchange.internal) {
@@ -143,17 +148,18 @@ impl Reference {
             if let Some(queue) = self.holding_queue(message) {
                 return Ok([queue].into());
             }
-            let (further_keys, queue) = match message.aim.as_deref() {
-                Some(Aim { further_keys, queue }) => (&further_keys[..], &**queue),
+            let (additional_keys, queue) = match message.routing_override.as_deref() {
+                Some(RoutingOverride { additional_keys, queue }) => (&additional_keys[..], &**queue),
                 None => (&[][..], ""),
             };
             let (exchange, keys) = match queue {
-                "" => (&*message.exchange, keys(&message.routing_key, further_keys)),
+                "" => (&*message.exchange, keys(&message.routing_key, additional_keys)),
                 queue => ("", vec![queue]),
             };
             let content = &message.content;
             let targets = match self.route(exchange, &keys, content) {
-                // Those names that are queues' are so still.
+                // With the `independent` flag, missing queues are ignored and the message goes to the remaining target
+                // queues.
                 Err(_) if message.independent => {
                     keys.iter().filter_map(|key| self.route(exchange, &[key], content).ok()).flatten().collect()
                 }
@@ -171,7 +177,7 @@ impl Reference {
         messages.iter().map(route).collect()
     }
 
-    /// The queues that a message reaches.
+    /// Returns the IDs of the queues that a message is routed to.
     pub fn route(&self, exchange: &str, keys: &[&str], content: &Content) -> Result<BTreeSet<u64>, Refusal> {
         if exchange.is_empty() {
             return keys.iter().map(|key| self.find(key)).collect();
@@ -214,6 +220,7 @@ fn matches(exchange: &DeclareExchange, binding: &Binding, key: &str, content: &C
     match exchange.kind() {
         ExchangeKind::Direct => binding.routing_key == key,
         ExchangeKind::Fanout => true,
+        ExchangeKind::ConsistentHash => unreachable!("the workload declares no consistent-hash exchanges"),
         ExchangeKind::Headers if binding.match_any => binding.headers.iter().any(has),
         ExchangeKind::Headers => binding.headers.iter().all(has),
         ExchangeKind::Topic => {

@@ -1,4 +1,4 @@
-//! The reference machine's rules for schedules, but for cron patterns, which have tests of their own.
+//! The reference model's implementation of schedules. Cron patterns are tested separately.
 
 use dwell_machine::{
     ControlSchedule, DeclareSchedule, DeleteSchedule, FiringOutcome, FiringRecord, Pattern, PublishResult, Refusal,
@@ -22,10 +22,10 @@ impl Reference {
             }
             let next_due_ms = if schedule.paused { None } else { next_due_ms };
             let mut before = schedule.clone();
-            if let (1, Some(due_ms)) = (declare.rules, before.next_due_ms.filter(|due_ms| *due_ms <= self.now_ms)) {
+            if let Some(due_ms) = before.next_due_ms.filter(|due_ms| *due_ms <= self.now_ms) {
                 before.held.push((due_ms, due_ms));
             }
-            // As all timers, those of a plan stand in the future.
+            // A timer must be set in the future, so overdue firings run 1 ms from now.
             before.held.iter_mut().for_each(|(due_ms, at_ms)| *at_ms = (*due_ms).max(self.now_ms + 1));
             *schedule = Schedule { definition, next_due_ms, finished_at_ms, misfires: 0, ..before };
             return Ok(Reply::ScheduleDeclared { created: false });
@@ -76,12 +76,12 @@ impl Reference {
         Ok(Reply::Done)
     }
 
-    /// Fires what is due of a schedule, or drops it.
+    /// Processes a schedule's due times, or deletes the schedule if it has finished.
     pub fn release_schedule(&mut self, id: u64) {
         let now_ms = self.now_ms;
         let named = self.schedules.iter().find(|(_, schedule)| schedule.id == id);
-        let name = named.map(|(name, _)| name.clone()).expect("its timer goes with it");
-        let schedule = self.schedules.get_mut(&name).expect("it was found");
+        let name = named.map(|(name, _)| name.clone()).expect("a schedule with a timer should exist");
+        let schedule = self.schedules.get_mut(&name).expect("the schedule was just found");
         if schedule.next_due_ms.is_none() && schedule.held.is_empty() {
             self.schedules.remove(&name);
             return;
@@ -105,10 +105,10 @@ impl Reference {
         self.schedules.get_mut(&name).expect("a firing does not delete schedules").finished_at_ms = now_ms;
     }
 
-    /// Fires a due time, or skips it.
+    /// Fires the schedule for `due_ms`, or skips that firing. Returns `true` if the schedule fired.
     fn pass(&mut self, name: &str, due_ms: u64) -> bool {
         let fired_ms = self.now_ms;
-        let schedule = self.schedules.get_mut(name).expect("it is there when it fires");
+        let schedule = self.schedules.get_mut(name).expect("a firing schedule should exist");
         let is_missed = fired_ms - due_ms > schedule.definition.misfire_after_ms;
         let fires = !is_missed || schedule.misfires < schedule.definition.misfires_max;
         if fires {
@@ -120,7 +120,7 @@ impl Reference {
         fires
     }
 
-    /// Publishes the schedule's message; a due time of 0: because it was triggered.
+    /// Publishes the schedule's message. `due_ms` is 0 for a manual trigger.
     fn fire(&mut self, name: &str, due_ms: u64) -> FiringRecord {
         let mut message = self.schedules[name].definition.message.clone();
         message.content.headers.insert("dwell-schedule".into(), name.into());
@@ -135,6 +135,15 @@ impl Reference {
             }
             Ok(PublishResult::Unroutable) => (Vec::new(), "unroutable".into()),
             Ok(PublishResult::Rejected { queue }) => (Vec::new(), format!("queue `{queue}` is full")),
+            // For these two errors, the firing history stores a hard-coded string instead of the `Display` output,
+            // because the stored text must never change.
+            Err(Refusal::ExchangeIsInternal { exchange }) => {
+                let reason = "other exchanges may lead to it, and nobody may publish to it";
+                (Vec::new(), format!("exchange `{exchange}` is internal: {reason}"))
+            }
+            Err(Refusal::TooManyTargets { limit }) => {
+                (Vec::new(), format!("a message would reach more than {limit} queues, the limit"))
+            }
             Err(refusal) => (Vec::new(), refusal.to_string()),
         };
         let firing = FiringRecord { due_ms, fired_ms: self.now_ms, sequences, problem, skipped: false };
@@ -153,7 +162,7 @@ impl Reference {
             _ => FiringOutcome::Unroutable,
         };
         self.fired.push(outcome);
-        let schedule = self.schedules.get_mut(name).expect("it is there when it fires");
+        let schedule = self.schedules.get_mut(name).expect("a firing schedule should exist");
         schedule.fired += u64::from(!firing.skipped);
         schedule.skipped += u64::from(firing.skipped);
         schedule.history.push(firing);
@@ -162,7 +171,8 @@ impl Reference {
 }
 
 impl Schedule {
-    /// The due times up to a time that would fire, if all that is due were handled now.
+    /// Returns the due times of the firings that will run up to `until_ms`. Assumes that overdue firings are processed
+    /// at `now_ms`.
     pub fn firings_until(&self, now_ms: u64, until_ms: u64) -> Vec<u64> {
         let (definition, mut misfires) = (&self.definition, self.misfires);
         let mut passes = |due_ms: u64| {
@@ -192,9 +202,9 @@ impl Schedule {
     }
 }
 
-/// The first due time after another.
+/// Returns the first due time after `after_ms`.
 pub fn next_after(definition: &ScheduleDefinition, after_ms: u64) -> Option<u64> {
-    assert_eq!(definition.jitter_ms, 0, "chance is the machine's own");
+    assert_eq!(definition.jitter_ms, 0, "the model does not support jitter");
     let from_ms = (after_ms + 1).max(definition.start_at_ms);
     let next_ms = match definition.recurrence.pattern.as_ref()? {
         Pattern::Interval(interval) => {

@@ -1,10 +1,9 @@
-//! A store that watches what the machine does to it.
+//! A store wrapper that checks that the state machine follows the `Store` contract.
 
 use dwell_machine::{MemoryStore, RowKey, Store, StoreError, StoreRead, Table, Value};
 
-/// A store that insists that a row of a table written once is there when it is deleted: one deleted in vain
-/// leaves a tombstone in a log-structured store, for nothing. That none is put twice, nor
-/// inserted where one is, `MemoryStore` sees to.
+/// A store that panics if a nonexistent row is deleted from a write-once table, because that would leave a needless
+/// tombstone in a log-structured store. `MemoryStore` already checks for duplicate puts and inserts.
 pub struct StrictStore<'a>(pub &'a mut MemoryStore);
 
 impl StoreRead for StrictStore<'_> {
@@ -28,7 +27,7 @@ impl Store for StrictStore<'_> {
 
     fn delete(&mut self, table: Table, key: &[u8]) {
         let is_there = matches!(self.0.get(table, key), Ok(Some(_)));
-        assert!(is_there || !table.is_written_once(), "{table:?} row {key:02x?} was deleted without being there");
+        assert!(is_there || !table.is_written_once(), "deleted nonexistent {table:?} row {key:02x?}");
         self.0.delete(table, key);
     }
 }

@@ -1,7 +1,7 @@
-//! The reference machine's rules for setting machine time.
+//! Implements the `SetClusterTime` command in the reference model.
 
 use dwell_machine::{
-    Refusal, Reply, SetMachineTime, TimeSet,
+    Refusal, Reply, SetClusterTime, TimeSet,
     limits::{SET_TIME_MS_MAX, SET_TIME_TOLERANCE_MS},
 };
 
@@ -9,14 +9,14 @@ use crate::reference::{Place, Reference, Schedule};
 use crate::schedules::next_after;
 
 impl Reference {
-    pub fn set_machine_time(&mut self, set: &SetMachineTime) -> Result<Reply, Refusal> {
+    pub fn set_cluster_time(&mut self, set: &SetClusterTime) -> Result<Reply, Refusal> {
         let (before_ms, after_ms) = (self.now_ms, set.at_ms);
-        if set.expected_settings != self.time_settings {
-            return Err(Refusal::TimeWasSet { settings: self.time_settings, expected: set.expected_settings });
+        if set.expected_epoch != self.time_changes {
+            return Err(Refusal::TimeWasSet { settings: self.time_changes, expected: set.expected_epoch });
         }
         if before_ms.abs_diff(set.expected_now_ms) > SET_TIME_TOLERANCE_MS {
             let (expected_ms, tolerance_ms) = (set.expected_now_ms, SET_TIME_TOLERANCE_MS);
-            return Err(Refusal::TimeElsewhere { now_ms: before_ms, expected_ms, tolerance_ms });
+            return Err(Refusal::TimeMismatch { now_ms: before_ms, expected_ms, tolerance_ms });
         }
         if !(1..=SET_TIME_MS_MAX).contains(&after_ms) {
             return Err(Refusal::TimeOutOfRange { at_ms: after_ms, limit_ms: SET_TIME_MS_MAX });
@@ -24,11 +24,13 @@ impl Reference {
         if self.is_time_being_set {
             return Err(Refusal::TimeBeingSet);
         }
-        // The first time, and whenever there are plans to be made anew, a pulse is waited for.
-        self.is_time_being_set = self.time_settings == 0 || (after_ms < before_ms && !self.schedules.is_empty());
-        self.time_settings += 1;
+        // If cluster time is being set for the first time, or schedules must be recomputed, the change does not
+        // complete until the next timer tick.
+        self.is_time_being_set = self.time_changes == 0 || (after_ms < before_ms && !self.schedules.is_empty());
+        self.time_changes += 1;
         self.now_ms = after_ms;
         let moved = |time_ms: u64| time_ms + after_ms - before_ms;
+        self.retry_paused_until_ms = moved(self.retry_paused_until_ms.max(before_ms));
         let (mut leases, mut sessions) = (0, 0);
         for message in self.messages.values_mut() {
             if let Place::Leased { deadline_ms, .. } = &mut message.place {
@@ -54,12 +56,12 @@ impl Reference {
         }
         let (dedupe_ids, schedules) = (self.dedupe.len() as u64, self.schedules.len() as u64);
         let schedules = if after_ms < before_ms { schedules } else { 0 };
-        Ok(Reply::MachineTimeSet(TimeSet { before_ms, after_ms, leases, sessions, dedupe_ids, schedules }))
+        Ok(Reply::ClusterTimeSet(TimeSet { before_ms, after_ms, leases, sessions, dedupe_ids, schedules }))
     }
 }
 
-/// The first due time from now on that has not fired, as far as can be known. What it has passed over since the setting
-/// before this one counts among those that fired.
+/// Returns a schedule's next due time after the clock was set back. Skips any due time for which the schedule is known
+/// to have fired already, including all those processed since the previous clock change.
 fn next_after_setting(schedule: &Schedule, before_ms: u64, after_ms: u64) -> Option<u64> {
     let waits_for = |due_ms: u64| schedule.next_due_ms.is_some_and(|next_ms| next_ms <= due_ms);
     if waits_for(after_ms) {

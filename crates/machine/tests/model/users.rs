@@ -1,4 +1,4 @@
-//! Users.
+//! The reference model's implementation of users.
 
 use dwell_machine::{Effect, PutUser, PutUserWhen, Refusal, RemoveUser, Reply, UserRecord};
 
@@ -29,7 +29,7 @@ impl Reference {
         if let Some(permission) = &put.permission {
             known.permission = permission.clone();
         }
-        known.proofs = put.proofs.or(known.proofs);
+        known.auth_methods = put.auth_methods.or(known.auth_methods);
         self.effects.push(Effect::UsersChanged);
         Ok(Reply::Done)
     }

@@ -1,33 +1,34 @@
-//! Compares what can be seen of the machine with the reference.
+//! Compares the state machine's query results with those of the reference model.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use dwell_machine::{
-    Binding, Browse, Content, DeclareExchange, Filter, FiringRecord, Keeper, MessageRecord, MessageState, MessageView,
-    PublishMessage, RevisionOutcome, Table, holding_queue,
+    Binding, Browse, Content, DeclareExchange, ExclusiveOwner, Filter, FiringRecord, MessageRecord, MessageState,
+    MessageView, MutationOutcome, PublishMessage, Table, holding_queue,
     limits::{ENDINGS_KEPT_MIN, ENDINGS_PER_ROW, SCHEDULE_KEPT_MS},
     read_message,
 };
+use dwell_test_support::machine::STATES;
 use proptest::prelude::*;
 use proptest::test_runner::TestCaseError;
 
 use crate::compare::{Checked, Pair, fault, plain};
+use crate::mutations::matches;
 use crate::queues::lane_position;
 use crate::reference::{Message, Place, Queue};
-use crate::revise::matches;
 use crate::schedules::next_after;
 use crate::workload::{EXCHANGES, MESSAGE_IDS, QUEUES, SCHEDULES};
 
 const HORIZONS_MS: [u64; 5] = [0, 1, 50, 120, 1_000_000];
-/// Small, so that there are several.
+/// The browse page size, kept small to exercise pagination.
 const PAGE: usize = 2;
-/// A browse that does not end is none.
+/// The maximum number of pages to browse, as a guard against infinite loops.
 const PAGES_MAX: usize = 10_000;
 
 impl Pair {
     pub fn compare_views(&self) -> Checked {
-        prop_assert_eq!(self.machine.now_ms(), self.reference.now_ms, "machine time");
+        prop_assert_eq!(self.machine.now_ms(), self.reference.now_ms, "cluster time");
         for name in QUEUES {
             self.compare_queue(name)?;
         }
@@ -41,7 +42,7 @@ impl Pair {
             let wake_ms = self.machine.next_wake_ms();
             prop_assert!(
                 wake_ms.is_some_and(|wake_ms| wake_ms <= due_ms),
-                "something is due at {due_ms}, and the machine wants to be woken at {wake_ms:?}"
+                "a timer is due at {due_ms}, but the machine's next wakeup is {wake_ms:?}"
             );
         }
         for (sequence, message) in &self.reference.messages {
@@ -61,29 +62,37 @@ impl Pair {
     fn compare_queue(&self, name: &str) -> Checked {
         let view = self.machine.queue(name);
         let expected = self.reference.queues.iter().find(|queue| queue.name == name);
-        prop_assert_eq!(view.is_some(), expected.is_some(), "queue {} is in sight", name);
+        prop_assert_eq!(view.is_some(), expected.is_some(), "existence of queue {}", name);
         let (Some(view), Some(expected)) = (view, expected) else { return Ok(()) };
-        prop_assert_eq!(view.id, expected.id, "id of {}", name);
+        prop_assert_eq!(view.id, expected.id, "ID of {}", name);
         prop_assert_eq!(&view.name[..], name);
         prop_assert_eq!(&view.settings, &expected.settings, "settings of {}", name);
-        prop_assert_eq!(view.created_at_ms, expected.created_at_ms, "time of declaration of {}", name);
+        prop_assert_eq!(view.created_at_ms, expected.created_at_ms, "creation time of {}", name);
         prop_assert_eq!(self.machine.queue_name(view.id), Some(name));
         prop_assert_eq!(view.counts, self.reference.counts(expected.id), "counts of {}", name);
         prop_assert_eq!(view.totals, expected.totals, "totals of {}", name);
-        prop_assert_eq!(view.consumers, self.reference.taker_count(expected.id), "consumers of {}", name);
-        let is_away = self.reference.keeper(expected.id).map(|(_, keeper)| keeper.session_deadline_ms.is_some());
-        prop_assert_eq!(view.keeper.map(|keeper| keeper == Keeper::Away), is_away, "keeper of {}", name);
-        prop_assert_eq!(&view.declared_with, &expected.declared_with, "what {} was declared with", name);
+        prop_assert_eq!(view.consumers, self.reference.active_consumer_count(expected.id), "consumers of {}", name);
+        let is_away = self
+            .reference
+            .exclusive_owner(expected.id)
+            .map(|(_, exclusive_owner)| exclusive_owner.session_deadline_ms.is_some());
+        prop_assert_eq!(
+            view.exclusive_owner.map(|exclusive_owner| exclusive_owner == ExclusiveOwner::Detached),
+            is_away,
+            "exclusive owner of {}",
+            name
+        );
+        prop_assert_eq!(&view.declared_with, &expected.declared_with, "`declared_with` of {}", name);
         self.compare_forecast(expected)?;
         for filter in self.filters() {
-            for state in [MessageState::Scheduled, MessageState::Ready, MessageState::Leased] {
+            for state in STATES {
                 self.compare_browse(expected, state, &filter)?;
             }
         }
         MESSAGE_IDS[1..].iter().try_for_each(|message_id| self.compare_messages_by_id(expected, message_id))
     }
 
-    /// One that leaves out nothing, and some that do.
+    /// Returns one filter that matches every message and several selective ones.
     fn filters(&self) -> [Filter; 4] {
         let now_ms = self.reference.now_ms;
         [
@@ -102,12 +111,12 @@ impl Pair {
         let Some(found) = found else { return Err(TestCaseError::fail("no queue")) };
         let shown = found.messages.into_iter().map(|view| MessageView { record: plain(view.record), ..view });
         let shown: Vec<MessageView> = shown.collect();
-        prop_assert_eq!(shown.len() == expected.len(), !found.has_more, "more messages with the id {}", message_id);
-        prop_assert_eq!(&shown[..], &expected[..shown.len()], "messages of {} with the id {}", queue.name, message_id);
+        prop_assert_eq!(shown.len() == expected.len(), !found.has_more, "`has_more` for message ID {}", message_id);
+        prop_assert_eq!(&shown[..], &expected[..shown.len()], "messages of {} with ID {}", queue.name, message_id);
         let Some(last) = shown.last() else { return Ok(()) };
         let rest = self.machine.messages_by_id(&self.store, &queue.name, message_id, last.sequence).map_err(fault)?;
         let rest = rest.map_or(0, |rest| rest.messages.len());
-        prop_assert_eq!(rest > 0, found.has_more, "messages with the id {} after the last", message_id);
+        prop_assert_eq!(rest > 0, found.has_more, "messages with ID {} after the first page", message_id);
         Ok(())
     }
 
@@ -126,18 +135,19 @@ impl Pair {
         prop_assert_eq!(due.collect::<Vec<_>>(), expected.collect::<Vec<_>>(), "forecast of {}", queue.name);
         for due in &forecast.due {
             let expected = self.firings_within(queue, now_ms + due.horizon_ms);
-            // Some thousand are counted one by one.
+            // The forecast counts only a few thousand firings exactly, and estimates the rest.
             let may_differ = if due.horizon_ms < 1000 { 0 } else { expected / 50 + 5 };
             let differs = due.firings.abs_diff(expected) > may_differ;
-            prop_assert!(!differs, "forecast of {}: {:?} and not {} firings", queue.name, due, expected);
+            prop_assert!(!differs, "forecast of {}: got {:?}, expected {} firings", queue.name, due, expected);
         }
         Ok(())
     }
 
-    /// How many firings will have made a message ready in the queue by then.
+    /// Counts the schedule firings that will make a message ready in `queue` by `until_ms`.
     fn firings_within(&self, queue: &Queue, until_ms: u64) -> u64 {
         let reaches = |message: &PublishMessage| {
-            // A firing is told where it arrives, not in a holding queue.
+            // Clear the delay so that routing returns the final destination, not the exchange's internal queue for
+            // delayed messages.
             let routes = self.reference.routes(&[PublishMessage { delay_ms: 0, deliver_at_ms: 0, ..message.clone() }]);
             routes.is_ok_and(|routes| routes[0].contains(&queue.id))
         };
@@ -167,7 +177,7 @@ impl Pair {
             limit: PAGE,
             with_bodies: true,
         };
-        // With bodies and without, by whatever page it is.
+        // Request message bodies on every other page.
         for number in 0..PAGES_MAX {
             browse.with_bodies = number % 2 == 0;
             let page = self.machine.browse(&self.store, &browse);
@@ -200,11 +210,12 @@ impl Pair {
         prop_assert_eq!(front, &first[..], "{:?} messages of {}", state, queue.name);
         let mut rest = rest.to_vec();
         rest.sort_unstable();
-        prop_assert_eq!(rest, last, "messages of {} that wait for others of their group", queue.name);
+        prop_assert_eq!(rest, last, "messages of {} blocked by their ordering group", queue.name);
         Ok(())
     }
 
-    /// Sequences in their order, and those that come then in any order.
+    /// Returns the expected browse results as two lists of sequence numbers. The messages in the first list must appear
+    /// in order, followed by the messages in the second list in any order.
     fn expected_order(&self, queue: &Queue, state: MessageState) -> (Vec<u64>, Vec<u64>) {
         let messages = &self.reference.messages;
         let eligible = self.reference.eligible(queue.id);
@@ -214,7 +225,7 @@ impl Pair {
         match state {
             MessageState::Scheduled => first.sort_by_key(|sequence| (messages[sequence].ready_at_ms, *sequence)),
             MessageState::Ready => first.sort_by_key(|sequence| lane_position(*sequence, &messages[sequence])),
-            MessageState::Leased => {}
+            MessageState::Leased | MessageState::Retained => {}
         }
         (first, last)
     }
@@ -223,13 +234,29 @@ impl Pair {
         let message = &self.reference.messages[&sequence];
         let (consumer, lease_deadline_ms) = match message.place {
             Place::Leased { consumer, deadline_ms, .. } => (consumer, deadline_ms),
-            Place::Scheduled | Place::Ready => (0, 0),
+            Place::Scheduled | Place::Ready | Place::Retained(_) => (0, 0),
         };
         let consumer = self.reference.consumers.get(&consumer);
+        let mut record = message.record.clone();
+        if let Place::Retained(reason) = message.place {
+            let queue = &self.reference.queue(message.queue).name;
+            let death = dwell_machine::Death {
+                queue: queue.clone(),
+                reason: reason.into(),
+                exchange: record.exchange.clone(),
+                routing_key: record.routing_key_in(queue).to_owned(),
+                count: 1,
+                first_at_ms: message.ready_at_ms,
+                last_at_ms: message.ready_at_ms,
+                explanation: message.explanation.clone(),
+                ..Default::default()
+            };
+            record.deaths.insert(0, death);
+        }
         MessageView {
             sequence,
             state: state_of(message),
-            record: message.record.clone(),
+            record,
             body_bytes: message.record.content.body.len() as u64,
             delivery_count: message.delivery_count,
             ready_at_ms: message.ready_at_ms,
@@ -239,7 +266,7 @@ impl Pair {
         }
     }
 
-    /// Listings of all queues in pages of two, and of those whose name begins with "b".
+    /// Checks pagination and prefix filtering when listing queues.
     fn compare_listing(&self) -> Checked {
         let names = |prefix: &str, after: Option<&str>, limit| -> Vec<String> {
             self.machine.queues(prefix, after, limit).iter().map(|view| view.name.to_string()).collect()
@@ -296,7 +323,7 @@ impl Pair {
         for name in SCHEDULES {
             let view = self.machine.schedule(name, 3);
             let expected = self.reference.schedules.get(name);
-            prop_assert_eq!(view.is_some(), expected.is_some(), "schedule {} is there", name);
+            prop_assert_eq!(view.is_some(), expected.is_some(), "existence of schedule {}", name);
             let (Some(view), Some(expected)) = (view, expected) else { continue };
             prop_assert_eq!(&view.definition, &expected.definition, "definition of {}", name);
             prop_assert_eq!(view.paused, expected.paused, "schedule {} is paused", name);
@@ -315,7 +342,8 @@ impl Pair {
         Ok(())
     }
 
-    /// At rest, nothing is stored of what is gone.
+    /// Compares the number of stored rows with the reference model, to detect leaks. The state machine must have no
+    /// pending work.
     pub fn compare_rows(&self) -> Checked {
         let rows = |table: Table| self.store.rows().filter(|row| row.0 == table).count();
         let with = |property: fn(&Message) -> bool| {
@@ -332,19 +360,20 @@ impl Pair {
         prop_assert_eq!(rows(Table::Users), reference.users.len(), "rows of users");
         prop_assert_eq!(self.machine.users(None, 100), reference.users.values().cloned().collect::<Vec<_>>(), "users");
         prop_assert_eq!(rows(Table::Producers), reference.producers.len(), "rows of producers");
-        // Those of a deleted queue may stay for the rest of their time.
-        prop_assert!(rows(Table::Dedupe) >= reference.dedupe.len(), "rows of remembered ids");
-        let noted = |endings: &Vec<(u64, String, RevisionOutcome)>| endings.len().div_ceil(ENDINGS_PER_ROW as usize);
+        // A deleted queue's deduplication IDs may remain in the store until they expire.
+        prop_assert!(rows(Table::Dedupe) >= reference.dedupe.len(), "rows of deduplication IDs");
+        let noted = |endings: &Vec<(u64, String, MutationOutcome)>| endings.len().div_ceil(ENDINGS_PER_ROW as usize);
         let rows_max = (ENDINGS_KEPT_MIN / ENDINGS_PER_ROW) as usize + 1;
         let endings: usize = reference.endings.values().map(|endings| noted(endings).min(rows_max)).sum();
-        prop_assert_eq!(rows(Table::Endings), endings, "rows of endings");
+        prop_assert_eq!(rows(Table::Endings), endings, "rows of final outcomes");
         prop_assert_eq!(rows(Table::Messages), reference.messages.len(), "rows of messages");
         prop_assert_eq!(rows(Table::Due), with(|message| message.place == Place::Scheduled), "rows of due times");
         prop_assert_eq!(rows(Table::Ready), eligible, "rows of ready messages");
-        prop_assert_eq!(rows(Table::Waiting), ready - eligible, "rows of messages that wait for others");
+        prop_assert_eq!(rows(Table::Waiting), ready - eligible, "rows of messages blocked by their group");
         prop_assert_eq!(rows(Table::Leases), with(|at| state_of(at) == MessageState::Leased), "rows of leases");
+        prop_assert_eq!(rows(Table::Retained), with(Message::is_retained), "rows of retained dead letters");
         let with_id = with(|message| !message.record.content.message_id.is_empty());
-        prop_assert_eq!(rows(Table::MessageIds), with_id, "rows of message ids");
+        prop_assert_eq!(rows(Table::MessageIds), with_id, "rows of message IDs");
         Ok(())
     }
 }
@@ -354,5 +383,6 @@ fn state_of(message: &Message) -> MessageState {
         Place::Scheduled => MessageState::Scheduled,
         Place::Ready => MessageState::Ready,
         Place::Leased { .. } => MessageState::Leased,
+        Place::Retained(_) => MessageState::Retained,
     }
 }

@@ -1,15 +1,15 @@
-//! Reads the commands of a transcript that are about namespaces, and prints the catalog.
+//! Parses the transcript commands for namespaces, and prints the catalog.
 
 use dwell_machine::{
-    Command, CreateNamespace, DeleteNamespace, DrainNode, Founder, Machine, NamespaceRecord, PlaceNamespace, Quotas,
-    SettleNamespace, UpdateNamespace,
+    BootstrapNode, Command, CreateNamespace, DeleteNamespace, DrainNode, Machine, NamespaceRecord, PlaceNamespace,
+    Quotas, SettleNamespace, UpdateNamespace,
 };
 
 use crate::script::{Words, number};
 
-/// Reads one command:
+/// Parses one of these commands:
 ///
-/// - `create-namespace NAME NODE... [replicas=N] [zones=ZONE,...] [queues=N]`: as many replicas as nodes, unless it is said
+/// - `create-namespace NAME NODE... [replicas=N] [zones=ZONE,...] [queues=N]`: `replicas` defaults to the node count
 /// - `update-namespace NAME [replicas=N] [queues=N] [messages=N] [bytes=N] [connections=N]`, `delete-namespace NAME`
 /// - `place GROUP NODE... [epoch=N]`, `settle GROUP [epoch=N]`
 /// - `drain NODE [cancel]`
@@ -23,7 +23,10 @@ pub fn parse(verb: &str, words: &mut Words) -> Result<Command, String> {
                 replicas: words.number("replicas", nodes.len() as u32)?,
                 zones: zones.unwrap_or_default(),
                 quotas: Quotas { queues: words.number("queues", 0)?, ..Quotas::default() },
-                founders: nodes.into_iter().map(|node_id| Founder { node_id, ..Founder::default() }).collect(),
+                bootstrap_nodes: nodes
+                    .into_iter()
+                    .map(|node_id| BootstrapNode { node_id, ..BootstrapNode::default() })
+                    .collect(),
                 origin: 0,
             })
         }
@@ -56,7 +59,7 @@ fn given<N: std::str::FromStr>(words: &mut Words, key: &str) -> Result<Option<N>
     words.text(key).map(|value| number(&value)).transpose()
 }
 
-/// One namespace, in a line.
+/// Formats a namespace as one line.
 pub fn describe(record: &NamespaceRecord) -> String {
     let NamespaceRecord { name, group_id, replicas, zones, quotas, nodes, joining, leaving, epoch, .. } = record;
     let mut parts = vec![format!("{name}: group {group_id}, {replicas} replicas, on {nodes:?}")];
@@ -67,7 +70,7 @@ pub fn describe(record: &NamespaceRecord) -> String {
     parts.join(", ")
 }
 
-/// The namespaces, the draining nodes, and who may read what in which namespace.
+/// Formats the namespaces, the draining nodes, and each user's read permissions.
 pub fn show(machine: &Machine) -> String {
     let catalog = machine.catalog();
     let mut lines: Vec<String> = catalog.namespaces().map(|record| describe(record)).collect();

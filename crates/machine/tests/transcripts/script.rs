@@ -1,32 +1,31 @@
-//! Reads the commands of a transcript.
+//! Parses transcript commands.
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
 
 use bytes::Bytes;
 use dwell_machine::{
-    Ack, Aim, Attach, Backoff, BackoffKind, COMMAND_FORMAT, Command, Content, DeadLetter, DeclareQueue, DeleteQueue,
-    Detach, DetachAll, Extend, HeaderType, Lease, Nack, Overflow, ProducerSequence, Publish, PublishMessage,
-    QueueSettings, Receive, Release, SetCredit, SetMachineTime, Transact, UpdateQueue,
+    Ack, AmqpOverflow, AmqpSettings, Attach, Backoff, BackoffKind, Command, Content, DeadLetter, DeadLetterStrategy,
+    DeclareQueue, DeleteQueue, Detach, DetachAll, Extend, HeaderType, Lease, Nack, Overflow, ProducerSequence, Publish,
+    PublishMessage, QueueSettings, QueueType, Receive, Release, RoutingOverride, SetClusterTime, SetCredit, Transact,
+    UpdateQueue,
 };
 
-use crate::plans;
+use crate::admin;
 
-/// What is known of the consumers by their ids.
+/// The context for parsing transcript commands: the known consumers and the current time.
 #[derive(Debug, Default)]
 pub struct Names {
-    /// Consumer id to key and attachment.
+    /// The key and stream ID of each consumer, by consumer ID.
     pub consumers: BTreeMap<String, (u64, u64)>,
-    /// The last stream that attached, numbered from 1.
+    /// The ID of the most recently attached stream. IDs start at 1.
     pub last_attachment: u64,
-    /// Machine time, and how often it was set.
+    /// The current cluster time.
     pub now_ms: u64,
-    pub time_settings: u64,
-    /// Requests carry digests.
-    pub has_adopted: bool,
+    pub time_changes: u64,
 }
 
-/// A line's words: bare ones in order, and `key=value` pairs.
+/// The positional arguments and `key=value` pairs on one line of a script.
 pub struct Words<'a> {
     bare: std::vec::IntoIter<&'a str>,
     pairs: BTreeMap<&'a str, &'a str>,
@@ -46,7 +45,7 @@ impl<'a> Words<'a> {
         self.pairs.remove(key).map_or(Ok(default), |value| number(value))
     }
 
-    /// True if the bare word comes next.
+    /// Consumes the next positional word if it equals `word`, and returns whether it did.
     pub fn flag(&mut self, word: &str) -> bool {
         let is_next = self.bare.as_slice().first() == Some(&word);
         if is_next {
@@ -55,24 +54,24 @@ impl<'a> Words<'a> {
         is_next
     }
 
-    /// The value of a key, if it is there.
+    /// Removes and returns the value of `key`, if present.
     pub fn text(&mut self, key: &str) -> Option<String> {
         self.pairs.remove(key).map(str::to_owned)
     }
 
-    /// The value that one of these names stands for.
+    /// Parses the argument `key` as one of the named choices in `values`. Returns `default` if the argument is absent.
     pub fn one_of<T: Copy>(&mut self, key: &str, values: &[(&str, T)], default: T) -> Result<T, String> {
         let Some(given) = self.pairs.remove(key) else { return Ok(default) };
         let found = values.iter().find(|(name, _)| *name == given);
-        found.map(|(_, value)| *value).ok_or_else(|| format!("`{given}` is no {key}"))
+        found.map(|(_, value)| *value).ok_or_else(|| format!("invalid value `{given}` for `{key}`"))
     }
 
-    /// `NAME:VALUE,NAME:VALUE`.
+    /// Parses `headers=NAME:VALUE,...`.
     pub fn headers(&mut self) -> Result<BTreeMap<String, String>, String> {
         self.named("headers")
     }
 
-    /// `NAME:TYPE,NAME:TYPE`, of some of the types.
+    /// Parses `types=NAME:TYPE,...`. Supports only the types that transcripts use.
     pub fn header_types(&mut self) -> Result<BTreeMap<String, i32>, String> {
         let known = [
             ("text", HeaderType::Text),
@@ -82,7 +81,7 @@ impl<'a> Words<'a> {
         ];
         let typed = |(name, given): (String, String)| {
             let (_, kind) =
-                known.into_iter().find(|(word, _)| *word == given).ok_or(format!("`{given}` is no type"))?;
+                known.into_iter().find(|(word, _)| *word == given).ok_or(format!("unknown header type `{given}`"))?;
             Ok((name, kind.into()))
         };
         self.named("types")?.into_iter().map(typed).collect()
@@ -97,7 +96,7 @@ impl<'a> Words<'a> {
         text.split(',').filter(|pair| !pair.is_empty()).map(header).collect()
     }
 
-    /// All bare words that are left, as numbers.
+    /// Parses all remaining positional words as numbers.
     pub fn numbers(&mut self) -> Result<Vec<u64>, String> {
         self.bare.by_ref().map(number).collect()
     }
@@ -109,7 +108,7 @@ impl<'a> Words<'a> {
     fn finish(self) -> Result<(), String> {
         match (self.bare.as_slice().first(), self.pairs.keys().next()) {
             (None, None) => Ok(()),
-            (Some(word), _) | (None, Some(word)) => Err(format!("`{word}` is not understood")),
+            (Some(word), _) | (None, Some(word)) => Err(format!("unexpected argument `{word}`")),
         }
     }
 }
@@ -118,36 +117,39 @@ pub fn number<N: FromStr>(text: &str) -> Result<N, String> {
     text.parse().map_err(|_| format!("`{text}` is not a number in range"))
 }
 
-/// `SEQUENCE/TOKEN`.
+/// Parses `SEQUENCE/TOKEN`.
 fn lease(text: &str) -> Result<Lease, String> {
     let (sequence, token) = text.split_once('/').ok_or_else(|| format!("`{text}` is not SEQUENCE/TOKEN"))?;
     Ok(Lease { sequence: number(sequence)?, token: number(token)? })
 }
 
-/// Reads one command:
+/// Parses one of these commands:
 ///
-/// - `declare QUEUE [SETTING...]`: `lease_timeout=MS`, `delivery_limit=N`, `tried_once`, `default_delay=MS`, `ttl=MS`, `idle=MS`,
-///   `messages_max=N`, `bytes_max=N`, `overflow=reject|drop|dead-letter`, `dead_letter=[EXCHANGE]/[KEY]`,
-///   `priority_max=N`, `dedupe=MS`, `backoff=fixed|linear|exponential/BASE/CAP`, `aging=MS`, `single`, `paused`, `auto_delete`,
-///   `idle_discards`, `limits_ready`, `ready_bytes_max=N`; and `with=WORD`, what it is declared with
-/// - `update QUEUE FIELD [SETTING...]`: one field, by its full name
+/// - `declare QUEUE [SETTING...] [with=WORD]`, where `with` sets `declared_with`. The settings are `lease_timeout=MS`,
+///   `delivery_limit=N`, `tried_once`, `default_delay=MS`, `ttl=MS`, `idle=MS`, `messages_max=N`, `bytes_max=N`,
+///   `overflow=reject|drop|dead-letter`, `dead_letter=[EXCHANGE]/[KEY]`, `priority_max=N`, `dedupe=MS`,
+///   `backoff=fixed|linear|exponential/BASE/CAP`, `aging=MS`, `single`, `paused`, `auto_delete`, `idle_discards`,
+///   `limits_ready`, `ready_bytes_max=N`, `strategy=at-least-once|at-most-once` and `amqp=classic|quorum
+///   [ignores_priority] [zero_ttl] [zero_length] [reject_dlx]`.
+/// - `update QUEUE FIELD [SETTING...]`: updates one setting, given by its full field name
 /// - `delete QUEUE [if_empty] [if_unused] [if_none_waits]`
 /// - `publish QUEUE BODY [copies=N] [priority=N] [delay=MS] [deliver_at=MS] [ttl=MS] [expire_at=MS]
 ///   [producer=ID/SEQUENCE] [exchange=NAME] [dedupe=ID] [group=NAME] [id=ID] [headers=NAME:VALUE,...] [mandatory]
-///   [immediate] [unique] [independent] [further=KEY,...] [only=QUEUE] [types=NAME:TYPE,...]`: with an exchange, the queue is the routing key
-/// - `transact QUEUE SEQUENCE/TOKEN... then QUEUE BODY ...`: acknowledges, and publishes as `publish` does
-/// - `attach QUEUE CONSUMER [credit=N] [session_timeout=MS] [first_format] [priority=N] [exclusive] [new_client] [keeper] [cancelled]
-///   [SEQUENCE/TOKEN...]`: the leases are
-///   those it holds
-/// - `detach CONSUMER [attachment=N] [in_order] [begun=TOKEN]`, `close CONSUMER [attachment=N] [in_order]`: the stream
-///   breaks, or the client leaves it; the client closes
+///   [immediate] [unique] [independent] [additional=KEY,...] [only=QUEUE] [types=NAME:TYPE,...] [zero_ttl]
+///   [x_delay=MS]`: with an exchange, `QUEUE` is the routing key
+/// - `transact QUEUE SEQUENCE/TOKEN... then QUEUE BODY ...`: acknowledges the leases and publishes like `publish`
+/// - `attach QUEUE CONSUMER [credit=N] [session_timeout=MS] [priority=N] [exclusive] [new_client] [exclusive_owner]
+///   [cancelled] [SEQUENCE/TOKEN...]`: the leases are those that the client claims to hold
+/// - `detach CONSUMER [attachment=N] [in_order] [started=TOKEN]`: a stream failure, or a graceful detach with
+///   `in_order`
+/// - `close CONSUMER [attachment=N] [in_order]`
 /// - `credit CONSUMER N [cancel]`
 /// - `receive QUEUE [max=N] [lease_timeout=MS]`
-/// - `ack QUEUE SEQUENCE/TOKEN...`, `nack QUEUE [reject] [immediate] [untried] SEQUENCE/TOKEN... [delay=MS] [reason=WORD]`,
-///   `extend QUEUE SEQUENCE/TOKEN... [lease_timeout=MS]`
+/// - `ack QUEUE SEQUENCE/TOKEN...`
+/// - `nack QUEUE [reject] [immediate] [skip_delivery_count] SEQUENCE/TOKEN... [delay=MS] [reason=WORD]`
+/// - `extend QUEUE SEQUENCE/TOKEN... [lease_timeout=MS]`
 /// - `release`, `detach-all`
-/// - `adopt`: after `start-at-first-format`, switches to the current format, in which requests of producers carry digests
-/// - the commands about exchanges, revisions and schedules: see [`plans::parse`]
+/// - exchange, mutation and schedule commands: see [`admin::parse`]
 pub fn parse(line: &str, names: &mut Names) -> Result<Command, String> {
     let mut words = Words::new(line);
     let verb = words.next("command")?;
@@ -165,8 +167,8 @@ pub fn parse(line: &str, names: &mut Names) -> Result<Command, String> {
             let (consumer, attachment) = session(&mut words, names)?;
             let attachment = words.number("attachment", attachment)?;
             let in_order = words.flag("in_order");
-            let begun = words.text("begun").map(|token| number(&token)).transpose()?;
-            Command::Detach(Detach { consumer, attachment, close: verb == "close", in_order, begun })
+            let started = words.text("started").map(|token| number(&token)).transpose()?;
+            Command::Detach(Detach { consumer, attachment, close: verb == "close", in_order, started })
         }
         "credit" => {
             let (consumer, attachment) = session(&mut words, names)?;
@@ -189,7 +191,7 @@ pub fn parse(line: &str, names: &mut Names) -> Result<Command, String> {
             queue: words.next("queue")?.into(),
             reject: words.flag("reject"),
             immediate: words.flag("immediate"),
-            untried: words.flag("untried"),
+            skip_delivery_count: words.flag("skip_delivery_count"),
             leases: words.leases()?,
             delay_ms: words.number("delay", 0)?,
             reason: words.text("reason").unwrap_or_default(),
@@ -200,22 +202,20 @@ pub fn parse(line: &str, names: &mut Names) -> Result<Command, String> {
             lease_timeout_ms: words.number("lease_timeout", 0)?,
         }),
         "release" => Command::Release(Release {}),
-        "set-time" => Command::SetMachineTime(SetMachineTime {
+        "set-time" => Command::SetClusterTime(SetClusterTime {
             at_ms: number(words.next("time")?)?,
             expected_now_ms: words.number("seen", names.now_ms)?,
-            expected_settings: words.number("settings", names.time_settings)?,
+            expected_epoch: words.number("settings", names.time_changes)?,
         }),
-        "adopt" => Command::adopt_current_format(),
         "detach-all" => Command::DetachAll(DetachAll {}),
-        verb => plans::parse(verb, &mut words)?,
+        verb => admin::parse(verb, &mut words)?,
     };
-    names.has_adopted |= verb == "adopt";
     let command = match words.text("by") {
-        Some(user) => command.of_user(&user),
+        Some(user) => command.scoped_to_user(&user),
         None => command,
     };
     words.finish()?;
-    Ok(if names.has_adopted { command.with_digest(COMMAND_FORMAT) } else { command })
+    Ok(command.with_digest())
 }
 
 fn declare(words: &mut Words) -> Result<Command, String> {
@@ -231,10 +231,12 @@ fn settings(words: &mut Words) -> Result<QueueSettings, String> {
     let overflows =
         [("reject", Overflow::Reject), ("drop", Overflow::DropHead), ("dead-letter", Overflow::DeadLetterHead)];
     let dead_letter = words.pairs.remove("dead_letter").map(|letter| {
-        let (exchange, key) = letter.split_once('/').ok_or("the dead letter is not EXCHANGE/KEY")?;
+        let (exchange, key) = letter.split_once('/').ok_or("`dead_letter` must be EXCHANGE/KEY")?;
         let routing_key = (!key.is_empty()).then(|| key.to_owned());
         Ok::<_, String>(DeadLetter { exchange: exchange.into(), routing_key })
     });
+    let strategies =
+        [("at-least-once", DeadLetterStrategy::AtLeastOnce), ("at-most-once", DeadLetterStrategy::AtMostOnce)];
     let priority_max = words.pairs.remove("priority_max").map(number);
     Ok(QueueSettings {
         lease_timeout_ms: words.number("lease_timeout", 1000)?,
@@ -260,7 +262,21 @@ fn settings(words: &mut Words) -> Result<QueueSettings, String> {
         idle_discards: words.flag("idle_discards"),
         limits_ready: words.flag("limits_ready"),
         ready_bytes_max: words.number("ready_bytes_max", 0)?,
+        dead_letter_strategy: words.one_of("strategy", &strategies, DeadLetterStrategy::Unspecified)?.into(),
+        amqp: amqp_settings(words)?,
     })
+}
+
+fn amqp_settings(words: &mut Words) -> Result<Option<AmqpSettings>, String> {
+    let types = [("classic", Some(QueueType::Classic)), ("quorum", Some(QueueType::Quorum))];
+    Ok(words.one_of("amqp", &types, None)?.map(|queue_type| AmqpSettings {
+        unlimited_deliveries: false,
+        queue_type: queue_type.into(),
+        ignores_priority: words.flag("ignores_priority"),
+        zero_ttl: words.flag("zero_ttl"),
+        zero_length: words.flag("zero_length"),
+        overflow: if words.flag("reject_dlx") { AmqpOverflow::RejectPublishDlx.into() } else { 0 },
+    }))
 }
 
 fn backoff(text: &str) -> Result<Backoff, String> {
@@ -271,14 +287,14 @@ fn backoff(text: &str) -> Result<Backoff, String> {
         "fixed" => BackoffKind::Fixed,
         "linear" => BackoffKind::Linear,
         "exponential" => BackoffKind::Exponential,
-        kind => return Err(format!("`{kind}` is no kind of backoff")),
+        kind => return Err(format!("unknown backoff kind `{kind}`")),
     };
     Ok(Backoff { kind: kind.into(), base_ms: number(base)?, cap_ms: number(cap)?, jitter_percent: 0 })
 }
 
-/// A message: its key and body, and what else is said of it.
+/// Parses a message's routing key, body and options.
 pub fn message(words: &mut Words) -> Result<PublishMessage, String> {
-    Ok(PublishMessage {
+    let mut message = PublishMessage {
         routing_key: words.next("queue")?.into(),
         content: Content {
             body: Bytes::from(words.next("body")?.to_owned()),
@@ -299,22 +315,31 @@ pub fn message(words: &mut Words) -> Result<PublishMessage, String> {
         immediate: words.flag("immediate"),
         unique: words.flag("unique"),
         independent: words.flag("independent"),
-        aim: aim(words),
-    })
+        routing_override: routing_override(words),
+        zero_ttl: words.flag("zero_ttl"),
+        from_x_delay: false,
+    };
+    if let Some(delay_ms) = words.text("x_delay") {
+        (message.delay_ms, message.from_x_delay) = (number(&delay_ms)?, true);
+        message.content.headers.insert("x-delay".into(), delay_ms);
+        // The header applies only to messages with AMQP properties.
+        message.content.properties = vec![0, 0];
+    }
+    Ok(message)
 }
 
-/// `further=KEY,...` or `only=QUEUE`.
-fn aim(words: &mut Words) -> Option<Box<Aim>> {
-    let further_keys = words.text("further").map(|keys| keys.split(',').map(str::to_owned).collect());
-    let (further_keys, queue): (Vec<String>, _) =
-        (further_keys.unwrap_or_default(), words.text("only").unwrap_or_default());
-    (!further_keys.is_empty() || !queue.is_empty()).then(|| Box::new(Aim { further_keys, queue }))
+/// Parses `additional=KEY,...` and `only=QUEUE`.
+fn routing_override(words: &mut Words) -> Option<Box<RoutingOverride>> {
+    let additional_keys = words.text("additional").map(|keys| keys.split(',').map(str::to_owned).collect());
+    let (additional_keys, queue): (Vec<String>, _) =
+        (additional_keys.unwrap_or_default(), words.text("only").unwrap_or_default());
+    (!additional_keys.is_empty() || !queue.is_empty()).then(|| Box::new(RoutingOverride { additional_keys, queue }))
 }
 
-/// `producer=ID/SEQUENCE`, with the digest of what is asked.
+/// Parses `producer=ID/SEQUENCE`.
 pub fn producer(words: &mut Words) -> Result<Option<ProducerSequence>, String> {
     let producer = words.pairs.remove("producer").map(|producer| {
-        let (id, sequence) = producer.split_once('/').ok_or("the producer is not ID/SEQUENCE")?;
+        let (id, sequence) = producer.split_once('/').ok_or("`producer` must be ID/SEQUENCE")?;
         Ok::<_, String>(ProducerSequence { producer_id: id.into(), sequence: number(sequence)?, ..Default::default() })
     });
     producer.transpose()
@@ -346,10 +371,10 @@ fn attach(words: &mut Words, names: &mut Names) -> Result<Command, String> {
         consumer_id: words.next("consumer")?.into(),
         credit: words.number("credit", 1)?,
         session_timeout_ms: words.number("session_timeout", 1000)?,
-        rules: if words.flag("first_format") { 0 } else { Attach::RULES },
+        rules: Attach::RULES,
         exclusive: words.flag("exclusive"),
         is_new_client: words.flag("new_client"),
-        keeper: words.flag("keeper"),
+        exclusive_owner: words.flag("exclusive_owner"),
         cancelled: words.flag("cancelled"),
         priority: words.number("priority", 0)?,
         holding: words.leases()?,

@@ -1,0 +1,103 @@
+//! The command handlers.
+//!
+//! A handler is a function that coordinates the components of [`crate::state`]. Each module depends only on the modules
+//! declared before it. Work that would create a dependency cycle, such as dead-lettering a message during delivery, is
+//! queued in the [`Step`] and runs after the command.
+
+mod error;
+mod budget;
+mod lease_handler;
+mod step;
+pub(crate) mod message;
+pub(crate) mod topology;
+mod consume;
+mod publish;
+mod mutation;
+mod schedule;
+pub(crate) mod admin;
+pub(crate) mod tick;
+
+use crate::command::{Command, Stamp};
+use crate::reply::Applied;
+use crate::state::State;
+use crate::store::{Store, StoreResult};
+use admin::namespace::NamespaceHandler;
+use admin::{cluster_time, tzdb_update, user};
+use consume::{receive, session, settle};
+use error::{ApplyError, ApplyResult};
+use message::{follow_up, retention};
+use mutation::{bulk, targeted};
+use schedule::firing;
+use step::Step;
+use topology::{declare_queue, delete_queue, exchange, policy};
+
+/// Applies the commands of one log entry in order.
+pub fn entry(state: &mut State, store: &mut impl Store, stamp: Stamp, commands: Vec<Command>) -> StoreResult<Applied> {
+    let mut step = Step::new(state, store);
+    match stamp.settings {
+        Some(changes) if changes != step.clock.changes() => cluster_time::follow(&mut step, stamp.at_ms, changes),
+        _ => step.clock.advance(stamp.at_ms),
+    }
+    step.applied.replies.reserve(commands.len());
+    step.applied.costs.reserve(commands.len());
+    for mut command in commands {
+        step.meta.adopt_format(&command)?;
+        if !step.meta.has_v0_2() {
+            command.clear_v0_2_fields();
+        } else if command.changes_routes() {
+            retention::request_scan(step.meta);
+        }
+        let before = step.budget.publish_cost();
+        let reply = handle(&mut step, command).or_else(ApplyError::into_reply)?;
+        follow_up::run(&mut step)?;
+        step.applied.replies.push(reply);
+        step.applied.costs.push(step.budget.publish_cost() - before);
+    }
+    Ok(step.applied)
+}
+
+fn handle(step: &mut Step<'_, impl Store>, command: Command) -> ApplyResult {
+    match command {
+        Command::Publish(command) => publish::publish(step, command),
+        Command::Transact(command) => publish::transact(step, command),
+        Command::Attach(command) => session::attach(step, &command),
+        Command::Detach(command) => session::detach(step, &command),
+        Command::DetachAll(_) => Ok(session::detach_all(step)),
+        Command::SetCredit(command) => session::set_credit(step, &command),
+        Command::Receive(command) => receive::receive(step, &command),
+        Command::Ack(command) => settle::ack(step, &command),
+        Command::Nack(command) => settle::nack(step, &command),
+        Command::Extend(command) => settle::extend(step, &command),
+        Command::Release(_) => tick::run(step),
+        Command::DeclareQueue(command) => declare_queue::declare(step, command),
+        Command::UpdateQueue(command) => declare_queue::update(step, &command),
+        Command::DeleteQueue(command) => delete_queue::delete(step, command),
+        Command::DeclareExchange(command) => exchange::declare(step, command),
+        Command::DeleteExchange(command) => exchange::delete(step, command),
+        Command::Bind(binding) => exchange::bind(step, binding),
+        Command::Unbind(command) => exchange::unbind(step, command.binding),
+        Command::SetPolicy(command) => policy::set(step, *command),
+        Command::DeletePolicy(command) => policy::delete(step, &command),
+        Command::SetDefaultQueueType(command) => Ok(policy::set_default_queue_type(step, &command)),
+        Command::Mutate(command) => targeted::by_handle(step, command),
+        Command::MutateById(command) => targeted::by_id(step, command),
+        Command::MutateMatching(command) => bulk::mutate(step, &command),
+        Command::RedriveMatching(command) => bulk::redrive(step, &command),
+        Command::DeclareSchedule(command) => schedule::declare(step, *command),
+        Command::DeleteSchedule(command) => schedule::delete(step, &command),
+        Command::ControlSchedule(command) => schedule::control(step, &command),
+        Command::FireSchedules(command) => firing::fire_pending(step, command.turn),
+        Command::Identify(command) => Ok(step.meta.identify(&command)),
+        Command::PutUser(command) => user::put(step, command),
+        Command::RemoveUser(command) => user::remove(step, &command.user),
+        Command::SetWriteGrants(command) => Ok(user::set_write_grants(step, command)),
+        Command::SetClusterTime(command) => cluster_time::set(step, command),
+        Command::RenewTimeZones(command) => tzdb_update::update(step, command),
+        Command::CreateNamespace(command) => Ok(NamespaceHandler::new(step).create(command)?),
+        Command::UpdateNamespace(command) => Ok(NamespaceHandler::new(step).update(command)?),
+        Command::DeleteNamespace(command) => Ok(NamespaceHandler::new(step).delete(&command)?),
+        Command::PlaceNamespace(command) => Ok(NamespaceHandler::new(step).place(command)?),
+        Command::SettleNamespace(command) => Ok(NamespaceHandler::new(step).settle(command)?),
+        Command::DrainNode(command) => Ok(NamespaceHandler::new(step).drain_node(command)?),
+    }
+}

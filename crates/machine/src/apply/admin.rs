@@ -1,0 +1,6 @@
+//! Handlers for cluster administration.
+
+pub(crate) mod cluster_time;
+pub(crate) mod tzdb_update;
+pub(crate) mod user;
+pub(crate) mod namespace;

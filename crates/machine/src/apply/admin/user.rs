@@ -1,0 +1,38 @@
+//! Creating, updating and removing users.
+
+use crate::apply::error::ApplyResult;
+use crate::apply::step::Step;
+use crate::command::{PutUser, SetWriteGrants};
+use crate::limits::CONSUMERS_ENDED_MAX;
+use crate::reply::{Effect, Reply};
+use crate::state::Resource;
+use crate::store::Store;
+
+/// Creates or updates a user.
+pub fn put(step: &mut Step<'_, impl Store>, command: PutUser) -> ApplyResult {
+    step.users.put(step.store, step.catalog, step.clock.now_ms(), command)?;
+    step.emit(Effect::UsersChanged);
+    Ok(Reply::Done)
+}
+
+/// Updates the namespace's copy of the users' write patterns.
+pub fn set_write_grants(step: &mut Step<'_, impl Store>, command: SetWriteGrants) -> Reply {
+    for (user, pattern) in command.patterns {
+        step.write_grants.set(step.store, user, pattern);
+    }
+    Reply::Done
+}
+
+/// Removes a user and revokes their sessions. Their queues, exchanges and schedules are kept.
+pub fn remove(step: &mut Step<'_, impl Store>, name: &str) -> ApplyResult {
+    step.users.remove(step.store, name)?;
+    let sessions = step.consumers.iter().filter(|consumer| consumer.row.user == name).take(CONSUMERS_ENDED_MAX);
+    for (queue_id, key) in sessions.map(|it| (it.row.queue, it.key)).collect::<Vec<_>>() {
+        step.consumer_handler(queue_id).revoke(key);
+    }
+    step.emit(Effect::UsersChanged);
+    let account = step.quotas.account(name);
+    let count = |resource| step.quotas.count(&account, resource);
+    let [queues, exchanges, schedules] = [Resource::Queues, Resource::Exchanges, Resource::Schedules].map(count);
+    Ok(Reply::UserRemoved { queues, exchanges, schedules })
+}

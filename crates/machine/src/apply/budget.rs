@@ -1,0 +1,55 @@
+//! Limits the work done to apply one log entry. Work is measured in deterministic cost units; see
+//! [`crate::limits::ROUTING_COST_MAX`].
+
+use crate::limits::{BACKGROUND_COST_MAX, BYTES_PER_COST_UNIT, COST_PER_COPY, DISPATCHED_MAX};
+
+/// The cost of storing one additional copy of a message, which takes about 2 µs. The body is shared between copies.
+const COST_PER_ADDITIONAL_COPY: usize = 20;
+
+/// Tracks the work done so far while applying the current log entry.
+#[derive(Debug, Default)]
+pub(crate) struct Budget {
+    /// The cost of routing published messages.
+    pub routing: usize,
+    /// The cost of storing the additional copies of messages that are routed to several queues.
+    copying: usize,
+    /// The cost of background work, such as dead-lettering messages and firing schedules.
+    pub background: usize,
+    /// The cost of firing schedules. This is also included in `background`.
+    pub firings: usize,
+    /// The number of ready messages that were dequeued and leased to consumers.
+    pub dispatched: usize,
+    /// The number of messages that were dead-lettered from full queues to make room for incoming dead letters.
+    pub displaced: usize,
+    /// The number of messages trimmed from AMQP queues, beyond one for each message that became ready.
+    pub trimmed: usize,
+}
+
+impl Budget {
+    /// Returns the total cost of the publishes applied so far in this log entry. This is the sum of
+    /// [`crate::Applied::costs`].
+    pub fn publish_cost(&self) -> usize {
+        self.routing.saturating_add(self.copying)
+    }
+
+    /// Charges the budget for the additional copies of published messages.
+    pub fn charge_copies(&mut self, copies: usize, bytes: usize) {
+        self.copying += copies * COST_PER_ADDITIONAL_COPY + bytes / BYTES_PER_COST_UNIT;
+    }
+
+    /// Adds the cost of background work to the total. `routing` is the routing cost, `messages` is the number of
+    /// messages stored or removed, and `bytes` is the number of bytes read or written.
+    pub fn charge_background(&mut self, routing: usize, messages: usize, bytes: usize) {
+        self.background =
+            self.background.saturating_add(routing + messages * COST_PER_COPY + bytes / BYTES_PER_COST_UNIT);
+    }
+
+    /// Returns whether the work budget is used up. If it is, further background work must wait for a later log entry.
+    pub fn is_exhausted(&self) -> bool {
+        self.background >= BACKGROUND_COST_MAX
+    }
+
+    pub fn dispatches_left(&self) -> usize {
+        DISPATCHED_MAX.saturating_sub(self.dispatched)
+    }
+}

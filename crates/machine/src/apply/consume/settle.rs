@@ -1,0 +1,70 @@
+//! Handlers for acks, nacks and lease extensions. If a lease token is stale, the client is told that the lease was
+//! lost.
+
+use crate::apply::error::ApplyResult;
+use crate::apply::message::removal::Removal;
+use crate::apply::message::requeue::{Requeue, requeue};
+use crate::apply::message::{dispatch, removal};
+use crate::apply::step::Step;
+use crate::command::{Ack, Extend, Nack};
+use crate::record::DeathReason;
+use crate::reply::Reply;
+use crate::store::Store;
+
+/// Acknowledges leases and removes their messages.
+pub fn ack(step: &mut Step<'_, impl Store>, command: &Ack) -> ApplyResult {
+    let queue_id = step.queues.resolve(&command.queue)?;
+    let mut lost = Vec::new();
+    for lease in &command.leases {
+        match step.lease_handler(queue_id).end(lease.sequence, Some(lease.token)) {
+            Some(row) => removal::end(step, queue_id, lease.sequence, &row.ticket, Removal::Acknowledged)?,
+            None => lost.push(*lease),
+        }
+    }
+    dispatch::run(step, queue_id)?;
+    Ok(Reply::Settled { lost })
+}
+
+/// Releases the given leases, and requeues or rejects their messages.
+pub fn nack(step: &mut Step<'_, impl Store>, command: &Nack) -> ApplyResult {
+    let queue_id = step.queues.resolve(&command.queue)?;
+    let settings = step.queues[queue_id].settings();
+    let mode = match command.delay_ms {
+        delay_ms if command.skip_delivery_count => Requeue::Uncounted(delay_ms),
+        0 if !command.immediate && settings.backoff.is_some() => Requeue::AfterBackoff,
+        0 if !command.immediate && settings.is_quorum() && settings.returns_max().is_none() => Requeue::ToBack,
+        delay_ms => Requeue::After(delay_ms),
+    };
+    let mut lost = Vec::new();
+    for lease in &command.leases {
+        let Some(mut row) = step.lease_handler(queue_id).end(lease.sequence, Some(lease.token)) else {
+            lost.push(*lease);
+            continue;
+        };
+        // This message did not crash the consumer, so it is no longer a suspected poison message.
+        row.ticket.alone = false;
+        if command.reject {
+            removal::end(step, queue_id, lease.sequence, &row.ticket, Removal::Died(DeathReason::Rejected))?;
+        } else {
+            requeue(step, queue_id, lease.sequence, row, mode)?;
+        }
+    }
+    for departure in step.departures.iter_mut().filter(|departure| departure.row.reason().is_verdict()) {
+        departure.row.explanation.clone_from(&command.reason);
+    }
+    let is_immediate = !command.reject && matches!(mode, Requeue::After(0) | Requeue::Uncounted(0) | Requeue::ToBack);
+    if is_immediate && lost.len() < command.leases.len() {
+        dispatch::run_and_wake(step, queue_id)?;
+    } else {
+        dispatch::run(step, queue_id)?;
+    }
+    Ok(Reply::Settled { lost })
+}
+
+/// Extends the given leases by restarting their timeouts.
+pub fn extend(step: &mut Step<'_, impl Store>, command: &Extend) -> ApplyResult {
+    let mut leases = step.lease_handler(step.queues.resolve(&command.queue)?);
+    let mut lost = command.leases.clone();
+    lost.retain(|lease| !leases.extend(lease, command.lease_timeout_ms));
+    Ok(Reply::Settled { lost })
+}

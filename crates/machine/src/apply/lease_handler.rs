@@ -1,0 +1,97 @@
+//! Grants, extends and releases message leases.
+
+use crate::command::Lease;
+use crate::limits::AMQP_WORK_TIMEOUT_GRACE_MS;
+use crate::record::{LeaseRecord, Ticket};
+use crate::reply::Delivery;
+use crate::state::{Clock, Consumers, Counter, Leases, Meta, NO_CONSUMER, Queue, UserQuotas};
+use crate::store::{Position, Store};
+
+/// A handler that grants, extends and releases a queue's leases, and keeps the consumer records in sync.
+pub(crate) struct LeaseHandler<'a, S> {
+    pub store: &'a mut S,
+    pub clock: &'a Clock,
+    pub meta: &'a mut Meta,
+    pub leases: &'a mut Leases,
+    pub queue: &'a mut Queue,
+    pub consumers: &'a mut Consumers,
+    pub quotas: &'a mut UserQuotas,
+}
+
+impl<S: Store> LeaseHandler<'_, S> {
+    /// Leases a message to a consumer. The caller must first remove the message from the ready or scheduled set. If
+    /// `timeout_ms` is 0, the queue's timeout is used.
+    pub fn grant(&mut self, consumer: u64, timeout_ms: u64, position: Position, ticket: Ticket) -> Delivery {
+        let Position { ready_at_ms, sequence } = position;
+        let (token, deadline_ms) = (self.meta.next(Counter::LeaseToken), self.deadline(consumer, timeout_ms));
+        let lease = LeaseRecord { ticket, ready_at_ms, token, consumer, deadline_ms };
+        self.leases.insert(self.store, &mut self.queue.leases, sequence, lease);
+        self.consumers.add_lease(self.queue, self.quotas, sequence, &lease);
+        self.queue.totals.delivered += 1;
+        self.delivery(sequence, &lease)
+    }
+
+    /// Releases a message's lease and returns the lease record. If `token` is given, it must match the lease's token.
+    /// The caller must then requeue or remove the message.
+    pub fn end(&mut self, sequence: u64, token: Option<u64>) -> Option<LeaseRecord> {
+        let lease = self.leases.remove(self.store, &mut self.queue.leases, sequence, token)?;
+        self.consumers.remove_lease(self.queue, self.quotas, sequence, &lease);
+        Some(lease)
+    }
+
+    /// Restarts a lease's timeout, if the lease has a deadline. Returns `false` if the lease is no longer valid.
+    pub fn extend(&mut self, lease: &Lease, timeout_ms: u64) -> bool {
+        let Some(row) = self.queue.leases.verify(lease) else { return false };
+        if row.deadline_ms != 0 {
+            let deadline_ms = self.deadline(row.consumer, timeout_ms);
+            self.leases.set_deadline(self.store, &mut self.queue.leases, lease.sequence, deadline_ms);
+        }
+        true
+    }
+
+    /// Returns the unsettled deliveries of a consumer that has reconnected, in their original order.
+    ///
+    /// If the queue's work timeout has since been enabled or disabled, lease deadlines are added or removed to match.
+    /// Existing deadlines are not extended.
+    pub fn resume(&mut self, consumer: u64) -> Vec<Delivery> {
+        let (deadline_ms, mut deliveries) = (self.deadline(consumer, 0), Vec::new());
+        for &sequence in self.consumers.get(consumer).into_iter().flat_map(|it| it.held.keys()) {
+            let table = &mut self.queue.leases;
+            if table.get(sequence).is_some_and(|lease| (lease.deadline_ms == 0) != (deadline_ms == 0)) {
+                self.leases.set_deadline(self.store, table, sequence, deadline_ms);
+            }
+            deliveries.extend(self.queue.leases.get(sequence).map(|lease| self.delivery(sequence, lease)));
+        }
+        deliveries.sort_unstable_by_key(|delivery| delivery.token);
+        deliveries
+    }
+
+    /// Returns the deadline for a lease that starts now, or 0 if the lease lasts until the consumer's session ends.
+    fn deadline(&self, consumer: u64, timeout_ms: u64) -> u64 {
+        let settings = self.queue.settings();
+        match timeout_ms {
+            0 if consumer == NO_CONSUMER => self.clock.deadline_after(settings.lease_timeout_ms),
+            0 if settings.work_timeout_ms == 0 => 0,
+            0 if settings.amqp.is_some() => {
+                self.clock.deadline_after(settings.work_timeout_ms.saturating_add(AMQP_WORK_TIMEOUT_GRACE_MS))
+            }
+            0 => self.clock.deadline_after(settings.work_timeout_ms),
+            _ => self.clock.deadline_after(timeout_ms),
+        }
+    }
+
+    /// Builds the `Delivery` that is sent to the consumer for a leased message.
+    fn delivery(&self, sequence: u64, lease: &LeaseRecord) -> Delivery {
+        Delivery {
+            queue: self.queue.id,
+            sequence,
+            token: lease.token,
+            delivery_count: lease.ticket.delivery_count,
+            requeued: lease.ticket.requeued,
+            ready_at_ms: lease.ready_at_ms,
+            deadline_ms: self.clock.deadline_in_cluster_time(lease.deadline_ms),
+            bytes: lease.ticket.bytes.saturating_add(lease.ticket.metadata_bytes),
+            message: None,
+        }
+    }
+}

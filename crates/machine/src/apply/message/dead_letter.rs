@@ -1,0 +1,135 @@
+//! Sends a message to its queue's dead-letter target and records the reason in the message.
+
+use std::collections::BTreeMap;
+
+use super::enqueue::Draft;
+use super::fan_out;
+use super::fan_out::Progress;
+use super::targets::Targets;
+use crate::apply::step::{Departure, Step};
+use crate::command::{DeadLetter, DeadLetterStrategy, Due};
+use crate::limits::{CASCADE_COPIES_MAX, DEATHS_MAX};
+use crate::record::{Death, DeathReason, MessageRecord, encoded_len};
+use crate::store::{Store, StoreResult};
+
+/// Copies a dead-lettered message to the next batch of target queues.
+pub fn send(
+    step: &mut Step<'_, impl Store>,
+    departure: &Departure,
+    mut message: MessageRecord,
+) -> StoreResult<Progress> {
+    let Departure { queue_id, row, .. } = departure;
+    let (queue, has_v0_2) = (&step.queues[*queue_id], step.meta.has_v0_2());
+    let Some(DeadLetter { exchange, routing_key }) = queue.settings().dead_letter.clone() else {
+        return Ok(if row.retained_at_ms == 0 { Progress::Done } else { Progress::Blocked });
+    };
+    // Dwell 0.1.0 never lets the message's own key select a queue.
+    let fixed_key = routing_key.or_else(|| (exchange.is_empty() && !has_v0_2).then(|| queue.name.clone()));
+    // Only an explicit strategy drops a dead letter that is already retained.
+    let stays_retained =
+        row.retained_at_ms != 0 && queue.settings().dead_letter_strategy() != DeadLetterStrategy::AtMostOnce;
+    let retains = has_v0_2 && queue.settings().retains_dead_letters() || stays_retained;
+    let is_amqp = queue.settings().amqp.is_some();
+    let had_additional_keys = has_v0_2 && message.content.is_amqp() && !message.additional_keys.is_empty();
+    let death = Death { had_additional_keys, ..row.history_entry(&queue.name, &message, step.clock.now_ms()) };
+    let key = fixed_key.clone().unwrap_or_else(|| death.routing_key.clone());
+    record_death(&mut message, death, is_amqp);
+    if fixed_key.is_some() {
+        message.additional_keys.clear();
+    }
+
+    let mut targets = fan_out::targets(step, &exchange, &key, &message);
+    targets.queues.retain(|target| !is_cycle(&step.queues[*target].name, &message.deaths, is_amqp));
+    let is_denied = has_v0_2 && exchange.is_empty() && !declarer_may_write(step, *queue_id, &targets);
+    let is_cascade = has_v0_2 && !row.reason().is_verdict();
+    let cascade_copies = if is_cascade { message.cascade_copies.max(1) * targets.queues.len() as u32 } else { 0 };
+    if is_denied || cascade_copies > CASCADE_COPIES_MAX || retains && targets.queues.is_empty() && row.reached == 0 {
+        step.budget.charge_background(0, 1, encoded_len(&message));
+        return Ok(Progress::Blocked);
+    }
+
+    let routing_key = if exchange.is_empty() && message.additional_keys.is_empty() { String::new() } else { key };
+    let published_at_ms = step.clock.now_ms();
+    let letter = MessageRecord { exchange, routing_key, published_at_ms, ttl_ms: 0, expire_at_ms: 0, ..message };
+    let mut draft = Draft::moved(letter, &row.ticket, Due::Unset);
+    draft.row.cascade_copies = cascade_copies;
+    draft.row.at_least_once = retains && !targets.holding.is_empty();
+    if !retains {
+        fan_out::skip_full(step, &mut targets, &draft);
+    }
+    if row.reached == 0 {
+        let totals = &mut step.queues.modify(*queue_id).totals;
+        *if targets.queues.is_empty() { &mut totals.dead_letters_lost } else { &mut totals.dead_lettered } += 1;
+    }
+    fan_out::store_batch(step, draft, &targets, row.reached)
+}
+
+/// Returns whether a queue may send a dead letter to `targets` through the default exchange.
+///
+/// The server has already authorized a target that one declaration or one policy names in full. If the key comes from
+/// the message, or a policy adds it to a declared exchange, the queue's declarer needs write permission on the targets.
+fn declarer_may_write(step: &Step<'_, impl Store>, queue_id: u64, targets: &Targets) -> bool {
+    let queue = &step.queues[queue_id];
+    let configured = queue.own_settings().dead_letter.as_ref().or(queue.settings().dead_letter.as_ref());
+    let declarer = queue.owner.name();
+    configured.is_some_and(|target| target.routing_key.is_some())
+        || targets.queues.iter().all(|&id| id == queue_id || step.write_grants.allows(declarer, &step.queues[id].name))
+}
+
+/// Returns whether dead-lettering a message to `queue` would form a cycle, because the message was already
+/// dead-lettered from that queue. A rejection or a redrive in between makes it a retry instead. So does exceeding a
+/// delivery limit, except under RabbitMQ's rules.
+fn is_cycle(queue: &str, deaths: &[Death], is_amqp: bool) -> bool {
+    let Some(last) = deaths.iter().position(|death| death.queue == queue) else {
+        // A ring of full or zero-TTL queues that is longer than the history would pass messages around forever.
+        let is_instant =
+            |death: &Death| death.reason() == DeathReason::Expired && death.last_at_ms == deaths[0].last_at_ms;
+        let is_passed_on =
+            |death: &Death| (death.reason() == DeathReason::Overflow || is_instant(death)) && !death.redriven;
+        return is_amqp && deaths.len() == DEATHS_MAX && deaths.iter().all(is_passed_on);
+    };
+    let is_retry = |reason: DeathReason| if is_amqp { reason == DeathReason::Rejected } else { reason.is_verdict() };
+    !deaths[..=last].iter().any(|death| death.redriven || is_retry(death.reason()))
+}
+
+/// Adds an entry to the front of a message's dead-letter history, and updates the `x-death` headers.
+fn record_death(message: &mut MessageRecord, mut death: Death, is_amqp: bool) {
+    let headers = &mut message.content.headers;
+    match message.deaths.first() {
+        None => set_death_headers(headers, "first", &death),
+        Some(before) if !before.explanation.is_empty() => drop(headers.remove("x-last-death-explanation")),
+        Some(_) => {}
+    }
+    set_death_headers(headers, "last", &death);
+    let is_same = |known: &Death| known.queue == death.queue && known.reason == death.reason;
+    if let Some(known) = message.deaths.iter().position(is_same) {
+        let before = message.deaths.remove(known);
+        death.count += before.count;
+        death.first_at_ms = before.first_at_ms;
+        if is_amqp {
+            // RabbitMQ keeps the route of the first occurrence.
+            (death.exchange, death.routing_key) = (before.exchange, before.routing_key);
+            death.had_additional_keys = before.had_additional_keys;
+        }
+        // The removed history entry may have marked the point at which the message was redriven. If so, preserve that
+        // marker by moving it to the next older entry.
+        if before.redriven
+            && let Some(older) = message.deaths.get_mut(known)
+        {
+            older.redriven = true;
+        }
+    }
+    message.deaths.insert(0, death);
+    message.deaths.truncate(DEATHS_MAX);
+    let count: u64 = message.deaths.iter().map(|death| death.count).sum();
+    message.content.headers.insert("x-death-count".to_owned(), count.to_string());
+}
+
+fn set_death_headers(headers: &mut BTreeMap<String, String>, which: &str, death: &Death) {
+    headers.insert(format!("x-{which}-death-queue"), death.queue.clone());
+    headers.insert(format!("x-{which}-death-reason"), death.reason().name().to_owned());
+    headers.insert(format!("x-{which}-death-exchange"), death.exchange.clone());
+    if !death.explanation.is_empty() {
+        headers.insert(format!("x-{which}-death-explanation"), death.explanation.clone());
+    }
+}

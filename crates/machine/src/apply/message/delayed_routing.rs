@@ -1,0 +1,42 @@
+//! Exchanges that delay routing until a message is due, as RabbitMQ's delayed message plugin does.
+//!
+//! In the meantime, the message waits in the exchange's *holding queue*, where it can be listed, recalled and
+//! rescheduled as usual. It is never delivered from the holding queue. Instead, it is routed using the bindings that
+//! exist at its due time.
+
+use super::enqueue::Draft;
+use super::fan_out::Progress;
+use super::{fan_out, targets};
+use crate::apply::step::{Departure, Step};
+use crate::command::{Due, HOLDING_QUEUE_SUFFIX};
+use crate::limits::CASCADE_COPIES_MAX;
+use crate::record::{MessageRecord, encoded_len};
+use crate::store::{Store, StoreResult};
+
+/// Routes a delayed message that has become due, copying it to the next batch of target queues.
+pub fn send(
+    step: &mut Step<'_, impl Store>,
+    departure: &Departure,
+    mut message: MessageRecord,
+) -> StoreResult<Progress> {
+    let Departure { queue_id, row, .. } = departure;
+    targets::mark_delay_applied(step.meta, &mut message.content);
+    // Routing resumes at the delayed exchange, which is not always the exchange that the message was published to.
+    let exchange = step.queues[*queue_id].name.strip_suffix(HOLDING_QUEUE_SUFFIX).unwrap_or_default().to_owned();
+    let mut targets = fan_out::targets(step, &exchange, &message.routing_key, &message);
+    let MessageRecord { at_least_once, cascade_copies, .. } = message;
+    if at_least_once && targets.queues.is_empty() && row.reached == 0 {
+        step.budget.charge_background(0, 1, encoded_len(&message));
+        return Ok(Progress::Blocked);
+    }
+    let mut draft = Draft::moved(message, &row.ticket, Due::After(0));
+    draft.row.cascade_copies = cascade_copies.saturating_mul(targets.queues.len() as u32).min(CASCADE_COPIES_MAX);
+    if !at_least_once {
+        fan_out::skip_full(step, &mut targets, &draft);
+    }
+    if row.reached == 0 {
+        let totals = &mut step.queues.modify(*queue_id).totals;
+        *if targets.queues.is_empty() { &mut totals.unroutable } else { &mut totals.routed } += 1;
+    }
+    fan_out::store_batch(step, draft, &targets, row.reached)
+}

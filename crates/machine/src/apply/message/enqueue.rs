@@ -1,0 +1,179 @@
+//! Stores a new message in a queue.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::removal::Removal;
+use super::targets::Targets;
+use super::{delay, dispatch, overflow, removal};
+use crate::apply::step::Step;
+use crate::command::{Due, PublishMessage};
+use crate::limits::DEDUPE_WINDOW_MS_DEFAULT;
+use crate::record::{DeathReason, DedupeKind, MessageRecord, Ticket, min_nonzero};
+use crate::state::{Counter, Load, Meta, shared_bodies};
+use crate::store::{Position, Store, StoreResult, Table, key};
+
+/// A message that is about to be stored.
+#[derive(Debug, Clone)]
+pub(crate) struct Draft {
+    /// The message record to store. [`insert`] applies the queue's settings to it and fills in the due and expiry
+    /// times.
+    pub row: MessageRecord,
+    /// The size of the message body. It is tracked separately because a shared body is stored outside the message
+    /// record.
+    pub body_bytes: u64,
+    pub due: Due,
+    pub dedupe: DedupeKind,
+    /// Whether routing is deferred until the message is due. See [`Ticket::routes_due`].
+    pub routes_due: bool,
+}
+
+impl Draft {
+    /// Prepares a newly published message for storage.
+    #[inline]
+    pub fn published(message: PublishMessage, now_ms: u64) -> Draft {
+        let (due, body_bytes) = (Due::requested_by(&message), message.content.body.len() as u64);
+        let dedupe = match (message.dedupe_id.as_str(), message.unique) {
+            ("", _) => DedupeKind::None,
+            (_, true) => DedupeKind::Unique,
+            (_, false) => DedupeKind::Window,
+        };
+        let row = MessageRecord {
+            content: message.content,
+            priority: message.priority,
+            published_at_ms: now_ms,
+            ready_at_ms: 0,
+            expires_at_ms: 0,
+            // With the default exchange, the routing key is just the queue's name, so it does not need to be stored.
+            routing_key: if message.exchange.is_empty() { String::new() } else { message.routing_key },
+            exchange: message.exchange,
+            group: message.group,
+            ttl_ms: message.ttl_ms,
+            expire_at_ms: message.expire_at_ms,
+            shared_body: 0,
+            deaths: Vec::new(),
+            dedupe_id: message.dedupe_id,
+            additional_keys: Vec::new(),
+            zero_ttl: message.zero_ttl,
+            published_priority: 0,
+            at_least_once: false,
+            cascade_copies: 0,
+        };
+        Draft { row, body_bytes, due, dedupe, routes_due: false }
+    }
+
+    /// Prepares a message that is being moved from another queue. The message is not deduplicated again.
+    pub fn moved(row: MessageRecord, ticket: &Ticket, due: Due) -> Draft {
+        let row = MessageRecord {
+            dedupe_id: String::new(),
+            zero_ttl: row.zero_ttl && row.ttl_ms != 0,
+            priority: row.priority.max(row.published_priority),
+            published_priority: 0,
+            at_least_once: false,
+            cascade_copies: 0,
+            ..row
+        };
+        Draft { row, body_bytes: ticket.bytes, due, dedupe: DedupeKind::None, routes_due: false }
+    }
+
+    /// Applies the message's `x-delay` header if the copy for `queue_id` has reached a delayed exchange. A later due
+    /// time that the publisher requested in another way still holds.
+    pub fn addressed_to(self, queue_id: u64, targets: &Targets) -> Draft {
+        let routes_due = targets.holding.contains(&queue_id);
+        match targets.delay_ms {
+            Some(delay_ms) if routes_due || targets.delays_all => {
+                let now_ms = self.row.published_at_ms;
+                Draft {
+                    due: Due::At(self.due.resolve(now_ms, 0).max(now_ms.saturating_add(delay_ms))),
+                    routes_due,
+                    ..self
+                }
+            }
+            _ => self,
+        }
+    }
+
+    pub fn load(&self) -> Load {
+        Load::single(self.body_bytes, self.row.content.headers_bytes() as u64)
+    }
+
+    /// Prepares the body to be shared by `copies` copies of the message. If there are several copies, moves the body to
+    /// reference-counted storage. If the body is already shared, increases its reference count instead.
+    pub fn share_body(&mut self, store: &mut impl Store, meta: &Meta, copies: usize) -> StoreResult<()> {
+        if self.row.shared_body != 0 || copies < 2 {
+            return shared_bodies::retain(store, self.row.shared_body, copies);
+        }
+        self.row.shared_body = shared_bodies::insert(store, meta, std::mem::take(&mut self.row.content.body), copies);
+        Ok(())
+    }
+}
+
+/// Stores a message and returns its sequence number. The caller decides whether a full queue accepts the message. A
+/// full queue with `reject-publish-dlx` dead-letters it immediately.
+pub fn insert(step: &mut Step<'_, impl Store>, queue_id: u64, draft: Draft) -> StoreResult<u64> {
+    let (now_ms, sequence) = (step.clock.now_ms(), step.meta.next(Counter::Sequence));
+    let queue = step.queues.modify(queue_id);
+    let overflows = queue.settings().dead_letters_rejected() && overflow::rejects_publish(queue, draft.load());
+    let (priority, mut row) = (draft.row.priority, draft.row);
+    row.priority = queue.clamp_priority(priority).into();
+    if let Some(amqp) = queue.settings().amqp {
+        row.published_priority = if priority > row.priority { priority } else { 0 };
+        row.zero_ttl |= amqp.zero_ttl;
+    }
+    row.ready_at_ms = draft.due.resolve(now_ms, queue.settings().default_delay_ms);
+    row.ttl_ms = min_nonzero(row.ttl_ms, queue.settings().message_ttl_ms);
+    row.expires_at_ms = row.expiry_if_ready_at(row.ready_at_ms);
+    // Copy the body, because it is a slice of the log entry's buffer. Otherwise, one long-lived message would keep the
+    // whole entry in memory.
+    row.content.body = Bytes::copy_from_slice(&row.content.body);
+    let ticket = Ticket {
+        priority: row.priority,
+        expires_at_ms: row.expires_at_ms,
+        bytes: draft.body_bytes,
+        shared_body: row.shared_body,
+        message_id: hash_or_zero(&row.content.message_id),
+        group: hash_or_zero(&row.group),
+        dedupe: draft.dedupe.into(),
+        metadata_bytes: row.metadata_bytes(),
+        headers_bytes: row.content.headers_bytes() as u64,
+        routes_due: draft.routes_due,
+        zero_ttl: row.zero_ttl,
+        ..Ticket::default()
+    };
+    queue.record_activity(step.clock);
+    queue.totals.published += 1;
+    queue.bytes += ticket.size();
+    // The retry of a rejected message must not be mistaken for a duplicate.
+    if draft.dedupe != DedupeKind::None && !overflows {
+        let until_ms = match (draft.dedupe, queue.settings().dedupe_window_ms) {
+            (DedupeKind::Unique, _) => None,
+            (_, 0) => Some(step.clock.deadline_after(DEDUPE_WINDOW_MS_DEFAULT)),
+            (_, window_ms) => Some(step.clock.deadline_after(window_ms)),
+        };
+        queue.dedupe.insert(step.store, step.timers, &row.dedupe_id, sequence, until_ms)?;
+    }
+    let row = Arc::new(row);
+    step.store.put(Table::Messages, &key::message(queue_id, sequence), Arc::clone(&row));
+    if ticket.message_id != 0 {
+        step.store.put(Table::MessageIds, &key::message_id(queue_id, ticket.message_id, sequence), Bytes::new());
+    }
+    let position = Position { ready_at_ms: row.ready_at_ms, sequence };
+    if overflows || ticket.is_expired(now_ms) {
+        let reason = if overflows { DeathReason::Overflow } else { DeathReason::Expired };
+        // Clear `expires_at_ms`, because no expiry timer has been created for this message.
+        removal::end(step, queue_id, sequence, &Ticket { expires_at_ms: 0, ..ticket }, Removal::Died(reason))?;
+    } else if position.ready_at_ms > now_ms {
+        delay::schedule(step, queue_id, position, ticket);
+    } else {
+        step.timers.arm_expiry(step.store, queue_id, position, ticket);
+        // Pass the message record to the delivery code only if the body is stored inline. If the body is shared between
+        // queues, the leader must read the message from the state store.
+        dispatch::admit(step, queue_id, position, ticket, (row.shared_body == 0).then_some(row))?;
+    }
+    Ok(sequence)
+}
+
+fn hash_or_zero(name: &str) -> u64 {
+    if name.is_empty() { 0 } else { key::hash(name) }
+}

@@ -1,0 +1,84 @@
+//! Copies a message to its target queues when it is dead-lettered, or when it becomes due in an exchange's holding
+//! queue.
+//!
+//! There is no client to return an error to, so the copies may push a queue over its limits. The exception is
+//! [`skip_full`]. A large fan-out is split into batches.
+
+use std::collections::BTreeSet;
+
+use super::enqueue::Draft;
+use super::targets::{Routes, Targets};
+use super::{enqueue, overflow};
+use crate::apply::step::Step;
+use crate::command::keys_bytes;
+use crate::limits::{FAN_OUT_BATCH_BYTES_MAX, ROUTING_COST_MAX};
+use crate::record::{MessageRecord, encoded_len};
+use crate::store::{Store, StoreResult};
+
+/// The outcome of one attempt to route a message.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Progress {
+    /// Every target queue, if any, has its copy.
+    Done,
+    /// More batches remain. Contains the ID of the last queue in this batch.
+    Reached(u64),
+    /// Nothing was stored, and the message must be retained.
+    Blocked,
+}
+
+/// Routes a stored message through `exchange`. The routing cost counts against the log entry's work budget.
+pub fn targets(step: &mut Step<'_, impl Store>, exchange: &str, key: &str, message: &MessageRecord) -> Targets {
+    let keys: Vec<&str> = std::iter::once(key).chain(message.additional_keys.iter().map(String::as_str)).collect();
+    if exchange.is_empty() {
+        return keys
+            .into_iter()
+            .filter_map(|key| step.queues.names().get(key).copied())
+            .collect::<BTreeSet<_>>()
+            .into();
+    }
+    let mut budget = ROUTING_COST_MAX;
+    let routes = Routes { meta: step.meta, queues: step.queues, topology: step.topology };
+    let found = routes.find(exchange, &keys, &message.content, &mut budget);
+    step.budget.charge_background(ROUTING_COST_MAX - budget, 0, 0);
+    // The message is unroutable if the exchange does not exist or a routing limit is exceeded.
+    found.unwrap_or_default()
+}
+
+/// Removes the full AMQP queues with `reject-publish` from `targets`. As in RabbitMQ, they also reject messages that do
+/// not come directly from a publisher.
+pub fn skip_full(step: &mut Step<'_, impl Store>, targets: &mut Targets, draft: &Draft) {
+    let size = draft.load();
+    targets.queues.retain(|&id| {
+        let queue = &step.queues[id];
+        let is_skipped = overflow::rejects_publish(queue, size) && !queue.settings().dead_letters_rejected();
+        if is_skipped {
+            step.queues.modify(id).totals.refused += 1;
+        }
+        !is_skipped
+    });
+}
+
+/// Copies a message to the next batch of target queues, skipping queue IDs up to and including `after`.
+pub fn store_batch(
+    step: &mut Step<'_, impl Store>,
+    mut draft: Draft,
+    targets: &Targets,
+    after: u64,
+) -> StoreResult<Progress> {
+    let row = &draft.row;
+    let (body_bytes, copy_bytes) =
+        (row.content.body.len(), row.content.copy_bytes() + keys_bytes(&row.additional_keys));
+    let row_bytes = copy_bytes + row.deaths.iter().map(encoded_len).sum::<usize>();
+    // Each batch reads and stores the body once, so a larger body needs a larger batch to amortize that cost.
+    let batch_max = (FAN_OUT_BATCH_BYTES_MAX.max(body_bytes) / row_bytes.max(1)).max(1);
+    let mut remaining = targets.queues.iter().copied().filter(|target| *target > after);
+    let batch: Vec<u64> = remaining.by_ref().take(batch_max).collect();
+    step.budget.charge_background(0, batch.len() + 1, body_bytes + copy_bytes * batch.len().max(1));
+    draft.share_body(step.store, step.meta, batch.len())?;
+    let size = draft.load();
+    for target in &batch {
+        overflow::admit_forced(step, *target, size, draft.row.priority)?;
+        enqueue::insert(step, *target, draft.clone().addressed_to(*target, targets))?;
+    }
+    Ok(remaining.next().and(batch.last().copied()).map_or(Progress::Done, Progress::Reached))
+}

@@ -1,0 +1,99 @@
+//! Follow-up work that runs after each command. Dead letters and due messages are routed to their target queues, and
+//! newly available messages are delivered.
+
+use std::sync::Arc;
+
+use super::fan_out::Progress;
+use super::{dead_letter, delayed_routing, dispatch, retention};
+use crate::apply::step::{Departure, Step};
+use crate::limits::RELEASE_STEP_MAX;
+use crate::record::{DeathRecord, encode};
+use crate::state::messages;
+use crate::store::{Store, StoreResult, Timer, TimerKind};
+
+/// Runs all work that the last command queued. Routing that exceeds the log entry's work budget is deferred to a later
+/// entry.
+///
+/// Dead-lettering a message can trigger a delivery, which in turn can dead-letter more messages. This function uses a
+/// loop so that such chains do not cause deep recursion.
+pub fn run(step: &mut Step<'_, impl Store>) -> StoreResult<()> {
+    loop {
+        if let Some(departure) = step.departures.pop_front() {
+            if step.budget.is_exhausted() { defer(step, &departure) } else { send(step, departure)? }
+        } else if let Some(queue_id) = step.unblocked.pop_first() {
+            if step.queues.live(queue_id).is_some() {
+                dispatch::run_and_wake(step, queue_id)?;
+            }
+        } else {
+            return Ok(());
+        }
+    }
+}
+
+/// Resumes routing a message that was deferred because an earlier log entry exhausted its work budget.
+pub fn on_timer(step: &mut Step<'_, impl Store>, timer: Timer, row: DeathRecord) -> StoreResult<()> {
+    // Skip the message if its queue was deleted and is already being cleaned up. The cleanup will remove the message.
+    // The count of messages awaiting routing needs no update, because cleanup only starts once that count is zero.
+    if step.queues.try_modify(timer.queue).is_none_or(|queue| queue.is_sweepable()) {
+        return Ok(());
+    }
+    step.queues.adjust_deferred(timer.queue, -1);
+    send(step, Departure { queue_id: timer.queue, sequence: timer.sequence, row })
+}
+
+/// Tries to route the next batch of retained dead letters, if a scan is due.
+pub fn retry_retained(step: &mut Step<'_, impl Store>) -> StoreResult<()> {
+    if retention::next_due_ms(step.meta, step.clock).is_none_or(|due_ms| due_ms > step.clock.now_ms()) {
+        return Ok(());
+    }
+    // The extra message marks the start of the next batch.
+    let (mut batch, mut made_progress) = (retention::next_batch(step, RELEASE_STEP_MAX + 1)?.into_iter(), false);
+    for departure in batch.by_ref().take(RELEASE_STEP_MAX) {
+        let Departure { queue_id, sequence, .. } = departure;
+        let progress = if step.queues.live(queue_id).is_some() { route(step, &departure)? } else { Progress::Blocked };
+        if progress != Progress::Blocked {
+            retention::remove(step, queue_id, sequence, &departure.row.ticket);
+            step.queues.modify(queue_id).bytes -= departure.row.ticket.size();
+            record(step, departure, progress)?;
+            made_progress = true;
+        }
+        if step.budget.is_exhausted() {
+            break;
+        }
+    }
+    retention::finish_batch(step, batch.next(), made_progress);
+    run(step)
+}
+
+fn send(step: &mut Step<'_, impl Store>, departure: Departure) -> StoreResult<()> {
+    let progress = route(step, &departure)?;
+    record(step, departure, progress)
+}
+
+fn route(step: &mut Step<'_, impl Store>, departure: &Departure) -> StoreResult<Progress> {
+    match messages::read_row(step.store, departure.queue_id, departure.sequence)?.map(Arc::unwrap_or_clone) {
+        Some(message) if departure.row.is_routed => delayed_routing::send(step, departure, message),
+        Some(message) => dead_letter::send(step, departure, message),
+        None => Ok(Progress::Done),
+    }
+}
+
+/// Deletes, defers or retains the original message after a routing attempt.
+fn record(step: &mut Step<'_, impl Store>, mut departure: Departure, progress: Progress) -> StoreResult<()> {
+    match progress {
+        Progress::Done => messages::erase(step.store, departure.queue_id, departure.sequence, &departure.row.ticket)?,
+        Progress::Reached(queue_id) => {
+            departure.row.reached = queue_id;
+            defer(step, &departure);
+        }
+        Progress::Blocked => retention::insert(step, departure),
+    }
+    Ok(())
+}
+
+fn defer(step: &mut Step<'_, impl Store>, departure: &Departure) {
+    let Departure { queue_id, sequence, .. } = *departure;
+    let timer = Timer { at_ms: step.clock.deadline_after(1), kind: TimerKind::Death, queue: queue_id, sequence };
+    step.timers.put_window(step.store, timer, encode(&departure.row).into());
+    step.queues.adjust_deferred(queue_id, 1);
+}

@@ -1,0 +1,91 @@
+//! Removes messages from their queues.
+
+use crate::apply::step::{Departure, Step};
+use crate::record::{DeathReason, DeathRecord, DedupeKind, EndingKind, EndingRecord, Ticket, Totals};
+use crate::state::messages;
+use crate::store::{Store, StoreResult};
+
+/// The reason that a message is removed from its queue.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Removal {
+    Acknowledged,
+    Recalled,
+    /// The message was dropped from a full queue without being dead-lettered.
+    Evicted,
+    /// The message is dead-lettered, or dropped if the queue has no dead-letter target.
+    Died(DeathReason),
+    Redriven,
+    /// The message became due in an exchange's holding queue, and is now routed to its target queues.
+    Routed,
+}
+
+impl Removal {
+    /// Returns the final outcome to record for the removed message, or `None` if no outcome is recorded.
+    fn kind(self) -> Option<EndingKind> {
+        match self {
+            Removal::Acknowledged => Some(EndingKind::Acknowledged),
+            Removal::Recalled => Some(EndingKind::Recalled),
+            Removal::Died(DeathReason::Expired) => Some(EndingKind::Expired),
+            Removal::Evicted | Removal::Died(_) => Some(EndingKind::Discarded),
+            // Record no outcome for a message that moved to another queue. Later lookups report it as gone.
+            Removal::Redriven | Removal::Routed => None,
+        }
+    }
+}
+
+/// Removes a message from its queue. The caller must already have taken the message out of the scheduled, ready or
+/// leased state. Any routing to other queues is deferred until the current command completes.
+pub fn end(
+    step: &mut Step<'_, impl Store>,
+    queue_id: u64,
+    sequence: u64,
+    ticket: &Ticket,
+    removal: Removal,
+) -> StoreResult<()> {
+    step.timers.disarm_expiry(step.store, queue_id, sequence, ticket.expires_at_ms)?;
+    if ticket.group != 0 {
+        step.ordering_groups(queue_id).advance(sequence, ticket)?;
+    }
+    let queue = step.queues.modify(queue_id);
+    if let Some(kind) = removal.kind() {
+        let outcome = EndingRecord { sequence, kind: kind.into(), message_id: ticket.message_id };
+        step.outcomes.append(queue_id, &queue.outcomes, outcome);
+        queue.outcomes.append(step.store, queue_id, outcome)?;
+    }
+    let frees_id =
+        matches!((ticket.dedupe(), removal), (DedupeKind::Unique, _) | (DedupeKind::Window, Removal::Recalled));
+    if frees_id && let Some(message) = messages::read_row(step.store, queue_id, sequence)? {
+        queue.dedupe.remove(step.store, &message.dedupe_id, sequence)?;
+    }
+    queue.record_activity(step.clock);
+    queue.bytes -= ticket.size();
+    count(&mut queue.totals, removal);
+    let row = match removal {
+        Removal::Died(reason) if queue.settings().dead_letter.is_some() => {
+            DeathRecord { ticket: *ticket, reason: reason.into(), ..DeathRecord::default() }
+        }
+        Removal::Routed => DeathRecord { ticket: *ticket, is_routed: true, ..DeathRecord::default() },
+        _ => return messages::erase(step.store, queue_id, sequence, ticket),
+    };
+    step.departures.push_back(Departure { queue_id, sequence, row });
+    Ok(())
+}
+
+/// Removes a message whose TTL has expired.
+pub fn expire(step: &mut Step<'_, impl Store>, queue_id: u64, sequence: u64, ticket: &Ticket) -> StoreResult<()> {
+    end(step, queue_id, sequence, ticket, Removal::Died(DeathReason::Expired))
+}
+
+fn count(totals: &mut Totals, removal: Removal) {
+    match removal {
+        Removal::Acknowledged => totals.acknowledged += 1,
+        Removal::Recalled => totals.recalled += 1,
+        Removal::Evicted | Removal::Died(DeathReason::Overflow) => totals.overflowed += 1,
+        Removal::Died(DeathReason::Expired) => totals.expired += 1,
+        Removal::Died(DeathReason::Rejected) => totals.rejected += 1,
+        Removal::Died(DeathReason::DeliveryLimit) => totals.exhausted += 1,
+        Removal::Redriven => totals.redriven += 1,
+        // The statistics are updated later, when routing determines whether the message matches any queue.
+        Removal::Routed => {}
+    }
+}

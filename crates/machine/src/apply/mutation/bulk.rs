@@ -1,0 +1,67 @@
+//! Recalls, reschedules, expires or redrives all messages that match a filter. Each command processes one batch of
+//! messages.
+
+use super::action;
+use crate::apply::error::ApplyResult;
+use crate::apply::step::Step;
+use crate::command::{MutateMatching, Mutation, RedriveMatching};
+use crate::limits::{MUTATE_BYTES_MAX, MUTATE_STEP_MAX};
+use crate::state::{FilterScan, Phase, Plan, messages};
+use crate::store::{Position, Store, StoreResult, Table, key};
+
+/// Recalls, reschedules or expires the next batch of messages that match the command's filter.
+pub fn mutate(step: &mut Step<'_, impl Store>, command: &MutateMatching) -> ApplyResult {
+    run(step, FilterScan::mutation(step.queues, step.meta, step.clock.now_ms(), command)?)
+}
+
+/// Redrives the next batch of messages that match the command's filter.
+pub fn redrive(step: &mut Step<'_, impl Store>, command: &RedriveMatching) -> ApplyResult {
+    run(step, FilterScan::redrive(step.queues, step.meta, step.clock.now_ms(), command)?)
+}
+
+fn run(step: &mut Step<'_, impl Store>, mut scan: FilterScan<'_>) -> ApplyResult {
+    while scan.progress.examined < MUTATE_STEP_MAX as u64 {
+        let Some(page) = scan.next_page(step.store, step.queues)? else { return Ok(scan.reply(false)) };
+        let page_end = page.last().map(|(row_key, _)| row_key.to_vec()).unwrap_or_default();
+        for row in page {
+            match (scan.visit(step.store, step.queues, step.clock.now_ms(), row)?, scan.plan) {
+                (None, _) => {}
+                (Some(found), Plan::Redrive(to)) => action::redrive(step, &mut scan, &found, to)?,
+                (Some(found), Plan::Mutate(mutation)) => {
+                    action::mutate(step, scan.queue_id, &found, mutation)?;
+                    scan.progress.mutated += 1;
+                    scan.progress.unchanged -=
+                        i64::from(will_revisit(step, &scan, found.position.sequence, &page_end)?);
+                }
+            }
+            if scan.progress.bytes_read >= MUTATE_BYTES_MAX {
+                return Ok(scan.reply(true));
+            }
+        }
+    }
+    Ok(scan.reply(true))
+}
+
+/// Returns whether the scan will encounter a rescheduled message again at its new position. The caller uses this to
+/// avoid counting the message twice.
+fn will_revisit(
+    step: &Step<'_, impl Store>,
+    scan: &FilterScan<'_>,
+    sequence: u64,
+    page_end: &[u8],
+) -> StoreResult<bool> {
+    let (Phase::Scheduled, Plan::Mutate(Mutation::Reschedule(to))) = (scan.phase(), scan.plan) else {
+        return Ok(false);
+    };
+    let now_ms = step.clock.now_ms();
+    let ready_at_ms = to.due_ms(now_ms).max(now_ms);
+    if !scan.filter.matches_due_time(ready_at_ms) {
+        return Ok(false);
+    }
+    // Check that the message still exists, because rescheduling may have caused it to expire.
+    if ready_at_ms > now_ms {
+        let row_key = key::due(scan.queue_id, Position { ready_at_ms, sequence });
+        return Ok(row_key[..] > *page_end && step.store.get(Table::Due, &row_key)?.is_some());
+    }
+    Ok(scan.includes(Phase::Ready) && messages::locate(step.store, &step.queues[scan.queue_id], sequence)?.is_some())
+}

@@ -1,0 +1,169 @@
+//! Stores published messages in their queues, subject to deduplication and queue limits.
+
+use super::route;
+use super::route::Route;
+use crate::apply::error::ApplyResult;
+use crate::apply::message::enqueue::Draft;
+use crate::apply::message::targets::Targets;
+use crate::apply::message::{enqueue, overflow};
+use crate::apply::step::Step;
+use crate::command::PublishMessage;
+use crate::limits::DEDUPE_ENTRIES_MAX;
+use crate::reply::{Effect, OriginalState, PublishResult, RoutedCopy};
+use crate::state::{MessageState, Queue, messages};
+use crate::store::{Store, StoreRead, StoreResult};
+
+/// Whether a full queue may reject a message.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Limits {
+    Enforce,
+    /// The messages cannot be rejected, because they belong to a transaction that has already checked the queue limits
+    /// and applied its acks.
+    Checked,
+}
+
+/// Routes and stores messages. If routing fails for any message, none are stored.
+pub fn all(
+    step: &mut Step<'_, impl Store>,
+    messages: Vec<PublishMessage>,
+    limits: Limits,
+) -> ApplyResult<Vec<PublishResult>> {
+    let routes = route::all(step, &messages)?;
+    let mut results = Vec::with_capacity(messages.len());
+    for (message, route) in messages.into_iter().zip(routes) {
+        results.push(match route {
+            // Fast path: the message goes directly to one queue and needs no special handling.
+            Route::Named(queue_id)
+                if message.dedupe_id.is_empty()
+                    && !message.from_x_delay
+                    && !step.queues[queue_id].settings().dead_letters_rejected() =>
+            {
+                if overflow::admit(step, queue_id, &message)? || limits == Limits::Checked {
+                    let draft = Draft::published(message, step.clock.now_ms());
+                    PublishResult::Stored { sequence: enqueue::insert(step, queue_id, draft)? }
+                } else {
+                    reject(step, queue_id)
+                }
+            }
+            route => store_routed(step, message, route, limits)?,
+        });
+    }
+    Ok(results)
+}
+
+fn store_routed(
+    step: &mut Step<'_, impl Store>,
+    message: PublishMessage,
+    route: Route,
+    limits: Limits,
+) -> StoreResult<PublishResult> {
+    let route = held_original(step, &message)?.map_or(route, Route::Held);
+    // Each element of `copies` is `(queue_id, sequence, is_duplicate)`. For a duplicate, `sequence` is the sequence
+    // number of the original message.
+    let (mut copies, mut targets) = (Vec::new(), Vec::new());
+    for queue_id in route.queues() {
+        let queue = step.queues.modify(queue_id);
+        let is_index_full = !message.dedupe_id.is_empty() && queue.dedupe.count() >= DEDUPE_ENTRIES_MAX;
+        match queue.dedupe.find(step.store, step.clock, &message.dedupe_id)? {
+            Some(sequence) => {
+                queue.totals.deduplicated += 1;
+                queue.record_activity(step.clock);
+                copies.push((queue_id, sequence, true));
+            }
+            None if is_index_full && limits == Limits::Enforce => return Ok(reject(step, queue_id)),
+            None => targets.push(queue_id),
+        }
+    }
+    let mut rejected = None;
+    for queue_id in std::mem::take(&mut targets) {
+        if overflow::admit(step, queue_id, &message)? || limits == Limits::Checked {
+            targets.push(queue_id);
+        } else if message.independent {
+            rejected = Some(reject(step, queue_id));
+            // If dead letters cannot leave the queue, rejected publishes must not pile up in it.
+            let queue = &step.queues[queue_id];
+            targets.extend((queue.settings().dead_letters_rejected() && queue.retained == 0).then_some(queue_id));
+        } else {
+            return Ok(reject(step, queue_id));
+        }
+    }
+    for (queue_id, sequence) in store_copies(step, message, &route, targets)? {
+        copies.push((queue_id, sequence, false));
+    }
+    copies.sort_unstable();
+    let describe = |&(queue_id, sequence, is_duplicate): &(u64, u64, bool)| {
+        let queue = &step.queues[queue_id];
+        let first = if is_duplicate { Some(original_state(step.store, queue, sequence)?) } else { None };
+        Ok(RoutedCopy { queue: queue.name.clone(), sequence, first })
+    };
+    Ok(match (rejected, route, copies.as_slice()) {
+        (Some(rejected), ..) => rejected,
+        (None, _, []) => PublishResult::Unroutable,
+        (None, Route::Named(_), &[(_, sequence, false)]) => PublishResult::Stored { sequence },
+        (None, _, copies) => PublishResult::Routed(copies.iter().map(describe).collect::<StoreResult<_>>()?),
+    })
+}
+
+/// Stores a copy of the message in each of `queues`, and returns the queue IDs with the new sequence numbers.
+fn store_copies(
+    step: &mut Step<'_, impl Store>,
+    message: PublishMessage,
+    route: &Route,
+    queues: Vec<u64>,
+) -> StoreResult<Vec<(u64, u64)>> {
+    let targets = if let Route::Found(targets) = route { targets } else { &Targets::default() };
+    if message.from_x_delay && targets.delay_ms.is_none() {
+        queues.iter().for_each(|queue_id| report_ignored_delay(step, *queue_id));
+    }
+    let keys = message.stored_keys(step.meta.has_v0_2()).to_vec();
+    let primary_key = (!keys.is_empty()).then(|| message.routing_key.clone());
+    let mut draft = Draft::published(message, step.clock.now_ms());
+    draft.routes_due = matches!(route, Route::Held(_));
+    if let Some(primary_key) = primary_key {
+        (draft.row.routing_key, draft.row.additional_keys) = (primary_key, keys);
+    }
+    draft.share_body(step.store, step.meta, queues.len())?;
+    std::iter::repeat_n(draft, queues.len())
+        .zip(queues)
+        .map(|(draft, id)| Ok((id, enqueue::insert(step, id, draft.addressed_to(id, targets))?)))
+        .collect()
+}
+
+fn report_ignored_delay(step: &mut Step<'_, impl Store>, queue_id: u64) {
+    let queue = step.queues.modify(queue_id);
+    queue.totals.delays_ignored += 1;
+    if queue.totals.delays_ignored == 1 {
+        step.applied.effects.push(Effect::DelayIgnored { queue: queue.name.clone() });
+    }
+}
+
+/// Looks up the message's dedupe ID in the holding queue, which stores the exchange's delayed messages. Returns the ID
+/// of that queue if the message is a duplicate.
+///
+/// A publish that is retried after its due time bypasses the holding queue. Without this check, the message would be
+/// stored twice.
+fn held_original(step: &Step<'_, impl Store>, message: &PublishMessage) -> StoreResult<Option<u64>> {
+    let is_delayed = || step.topology.declaration(&message.exchange).is_some_and(|it| it.routes_when_due);
+    if message.dedupe_id.is_empty() || !is_delayed() {
+        return Ok(None);
+    }
+    let Some(queue_id) = step.queues.holding_queue(&message.exchange) else { return Ok(None) };
+    Ok(step.queues[queue_id].dedupe.find(step.store, step.clock, &message.dedupe_id)?.map(|_| queue_id))
+}
+
+fn reject(step: &mut Step<'_, impl Store>, queue_id: u64) -> PublishResult {
+    let queue = step.queues.modify(queue_id);
+    queue.totals.refused += 1;
+    queue.record_activity(step.clock);
+    PublishResult::Rejected { queue: queue.name.clone() }
+}
+
+/// Returns the current state of the original message, to include in the reply to a duplicate publish.
+pub fn original_state(store: &impl StoreRead, queue: &Queue, sequence: u64) -> StoreResult<OriginalState> {
+    Ok(match messages::locate(store, queue, sequence)?.map(|found| found.state) {
+        Some(MessageState::Scheduled) => OriginalState::Scheduled,
+        Some(MessageState::Ready) => OriginalState::Ready,
+        Some(MessageState::Leased) => OriginalState::Leased,
+        Some(MessageState::Retained) | None => OriginalState::Gone,
+    })
+}

@@ -1,0 +1,95 @@
+//! Idempotent producers: a command takes effect only once, even if it is retried.
+
+use super::accept;
+use crate::apply::error::{ApplyError, ApplyResult};
+use crate::apply::step::Step;
+use crate::command::ProducerSequence;
+use crate::reply::{PublishResult, Reply};
+use crate::state::{Counter, Producers, Queues, Sequenced};
+use crate::store::{Store, StoreRead};
+
+/// Runs `handler` and stores its reply. If the command is a retry, returns the stored reply instead.
+///
+/// `is_other_kind` must return `true` for a reply that belongs to a different type of command. Such a reply means that
+/// the producer reused a sequence number, so the command is rejected.
+pub fn once<'a, S: Store>(
+    step: &mut Step<'a, S>,
+    producer: Option<ProducerSequence>,
+    is_other_kind: fn(&Reply) -> bool,
+    handler: impl FnOnce(&mut Step<'a, S>) -> ApplyResult,
+) -> ApplyResult {
+    let Some(producer) = producer else { return handler(step) };
+    let number = match step.producers.check(step.store, &producer, is_other_kind)? {
+        Sequenced::Next(row) => row.map(|row| row.number),
+        Sequenced::Answered(reply) => return refresh_duplicates(step.store, step.queues, reply),
+    };
+    let reply = handler(step).or_else(ApplyError::into_reply)?;
+    let elapsed_ms = step.clock.elapsed_ms();
+    let number = number.unwrap_or_else(|| {
+        let number = step.meta.next(Counter::Producer);
+        Producers::arm_idle_timer(step.store, step.timers, &producer.producer_id, number, elapsed_ms);
+        number
+    });
+    step.producers.record(step.store, producer, number, elapsed_ms, &reply);
+    Ok(reply)
+}
+
+/// Refreshes a stored reply before it is resent. Each result that reports a duplicate is updated with the current state
+/// of the original message.
+fn refresh_duplicates(store: &impl StoreRead, queues: &Queues, mut reply: Reply) -> ApplyResult {
+    let Reply::Published { results, .. } = &mut reply else { return Ok(reply) };
+    for result in results {
+        let PublishResult::Routed(copies) = result else { continue };
+        for copy in copies.iter_mut().filter(|copy| copy.first.is_some()) {
+            let Some(queue) = queues.find(&copy.queue) else { continue };
+            copy.first = Some(accept::original_state(store, queue, copy.sequence)?);
+        }
+    }
+    Ok(reply)
+}
+
+#[cfg(test)]
+mod tests {
+
+    use super::*;
+    use crate::command::{Command, DeclareQueue, Publish, PublishMessage, QueueSettings, scoped_to_user};
+    use crate::reply::Refusal;
+    use crate::{Machine, MemoryStore};
+
+    #[test]
+    fn producer_sequences_are_scoped_to_users_and_continue_unscoped_ones() {
+        let mut store = MemoryStore::default();
+        let mut machine = Machine::open(&store).unwrap();
+        let mut run = |command: Command| machine.apply(&mut store, 1, vec![command]).unwrap().replies.remove(0);
+        run(Command::adopt_current_format());
+        run(Command::DeclareQueue(DeclareQueue {
+            queue: "q".into(),
+            settings: QueueSettings::default(),
+            ..Default::default()
+        }));
+        let publish = |sequence| {
+            let producer = Some(ProducerSequence { producer_id: "orders".into(), sequence, ..Default::default() });
+            Command::Publish(Publish {
+                messages: vec![PublishMessage { routing_key: "q".into(), ..PublishMessage::default() }],
+                producer,
+            })
+        };
+        let stored = |reply: &Reply| match reply {
+            Reply::Published { results, duplicate, .. } => (results.clone(), *duplicate),
+            other => panic!("{other:?}"),
+        };
+        let (first, _) = stored(&run(publish(1)));
+        assert_eq!(
+            stored(&run(publish(1).scoped_to_user("ada"))),
+            (first, true),
+            "a retry must be recognized even if the first attempt was not scoped to a user"
+        );
+        let (second, _) = stored(&run(publish(2).scoped_to_user("ada")));
+        assert_eq!(stored(&run(publish(2).scoped_to_user("ada"))), (second.clone(), true));
+        let (others, is_repeated) = stored(&run(publish(2).scoped_to_user("eve")));
+        assert!(!is_repeated && others != second, "another user's sequence number must not count as a retry");
+        let gap = Refusal::SequenceGap { producer_id: "orders".into(), expected: 3, got: 7 };
+        assert_eq!(run(publish(7).scoped_to_user("ada")), Reply::Refused(gap));
+        assert_eq!(machine.producer(&store, &scoped_to_user("ada", "orders")).unwrap().unwrap().last_sequence, 2);
+    }
+}

@@ -1,0 +1,63 @@
+//! Transactions, which acknowledge and publish messages atomically.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::accept::Limits;
+use super::{accept, route};
+use crate::apply::consume::settle;
+use crate::apply::error::ApplyResult;
+use crate::apply::step::Step;
+use crate::command::{Ack, Overflow, PublishMessage};
+use crate::reply::{PublishResult, Refusal};
+use crate::state::{Load, Queues};
+use crate::store::Store;
+
+/// Runs a transaction. Checks that all leases are still valid and that the target queues have room, then applies the
+/// acks and publishes the messages.
+pub fn run(
+    step: &mut Step<'_, impl Store>,
+    acks: &[Ack],
+    messages: Vec<PublishMessage>,
+) -> ApplyResult<Vec<PublishResult>> {
+    let leaving = check_acks(step.queues, acks)?;
+    let mut incoming: BTreeMap<u64, Load> = BTreeMap::new();
+    for (message, route) in messages.iter().zip(route::all(step, &messages)?) {
+        for queue_id in route.queues() {
+            if step.queues[queue_id].dedupe.find(step.store, step.clock, &message.dedupe_id)?.is_none() {
+                incoming.entry(queue_id).or_default().add(Load::from(&message.content));
+            }
+        }
+    }
+    for (queue_id, incoming) in incoming {
+        let (queue, leaving) = (&step.queues[queue_id], leaving.get(&queue_id).copied().unwrap_or_default());
+        // Only the `Reject` policy can fail the transaction. The other overflow policies make room by evicting
+        // messages.
+        if queue.settings().overflow() == Overflow::Reject && !queue.fits(incoming, leaving) {
+            return Err(Refusal::QueueFull { queue: queue.name.clone() }.into());
+        }
+    }
+    for ack in acks {
+        settle::ack(step, ack)?;
+    }
+    accept::all(step, messages, Limits::Checked)
+}
+
+/// Returns the number and total size of the messages that `acks` would remove from each queue.
+///
+/// # Errors
+/// Fails if a queue does not exist, or if a lease is no longer valid or is listed twice.
+fn check_acks(queues: &Queues, acks: &[Ack]) -> Result<BTreeMap<u64, Load>, Refusal> {
+    let mut named = BTreeSet::new();
+    let mut leaving: BTreeMap<u64, Load> = BTreeMap::new();
+    for ack in acks {
+        let queue_id = queues.resolve(&ack.queue)?;
+        for lease in &ack.leases {
+            let row = queues[queue_id].leases.verify(lease).filter(|_| named.insert((queue_id, lease.sequence)));
+            let Some(row) = row else {
+                return Err(Refusal::LeaseLost { queue: ack.queue.clone(), sequence: lease.sequence });
+            };
+            leaving.entry(queue_id).or_default().add(Load::single(row.ticket.bytes, row.ticket.headers_bytes));
+        }
+    }
+    Ok(leaving)
+}

@@ -1,0 +1,67 @@
+//! Handlers that declare, delete and control schedules.
+
+pub(crate) mod firing;
+
+use super::error::ApplyResult;
+use super::step::Step;
+use crate::command::{ControlSchedule, DeclareSchedule, DeleteSchedule, ScheduleControl};
+use crate::recurrence::parse_timetable;
+use crate::reply::{Refusal, Reply};
+use crate::state::{Counter, Resource};
+use crate::store::Store;
+
+/// Creates or replaces a schedule. Succeeds if the schedule already exists with an equivalent definition.
+pub fn declare(step: &mut Step<'_, impl Store>, command: DeclareSchedule) -> ApplyResult {
+    let account = step.quotas.account(&command.owner);
+    let existing = step.schedules.names().get(&command.schedule).copied();
+    let mut bytes_before = 0;
+    if let Some(id) = existing {
+        let row = step.schedules[id].row();
+        if row.definition.is_equivalent(&command.definition) {
+            // Redeclaring a schedule transfers ownership to the declaring user. This lets the schedule fire again if
+            // its previous owner's account was deleted.
+            if row.owner != command.owner {
+                step.schedule_handler().set_owner(id, command.owner);
+            }
+            return Ok(Reply::ScheduleDeclared { created: false });
+        }
+        if !command.replace {
+            return Err(Refusal::ScheduleDiffers { schedule: command.schedule }.into());
+        }
+        if row.owner == command.owner {
+            bytes_before = row.definition.memory_bytes();
+        }
+    } else {
+        step.quotas.check(&account, Resource::Schedules, 1)?;
+    }
+    parse_timetable(&command.definition, step.tzdb.database())?;
+    step.quotas.check_growth(&account, Resource::DefinitionBytes, bytes_before, command.definition.memory_bytes())?;
+    let id = existing.unwrap_or_else(|| step.meta.next(Counter::Schedule));
+    step.schedule_handler().put(id, command);
+    Ok(Reply::ScheduleDeclared { created: existing.is_none() })
+}
+
+/// Deletes a schedule.
+pub fn delete(step: &mut Step<'_, impl Store>, command: &DeleteSchedule) -> ApplyResult {
+    let id = step.schedules.resolve(&command.schedule)?;
+    step.schedule_handler().remove(id);
+    Ok(Reply::Done)
+}
+
+/// Pauses, resumes or triggers a schedule.
+pub fn control(step: &mut Step<'_, impl Store>, command: &ControlSchedule) -> ApplyResult {
+    let (id, now_ms) = (step.schedules.resolve(&command.schedule)?, step.clock.now_ms());
+    match command.control() {
+        ScheduleControl::Trigger => {
+            let firing = firing::fire(step, id, 0)?;
+            step.schedules[id].write(step.store);
+            return Ok(Reply::Triggered { firing });
+        }
+        ScheduleControl::Resume if !step.schedules[id].row().paused => {}
+        control => {
+            step.schedules.modify(id).set_paused(control == ScheduleControl::Pause);
+            step.schedule_handler().plan(id, now_ms);
+        }
+    }
+    Ok(Reply::Done)
+}

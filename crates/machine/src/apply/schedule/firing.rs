@@ -1,0 +1,238 @@
+//! Fires schedules, sharing capacity fairly between users.
+//!
+//! Schedules and delayed messages both use timers, which fire in time order. One user with many schedules could
+//! therefore hold up all delayed messages indefinitely. To prevent this, each `Release` command fires only a few
+//! schedules. It marks the remaining due schedules as *pending* and removes their timers. Separate commands then fire
+//! the pending schedules, round-robin by user.
+
+use crate::apply::error::{ApplyError, ApplyResult};
+use crate::apply::publish::accept;
+use crate::apply::publish::accept::Limits;
+use crate::apply::step::Step;
+use crate::command::PublishMessage;
+use crate::limits::{COST_PER_COPY, FIRINGS_COST_MAX, FIRINGS_STEP_MAX};
+use crate::record::{FiringRecord, ScheduleRecord, UNROUTABLE};
+use crate::reply::{Effect, PublishResult, Refusal, Reply};
+use crate::store::{Store, StoreResult};
+
+/// The header that carries the name of the schedule that published a message.
+const SCHEDULE_HEADER: &str = "dwell-schedule";
+
+/// The header that carries the time at which the schedule was due, in milliseconds since the Unix epoch.
+const DUE_HEADER: &str = "dwell-schedule-due-ms";
+
+/// Fires a schedule that has become due. If other schedules are already waiting or the work budget is used up, marks
+/// the schedule as pending instead.
+pub fn on_timer(step: &mut Step<'_, impl Store>, id: u64, at_ms: u64) -> StoreResult<()> {
+    let Some(schedule) = step.schedules.by_id().get(&id) else { return Ok(()) };
+    let must_wait = step.schedules.has_pending() || step.budget.firings >= FIRINGS_COST_MAX;
+    if !must_wait || schedule.is_finished() {
+        return fire_and_charge(step, id);
+    }
+    step.schedules.defer(step.store, id, at_ms);
+    Ok(())
+}
+
+/// Fires pending schedules until the log entry's work budget is used up. The users who own the schedules are served
+/// round-robin.
+pub fn fire_pending(step: &mut Step<'_, impl Store>, mut turn: u64) -> ApplyResult {
+    let before = step.budget.firings;
+    while step.budget.firings - before < FIRINGS_COST_MAX
+        && !step.budget.is_exhausted()
+        && let Some(id) = step.schedules.next_pending(turn)
+    {
+        fire_and_charge(step, id)?;
+        turn = turn.wrapping_add(1);
+    }
+    Ok(Reply::Done)
+}
+
+fn fire_and_charge(step: &mut Step<'_, impl Store>, id: u64) -> StoreResult<()> {
+    let before = step.budget.background;
+    fire_due_times(step, id)?;
+    // Charge a minimum cost, because the schedule's record is written even if no message is published.
+    step.budget.firings += (step.budget.background - before).max(COST_PER_COPY);
+    Ok(())
+}
+
+/// Fires a schedule once for each due time that has passed. If the schedule has finished and its retention period has
+/// ended, removes the schedule instead.
+fn fire_due_times(step: &mut Step<'_, impl Store>, id: u64) -> StoreResult<()> {
+    let now_ms = step.clock.now_ms();
+    let schedule = step.schedules.activate(step.clock, id);
+    if schedule.is_finished() {
+        if !schedule.row().paused {
+            step.schedule_handler().remove(id);
+        }
+        return Ok(());
+    }
+    for held in schedule.start_firing(now_ms) {
+        let is_missed = step.schedules.modify(id).count_misfire(now_ms - held.at_ms);
+        fire_or_skip(step, id, held.due_ms, is_missed)?;
+    }
+    for _ in 0..FIRINGS_STEP_MAX {
+        if step.budget.is_exhausted() {
+            break;
+        }
+        let Some((due_ms, is_missed)) = step.schedules.modify(id).pop_due(now_ms) else { break };
+        fire_or_skip(step, id, due_ms, is_missed)?;
+    }
+    // Set the timer for the next due time. Subtract 1 ms, because `plan` treats the given time as an exclusive lower
+    // bound.
+    let after_ms = step.schedules[id].row().next_due_ms.checked_sub(1).unwrap_or(now_ms);
+    step.schedule_handler().plan(id, after_ms);
+    Ok(())
+}
+
+fn fire_or_skip(step: &mut Step<'_, impl Store>, id: u64, due_ms: u64, is_missed: bool) -> StoreResult<()> {
+    let owner = &step.schedules[id].row().owner;
+    if !is_missed && !step.users.is_removed(step.meta, owner) {
+        return fire(step, id, due_ms).map(drop);
+    }
+    let problem = if is_missed { String::new() } else { stored_text(&Refusal::UserNotFound { user: owner.clone() }) };
+    let fired_ms = step.clock.now_ms();
+    report(step, id, FiringRecord { due_ms, fired_ms, sequences: Vec::new(), problem, skipped: true });
+    Ok(())
+}
+
+/// Publishes a schedule's message. `due_ms` is the time at which the schedule was due, or 0 if it was triggered
+/// manually.
+pub fn fire(step: &mut Step<'_, impl Store>, id: u64, due_ms: u64) -> StoreResult<FiringRecord> {
+    let message = firing_message(step.schedules[id].row(), due_ms);
+    let (body_bytes, copy_bytes) = (message.content.body.len(), message.content.copy_bytes());
+    let routing_before = step.budget.routing;
+    let mut firing = FiringRecord { due_ms, fired_ms: step.clock.now_ms(), ..FiringRecord::default() };
+    match accept::all(step, vec![message], Limits::Enforce).map(|mut results| results.pop()) {
+        Ok(Some(PublishResult::Stored { sequence })) => firing.sequences.push(sequence),
+        Ok(Some(PublishResult::Routed(copies))) => {
+            firing.sequences.extend(copies.iter().filter(|copy| copy.first.is_none()).map(|copy| copy.sequence));
+        }
+        Ok(Some(PublishResult::Rejected { queue })) => firing.problem = stored_text(&Refusal::QueueFull { queue }),
+        Ok(Some(PublishResult::Unroutable) | None) => firing.problem = UNROUTABLE.to_owned(),
+        Err(ApplyError::Refused(refusal)) => firing.problem = stored_text(&refusal),
+        Err(ApplyError::Store(error)) => return Err(error),
+    }
+    let copies = firing.sequences.len();
+    step.budget.charge_background(step.budget.routing - routing_before, copies + 1, body_bytes + copy_bytes * copies);
+    report(step, id, firing.clone());
+    Ok(firing)
+}
+
+/// Returns the error string to record in a schedule's history when the schedule's message is rejected.
+///
+/// Never change these strings. They are part of the replicated state, so every Dwell version must write the same bytes.
+/// `FiringRecord::outcome` also matches on them.
+fn stored_text(refusal: &Refusal) -> String {
+    match refusal {
+        Refusal::UserNotFound { user } => format!("user `{user}` does not exist"),
+        Refusal::QueueNotFound { queue } => format!("queue `{queue}` does not exist"),
+        Refusal::QueueFull { queue } => format!("queue `{queue}` is full"),
+        Refusal::ExchangeNotFound { exchange } => format!("exchange `{exchange}` does not exist"),
+        Refusal::ExchangeIsInternal { exchange } => {
+            format!("exchange `{exchange}` is internal: other exchanges may lead to it, and nobody may publish to it")
+        }
+        Refusal::Unroutable { exchange, routing_key } => format!(
+            "no queue is bound to exchange `{exchange}` for the key `{routing_key}`, and the message is mandatory"
+        ),
+        Refusal::TooManyTargets { limit } => format!("a message would reach more than {limit} queues, the limit"),
+        Refusal::TooManyCopies { copies, limit } => format!(
+            "the messages of the request would be stored {copies} times, over the limit of {limit} for so many \
+             queues: publish fewer at a time"
+        ),
+        Refusal::TooMuchCopying { bytes, limit } => format!(
+            "the headers and properties of the request's messages would take {bytes} bytes of memory in further \
+             queues, over the limit of {limit}: publish fewer at a time, or put what is large into the body, which \
+             is stored once"
+        ),
+        Refusal::TooMuchRouting { limit } => format!(
+            "finding the queues of the request's messages takes more than {limit} looks at patterns and headers, \
+             the limit: publish fewer at a time, or use exchanges with fewer bindings, or with simpler ones"
+        ),
+        // A schedule's message cannot currently be rejected for any other reason. If a reason is added, give it its own
+        // match arm above.
+        _ => "rejected".to_owned(),
+    }
+}
+
+fn report(step: &mut Step<'_, impl Store>, id: u64, firing: FiringRecord) {
+    step.emit(Effect::Fired { outcome: firing.outcome() });
+    step.schedules.modify(id).record_firing(firing);
+}
+
+fn firing_message(row: &ScheduleRecord, due_ms: u64) -> PublishMessage {
+    let mut message = row.definition.message.clone();
+    message.content.headers.insert(SCHEDULE_HEADER.to_owned(), row.name.clone());
+    if due_ms > 0 {
+        message.content.headers.insert(DUE_HEADER.to_owned(), due_ms.to_string());
+    }
+    message
+}
+
+#[cfg(test)]
+mod tests {
+
+    use super::*;
+    use crate::record::FiringOutcome;
+
+    #[test]
+    fn stored_texts_match_version_0_1_0() {
+        for (refusal, text) in [
+            (Refusal::UserNotFound { user: "u".into() }, "user `u` does not exist"),
+            (Refusal::QueueNotFound { queue: "q".into() }, "queue `q` does not exist"),
+            (Refusal::QueueFull { queue: "q".into() }, "queue `q` is full"),
+            (Refusal::ExchangeNotFound { exchange: "e".into() }, "exchange `e` does not exist"),
+            (
+                Refusal::ExchangeIsInternal { exchange: "e".into() },
+                "exchange `e` is internal: other exchanges may lead to it, and nobody may publish to it",
+            ),
+            (
+                Refusal::Unroutable { exchange: "e".into(), routing_key: "k".into() },
+                "no queue is bound to exchange `e` for the key `k`, and the message is mandatory",
+            ),
+            (Refusal::TooManyTargets { limit: 2 }, "a message would reach more than 2 queues, the limit"),
+            (
+                Refusal::TooManyCopies { copies: 3, limit: 2 },
+                "the messages of the request would be stored 3 times, over the limit of 2 for so many queues: \
+                 publish fewer at a time",
+            ),
+            (
+                Refusal::TooMuchCopying { bytes: 3, limit: 2 },
+                "the headers and properties of the request's messages would take 3 bytes of memory in further \
+                 queues, over the limit of 2: publish fewer at a time, or put what is large into the body, which is \
+                 stored once",
+            ),
+            (
+                Refusal::TooMuchRouting { limit: 2 },
+                "finding the queues of the request's messages takes more than 2 looks at patterns and headers, the \
+                 limit: publish fewer at a time, or use exchanges with fewer bindings, or with simpler ones",
+            ),
+        ] {
+            assert_eq!(stored_text(&refusal), text);
+        }
+        assert_eq!(UNROUTABLE, "unroutable");
+    }
+
+    #[test]
+    fn a_firing_outcome_is_derived_from_its_record() {
+        let with = |sequences: &[u64], problem: &str| FiringRecord {
+            sequences: sequences.to_vec(),
+            problem: problem.to_owned(),
+            ..FiringRecord::default()
+        };
+        let refused = |refusal: Refusal| with(&[], &stored_text(&refusal));
+        let name = || "q` does not exist".to_owned();
+        for (firing, outcome) in [
+            (with(&[1], ""), FiringOutcome::Stored),
+            (with(&[], ""), FiringOutcome::Duplicate),
+            (with(&[], UNROUTABLE), FiringOutcome::Unroutable),
+            (refused(Refusal::QueueNotFound { queue: name() }), FiringOutcome::Unroutable),
+            (refused(Refusal::ExchangeNotFound { exchange: name() }), FiringOutcome::Unroutable),
+            (refused(Refusal::Unroutable { exchange: name(), routing_key: name() }), FiringOutcome::Unroutable),
+            (refused(Refusal::QueueFull { queue: name() }), FiringOutcome::Rejected),
+            (refused(Refusal::TooManyTargets { limit: 1 }), FiringOutcome::Rejected),
+            (FiringRecord { skipped: true, ..with(&[], "") }, FiringOutcome::Skipped),
+        ] {
+            assert_eq!(firing.outcome(), outcome, "{firing:?}");
+        }
+    }
+}

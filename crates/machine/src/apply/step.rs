@@ -1,0 +1,106 @@
+//! The context in which one log entry is applied.
+
+use std::collections::{BTreeSet, VecDeque};
+
+use super::budget::Budget;
+use super::lease_handler::LeaseHandler;
+use crate::record::DeathRecord;
+use crate::reply::{Applied, Effect};
+use crate::state::{
+    ActiveTzdb, Catalog, Clock, ConsumerHandler, Consumers, DueIndex, Leases, Meta, OrderingGroups, OutcomeCache,
+    Policies, Producers, Queues, ScheduleHandler, Schedules, State, Timers, Topology, UserQuotas, Users, WriteGrants,
+};
+
+/// The context passed to command handlers while one log entry is applied. It holds the state machine's components and
+/// temporary data, and has no logic of its own.
+pub(crate) struct Step<'a, S> {
+    pub store: &'a mut S,
+    pub meta: &'a mut Meta,
+    pub clock: &'a mut Clock,
+    pub timers: &'a mut Timers,
+    pub quotas: &'a mut UserQuotas,
+    pub due: &'a mut DueIndex,
+    pub leases: &'a mut Leases,
+    pub queues: &'a mut Queues,
+    pub consumers: &'a mut Consumers,
+    pub producers: &'a mut Producers,
+    pub topology: &'a mut Topology,
+    pub policies: &'a mut Policies,
+    pub tzdb: &'a mut ActiveTzdb,
+    pub schedules: &'a mut Schedules,
+    pub catalog: &'a mut Catalog,
+    pub users: &'a mut Users,
+    pub write_grants: &'a mut WriteGrants,
+    pub applied: Applied,
+    pub budget: Budget,
+    pub outcomes: OutcomeCache,
+    /// The queues for which this log entry has already emitted an [`Effect::Wake`].
+    pub woken: BTreeSet<u64>,
+    /// The queues that may have messages to deliver once the current command finishes.
+    pub unblocked: BTreeSet<u64>,
+    /// The messages to route to other queues after the current command, in order.
+    pub departures: VecDeque<Departure>,
+}
+
+/// A message that has left its queue and is waiting to be routed, either as a dead letter or as a delayed message that
+/// is now due. Its data remains in the store until routing is complete.
+#[derive(Debug)]
+pub(crate) struct Departure {
+    pub queue_id: u64,
+    pub sequence: u64,
+    pub row: DeathRecord,
+}
+
+impl<'a, S> Step<'a, S> {
+    pub fn new(state: &'a mut State, store: &'a mut S) -> Self {
+        Step {
+            store,
+            meta: &mut state.meta,
+            clock: &mut state.clock,
+            timers: &mut state.timers,
+            quotas: &mut state.quotas,
+            due: &mut state.due,
+            leases: &mut state.leases,
+            queues: &mut state.queues,
+            consumers: &mut state.consumers,
+            producers: &mut state.producers,
+            topology: &mut state.topology,
+            policies: &mut state.policies,
+            tzdb: &mut state.tzdb,
+            schedules: &mut state.schedules,
+            catalog: &mut state.catalog,
+            users: &mut state.users,
+            write_grants: &mut state.write_grants,
+            applied: Applied::default(),
+            budget: Budget::default(),
+            outcomes: OutcomeCache::default(),
+            woken: BTreeSet::new(),
+            unblocked: BTreeSet::new(),
+            departures: VecDeque::new(),
+        }
+    }
+
+    pub fn emit(&mut self, effect: Effect) {
+        self.applied.effects.push(effect);
+    }
+
+    pub fn consumer_handler(&mut self, queue_id: u64) -> ConsumerHandler<'_, S> {
+        let Step { store, clock, consumers, queues, quotas, .. } = self;
+        ConsumerHandler { store, clock, consumers, queue: queues.modify(queue_id), quotas }
+    }
+
+    pub fn lease_handler(&mut self, queue_id: u64) -> LeaseHandler<'_, S> {
+        let Step { store, clock, meta, leases, consumers, queues, quotas, .. } = self;
+        LeaseHandler { store, clock, meta, leases, consumers, queue: queues.modify(queue_id), quotas }
+    }
+
+    pub fn ordering_groups(&mut self, queue_id: u64) -> OrderingGroups<'_, S> {
+        let Step { store, queues, unblocked, .. } = self;
+        OrderingGroups { store, ready: &mut queues.modify(queue_id).ready, unblocked }
+    }
+
+    pub fn schedule_handler(&mut self) -> ScheduleHandler<'_, S> {
+        let Step { store, clock, tzdb, schedules, timers, quotas, .. } = self;
+        ScheduleHandler { store, clock, zones: tzdb.database(), schedules, timers, quotas }
+    }
+}

@@ -1,0 +1,103 @@
+//! Handles the [`crate::Release`] command, also called a tick. Each tick performs a limited amount of time-driven work,
+//! such as firing timers and expiring leases.
+
+use super::admin::cluster_time;
+use super::consume::{lease_expiry, session};
+use super::error::ApplyResult;
+use super::message::{delay, dispatch, follow_up, retention, ttl_expiry};
+use super::schedule::firing;
+use super::step::Step;
+use super::topology::{delete_queue, policy, sweep};
+use crate::limits::RELEASE_STEP_MAX;
+use crate::record::ForgetRecord;
+use crate::reply::Reply;
+use crate::state::{DedupeIndex, State, TimerRow};
+use crate::store::{Store, StoreResult, Table, TimerKind, decode};
+
+/// The cost of deleting one cached reply for an idempotent producer, in bytes. It is charged to the work budget.
+const OUTCOME_BYTES: usize = 256;
+
+/// Fires due timers, expires messages and runs cleanup until the log entry's work budget is used up. Use
+/// [`next_due_ms`] to find out whether work remains.
+pub fn run(step: &mut Step<'_, impl Store>) -> ApplyResult {
+    dispatch::catch_up(step)?;
+    policy::resume(step);
+    let mut limit = RELEASE_STEP_MAX;
+    limit -= cluster_time::resume(step)?;
+    limit -= fire_timers(step, limit)?;
+    limit -= lease_expiry::run(step, limit)?;
+    limit -= session::expire(step, limit)?;
+    // Finish routing dead letters and due messages first. Otherwise, the cleanup of deleted queues could remove those
+    // messages before they are routed.
+    follow_up::run(step)?;
+    follow_up::retry_retained(step)?;
+    sweep::run(step, limit)?;
+    Ok(Reply::Done)
+}
+
+/// Returns the earliest cluster time at which a timer, expiration or cleanup may be due, or `None` if no work is
+/// pending.
+pub fn next_due_ms(state: &State) -> Option<u64> {
+    let State { clock, timers, queues, leases, consumers, .. } = state;
+    if cluster_time::is_in_progress(clock, timers) {
+        return Some(0);
+    }
+    let backlog = (queues.next_sweepable().is_some() || !queues.behind().is_empty()).then_some(clock.now_ms());
+    let policies = state.meta.row().policy_cursor.is_some().then_some(clock.now_ms());
+    let lease = leases.next_expiry().map(|(deadline_ms, ..)| clock.to_cluster_time(deadline_ms));
+    let session = consumers.next_expiry().map(|consumer| clock.to_cluster_time(consumer.row.session_deadline_ms));
+    let retained = retention::next_due_ms(&state.meta, clock);
+    [retained, backlog, policies, lease, session, timers.next_due_ms(clock)].into_iter().flatten().min()
+}
+
+fn fire_timers(step: &mut Step<'_, impl Store>, limit: usize) -> StoreResult<usize> {
+    if !step.timers.may_be_due(step.clock) {
+        return Ok(0);
+    }
+    let mut fired = 0;
+    for row in step.timers.due(step.store, step.clock, limit)? {
+        if step.budget.is_exhausted() {
+            break;
+        }
+        fired += 1;
+        if !step.timers.pop(step.store, row.table, row.timer)? {
+            continue;
+        }
+        // A timer that measures a duration must not fire early when cluster time is set forward. Instead of firing such
+        // a timer, move it to the table of elapsed-time timers.
+        let may_be_early = row.table == Table::Timers && row.timer.at_ms > step.clock.elapsed_ms();
+        if may_be_early && cluster_time::claim_window(step.store, step.queues, step.schedules, row.timer) {
+            step.timers.put_window(step.store, row.timer, row.value);
+        } else {
+            fire(step, row)?;
+        }
+    }
+    step.timers.refresh(step.store)?;
+    Ok(fired)
+}
+
+fn fire(step: &mut Step<'_, impl Store>, TimerRow { timer, table, value }: TimerRow) -> StoreResult<()> {
+    match timer.kind {
+        TimerKind::Release => {
+            if delay::release(step, timer, decode(table, value)?)? {
+                // Route the message immediately. If routing were deferred because the work budget ran out, messages
+                // with later due times could overtake this message.
+                follow_up::run(step)?;
+            }
+        }
+        TimerKind::Expire => ttl_expiry::on_timer(step, timer, decode(table, value)?)?,
+        TimerKind::Dedupe => {
+            let index = step.queues.try_modify(timer.queue).map(|queue| &mut queue.dedupe);
+            DedupeIndex::expire(index, step.store, timer, &decode::<ForgetRecord>(table, value)?.name)?;
+        }
+        TimerKind::Producer => {
+            let ForgetRecord { name } = decode(table, value)?;
+            let deleted = step.producers.expire(step.store, step.timers, step.clock, &name)?;
+            step.budget.charge_background(0, 0, deleted * OUTCOME_BYTES);
+        }
+        TimerKind::Schedule => firing::on_timer(step, timer.queue, timer.at_ms)?,
+        TimerKind::IdleQueue => delete_queue::on_idle_timer(step, timer.queue),
+        TimerKind::Death => follow_up::on_timer(step, timer, decode(table, value)?)?,
+    }
+    Ok(())
+}

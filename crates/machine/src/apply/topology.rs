@@ -1,0 +1,9 @@
+//! Handlers for queues, exchanges, bindings and policies.
+
+mod queue_type;
+mod effective_settings;
+pub(crate) mod policy;
+pub(crate) mod declare_queue;
+pub(crate) mod exchange;
+pub(crate) mod delete_queue;
+pub(crate) mod sweep;

@@ -1,0 +1,87 @@
+//! Declaring queues and updating their settings.
+
+use super::{policy, queue_type};
+use crate::apply::error::ApplyResult;
+use crate::apply::step::Step;
+use crate::command::{DeclareQueue, QueueSettings, UpdateQueue};
+use crate::record::QueueRecord;
+use crate::reply::{Effect, Refusal, Reply};
+use crate::state::{Counter, Resource};
+use crate::store::Store;
+
+/// Creates a queue. If the queue already exists, checks that its settings match.
+pub fn declare(step: &mut Step<'_, impl Store>, mut command: DeclareQueue) -> ApplyResult {
+    queue_type::apply_default(step, &mut command);
+    let DeclareQueue { queue: name, settings, owner, declared_with } = command;
+    let (id, created) = if let Some(queue) = step.queues.find(&name) {
+        let conflict = declarations_conflict(&queue.declared_with, &declared_with).then_some("declared_with");
+        if let Some(field) = conflict.or_else(|| queue.conflicting_setting(&settings)) {
+            return Err(Refusal::QueueDiffers { queue: name, field }.into());
+        }
+        let id = queue.id;
+        // Dwell 0.1.0 did not store a queue's AMQP options, so they are taken from the first redeclaration.
+        if queue.declared_with == declared_with
+            && queue.settings().amqp.is_none()
+            && settings.amqp.is_some()
+            && !declared_with.is_empty()
+        {
+            let upgraded = with_amqp_options(queue.own_settings(), &settings);
+            step.queues.update_settings(id, upgraded);
+        }
+        (id, false)
+    } else {
+        let account = step.quotas.account(&owner);
+        step.quotas.check(&account, Resource::Queues, 1)?;
+        let (id, created_at_ms) = (step.meta.next(Counter::Queue), step.clock.now_ms());
+        let row = QueueRecord { name, settings, owner, declared_with, created_at_ms, ..QueueRecord::default() };
+        step.queues.insert(step.quotas, id, row);
+        (id, true)
+    };
+    policy::apply_to_queue(step, id);
+    step.queues.modify(id).touch(step.store, step.timers, step.clock);
+    Ok(Reply::QueueDeclared { created })
+}
+
+/// Adds a declaration's AMQP options to a queue's settings, without overriding settings that have been updated.
+fn with_amqp_options(own: &QueueSettings, declared: &QueueSettings) -> QueueSettings {
+    let mut settings = QueueSettings { amqp: declared.amqp, ..own.clone() };
+    if own.dead_letter_strategy == 0 {
+        settings.dead_letter_strategy = declared.dead_letter_strategy;
+    }
+    if let Some(amqp) = &mut settings.amqp {
+        amqp.zero_ttl &= own.message_ttl_ms == declared.message_ttl_ms;
+        amqp.zero_length &=
+            own.messages_max == declared.messages_max && own.ready_bytes_max == declared.ready_bytes_max;
+    }
+    settings
+}
+
+/// Changes the queue settings that are listed in `command.fields`.
+pub fn update(step: &mut Step<'_, impl Store>, command: &UpdateQueue) -> ApplyResult {
+    let id = step.queues.resolve(&command.queue)?;
+    let mut settings = step.queues[id].own_settings().clone();
+    for field in &command.fields {
+        // These settings are immutable, because changing them would invalidate existing leases or the order of stored
+        // messages.
+        if matches!(field.as_str(), "priority_max" | "single_active_consumer") {
+            return Err(Refusal::SettingFixed { field: field.clone() }.into());
+        }
+        if !settings.copy_field(&command.settings, field) {
+            return Err(Refusal::SettingUnknown { field: field.clone() }.into());
+        }
+    }
+    if settings.idle_ttl_ms != step.queues[id].own_settings().idle_ttl_ms {
+        step.emit(Effect::QueueChanged { queue: id });
+    }
+    step.queues.update_settings(id, settings);
+    policy::apply_to_queue(step, id);
+    step.queues.modify(id).touch(step.store, step.timers, step.clock);
+    // The update may have resumed a paused queue.
+    step.unblocked.insert(id);
+    Ok(Reply::Done)
+}
+
+/// Returns whether two values of [`DeclareQueue::declared_with`] conflict.
+pub(crate) fn declarations_conflict(existing: &str, requested: &str) -> bool {
+    !existing.is_empty() && !requested.is_empty() && existing != requested
+}

@@ -1,0 +1,71 @@
+//! Deletes queues, either on request or when their idle TTL expires.
+
+use super::exchange;
+use crate::apply::error::ApplyResult;
+use crate::apply::step::Step;
+use crate::command::DeleteQueue;
+use crate::reply::{CloseReason, Effect, Refusal, Reply};
+use crate::routing::Destination;
+use crate::state::{Consumer, Queue};
+use crate::store::Store;
+
+/// Deletes a queue if the command's preconditions, such as `if_empty`, are met.
+pub fn delete(step: &mut Step<'_, impl Store>, command: DeleteQueue) -> ApplyResult {
+    let queue = &step.queues[step.queues.resolve(&command.queue)?];
+    let (id, messages, consumers) = (queue.id, queue.message_count(), queue.roster.subscriber_count());
+    let waiting = messages - queue.leases.count();
+    if command.if_empty && messages > 0 {
+        return Err(Refusal::QueueNotEmpty { queue: command.queue, messages }.into());
+    }
+    if command.if_none_waits && waiting > 0 {
+        return Err(Refusal::QueueHasBacklog { queue: command.queue, messages: waiting }.into());
+    }
+    if command.if_unused && consumers > 0 {
+        return Err(Refusal::QueueInUse { queue: command.queue, consumers }.into());
+    }
+    remove(step, id);
+    Ok(Reply::QueueDeleted { messages })
+}
+
+/// Deletes a queue whose idle timer has fired, unless it is still in use.
+///
+/// To prevent message loss, a queue is also considered in use if it contains messages, is the target of a schedule, or
+/// is a dead-letter target. The `idle_discards` setting disables this protection.
+pub fn on_idle_timer(step: &mut Step<'_, impl Store>, queue_id: u64) {
+    let Some(Queue { name, .. }) = step.queues.live(queue_id) else { return };
+    let is_target = step.queues.is_dead_letter_target(name) || step.schedules.targeting(Some(name)).next().is_some();
+    let (queue, elapsed_ms) = (step.queues.modify(queue_id), step.clock.elapsed_ms());
+    let last_activity_ms = queue.on_idle_timer_fired();
+    // A queue with an open session is not idle. Closing the session restarts the idle timer. If the session owns the
+    // queue exclusively, closing it deletes the queue instead.
+    let is_in_use = match queue.settings().amqp {
+        // In RabbitMQ, the unacknowledged messages of a cancelled consumer do not keep a queue alive.
+        Some(_) => queue.roster.subscriber_count() > 0 || queue.roster.owner().is_some(),
+        None => queue.roster.sessions().next().is_some(),
+    };
+    if is_in_use {
+        return;
+    }
+    let used_ms = if is_target || queue.message_count() > 0 { elapsed_ms } else { last_activity_ms };
+    let idle_at_ms = used_ms.saturating_add(queue.settings().idle_ttl_ms);
+    if !queue.settings().idle_discards && idle_at_ms > elapsed_ms {
+        queue.set_idle_timer(step.store, step.timers, idle_at_ms);
+    } else {
+        remove(step, queue_id);
+    }
+}
+
+/// Marks a queue as deleted, and removes its bindings and consumers. Its messages and leases are deleted incrementally
+/// in the background.
+pub fn remove(step: &mut Step<'_, impl Store>, id: u64) {
+    step.queues.modify(id).set_idle_timer(step.store, step.timers, 0);
+    step.queues.mark_deleted(id);
+    exchange::remove_bindings(step, step.topology.bindings_touching(Destination::Queue(id)));
+    for consumer in step.queues[id].roster.sessions().collect::<Vec<_>>() {
+        if let Some(removed) = step.consumer_handler(id).remove(consumer).filter(Consumer::is_attached) {
+            let attachment = removed.row.attachment;
+            step.emit(Effect::CloseConsumer { consumer, attachment, reason: CloseReason::QueueDeleted });
+        }
+    }
+    step.emit(Effect::QueueChanged { queue: id });
+}

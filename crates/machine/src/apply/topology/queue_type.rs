@@ -1,0 +1,37 @@
+//! The type of an AMQP queue, and the namespace's default for it.
+
+use crate::apply::step::Step;
+use crate::command::{DeclareQueue, QueueType};
+use crate::state::Queue;
+
+// The words that the AMQP gateway writes to `declared_with`. An exclusive queue is always marked as transient.
+const CLASSIC: &str = "x-queue-type=classic";
+const QUORUM: &str = "x-queue-type=quorum";
+const TRANSIENT: &str = "durable=false";
+
+/// Returns `Classic` or `Quorum` for an AMQP queue, and `None` for any other queue.
+pub fn of(queue: &Queue) -> Option<QueueType> {
+    match &queue.settings().amqp {
+        Some(amqp) if amqp.queue_type() == QueueType::Quorum => Some(QueueType::Quorum),
+        Some(_) => Some(QueueType::Classic),
+        // Dwell 0.1.0 records the type only in `declared_with`.
+        None if queue.declared_with.contains(QUORUM) => Some(QueueType::Quorum),
+        None => queue.declared_with.contains(CLASSIC).then_some(QueueType::Classic),
+    }
+}
+
+/// Adds the namespace's default queue type to an AMQP declaration that has no type. The redeclaration of a classic
+/// queue is left unchanged, so that a new default does not break the applications that use the queue.
+pub fn apply_default<S>(step: &Step<'_, S>, command: &mut DeclareQueue) {
+    let DeclareQueue { queue, settings, declared_with, .. } = command;
+    if step.meta.row().default_queue_type() == QueueType::Quorum
+        && !settings.auto_delete
+        && !declared_with.contains(TRANSIENT)
+        && step.queues.find(queue).is_none_or(|existing| of(existing) == Some(QueueType::Quorum))
+        && let Some(amqp) = &mut settings.amqp
+        && amqp.queue_type() == QueueType::Unspecified
+    {
+        amqp.set_queue_type(QueueType::Quorum);
+        *declared_with = declared_with.replace(CLASSIC, QUORUM);
+    }
+}

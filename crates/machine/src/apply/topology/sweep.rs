@@ -1,0 +1,82 @@
+//! Incrementally removes the stored data of deleted queues.
+
+use crate::apply::message::retention;
+use crate::apply::step::Step;
+use crate::record::{MessageRecord, encoded_len};
+use crate::state::{messages, shared_bodies};
+use crate::store::{Position, ReadExt, Store, StoreResult, Table, Timer, WriteExt, decode, key, malformed};
+
+/// The approximate maximum number of bytes to read in one pass when cleaning up deleted queues.
+///
+/// Limiting only the message count is not enough, because cleanup also reads the bodies. Messages are read a few at a
+/// time, so that they fit in memory even if every body has the maximum size.
+const SWEEP_BYTES_MAX: usize = 8 * 1024 * 1024;
+
+const SWEEP_PAGE: usize = 8;
+
+/// Cleans up after deleted queues, removing up to `limit` messages and queue records. Reads at most [`SWEEP_BYTES_MAX`]
+/// bytes plus one page of messages.
+pub fn run(step: &mut Step<'_, impl Store>, mut limit: usize) -> StoreResult<()> {
+    let mut bytes = 0;
+    while limit > 0
+        && bytes < SWEEP_BYTES_MAX
+        && let Some(queue_id) = step.queues.next_sweepable()
+    {
+        let from = key::message(queue_id, step.queues[queue_id].swept_below);
+        let rows = step.store.scan(Table::Messages, &from, &key::message(queue_id, u64::MAX), limit.min(SWEEP_PAGE))?;
+        limit -= rows.len().max(1);
+        if rows.is_empty() {
+            step.queues.remove(step.store, step.quotas, queue_id);
+        }
+        for (row_key, value) in rows {
+            let message = decode(Table::Messages, value)?;
+            bytes += encoded_len(&message);
+            let (_, sequence) = key::parse_message(&row_key).ok_or_else(|| malformed(Table::Messages, &row_key))?;
+            sweep_message(step, queue_id, sequence, &message)?;
+            step.queues.modify(queue_id).swept_below = sequence + 1;
+        }
+    }
+    Ok(())
+}
+
+/// Deletes all stored data for a message in any state.
+fn sweep_message(
+    step: &mut Step<'_, impl Store>,
+    queue_id: u64,
+    sequence: u64,
+    message: &MessageRecord,
+) -> StoreResult<()> {
+    step.lease_handler(queue_id).end(sequence, None);
+    let retained = messages::locate_retained(step.store, &step.queues[queue_id], sequence)?;
+    if let Some(retained) = &retained {
+        retention::remove(step, queue_id, sequence, &retained.ticket);
+    }
+    let (store, message_key) = (&mut *step.store, key::message(queue_id, sequence));
+    store.delete(Table::Messages, &message_key);
+    let place = store.get_record(Table::Places, &message_key)?;
+    if place.is_some() {
+        store.delete(Table::Places, &message_key);
+    }
+    let (ready_at_ms, expires_at_ms) = message.current_times(place);
+    let (position, priority) = (Position { ready_at_ms, sequence }, key::priority(message.priority));
+    store.delete_if_present(Table::Ready, &key::ready(queue_id, priority, position))?;
+    store.delete_if_present(Table::Timers, &Timer::release(queue_id, position).key())?;
+    // A retained message has no expiry timer, and a write-once row must not be deleted twice.
+    if retained.is_none() {
+        step.timers.disarm_expiry(store, queue_id, sequence, expires_at_ms)?;
+    }
+    if store.get(Table::Due, &key::due(queue_id, position))?.is_some() {
+        step.due.remove(store, queue_id, position);
+    }
+    if !message.group.is_empty() {
+        let group = key::hash(&message.group);
+        store.delete_if_present(Table::Waiting, &key::waiting(queue_id, group, priority, position))?;
+        store.delete_if_present(Table::Groups, &key::group(queue_id, group))?;
+    }
+    if !message.content.message_id.is_empty() {
+        let hash = key::hash(&message.content.message_id);
+        store.delete_if_present(Table::MessageIds, &key::message_id(queue_id, hash, sequence))?;
+    }
+    step.queues[queue_id].dedupe.delete_rows(store, &message.dedupe_id, sequence)?;
+    shared_bodies::release(store, message.shared_body)
+}

@@ -1,0 +1,134 @@
+//! The enum of all commands.
+
+use super::cluster::Identify;
+use super::consumer::{Ack, Attach, Detach, DetachAll, Extend, Nack, Receive, Release, SetCredit};
+use super::exchange::{Binding, DeclareExchange, DeleteExchange, Unbind};
+use super::message::{Publish, Transact};
+use super::mutation::{Mutate, MutateById, MutateMatching, RedriveMatching};
+use super::namespace::{CreateNamespace, DeleteNamespace, DrainNode, PlaceNamespace, SettleNamespace, UpdateNamespace};
+use super::policy::{DeletePolicy, Policy, SetDefaultQueueType};
+use super::queue::{DeclareQueue, DeleteQueue, UpdateQueue};
+use super::schedule::{ControlSchedule, DeclareSchedule, DeleteSchedule, FireSchedules};
+use super::time::SetClusterTime;
+use super::time_zones::RenewTimeZones;
+use super::user::{PutUser, RemoveUser, SetWriteGrants};
+
+/// A command for the state machine.
+#[derive(Clone, PartialEq, prost::Oneof)]
+#[allow(missing_docs, reason = "each variant is documented on the struct that it wraps")]
+pub enum Command {
+    #[prost(message, tag = "1")]
+    DeclareQueue(DeclareQueue),
+    #[prost(message, tag = "2")]
+    DeleteQueue(DeleteQueue),
+    #[prost(message, tag = "3")]
+    Publish(Publish),
+    #[prost(message, tag = "4")]
+    Attach(Attach),
+    #[prost(message, tag = "5")]
+    Detach(Detach),
+    #[prost(message, tag = "6")]
+    SetCredit(SetCredit),
+    #[prost(message, tag = "7")]
+    Receive(Receive),
+    #[prost(message, tag = "8")]
+    Ack(Ack),
+    #[prost(message, tag = "9")]
+    Nack(Nack),
+    #[prost(message, tag = "10")]
+    Extend(Extend),
+    #[prost(message, tag = "11")]
+    Release(Release),
+    #[prost(message, tag = "12")]
+    DetachAll(DetachAll),
+    #[prost(message, tag = "13")]
+    UpdateQueue(UpdateQueue),
+    #[prost(message, tag = "14")]
+    DeclareExchange(DeclareExchange),
+    #[prost(message, tag = "15")]
+    DeleteExchange(DeleteExchange),
+    #[prost(message, tag = "16")]
+    Bind(Binding),
+    #[prost(message, tag = "17")]
+    Unbind(Unbind),
+    #[prost(message, tag = "18")]
+    Mutate(Mutate),
+    #[prost(message, tag = "19")]
+    MutateById(MutateById),
+    #[prost(message, tag = "20")]
+    MutateMatching(MutateMatching),
+    #[prost(message, tag = "21")]
+    Transact(Transact),
+    #[prost(message, boxed, tag = "22")]
+    DeclareSchedule(Box<DeclareSchedule>),
+    #[prost(message, tag = "23")]
+    DeleteSchedule(DeleteSchedule),
+    #[prost(message, tag = "24")]
+    ControlSchedule(ControlSchedule),
+    #[prost(message, tag = "25")]
+    Identify(Identify),
+    #[prost(message, tag = "26")]
+    PutUser(PutUser),
+    #[prost(message, tag = "27")]
+    RemoveUser(RemoveUser),
+    #[prost(message, tag = "28")]
+    SetClusterTime(SetClusterTime),
+    #[prost(message, tag = "29")]
+    RenewTimeZones(RenewTimeZones),
+    #[prost(message, tag = "40")]
+    RedriveMatching(RedriveMatching),
+    #[prost(message, tag = "41")]
+    FireSchedules(FireSchedules),
+    #[prost(message, tag = "42")]
+    CreateNamespace(CreateNamespace),
+    #[prost(message, tag = "43")]
+    UpdateNamespace(UpdateNamespace),
+    #[prost(message, tag = "44")]
+    DeleteNamespace(DeleteNamespace),
+    #[prost(message, tag = "45")]
+    PlaceNamespace(PlaceNamespace),
+    #[prost(message, tag = "46")]
+    SettleNamespace(SettleNamespace),
+    #[prost(message, tag = "47")]
+    DrainNode(DrainNode),
+    #[prost(message, boxed, tag = "60")]
+    SetPolicy(Box<Policy>),
+    #[prost(message, tag = "61")]
+    DeletePolicy(DeletePolicy),
+    #[prost(message, tag = "62")]
+    SetDefaultQueueType(SetDefaultQueueType),
+    #[prost(message, tag = "63")]
+    SetWriteGrants(SetWriteGrants),
+}
+
+impl Command {
+    /// Returns whether the command can make a retained dead letter routable. Removing a binding can do so by
+    /// diverting messages to an alternate exchange.
+    pub(crate) fn changes_routes(&self) -> bool {
+        matches!(
+            self,
+            Command::DeclareQueue(_)
+                | Command::UpdateQueue(_)
+                | Command::DeleteQueue(_)
+                | Command::DeclareExchange(_)
+                | Command::DeleteExchange(_)
+                | Command::Bind(_)
+                | Command::Unbind(_)
+                | Command::SetWriteGrants(_)
+        )
+    }
+
+    /// Returns whether the command can change the namespace catalog. The new catalog depends only on the command and
+    /// the previous catalog.
+    pub fn is_catalog_command(&self) -> bool {
+        matches!(
+            self,
+            Command::CreateNamespace(_)
+                | Command::UpdateNamespace(_)
+                | Command::DeleteNamespace(_)
+                | Command::PlaceNamespace(_)
+                | Command::SettleNamespace(_)
+                | Command::DrainNode(_)
+        )
+    }
+}

@@ -1,0 +1,172 @@
+//! Commands that recall, reschedule, expire or redrive stored messages.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
+use super::message::ProducerSequence;
+
+/// An operation that recalls, reschedules or expires a stored message.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Oneof)]
+pub enum Mutation {
+    /// Removes the message so that it is not delivered.
+    #[prost(message, tag = "10")]
+    Recall(Recall),
+    /// Changes the message's due time.
+    #[prost(message, tag = "11")]
+    Reschedule(Reschedule),
+    /// Expires the message immediately.
+    #[prost(message, tag = "12")]
+    ExpireNow(ExpireNow),
+}
+
+/// The [`Mutation`] that removes a message so that it is not delivered.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct Recall {}
+
+/// The [`Mutation`] that changes a message's due time.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct Reschedule {
+    /// The delay from now until the message becomes ready. Ignored if `deliver_at_ms` is set.
+    #[prost(uint64, tag = "1")]
+    pub delay_ms: u64,
+    /// The time at which the message becomes ready, or 0 if unset.
+    #[prost(uint64, tag = "2")]
+    pub deliver_at_ms: u64,
+}
+
+/// The [`Mutation`] that expires a message immediately.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct ExpireNow {}
+
+/// A command that recalls, reschedules or expires the messages with the given sequence numbers.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Mutate {
+    /// The queue's name.
+    #[prost(string, tag = "1")]
+    pub queue: String,
+    /// The sequence numbers of the messages to change.
+    #[prost(uint64, repeated, tag = "2")]
+    pub sequences: Vec<u64>,
+    /// Whether to also affect messages that are leased to a consumer. If so, their leases are revoked.
+    #[prost(bool, tag = "3")]
+    pub revoke: bool,
+    /// The mutation to apply.
+    #[prost(oneof = "Mutation", tags = "10, 11, 12")]
+    pub mutation: Option<Mutation>,
+    /// The producer sequence number, which makes the command idempotent.
+    #[prost(message, optional, tag = "20")]
+    pub producer: Option<ProducerSequence>,
+}
+
+/// A command that recalls, reschedules or expires all messages in a queue that have a given message ID.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct MutateById {
+    /// The queue's name.
+    #[prost(string, tag = "1")]
+    pub queue: String,
+    /// The message ID, as set by the producer.
+    #[prost(string, tag = "2")]
+    pub message_id: String,
+    /// Whether to include messages that are leased to a consumer. Their leases are revoked.
+    #[prost(bool, tag = "3")]
+    pub revoke: bool,
+    /// The sequence number to start after. Used to continue when the previous reply had `has_more` set.
+    #[prost(uint64, tag = "4")]
+    pub after: u64,
+    /// The mutation to apply.
+    #[prost(oneof = "Mutation", tags = "10, 11, 12")]
+    pub mutation: Option<Mutation>,
+    /// The producer sequence number, which makes the command idempotent.
+    #[prost(message, optional, tag = "20")]
+    pub producer: Option<ProducerSequence>,
+}
+
+/// A command that recalls, reschedules or expires one batch of messages that match a filter. The reply contains the
+/// cursor for the next batch.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct MutateMatching {
+    /// The queue's name.
+    #[prost(string, tag = "1")]
+    pub queue: String,
+    /// The filter that selects the messages.
+    #[prost(message, required, tag = "2")]
+    pub filter: Filter,
+    /// Whether to include messages that are leased to a consumer. Their leases are revoked.
+    #[prost(bool, tag = "3")]
+    pub revoke: bool,
+    /// The cursor returned for the previous batch, or empty to start from the beginning.
+    #[prost(bytes = "bytes", tag = "4")]
+    pub cursor: Bytes,
+    /// The mutation to apply.
+    #[prost(oneof = "Mutation", tags = "10, 11, 12")]
+    pub mutation: Option<Mutation>,
+}
+
+/// A command that moves one batch of matching messages to other queues. The reply contains the cursor for the next
+/// batch.
+///
+/// The messages keep their dead-letter history, and their delivery counts are reset. Leased messages are not moved.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct RedriveMatching {
+    /// The queue's name.
+    #[prost(string, tag = "1")]
+    pub queue: String,
+    /// The filter that selects the messages.
+    #[prost(message, required, tag = "2")]
+    pub filter: Filter,
+    /// The cursor returned for the previous batch, or empty to start from the beginning.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub cursor: Bytes,
+    /// The target queue, or empty to return each message to the queue that last dead-lettered it.
+    #[prost(string, tag = "4")]
+    pub to: String,
+}
+
+/// A filter on the messages of a queue. A message must satisfy all conditions.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Filter {
+    /// Whether to match scheduled messages. If no state is selected, scheduled, ready and leased messages match.
+    #[prost(bool, tag = "1")]
+    pub scheduled: bool,
+    /// Whether to match ready messages.
+    #[prost(bool, tag = "2")]
+    pub ready: bool,
+    /// Whether to match leased messages.
+    #[prost(bool, tag = "3")]
+    pub leased: bool,
+    /// Whether to match retained dead letters. A recall also matches them if no state is selected.
+    #[prost(bool, tag = "9")]
+    pub retained: bool,
+    /// The headers that a message must have. Their values must match exactly.
+    #[prost(btree_map = "string, string", tag = "4")]
+    pub headers: BTreeMap<String, String>,
+    /// The inclusive lower bound on a message's ready time, or 0 for no lower bound. For a scheduled message, the ready
+    /// time is its due time.
+    #[prost(uint64, tag = "5")]
+    pub due_from_ms: u64,
+    /// The exclusive upper bound on a message's due time, or on its ready time if it is already ready. 0 means no upper
+    /// bound.
+    #[prost(uint64, tag = "6")]
+    pub due_before_ms: u64,
+    /// The lowest priority to match.
+    #[prost(uint32, tag = "7")]
+    pub priority_min: u32,
+    /// The highest priority to match. Defaults to 255.
+    #[prost(uint32, optional, tag = "8")]
+    pub priority_max: Option<u32>,
+}
+
+impl Reschedule {
+    /// Returns the new due time of a message that is rescheduled at `now_ms`.
+    pub(crate) fn due_ms(&self, now_ms: u64) -> u64 {
+        if self.deliver_at_ms == 0 { now_ms.saturating_add(self.delay_ms) } else { self.deliver_at_ms }
+    }
+}
+
+impl Filter {
+    /// Returns whether `ready_at_ms` is within the filter's range of due times.
+    pub(crate) fn matches_due_time(&self, ready_at_ms: u64) -> bool {
+        ready_at_ms >= self.due_from_ms && (self.due_before_ms == 0 || ready_at_ms < self.due_before_ms)
+    }
+}

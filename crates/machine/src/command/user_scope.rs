@@ -1,0 +1,41 @@
+//! Associates commands and producer IDs with the user who sent them.
+
+use super::kind::Command;
+
+impl Command {
+    /// Associates the command with `user`. The user becomes the owner of any resource that the command creates. The
+    /// producer ID is prefixed with the user name, so that different users can safely use the same ID.
+    pub fn scoped_to_user(mut self, user: &str) -> Command {
+        if let Some(producer) = self.producer_mut() {
+            producer.producer_id = scoped_to_user(user, &producer.producer_id);
+        }
+        if let Some(owner) = self.owner_mut() {
+            user.clone_into(owner);
+        }
+        self
+    }
+
+    /// Returns the command's owner field, or `None` if the command creates nothing that has an owner.
+    fn owner_mut(&mut self) -> Option<&mut String> {
+        match self {
+            Command::DeclareQueue(declare) => Some(&mut declare.owner),
+            Command::DeclareExchange(declare) => Some(&mut declare.owner),
+            Command::DeclareSchedule(declare) => Some(&mut declare.owner),
+            Command::Attach(attach) => Some(&mut attach.user),
+            _ => None,
+        }
+    }
+}
+
+/// The separator between the user name and the producer ID. This character is not allowed in either string.
+const USER_SEPARATOR: char = '\n';
+
+/// Returns a producer ID that is scoped to a user.
+pub fn scoped_to_user(user: &str, producer_id: &str) -> String {
+    format!("{user}{USER_SEPARATOR}{producer_id}")
+}
+
+/// Strips the user prefix from a producer ID, leaving the ID that the client sent.
+pub(crate) fn unscoped_producer_id(producer_id: &str) -> &str {
+    producer_id.rsplit_once(USER_SEPARATOR).map_or(producer_id, |(_, unscoped)| unscoped)
+}

@@ -1,0 +1,136 @@
+//! Paginated listing of the messages in a queue.
+
+use bytes::Bytes;
+
+use super::core::Machine;
+use super::message_lookup::{MessageView, PAGE_BYTES_MAX};
+use crate::command::Filter;
+use crate::limits::{BROWSE_PAGE_MAX, BROWSE_STEP_MAX, QUERY_READ_BYTES_MAX};
+use crate::reply::Refusal;
+use crate::state::{Located, MessageState, Queue, matches_filter, messages, scan_index};
+use crate::store::{StoreRead, StoreResult, Table, key};
+
+/// The number of index rows to read per batch when a filter is set.
+const ROWS: usize = 250;
+
+/// A request for one page of a queue's messages.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Browse {
+    /// The queue's name.
+    pub queue: String,
+    /// The state of the messages to list.
+    pub state: MessageState,
+    /// The filter that messages must match. Any states listed in the filter are ignored, and `state` is used instead.
+    pub filter: Filter,
+    /// The previous page's [`Page::next`], or empty to start from the beginning.
+    pub cursor: Bytes,
+    /// The maximum number of messages to return, capped at [`BROWSE_PAGE_MAX`].
+    pub limit: usize,
+    /// Whether to include message bodies.
+    pub with_bodies: bool,
+}
+
+/// One page of a queue's messages.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Page {
+    /// The matching messages, in index order. This can be empty even if more pages follow, because only a limited
+    /// number of messages are examined per page.
+    pub messages: Vec<MessageView>,
+    /// The cursor for the next page, or `None` if this is the last page.
+    pub next: Option<Bytes>,
+}
+
+/// A pagination cursor (table tag and index key), paired with the message at that position. The message is `None` if it
+/// no longer exists.
+type Row = (Bytes, Option<Located>);
+
+/// A budget that limits the size of a result page and the work spent building it.
+#[derive(Default)]
+struct PageBudget {
+    bytes: usize,
+    examined: usize,
+    bytes_read: u64,
+}
+
+impl Machine {
+    /// Returns a page of a queue's messages that are in the requested state and match the filter. Examines at most
+    /// [`BROWSE_STEP_MAX`] messages.
+    pub fn browse(&self, store: &impl StoreRead, browse: &Browse) -> StoreResult<Result<Page, Refusal>> {
+        let Some(queue) = self.state.queues.find(&browse.queue) else {
+            return Ok(Err(Refusal::QueueNotFound { queue: browse.queue.clone() }));
+        };
+        let mut from = browse.cursor.clone();
+        if !from.is_empty() && from.get(1..9) != Some(key::id(queue.id).as_slice()) {
+            return Ok(Err(Refusal::BadCursor));
+        }
+        let limit = browse.limit.clamp(1, BROWSE_PAGE_MAX);
+        let batch = if browse.is_unfiltered() { limit } else { ROWS };
+        let mut page = Page { messages: Vec::new(), next: None };
+        let mut spent = PageBudget::default();
+        loop {
+            // Read one extra row to find out whether more rows follow.
+            let mut rows = rows(store, queue, browse, &from, batch + 1)?;
+            let next = if rows.len() > batch { rows.pop().map(|(cursor, _)| cursor) } else { None };
+            for (cursor, found) in rows {
+                if page.messages.len() == limit || spent.is_exhausted() {
+                    page.next = Some(cursor);
+                    return Ok(Ok(page));
+                }
+                spent.examined += 1;
+                let Some(found) = found else { continue };
+                if !matches_filter(store, queue.id, &browse.filter, &found, &mut spent.bytes_read)? {
+                    continue;
+                }
+                spent.bytes_read = spent.bytes_read.saturating_add(found.ticket.size());
+                let view = self.message_view(store, queue, found, browse.with_bodies)?;
+                spent.bytes += view.as_ref().map_or(0, |view| view.record.content.size());
+                page.messages.extend(view);
+            }
+            match next {
+                Some(next) if page.messages.len() < limit && !spent.is_exhausted() => from = next,
+                next => {
+                    page.next = next;
+                    return Ok(Ok(page));
+                }
+            }
+        }
+    }
+}
+
+impl Browse {
+    /// Returns whether the filter matches every message in the requested state.
+    fn is_unfiltered(&self) -> bool {
+        let Filter { headers, due_from_ms, due_before_ms, priority_min, priority_max, .. } = &self.filter;
+        headers.is_empty() && (*due_from_ms, *due_before_ms, *priority_min, *priority_max) == (0, 0, 0, None)
+    }
+}
+
+impl PageBudget {
+    fn is_exhausted(&self) -> bool {
+        self.bytes > PAGE_BYTES_MAX || self.examined >= BROWSE_STEP_MAX || self.bytes_read >= QUERY_READ_BYTES_MAX
+    }
+}
+
+/// Reads up to `limit` index entries for messages in the requested state, starting at the cursor `from`.
+fn rows(store: &impl StoreRead, queue: &Queue, browse: &Browse, from: &[u8], limit: usize) -> StoreResult<Vec<Row>> {
+    let cursor = |table: Table, row_key: &[u8]| Bytes::from([&[table as u8], row_key].concat());
+    let tables: &[Table] = match browse.state {
+        MessageState::Scheduled => &[Table::Due],
+        MessageState::Ready if from.first() == Some(&(Table::Waiting as u8)) => &[Table::Waiting],
+        MessageState::Ready => &[Table::Ready, Table::Waiting],
+        MessageState::Retained => &[Table::Retained],
+        MessageState::Leased => {
+            let first = from.get(1..).and_then(key::parse_message).map_or(0, |(_, sequence)| sequence);
+            let row = |it| (cursor(Table::Leases, &key::message(queue.id, it)), messages::locate_leased(queue, it));
+            return Ok(queue.leases.sequences_from(first).take(limit).map(row).collect());
+        }
+    };
+    let mut rows = Vec::new();
+    for &table in tables {
+        let from = from.strip_prefix(&[table as u8]).unwrap_or_default();
+        for (row_key, value) in scan_index(store, queue, table, &browse.filter, from, limit - rows.len())? {
+            rows.push((cursor(table, &row_key), messages::locate_by_index(store, queue, table, &row_key, value)?));
+        }
+    }
+    Ok(rows)
+}

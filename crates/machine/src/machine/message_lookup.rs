@@ -1,0 +1,120 @@
+//! Looks up messages by sequence number or by message ID.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::core::Machine;
+use crate::record::{DeathRecord, MessageRecord};
+use crate::state::{Located, MessageState, Queue, messages};
+use crate::store::{ReadExt, StoreRead, StoreResult, Table, key};
+
+/// The size limit for a page of results, counting message bodies and headers. Many clients reject responses larger than
+/// 4 MiB.
+pub(crate) const PAGE_BYTES_MAX: usize = 2 * 1024 * 1024;
+
+/// A read-only view of a message.
+#[derive(Debug, Clone, PartialEq)]
+pub struct MessageView {
+    /// The message's sequence number.
+    pub sequence: u64,
+    /// The message's current state.
+    pub state: MessageState,
+    /// The stored message. The body is included only if it was requested.
+    pub record: MessageRecord,
+    /// The size of the body, in bytes.
+    pub body_bytes: u64,
+    /// The number of failed delivery attempts so far.
+    pub delivery_count: u32,
+    /// The time at which the message becomes or became ready.
+    pub ready_at_ms: u64,
+    /// The time at which the message expires, or 0 if it never does.
+    pub expires_at_ms: u64,
+    /// The time at which the lease expires, or 0 if the message is not leased or its lease has no deadline.
+    pub lease_deadline_ms: u64,
+    /// The ID of the consumer that holds the lease. Empty if the message is not leased or was fetched by a receive
+    /// request.
+    pub consumer_id: String,
+}
+
+/// The result of looking up a message ID in a queue.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Found {
+    /// The matching messages, oldest first.
+    pub messages: Vec<MessageView>,
+    /// Whether more messages follow the last one returned.
+    pub has_more: bool,
+}
+
+impl Machine {
+    /// Returns a message, including its body. Returns `None` if the message or the queue does not exist.
+    pub fn message(&self, store: &impl StoreRead, queue: &str, sequence: u64) -> StoreResult<Option<MessageView>> {
+        let Some(queue) = self.state.queues.find(queue) else { return Ok(None) };
+        let Some(found) = messages::locate(store, queue, sequence)? else { return Ok(None) };
+        self.message_view(store, queue, found, true)
+    }
+
+    /// Returns the messages that have the given message ID, including their bodies, oldest first. Returns `None` if the
+    /// queue does not exist.
+    ///
+    /// The results start after the sequence number `after`. One call returns at most
+    /// [`MUTATE_HANDLES_MAX`](crate::limits::MUTATE_HANDLES_MAX) messages, or fewer if they are large.
+    pub fn messages_by_id(
+        &self,
+        store: &impl StoreRead,
+        queue: &str,
+        message_id: &str,
+        after: u64,
+    ) -> StoreResult<Option<Found>> {
+        let Ok(queue_id) = self.state.queues.resolve(queue) else { return Ok(None) };
+        let (sequences, has_more) = messages::find_by_id(store, queue_id, key::hash(message_id), after)?;
+        let (mut messages, mut bytes) = (Vec::new(), 0);
+        for sequence in sequences {
+            if bytes > PAGE_BYTES_MAX {
+                return Ok(Some(Found { messages, has_more: true }));
+            }
+            let view = self.message(store, queue, sequence)?;
+            let Some(view) = view.filter(|view| view.record.content.message_id == message_id) else { continue };
+            bytes += view.record.content.size();
+            messages.push(view);
+        }
+        Ok(Some(Found { messages, has_more }))
+    }
+
+    pub(super) fn message_view(
+        &self,
+        store: &impl StoreRead,
+        queue: &Queue,
+        Located { state, position, ticket }: Located,
+        with_body: bool,
+    ) -> StoreResult<Option<MessageView>> {
+        let read = if with_body { messages::read_message } else { messages::read_row };
+        let Some(mut record) = read(store, queue.id, position.sequence)?.map(Arc::unwrap_or_clone) else {
+            return Ok(None);
+        };
+        if !with_body {
+            (record.content.body, record.shared_body) = (Bytes::new(), 0);
+        }
+        // The stored history of a retained dead letter does not include its latest death yet.
+        if state == MessageState::Retained
+            && let Some(row) =
+                store.get_record::<DeathRecord>(Table::Retained, &key::message(queue.id, position.sequence))?
+            && !row.is_routed
+        {
+            record.deaths.insert(0, row.history_entry(&queue.name, &record, position.ready_at_ms));
+        }
+        let lease = queue.leases.get(position.sequence);
+        let consumer = lease.and_then(|lease| self.state.consumers.get(lease.consumer));
+        Ok(Some(MessageView {
+            sequence: position.sequence,
+            state,
+            record,
+            body_bytes: ticket.bytes,
+            delivery_count: ticket.delivery_count,
+            ready_at_ms: position.ready_at_ms,
+            expires_at_ms: ticket.expires_at_ms,
+            lease_deadline_ms: lease.map_or(0, |lease| self.state.clock.deadline_in_cluster_time(lease.deadline_ms)),
+            consumer_id: consumer.map(|consumer| consumer.row.consumer_id.clone()).unwrap_or_default(),
+        }))
+    }
+}

@@ -1,0 +1,152 @@
+//! Prepares restored or salvaged data for use in a new cluster or namespace. The store must not be in use by a state
+//! machine.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::limits::HOLDERS_MAX;
+use crate::record::MetaRecord;
+use crate::state::{Users, WriteGrants, read_catalog, read_meta};
+use crate::store::{Store, StoreResult, Table, WriteExt, key};
+
+/// Prepares an old cluster's data for use by a new cluster. `holders` lists the nodes that store the new cluster's
+/// data.
+///
+/// `placed` maps the Raft group ID of each namespace to its new nodes. Namespaces that are not listed are treated as
+/// deleted, and permissions for them are revoked. All replica moves and node drains are cancelled. Everything else is
+/// preserved, including cluster time.
+///
+/// # Errors
+/// Fails if the data has an unsupported format or cannot be read.
+pub fn rebootstrap(
+    store: &mut impl Store,
+    cluster_id: u64,
+    holders: BTreeSet<u64>,
+    placed: &BTreeMap<u64, Vec<u64>>,
+) -> StoreResult<()> {
+    let holders = holders.into_iter().take(HOLDERS_MAX).collect();
+    store.put_record(Table::Meta, key::META, &MetaRecord { cluster_id, holders, ..read_meta(store)? });
+    let (mut catalog, mut users) = (read_catalog(store)?, Users::load(store)?);
+    catalog.reset_placement(store, placed);
+    users.revoke_permissions(store, |name| catalog.get(name).is_none());
+    Ok(())
+}
+
+/// Converts a Raft group's data into the initial state of a new namespace. This removes the users, the namespace
+/// catalog and the cluster ID.
+///
+/// `time_changes` is the number of times that the destination cluster's time has been set.
+///
+/// # Errors
+/// Fails if the data has an unsupported format or cannot be read.
+pub fn bootstrap_namespace(store: &mut impl Store, time_changes: u64) -> StoreResult<()> {
+    let mut meta = MetaRecord { cluster_id: 0, holders: Vec::new(), ..read_meta(store)? };
+    // Each cluster counts the number of times that its cluster time has been set. If the backup's count is higher than
+    // this cluster's, the state machine would ignore this cluster's log timestamps as stale. Record the difference
+    // between the counts to prevent that.
+    if let Some(time) = &mut meta.time {
+        time.foreign_changes = time.settings.saturating_sub(time_changes);
+    }
+    store.put_record(Table::Meta, key::META, &meta);
+    read_catalog(store)?.reset_placement(store, &BTreeMap::new());
+    for name in Users::load(store)?.by_name().keys() {
+        store.delete(Table::Users, name.as_bytes());
+    }
+    for name in WriteGrants::load(store)?.patterns().keys() {
+        store.delete(Table::WriteGrants, name.as_bytes());
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+
+    use super::*;
+    use crate::StoreRead as _;
+    use crate::command::{
+        BootstrapNode, COMMAND_FORMAT, Command, CreateNamespace, DeleteNamespace, DrainNode, Identify, PlaceNamespace,
+    };
+    use crate::store::value::decode;
+    use crate::{Machine, MemoryStore};
+
+    #[test]
+    fn the_first_cluster_id_and_all_holders_survive_a_restart() {
+        let mut store = MemoryStore::default();
+        let mut machine = Machine::open(&store).unwrap();
+        assert_eq!((machine.cluster_id(), machine.holders()), (None, &[][..]));
+        for (cluster_id, holders) in [(0, vec![]), (7, vec![3, 1]), (8, vec![2, 3])] {
+            machine
+                .apply(&mut store, 1, vec![Command::Identify(Identify { cluster_id, holders, ..Identify::default() })])
+                .unwrap();
+        }
+        let reopened = Machine::open(&store).unwrap();
+        for machine in [machine, reopened] {
+            assert_eq!((machine.cluster_id(), machine.holders()), (Some(7), &[1, 2, 3][..]));
+        }
+    }
+
+    #[test]
+    fn the_list_of_holders_is_bounded() {
+        let mut store = MemoryStore::default();
+        let mut machine = Machine::open(&store).unwrap();
+        let holders = (1..=HOLDERS_MAX as u64 + 5).collect();
+        machine
+            .apply(&mut store, 1, vec![Command::Identify(Identify { cluster_id: 1, holders, ..Identify::default() })])
+            .unwrap();
+        assert_eq!(machine.holders().len(), HOLDERS_MAX);
+    }
+
+    #[test]
+    fn a_restore_changes_only_the_cluster_identity() {
+        let mut store = MemoryStore::default();
+        let mut machine = Machine::open(&store).unwrap();
+        let identify = Command::Identify(Identify { cluster_id: 7, holders: vec![1, 2, 3], format: COMMAND_FORMAT });
+        machine.apply(&mut store, 99, vec![identify]).unwrap();
+        let before: MetaRecord = decode(Table::Meta, store.get(Table::Meta, key::META).unwrap().unwrap()).unwrap();
+        rebootstrap(&mut store, 8, [5, 4].into(), &BTreeMap::new()).unwrap();
+        let after: MetaRecord = decode(Table::Meta, store.get(Table::Meta, key::META).unwrap().unwrap()).unwrap();
+        assert_eq!(after, MetaRecord { cluster_id: 8, holders: vec![4, 5], ..before });
+        let mut machine = Machine::open(&store).unwrap();
+        assert_eq!((machine.now_ms(), machine.cluster_id()), (99, Some(8)));
+        // The new cluster has no record of the old cluster's members.
+        machine
+            .apply(&mut store, 1, vec![Command::Identify(Identify { cluster_id: 7, holders: vec![1], format: 0 })])
+            .unwrap();
+        assert_eq!((machine.cluster_id(), machine.holders()), (Some(8), &[1, 4, 5][..]));
+        assert_eq!(machine.command_format_applied(), COMMAND_FORMAT, "the adopted format must survive a restore");
+    }
+
+    fn create(name: &str) -> Command {
+        let bootstrap_nodes = vec![BootstrapNode { node_id: 1, ..BootstrapNode::default() }];
+        Command::CreateNamespace(CreateNamespace {
+            name: name.into(),
+            replicas: 1,
+            bootstrap_nodes,
+            ..Default::default()
+        })
+    }
+
+    #[test]
+    fn a_restore_keeps_only_placed_namespaces_and_cancels_moves() {
+        let mut store = MemoryStore::default();
+        let moving = Command::PlaceNamespace(PlaceNamespace { group_id: 2, epoch: 0, nodes: vec![3] });
+        let draining = Command::DrainNode(DrainNode { node_id: 5, cancel: false });
+        let commands = vec![create("kept"), create("lost"), moving, draining];
+        Machine::open(&store).unwrap().apply(&mut store, 1, commands).unwrap();
+        rebootstrap(&mut store, 8, [5].into(), &[(2, vec![5])].into()).unwrap();
+        let catalog = read_catalog(&store).unwrap();
+        let kept = catalog.get("kept").unwrap();
+        assert_eq!((&kept.nodes[..], kept.epoch, kept.is_moving()), (&[5][..], 2, false));
+        assert!(catalog.is_deleted(3) && !catalog.is_draining(5));
+    }
+
+    #[test]
+    fn catalog_commands_can_be_previewed() {
+        let mut store = MemoryStore::default();
+        let mut machine = Machine::open(&store).unwrap();
+        machine.apply(&mut store, 1, vec![create("a"), create("b")]).unwrap();
+        let commands = vec![Command::DeleteNamespace(DeleteNamespace { name: "b".into() }), create("b")];
+        let foreseen = machine.catalog_after(commands.clone()).unwrap();
+        machine.apply(&mut store, 1, commands).unwrap();
+        assert_eq!(foreseen, *machine.catalog());
+    }
+}

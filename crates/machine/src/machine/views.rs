@@ -1,0 +1,331 @@
+//! Read-only views of queues, exchanges, bindings, schedules and producers.
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+
+use super::core::Machine;
+use crate::command::{Binding, ExchangeKind, HashProperty, QueueSettings, ScheduleDefinition, unscoped_producer_id};
+use crate::record::{AppliedPolicies, Counts, FiringRecord, Totals};
+use crate::state::{Clock, Exchange, HOLDING_QUEUE_MARKER, Queue, Schedule, State, oldest_retained};
+use crate::store::{Store, StoreRead, StoreResult};
+
+/// A read-only view of a queue.
+#[derive(Debug, Clone, PartialEq)]
+pub struct QueueView {
+    /// The queue's ID, which is never reused.
+    pub id: u64,
+    /// The queue's name, which is unique among existing queues.
+    pub name: String,
+    /// The queue's effective settings, including defaults and policies.
+    pub settings: QueueSettings,
+    /// The settings of the original declaration, if the queue has since been updated.
+    pub original_settings: Option<Box<QueueSettings>>,
+    /// The policies that apply to the queue, if any.
+    pub policies: Option<AppliedPolicies>,
+    /// The current message counts, by state.
+    pub counts: Counts,
+    /// The cumulative counters since the queue was created.
+    pub totals: Totals,
+    /// The number of consumers, including disconnected consumers whose sessions have not timed out yet.
+    pub consumers: u64,
+    /// The cluster time at which the queue was created.
+    pub created_at_ms: u64,
+    /// The user who declared the queue, or empty if authentication was disabled.
+    pub owner: String,
+    /// Protocol-specific declaration arguments. See [`crate::DeclareQueue::declared_with`].
+    pub declared_with: String,
+    /// The connection state of the queue's exclusive owner, if it has one. See [`crate::Attach::exclusive_owner`].
+    pub exclusive_owner: Option<ExclusiveOwner>,
+}
+
+impl QueueView {
+    /// Returns whether this is the queue that holds an exchange's delayed messages.
+    pub fn is_holding_queue(&self) -> bool {
+        self.declared_with == HOLDING_QUEUE_MARKER
+    }
+}
+
+/// The connection state of a queue's exclusive owner.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ExclusiveOwner {
+    /// The client that owns the queue is connected.
+    Attached,
+    /// The client that owns the queue is disconnected. The queue is deleted unless the client reconnects within its
+    /// session timeout.
+    Detached,
+}
+
+/// A read-only view of an exchange.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ExchangeView {
+    /// The exchange's name, which is unique among existing exchanges.
+    pub name: String,
+    /// The exchange type.
+    pub kind: ExchangeKind,
+    /// The alternate exchange, which receives unroutable messages, or empty for none.
+    pub alternate: String,
+    /// The name of the policy that applies to the exchange, or empty for none.
+    pub policy: String,
+    /// The alternate exchange from the policy. Empty if `alternate` is set.
+    pub policy_alternate: String,
+    /// The number of bindings that have this exchange as their source.
+    pub bindings: u64,
+    /// The cluster time at which the exchange was created.
+    pub created_at_ms: u64,
+    /// The user who declared the exchange, or empty if authentication was disabled.
+    pub owner: String,
+    /// Whether the exchange is deleted when its last outgoing binding is removed.
+    pub auto_delete: bool,
+    /// Whether clients are forbidden to publish to the exchange.
+    pub internal: bool,
+    /// Whether delayed messages are routed when they become due. See [`crate::DeclareExchange::routes_when_due`].
+    pub routes_when_due: bool,
+    /// The header that a consistent-hash exchange hashes, or empty for none.
+    pub hash_header: String,
+    /// The property that a consistent-hash exchange hashes.
+    pub hash_property: HashProperty,
+    /// Protocol-specific declaration arguments. See [`crate::DeclareQueue::declared_with`].
+    pub declared_with: String,
+}
+
+impl ExchangeView {
+    fn new(exchange: &Exchange) -> ExchangeView {
+        let declaration = &exchange.record.declaration;
+        ExchangeView {
+            name: declaration.exchange.clone(),
+            kind: declaration.kind(),
+            alternate: declaration.alternate.clone(),
+            policy: exchange.record.policy.clone(),
+            policy_alternate: exchange.record.policy_alternate.clone(),
+            bindings: exchange.bindings.len() as u64,
+            created_at_ms: exchange.record.created_at_ms,
+            owner: declaration.owner.clone(),
+            auto_delete: declaration.auto_delete,
+            internal: declaration.internal,
+            routes_when_due: declaration.routes_when_due,
+            hash_header: declaration.hash_header.clone(),
+            hash_property: declaration.hash_property(),
+            declared_with: declaration.declared_with.clone(),
+        }
+    }
+}
+
+/// A read-only view of a schedule.
+#[derive(Debug, Clone, PartialEq)]
+pub struct ScheduleView {
+    /// The schedule's name, which is unique among existing schedules.
+    pub name: String,
+    /// The schedule's definition, with defaults filled in.
+    pub definition: ScheduleDefinition,
+    /// Whether the schedule is paused.
+    pub paused: bool,
+    /// The next due time, or 0 if the schedule is finished or paused.
+    pub next_due_ms: u64,
+    /// The due times of pending firings that were carried over when the schedule was redefined.
+    pub held_due_ms: Vec<u64>,
+    /// The number of times that the schedule has fired.
+    pub fired: u64,
+    /// The number of times that the schedule has skipped one or more missed firings.
+    pub skipped: u64,
+    /// The cluster time at which the schedule was created.
+    pub created_at_ms: u64,
+    /// The user who last declared the schedule, or empty if authentication was disabled.
+    pub owner: String,
+    /// The most recent firings, oldest first.
+    pub history: Vec<FiringRecord>,
+    /// The next due times.
+    pub upcoming: Vec<u64>,
+}
+
+impl ScheduleView {
+    fn new(schedule: &Schedule, clock: &Clock) -> ScheduleView {
+        let row = schedule.row();
+        ScheduleView {
+            name: row.name.clone(),
+            definition: row.definition.clone(),
+            paused: row.paused,
+            next_due_ms: schedule.next_due_ms(clock),
+            held_due_ms: row.held.iter().map(|held| held.due_ms).collect(),
+            fired: row.fired,
+            skipped: row.skipped,
+            created_at_ms: row.created_at_ms,
+            owner: row.owner.clone(),
+            history: Vec::new(),
+            upcoming: Vec::new(),
+        }
+    }
+}
+
+/// A read-only view of a producer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ProducerView {
+    /// The sequence number of the producer's last command.
+    pub last_sequence: u64,
+    /// The sequence number of the oldest command whose reply is still stored for retries.
+    pub oldest_sequence: u64,
+    /// The cluster time of the producer's last command.
+    pub last_seen_ms: u64,
+    /// Whether the producer has been closed. New commands from a closed producer are rejected. See
+    /// [`ProducerSequence::close_on_error`](crate::ProducerSequence::close_on_error).
+    pub has_ended: bool,
+}
+
+impl Machine {
+    /// Returns a queue by name.
+    pub fn queue(&self, name: &str) -> Option<QueueView> {
+        self.state.queues.find(name).map(|queue| self.queue_view(queue))
+    }
+
+    /// Returns the name of the queue with this ID, or `None` if the queue was deleted.
+    pub fn queue_name(&self, id: u64) -> Option<&str> {
+        self.state.queues.live(id).map(|queue| queue.name.as_str())
+    }
+
+    /// Returns the idle TTL of the queue with this ID (0 if it has no TTL), or `None` if the queue does not exist.
+    pub fn idle_ttl_ms(&self, id: u64) -> Option<u64> {
+        self.state.queues.live(id).map(|queue| queue.settings().idle_ttl_ms)
+    }
+
+    /// Returns up to `limit` queues whose names start with `prefix`. If `after` is set, the list resumes after that
+    /// name.
+    pub fn queues(&self, prefix: &str, after: Option<&str>, limit: usize) -> Vec<QueueView> {
+        let queues = &self.state.queues;
+        ids_by_prefix(queues.names(), prefix, after).take(limit).map(|id| self.queue_view(&queues[id])).collect()
+    }
+
+    /// Returns the consumer ID of a queue's exclusive owner.
+    pub fn exclusive_owner_of(&self, queue: &str) -> Option<&str> {
+        let key = self.state.queues.find(queue)?.roster.owner()?;
+        Some(&self.state.consumers.get(key)?.row.consumer_id)
+    }
+
+    /// Returns the names of the first `limit` queues in sorted order, each with the time at which the queue's oldest
+    /// ready message started waiting. The time is 0 if no message is ready.
+    ///
+    /// This method performs a bounded number of reads. It takes `&mut self` only to update caches.
+    pub fn ready_since(&mut self, store: &impl Store, limit: usize) -> StoreResult<Vec<(String, u64)>> {
+        self.state.queues.ready_since(store, limit)
+    }
+
+    fn queue_view(&self, queue: &Queue) -> QueueView {
+        let exclusive_owner = queue.roster.owner().and_then(|key| self.state.consumers.get(key));
+        QueueView {
+            id: queue.id,
+            name: queue.name.clone(),
+            settings: queue.settings().clone(),
+            original_settings: queue.original_settings().cloned().map(Box::new),
+            policies: queue.policies().cloned(),
+            counts: queue.counts(),
+            totals: queue.totals,
+            consumers: queue.roster.subscriber_count(),
+            created_at_ms: queue.created_at_ms,
+            owner: queue.owner.name().to_owned(),
+            declared_with: queue.declared_with.clone(),
+            exclusive_owner: exclusive_owner.map(|exclusive_owner| {
+                if exclusive_owner.is_attached() { ExclusiveOwner::Attached } else { ExclusiveOwner::Detached }
+            }),
+        }
+    }
+
+    /// Returns an exchange by name.
+    pub fn exchange(&self, name: &str) -> Option<ExchangeView> {
+        self.state.topology.exchange(self.state.topology.find(name)?).map(ExchangeView::new)
+    }
+
+    /// Returns up to `limit` exchanges whose names start with `prefix` and sort after `after`.
+    pub fn exchanges(&self, prefix: &str, after: Option<&str>, limit: usize) -> Vec<ExchangeView> {
+        let ids = ids_by_prefix(self.state.topology.names(), prefix, after);
+        ids.filter_map(|id| self.state.topology.exchange(id).map(ExchangeView::new)).take(limit).collect()
+    }
+
+    /// Returns the bindings of the given exchange, or of all exchanges if none is given. The results are sorted by
+    /// binding ID and start after the ID `after`. Returns `None` if the exchange does not exist.
+    pub fn bindings<'m>(
+        &'m self,
+        exchange: Option<&str>,
+        after: u64,
+    ) -> Option<impl Iterator<Item = (u64, &'m Binding)> + use<'m>> {
+        let (topology, from) = (&self.state.topology, after.saturating_add(1));
+        let ids: Box<dyn Iterator<Item = &u64>> = match exchange {
+            None => Box::new(topology.bindings().range(from..).map(|(id, _)| id)),
+            Some(name) => Box::new(topology.exchange(topology.find(name)?)?.bindings.range(from..)),
+        };
+        Some(ids.filter_map(|id| Some((*id, &topology.bindings().get(id)?.binding))))
+    }
+
+    /// Returns a schedule by name, including its history and up to `upcoming_max` upcoming due times.
+    pub fn schedule(&self, name: &str, upcoming_max: usize) -> Option<ScheduleView> {
+        let schedule = &self.state.schedules[*self.state.schedules.names().get(name)?];
+        let view = ScheduleView::new(schedule, &self.state.clock);
+        let first = Some(view.next_due_ms).filter(|due_ms| *due_ms > 0);
+        let upcoming = std::iter::successors(first, |due_ms| schedule.next_after(*due_ms)).take(upcoming_max).collect();
+        Some(ScheduleView { history: schedule.row().history.clone(), upcoming, ..view })
+    }
+
+    /// Returns up to `limit` schedules whose names start with `prefix` and sort after `after`. The results omit the
+    /// firing history and upcoming due times.
+    pub fn schedules(&self, prefix: &str, after: Option<&str>, limit: usize) -> Vec<ScheduleView> {
+        let State { schedules, clock, .. } = &self.state;
+        ids_by_prefix(schedules.names(), prefix, after)
+            .take(limit)
+            .map(|id| ScheduleView::new(&schedules[id], clock))
+            .collect()
+    }
+
+    /// Returns a producer's state, or `None` if the producer is unknown or has expired. An unknown or expired producer
+    /// must start at sequence number 1.
+    pub fn producer(&self, store: &impl StoreRead, producer_id: &str) -> StoreResult<Option<ProducerView>> {
+        let get = |id| self.state.producers.get(store, id);
+        let row = get(producer_id)?.map_or_else(|| get(unscoped_producer_id(producer_id)), |row| Ok(Some(row)))?;
+        Ok(row.map(|row| ProducerView {
+            last_sequence: row.last_sequence,
+            oldest_sequence: oldest_retained(row.last_sequence),
+            last_seen_ms: self.state.clock.to_cluster_time(row.last_seen_ms),
+            has_ended: row.has_ended,
+        }))
+    }
+}
+
+/// Finds the names that start with `prefix` and sort after `after`, and returns their IDs in name order.
+fn ids_by_prefix<'a>(
+    names: &'a BTreeMap<String, u64>,
+    prefix: &'a str,
+    after: Option<&'a str>,
+) -> impl Iterator<Item = u64> + 'a {
+    let from = after.map_or(prefix, |after| after.max(prefix));
+    names
+        .range::<str, _>((Bound::Included(from), Bound::Unbounded))
+        .filter(move |(name, _)| after.is_none_or(|after| name.as_str() > after))
+        .take_while(move |(name, _)| name.starts_with(prefix))
+        .map(|(_, id)| *id)
+}
+
+#[cfg(test)]
+mod tests {
+
+    use crate::command::{Command, Content, DeclareQueue, Publish, PublishMessage, QueueSettings, Receive, Release};
+    use crate::{Machine, MemoryStore};
+
+    #[test]
+    fn the_oldest_ready_time_skips_expired_messages() {
+        let mut store = MemoryStore::default();
+        let mut machine = Machine::open(&store).unwrap();
+        let declare = DeclareQueue { queue: "q".into(), settings: QueueSettings::default(), ..Default::default() };
+        machine.apply(&mut store, 50, vec![Command::adopt_current_format(), Command::DeclareQueue(declare)]).unwrap();
+        assert_eq!(machine.ready_since(&store, 10).unwrap(), [("q".to_owned(), 0)]);
+        for (now_ms, priority, ttl_ms) in [(100_u64, 0, 10), (101, 9, 10), (105, 0, 0), (106, 9, 0)] {
+            let content = Content { message_id: now_ms.to_string(), ..Content::default() };
+            let message = PublishMessage { routing_key: "q".into(), priority, ttl_ms, content, ..Default::default() };
+            let publish = Publish { messages: vec![message], producer: None };
+            machine.apply(&mut store, now_ms, vec![Command::Publish(publish)]).unwrap();
+        }
+        assert_eq!(machine.ready_since(&store, 10).unwrap()[0].1, 100);
+        machine.apply(&mut store, 200, vec![Command::Release(Release {})]).unwrap();
+        assert_eq!(machine.ready_since(&store, 10).unwrap()[0].1, 105);
+        let mut machine = Machine::open(&store).unwrap();
+        assert_eq!(machine.ready_since(&store, 10).unwrap()[0].1, 105, "the time must survive a restart");
+        let receive = Receive { queue: "q".into(), messages_max: 2, ..Receive::default() };
+        machine.apply(&mut store, 201, vec![Command::Receive(receive)]).unwrap();
+        assert_eq!(machine.ready_since(&store, 10).unwrap()[0].1, 0);
+    }
+}

@@ -1,0 +1,147 @@
+//! The stored records for schedules and their firings.
+
+use prost::Message;
+
+use crate::command::ScheduleDefinition;
+
+/// A row of [`crate::Table::Schedules`].
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct ScheduleRecord {
+    #[prost(string, tag = "1")]
+    pub name: String,
+    #[prost(message, required, tag = "2")]
+    pub definition: ScheduleDefinition,
+    #[prost(uint64, tag = "3")]
+    pub created_at_ms: u64,
+    #[prost(bool, tag = "4")]
+    pub paused: bool,
+    /// The next due time, or 0 if there is none or the schedule is paused.
+    #[prost(uint64, tag = "5")]
+    pub next_due_ms: u64,
+    /// The deadline of the schedule's timer, or 0 if the timer is not set. Normally, this is the next due time plus
+    /// jitter. For a finished schedule, it is the end of the retention period, measured in elapsed time rather than
+    /// cluster time.
+    #[prost(uint64, tag = "6")]
+    pub timer_ms: u64,
+    /// The number of consecutive missed firings that were run late instead of being skipped.
+    #[prost(uint32, tag = "7")]
+    pub misfires: u32,
+    /// The number of times the schedule has fired.
+    #[prost(uint64, tag = "8")]
+    pub fired: u64,
+    /// The number of times that missed firings were skipped. Consecutive firings that are skipped together count only
+    /// once.
+    #[prost(uint64, tag = "9")]
+    pub skipped: u64,
+    /// The most recent firings, oldest first.
+    #[prost(message, repeated, tag = "10")]
+    pub history: Vec<FiringRecord>,
+    /// The pending firings that were carried over when the schedule was redefined.
+    #[prost(message, repeated, tag = "11")]
+    pub held: Vec<HeldFiringRecord>,
+    /// The clock epoch when the next due time was computed. The epoch increases whenever an administrator sets cluster
+    /// time.
+    #[prost(uint64, tag = "20")]
+    pub planned_in: u64,
+    /// Whether the schedule's timer is stored in [`crate::Table::Windows`].
+    #[prost(bool, tag = "21")]
+    pub timer_in_windows: bool,
+    /// The user who last declared the schedule. Empty if authentication was disabled.
+    #[prost(string, tag = "22")]
+    pub owner: String,
+    /// The time at which the schedule started waiting to fire, or 0 if it is not waiting. When a schedule's timer
+    /// expires, the timer is removed and the schedule waits for its turn in a fair queue.
+    #[prost(uint64, tag = "23")]
+    pub pending_since_ms: u64,
+}
+
+/// A schedule firing that is already due but has not run yet.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub(crate) struct HeldFiringRecord {
+    #[prost(uint64, tag = "1")]
+    pub due_ms: u64,
+    /// The time at which to fire, including jitter. Later changes to the schedule's jitter setting do not affect this
+    /// time.
+    #[prost(uint64, tag = "2")]
+    pub at_ms: u64,
+}
+
+/// One firing of a schedule.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct FiringRecord {
+    /// The due time, or 0 for a manual trigger.
+    #[prost(uint64, tag = "1")]
+    pub due_ms: u64,
+    /// Cluster time of the firing.
+    #[prost(uint64, tag = "2")]
+    pub fired_ms: u64,
+    /// The message's sequence number in each queue that stored it.
+    #[prost(uint64, repeated, tag = "3")]
+    pub sequences: Vec<u64>,
+    /// The reason why this firing failed to store its message, or empty if there was no error.
+    #[prost(string, tag = "4")]
+    pub problem: String,
+    /// Whether this firing was skipped. Consecutive skipped firings share a single record.
+    #[prost(bool, tag = "5")]
+    pub skipped: bool,
+}
+
+impl FiringRecord {
+    /// Returns the outcome of the firing.
+    ///
+    /// The outcome is derived from the existing fields, because storing it in a new field would make replicas diverge
+    /// during a rolling upgrade.
+    pub fn outcome(&self) -> FiringOutcome {
+        let goes_nowhere = |problem: &str| {
+            problem == UNROUTABLE || problem.ends_with(" does not exist") || problem.starts_with("no queue is bound ")
+        };
+        match self.problem.as_str() {
+            _ if self.skipped => FiringOutcome::Skipped,
+            "" if self.sequences.is_empty() => FiringOutcome::Duplicate,
+            "" => FiringOutcome::Stored,
+            problem if goes_nowhere(problem) => FiringOutcome::Unroutable,
+            _ => FiringOutcome::Rejected,
+        }
+    }
+}
+
+/// The value of the `problem` field when a schedule's message matched no queue. This text is persisted and must never
+/// change.
+pub(crate) const UNROUTABLE: &str = "unroutable";
+
+/// The outcome of a schedule's firing.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum FiringOutcome {
+    /// At least one queue stored the message.
+    Stored,
+    /// The message was not stored because every target queue had already seen its `dedupe_id`.
+    Duplicate,
+    /// The message matched no queue, or the target queue or exchange does not exist.
+    Unroutable,
+    /// The message was rejected because a queue was full or a limit was reached.
+    Rejected,
+    /// The schedule missed its due time and skipped the firing.
+    Skipped,
+}
+
+impl FiringOutcome {
+    /// All outcomes.
+    pub const ALL: [FiringOutcome; 5] = [
+        FiringOutcome::Stored,
+        FiringOutcome::Duplicate,
+        FiringOutcome::Unroutable,
+        FiringOutcome::Rejected,
+        FiringOutcome::Skipped,
+    ];
+
+    /// Returns the name used in metric labels.
+    pub fn name(self) -> &'static str {
+        match self {
+            FiringOutcome::Stored => "stored",
+            FiringOutcome::Duplicate => "duplicate",
+            FiringOutcome::Unroutable => "unroutable",
+            FiringOutcome::Rejected => "rejected",
+            FiringOutcome::Skipped => "skipped",
+        }
+    }
+}

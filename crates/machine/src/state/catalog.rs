@@ -1,0 +1,148 @@
+//! The catalog, which lists all namespaces except `default` and records where their replicas are placed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use crate::record::{CatalogRecord, NamespaceRecord};
+use crate::store::{ReadExt, Store, StoreError, StoreRead, StoreResult, Table, Value, WriteExt, decode, key};
+
+/// The ID of the Raft group that stores the catalog. The groups of other namespaces have higher IDs.
+const SYSTEM_GROUP: u64 = 1;
+
+/// The key under which the [`CatalogRecord`] is stored. No Raft group uses this ID.
+const HEADER_ROW: u64 = 0;
+
+/// The catalog, which lists all namespaces except `default`, as well as the nodes that are being drained. Clones share
+/// the namespace records.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Catalog {
+    by_name: BTreeMap<String, Arc<NamespaceRecord>>,
+    by_group: BTreeMap<u64, Arc<NamespaceRecord>>,
+    last_group: u64,
+    draining: BTreeSet<u64>,
+}
+
+impl Catalog {
+    /// Returns all namespaces, sorted by name.
+    pub fn namespaces(&self) -> impl ExactSizeIterator<Item = &Arc<NamespaceRecord>> {
+        self.by_name.values()
+    }
+
+    /// Returns the namespace with this name.
+    pub fn get(&self, name: &str) -> Option<&Arc<NamespaceRecord>> {
+        self.by_name.get(name)
+    }
+
+    /// Returns the namespace with this Raft group ID.
+    pub fn by_group_id(&self, group_id: u64) -> Option<&Arc<NamespaceRecord>> {
+        self.by_group.get(&group_id)
+    }
+
+    /// Returns `true` if the Raft group belonged to a namespace that has been deleted. Returns `false` for a group that
+    /// was created after this copy of the catalog was last updated.
+    pub fn is_deleted(&self, group_id: u64) -> bool {
+        group_id > SYSTEM_GROUP && group_id <= self.last_group && !self.by_group.contains_key(&group_id)
+    }
+
+    /// Returns `true` if the node is draining, which means that it should host no replicas.
+    pub fn is_draining(&self, node_id: u64) -> bool {
+        self.draining.contains(&node_id)
+    }
+
+    /// Returns the IDs of the draining nodes, in ascending order.
+    pub fn draining(&self) -> impl ExactSizeIterator<Item = u64> {
+        self.draining.iter().copied()
+    }
+
+    /// Loads one stored row into the catalog.
+    pub(crate) fn restore(&mut self, id: u64, value: Value) -> StoreResult<()> {
+        if id == HEADER_ROW {
+            let row: CatalogRecord = decode(Table::Catalog, value)?;
+            (self.last_group, self.draining) = (row.last_group, row.draining.into_iter().collect());
+            return Ok(());
+        }
+        let row: NamespaceRecord = decode(Table::Catalog, value)?;
+        // Nodes use the catalog to decide which files to delete, so treat any inconsistency as corruption.
+        if row.group_id != id || id == SYSTEM_GROUP || id > self.last_group || self.by_name.contains_key(&row.name) {
+            let reason = format!("the namespace of group {id} is inconsistent with the rest of the catalog");
+            return Err(StoreError::Corrupt { table: Table::Catalog, reason });
+        }
+        self.index(row);
+        Ok(())
+    }
+
+    /// Allocates the next group ID.
+    pub(crate) fn next_group(&mut self, store: &mut impl Store) -> u64 {
+        self.last_group = self.last_group.max(SYSTEM_GROUP).saturating_add(1);
+        self.write_header(store);
+        self.last_group
+    }
+
+    /// Adds a namespace, or replaces the existing record that has the same name and Raft group ID.
+    pub(crate) fn put(&mut self, store: &mut impl Store, row: NamespaceRecord) {
+        store.put_record(Table::Catalog, &key::id(row.group_id), &row);
+        self.index(row);
+    }
+
+    /// Removes a namespace. Returns whether it existed.
+    pub(crate) fn remove(&mut self, store: &mut impl Store, name: &str) -> bool {
+        let Some(row) = self.by_name.remove(name) else { return false };
+        self.by_group.remove(&row.group_id);
+        store.delete(Table::Catalog, &key::id(row.group_id));
+        true
+    }
+
+    /// Marks a node as draining or not draining. Returns whether the node's status changed.
+    pub(crate) fn set_draining(&mut self, store: &mut impl Store, node_id: u64, is_draining: bool) -> bool {
+        let is_changed = if is_draining { self.draining.insert(node_id) } else { self.draining.remove(&node_id) };
+        if is_changed {
+            self.write_header(store);
+        }
+        is_changed
+    }
+
+    /// Writes all catalog rows to another store.
+    pub(crate) fn copy_to(&self, store: &mut impl Store) {
+        self.write_header(store);
+        for (group_id, row) in &self.by_group {
+            store.put_record(Table::Catalog, &key::id(*group_id), &**row);
+        }
+    }
+
+    /// Assigns each Raft group in `placed` to the given nodes, deletes all other groups, and cancels all node drains.
+    /// The IDs of deleted groups are not reused.
+    pub(crate) fn reset_placement(&mut self, store: &mut impl Store, placed: &BTreeMap<u64, Vec<u64>>) {
+        for row in self.by_group.clone().into_values() {
+            let Some(nodes) = placed.get(&row.group_id).cloned() else {
+                self.remove(store, &row.name);
+                continue;
+            };
+            // Increment the placement epoch so that it is not 0. At epoch 0, the nodes would treat the namespace as new
+            // and bootstrap it with no data.
+            let epoch = row.epoch.saturating_add(1);
+            let (joining, leaving) = Default::default();
+            self.put(store, NamespaceRecord { nodes, joining, leaving, epoch, ..NamespaceRecord::clone(&row) });
+        }
+        if !std::mem::take(&mut self.draining).is_empty() {
+            self.write_header(store);
+        }
+    }
+
+    fn index(&mut self, row: NamespaceRecord) {
+        let row = Arc::new(row);
+        self.by_name.insert(row.name.clone(), Arc::clone(&row));
+        self.by_group.insert(row.group_id, row);
+    }
+
+    fn write_header(&self, store: &mut impl Store) {
+        let row = CatalogRecord { last_group: self.last_group, draining: self.draining().collect() };
+        store.put_record(Table::Catalog, &key::id(HEADER_ROW), &row);
+    }
+}
+
+/// Reads the namespace catalog directly from the store, without loading a state machine.
+pub fn read_catalog(store: &impl StoreRead) -> StoreResult<Catalog> {
+    let mut catalog = Catalog::default();
+    store.for_each(Table::Catalog, |row_key, value| catalog.restore(key::parse_id(Table::Catalog, row_key)?, value))?;
+    Ok(catalog)
+}

@@ -1,0 +1,108 @@
+//! The index of scheduled messages by due time. It also keeps counts per time bucket to speed up forecasts.
+//!
+//! There are three levels of buckets, and the buckets at each level are 256 times as wide as those at the level below.
+//! A count is stored for each of a queue's non-empty buckets. The number of messages due before a given time is
+//! computed by adding up a few hundred buckets, using the widest ones that fit. Messages in the final, partial bucket
+//! are counted by scanning the index.
+
+mod count_cache;
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
+use crate::record::{CountRecord, encode};
+use crate::store::{Position, ReadExt, Store, StoreRead, StoreResult, Table, decode, key};
+use count_cache::{Bucket, CountCache};
+
+/// The bucket width at each level, where a value of `n` means 2^n milliseconds. The widths are about 4 seconds, 17
+/// minutes and 3 days.
+const LEVEL_BITS: [u32; 3] = [12, 20, 28];
+
+/// The maximum number of messages to count individually when a forecast ends partway through a time bucket. If the
+/// bucket holds more messages, the count is estimated.
+const EDGE_ROWS_MAX: usize = 10_000;
+
+/// Maintains [`Table::Due`] and [`Table::DueCounts`].
+#[derive(Debug, Default)]
+pub(crate) struct DueIndex {
+    /// Pending changes to the message counts, keyed by queue ID and time bucket (at the finest resolution). The changes
+    /// are written after the current log entry has been applied.
+    changes: BTreeMap<(u64, u64), i64>,
+    cache: CountCache,
+}
+
+impl DueIndex {
+    pub fn insert(&mut self, store: &mut impl Store, queue_id: u64, position: Position) {
+        store.put(Table::Due, &key::due(queue_id, position), Bytes::new());
+        self.adjust(queue_id, position.ready_at_ms, 1);
+    }
+
+    /// Removes a message, which must be in the index.
+    pub fn remove(&mut self, store: &mut impl Store, queue_id: u64, position: Position) {
+        store.delete(Table::Due, &key::due(queue_id, position));
+        self.adjust(queue_id, position.ready_at_ms, -1);
+    }
+
+    fn adjust(&mut self, queue_id: u64, due_ms: u64, by: i64) {
+        *self.changes.entry((queue_id, due_ms >> LEVEL_BITS[0])).or_default() += by;
+    }
+
+    /// Writes the bucket counts that the current log entry changed.
+    pub(super) fn flush(&mut self, store: &mut impl Store) -> StoreResult<()> {
+        let mut changes: BTreeMap<Bucket, i64> = BTreeMap::new();
+        for ((queue_id, shortest), by) in std::mem::take(&mut self.changes) {
+            for (level, bits) in LEVEL_BITS.iter().enumerate() {
+                let bucket = shortest >> (bits - LEVEL_BITS[0]);
+                *changes.entry((queue_id, level as u8, bucket)).or_default() += by;
+            }
+        }
+        for (bucket @ (queue_id, level, number), by) in changes.into_iter().filter(|(_, by)| *by != 0) {
+            let row_key = key::due_count(queue_id, level, number);
+            let before = self.cache.get(bucket).map_or_else(|| count(store, &row_key), Ok)?;
+            let after = before.saturating_add_signed(by);
+            self.cache.set(bucket, after);
+            match after {
+                0 => store.delete(Table::DueCounts, &row_key),
+                count => store.put(Table::DueCounts, &row_key, encode(&CountRecord { count })),
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Returns the number of messages in a queue that are due before `before_ms`, and whether that number is exact.
+pub fn due_before(store: &impl StoreRead, queue_id: u64, before_ms: u64) -> StoreResult<(u64, bool)> {
+    let mut total = 0;
+    let mut from_ms = 0;
+    for (level, bits) in LEVEL_BITS.iter().enumerate().rev() {
+        total = u64::saturating_add(total, sum(store, queue_id, level as u8, from_ms >> bits, before_ms >> bits)?);
+        from_ms = before_ms >> bits << bits;
+    }
+    if from_ms == before_ms {
+        return Ok((total, true));
+    }
+    let in_bucket = count(store, &key::due_count(queue_id, 0, before_ms >> LEVEL_BITS[0]))?;
+    if in_bucket > EDGE_ROWS_MAX as u64 {
+        let share = (u128::from(in_bucket) * u128::from(before_ms - from_ms)) >> LEVEL_BITS[0];
+        return Ok((total.saturating_add(u64::try_from(share).unwrap_or(in_bucket)), false));
+    }
+    let at = |ready_at_ms| key::due(queue_id, Position { ready_at_ms, sequence: 0 });
+    let edge = store.scan(Table::Due, &at(from_ms), &at(before_ms), EDGE_ROWS_MAX)?;
+    Ok((total.saturating_add(edge.len() as u64), true))
+}
+
+/// Returns the total number of messages that are due in a range of time buckets.
+fn sum(store: &impl StoreRead, queue_id: u64, level: u8, from: u64, until: u64) -> StoreResult<u64> {
+    let (from, until) = (key::due_count(queue_id, level, from), key::due_count(queue_id, level, until));
+    let mut total = 0_u64;
+    store.for_each_in(Table::DueCounts, &from, &until, |_, value| {
+        total = total.saturating_add(decode::<CountRecord>(Table::DueCounts, value)?.count);
+        Ok(())
+    })?;
+    Ok(total)
+}
+
+fn count(store: &impl StoreRead, row_key: &[u8]) -> StoreResult<u64> {
+    Ok(store.get_record::<CountRecord>(Table::DueCounts, row_key)?.unwrap_or_default().count)
+}

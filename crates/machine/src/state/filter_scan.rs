@@ -1,0 +1,334 @@
+//! A resumable scan for the messages in a queue that match a filter. Used by bulk mutations, redrives and their dry
+//! runs.
+//!
+//! The scan visits all messages in one state before it moves on to the next state. It runs in bounded batches, each of
+//! which returns a cursor for resuming the scan.
+//!
+//! During a mutation, messages that are blocked by their ordering group are visited before deliverable messages.
+//! Otherwise, recalling a deliverable message could unblock another message and move it to a position that the scan has
+//! already passed.
+
+use std::sync::Arc;
+
+use bytes::{BufMut, Bytes, BytesMut};
+
+use super::messages;
+use super::messages::{Located, MessageState};
+use super::meta::Meta;
+use super::queue::Queue;
+use super::queues::Queues;
+use crate::command::{Filter, MutateMatching, Mutation, RedriveMatching, Reschedule};
+use crate::record::MessageRecord;
+use crate::reply::{NotRedriven, Refusal, Reply};
+use crate::store::{Position, RowKey, StoreRead, StoreResult, Table, Value, corrupt, key};
+
+/// The number of index entries to read at a time.
+const PAGE: usize = 250;
+
+/// The category of messages that a scan is currently visiting. The discriminants are encoded in cursors.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[repr(u8)]
+pub(crate) enum Phase {
+    Scheduled = 1,
+    Waiting = 2,
+    Ready = 3,
+    Leased = 4,
+    Retained = 5,
+}
+
+/// The action that a scan applies to matching messages.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Plan {
+    Mutate(Mutation),
+    /// Move the messages to the queue with this ID. If `None`, move each message back to the queue that last
+    /// dead-lettered it.
+    Redrive(Option<u64>),
+}
+
+impl Plan {
+    /// Returns the phase that follows `phase`.
+    ///
+    /// A redrive moves the head of an ordering group before the messages waiting behind it, which preserves their
+    /// order. Moving the head can unblock a higher-priority message. If the scan has already passed that message's new
+    /// position, the message is left for a later redrive.
+    fn next(self, phase: Phase) -> Option<Phase> {
+        match (self, phase) {
+            (Plan::Mutate(_), Phase::Scheduled) => Some(Phase::Waiting),
+            (Plan::Mutate(_), Phase::Waiting) => Some(Phase::Ready),
+            (Plan::Redrive(_), Phase::Scheduled) => Some(Phase::Ready),
+            (Plan::Redrive(_), Phase::Ready) => Some(Phase::Waiting),
+            (Plan::Mutate(_), Phase::Ready) | (Plan::Redrive(_), Phase::Waiting) => Some(Phase::Leased),
+            (_, Phase::Leased) => Some(Phase::Retained),
+            (_, Phase::Retained) => None,
+        }
+    }
+
+    /// Returns whether the scan should skip a message. A reschedule skips messages that already have the new due time,
+    /// because it would otherwise revisit them forever. A redrive skips expired messages.
+    fn skips(self, located: &Located, now_ms: u64) -> bool {
+        match self {
+            Plan::Mutate(Mutation::Reschedule(to)) => match located.state {
+                MessageState::Scheduled => located.position.ready_at_ms == to.deliver_at_ms,
+                MessageState::Ready | MessageState::Leased => to.deliver_at_ms <= now_ms,
+                MessageState::Retained => false,
+            },
+            Plan::Mutate(Mutation::Recall(_) | Mutation::ExpireNow(_)) => false,
+            Plan::Redrive(_) => located.ticket.is_expired(now_ms),
+        }
+    }
+}
+
+/// The position of a scan.
+#[derive(Debug, Clone)]
+struct Cursor {
+    phase: Phase,
+    /// The cluster time at which the scan started. Delays are relative to this time.
+    started_ms: u64,
+    /// The highest sequence number when the scan started. Newer messages are skipped, which guarantees that the scan
+    /// terminates.
+    last_sequence: u64,
+    /// The key at which the current phase resumes. Empty at the start of a phase.
+    from: Bytes,
+}
+
+impl Cursor {
+    /// Decodes the cursor given in a command. An empty cursor starts a new scan, with `started_ms` as its start time.
+    fn resume(given: &Bytes, queue_id: u64, started_ms: u64, last_sequence: u64) -> Result<Cursor, Refusal> {
+        if given.is_empty() {
+            return Ok(Cursor { phase: Phase::Scheduled, started_ms, last_sequence, from: Bytes::new() });
+        }
+        let cursor = Cursor::decode(given).ok_or(Refusal::BadCursor)?;
+        let is_ours = cursor.from.is_empty() || cursor.from.starts_with(&queue_id.to_be_bytes());
+        if is_ours { Ok(cursor) } else { Err(Refusal::BadCursor) }
+    }
+
+    fn encode(&self) -> Bytes {
+        let mut buffer = BytesMut::with_capacity(17 + self.from.len());
+        buffer.put_u8(self.phase as u8);
+        buffer.put_u64(self.started_ms);
+        buffer.put_u64(self.last_sequence);
+        buffer.put_slice(&self.from);
+        buffer.freeze()
+    }
+
+    fn decode(text: &Bytes) -> Option<Cursor> {
+        let phase = match text.first()? {
+            1 => Phase::Scheduled,
+            2 => Phase::Waiting,
+            3 => Phase::Ready,
+            4 => Phase::Leased,
+            5 => Phase::Retained,
+            _ => return None,
+        };
+        let (started_ms, last_sequence) = key::parse_message(text.get(1..17)?)?;
+        Some(Cursor { phase, started_ms, last_sequence, from: text.slice(17..) })
+    }
+}
+
+/// The counters for one batch of a scan. See [`Reply::MutatedMatching`] for the meaning of each field.
+#[derive(Debug, Default)]
+pub(crate) struct Progress {
+    pub examined: u64,
+    pub mutated: u64,
+    pub leased: u64,
+    pub unchanged: i64,
+    pub not_redriven: NotRedriven,
+    /// The total size of the messages read, including their bodies. Messages are read to filter them by header or to
+    /// redrive them. A redrive also rewrites most of the messages that it reads.
+    pub bytes_read: u64,
+}
+
+/// A resumable scan that searches a queue for messages matching a filter. Each instance processes one batch.
+pub(crate) struct FilterScan<'a> {
+    pub queue_id: u64,
+    pub filter: &'a Filter,
+    pub plan: Plan,
+    pub progress: Progress,
+    revoke: bool,
+    cursor: Cursor,
+}
+
+impl<'a> FilterScan<'a> {
+    /// Starts or resumes a bulk mutation.
+    pub fn mutation(queues: &Queues, meta: &Meta, now_ms: u64, command: &'a MutateMatching) -> Result<Self, Refusal> {
+        let MutateMatching { queue, filter, revoke, cursor, mutation } = command;
+        let (queue_id, mut mutation) = (queues.resolve(queue)?, mutation.ok_or(Refusal::NothingToDo)?);
+        let cursor = Cursor::resume(cursor, queue_id, now_ms, meta.row().last_sequence)?;
+        if let Mutation::Reschedule(to) = &mut mutation {
+            // Measure the delay from the start of the scan, so that all batches set the same due time.
+            *to = Reschedule { delay_ms: 0, deliver_at_ms: to.due_ms(cursor.started_ms).max(1) };
+        }
+        let plan = Plan::Mutate(mutation);
+        Ok(FilterScan { queue_id, filter, plan, progress: Progress::default(), revoke: *revoke, cursor })
+    }
+
+    /// Starts or resumes a redrive.
+    pub fn redrive(queues: &Queues, meta: &Meta, now_ms: u64, command: &'a RedriveMatching) -> Result<Self, Refusal> {
+        let RedriveMatching { queue, filter, cursor, to } = command;
+        let queue_id = queues.resolve(queue)?;
+        let plan = Plan::Redrive(if to.is_empty() { None } else { Some(queues.resolve(to)?) });
+        let cursor = Cursor::resume(cursor, queue_id, now_ms, meta.row().last_sequence)?;
+        Ok(FilterScan { queue_id, filter, plan, progress: Progress::default(), revoke: false, cursor })
+    }
+
+    pub fn phase(&self) -> Phase {
+        self.cursor.phase
+    }
+
+    /// Returns whether the filter requires scanning `phase`.
+    pub fn includes(&self, phase: Phase) -> bool {
+        let Filter { scheduled, ready, leased, retained, .. } = *self.filter;
+        let is_any = !(scheduled || ready || leased || retained);
+        match phase {
+            Phase::Scheduled => is_any || scheduled,
+            Phase::Waiting | Phase::Ready => is_any || ready,
+            Phase::Leased => is_any || leased,
+            // Rescheduling or redriving a whole queue must not deliver its dead letters again.
+            Phase::Retained => retained || is_any && matches!(self.plan, Plan::Mutate(Mutation::Recall(_))),
+        }
+    }
+
+    /// Returns the next page of index entries, advancing to the next scan phase when the current one is exhausted.
+    /// Returns `None` at the end of the scan.
+    pub fn next_page(&mut self, store: &impl StoreRead, queues: &Queues) -> StoreResult<Option<Vec<(RowKey, Value)>>> {
+        loop {
+            let rows = if self.includes(self.phase()) { self.rows(store, &queues[self.queue_id])? } else { Vec::new() };
+            if !rows.is_empty() {
+                return Ok(Some(rows));
+            }
+            let Some(next) = self.plan.next(self.phase()) else { return Ok(None) };
+            (self.cursor.phase, self.cursor.from) = (next, Bytes::new());
+        }
+    }
+
+    fn table(&self) -> Table {
+        match self.phase() {
+            Phase::Scheduled => Table::Due,
+            Phase::Waiting => Table::Waiting,
+            Phase::Ready => Table::Ready,
+            Phase::Leased => Table::Leases,
+            Phase::Retained => Table::Retained,
+        }
+    }
+
+    fn rows(&self, store: &impl StoreRead, queue: &Queue) -> StoreResult<Vec<(RowKey, Value)>> {
+        if self.phase() != Phase::Leased {
+            return scan_index(store, queue, self.table(), self.filter, &self.cursor.from, PAGE);
+        }
+        // Leases are held in memory, so build their keys without reading the store. The cursor is the last visited key
+        // followed by a zero byte.
+        let last = self.cursor.from.get(..16).and_then(key::parse_message);
+        let sequences = queue.leases.sequences_from(last.map_or(0, |(_, sequence)| sequence.saturating_add(1)));
+        let row = |sequence| (RowKey::from(&key::message(queue.id, sequence)[..]), Bytes::new().into());
+        Ok(sequences.take(PAGE).map(row).collect())
+    }
+
+    /// Examines one index entry and advances the cursor past it. Returns the message if it should be mutated or
+    /// redriven. Matching messages that are leased or already rescheduled are skipped and counted in `progress`.
+    pub fn visit(
+        &mut self,
+        store: &impl StoreRead,
+        queues: &Queues,
+        now_ms: u64,
+        (row_key, value): (RowKey, Value),
+    ) -> StoreResult<Option<Located>> {
+        self.progress.examined += 1;
+        self.cursor.from = key::successor(&row_key);
+        let queue = &queues[self.queue_id];
+        let found = match self.table() {
+            Table::Leases => {
+                key::parse_message(&row_key).and_then(|(_, sequence)| messages::locate_leased(queue, sequence))
+            }
+            // Processing an earlier message on this page may have removed this index entry.
+            table if table != Table::Due && store.get(table, &row_key)?.is_none() => None,
+            table => messages::locate_by_index(store, queue, table, &row_key, value)?,
+        };
+        let Some(found) = found.filter(|it| it.position.sequence <= self.cursor.last_sequence) else { return Ok(None) };
+        if !matches_filter(store, self.queue_id, self.filter, &found, &mut self.progress.bytes_read)? {
+            return Ok(None);
+        }
+        match found.state {
+            MessageState::Leased if self.revoke => return Ok(Some(found)),
+            MessageState::Leased => self.progress.leased += 1,
+            _ if !self.plan.skips(&found, now_ms) => return Ok(Some(found)),
+            _ => self.progress.unchanged += i64::from(matches!(self.plan, Plan::Mutate(_))),
+        }
+        Ok(None)
+    }
+
+    /// Reads a message to redrive and finds its target queue. If there is no valid target, records the reason in
+    /// `progress` and returns `None`.
+    ///
+    /// The message is not routed through its exchange again, because other queues bound to the exchange have already
+    /// received it.
+    pub fn redrive_target(
+        &mut self,
+        store: &impl StoreRead,
+        queues: &Queues,
+        found: &Located,
+        to: Option<u64>,
+    ) -> StoreResult<Option<(u64, Arc<MessageRecord>)>> {
+        let (queue_id, sequence) = (self.queue_id, found.position.sequence);
+        self.progress.bytes_read = self.progress.bytes_read.saturating_add(found.ticket.bytes);
+        let Some(message) = messages::read_row(store, queue_id, sequence)? else {
+            return Err(corrupt(Table::Messages, format!("indexed message {sequence} of queue {queue_id} is missing")));
+        };
+        if found.state == MessageState::Retained && !found.ticket.routes_due {
+            return Ok(Some((to.unwrap_or(queue_id), message)));
+        }
+        match to.map(Ok).or_else(|| message.deaths.first().map(|death| queues.resolve(&death.queue))) {
+            Some(Ok(target)) if target != queue_id => return Ok(Some((target, message))),
+            Some(Err(_)) => self.progress.not_redriven.queue_missing += 1,
+            _ => self.progress.not_redriven.without_origin += 1,
+        }
+        Ok(None)
+    }
+
+    /// Finishes this batch of the scan and returns the reply.
+    pub fn reply(self, has_more: bool) -> Reply {
+        let Progress { examined, mutated, leased, unchanged, not_redriven, .. } = self.progress;
+        let next = has_more.then(|| self.cursor.encode());
+        Reply::MutatedMatching { examined, mutated, leased, unchanged, not_redriven, next }
+    }
+}
+
+/// Reads a queue's entries from one of the message indexes, starting at the key `from`. The scan is narrowed
+/// to avoid tombstones and to stay within the filter's range of due times.
+pub fn scan_index(
+    store: &impl StoreRead,
+    queue: &Queue,
+    table: Table,
+    filter: &Filter,
+    from: &[u8],
+    limit: usize,
+) -> StoreResult<Vec<(RowKey, Value)>> {
+    let scan = |first: &[u8], until: &[u8]| store.scan(table, first.max(from), until, limit);
+    let due = |ready_at_ms| key::due(queue.id, Position { ready_at_ms, sequence: 0 });
+    let end = key::id(queue.id.saturating_add(1));
+    match table {
+        Table::Due if filter.due_before_ms != 0 => scan(&due(filter.due_from_ms), &due(filter.due_before_ms)),
+        Table::Due => scan(&due(filter.due_from_ms), &end),
+        Table::Ready => queue.ready.first_key().map_or(Ok(Vec::new()), |first| scan(&first, &end)),
+        _ => scan(&key::id(queue.id), &end),
+    }
+}
+
+/// Returns whether a message matches a filter, regardless of the message's state. If the message has to be read to
+/// check its headers, its size is added to `bytes_read`.
+pub fn matches_filter(
+    store: &impl StoreRead,
+    queue_id: u64,
+    filter: &Filter,
+    found: &Located,
+    bytes_read: &mut u64,
+) -> StoreResult<bool> {
+    let priorities = filter.priority_min..=filter.priority_max.unwrap_or(u8::MAX.into());
+    let is_in_range =
+        filter.matches_due_time(found.position.ready_at_ms) && priorities.contains(&found.ticket.priority);
+    if filter.headers.is_empty() {
+        return Ok(is_in_range);
+    }
+    *bytes_read = bytes_read.saturating_add(found.ticket.size());
+    let message = if is_in_range { messages::read_row(store, queue_id, found.position.sequence)? } else { None };
+    Ok(message.is_some_and(|it| filter.headers.iter().all(|(name, value)| it.content.headers.get(name) == Some(value))))
+}

@@ -1,0 +1,137 @@
+//! Support for idempotent producers. Stores each producer's last sequence number and the replies to its recent
+//! commands.
+
+mod outcome;
+
+use std::collections::BTreeMap;
+
+use super::clock::Clock;
+use super::timers::Timers;
+use crate::command::{ProducerSequence, unscoped_producer_id};
+use crate::limits::{PRODUCER_IDLE_MS, PRODUCER_WINDOW};
+use crate::record::{ForgetRecord, OutcomeRecord, ProducerRecord, encode};
+use crate::reply::{Refusal, Reply};
+use crate::store::{ReadExt, Store, StoreRead, StoreResult, Table, Timer, TimerKind, WriteExt, key};
+use outcome::{to_record, to_reply};
+
+/// Maintains [`Table::Producers`] and [`Table::Outcomes`].
+#[derive(Debug, Default)]
+pub(crate) struct Producers {
+    /// The modified producer records. They are written after the current log entry has been applied.
+    dirty: BTreeMap<String, ProducerRecord>,
+}
+
+/// The result of checking a command's sequence number.
+pub(crate) enum Sequenced {
+    /// The command has the expected sequence number. Contains the producer's stored record, if there is one.
+    Next(Option<ProducerRecord>),
+    /// The command must not run. Contains the original reply if the command is a retry, or an error if its sequence
+    /// number is invalid.
+    Answered(Reply),
+}
+
+impl Producers {
+    pub fn get(&self, store: &impl StoreRead, id: &str) -> StoreResult<Option<ProducerRecord>> {
+        self.dirty.get(id).map_or_else(|| store.get_record(Table::Producers, id.as_bytes()), |row| Ok(Some(*row)))
+    }
+
+    /// Checks a command's producer sequence number. The `is_other_kind` callback detects reused sequence numbers. It
+    /// must return `true` if the stored reply is for a different kind of command.
+    pub fn check(
+        &self,
+        store: &impl StoreRead,
+        producer: &ProducerSequence,
+        is_other_kind: fn(&Reply) -> bool,
+    ) -> StoreResult<Sequenced> {
+        let row = self.get(store, &producer.producer_id)?;
+        let unscoped = || unscoped_producer_id(&producer.producer_id);
+        // The producer's record may have been stored under an ID with no user prefix. Fall back to that ID, so that the
+        // producer can continue from its last sequence number.
+        let known = if row.is_some() { row } else { self.get(store, unscoped())? };
+        let (last, got) = (known.map_or(0, |row| row.last_sequence), producer.sequence);
+        let refusal = if got <= last {
+            return replay(store, producer, last, is_other_kind).map(Sequenced::Answered);
+        } else if row.is_some_and(|row| row.has_ended) {
+            Refusal::ProducerEnded { producer_id: unscoped().to_owned(), last }
+        } else if got != last + 1 {
+            Refusal::SequenceGap { producer_id: unscoped().to_owned(), expected: last + 1, got }
+        } else {
+            return Ok(Sequenced::Next(row));
+        };
+        Ok(Sequenced::Answered(Reply::Refused(refusal)))
+    }
+
+    /// Stores the reply to a producer's command. Even a rejected command consumes its sequence number, because the
+    /// producer may already have sent later commands.
+    pub fn record(
+        &mut self,
+        store: &mut impl Store,
+        producer: ProducerSequence,
+        number: u64,
+        last_seen_ms: u64,
+        reply: &Reply,
+    ) {
+        let ProducerSequence { producer_id, sequence, digest, digest_rule, close_on_error } = producer;
+        let outcome = OutcomeRecord { digest, digest_rule, ..to_record(reply) };
+        store.insert(Table::Outcomes, &key::outcome(&producer_id, sequence), encode(&outcome));
+        if sequence > PRODUCER_WINDOW {
+            store.delete(Table::Outcomes, &key::outcome(&producer_id, sequence - PRODUCER_WINDOW));
+        }
+        let has_ended = close_on_error && matches!(reply, Reply::Refused(_));
+        self.dirty.insert(producer_id, ProducerRecord { last_sequence: sequence, last_seen_ms, number, has_ended });
+    }
+
+    /// Sets the timer that checks whether a producer has become idle.
+    pub fn arm_idle_timer(store: &mut impl Store, timers: &mut Timers, id: &str, number: u64, last_seen_ms: u64) {
+        let at_ms = last_seen_ms.saturating_add(PRODUCER_IDLE_MS);
+        let timer = Timer { at_ms, kind: TimerKind::Producer, queue: 0, sequence: number };
+        timers.put_window(store, timer, encode(&ForgetRecord { name: id.to_owned() }).into());
+    }
+
+    /// Handles a producer's idle timer. Removes the producer if it is idle, and restarts the timer otherwise. Returns
+    /// the number of stored replies that were deleted.
+    pub fn expire(&self, store: &mut impl Store, timers: &mut Timers, clock: &Clock, id: &str) -> StoreResult<usize> {
+        let Some(row) = self.get(store, id)? else { return Ok(0) };
+        if row.last_seen_ms.saturating_add(PRODUCER_IDLE_MS) > clock.elapsed_ms() {
+            Producers::arm_idle_timer(store, timers, id, row.number, row.last_seen_ms);
+            return Ok(0);
+        }
+        store.delete(Table::Producers, id.as_bytes());
+        let sequences = oldest_retained(row.last_sequence)..=row.last_sequence;
+        sequences.clone().for_each(|sequence| store.delete(Table::Outcomes, &key::outcome(id, sequence)));
+        Ok(sequences.count())
+    }
+
+    pub(super) fn flush(&mut self, store: &mut impl Store) {
+        for (id, row) in std::mem::take(&mut self.dirty) {
+            store.put_record(Table::Producers, id.as_bytes(), &row);
+        }
+    }
+}
+
+/// Returns the lowest producer sequence number for which a reply is still stored.
+pub fn oldest_retained(last_sequence: u64) -> u64 {
+    last_sequence.saturating_add(1).saturating_sub(PRODUCER_WINDOW).max(1)
+}
+
+/// Handles a retried command by returning the stored reply from the first attempt.
+fn replay(
+    store: &impl StoreRead,
+    producer: &ProducerSequence,
+    last: u64,
+    is_other_kind: fn(&Reply) -> bool,
+) -> StoreResult<Reply> {
+    let (producer_id, sequence) = (unscoped_producer_id(&producer.producer_id).to_owned(), producer.sequence);
+    let find = |id: &str| store.get_record::<OutcomeRecord>(Table::Outcomes, &key::outcome(id, sequence));
+    let Some(row) = find(&producer.producer_id)?.map_or_else(|| find(&producer_id), |row| Ok(Some(row)))? else {
+        let oldest = oldest_retained(last);
+        return Ok(Reply::Refused(Refusal::SequenceTooOld { producer_id, oldest, got: sequence }));
+    };
+    let is_comparable = row.digest != 0 && producer.digest != 0 && row.digest_rule == producer.digest_rule;
+    let differs = is_comparable && row.digest != producer.digest;
+    let reply = to_reply(row);
+    if differs || is_other_kind(&reply) {
+        return Ok(Reply::Refused(Refusal::SequenceReused { producer_id, sequence }));
+    }
+    Ok(reply)
+}

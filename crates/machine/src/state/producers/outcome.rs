@@ -1,0 +1,135 @@
+//! Converts replies to and from their stored form. Replies are stored so that a retry gets the same result.
+
+use crate::limits::{COPIED_BYTES_MAX, COPIES_MAX, ROUTING_COST_MAX, TARGETS_MAX, WIDE_COPIES_MAX};
+use crate::record::{
+    CopyRecord, MutatedMessageRecord, MutatedRecord, OutcomeRecord, RefusalKind, RefusalRecord, ResultRecord,
+};
+use crate::reply::{OriginalState, PublishResult, Refusal, Reply, RoutedCopy};
+
+/// Converts a reply to its stored form.
+pub(crate) fn to_record(reply: &Reply) -> OutcomeRecord {
+    match reply {
+        Reply::Published { results, .. } => results_record(results),
+        Reply::Mutated { outcomes, has_more, .. } => {
+            let messages = outcomes
+                .iter()
+                .map(|(sequence, outcome)| MutatedMessageRecord { sequence: *sequence, outcome: (*outcome).into() });
+            let mutated = MutatedRecord { messages: messages.collect(), has_more: *has_more };
+            OutcomeRecord { mutated: Some(mutated), ..OutcomeRecord::default() }
+        }
+        Reply::Refused(Refusal::QueueNotFound { queue }) => {
+            OutcomeRecord { queue_not_found: Some(queue.clone()), ..OutcomeRecord::default() }
+        }
+        Reply::Refused(refusal) => OutcomeRecord { refusal: Some(refusal_record(refusal)), ..OutcomeRecord::default() },
+        // Commands from idempotent producers never return any other kind of reply.
+        _ => OutcomeRecord::default(),
+    }
+}
+
+fn results_record(results: &[PublishResult]) -> OutcomeRecord {
+    let mut sequences = Vec::with_capacity(results.len());
+    for result in results {
+        let PublishResult::Stored { sequence } = result else {
+            return OutcomeRecord { results: results.iter().map(result_record).collect(), ..OutcomeRecord::default() };
+        };
+        sequences.push(*sequence);
+    }
+    OutcomeRecord { sequences, ..OutcomeRecord::default() }
+}
+
+fn result_record(result: &PublishResult) -> ResultRecord {
+    match result {
+        PublishResult::Stored { sequence } => ResultRecord { sequence: *sequence, ..ResultRecord::default() },
+        PublishResult::Routed(copies) => {
+            let copies = copies.iter().map(|copy| CopyRecord {
+                queue: copy.queue.clone(),
+                sequence: copy.sequence,
+                duplicate: copy.first.is_some(),
+            });
+            ResultRecord { copies: copies.collect(), ..ResultRecord::default() }
+        }
+        PublishResult::Unroutable => ResultRecord::default(),
+        PublishResult::Rejected { queue } => {
+            ResultRecord { rejected_by: Some(queue.clone()), ..ResultRecord::default() }
+        }
+    }
+}
+
+fn refusal_record(refusal: &Refusal) -> RefusalRecord {
+    let (kind, name, routing_key, number) = match refusal {
+        Refusal::ExchangeNotFound { exchange } => (RefusalKind::ExchangeNotFound, exchange.clone(), "", 0),
+        Refusal::ExchangeIsInternal { exchange } => (RefusalKind::ExchangeIsInternal, exchange.clone(), "", 0),
+        Refusal::Unroutable { exchange, routing_key } => {
+            (RefusalKind::Unroutable, exchange.clone(), routing_key.as_str(), 0)
+        }
+        Refusal::QueueFull { queue } => (RefusalKind::QueueFull, queue.clone(), "", 0),
+        Refusal::LeaseLost { queue, sequence } => (RefusalKind::LeaseLost, queue.clone(), "", *sequence),
+        Refusal::TooManyCopies { copies, .. } => (RefusalKind::TooManyCopies, String::new(), "", *copies as u64),
+        Refusal::TooMuchCopying { bytes, .. } => (RefusalKind::TooMuchCopying, String::new(), "", *bytes as u64),
+        Refusal::TooMuchRouting { .. } => (RefusalKind::TooMuchRouting, String::new(), "", 0),
+        Refusal::NothingToDo => (RefusalKind::NothingToDo, String::new(), "", 0),
+        // The only other error that a publish, recall, reschedule or expire request can return is `TooManyTargets`.
+        _ => (RefusalKind::TooManyTargets, String::new(), "", 0),
+    };
+    RefusalRecord { kind: kind.into(), name, routing_key: routing_key.to_owned(), number }
+}
+
+/// Rebuilds a reply from its stored form, to answer a retried command.
+pub(crate) fn to_reply(row: OutcomeRecord) -> Reply {
+    if let Some(queue) = row.queue_not_found {
+        return Reply::Refused(Refusal::QueueNotFound { queue });
+    }
+    if let Some(refusal) = row.refusal {
+        return Reply::Refused(to_refusal(refusal));
+    }
+    if let Some(MutatedRecord { messages, has_more }) = row.mutated {
+        let outcomes = messages.into_iter().map(|message| (message.sequence, message.outcome())).collect();
+        return Reply::Mutated { outcomes, has_more, duplicate: true };
+    }
+    let results = if row.results.is_empty() {
+        row.sequences.into_iter().map(|sequence| PublishResult::Stored { sequence }).collect()
+    } else {
+        row.results.into_iter().map(to_result).collect()
+    };
+    Reply::Published { results, duplicate: true }
+}
+
+fn to_result(row: ResultRecord) -> PublishResult {
+    if row.sequence != 0 {
+        return PublishResult::Stored { sequence: row.sequence };
+    }
+    if let Some(queue) = row.rejected_by {
+        return PublishResult::Rejected { queue };
+    }
+    if row.copies.is_empty() {
+        return PublishResult::Unroutable;
+    }
+    let copies = row.copies.into_iter().map(|copy| RoutedCopy {
+        queue: copy.queue,
+        sequence: copy.sequence,
+        // `Gone` is a placeholder. The command handler replaces it with the original message's current state.
+        first: copy.duplicate.then_some(OriginalState::Gone),
+    });
+    PublishResult::Routed(copies.collect())
+}
+
+fn to_refusal(row: RefusalRecord) -> Refusal {
+    match row.kind() {
+        RefusalKind::ExchangeNotFound => Refusal::ExchangeNotFound { exchange: row.name },
+        RefusalKind::ExchangeIsInternal => Refusal::ExchangeIsInternal { exchange: row.name },
+        RefusalKind::Unroutable => Refusal::Unroutable { exchange: row.name, routing_key: row.routing_key },
+        RefusalKind::TooManyTargets => Refusal::TooManyTargets { limit: TARGETS_MAX },
+        RefusalKind::TooManyCopies => {
+            let copies = usize::try_from(row.number).unwrap_or(usize::MAX);
+            Refusal::TooManyCopies { copies, limit: if copies > COPIES_MAX { COPIES_MAX } else { WIDE_COPIES_MAX } }
+        }
+        RefusalKind::TooMuchCopying => {
+            let bytes = usize::try_from(row.number).unwrap_or(usize::MAX);
+            Refusal::TooMuchCopying { bytes, limit: COPIED_BYTES_MAX }
+        }
+        RefusalKind::TooMuchRouting => Refusal::TooMuchRouting { limit: ROUTING_COST_MAX },
+        RefusalKind::NothingToDo => Refusal::NothingToDo,
+        RefusalKind::QueueFull => Refusal::QueueFull { queue: row.name },
+        RefusalKind::LeaseLost => Refusal::LeaseLost { queue: row.name, sequence: row.number },
+    }
+}

@@ -1,0 +1,304 @@
+//! A queue's settings, counters and indexes.
+
+mod lane;
+mod ready_index;
+pub(crate) mod ordering_groups;
+mod roster;
+pub(crate) mod dedupe;
+pub(crate) mod outcome_log;
+
+use bytes::Bytes;
+
+use super::clock::Clock;
+use super::leases::LeaseTable;
+use super::timers::Timers;
+use super::user_quotas::Account;
+use crate::command::{Content, Overflow, QueueSettings};
+use crate::record::{AppliedPolicies, Counts, QueueRecord, Totals};
+use crate::store::{Store, Timer, TimerKind, key};
+use dedupe::DedupeIndex;
+use outcome_log::OutcomeLog;
+use ready_index::ReadyIndex;
+use roster::Roster;
+
+/// A queue. [`QueueRecord`] documents the fields that are persisted.
+#[derive(Debug)]
+pub(crate) struct Queue {
+    pub id: u64,
+    pub name: String,
+    pub owner: Account,
+    pub created_at_ms: u64,
+    pub declared_with: String,
+    settings: QueueSettings,
+    declared: Option<QueueSettings>,
+    policies: Option<Box<AppliedPolicies>>,
+    pub totals: Totals,
+    /// The number of scheduled messages.
+    pub scheduled: u64,
+    /// The size of the bodies and headers of all messages.
+    pub bytes: u64,
+    /// The number of retained dead letters.
+    pub retained: u64,
+    pub retained_bytes: u64,
+    pub ready: ReadyIndex,
+    pub leases: LeaseTable,
+    pub roster: Roster,
+    pub dedupe: DedupeIndex,
+    pub outcomes: OutcomeLog,
+    pub swept_below: u64,
+    idle_timer_ms: u64,
+    idle_in_windows: bool,
+    last_activity_ms: u64,
+    pub(super) deleted: bool,
+    pub(super) is_behind: bool,
+    pub(super) deferred_departures: u64,
+    /// Whether the queue has changes that must be written after the current log entry has been applied.
+    pub(super) is_dirty: bool,
+}
+
+/// A message count and total size, used to enforce queue limits.
+#[derive(Debug, Default, Clone, Copy)]
+pub(crate) struct Load {
+    pub messages: u64,
+    pub bytes: u64,
+    /// The portion of `bytes` that is taken up by message bodies.
+    pub body_bytes: u64,
+}
+
+impl Load {
+    pub fn single(body_bytes: u64, headers_bytes: u64) -> Load {
+        Load { messages: 1, bytes: body_bytes.saturating_add(headers_bytes), body_bytes }
+    }
+
+    pub fn add(&mut self, other: Load) {
+        self.messages += other.messages;
+        self.bytes += other.bytes;
+        self.body_bytes += other.body_bytes;
+    }
+}
+
+impl From<&Content> for Load {
+    /// Returns the queue capacity used by one message, counting its body and headers.
+    fn from(content: &Content) -> Load {
+        Load::single(content.body.len() as u64, content.headers_bytes() as u64)
+    }
+}
+
+impl Queue {
+    /// Builds a queue from its stored record. Leases and consumers are loaded separately.
+    pub(super) fn restore(id: u64, row: QueueRecord, owner: Account) -> Queue {
+        Queue {
+            id,
+            owner,
+            ready: ReadyIndex::restore(id, &row),
+            leases: LeaseTable::new(id),
+            roster: Roster::restore(&row),
+            dedupe: DedupeIndex::restore(id, row.dedupe_entries),
+            outcomes: OutcomeLog::restore(row.endings),
+            name: row.name,
+            created_at_ms: row.created_at_ms,
+            declared_with: row.declared_with,
+            settings: row.settings,
+            declared: row.declared,
+            policies: row.policies,
+            totals: row.totals,
+            scheduled: row.counts.scheduled,
+            bytes: row.counts.bytes,
+            retained: row.counts.retained,
+            retained_bytes: row.retained_bytes,
+            swept_below: row.swept_below,
+            idle_timer_ms: row.idle_timer_ms,
+            idle_in_windows: row.idle_in_windows,
+            last_activity_ms: row.last_activity_ms,
+            deleted: row.deleted,
+            is_behind: row.is_behind,
+            deferred_departures: row.deferred_departures,
+            is_dirty: false,
+        }
+    }
+
+    pub(super) fn record(&self) -> QueueRecord {
+        let (last_served, active_consumer) = self.roster.persisted();
+        QueueRecord {
+            name: self.name.clone(),
+            settings: self.settings.clone(),
+            created_at_ms: self.created_at_ms,
+            counts: self.counts(),
+            totals: self.totals,
+            lanes: self.ready.lane_records(),
+            last_served,
+            deleted: self.deleted,
+            swept_below: self.swept_below,
+            active_consumer,
+            dedupe_entries: self.dedupe.count(),
+            idle_timer_ms: self.idle_timer_ms,
+            idle_in_windows: self.idle_in_windows,
+            endings: self.outcomes.appended(),
+            last_activity_ms: self.last_activity_ms,
+            owner: self.owner.name().to_owned(),
+            declared: self.declared.clone(),
+            policies: self.policies.clone(),
+            is_behind: self.is_behind,
+            deferred_departures: self.deferred_departures,
+            declared_with: self.declared_with.clone(),
+            ready_bytes: self.ready.bytes(),
+            retained_bytes: self.retained_bytes,
+        }
+    }
+
+    /// Returns the effective settings, which include the effect of policies.
+    pub fn settings(&self) -> &QueueSettings {
+        &self.settings
+    }
+
+    /// Returns the settings as declared or updated, without the effect of policies.
+    pub fn own_settings(&self) -> &QueueSettings {
+        self.policies().map_or(&self.settings, |policies| &policies.own_settings)
+    }
+
+    pub fn policies(&self) -> Option<&AppliedPolicies> {
+        self.policies.as_deref()
+    }
+
+    /// Returns the settings of the original declaration, if the queue has since been updated.
+    pub fn original_settings(&self) -> Option<&QueueSettings> {
+        self.declared.as_ref()
+    }
+
+    /// Returns the name of the first conflicting setting when a queue is redeclared. The settings from the original
+    /// declaration never conflict, even if the queue has since been updated.
+    pub fn conflicting_setting(&self, settings: &QueueSettings) -> Option<&'static str> {
+        self.own_settings()
+            .conflict_with(settings)
+            .filter(|_| self.declared.as_ref().is_none_or(|it| it.conflict_with(settings).is_some()))
+    }
+
+    pub(super) fn update_settings(&mut self, settings: QueueSettings) {
+        let own = self.policies.as_mut().map_or(&mut self.settings, |policies| &mut policies.own_settings);
+        self.declared.get_or_insert(std::mem::replace(own, settings));
+        self.ready.track_bytes(self.settings.tracks_ready_bytes());
+    }
+
+    pub(super) fn apply_policies(&mut self, policies: Option<AppliedPolicies>, settings: QueueSettings) {
+        self.ready.track_bytes(settings.tracks_ready_bytes());
+        (self.policies, self.settings) = (policies.map(Box::new), settings);
+    }
+
+    pub fn counts(&self) -> Counts {
+        Counts {
+            scheduled: self.scheduled,
+            ready: self.ready.count(),
+            leased: self.leases.count(),
+            retained: self.retained,
+            bytes: self.bytes,
+        }
+    }
+
+    /// Returns the number of messages in all states.
+    pub fn message_count(&self) -> u64 {
+        self.scheduled
+            .saturating_add(self.ready.count())
+            .saturating_add(self.leases.count())
+            .saturating_add(self.retained)
+    }
+
+    /// Returns whether the queue's data can be cleaned up, which is the case once the queue has been deleted and no
+    /// messages are waiting to be dead-lettered.
+    pub fn is_sweepable(&self) -> bool {
+        self.deleted && self.deferred_departures == 0
+    }
+
+    /// Caps a message priority at the queue's maximum priority.
+    pub fn clamp_priority(&self, priority: u32) -> u8 {
+        if self.settings.amqp.is_some_and(|amqp| amqp.ignores_priority) {
+            return 0;
+        }
+        key::priority(priority.min(self.settings.priority_max.unwrap_or(u32::MAX)))
+    }
+
+    /// Returns `true` if the queue has a message to deliver and is not paused.
+    pub fn has_deliverable(&self) -> bool {
+        !self.settings.paused && self.ready.has_deliverable()
+    }
+
+    /// Returns whether a message would fit if the queue were empty.
+    pub fn can_ever_fit(&self, message: Load) -> bool {
+        is_within(message.bytes, self.settings.bytes_max)
+            && is_within(message.body_bytes, self.settings.ready_bytes_max)
+    }
+
+    /// Returns whether the queue has room for the `incoming` messages. `leaving` counts leased messages that are about
+    /// to be removed from the queue. Their space is treated as free.
+    pub fn fits(&self, incoming: Load, leaving: Load) -> bool {
+        let Counts { scheduled, ready, leased, retained, bytes } = self.counts();
+        // Retained dead letters apply backpressure to publishers. They do not count in a queue that evicts messages,
+        // where each eviction could add another one instead of making room.
+        let (retained, retained_bytes) =
+            if self.settings.overflow() == Overflow::Reject { (retained, self.retained_bytes) } else { (0, 0) };
+        // Only AMQP queues also count them toward the limits on ready messages, as RabbitMQ does.
+        let (as_ready, as_ready_bytes) = if self.settings.amqp.is_some() { (retained, retained_bytes) } else { (0, 0) };
+        let messages = match self.settings.limits_ready {
+            // The messages in `leaving` are leased, so they do not affect the ready count.
+            true => ready + as_ready,
+            false => scheduled + ready + leased + retained - leaving.messages,
+        };
+        let bytes = bytes - leaving.bytes - self.retained_bytes + retained_bytes;
+        let ready_bytes = self.ready.bytes().saturating_add(as_ready_bytes);
+        is_within(messages + incoming.messages, self.settings.messages_max)
+            && is_within(bytes.saturating_add(incoming.bytes), self.settings.bytes_max)
+            && is_within(ready_bytes.saturating_add(incoming.body_bytes), self.settings.ready_bytes_max)
+            && (ready + incoming.messages == 0 || !self.settings.amqp.is_some_and(|amqp| amqp.zero_length))
+    }
+
+    /// Restarts the idle timer because a client has used the queue.
+    pub fn touch(&mut self, store: &mut impl Store, timers: &mut Timers, clock: &Clock) {
+        let at_ms = if self.settings.idle_ttl_ms == 0 { 0 } else { clock.deadline_after(self.settings.idle_ttl_ms) };
+        if at_ms != self.idle_timer_ms {
+            self.set_idle_timer(store, timers, at_ms);
+        }
+    }
+
+    /// Changes the idle TTL and restarts the idle timer.
+    pub fn set_idle_ttl(&mut self, store: &mut impl Store, timers: &mut Timers, clock: &Clock, ttl_ms: u64) {
+        self.settings.idle_ttl_ms = ttl_ms;
+        self.touch(store, timers, clock);
+    }
+
+    /// Sets the idle timer to fire at `at_ms`, replacing any existing timer. Pass 0 to cancel the timer.
+    pub fn set_idle_timer(&mut self, store: &mut impl Store, timers: &mut Timers, at_ms: u64) {
+        let timer = Timer { at_ms, kind: TimerKind::IdleQueue, queue: self.id, sequence: 0 };
+        timers.cancel(store, Timer { at_ms: self.idle_timer_ms, ..timer }, self.idle_in_windows);
+        (self.idle_timer_ms, self.idle_in_windows) = (at_ms, at_ms != 0 && timers.has_window_table());
+        if at_ms != 0 {
+            timers.put_window(store, timer, Bytes::new().into());
+        }
+    }
+
+    pub fn idle_timer_ms(&self) -> u64 {
+        self.idle_timer_ms
+    }
+
+    pub fn on_idle_timer_migrated(&mut self) {
+        self.idle_in_windows = true;
+    }
+
+    /// Records that the idle timer has fired. Returns the time at which a message last entered or left the queue.
+    pub fn on_idle_timer_fired(&mut self) -> u64 {
+        (self.idle_timer_ms, self.idle_in_windows) = (0, false);
+        self.last_activity_ms
+    }
+
+    /// Records that a message entered or left the queue. To avoid a write, this does not reset the idle timer. Instead,
+    /// the time of the last activity is checked when the timer fires.
+    #[inline]
+    pub fn record_activity(&mut self, clock: &Clock) {
+        if self.settings.idle_ttl_ms > 0 {
+            self.last_activity_ms = clock.elapsed_ms();
+        }
+    }
+}
+
+/// Returns whether `count` is within `limit`, where a limit of 0 means unlimited.
+fn is_within(count: u64, limit: u64) -> bool {
+    limit == 0 || count <= limit
+}

@@ -1,0 +1,153 @@
+//! The ready messages of a queue, in delivery order.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
+use super::lane::Lane;
+use crate::record::{LaneRecord, QueueRecord, Ticket};
+use crate::store::{Position, Store, StoreResult, key};
+
+/// A queue's ready messages: one non-empty [`Lane`] per priority, highest first.
+#[derive(Debug)]
+pub(crate) struct ReadyIndex {
+    pub(super) queue_id: u64,
+    lanes: BTreeMap<Reverse<u8>, Lane>,
+    /// The number of ready messages, including messages that are blocked by their ordering group.
+    count: u64,
+    /// The total body size of the ready messages, if the queue tracks it.
+    bytes: Option<u64>,
+}
+
+impl ReadyIndex {
+    pub(super) fn restore(queue_id: u64, row: &QueueRecord) -> ReadyIndex {
+        let lanes = row.lanes.iter().map(|lane| (Reverse(key::priority(lane.priority)), Lane::restore(queue_id, lane)));
+        let bytes = row.settings.tracks_ready_bytes().then_some(row.ready_bytes);
+        ReadyIndex { queue_id, lanes: lanes.collect(), count: row.counts.ready, bytes }
+    }
+
+    pub(super) fn lane_records(&self) -> Vec<LaneRecord> {
+        self.lanes.values().map(Lane::record).collect()
+    }
+
+    pub(super) fn count(&self) -> u64 {
+        self.count
+    }
+
+    pub(super) fn bytes(&self) -> u64 {
+        self.bytes.unwrap_or(0)
+    }
+
+    pub(super) fn track_bytes(&mut self, is_tracked: bool) {
+        self.bytes = is_tracked.then_some(self.bytes());
+    }
+
+    pub fn has_deliverable(&self) -> bool {
+        !self.lanes.is_empty()
+    }
+
+    /// Returns the lowest priority among the messages that can be delivered.
+    pub fn lowest_priority(&self) -> Option<u8> {
+        self.lanes.last_key_value().map(|(priority, _)| priority.0)
+    }
+
+    /// Returns the start key for scanning the queue's deliverable messages, or `None` if there are no such messages.
+    pub fn first_key(&self) -> Option<Bytes> {
+        let (priority, lane) = self.lanes.first_key_value()?;
+        Some(Bytes::copy_from_slice(&key::ready(self.queue_id, priority.0, lane.head())))
+    }
+
+    /// Returns the time at which the oldest deliverable message became ready. `reads` is the remaining budget of store
+    /// reads. If the budget runs out, the result is only a lower bound.
+    pub fn ready_since_ms(&mut self, store: &impl Store, reads: &mut usize) -> StoreResult<Option<u64>> {
+        let mut since = None;
+        for lane in self.lanes.values_mut() {
+            let first = if lane.is_cached() || *reads > 0 {
+                *reads -= usize::from(!lane.is_cached());
+                lane.first(store)?
+            } else {
+                Some(lane.head())
+            };
+            since = since.into_iter().chain(first.map(|first| first.ready_at_ms)).min();
+        }
+        Ok(since)
+    }
+
+    pub fn insert(&mut self, store: &mut impl Store, position: Position, ticket: Ticket) {
+        let priority = key::priority(ticket.priority);
+        let lane = self.lanes.entry(Reverse(priority)).or_insert_with(|| Lane::new(self.queue_id, priority, position));
+        lane.put(store, position, ticket);
+        self.increment(&ticket);
+    }
+
+    /// Removes and returns the next message to deliver. A message gains one priority level for every `aging_ms` that it
+    /// has waited.
+    pub fn pop(
+        &mut self,
+        store: &mut impl Store,
+        now_ms: u64,
+        aging_ms: u64,
+    ) -> StoreResult<Option<(Position, Ticket)>> {
+        let next = match aging_ms {
+            0 => self.lanes.first_key_value().map(|(priority, _)| *priority),
+            _ => self.first_by_age(store, now_ms, aging_ms)?,
+        };
+        next.map_or(Ok(None), |priority| self.pop_priority(store, priority.0))
+    }
+
+    /// Removes and returns the first message that has the given priority.
+    pub fn pop_priority(&mut self, store: &mut impl Store, priority: u8) -> StoreResult<Option<(Position, Ticket)>> {
+        let Some(lane) = self.lanes.get_mut(&Reverse(priority)) else { return Ok(None) };
+        let first = lane.take_first(store)?;
+        if lane.is_empty() {
+            self.lanes.remove(&Reverse(priority));
+        }
+        if let Some((_, ticket)) = &first {
+            self.decrement(ticket);
+        }
+        Ok(first)
+    }
+
+    /// Returns the priority level to deliver from next. Levels are compared by the effective priority of their first
+    /// message, which rises in proportion to the time that the message has waited.
+    fn first_by_age(&mut self, store: &impl Store, now_ms: u64, aging_ms: u64) -> StoreResult<Option<Reverse<u8>>> {
+        let mut best = None;
+        for (priority, lane) in &mut self.lanes {
+            let Some(first) = lane.first(store)? else { continue };
+            let gained = now_ms.saturating_sub(first.ready_at_ms) / aging_ms;
+            let effective = u64::from(priority.0).saturating_add(gained).min(u8::MAX.into());
+            best = best.max(Some((effective, Reverse(first), *priority)));
+        }
+        Ok(best.map(|(_, _, priority)| priority))
+    }
+
+    /// Removes the message at `position`, which does not have to be at the front of the queue.
+    pub(super) fn remove(&mut self, store: &mut impl Store, position: Position, ticket: &Ticket) {
+        let priority = Reverse(key::priority(ticket.priority));
+        if let Some(lane) = self.lanes.get_mut(&priority) {
+            lane.remove(store, position);
+            if lane.is_empty() {
+                self.lanes.remove(&priority);
+            }
+            self.decrement(ticket);
+        }
+    }
+
+    /// Adds a message to the count and total size of the ready messages.
+    #[inline]
+    pub(super) fn increment(&mut self, ticket: &Ticket) {
+        self.count += 1;
+        self.bytes = self.bytes.map(|bytes| bytes.saturating_add(ticket.bytes));
+    }
+
+    /// Subtracts a message from the count and total size of the ready messages.
+    ///
+    /// Messages that became ready before byte tracking was enabled were never added to the total. If there are any such
+    /// messages, the total is an underestimate until the index becomes empty.
+    #[inline]
+    pub(super) fn decrement(&mut self, ticket: &Ticket) {
+        self.count -= 1;
+        self.bytes = self.bytes.map(|bytes| bytes.saturating_sub(ticket.bytes));
+    }
+}

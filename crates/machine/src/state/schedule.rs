@@ -1,0 +1,210 @@
+//! The state of a single schedule, including its next due time, missed firings and history.
+
+use std::sync::{Arc, OnceLock};
+
+use super::clock::Clock;
+use crate::command::Pattern;
+use crate::limits::{FIRINGS_HELD_MAX, FIRINGS_MAX, SCHEDULE_KEPT_MS};
+use crate::record::{FiringRecord, HeldFiringRecord, ScheduleRecord};
+use crate::recurrence::{TimeZoneDatabase, Timetable, jitter, next_due, parse_timetable};
+use crate::store::{Store, Table, WriteExt, key};
+
+/// A schedule, which publishes a message at recurring times.
+#[derive(Debug)]
+pub(crate) struct Schedule {
+    pub id: u64,
+    pub(super) row: ScheduleRecord,
+    zones: Arc<TimeZoneDatabase>,
+    /// The schedule's recurrence rule. It is parsed lazily, because parsing takes about 100 µs and there may be many
+    /// schedules.
+    timetable: OnceLock<Option<Timetable>>,
+}
+
+impl Schedule {
+    pub(super) fn new(id: u64, row: ScheduleRecord, zones: Arc<TimeZoneDatabase>) -> Schedule {
+        Schedule { id, row, zones, timetable: OnceLock::new() }
+    }
+
+    pub fn row(&self) -> &ScheduleRecord {
+        &self.row
+    }
+
+    pub fn write(&self, store: &mut impl Store) {
+        store.put_record(Table::Schedules, &key::id(self.id), &self.row);
+    }
+
+    pub fn next_after(&self, after_ms: u64) -> Option<u64> {
+        next_due(&self.row.definition, self.timetable()?, after_ms)
+    }
+
+    fn timetable(&self) -> Option<&Timetable> {
+        // The recurrence was validated when the schedule was declared.
+        self.timetable.get_or_init(|| parse_timetable(&self.row.definition, &self.zones).ok()).as_ref()
+    }
+
+    /// Returns the time zone of a cron schedule, or `None` for other kinds of schedule.
+    pub fn time_zone(&self) -> Option<&str> {
+        match &self.row.definition.recurrence.pattern {
+            Some(Pattern::Cron(cron)) => Some(&cron.time_zone),
+            _ => None,
+        }
+    }
+
+    /// Returns `true` if the schedule will never fire again. A finished schedule still has a timer, which deletes the
+    /// schedule after the retention period.
+    pub fn is_finished(&self) -> bool {
+        self.row.next_due_ms == 0 && self.row.held.is_empty()
+    }
+
+    /// Returns the actual firing time for `due_ms`, after adding jitter.
+    pub fn fires_at(&self, due_ms: u64) -> u64 {
+        due_ms.saturating_add(jitter(self.id, due_ms, self.row.definition.jitter_ms))
+    }
+
+    /// Returns the time of the next firing, including firings still pending from earlier definitions of the schedule.
+    pub(super) fn next_firing_ms(&self) -> Option<u64> {
+        let next_ms = (self.row.next_due_ms != 0).then(|| self.fires_at(self.row.next_due_ms));
+        self.row.held.iter().map(|held| held.at_ms).chain(next_ms).min()
+    }
+
+    /// Saves a firing that is due but has not run yet, so that the firing is not lost when the schedule is redefined.
+    /// If the number of saved firings exceeds the limit, the oldest one runs immediately.
+    pub(super) fn hold(&mut self, now_ms: u64) {
+        let due_ms = self.row.next_due_ms;
+        if due_ms == 0 || due_ms > now_ms {
+            return;
+        }
+        let at_ms = self.fires_at(due_ms);
+        self.row.held.push(HeldFiringRecord { due_ms, at_ms });
+        let excess = self.row.held.len().saturating_sub(FIRINGS_HELD_MAX);
+        for held in self.row.held.iter_mut().take(excess) {
+            held.at_ms = held.at_ms.min(now_ms);
+        }
+    }
+
+    /// Pauses or resumes the schedule. The caller must then call `ScheduleHandler::plan` to update the next due time.
+    pub fn set_paused(&mut self, paused: bool) {
+        (self.row.paused, self.row.misfires) = (paused, 0);
+        if paused {
+            self.row.held.clear();
+        }
+    }
+
+    /// Removes and returns the carried-over firings that are now due. These are firings that were pending when the
+    /// schedule was redefined. Also prunes the firing history.
+    pub fn start_firing(&mut self, now_ms: u64) -> Vec<HeldFiringRecord> {
+        self.row.history.retain(|firing| firing.fired_ms >= now_ms.saturating_sub(SCHEDULE_KEPT_MS));
+        self.row.held.extract_if(.., |held| held.at_ms <= now_ms).collect()
+    }
+
+    /// Dequeues the schedule's next firing if it should run at or before `now_ms`. Returns the firing's due time and a
+    /// flag that is `true` if the firing is too late and must be skipped.
+    pub fn pop_due(&mut self, now_ms: u64) -> Option<(u64, bool)> {
+        let due_ms = Some(self.row.next_due_ms).filter(|due_ms| *due_ms != 0)?;
+        let is_skipped = self.count_misfire(now_ms.checked_sub(self.fires_at(due_ms))?);
+        let after_ms = if is_skipped { self.skips_to(due_ms, now_ms) } else { due_ms };
+        self.row.next_due_ms = self.next_after(after_ms).unwrap_or(0);
+        Some((due_ms, is_skipped))
+    }
+
+    /// Updates the misfire count for a firing that is overdue by `late_ms`. Returns whether to skip the firing.
+    pub fn count_misfire(&mut self, late_ms: u64) -> bool {
+        let mut misfires = self.row.misfires;
+        let is_skipped = self.would_skip(&mut misfires, late_ms);
+        self.row.misfires = misfires;
+        is_skipped
+    }
+
+    /// Returns whether to skip a firing that is overdue by `late_ms`. Also updates `misfires`, the number of
+    /// consecutive firings that ran despite exceeding the misfire threshold.
+    pub fn would_skip(&self, misfires: &mut u32, late_ms: u64) -> bool {
+        let definition = &self.row.definition;
+        let is_missed = late_ms > definition.misfire_after_ms;
+        if is_missed && *misfires >= definition.misfires_max {
+            return true;
+        }
+        *misfires = if is_missed { *misfires + 1 } else { 0 };
+        false
+    }
+
+    /// Returns the time to fast-forward to after the schedule missed its firing at `due_ms`. All firings up to and
+    /// including the returned time are skipped.
+    pub fn skips_to(&self, due_ms: u64, now_ms: u64) -> u64 {
+        now_ms.saturating_sub(self.row.definition.misfire_after_ms).saturating_sub(1).max(due_ms)
+    }
+
+    /// Updates the schedule's counters for a firing, and appends the firing to the bounded history.
+    pub fn record_firing(&mut self, firing: FiringRecord) {
+        *if firing.skipped { &mut self.row.skipped } else { &mut self.row.fired } += 1;
+        let history = &mut self.row.history;
+        history.push(firing);
+        let excess = history.len().saturating_sub(FIRINGS_MAX);
+        history.drain(..excess);
+    }
+
+    /// Switches to another time zone database. Returns the time from which to recompute the next due time, or `None` if
+    /// the next due time is unaffected.
+    pub(super) fn switch_zones(&mut self, zones: &Arc<TimeZoneDatabase>, now_ms: u64) -> Option<u64> {
+        let before = std::mem::replace(&mut self.zones, Arc::clone(zones));
+        if zones.has_same_rules(&before, self.time_zone()?) {
+            return None;
+        }
+        self.timetable = OnceLock::new();
+        match self.row.next_due_ms {
+            _ if self.row.paused => None,
+            0 => Some(now_ms),
+            // Keep the current due time, because it has already passed. The schedule will fire after its jitter delay
+            // or at the next timer tick.
+            due_ms if due_ms <= now_ms => None,
+            due_ms => Some(self.timetable()?.resumes_after(&self.row.definition.recurrence, &before, due_ms, now_ms)),
+        }
+    }
+
+    /// Returns the next due time, or 0 if there is none. The result is correct even if the clock was set back and this
+    /// schedule has not been updated yet.
+    pub fn next_due_ms(&self, clock: &Clock) -> u64 {
+        self.due_after_rewind(clock).unwrap_or(self.row.next_due_ms)
+    }
+
+    /// Recomputes the next due time after the clock was set back. Returns `false` if the schedule is already up to
+    /// date.
+    pub(super) fn apply_rewind(&mut self, clock: &Clock) -> bool {
+        let Some(due_ms) = self.due_after_rewind(clock) else { return false };
+        (self.row.next_due_ms, self.row.planned_in) = (due_ms, clock.epoch());
+        true
+    }
+
+    fn due_after_rewind(&self, clock: &Clock) -> Option<u64> {
+        let rewind = clock.pending_rewind()?;
+        let is_pending = self.id >= rewind.replan_from && self.row.planned_in < clock.epoch() && !self.row.paused;
+        is_pending.then(|| self.next_after_rewind(rewind.before_ms, rewind.after_ms).unwrap_or(0))
+    }
+
+    /// Returns the next due time after the clock was set back from `before_ms` to `after_ms`.
+    ///
+    /// The schedule resumes from `after_ms`, but does not repeat due times that it has already handled:
+    ///
+    /// - Due times that the history records as fired.
+    /// - Due times between `before_ms` and the stored next due time. The schedule had already advanced past these
+    ///   before the clock was set back, either this time or on an earlier occasion.
+    fn next_after_rewind(&self, before_ms: u64, after_ms: u64) -> Option<u64> {
+        let planned = Some(self.row.next_due_ms).filter(|due_ms| *due_ms != 0);
+        // Keep the stored due time if it is not in the future, even after the clock was set back.
+        if planned.is_some_and(|planned_ms| planned_ms <= after_ms) {
+            return planned;
+        }
+        let surely_passed_ms = before_ms.saturating_sub(self.row.definition.misfire_after_ms)..;
+        let mut next = self.next_after(after_ms);
+        while let Some(due_ms) = next {
+            if surely_passed_ms.contains(&due_ms) || planned.is_some_and(|planned_ms| planned_ms <= due_ms) {
+                return planned;
+            }
+            let has_fired = self.row.history.iter().any(|firing| firing.due_ms == due_ms && !firing.skipped);
+            if !has_fired {
+                return next;
+            }
+            next = self.next_after(due_ms);
+        }
+        planned
+    }
+}

@@ -1,0 +1,260 @@
+//! All schedules of a namespace, with their indexes and timers.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::clock::Clock;
+use super::schedule::Schedule;
+use super::timers::Timers;
+use super::user_quotas::{Resource, UserQuotas};
+use crate::command::DeclareSchedule;
+use crate::limits::SCHEDULE_KEPT_MS;
+use crate::record::{MovedSchedule, ScheduleRecord};
+use crate::recurrence::TimeZoneDatabase;
+use crate::reply::Refusal;
+use crate::store::{Store, Table, Timer, TimerKind, key};
+
+/// All schedules, indexed by ID, name and target. This type also tracks which schedules are pending, meaning that they
+/// are due but have not fired yet.
+///
+/// `schedules[id]` and [`Schedules::modify`] panic if the ID is unknown.
+#[derive(Debug, Default)]
+pub(crate) struct Schedules {
+    by_id: BTreeMap<u64, Schedule>,
+    by_name: BTreeMap<String, u64>,
+    /// A `(target queue, schedule ID)` pair for each schedule. The queue is `None` if the schedule publishes to an
+    /// exchange.
+    targets: BTreeSet<(Option<String>, u64)>,
+    /// For each user, the schedules that are waiting to fire, as `(waiting since, schedule ID)`.
+    pending: BTreeMap<String, BTreeSet<(u64, u64)>>,
+}
+
+impl std::ops::Index<u64> for Schedules {
+    type Output = Schedule;
+
+    fn index(&self, id: u64) -> &Schedule {
+        &self.by_id[&id]
+    }
+}
+
+impl Schedules {
+    pub fn by_id(&self) -> &BTreeMap<u64, Schedule> {
+        &self.by_id
+    }
+
+    pub fn names(&self) -> &BTreeMap<String, u64> {
+        &self.by_name
+    }
+
+    /// Returns a schedule's ID, or an error if the schedule does not exist.
+    pub fn resolve(&self, name: &str) -> Result<u64, Refusal> {
+        self.by_name.get(name).copied().ok_or_else(|| Refusal::ScheduleNotFound { schedule: name.to_owned() })
+    }
+
+    /// Returns a mutable reference to a schedule. The caller must write any changes to the store.
+    pub fn modify(&mut self, id: u64) -> &mut Schedule {
+        self.by_id.get_mut(&id).expect("a stored schedule ID should refer to an existing schedule")
+    }
+
+    /// Returns the schedules that publish directly to `queue`. If `queue` is `None`, returns the schedules that publish
+    /// to an exchange.
+    pub fn targeting(&self, queue: Option<&str>) -> impl Iterator<Item = &Schedule> {
+        let target = queue.map(str::to_owned);
+        self.targets.range((target.clone(), 0)..=(target, u64::MAX)).map(|(_, id)| &self[*id])
+    }
+
+    pub fn has_pending(&self) -> bool {
+        !self.pending.is_empty()
+    }
+
+    pub fn pending_count(&self) -> usize {
+        self.pending.values().map(BTreeSet::len).sum()
+    }
+
+    /// Returns the next schedule to fire. Users are served round-robin based on the counter `turn`, and each user's
+    /// longest-waiting schedule fires first.
+    pub fn next_pending(&self, turn: u64) -> Option<u64> {
+        let place = turn.checked_rem(self.pending.len() as u64)?;
+        self.pending.values().nth(place as usize)?.first().map(|(_, id)| *id)
+    }
+
+    /// Marks a schedule as waiting to fire. Called when the schedule's timer expires.
+    pub fn defer(&mut self, store: &mut impl Store, id: u64, since_ms: u64) {
+        let row = &mut self.modify(id).row;
+        (row.timer_ms, row.timer_in_windows, row.pending_since_ms) = (0, false, since_ms);
+        self.index_pending(id);
+        self[id].write(store);
+    }
+
+    /// Prepares a schedule for firing by clearing its timer and pending state.
+    pub fn activate(&mut self, clock: &Clock, id: u64) -> &mut Schedule {
+        self.unindex_pending(id);
+        let schedule = self.modify(id);
+        (schedule.row.timer_ms, schedule.row.timer_in_windows, schedule.row.pending_since_ms) = (0, false, 0);
+        schedule.apply_rewind(clock);
+        schedule
+    }
+
+    /// If the schedule has finished, marks its retention timer as migrated to `Table::Windows` and returns `true`. The
+    /// timers of unfinished schedules are not migrated.
+    pub fn claim_window(&mut self, store: &mut impl Store, id: u64) -> bool {
+        let Some(schedule) = self.by_id.get_mut(&id).filter(|schedule| schedule.is_finished()) else { return false };
+        schedule.row.timer_in_windows = true;
+        schedule.write(store);
+        true
+    }
+
+    /// Adds a schedule to all indexes and counts it against its owner's quota.
+    pub(super) fn link(&mut self, quotas: &mut UserQuotas, schedule: Schedule) {
+        let (id, owner) = (schedule.id, quotas.account(&schedule.row.owner));
+        quotas.add(&owner, Resource::Schedules, 1);
+        quotas.add(&owner, Resource::DefinitionBytes, schedule.row.definition.memory_bytes());
+        self.by_name.insert(schedule.row.name.clone(), id);
+        self.targets.insert(target(&schedule));
+        self.by_id.insert(id, schedule);
+        self.index_pending(id);
+    }
+
+    /// Removes a schedule from all indexes and releases its quota. This is the inverse of [`Self::link`].
+    fn unlink(&mut self, quotas: &mut UserQuotas, id: u64) -> Option<Schedule> {
+        self.unindex_pending(id);
+        let schedule = self.by_id.remove(&id)?;
+        let owner = quotas.account(&schedule.row.owner);
+        quotas.remove(&owner, Resource::Schedules, 1);
+        quotas.remove(&owner, Resource::DefinitionBytes, schedule.row.definition.memory_bytes());
+        self.by_name.remove(&schedule.row.name);
+        self.targets.remove(&target(&schedule));
+        Some(schedule)
+    }
+
+    fn index_pending(&mut self, id: u64) {
+        let row = &self.by_id[&id].row;
+        if row.pending_since_ms > 0 {
+            self.pending.entry(row.owner.clone()).or_default().insert((row.pending_since_ms, id));
+        }
+    }
+
+    fn unindex_pending(&mut self, id: u64) {
+        let Some(Schedule { row, .. }) = self.by_id.get(&id) else { return };
+        let Some(pending) = self.pending.get_mut(&row.owner) else { return };
+        pending.remove(&(row.pending_since_ms, id));
+        if pending.is_empty() {
+            self.pending.remove(&row.owner);
+        }
+    }
+}
+
+/// A handler that modifies schedules while keeping their stored records, indexes, timers and quotas consistent.
+pub(crate) struct ScheduleHandler<'a, S> {
+    pub store: &'a mut S,
+    pub clock: &'a Clock,
+    pub zones: &'a Arc<TimeZoneDatabase>,
+    pub schedules: &'a mut Schedules,
+    pub timers: &'a mut Timers,
+    pub quotas: &'a mut UserQuotas,
+}
+
+impl<S: Store> ScheduleHandler<'_, S> {
+    /// Creates a schedule or replaces its definition, and then computes its next due time.
+    pub fn put(&mut self, id: u64, command: DeclareSchedule) {
+        let DeclareSchedule { schedule: name, definition, owner, .. } = command;
+        let now_ms = self.clock.now_ms();
+        let row = match self.schedules.unlink(self.quotas, id) {
+            Some(mut before) => {
+                // If the clock was set back, recompute the next due time first. Otherwise, `hold` would save an
+                // outdated due time.
+                before.apply_rewind(self.clock);
+                before.hold(now_ms);
+                ScheduleRecord { definition, owner, misfires: 0, ..before.row }
+            }
+            None => ScheduleRecord { name, definition, owner, created_at_ms: now_ms, ..ScheduleRecord::default() },
+        };
+        self.schedules.link(self.quotas, Schedule::new(id, row, Arc::clone(self.zones)));
+        self.plan(id, now_ms);
+    }
+
+    /// Transfers a schedule to another user.
+    pub fn set_owner(&mut self, id: u64, owner: String) {
+        let Some(mut schedule) = self.schedules.unlink(self.quotas, id) else { return };
+        schedule.row.owner = owner;
+        schedule.write(self.store);
+        self.schedules.link(self.quotas, schedule);
+    }
+
+    pub fn remove(&mut self, id: u64) {
+        let Some(Schedule { row, .. }) = self.schedules.unlink(self.quotas, id) else { return };
+        self.timers.cancel(self.store, schedule_timer(id, row.timer_ms), row.timer_in_windows);
+        self.store.delete(Table::Schedules, &key::id(id));
+    }
+
+    /// Advances a schedule to its first due time after `after_ms`, sets its timer, and writes the schedule to the
+    /// store.
+    pub fn plan(&mut self, id: u64, after_ms: u64) {
+        let schedule = self.schedules.modify(id);
+        schedule.row.planned_in = self.clock.epoch();
+        schedule.row.next_due_ms = if schedule.row.paused { 0 } else { schedule.next_after(after_ms).unwrap_or(0) };
+        match schedule.next_firing_ms() {
+            // Make sure that the deadline is in the future. Each timer scan resumes where the previous one stopped, so
+            // it could miss a timer that is set in the past.
+            Some(at_ms) => self.set_timer(id, at_ms.max(self.clock.now_ms().saturating_add(1)), false),
+            None if schedule.row.paused => self.set_timer(id, 0, false),
+            None => self.set_timer(id, self.clock.deadline_after(SCHEDULE_KEPT_MS), true),
+        }
+    }
+
+    /// Updates a schedule's next due time and its timer after the clock has been set back.
+    pub fn replan(&mut self, id: u64) {
+        let schedule = self.schedules.modify(id);
+        if !schedule.apply_rewind(self.clock) {
+            return;
+        }
+        // The schedule has finished, so leave its retention timer unchanged.
+        let Some(at_ms) = schedule.next_firing_ms() else { return schedule.write(self.store) };
+        // If the timer is already due, rewind the timer scan position so that timers still fire in order.
+        if at_ms <= self.clock.now_ms() {
+            self.timers.rewind(at_ms);
+        }
+        self.set_timer(id, at_ms, false);
+    }
+
+    /// Switches a schedule to the current time zone database. If the next due time changes, returns the old and new
+    /// times.
+    pub fn switch_zones(&mut self, id: u64) -> Option<MovedSchedule> {
+        self.replan(id);
+        let schedule = self.schedules.modify(id);
+        let from_ms = schedule.switch_zones(self.zones, self.clock.now_ms())?;
+        let (before_ms, after_ms) = (schedule.row.next_due_ms, schedule.next_after(from_ms).unwrap_or(0));
+        if after_ms == before_ms {
+            return None;
+        }
+        self.plan(id, from_ms);
+        Some(MovedSchedule { schedule: self.schedules[id].row.name.clone(), before_ms, after_ms })
+    }
+
+    /// Sets a schedule's timer to `at_ms`, or cancels the timer if `at_ms` is 0. Also clears the schedule's pending
+    /// state and writes the schedule to the store.
+    fn set_timer(&mut self, id: u64, at_ms: u64, is_window: bool) {
+        self.schedules.unindex_pending(id);
+        let row = &mut self.schedules.modify(id).row;
+        self.timers.cancel(self.store, schedule_timer(id, row.timer_ms), row.timer_in_windows);
+        (row.timer_ms, row.pending_since_ms) = (at_ms, 0);
+        row.timer_in_windows = is_window && self.timers.has_window_table();
+        if is_window {
+            self.timers.put_window(self.store, schedule_timer(id, at_ms), Bytes::new().into());
+        } else if at_ms > 0 {
+            self.timers.put(self.store, schedule_timer(id, at_ms), Bytes::new());
+        }
+        self.schedules[id].write(self.store);
+    }
+}
+
+fn schedule_timer(id: u64, at_ms: u64) -> Timer {
+    Timer { at_ms, kind: TimerKind::Schedule, queue: id, sequence: 0 }
+}
+
+fn target(schedule: &Schedule) -> (Option<String>, u64) {
+    let message = &schedule.row.definition.message;
+    (message.exchange.is_empty().then(|| message.routing_key.clone()), schedule.id)
+}

@@ -1,0 +1,123 @@
+//! Users and their permissions. Every node uses this data to authenticate and authorize requests.
+
+use std::collections::BTreeMap;
+
+use super::catalog::Catalog;
+use super::meta::Meta;
+use crate::command::{FORMAT_V0_2, Permission, PutUser, PutUserWhen};
+use crate::limits::{NAMESPACE_PERMISSIONS_MAX, USERS_MAX};
+use crate::record::UserRecord;
+use crate::reply::Refusal;
+use crate::store::{ReadExt, Store, StoreRead, StoreResult, Table, WriteExt, decode};
+
+/// All users, by name. The map is empty except in the system Raft group.
+#[derive(Debug)]
+pub(crate) struct Users(BTreeMap<String, UserRecord>);
+
+impl Users {
+    pub fn load(store: &impl StoreRead) -> StoreResult<Users> {
+        let mut users = BTreeMap::new();
+        store.for_each(Table::Users, |_, value| {
+            let user: UserRecord = decode(Table::Users, value)?;
+            users.insert(user.name.clone(), user);
+            Ok(())
+        })?;
+        Ok(Users(users))
+    }
+
+    pub fn by_name(&self) -> &BTreeMap<String, UserRecord> {
+        &self.0
+    }
+
+    /// Returns whether the user who owns a resource has been removed.
+    pub fn is_removed(&self, meta: &Meta, owner: &str) -> bool {
+        // Only the system Raft group stores users, and it always has at least one administrator. If the user table is
+        // empty, this must be a namespace's Raft group, which cannot tell whether the owner was removed.
+        let is_namespace = self.0.is_empty() && meta.row().command_format >= FORMAT_V0_2;
+        !owner.is_empty() && !self.0.contains_key(owner) && !is_namespace
+    }
+
+    /// Creates or updates a user.
+    pub fn put(
+        &mut self,
+        store: &mut impl Store,
+        catalog: &Catalog,
+        now_ms: u64,
+        command: PutUser,
+    ) -> Result<(), Refusal> {
+        let (users, when) = (&self.0, command.when());
+        let namespace = command.other_namespace().map(str::to_owned);
+        let mut user = match (users.get(&command.user), when) {
+            (_, PutUserWhen::First) if !users.is_empty() => return Err(Refusal::NotTheFirstUser),
+            (Some(user), PutUserWhen::Existing) => user.clone(),
+            (Some(_), _) => return Err(Refusal::UserExists { user: command.user }),
+            (None, PutUserWhen::Existing) => return Err(Refusal::UserNotFound { user: command.user }),
+            (None, _) if users.len() >= USERS_MAX => return Err(Refusal::TooManyUsers { limit: USERS_MAX }),
+            (None, _) => UserRecord { name: command.user, created_at_ms: now_ms, ..UserRecord::default() },
+        };
+        let administrator = command.administrator.unwrap_or(user.administrator) || when == PutUserWhen::First;
+        if user.administrator && !administrator {
+            self.check_not_last_administrator(&user.name)?;
+        }
+        user.administrator = administrator;
+        if let Some(password_hash) = command.password_hash {
+            user.password_hash = password_hash;
+            user.passwords += 1;
+        }
+        match namespace {
+            None => user.permission = command.permission.unwrap_or(user.permission),
+            Some(namespace) if catalog.get(&namespace).is_none() => {
+                return Err(Refusal::NamespaceNotFound { namespace });
+            }
+            Some(namespace) => self.permit(&mut user, namespace, command.permission)?,
+        }
+        user.auth_methods = command.auth_methods.or(user.auth_methods);
+        store.put_record(Table::Users, user.name.as_bytes(), &user);
+        self.0.insert(user.name.clone(), user);
+        Ok(())
+    }
+
+    pub fn remove(&mut self, store: &mut impl Store, name: &str) -> Result<(), Refusal> {
+        self.check_not_last_administrator(name)?;
+        self.0.remove(name).ok_or_else(|| Refusal::UserNotFound { user: name.to_owned() })?;
+        store.delete(Table::Users, name.as_bytes());
+        Ok(())
+    }
+
+    /// Revokes all permissions on deleted namespaces, as identified by `is_deleted`. Returns whether any user was
+    /// modified.
+    pub fn revoke_permissions(&mut self, store: &mut impl Store, is_deleted: impl Fn(&str) -> bool) -> bool {
+        let mut is_changed = false;
+        for user in self.0.values_mut().filter(|user| user.namespaces.keys().any(|name| is_deleted(name))) {
+            user.namespaces.retain(|name, _| !is_deleted(name));
+            store.put_record(Table::Users, user.name.as_bytes(), &*user);
+            is_changed = true;
+        }
+        is_changed
+    }
+
+    /// Sets a user's permission for a namespace other than `default`. An empty permission is not stored.
+    fn permit(&self, user: &mut UserRecord, namespace: String, permission: Option<Permission>) -> Result<(), Refusal> {
+        let Some(permission) = permission else { return Ok(()) };
+        if permission.is_empty() {
+            user.namespaces.remove(&namespace);
+            return Ok(());
+        }
+        let given: usize = self.0.values().map(|user| user.namespaces.len()).sum();
+        if given >= NAMESPACE_PERMISSIONS_MAX && !user.namespaces.contains_key(&namespace) {
+            return Err(Refusal::TooManyPermissions { limit: NAMESPACE_PERMISSIONS_MAX });
+        }
+        user.namespaces.insert(namespace, permission);
+        Ok(())
+    }
+
+    /// Fails if the user is the last administrator. Without an administrator, nobody could create a new one.
+    fn check_not_last_administrator(&self, name: &str) -> Result<(), Refusal> {
+        let is_other = |user: &UserRecord| user.administrator && user.name != name;
+        let is_one = self.0.get(name).is_some_and(|user| user.administrator);
+        if is_one && !self.0.values().any(is_other) {
+            return Err(Refusal::LastAdministrator { user: name.to_owned() });
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,128 @@
+//! The tables of the store.
+
+/// A table in the state store. Each discriminant (tag) is used as the first byte of the table's keys on disk, so tags
+/// must never be changed or reused.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[repr(u8)]
+pub enum Table {
+    /// A single row with the cluster time, ID counters and scan positions.
+    Meta = 1,
+    /// The settings, message counts and per-priority state of each queue, keyed by queue ID.
+    Queues = 2,
+    /// Consumer sessions, indexed by consumer key.
+    Consumers = 3,
+    /// The last sequence number of each producer, keyed by producer ID.
+    Producers = 4,
+    /// Stored replies, keyed by producer ID and sequence number.
+    Outcomes = 5,
+    /// Messages, keyed by queue and sequence number.
+    Messages = 6,
+    /// An index of deliverable messages by queue, priority, ready time and sequence number. The values are message
+    /// summaries.
+    Ready = 7,
+    /// Timers, ordered by due time.
+    Timers = 8,
+    /// Leases, keyed by queue and sequence number.
+    Leases = 9,
+    /// Overrides for the due time and expiry time of rescheduled or requeued messages, keyed by queue and sequence
+    /// number.
+    Places = 10,
+    /// Exchange declarations, keyed by exchange ID.
+    Exchanges = 11,
+    /// Binding definitions, keyed by binding ID.
+    Bindings = 12,
+    /// Shared message bodies, keyed by body ID. A body is shared when its message is copied to several queues.
+    Bodies = 13,
+    /// The reference counts of shared bodies, keyed by body ID.
+    BodyShares = 14,
+    /// An index of scheduled messages by queue, due time and sequence number. The values are empty.
+    Due = 15,
+    /// The number of messages due in each time bucket, keyed by queue, level and bucket.
+    DueCounts = 16,
+    /// An index of messages by queue, message ID hash and sequence number. The values are empty.
+    MessageIds = 17,
+    /// An index of ready messages that are blocked by their ordering group. Keyed by queue, group, priority, ready time
+    /// and sequence number. The values are message summaries.
+    Waiting = 18,
+    /// The current or next message of each ordering group, keyed by queue and group.
+    Groups = 19,
+    /// The original message for each `dedupe_id`, keyed by queue and `dedupe_id`.
+    Dedupe = 20,
+    /// The definition and state of each schedule, keyed by schedule ID.
+    Schedules = 21,
+    /// The password hash and permissions of each user, keyed by user name.
+    Users = 22,
+    /// A single row with the tzdb version and time zone rules. The table is empty until the first tzdb update.
+    Zones = 23,
+    /// Cleanup timers with deadlines on the monotonic clock. The table is empty until an administrator sets cluster
+    /// time for the first time.
+    Windows = 24,
+    /// The outcomes of recently removed messages, stored in chunks and keyed by queue and chunk number.
+    Endings = 25,
+    /// Namespaces, keyed by Raft group ID. Key 0 holds the last allocated group ID and the list of nodes being drained.
+    /// Empty until a namespace is created or a node is drained.
+    Catalog = 26,
+    /// Dead letters that cannot be routed yet, keyed by source queue and sequence number.
+    Retained = 27,
+    /// Policies for queues and exchanges.
+    Policies = 28,
+    /// Each user's write permission in this namespace, keyed by user name.
+    WriteGrants = 29,
+}
+
+impl Table {
+    /// Every table.
+    pub const ALL: [Table; 29] = [
+        Table::Meta,
+        Table::Queues,
+        Table::Consumers,
+        Table::Producers,
+        Table::Outcomes,
+        Table::Messages,
+        Table::Ready,
+        Table::Timers,
+        Table::Leases,
+        Table::Places,
+        Table::Exchanges,
+        Table::Bindings,
+        Table::Bodies,
+        Table::BodyShares,
+        Table::Due,
+        Table::DueCounts,
+        Table::MessageIds,
+        Table::Waiting,
+        Table::Groups,
+        Table::Dedupe,
+        Table::Schedules,
+        Table::Users,
+        Table::Zones,
+        Table::Windows,
+        Table::Endings,
+        Table::Catalog,
+        Table::Retained,
+        Table::Policies,
+        Table::WriteGrants,
+    ];
+
+    /// An exclusive upper bound on table tags.
+    pub const TAGS_END: usize = 30;
+
+    /// Returns `true` if a key in this table is always deleted before it is written again. This allows RocksDB's
+    /// `SingleDelete`, which drops a write and its deletion together instead of propagating a tombstone.
+    pub fn is_written_once(self) -> bool {
+        matches!(
+            self,
+            Table::Outcomes
+                | Table::Messages
+                | Table::Ready
+                | Table::Timers
+                | Table::Windows
+                | Table::Places
+                | Table::Bodies
+                | Table::Due
+                | Table::MessageIds
+                | Table::Waiting
+                | Table::Retained
+        )
+    }
+}

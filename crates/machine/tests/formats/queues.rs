@@ -1,0 +1,189 @@
+//! Golden-file tests for queues and the basic message lifecycle.
+
+use bytes::Bytes;
+use dwell_machine::*;
+use dwell_test_support::golden;
+
+use crate::scenario::{START_MS, check_log, let_two_minutes_pass, message, orders, tables_of};
+
+/// Returns a log that publishes, delivers and settles messages. The golden file uses the non-compact encoding, which
+/// Dwell 0.1.0 uses for the first entry in a log.
+fn basic_log() -> Vec<(u64, Vec<Command>)> {
+    let queue = || "orders".to_owned();
+    let settings = QueueSettings { lease_timeout_ms: 30_000, delivery_limit: 3, ..QueueSettings::default() };
+    let producer = Some(ProducerSequence { producer_id: "p".into(), sequence: 1, ..Default::default() });
+    let messages = vec![
+        message("first"),
+        message("second"),
+        PublishMessage { delay_ms: 5_000, ttl_ms: 1_000, ..message("delayed") },
+        PublishMessage { deliver_at_ms: START_MS + 60_000, priority: 9, ..message("dated") },
+        PublishMessage { expire_at_ms: START_MS + 90_000, ..message("expiring") },
+        message("last"),
+    ];
+    let attach = Attach {
+        queue: queue(),
+        consumer_id: "worker".into(),
+        credit: 1,
+        session_timeout_ms: 10_000,
+        holding: vec![Lease { sequence: 99, token: 99 }],
+        attachment: 7,
+        rules: Attach::RULES,
+        ..Default::default()
+    };
+    let first = vec![Lease { sequence: 1, token: 1 }];
+    let second = vec![Lease { sequence: 2, token: 2 }];
+    let third = vec![Lease { sequence: 5, token: 3 }];
+    vec![
+        (
+            START_MS,
+            vec![Command::DeclareQueue(DeclareQueue {
+                queue: queue(),
+                settings: settings.clone(),
+                ..Default::default()
+            })],
+        ),
+        (START_MS, vec![Command::DeclareQueue(DeclareQueue { queue: "gone".into(), settings, ..Default::default() })]),
+        (START_MS + 1, vec![Command::Publish(Publish { messages, producer })]),
+        (START_MS + 2, vec![Command::Attach(attach)]),
+        (START_MS + 3, vec![Command::Extend(Extend { queue: queue(), leases: first.clone(), lease_timeout_ms: 400 })]),
+        (START_MS + 4, vec![Command::Ack(Ack { queue: queue(), leases: first })]),
+        (START_MS + 5, vec![Command::SetCredit(SetCredit { consumer: 1, attachment: 7, credit: 2, cancel: false })]),
+        (
+            START_MS + 6,
+            vec![Command::Nack(Nack { queue: queue(), leases: second, delay_ms: 7_000, ..Nack::default() })],
+        ),
+        (START_MS + 7, vec![Command::Ack(Ack { queue: queue(), leases: third })]),
+        (
+            START_MS + 8,
+            vec![Command::Receive(Receive { queue: queue(), messages_max: 1, lease_timeout_ms: 900, bytes_max: 0 })],
+        ),
+        (START_MS + 9, vec![Command::DetachAll(DetachAll {})]),
+        (
+            START_MS + 10,
+            vec![Command::Detach(Detach { consumer: 1, attachment: 7, close: false, in_order: false, started: None })],
+        ),
+        (
+            START_MS + 11,
+            vec![Command::DeleteQueue(DeleteQueue {
+                queue: "gone".into(),
+                if_empty: true,
+                if_unused: true,
+                ..Default::default()
+            })],
+        ),
+        (
+            START_MS + 5_500,
+            vec![
+                Command::Release(Release {}),
+                Command::Publish(Publish { messages: vec![message("x")], producer: None }),
+            ],
+        ),
+    ]
+}
+
+#[test]
+fn the_basic_lifecycle_is_compatible() {
+    check_log("v0.1/basic", basic_log());
+    let mut store = golden::rows("v0.1/basic");
+    let mut machine = Machine::open(&store).unwrap();
+    let counts = machine.queue("orders").unwrap().counts;
+    assert!(counts.scheduled > 0 && counts.leased > 0 && counts.ready > 0, "{counts:?}");
+    let forecast = machine.forecast(&store, "orders", START_MS, &[120_000]).unwrap().unwrap();
+    assert_eq!(forecast.due[0].messages, counts.scheduled);
+    let browse = Browse {
+        queue: "orders".into(),
+        state: MessageState::Scheduled,
+        filter: Filter::default(),
+        cursor: Bytes::new(),
+        limit: 100,
+        with_bodies: true,
+    };
+    let scheduled = machine.browse(&store, &browse);
+    assert_eq!(scheduled.unwrap().unwrap().messages.len() as u64, counts.scheduled);
+
+    let_two_minutes_pass(&mut machine, &mut store);
+    let counts = machine.queue("orders").unwrap().counts;
+    assert_eq!((counts.scheduled, counts.leased), (0, 0));
+    assert!(counts.ready > 0);
+    assert!(!tables_of(&store).contains(&Table::Due), "no scheduled messages must remain");
+    // The producer's state expires after a day.
+    machine.apply(&mut store, START_MS + 2 * 86_400_000, vec![Command::Release(Release {})]).unwrap();
+    assert!(!tables_of(&store).contains(&Table::Producers));
+}
+
+/// Returns a log that uses the AMQP-specific queue, message and nack options.
+fn amqp_options_log() -> Vec<(u64, Vec<Command>)> {
+    let settings = QueueSettings {
+        lease_timeout_ms: 30_000,
+        idle_ttl_ms: 60_000,
+        auto_delete: true,
+        idle_discards: true,
+        limits_ready: true,
+        ..QueueSettings::default()
+    };
+    let mut with_properties = message("first");
+    with_properties.content.properties = vec![0x10, 0, 2];
+    let nowhere = PublishMessage { routing_key: "nowhere".into(), independent: true, ..message("second") };
+    let leases = vec![Lease { sequence: 1, token: 1 }];
+    vec![
+        (START_MS, vec![Command::DeclareQueue(DeclareQueue { queue: orders(), settings, ..DeclareQueue::default() })]),
+        (START_MS + 1, vec![Command::Publish(Publish { messages: vec![with_properties, nowhere], producer: None })]),
+        (START_MS + 2, vec![Command::Receive(Receive { queue: orders(), messages_max: 1, ..Receive::default() })]),
+        (
+            START_MS + 3,
+            vec![Command::Nack(Nack { queue: orders(), leases, skip_delivery_count: true, ..Nack::default() })],
+        ),
+    ]
+}
+
+#[test]
+fn amqp_options_are_compatible() {
+    check_log("v0.1/amqp_options", amqp_options_log());
+    let store = golden::rows("v0.1/amqp_options");
+    let machine = Machine::open(&store).unwrap();
+    let counts = machine.queue("orders").unwrap().counts;
+    assert_eq!((counts.ready, counts.leased), (1, 0));
+}
+
+/// Returns a log that redeclares an updated queue, imports a password and attaches an exclusive consumer.
+fn imports_log() -> Vec<(u64, Vec<Command>)> {
+    let declare = |messages_max| {
+        let settings = QueueSettings { lease_timeout_ms: 30_000, messages_max, ..QueueSettings::default() };
+        Command::DeclareQueue(DeclareQueue { queue: orders(), settings, ..DeclareQueue::default() })
+    };
+    let settings = QueueSettings { messages_max: 7, ..QueueSettings::default() };
+    let update = UpdateQueue { queue: orders(), settings, fields: vec!["messages_max".to_owned()] };
+    let user = PutUser {
+        user: "ada".to_owned(),
+        password_hash: Some("rabbitmq:c2FsdA==:$argon2id$hash".to_owned()),
+        ..PutUser::default()
+    };
+    let attach = Attach {
+        queue: orders(),
+        consumer_id: "ann".to_owned(),
+        credit: 5,
+        session_timeout_ms: 60_000,
+        attachment: 1,
+        priority: -3,
+        exclusive: true,
+        rules: Attach::RULES,
+        ..Attach::default()
+    };
+    vec![
+        (START_MS, vec![declare(5)]),
+        (START_MS + 1, vec![Command::UpdateQueue(update)]),
+        (START_MS + 2, vec![declare(5), Command::PutUser(user), Command::Attach(attach)]),
+    ]
+}
+
+#[test]
+fn imported_definitions_are_compatible() {
+    check_log("v0.1/imports", imports_log());
+    let mut store = golden::rows("v0.1/imports");
+    let mut machine = Machine::open(&store).unwrap();
+    assert_eq!(machine.queue("orders").unwrap().settings.messages_max, 7);
+    // Declaring the queue with its original settings still succeeds.
+    let again = imports_log().swap_remove(0).1;
+    let applied = machine.apply(&mut store, START_MS + 3, again).unwrap();
+    assert_eq!(applied.replies, [Reply::QueueDeclared { created: false }]);
+}

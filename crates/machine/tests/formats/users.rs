@@ -1,0 +1,109 @@
+//! Golden-file tests for users and the resources that they own.
+
+use dwell_machine::*;
+use dwell_test_support::golden;
+
+use crate::scenario::{START_MS, check_log, message, orders};
+
+/// Returns a log that creates, updates and removes users.
+fn users_log() -> Vec<(u64, Vec<Command>)> {
+    let put = |user: &str, when: PutUserWhen| PutUser { user: user.into(), when: when.into(), ..PutUser::default() };
+    let permission = |read: &str| Permission {
+        configure: "^own-".into(),
+        write: ".*".into(),
+        read: read.into(),
+        ..Default::default()
+    };
+    let root = PutUser { password_hash: Some("$argon2id$1".into()), ..put("root", PutUserWhen::First) };
+    let reader = PutUser { permission: Some(permission("orders")), ..put("reader", PutUserWhen::New) };
+    let other = PutUser { administrator: Some(true), ..put("other", PutUserWhen::New) };
+    let changed = PutUser {
+        password_hash: Some("$argon2id$2".into()),
+        permission: Some(permission("")),
+        ..put("reader", PutUserWhen::Existing)
+    };
+    vec![
+        (START_MS, vec![Command::PutUser(root), Command::PutUser(reader), Command::PutUser(other)]),
+        (START_MS + 1, vec![Command::PutUser(changed), Command::RemoveUser(RemoveUser { user: "other".into() })]),
+    ]
+}
+
+#[test]
+fn users_are_compatible() {
+    check_log("v0.1/users", users_log());
+    let machine = Machine::open(&golden::rows("v0.1/users")).unwrap();
+    let users: Vec<_> = machine.users(None, 10).into_iter().map(|user| (user.name, user.administrator)).collect();
+    assert_eq!(users, [("reader".to_owned(), false), ("root".to_owned(), true)]);
+}
+
+/// Returns a log in which a user declares one resource of each kind.
+fn owners_log() -> Vec<(u64, Vec<Command>)> {
+    let permission = Permission { write: ".*".into(), recall: Some("own-.*".into()), ..Permission::default() };
+    let auth_methods = AuthMethods { token: true, ..AuthMethods::default() };
+    let user = |name: &str, when: PutUserWhen| PutUser { user: name.into(), when: when.into(), ..PutUser::default() };
+    let ann =
+        PutUser { permission: Some(permission), auth_methods: Some(auth_methods), ..user("ann", PutUserWhen::New) };
+    let settings = QueueSettings { lease_timeout_ms: 30_000, ..QueueSettings::default() };
+    let declare = DeclareQueue { queue: orders(), settings, ..DeclareQueue::default() };
+    let exchange = DeclareExchange { exchange: "events".into(), ..DeclareExchange::default() };
+    let binding = Binding { exchange: "events".into(), destination: orders(), ..Binding::default() };
+    let recurrence = Recurrence { pattern: Some(Pattern::Interval(Interval { every_ms: 1000, anchor_ms: START_MS })) };
+    let definition =
+        ScheduleDefinition { recurrence, message: message("tick"), misfire_after_ms: 60_000, ..Default::default() };
+    let schedule = DeclareSchedule {
+        schedule: "tick".into(),
+        definition,
+        rules: DeclareSchedule::RULES,
+        ..DeclareSchedule::default()
+    };
+    let attach = Attach {
+        queue: orders(),
+        consumer_id: "worker".into(),
+        credit: 1,
+        session_timeout_ms: 60_000,
+        attachment: 1,
+        rules: Attach::RULES,
+        ..Attach::default()
+    };
+    let producer = ProducerSequence { producer_id: "p".into(), sequence: 1, ..Default::default() };
+    let publish = Publish { messages: vec![message("first"), message("second")], producer: Some(producer) };
+    let by = |command: Command| command.with_digest().scoped_to_user("ann");
+    vec![
+        (START_MS, vec![Command::PutUser(user("root", PutUserWhen::First)), Command::PutUser(ann)]),
+        (
+            START_MS + 1,
+            vec![
+                by(Command::DeclareQueue(declare)),
+                by(Command::DeclareExchange(exchange)),
+                Command::Bind(binding),
+                by(Command::DeclareSchedule(Box::new(schedule))),
+            ],
+        ),
+        (START_MS + 2, vec![by(Command::Publish(publish)), by(Command::Attach(attach))]),
+    ]
+}
+
+#[test]
+fn owned_resources_are_compatible() {
+    check_log("v0.1/owners", owners_log());
+    let mut store = golden::rows("v0.1/owners");
+    let mut machine = Machine::open(&store).unwrap();
+    let owners = [
+        machine.queue("orders").unwrap().owner,
+        machine.exchange("events").unwrap().owner,
+        machine.schedule("tick", 0).unwrap().owner,
+    ];
+    assert_eq!(owners, ["ann", "ann", "ann"].map(str::to_owned));
+    let ann = machine.user("ann").unwrap();
+    assert_eq!(ann.permission.recall.as_deref(), Some("own-.*"));
+    assert_eq!(ann.auth_methods, Some(AuthMethods { password: false, token: true, certificate: false }));
+    let remove = Command::RemoveUser(RemoveUser { user: "ann".into() });
+    let removed = machine.apply(&mut store, START_MS + 3, vec![remove]).unwrap().replies;
+    assert_eq!(removed, [Reply::UserRemoved { queues: 1, exchanges: 1, schedules: 1 }]);
+    let release = || vec![Command::Release(Release {})];
+    machine.apply(&mut store, START_MS + 4, release()).unwrap();
+    assert_eq!(machine.queue("orders").unwrap().counts.leased, 0, "the removed user's leases must be requeued");
+    machine.apply(&mut store, START_MS + 1000, release()).unwrap();
+    let schedule = machine.schedule("tick", 0).unwrap();
+    assert_eq!((schedule.fired, schedule.skipped), (0, 1));
+}

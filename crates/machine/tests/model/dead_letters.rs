@@ -1,0 +1,204 @@
+//! The reference model's implementation of expiry and dead letters.
+
+use std::collections::BTreeSet;
+
+use dwell_machine::{Content, Death, DeathReason, MessageRecord, MutationOutcome, limits::DEATHS_MAX};
+
+use crate::publish::{earliest, expiry};
+use crate::reference::{Dead, Message, Reference};
+use crate::retention::retains;
+use crate::routing::keys;
+
+impl Reference {
+    /// Returns whether a message's expiry time has passed. Ignores whether the message is scheduled, ready or leased.
+    pub fn is_expired(&self, sequence: u64) -> bool {
+        let expires_at_ms = self.messages[&sequence].expires_at_ms;
+        expires_at_ms != 0 && expires_at_ms <= self.now_ms
+    }
+
+    pub fn expire(&mut self, sequence: u64) {
+        let queue = self.message(sequence).queue;
+        self.totals(queue).expired += 1;
+        self.die(sequence, DeathReason::Expired);
+    }
+
+    /// Removes a message and defers its dead-lettering until the end of the command.
+    pub fn die(&mut self, sequence: u64, reason: DeathReason) {
+        let end = match reason {
+            DeathReason::Expired => MutationOutcome::Expired,
+            DeathReason::Rejected | DeathReason::DeliveryLimit | DeathReason::Overflow => MutationOutcome::Discarded,
+        };
+        self.process_death(sequence, end, Some(reason));
+    }
+
+    /// Removes a message that has become due from a delayed exchange's internal queue, so that the message can be
+    /// routed.
+    pub fn leave_holding_queue(&mut self, sequence: u64) {
+        self.process_death(sequence, MutationOutcome::Gone, None);
+    }
+
+    fn process_death(&mut self, sequence: u64, end: MutationOutcome, reason: Option<DeathReason>) {
+        let message = self.remove_message(sequence, end);
+        let dead = self.dead(sequence, message, reason);
+        self.deaths.push_back(dead);
+    }
+
+    /// Describes a message that leaves its queue now.
+    pub fn dead(&self, sequence: u64, message: Message, reason: Option<DeathReason>) -> Dead {
+        let queue = self.queue(message.queue);
+        let (name, owner, settings) = (queue.name.clone(), queue.owner.clone(), queue.settings.clone());
+        Dead { sequence, message, reason, explanation: String::new(), name, owner, settings, at_ms: self.now_ms }
+    }
+
+    /// Routes a delayed message that is now due, using the current bindings, and stores it in the target queues.
+    fn route_held(&mut self, message: &Message) {
+        let record = &message.record;
+        let targets =
+            self.route(&record.exchange, &keys(&record.routing_key, &record.additional_keys), &record.content);
+        let targets = targets.unwrap_or_default();
+        let totals = self.totals(message.queue);
+        totals.routed += u64::from(!targets.is_empty());
+        totals.unroutable += u64::from(targets.is_empty());
+        for queue in targets {
+            let settings = &self.queue(queue).settings;
+            let ttl_ms = earliest([record.ttl_ms, settings.message_ttl_ms]);
+            let copy = MessageRecord {
+                priority: record.priority.min(settings.priority_max.unwrap_or(255)),
+                ready_at_ms: self.now_ms,
+                expires_at_ms: expiry(self.now_ms, ttl_ms, record.expire_at_ms),
+                ttl_ms,
+                dedupe_id: String::new(),
+                ..record.clone()
+            };
+            self.evict_for(queue, &copy.content, copy.priority);
+            self.admit(queue, copy, None);
+        }
+    }
+
+    /// Republishes a removed message to its queue's dead-letter target, if there is one.
+    pub fn route_dead_letter(&mut self, dead: &Dead) {
+        let Some(reason) = dead.reason else { return self.route_held(&dead.message) };
+        let Some(letter) = &dead.settings.dead_letter else { return };
+        let record = &dead.message.record;
+        let by_name = record.exchange.is_empty() && record.routing_key.is_empty();
+        let came_with = if by_name { &dead.name } else { &record.routing_key };
+        let by_default = letter.exchange.is_empty();
+        let keeps_keys = letter.routing_key.is_none() && (self.has_v0_2 || !by_default);
+        let routing_key = letter.routing_key.as_ref().unwrap_or(if keeps_keys { came_with } else { &dead.name });
+        let additional_keys = if keeps_keys { record.additional_keys.clone() } else { Vec::new() };
+        let all_keys = keys(routing_key, &additional_keys);
+        let mut targets: BTreeSet<u64> = match by_default {
+            true => all_keys.iter().filter_map(|key| self.find(key).ok()).collect(),
+            false => self.route(&letter.exchange, &all_keys, &record.content).unwrap_or_default(),
+        };
+
+        let present = Death {
+            queue: dead.name.clone(),
+            reason: reason.into(),
+            exchange: record.exchange.clone(),
+            routing_key: came_with.clone(),
+            count: 1,
+            first_at_ms: dead.at_ms,
+            last_at_ms: dead.at_ms,
+            explanation: dead.explanation.clone(),
+            ..Death::default()
+        };
+        let first = dead.message.first_death.clone().unwrap_or_else(|| present.clone());
+        let deaths = with_death(&record.deaths, present);
+        let content = with_headers(&record.content, &first, &deaths);
+        targets.retain(|queue| !is_cycle(&deaths, &self.queue(*queue).name));
+        let is_denied = by_default && keeps_keys && !targets.iter().all(|queue| self.may_write(dead, *queue));
+        let is_cascade = self.has_v0_2 && matches!(reason, DeathReason::Expired | DeathReason::Overflow);
+        let cascade_copies = u32::from(is_cascade) * record.cascade_copies.max(1) * targets.len() as u32;
+        if is_denied || targets.is_empty() && self.has_v0_2 && retains(&dead.settings) {
+            return self.retain(dead, reason);
+        }
+        let stored = targets.len();
+        for queue in targets {
+            let settings = &self.queue(queue).settings;
+            let ready_at_ms = self.now_ms + settings.default_delay_ms;
+            let copy = MessageRecord {
+                content: content.clone(),
+                priority: record.priority.min(settings.priority_max.unwrap_or(255)),
+                published_at_ms: self.now_ms,
+                ready_at_ms,
+                expires_at_ms: expiry(ready_at_ms, settings.message_ttl_ms, 0),
+                exchange: letter.exchange.clone(),
+                routing_key: if by_default && additional_keys.is_empty() { String::new() } else { routing_key.clone() },
+                group: record.group.clone(),
+                ttl_ms: settings.message_ttl_ms,
+                expire_at_ms: 0,
+                dedupe_id: String::new(),
+                shared_body: 0,
+                deaths: deaths.clone(),
+                additional_keys: additional_keys.clone(),
+                cascade_copies,
+                ..MessageRecord::default()
+            };
+            self.evict_for(queue, &copy.content, copy.priority);
+            self.admit(queue, copy, Some(first.clone()));
+        }
+        if let Some(queue) = self.queues.iter_mut().find(|queue| queue.id == dead.message.queue) {
+            queue.totals.dead_lettered += u64::from(stored > 0);
+            queue.totals.dead_letters_lost += u64::from(stored == 0);
+        }
+    }
+}
+
+/// Prepends a new event, `present`, to a dead-letter history. If an earlier event has the same queue and reason, the
+/// two are merged.
+fn with_death(history: &[Death], mut present: Death) -> Vec<Death> {
+    let is_same = |death: &&Death| death.queue == present.queue && death.reason == present.reason;
+    if let Some(before) = history.iter().find(is_same) {
+        present.count += before.count;
+        present.first_at_ms = before.first_at_ms;
+    }
+    let mut others: Vec<Death> = Vec::new();
+    // Remove the earlier event that was merged into `present`. If its `redriven` flag was set, move the flag to the
+    // next older event.
+    let mut is_redriven = false;
+    for death in history {
+        is_redriven |= death.redriven;
+        if !is_same(&death) {
+            others.push(Death { redriven: is_redriven, ..death.clone() });
+            is_redriven = false;
+        }
+    }
+    std::iter::once(present.clone()).chain(others).take(DEATHS_MAX).collect()
+}
+
+fn with_headers(content: &Content, first: &Death, deaths: &[Death]) -> Content {
+    let mut content = content.clone();
+    let mut set = |name: &str, value: &str| content.headers.insert(format!("x-{name}"), value.to_owned());
+    for (which, death) in [("first-death", first), ("last-death", &deaths[0])] {
+        let reason = match death.reason() {
+            DeathReason::Expired => "expired",
+            DeathReason::Rejected => "rejected",
+            DeathReason::DeliveryLimit => "delivery-limit",
+            DeathReason::Overflow => "overflow",
+        };
+        set(&format!("{which}-queue"), &death.queue);
+        set(&format!("{which}-reason"), reason);
+        set(&format!("{which}-exchange"), &death.exchange);
+    }
+    let count: u64 = deaths.iter().map(|death| death.count).sum();
+    set("death-count", &count.to_string());
+    for (which, death) in [("first", first), ("last", &deaths[0])] {
+        let name = format!("x-{which}-death-explanation");
+        content.headers.remove(&name);
+        if !death.explanation.is_empty() {
+            content.headers.insert(name, death.explanation.clone());
+        }
+    }
+    content
+}
+
+/// Returns whether dead-lettering a message to `queue` would form a cycle. This is the case if `queue` has
+/// dead-lettered the message before, unless the message has since been rejected, been redriven, or exceeded a delivery
+/// limit.
+fn is_cycle(deaths: &[Death], queue: &str) -> bool {
+    let is_verdict =
+        |death: &Death| death.redriven || matches!(death.reason(), DeathReason::Rejected | DeathReason::DeliveryLimit);
+    let upto = deaths.iter().position(|death| death.queue == queue);
+    upto.is_some_and(|upto| !deaths[..=upto].iter().any(is_verdict))
+}

@@ -1,0 +1,249 @@
+//! The reference model's implementation of recall, reschedule, expire and redrive.
+
+use std::cmp::Reverse;
+
+use dwell_machine::{
+    Filter, MessageRecord, Mutate, MutateById, MutateMatching, Mutation, MutationOutcome, NotRedriven, RedriveMatching,
+    Refusal, Reply, Reschedule,
+    limits::{ENDINGS_KEPT_MIN, ENDINGS_PER_ROW, MUTATE_HANDLES_MAX},
+};
+
+use crate::publish::expiry;
+use crate::queues::lane_position;
+use crate::reference::{Message, Place, Reference};
+
+impl Reference {
+    pub fn mutate(&mut self, mutate: &Mutate) -> Result<Reply, Refusal> {
+        self.numbered(mutate.producer.as_ref(), true, |this| this.mutate_handles(mutate))
+    }
+
+    pub fn mutate_by_id(&mut self, mutate: &MutateById) -> Result<Reply, Refusal> {
+        self.numbered(mutate.producer.as_ref(), true, |this| this.mutate_found(mutate))
+    }
+
+    /// Returns the recorded outcomes (acknowledged, expired and so on) of a queue's recently removed messages. The
+    /// oldest outcomes are evicted in chunks of `ENDINGS_PER_ROW`.
+    fn remembered(&self, queue: u64) -> &[(u64, String, MutationOutcome)] {
+        let endings = self.endings.get(&queue).map_or(&[][..], Vec::as_slice);
+        let newest_row = endings.len().saturating_sub(1) as u64 / ENDINGS_PER_ROW;
+        let oldest_row = newest_row.saturating_sub(ENDINGS_KEPT_MIN / ENDINGS_PER_ROW);
+        &endings[(oldest_row * ENDINGS_PER_ROW) as usize..]
+    }
+
+    fn mutate_handles(&mut self, mutate: &Mutate) -> Result<Reply, Refusal> {
+        let queue = self.find(&mutate.queue)?;
+        let mutation = mutate.mutation.ok_or(Refusal::NothingToDo)?;
+        let mut outcomes = Vec::new();
+        for &sequence in &mutate.sequences {
+            let outcome = if sequence == 0 || sequence > self.last_sequence {
+                MutationOutcome::Unknown
+            } else if self.messages.get(&sequence).is_some_and(|message| message.queue == queue) {
+                self.mutate_one(sequence, mutation, mutate.revoke)
+            } else {
+                let ending = self.remembered(queue).iter().rfind(|(ended, ..)| *ended == sequence);
+                ending.map_or(MutationOutcome::Gone, |(.., end)| *end)
+            };
+            outcomes.push((sequence, outcome));
+        }
+        self.allow_wake(queue);
+        Ok(Reply::Mutated { outcomes, has_more: false, duplicate: false })
+    }
+
+    fn mutate_found(&mut self, mutate: &MutateById) -> Result<Reply, Refusal> {
+        let queue = self.find(&mutate.queue)?;
+        let mutation = mutate.mutation.ok_or(Refusal::NothingToDo)?;
+        let named = |message: &Message| message.record.content.message_id == mutate.message_id;
+        let with_id = self.messages.iter().filter(|(_, message)| message.queue == queue && named(message));
+        let sequences: Vec<u64> = with_id.map(|(sequence, _)| *sequence).filter(|at| *at > mutate.after).collect();
+        let mutated = sequences.iter().take(MUTATE_HANDLES_MAX);
+        let outcomes = mutated.map(|&sequence| (sequence, self.mutate_one(sequence, mutation, mutate.revoke)));
+        let mut outcomes: Vec<_> = outcomes.collect();
+        if outcomes.is_empty() {
+            let remembered = self.remembered(queue).iter();
+            let named = remembered.filter(|(ended, id, _)| *ended > mutate.after && *id == mutate.message_id);
+            outcomes = named.rev().map(|(ended, _, end)| (*ended, *end)).collect();
+            outcomes.sort_by_key(|(ended, _)| *ended);
+            outcomes.dedup_by_key(|(ended, _)| *ended);
+            outcomes.truncate(MUTATE_HANDLES_MAX);
+        }
+        if outcomes.is_empty() {
+            outcomes.push((0, MutationOutcome::Unknown));
+        }
+        self.allow_wake(queue);
+        Ok(Reply::Mutated { outcomes, has_more: sequences.len() > MUTATE_HANDLES_MAX, duplicate: false })
+    }
+
+    /// Runs a whole bulk mutation in one batch. The model does not count the examined messages.
+    pub fn mutate_matching(&mut self, mutate: &MutateMatching) -> Result<Reply, Refusal> {
+        let queue = self.find(&mutate.queue)?;
+        let mutation = mutate.mutation.ok_or(Refusal::NothingToDo)?;
+        let (mut mutated, mut leased, mut unchanged) = (0, 0, 0);
+        for sequence in self.matching(queue, &mutate.filter, matches!(mutation, Mutation::Recall(_))) {
+            if self.is_already_due_then(sequence, mutation) {
+                unchanged += 1;
+                continue;
+            }
+            match self.mutate_one(sequence, mutation, mutate.revoke) {
+                MutationOutcome::Leased => leased += 1,
+                _ => mutated += 1,
+            }
+        }
+        self.allow_wake(queue);
+        let not_redriven = NotRedriven::default();
+        Ok(Reply::MutatedMatching { examined: 0, mutated, leased, unchanged, not_redriven, next: None })
+    }
+
+    /// Returns the queue's messages that match `filter`, in processing order.
+    fn matching(&self, queue: u64, filter: &Filter, is_recall: bool) -> Vec<u64> {
+        let of_queue = self.messages.iter().filter(|(_, message)| message.queue == queue);
+        let in_scope = of_queue.filter(|(_, message)| !message.is_retained() || filter.retained || is_recall);
+        let matching = in_scope.filter(|(_, message)| matches(filter, message));
+        let mut sequences: Vec<u64> = matching.map(|(sequence, _)| *sequence).collect();
+        sequences.sort_by_key(|sequence| self.walk_position(*sequence));
+        sequences
+    }
+
+    /// Runs a whole redrive in one batch.
+    pub fn redrive_matching(&mut self, redrive: &RedriveMatching) -> Result<Reply, Refusal> {
+        let queue = self.find(&redrive.queue)?;
+        let to = if redrive.to.is_empty() { None } else { Some(self.find(&redrive.to)?) };
+        let (mut mutated, mut leased, mut not_redriven) = (0, 0, NotRedriven::default());
+        for sequence in self.matching(queue, &redrive.filter, false) {
+            let message = &self.messages[&sequence];
+            let origin = message.record.deaths.first().map(|death| self.find(&death.queue).ok());
+            let is_retained = message.is_retained();
+            match to.or(is_retained.then_some(queue)).map(Some).or(origin) {
+                _ if matches!(message.place, Place::Leased { .. }) => leased += 1,
+                _ if self.is_expired(sequence) => {}
+                None => not_redriven.without_origin += 1,
+                Some(None) => not_redriven.queue_missing += 1,
+                Some(Some(target)) if target == queue && !is_retained => not_redriven.without_origin += 1,
+                Some(Some(target)) if self.redrive(sequence, target, to.is_none()) => mutated += 1,
+                Some(Some(_)) => not_redriven.queue_full += 1,
+            }
+        }
+        self.allow_wake(queue);
+        Ok(Reply::MutatedMatching { examined: 0, mutated, leased, unchanged: 0, not_redriven, next: None })
+    }
+
+    /// Moves a message to the queue `target`. Returns `false` if that queue is full. If `goes_back` is set, the message
+    /// is returning to its source queue, so its earlier exchange and routing key are restored.
+    fn redrive(&mut self, sequence: u64, target: u64, goes_back: bool) -> bool {
+        let Message { record, queue, ready_at_ms, first_death, .. } = self.messages[&sequence].clone();
+        let expire_at_ms = if self.messages[&sequence].is_retained() { 0 } else { record.expire_at_ms };
+        let has_room = target == queue || self.fits(target, &record.content);
+        if !has_room {
+            return false;
+        }
+        self.totals(queue).redriven += 1;
+        self.remove_message(sequence, MutationOutcome::Gone);
+        let settings = self.queue(target).settings.clone();
+        let ready_at_ms = ready_at_ms.max(self.now_ms);
+        let mut deaths = record.deaths;
+        deaths.iter_mut().take(1).for_each(|death| death.redriven = true);
+        let came_by = deaths.first().filter(|death| goes_back && !death.exchange.is_empty());
+        let came_by = came_by.map(|death| (death.exchange.clone(), death.routing_key.clone()));
+        let ((exchange, routing_key), additional_keys) = match target == queue {
+            true => ((record.exchange, record.routing_key), record.additional_keys),
+            false => (came_by.unwrap_or_default(), Vec::new()),
+        };
+        let moved = MessageRecord {
+            content: record.content,
+            priority: record.priority.min(settings.priority_max.unwrap_or(255)),
+            published_at_ms: self.now_ms,
+            ready_at_ms,
+            expires_at_ms: expiry(ready_at_ms, settings.message_ttl_ms, expire_at_ms),
+            exchange,
+            routing_key,
+            group: record.group,
+            ttl_ms: settings.message_ttl_ms,
+            expire_at_ms,
+            shared_body: 0,
+            deaths,
+            dedupe_id: String::new(),
+            additional_keys,
+            ..MessageRecord::default()
+        };
+        self.admit(target, moved, first_death);
+        true
+    }
+
+    /// Returns a message's sort key for bulk operations. Scheduled messages come first, in order of due time. They are
+    /// followed by ready messages that are waiting behind others in their message group, then the remaining ready
+    /// messages, leased messages, and finally retained dead letters.
+    fn walk_position(&self, sequence: u64) -> (u8, Reverse<u32>, u64, u64) {
+        let message = &self.messages[&sequence];
+        let (priority, ready_at_ms, sequence) = lane_position(sequence, message);
+        match message.place {
+            Place::Scheduled => (0, Reverse(0), ready_at_ms, sequence),
+            Place::Ready if self.eligible(message.queue).contains(&sequence) => (2, priority, ready_at_ms, sequence),
+            Place::Ready => (1, priority, ready_at_ms, sequence),
+            Place::Leased { .. } => (3, Reverse(0), 0, sequence),
+            Place::Retained(_) => (4, Reverse(0), 0, sequence),
+        }
+    }
+
+    /// Returns whether a bulk reschedule would leave the message unchanged.
+    fn is_already_due_then(&self, sequence: u64, mutation: Mutation) -> bool {
+        let Mutation::Reschedule(new) = mutation else { return false };
+        let due_ms = if new.deliver_at_ms == 0 { self.now_ms + new.delay_ms } else { new.deliver_at_ms };
+        let message = &self.messages[&sequence];
+        match message.place {
+            Place::Scheduled => message.ready_at_ms == due_ms,
+            Place::Ready => due_ms <= self.now_ms,
+            Place::Leased { .. } | Place::Retained(_) => false,
+        }
+    }
+
+    fn mutate_one(&mut self, sequence: u64, mutation: Mutation, revoke: bool) -> MutationOutcome {
+        if matches!(self.messages[&sequence].place, Place::Leased { .. }) && !revoke {
+            return MutationOutcome::Leased;
+        }
+        match mutation {
+            Mutation::Recall(_) => {
+                let queue = self.remove_message(sequence, MutationOutcome::Recalled).queue;
+                self.totals(queue).recalled += 1;
+            }
+            Mutation::ExpireNow(_) => self.expire(sequence),
+            Mutation::Reschedule(new) => self.reschedule(sequence, new),
+        }
+        MutationOutcome::Done
+    }
+
+    fn reschedule(&mut self, sequence: u64, new: Reschedule) {
+        let now_ms = self.now_ms;
+        self.release_group(sequence);
+        let message = self.message(sequence);
+        message.ready_at_ms = match new.deliver_at_ms {
+            0 => now_ms + new.delay_ms,
+            deliver_at_ms => deliver_at_ms.max(now_ms),
+        };
+        message.expires_at_ms = expiry(message.ready_at_ms, message.record.ttl_ms, message.record.expire_at_ms);
+        message.place = Place::Scheduled;
+        if self.is_expired(sequence) {
+            self.expire(sequence);
+        } else if self.messages[&sequence].ready_at_ms <= now_ms {
+            match self.messages[&sequence].routes_due {
+                true => self.leave_holding_queue(sequence),
+                false => self.become_ready(sequence),
+            }
+        }
+    }
+}
+
+/// Returns whether `message` matches `filter`.
+pub fn matches(filter: &Filter, message: &Message) -> bool {
+    let any_state = !filter.scheduled && !filter.ready && !filter.leased && !filter.retained;
+    let state = match message.place {
+        Place::Scheduled => filter.scheduled,
+        Place::Ready => filter.ready,
+        Place::Leased { .. } => filter.leased,
+        Place::Retained(_) => filter.retained,
+    };
+    let headers = &message.record.content.headers;
+    (any_state || state)
+        && filter.headers.iter().all(|(name, value)| headers.get(name) == Some(value))
+        && (filter.due_from_ms == 0 || message.ready_at_ms >= filter.due_from_ms)
+        && (filter.due_before_ms == 0 || message.ready_at_ms < filter.due_before_ms)
+        && (filter.priority_min..=filter.priority_max.unwrap_or(255)).contains(&message.record.priority)
+}
