@@ -1,24 +1,26 @@
-//! What time it is: the clocks of this node, and the time that the cluster makes of all its nodes' clocks.
+//! Cluster time, derived from the clocks of all nodes.
 //!
-//! Machine time must not hang on one clock. Each node asks the others what their wall clocks show (`samples`), finds out
-//! on what a majority of them agrees (`agreement`), and carries machine time on from there by its own monotonic clock
-//! (`line`), at a pace that follows what the others show (`pace`). What it knows outlives its process (`notes`).
-//! [`ClusterClock`] puts these together.
+//! Cluster time must not depend on a single clock. Each node samples the wall clocks of the other nodes (`samples`) and
+//! computes the *agreed time*: the time that a majority of the clocks agree on (`agreement`). Between samples, the node
+//! advances cluster time with its own monotonic clock (`linear_model`) and corrects for that clock's drift (`drift`).
+//! The estimate survives a process restart (`checkpoint`). [`ClusterClock`] combines these modules.
 //!
-//! The idea is that of TigerBeetle's clock: intervals bounded by round trips, Marzullo's algorithm, a monotonic clock
-//! in between. Unlike there, time goes on without an agreement, and is followed slowly and never jumped to while a
-//! cluster lives, because delays are promised by it.
+//! The design follows TigerBeetle's clock: intervals bounded by round-trip times, Marzullo's algorithm, and a monotonic
+//! clock between samples. Dwell differs in two ways, because message delays are measured in cluster time. First, time
+//! keeps advancing while the clocks disagree (holdover). Second, a running cluster approaches the agreed time gradually
+//! (slewing) instead of jumping to it (stepping).
 
 mod agreement;
 mod cluster;
-mod line;
+mod linear_model;
 mod metrics;
-mod notes;
-mod pace;
+mod checkpoint;
+mod drift;
 mod samples;
 mod source;
 mod state;
 mod status;
+
 #[cfg(test)]
 mod tests;
 
@@ -26,5 +28,5 @@ pub use self::cluster::ClusterClock;
 pub(crate) use self::cluster::{Reading, Round};
 pub use self::metrics::ClockMetrics;
 pub use self::source::{Clock, SystemClock};
-pub(crate) use self::state::Circumstances;
+pub(crate) use self::state::GroupView;
 pub use self::status::{ClockMode, ClockStatus, NodeClock};

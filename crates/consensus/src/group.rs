@@ -1,211 +1,186 @@
-//! One Raft group of a node: its stores, its Raft, its proposer and its timer service.
+//! Starts and stops a Raft replica, and wires its components together. The components do not depend on [`Group`].
+//!
+//! Namespace replicas share their connections, log, clock, cluster ID and peer information with the system group.
+
+mod observer;
+mod options;
 
 use std::collections::BTreeMap;
-use std::io;
 use std::sync::Arc;
 
-use dwell_machine::{Effect, Machine, Released};
-use dwell_storage::damage::DamageSignal;
+use dwell_machine::Machine;
+use dwell_storage::corruption::CorruptionSignal;
 use dwell_storage::log::GroupLogs;
-use dwell_storage::state::{StateReader, StateStore};
+use dwell_storage::state::StateReader;
 use futures::future::BoxFuture;
-use openraft::ReadPolicy;
-use openraft::async_runtime::watch::WatchReceiver;
 use openraft::storage::RaftLogStorage as _;
 use prometheus::Registry;
 use tokio::sync::watch;
-use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
 
-use crate::announcements::{self, Announcements, Announcer};
-use crate::blocking;
+pub use self::observer::EffectSink;
+use self::observer::Observer;
+pub use self::options::{GroupError, GroupOptions, ReplicaOptions};
 use crate::clock::ClusterClock;
-use crate::founding::{self, Founding};
+use crate::cluster::bootstrap::Bootstrap;
+use crate::cluster::catalog_lease::{CatalogLease, Reload};
+use crate::cluster::monitor::ClusterMonitor;
+use crate::cluster::namespace_bootstrap::{hold_first_election, write_first_membership};
 use crate::identity::ClusterIdentity;
-use crate::leadership::{self, Leadership};
-use crate::lifecycle::ReplicaStores;
-use crate::log_store::LogStore;
-use crate::membership;
-use crate::options::{RaftOptions, raft_config};
-use crate::peer::{PeerLinks, PeerNetwork};
+use crate::leader::members::MemberView;
+use crate::leader::membership::{self, MembershipChanges};
+use crate::leader::timer;
+use crate::leader::transfer::LeadershipTransfer;
+use crate::leader::tzdb_update::TzdbUpdater;
+use crate::peer::announcements::Announcements;
+use crate::peer::announcer::Announcer;
+use crate::peer::member_health::MemberHealth;
+use crate::peer::reports::Reports;
+use crate::peer::{PeerNetwork, report_poller};
 use crate::proposer::Proposer;
-use crate::recovery::RecoveryGate;
-use crate::renewal::ZoneRenewal;
-use crate::reports::Reports;
-use crate::rest::{Activity, Rest};
-use crate::shipments::Shipments;
-use crate::state_machine::{ApplyObserver, DiskFullRetry, StateMachine};
-use crate::timer::{self, TimerGate};
-use crate::types::{DEFAULT_GROUP, GroupId, LogId, NodeAddress, NodeId, Raft};
+pub use crate::raft::error::ReadError;
+use crate::raft::handle::Raft;
+use crate::raft::leader_lease::LeaderLease;
+use crate::raft::leadership::{self, Leadership};
+use crate::raft::log_retention::LogRetention;
+use crate::raft::options::raft_config;
+use crate::raft::progress::Progress;
+pub use crate::raft::reads::Consistency;
+use crate::raft::reads::Reads;
+use crate::raft::state_machine::{AppliedSummary, DiskFullRetry, StateMachine};
+pub use crate::raft::status::GroupStatus;
+use crate::raft::timers::{Activity, RaftTimers, TimerMode};
+use crate::replica::hibernation::Hibernation;
+use crate::replica::lifecycle::ReplicaStores;
+use crate::replica::recovery::Recovery;
+use crate::replica::snapshots::Snapshots;
+use crate::runtime::tasks::TaskScope;
+use crate::types::{DEFAULT_GROUP, GroupId, NodeAddress, NodeId};
 
-/// How often it is looked whether Raft still runs.
+/// The interval at which [`Group::stopped`] polls Raft.
 const WATCH_INTERVAL: std::time::Duration = std::time::Duration::from_secs(1);
 
-/// Takes the effects of committed entries; called in log order, right after they are readable, and expected
-/// to return at once.
-pub trait EffectSink: Send + Sync + 'static {
-    /// `released`: scheduled messages that have just become ready.
-    fn effects(&self, effects: Vec<Effect>, released: Vec<Released>);
-
-    /// The whole state was replaced by a snapshot.
-    fn replaced(&self) {}
-}
-
-/// What a group is started with.
-pub struct GroupOptions {
-    /// This node.
-    pub node_id: NodeId,
-    /// The group.
-    pub group_id: GroupId,
-    /// The node's logs.
-    pub logs: Arc<dyn GroupLogs>,
-    /// The group's log and state.
-    pub stores: ReplicaStores,
-    /// Reaches the other nodes.
-    pub network: PeerNetwork,
-    /// Elections, snapshots.
-    pub raft: RaftOptions,
-    /// What time it is.
-    pub clock: ClusterClock,
-    /// Where the effects go.
-    pub effects: Arc<dyn EffectSink>,
-    /// Delays timers and schedules while they must not fire.
-    pub timer_gate: Option<Arc<dyn TimerGate>>,
-    /// Which cluster the node's data is of.
-    pub identity: ClusterIdentity,
-}
-
-/// Why a group did not start.
-#[derive(Debug, thiserror::Error)]
-pub enum GroupError {
-    /// A store did not open.
-    #[error("opening the group's stores failed: {0}")]
-    Storage(#[from] io::Error),
-    /// The options contradict each other.
-    #[error("the Raft options are invalid: {0}")]
-    Options(String),
-    /// openraft gave up.
-    #[error("starting Raft failed: {0}")]
-    Raft(String),
-    /// A metric is registered twice.
-    #[error("registering a metric failed: {0}")]
-    Metrics(#[from] prometheus::Error),
-}
-
-/// Why a read was not answered.
-#[derive(Debug, thiserror::Error)]
-pub enum ReadError {
-    /// Only the leader can tell what is current.
-    #[error("this node is not the leader")]
-    NotLeader,
-    /// Raft has stopped.
-    #[error("the node is stopping: {0}")]
-    Stopped(String),
-}
-
-/// A running group; cheap to clone.
+/// This node's running replica of a Raft group. Cheap to clone.
 #[derive(Clone)]
 pub struct Group {
-    /// This node's id.
+    /// This node's ID.
     pub node_id: NodeId,
-    /// This group's id.
+    /// The group's ID.
     pub group_id: GroupId,
-    /// openraft's handle, for status and the peer service.
-    pub raft: Raft,
-    /// The node's logs.
-    pub(crate) logs: Arc<dyn GroupLogs>,
-    /// Reaches the other members.
-    pub(crate) links: PeerLinks,
-    /// Where commands go in.
+    /// The handle for proposing commands.
     pub proposer: Proposer,
-    /// Reads stored messages.
+    /// The reader for stored messages, usable from any thread.
     pub reader: StateReader,
-    /// Who leads.
+    /// The current leader.
     pub leadership: watch::Receiver<Leadership>,
-    /// Which cluster this is.
+    /// The cluster that this node belongs to.
     pub identity: ClusterIdentity,
-    /// What the members say of themselves.
-    pub announcements: Announcements,
-    /// What time it is.
+    /// The clock that provides cluster time.
     pub clock: ClusterClock,
-    /// Whether it is being founded.
-    pub founding: Founding,
-    /// When Raft had read what there was.
-    pub(crate) started: Instant,
-    /// What the nodes say of the groups of namespaces.
+    /// The versions and states that the nodes have announced.
+    pub announcements: Announcements,
+    /// The status reports for Raft groups, published by each group's leader.
     pub reports: Reports,
-    /// Closed to elections while this node lacks what it had.
-    pub gate: RecoveryGate,
-    /// Whether its timers run.
-    pub rest: Rest,
-    pub(crate) log: LogStore,
-    pub(crate) shipments: Shipments,
-    pub(crate) disk_full: DiskFullRetry,
-    pub(crate) zone_renewal: Arc<tokio::sync::Mutex<ZoneRenewal>>,
-    /// Cancelled when it is stopped.
-    pub(crate) ended: CancellationToken,
-    /// Receives reports of corruption in the state and the snapshots.
-    pub damage: DamageSignal,
+    inner: Arc<Components>,
 }
 
-/// A group as this node sees it.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct GroupStatus {
-    /// The current term.
-    pub term: u64,
-    /// `None` while there is no leader. Never one that is no member, nor of another cluster.
-    pub leader_id: Option<NodeId>,
-    /// Index of the last entry in this node's log; 0 if it is empty, as for the others.
-    pub last_log_index: u64,
-    /// Index up to which the log is committed, as far as this node knows.
-    pub committed_index: u64,
-    /// Index up to which the log is applied here.
-    pub applied_index: u64,
-    /// Index of the last snapshot.
-    pub snapshot_index: u64,
-    /// Index up to which the log is purged.
-    pub purged_index: u64,
-    /// Members with their addresses, and whether they vote.
-    pub members: Vec<(NodeId, NodeAddress, bool)>,
-    /// Why Raft has stopped, if it has.
-    pub failure: Option<String>,
-}
-
-/// How current a read must be.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Consistency {
-    /// Sees everything that was confirmed before the read began.
-    Linearizable,
-    /// Sees what this node has applied so far.
-    Stale,
+struct Components {
+    tasks: TaskScope,
+    logs: Arc<dyn GroupLogs>,
+    network: PeerNetwork,
+    applied: Arc<parking_lot::Mutex<AppliedSummary>>,
+    raft: Raft,
+    reads: Reads,
+    progress: Progress,
+    health: MemberHealth,
+    membership: MembershipChanges,
+    transfer: LeadershipTransfer,
+    tzdb: TzdbUpdater,
+    snapshots: Snapshots,
+    recovery: Recovery,
+    hibernation: Hibernation,
+    bootstrap: Bootstrap,
+    corruption: CorruptionSignal,
 }
 
 impl Group {
-    /// Starts the system group: Raft over its stores and, on the leader, the timer service.
+    /// Starts the system Raft group, including the timer service that runs while this node is the leader.
     ///
-    /// `members` are the first membership, for a group that has none yet: the same list on every node, which are all needed then
-    /// (see [`crate::founding`]). Empty: the node waits until it is made a member. `announcer` is what the node says of itself.
+    /// `members` is the initial membership, which is used only if the group has no membership yet. The list must be
+    /// identical on every node, and all listed nodes must take part in the bootstrap (see
+    /// [`crate::cluster::bootstrap`]). If the list is empty, the node waits to be added to a cluster. `announcer`
+    /// provides the version and state that this node reports to its peers.
     pub fn start(
         options: GroupOptions,
         members: BTreeMap<NodeId, NodeAddress>,
         announcer: Announcer,
         registry: &Registry,
     ) -> BoxFuture<'_, Result<Group, GroupError>> {
-        // Boxed, openraft's core is compiled with this crate, beside the server's, and not with each crate that awaits this.
+        // Box the future to reduce build time. openraft's generic code is then compiled once in this crate, in parallel
+        // with the server crate, instead of in every crate that awaits this future.
         Box::pin(async move {
             let reports = Reports::new(options.identity.fresh());
             let group = Group::open(options, Announcements::default(), reports, Activity::default(), registry).await?;
-            tokio::spawn(announcements::run(group.clone(), announcer));
-            // A node that recovers is a member of a group that there is.
-            if !group.gate.is_recovering() {
-                founding::begin(&group, members).await?;
+            let Components { raft, network, tzdb, tasks, .. } = &*group.inner;
+            let Group { clock, announcements, proposer, leadership, .. } = group.clone();
+            let monitor = ClusterMonitor::new(
+                raft.clone(),
+                network.clone(),
+                clock,
+                announcer,
+                announcements,
+                proposer,
+                tzdb.clone(),
+            );
+            tasks.spawn(monitor.run(leadership));
+            // A recovering node belongs to an existing cluster, so it must not bootstrap a new one.
+            if !group.recovery().gate().is_recovering() {
+                group.bootstrap().start(tasks, members).await.map_err(|error| GroupError::Raft(error.to_string()))?;
             }
             Ok(group)
         })
     }
 
-    /// What all groups begin with.
-    pub(crate) async fn open(
+    /// Starts a namespace replica that shares the system group's resources. Must be called on the system group. The
+    /// replica's timers do not run until [`Hibernation`] starts them.
+    pub fn start_replica<'a>(
+        &'a self,
+        options: ReplicaOptions,
+        registry: &'a Registry,
+    ) -> BoxFuture<'a, Result<Group, GroupError>> {
+        let ReplicaOptions { group_id, stores, raft, bootstrap_nodes, effects, timer_gate } = options;
+        let log = stores.log.clone();
+        let may_bootstrap =
+            !stores.gate.is_recovering() && bootstrap_nodes.iter().any(|(node_id, _)| *node_id == self.node_id);
+        let options = GroupOptions {
+            node_id: self.node_id,
+            group_id,
+            logs: self.inner.logs.clone(),
+            stores,
+            network: PeerNetwork::new(self.inner.network.links().clone(), group_id, self.node_id)
+                .throttled(raft.move_bytes_per_second),
+            raft,
+            clock: self.clock.clone(),
+            effects,
+            timer_gate,
+            identity: self.identity.clone(),
+        };
+        Box::pin(async move {
+            let bootstraps = may_bootstrap && write_first_membership(log, &bootstrap_nodes).await?;
+            let (announcements, activity) =
+                (self.announcements.for_namespace(), self.hibernation().timers().activity().clone());
+            let group = Group::open(options, announcements, self.reports.clone(), activity, registry).await?;
+            group.hibernation().timers().set(TimerMode::Waiting);
+            if bootstraps {
+                let is_first = bootstrap_nodes.first().is_some_and(|(node_id, _)| *node_id == self.node_id);
+                hold_first_election(group.raft().clone(), &group.inner.tasks, is_first);
+            }
+            group.spawn(group.tzdb().clone().run(group.recovery().clone()));
+            Ok(group)
+        })
+    }
+
+    /// Replays the log, starts Raft, and connects the components.
+    async fn open(
         options: GroupOptions,
         announcements: Announcements,
         reports: Reports,
@@ -214,206 +189,248 @@ impl Group {
     ) -> Result<Group, GroupError> {
         let is_system = options.group_id == DEFAULT_GROUP;
         let (next_wake, next_wake_ms) = watch::channel(None);
-        let (schedules_wait, any_in_line) = watch::channel(false);
+        let (schedules_pending, any_pending) = watch::channel(false);
         let clock = options.clock;
         let observer = Arc::new(Observer {
             next_wake,
-            schedules_wait,
+            schedules_pending,
             effects: options.effects,
             clock: clock.clone(),
-            of_namespace: (!is_system).then(|| announcements.clone()),
+            namespace_announcements: (!is_system).then(|| announcements.clone()),
         });
-        let ReplicaStores { log: mut log_store, state, gate } = options.stores;
-        let (reader, damage) = (state.reader(), state.resources().damage().clone());
-        let mut state_machine =
-            StateMachine::open(state, observer, registry)?.owned_by(options.identity.clone(), options.group_id);
-        state_machine.replay(&mut log_store).await?;
-        // After a crash the flushed state may be ahead of this node's own log. openraft then drops that log, and
-        // other nodes can be brought to where it ended by a snapshot only.
-        let log = log_store.get_log_state().await?;
-        if state_machine.reconcile(&log).await? {
-            tracing::info!("made a snapshot of a state that was ahead of the log");
+        let ReplicaStores { mut log, state, gate } = options.stores;
+        let (reader, corruption) = (state.reader(), state.resources().corruption().clone());
+        let (tasks, retention) = (TaskScope::default(), LogRetention::default());
+        let disk_full = DiskFullRetry::new(tasks.clone());
+        let mut state_machine = StateMachine::open(state, observer, registry)?
+            .owned_by(options.identity.clone(), options.group_id)
+            .with_snapshot_policy(retention.clone(), disk_full.clone());
+        state_machine.replay(&mut log).await?;
+        // After a crash, the state store may be ahead of the local Raft log. openraft then discards the log, so a
+        // snapshot is needed for other nodes to catch up.
+        let log_state = log.get_log_state().await?;
+        if state_machine.reconcile(&log_state).await? {
+            tracing::info!("created a snapshot because the state store was ahead of the Raft log");
         }
         let mut config = raft_config(&options.raft).map_err(|error| GroupError::Options(error.to_string()))?;
         let is_recovering = gate.is_recovering();
-        let (identity, shipments) = (options.identity, state_machine.shipments());
-        if is_system && log.last_log_id.is_none() && !state_machine.has_applied() && !is_recovering {
+        let GroupOptions { node_id, group_id, identity, logs, timer_gate, .. } = options;
+        if is_system && log_state.last_log_id.is_none() && !state_machine.has_applied() && !is_recovering {
             identity.began_empty();
         }
-        let network = options.network.identified(identity.clone()).noting(shipments.clone());
-        let disk_full = state_machine.disk_full.clone();
-        let links = network.links().clone();
+        let network = options.network.identified(identity.clone()).with_log_retention(retention.clone());
+        let applied = state_machine.summary();
         config.enable_elect = !is_recovering;
-        let raft = Raft::new(options.node_id, Arc::new(config), network, log_store.clone(), state_machine)
+        let raft = Raft::new(node_id, Arc::new(config), network.clone(), log.clone(), state_machine)
             .await
             .map_err(|error| GroupError::Raft(error.to_string()))?;
-        let started = Instant::now();
-        let rest = Rest::of(&raft, activity);
-        let leadership = leadership::watch(&raft, &identity, rest.clone());
-        let proposer = Proposer::start(raft.clone(), rest.clone(), clock.clone(), announcements.clone(), registry)?;
-        let group = Group {
-            node_id: options.node_id,
-            group_id: options.group_id,
-            raft: raft.clone(),
-            logs: options.logs,
-            links,
-            proposer: proposer.clone(),
-            reader,
-            leadership: leadership.clone(),
-            identity,
-            announcements,
-            clock: clock.clone(),
-            founding: Founding::default(),
-            started,
-            reports,
-            gate,
-            rest,
-            log: log_store,
-            shipments,
-            zone_renewal: Arc::default(),
-            ended: disk_full.stopped.clone(),
-            disk_full,
-            damage,
-        };
-        group.spawn(timer::run(proposer.clone(), options.timer_gate.clone(), clock, next_wake_ms, leadership.clone()));
-        group.spawn(timer::fire_schedules(proposer, options.timer_gate, any_in_line, leadership.clone()));
-        group.spawn(membership::complete_changes(raft, leadership));
-        Ok(group)
+
+        let timers = RaftTimers::new(&raft, activity);
+        let leadership = leadership::watch(&raft, &identity, timers.clone());
+        let proposer = Proposer::start(raft.clone(), timers.clone(), clock.clone(), announcements.clone(), registry)?;
+        tasks.spawn(timer::run(proposer.clone(), timer_gate.clone(), clock.clone(), next_wake_ms, leadership.clone()));
+        tasks.spawn(timer::fire_schedules(proposer.clone(), timer_gate, any_pending, leadership.clone()));
+        tasks.spawn(membership::complete_changes(raft.clone(), leadership.clone()));
+
+        let reads = Reads::new(raft.clone());
+        let view = MemberView::new(raft.clone(), leadership.clone(), timers.clone());
+        let health = MemberHealth::new(
+            raft.clone(),
+            network.clone(),
+            leadership.clone(),
+            timers.clone(),
+            announcements.clone(),
+            reports.clone(),
+        );
+        let transfer = LeadershipTransfer::new(
+            raft.clone(),
+            network.clone(),
+            leadership.clone(),
+            view.clone(),
+            health.clone(),
+            proposer.clone(),
+        );
+        let inner = Arc::new(Components {
+            progress: Progress::new(raft.clone()),
+            membership: MembershipChanges::new(
+                raft.clone(),
+                leadership.clone(),
+                view,
+                health.clone(),
+                transfer.clone(),
+            ),
+            tzdb: TzdbUpdater::new(leadership.clone(), reads.clone(), proposer.clone()),
+            snapshots: Snapshots::new(raft.clone(), retention, disk_full),
+            recovery: Recovery::new(
+                raft.clone(),
+                network.clone(),
+                leadership.clone(),
+                reads.clone(),
+                log.clone(),
+                gate,
+            ),
+            hibernation: Hibernation::new(
+                group_id,
+                raft.clone(),
+                leadership.clone(),
+                timers,
+                log,
+                reader.clone(),
+                tasks.clone(),
+            ),
+            bootstrap: Bootstrap::new(raft.clone(), network.clone(), announcements.clone()),
+            tasks,
+            logs,
+            network,
+            applied,
+            raft,
+            reads,
+            health,
+            transfer,
+            corruption,
+        });
+        Ok(Group { node_id, group_id, proposer, reader, leadership, identity, clock, announcements, reports, inner })
     }
 
-    /// True for the group that keeps what belongs to the cluster, and `default`.
-    pub fn is_system(&self) -> bool {
-        self.group_id == DEFAULT_GROUP
+    /// Starts the task that acquires and renews this node's catalog lease. Call this only on the system group.
+    pub fn start_catalog_lease(&self, reload: Reload) -> CatalogLease {
+        let Components { raft, network, applied, .. } = &*self.inner;
+        let lease =
+            CatalogLease::new(raft.clone(), network.clone(), self.announcements.clone(), applied.clone(), reload);
+        self.spawn(lease.clone().keep_renewed(self.leadership.clone()));
+        lease
     }
 
-    /// Gives the memory that the group has for being fast to those that work.
-    pub(crate) fn give_memory(&self) {
-        self.log.tail_release().release();
-        let group = self.clone();
-        self.spawn(async move { drop(blocking::apart(move || group.reader.rest()).await) });
+    /// Polls the other members for status reports on the Raft groups that they lead. Runs until the future is dropped
+    /// or the group stops. Call this only on the system group.
+    pub async fn poll_reports(&self) {
+        report_poller::run(self.raft(), &self.inner.network, &self.reports).await;
     }
 
-    /// The group as this node sees it.
+    /// Returns the underlying openraft handle.
+    pub fn raft(&self) -> &Raft {
+        &self.inner.raft
+    }
+
+    /// Returns a handle for reading from the replicated state machine.
+    pub fn reads(&self) -> &Reads {
+        &self.inner.reads
+    }
+
+    /// Returns this replica's progress in applying the Raft log.
+    pub fn progress(&self) -> &Progress {
+        &self.inner.progress
+    }
+
+    /// Returns the health of the members.
+    pub fn health(&self) -> &MemberHealth {
+        &self.inner.health
+    }
+
+    /// Returns the interface for adding and removing members.
+    pub fn membership(&self) -> &MembershipChanges {
+        &self.inner.membership
+    }
+
+    /// Returns the interface for leadership transfer.
+    pub fn transfer(&self) -> &LeadershipTransfer {
+        &self.inner.transfer
+    }
+
+    /// Returns the time zone database updater.
+    pub fn tzdb(&self) -> &TzdbUpdater {
+        &self.inner.tzdb
+    }
+
+    /// Returns the interface for on-demand snapshots.
+    pub fn snapshots(&self) -> &Snapshots {
+        &self.inner.snapshots
+    }
+
+    /// Returns the interface for catching up with the leader.
+    pub fn recovery(&self) -> &Recovery {
+        &self.inner.recovery
+    }
+
+    /// Returns the replica's hibernation state. Only namespace replicas hibernate when idle.
+    pub fn hibernation(&self) -> &Hibernation {
+        &self.inner.hibernation
+    }
+
+    /// Returns the cluster bootstrap state. Only the system group performs bootstrapping.
+    pub fn bootstrap(&self) -> &Bootstrap {
+        &self.inner.bootstrap
+    }
+
+    /// Returns the signal that is raised when the state store or a snapshot is found to be corrupt.
+    pub fn corruption(&self) -> &CorruptionSignal {
+        &self.inner.corruption
+    }
+
+    pub(crate) fn logs(&self) -> &dyn GroupLogs {
+        &*self.inner.logs
+    }
+
+    /// Returns the leader lease of the current term.
+    pub fn leader_lease(&self) -> LeaderLease {
+        LeaderLease::new(self.raft().clone(), self.leadership.borrow().term)
+    }
+
+    /// Returns the status of the group as this node sees it.
     pub fn status(&self) -> GroupStatus {
-        let metrics = self.raft.metrics();
-        let metrics = metrics.borrow_watched();
-        let index = |log_id: Option<LogId>| log_id.map_or(0, |log_id| log_id.index);
-        let membership = &metrics.membership_config;
-        let voters: std::collections::BTreeSet<NodeId> = membership.voter_ids().collect();
-        let is_ours = |node_id: &NodeId| membership.get_node(node_id).is_some() && !self.identity.is_foreign(*node_id);
-        GroupStatus {
-            term: metrics.current_term,
-            leader_id: metrics.current_leader.filter(is_ours),
-            last_log_index: metrics.last_log_index.unwrap_or(0),
-            committed_index: index(metrics.local_committed),
-            applied_index: index(metrics.last_applied),
-            snapshot_index: index(metrics.snapshot),
-            purged_index: index(metrics.purged),
-            members: membership.nodes().map(|(id, address)| (*id, address.clone(), voters.contains(id))).collect(),
-            failure: metrics.running_state.as_ref().err().map(ToString::to_string),
-        }
+        GroupStatus::new(self.raft(), &self.identity)
     }
 
-    /// Resolves when Raft has stopped, and says why: its storage failed, or it panicked, of which the status says nothing.
-    pub async fn stopped(&self) -> String {
-        loop {
-            if let Err(failure) = self.raft.with_raft_state(|_| ()).await {
-                return failure.to_string();
-            }
-            tokio::time::sleep(WATCH_INTERVAL).await;
-        }
-    }
-
-    /// Reads from the machine in memory.
+    /// Shorthand for [`Reads::read`].
     pub async fn read<V: Send + 'static>(
         &self,
         consistency: Consistency,
         read: impl FnOnce(&Machine) -> V + Send + 'static,
     ) -> Result<V, ReadError> {
-        self.await_current(consistency).await?;
-        self.raft
-            .with_state_machine(|state_machine: &mut StateMachine| {
-                let value = read(state_machine.machine());
-                Box::pin(async move { value })
-            })
-            .await
-            .map_err(|error| ReadError::Stopped(error.to_string()))
+        self.reads().read(consistency, read).await
     }
 
-    /// Reads from the machine and its rows, both as of the same entry. No entry is applied meanwhile, so it must
-    /// be a bounded number of rows.
-    pub async fn read_rows<V: Send + 'static>(
-        &self,
-        consistency: Consistency,
-        read: impl FnOnce(&Machine, &StateStore) -> V + Send + 'static,
-    ) -> Result<V, ReadError> {
-        self.await_current(consistency).await?;
-        self.raft
-            .with_state_machine(|state_machine: &mut StateMachine| {
-                let value = state_machine.read_rows(read);
-                Box::pin(async move { value })
-            })
-            .await
-            .map_err(|error| ReadError::Stopped(error.to_string()))
+    /// Runs a task until the group stops.
+    pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        self.inner.tasks.spawn(task);
     }
 
-    /// See [`dwell_machine::Machine::ready_since`], by what this node has applied.
-    pub async fn ready_since(&self, limit: usize) -> Result<Vec<(String, u64)>, ReadError> {
-        let read = self.raft.with_state_machine(move |state_machine: &mut StateMachine| {
-            let value = state_machine.ready_since(limit);
-            Box::pin(async move { value })
-        });
-        let read = read.await.map_err(|error| ReadError::Stopped(error.to_string()))?;
-        read.map_err(|error| ReadError::Stopped(error.to_string()))
+    /// Spawns a task that serves a client. When the group stops, the task gets a grace period to notify the client. The
+    /// period is short so that a stalled client cannot keep the group's files open.
+    pub fn spawn_serving(&self, task: impl Future<Output = ()> + Send + 'static) {
+        self.inner.tasks.spawn_with_grace(task);
     }
 
-    /// Waits until a read on this node is as current as asked for.
-    pub(crate) async fn await_current(&self, consistency: Consistency) -> Result<(), ReadError> {
-        if consistency == Consistency::Linearizable {
-            // ReadIndex, never a lease: a deposed leader finds out before it answers.
-            let linearizer =
-                self.raft.get_read_linearizer(ReadPolicy::ReadIndex).await.map_err(|_| ReadError::NotLeader)?;
-            linearizer.await_ready(&self.raft).await.map_err(|error| ReadError::Stopped(error.to_string()))?;
+    /// Stops Raft and the group's tasks. No flush is needed, because every confirmed write is already in the log.
+    pub async fn stop(&self) {
+        self.inner.tasks.cancel();
+        if let Err(error) = self.inner.raft.shutdown().await {
+            tracing::warn!(%error, "Raft did not shut down cleanly");
         }
-        Ok(())
     }
-}
 
-struct Observer {
-    next_wake: watch::Sender<Option<u64>>,
-    schedules_wait: watch::Sender<bool>,
-    effects: Arc<dyn EffectSink>,
-    clock: ClusterClock,
-    /// A namespace has no rounds of announcements in which its format would be looked at.
-    of_namespace: Option<Announcements>,
-}
+    /// Stops the group and waits until its files are closed. This also waits for background work that continues after
+    /// Raft stops, such as creating a snapshot or computing a digest.
+    pub async fn close(self) {
+        self.stop().await;
+        let files = self.inner.corruption.clone();
+        drop(self);
+        files.released().await;
+    }
 
-impl Observer {
-    fn look_at(&self, machine: &Machine) {
-        match &self.of_namespace {
-            None => self.clock.applied(machine.now_ms(), machine.time_settings()),
-            Some(announcements) => {
-                self.clock.applied_in_namespace(machine.now_ms(), machine.time_settings());
-                announcements.record_applied(machine.command_format_applied());
+    /// Returns whether this is the system group, which holds the catalog and the namespace `default`.
+    pub fn is_system(&self) -> bool {
+        self.group_id == DEFAULT_GROUP
+    }
+
+    /// Waits until Raft stops and returns the reason, such as a storage failure or a panic. Use this method to detect
+    /// panics, because they do not appear in the group's status.
+    pub async fn stopped(&self) -> String {
+        loop {
+            if let Err(failure) = self.raft().with_raft_state(|_| ()).await {
+                return failure.to_string();
             }
+            tokio::time::sleep(WATCH_INTERVAL).await;
         }
-        let next_wake_ms = machine.next_wake_ms();
-        self.next_wake.send_if_modified(|current| std::mem::replace(current, next_wake_ms) != next_wake_ms);
-        let any_in_line = machine.has_schedules_in_line();
-        self.schedules_wait.send_if_modified(|current| std::mem::replace(current, any_in_line) != any_in_line);
-    }
-}
-
-impl ApplyObserver for Observer {
-    fn applied(&self, effects: Vec<Effect>, released: Vec<Released>, machine: &Machine) {
-        if !effects.is_empty() || !released.is_empty() {
-            self.effects.effects(effects, released);
-        }
-        self.look_at(machine);
-    }
-
-    fn replaced(&self, machine: &Machine) {
-        self.effects.replaced();
-        self.look_at(machine);
     }
 }

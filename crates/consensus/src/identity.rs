@@ -1,23 +1,25 @@
-//! Which cluster a node belongs to, so that nodes of different clusters keep apart, whatever their ids and addresses.
+//! The cluster ID, which prevents nodes of different clusters from communicating even if their node IDs and addresses
+//! match.
 //!
-//! The first leader commits an id for the cluster, which every member keeps with its data, and each call between nodes
-//! carries it. The group also remembers which nodes hold data (see [`dwell_machine::Identify`]): one of them that comes
-//! with an empty disk has forgotten what it acknowledged and whom it voted for.
+//! The first leader commits the cluster ID. Every member stores it with its data, and every peer call carries it. The
+//! group also records which nodes hold data (see [`dwell_machine::Identify`]). If such a node returns with an empty
+//! disk, it has lost its votes and the entries that it acknowledged.
 //!
-//! # To ensure correctness
+//! # Correctness
 //!
-//! A node that began with an empty disk, and has no log yet, grants no vote to anybody: it may have been a voter before its disk
-//! was lost. It gets a log by founding a cluster with all its first members ([`crate::founding`]), or from a leader that others
-//! elected; the leader tells it besides if it is remembered to hold data, and then it does not take anything, but ends.
+//! A node that started with an empty disk grants no votes until it has a log, because it may have been a voter before
+//! its disk was lost. It obtains a log either by bootstrapping a cluster with all initial members
+//! ([`crate::cluster::bootstrap`]) or from a leader that other nodes elected. The leader's calls indicate whether the
+//! node is recorded as holding data. If it is, the node accepts nothing and exits.
 //!
-//! The leader of a new cluster has no id to tell in its first moments, and so cannot be told from one of this cluster that does not
-//! know the id yet: that it is another one's shows by its log ([`crate::peer`]). As soon as it tells its id, nothing more is
-//! taken from it, and nobody takes it for the leader here.
+//! The leader of a newly bootstrapped cluster briefly has no cluster ID to send. The same is true of a leader in this
+//! node's own cluster that has not applied the ID yet, so the two can be told apart only by their logs
+//! ([`crate::peer`]). Once a leader sends a different cluster ID, this node rejects all further calls from it and no
+//! longer treats it as the leader.
 
 use std::collections::BTreeSet;
-use std::fmt;
-use std::io;
 use std::sync::Arc;
+use std::{fmt, io};
 
 use dwell_proto::peer::Route;
 use parking_lot::RwLock;
@@ -25,120 +27,127 @@ use tokio::sync::watch;
 
 use crate::types::NodeId;
 
-/// Why a node has nothing to do with another one, or with its own data.
+/// An error from the check that a peer, or this node's stored data, belongs to the expected cluster.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum IdentityError {
-    /// Two clusters, perhaps with the same ids of nodes, or an address that was used again.
+    /// The caller belongs to another cluster. The clusters may share node IDs, or an address may have been reused.
     #[error(
-        "node {node} belongs to cluster {own:016x}, and node {caller} of cluster {other:016x} calls it: the address, or \
-         the data directory, of one of them is wrong"
+        "node {node} belongs to cluster {own:016x}, but was contacted by node {caller} of cluster {other:016x}; check \
+         the addresses and data directories of both nodes"
     )]
     Foreign {
-        /// The node that is called.
+        /// The receiving node.
         node: NodeId,
-        /// Its cluster.
+        /// The receiving node's cluster ID.
         own: u64,
-        /// Who calls.
+        /// The calling node.
         caller: NodeId,
-        /// The caller's cluster.
+        /// The caller's cluster ID.
         other: u64,
     },
-    /// A disk was lost, or the data directory is the wrong one.
+    /// A node has lost its disk or was started with the wrong data directory.
     #[error(
-        "node {node} held data of cluster {cluster:016x}, and has an empty disk now: it has forgotten its votes and must not \
-         take part. Start it over its data; or, if they are lost, remove it, and add a node with an id that was never used"
+        "node {node} cannot safely rejoin cluster {cluster:016x} with an empty disk: its data and Raft vote records \
+         are missing. Restart the node with its original data directory. If the data is lost, remove the node and add \
+         a replacement with a new node ID"
     )]
     Forgotten {
         /// The node with the empty disk.
         node: NodeId,
-        /// The cluster.
+        /// The cluster whose data the node held.
         cluster: u64,
     },
-    /// It may have voted before its disk was lost.
-    #[error("node {node} has an empty disk and does not vote before it has joined cluster {cluster:016x}")]
+    /// A node with an empty disk received a vote request. The node cannot vote, because it may already have voted
+    /// before its disk was lost.
+    #[error("node {node} has an empty disk and cannot vote until it has joined cluster {cluster:016x}")]
     NotJoined {
-        /// The node that is called.
+        /// The receiving node.
         node: NodeId,
-        /// The cluster of the candidate.
+        /// The candidate's cluster ID.
         cluster: u64,
     },
-    /// The same, where no cluster is known of.
+    /// A node with an empty disk received a vote request, and neither node has a cluster ID.
     #[error(
-        "node {node} has an empty disk and does not vote before it has founded a cluster with all its first members"
+        "node {node} has an empty disk and cannot vote until cluster bootstrap completes (all initial members are \
+         required)"
     )]
-    NotFounded {
-        /// The node that is called.
+    NotBootstrapped {
+        /// The receiving node.
         node: NodeId,
     },
-    /// An address that was used again, or a cluster that is founded beside one whose data were lost.
-    #[error("node {node} founds a cluster, and node {caller} of cluster {other:016x} takes it for one of its own")]
-    Founder {
-        /// The node that is called.
+    /// An existing cluster contacted a bootstrapping node. Either an address was reused, or a second cluster is being
+    /// bootstrapped after data loss.
+    #[error(
+        "node {node} is bootstrapping a new cluster, but received a request from node {caller} of existing cluster \
+         {other:016x}"
+    )]
+    BootstrapNode {
+        /// The receiving node.
         node: NodeId,
-        /// Who calls.
+        /// The calling node.
         caller: NodeId,
-        /// The caller's cluster.
+        /// The caller's cluster ID.
         other: u64,
     },
-    /// Too late to found anything.
+    /// A member tried to bootstrap a cluster that already exists.
     #[error(
-        "cluster {cluster:016x} has been formed already: node {caller}, one of its members, founds no other one, but waits for \
-         its leader"
+        "cluster {cluster:016x} already exists; node {caller} is a member and must wait for the leader instead of \
+         bootstrapping a new cluster"
     )]
     Formed {
-        /// Who calls.
+        /// The calling node.
         caller: NodeId,
-        /// The cluster of the node that is called.
+        /// The receiving node's cluster ID.
         cluster: u64,
     },
-    /// It may be another cluster's.
+    /// A snapshot arrived without a cluster ID, so it may come from another cluster.
     #[error(
-        "node {caller} sends a snapshot and does not know its cluster's id yet: nothing of cluster {cluster:016x} is replaced \
-         by it"
+        "snapshot rejected: cannot verify that node {caller} belongs to cluster {cluster:016x} (the node has no \
+         cluster ID yet)"
     )]
     Unnamed {
-        /// Who calls.
+        /// The calling node.
         caller: NodeId,
-        /// The cluster of the node that is called.
+        /// The receiving node's cluster ID.
         cluster: u64,
     },
-    /// Formed a second time.
+    /// A node that is not a member tried to bootstrap the cluster a second time.
     #[error(
-        "cluster {cluster:016x} has been formed already, and node {caller} is no member: start it with `join` instead of \
-         `members`, on an empty disk, and add it"
+        "cluster {cluster:016x} already exists, and node {caller} is not a member; configure the node with `join` \
+         instead of `members`, start it with an empty data directory, then run `dwell cluster add`"
     )]
     NotMember {
-        /// Who calls.
+        /// The calling node.
         caller: NodeId,
-        /// The cluster of the node that is called.
+        /// The receiving node's cluster ID.
         cluster: u64,
     },
-    /// Files of two nodes in one directory.
-    #[error("the data directory is noted to be of cluster {noted:016x}, and its state is of cluster {found:016x}")]
+    /// The data directory contains files from nodes of two different clusters.
+    #[error("the data directory belongs to cluster {stored:016x}, but contains state from cluster {found:016x}")]
     Mixed {
-        /// As the directory says.
-        noted: u64,
-        /// As the state says.
+        /// The cluster ID recorded in the data directory.
+        stored: u64,
+        /// The cluster ID in the replicated state.
         found: u64,
     },
 }
 
-/// What a call wants.
+/// The purpose of a request from a peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Purpose {
-    /// A vote, or to become the leader.
+    /// A vote request or a leadership transfer.
     Election,
-    /// To found a cluster together.
-    Founding,
-    /// To replace all that the receiver has.
+    /// A request to take part in bootstrapping a new cluster.
+    Bootstrap,
+    /// A snapshot, which replaces the receiver's entire state.
     Snapshot,
-    /// Anything else.
+    /// Any other request.
     Other,
 }
 
-type Keep = Box<dyn Fn(u64) -> io::Result<()> + Send + Sync>;
+type Persist = Box<dyn Fn(u64) -> io::Result<()> + Send + Sync>;
 
-/// The cluster that a node belongs to, as far as it is known; cheap to clone.
+/// The identity of the cluster that a node belongs to, if known. Cheap to clone.
 #[derive(Clone)]
 pub struct ClusterIdentity {
     inner: Arc<Inner>,
@@ -146,102 +155,109 @@ pub struct ClusterIdentity {
 
 struct Inner {
     known: RwLock<Known>,
-    /// Notes the id durably.
-    keep: Keep,
-    /// Offered as the cluster's id, should it have none and this node lead.
+    /// The callback that stores the cluster ID durably.
+    persist: Persist,
+    /// The random cluster ID to propose if this node becomes the leader and the cluster does not have an ID yet.
     fresh: u64,
-    trouble: watch::Sender<Option<IdentityError>>,
-    /// Nodes that bear a member's id, and belong to another cluster.
+    fatal_error: watch::Sender<Option<IdentityError>>,
+    /// The IDs of peers that are listed as members but report belonging to another cluster.
     foreign: watch::Sender<BTreeSet<NodeId>>,
 }
 
 #[derive(Debug, Default)]
 struct Known {
-    /// 0: none yet.
+    /// The cluster ID, or 0 if it is not known yet.
     id: u64,
     began_empty: bool,
-    founds: bool,
+    bootstraps: bool,
     holders: BTreeSet<NodeId>,
 }
 
 impl ClusterIdentity {
-    /// Of a node whose data are noted to be of cluster `id`, if they are. `fresh` is a random number, which becomes the
-    /// cluster's id if it has none and this node leads; `keep` notes an id durably.
+    /// Creates an identity from the stored cluster ID `id`, if any.
+    ///
+    /// `fresh` is a random number that becomes the cluster ID if this node leads a cluster that has no ID yet. The
+    /// `persist` callback stores the cluster ID durably.
     pub fn new(
         id: Option<u64>,
         fresh: u64,
-        keep: impl Fn(u64) -> io::Result<()> + Send + Sync + 'static,
+        persist: impl Fn(u64) -> io::Result<()> + Send + Sync + 'static,
     ) -> ClusterIdentity {
         let known = Known { id: id.unwrap_or(0), ..Known::default() };
-        let (trouble, _) = watch::channel(None);
+        let (fatal_error, _) = watch::channel(None);
         let (foreign, _) = watch::channel(BTreeSet::new());
-        let inner = Inner { known: RwLock::new(known), keep: Box::new(keep), fresh: fresh.max(1), trouble, foreign };
+        let inner =
+            Inner { known: RwLock::new(known), persist: Box::new(persist), fresh: fresh.max(1), fatal_error, foreign };
         ClusterIdentity { inner: Arc::new(inner) }
     }
 
-    /// The cluster's id, once it is known, and noted durably.
+    /// Returns the cluster ID once it has been stored durably.
     pub fn id(&self) -> Option<u64> {
         Some(self.inner.known.read().id).filter(|id| *id != 0)
     }
 
-    /// The id that calls name which others pass on to this node as their leader. Before an id is noted here it is the one that this
-    /// node gives to a new cluster: others may apply it sooner.
+    /// Returns the cluster ID that this node, as the leader, expects in forwarded requests.
+    ///
+    /// If no ID is stored locally yet, returns the ID that this node proposes for a new cluster, because followers may
+    /// apply that ID before the leader does.
     pub fn id_as_leader(&self) -> u64 {
         self.id().unwrap_or(self.inner.fresh)
     }
 
-    /// Resolves when this node must not go on: with a disk that has forgotten, or that is of another cluster.
-    pub async fn trouble(&self) -> IdentityError {
-        let mut trouble = self.inner.trouble.subscribe();
-        match trouble.wait_for(Option::is_some).await.map(|found| found.clone()) {
+    /// Waits for a fatal identity error. Such an error means that this node's data was lost or belongs to another
+    /// cluster, so the node must shut down.
+    pub async fn fatal_error(&self) -> IdentityError {
+        let mut fatal_error = self.inner.fatal_error.subscribe();
+        match fatal_error.wait_for(Option::is_some).await.map(|found| found.clone()) {
             Ok(Some(found)) => found,
             _ => std::future::pending().await,
         }
     }
 
-    /// Drawn for this process: the id that it would give to a cluster, and its number while it founds one.
+    /// Returns the random number that this process uses as both its proposed cluster ID and its bootstrap nonce.
     pub(crate) fn fresh(&self) -> u64 {
         self.inner.fresh
     }
 
-    /// True if the node that is reached under a member's id has said that it belongs to another cluster.
+    /// Returns whether the peer with ID `node` has reported that it belongs to a different cluster.
     pub fn is_foreign(&self, node: NodeId) -> bool {
         self.inner.foreign.borrow().contains(&node)
     }
 
-    /// Those nodes, as they come and go.
+    /// Subscribes to changes in the set of foreign peers. A foreign peer is listed as a member of this cluster, but
+    /// reports that it belongs to another cluster.
     pub(crate) fn foreign(&self) -> watch::Receiver<BTreeSet<NodeId>> {
         self.inner.foreign.subscribe()
     }
 
-    /// This node found no log and no state, and does not recover from damage.
+    /// Records that this node started with an empty Raft log and state store, and is not recovering from corruption.
     pub(crate) fn began_empty(&self) {
         self.inner.known.write().began_empty = true;
     }
 
-    /// Whether this node, and not a leader, writes the first membership to its log.
-    pub(crate) fn founds(&self, founds: bool) {
-        self.inner.known.write().founds = founds;
+    /// Records whether this node writes the initial membership itself instead of receiving it from a leader.
+    pub(crate) fn bootstraps(&self, bootstraps: bool) {
+        self.inner.known.write().bootstraps = bootstraps;
     }
 
-    /// True if the cluster remembers that a node holds data, or held some.
+    /// Returns whether the cluster's records show that the node has ever stored data.
     pub fn holds_data(&self, node: NodeId) -> bool {
         self.inner.known.read().holders.contains(&node)
     }
 
-    /// Takes what the applied state says.
+    /// Copies the cluster ID and the list of nodes that hold data (`holders`) from the state machine.
     pub(crate) fn learn(&self, id: Option<u64>, holders: &[NodeId]) {
         let Some(id) = id else { return };
-        let noted = self.inner.known.read().id;
-        if noted != 0 && noted != id {
-            return self.report(IdentityError::Mixed { noted, found: id });
+        let stored = self.inner.known.read().id;
+        if stored != 0 && stored != id {
+            return self.report(IdentityError::Mixed { stored, found: id });
         }
-        if noted == 0 {
-            if let Err(error) = (self.inner.keep)(id) {
-                tracing::warn!(%error, "the cluster's id could not be noted");
+        if stored == 0 {
+            if let Err(error) = (self.inner.persist)(id) {
+                tracing::warn!(%error, "failed to store the cluster ID");
                 return;
             }
-            tracing::info!(cluster_id = %ClusterId(id), "this node belongs to a cluster");
+            tracing::info!(cluster_id = %ClusterId(id), "stored the cluster ID");
         }
         let mut known = self.inner.known.write();
         known.id = id;
@@ -250,13 +266,15 @@ impl ClusterIdentity {
         }
     }
 
-    /// The route of a call, with what it says of clusters.
+    /// Adds the cluster ID to an outgoing peer request. Also sets a flag if the cluster's records show that the
+    /// receiving node holds data.
     pub(crate) fn stamp(&self, route: Route) -> Route {
         let known = self.inner.known.read();
         Route { cluster_id: known.id, to_holds_data: known.holders.contains(&route.to_node_id), ..route }
     }
 
-    /// Looks whether this node may answer a call, by what its log says: whether there is one, and who is a member.
+    /// Checks whether this node may handle a request from a peer. `has_log` indicates that this node has a Raft log,
+    /// and `is_member` checks a node ID against the membership in that log.
     pub(crate) fn admit(
         &self,
         route: &Route,
@@ -264,17 +282,20 @@ impl ClusterIdentity {
         has_log: bool,
         is_member: impl Fn(NodeId) -> bool,
     ) -> Result<(), IdentityError> {
-        let (own, began_empty, founds) = {
+        let (own, began_empty, bootstraps) = {
             let known = self.inner.known.read();
-            (known.id, known.began_empty, known.founds)
+            (known.id, known.began_empty, known.bootstraps)
         };
         let (node, caller) = (route.to_node_id, route.from_node_id);
         let has_vote = has_log || !began_empty;
         match (own, route.cluster_id) {
-            (0, 0) if purpose == Purpose::Election && !has_vote => Err(IdentityError::NotFounded { node }),
+            (0, 0) if purpose == Purpose::Election && !has_vote => Err(IdentityError::NotBootstrapped { node }),
             (0, 0) => Ok(()),
-            // The cluster that it founds takes it for a holder only after it has heard from here that the id is known.
-            (0, other) if founds && route.to_holds_data => Err(IdentityError::Founder { node, caller, other }),
+            // The sender claims that this node holds data. A cluster records that only after the node has reported the
+            // cluster's ID, but this node has no cluster ID yet. The sender must therefore belong to another cluster.
+            (0, other) if bootstraps && route.to_holds_data => {
+                Err(IdentityError::BootstrapNode { node, caller, other })
+            }
             (0, cluster) if began_empty && route.to_holds_data => {
                 let forgotten = IdentityError::Forgotten { node, cluster };
                 self.report(forgotten.clone());
@@ -287,39 +308,39 @@ impl ClusterIdentity {
             (cluster, 0) => match purpose {
                 Purpose::Other => Ok(()),
                 Purpose::Snapshot => Err(IdentityError::Unnamed { caller, cluster }),
-                Purpose::Election | Purpose::Founding if !is_member(caller) => {
+                Purpose::Election | Purpose::Bootstrap if !is_member(caller) => {
                     Err(IdentityError::NotMember { caller, cluster })
                 }
-                Purpose::Election | Purpose::Founding if self.holds_data(caller) => {
+                Purpose::Election | Purpose::Bootstrap if self.holds_data(caller) => {
                     Err(IdentityError::Forgotten { node: caller, cluster })
                 }
                 Purpose::Election => Ok(()),
-                Purpose::Founding => Err(IdentityError::Formed { caller, cluster }),
+                Purpose::Bootstrap => Err(IdentityError::Formed { caller, cluster }),
             },
             (own, other) => {
                 let is_foreign = own != other;
                 if is_foreign != self.is_foreign(caller) {
-                    self.note_foreign(caller, is_foreign && is_member(caller));
+                    self.set_foreign(caller, is_foreign && is_member(caller));
                 }
                 if is_foreign { Err(IdentityError::Foreign { node, own, caller, other }) } else { Ok(()) }
             }
         }
     }
 
-    fn note_foreign(&self, node: NodeId, is_foreign: bool) {
+    fn set_foreign(&self, node: NodeId, is_foreign: bool) {
         self.inner.foreign.send_if_modified(|foreign| match is_foreign {
             true => foreign.insert(node),
             false => foreign.remove(&node),
         });
     }
 
-    fn report(&self, trouble: IdentityError) {
-        self.inner.trouble.send_if_modified(|found| found.is_none() && found.replace(trouble).is_none());
+    fn report(&self, fatal_error: IdentityError) {
+        self.inner.fatal_error.send_if_modified(|found| found.is_none() && found.replace(fatal_error).is_none());
     }
 }
 
 impl Default for ClusterIdentity {
-    /// Of a node that is not known to belong to any cluster, and notes nothing.
+    /// Returns an identity that has no cluster ID and persists nothing.
     fn default() -> ClusterIdentity {
         ClusterIdentity::new(None, 1, |_| Ok(()))
     }
@@ -331,7 +352,7 @@ impl fmt::Debug for ClusterIdentity {
     }
 }
 
-/// A cluster's id as people read it.
+/// A cluster ID that displays as 16 hexadecimal digits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ClusterId(pub u64);
 
@@ -355,8 +376,8 @@ mod tests {
     }
 
     #[test]
-    fn nodes_of_one_cluster_and_of_none_talk_and_those_of_two_do_not() {
-        for purpose in [Purpose::Election, Purpose::Founding, Purpose::Snapshot, Purpose::Other] {
+    fn only_nodes_of_different_clusters_reject_each_other() {
+        for purpose in [Purpose::Election, Purpose::Bootstrap, Purpose::Snapshot, Purpose::Other] {
             assert_eq!(admitted(&of(0), &of(0), purpose), Ok(()));
             assert_eq!(admitted(&of(7), &of(7), purpose), Ok(()));
             let foreign = IdentityError::Foreign { node: 2, own: 7, caller: 1, other: 8 };
@@ -365,15 +386,16 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_disk_takes_data_and_has_no_vote_until_it_has_joined() {
+    fn a_node_with_an_empty_disk_accepts_data_but_cannot_vote_until_it_joins() {
         let empty = of(0);
         empty.began_empty();
         assert_eq!(admitted(&empty, &of(7), Purpose::Other), Ok(()));
         let refused = admitted(&empty, &of(7), Purpose::Election);
         assert_eq!(refused, Err(IdentityError::NotJoined { node: 2, cluster: 7 }));
         let refused = admitted(&empty, &of(0), Purpose::Election);
-        assert_eq!(refused, Err(IdentityError::NotFounded { node: 2 }));
-        // A leader has begun to copy it, or it has founded a cluster itself.
+        assert_eq!(refused, Err(IdentityError::NotBootstrapped { node: 2 }));
+        // The node can vote once it has a Raft log, whether it received the log from a leader or created it during
+        // bootstrap.
         for cluster_id in [0, 7] {
             let route = Route { cluster_id, from_node_id: 1, to_node_id: 2, ..Route::default() };
             assert_eq!(empty.admit(&route, Purpose::Election, true, |_| true), Ok(()));
@@ -383,38 +405,38 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_founded_with_a_node_that_has_data_of_a_cluster() {
+    fn a_member_with_cluster_data_blocks_the_bootstrap() {
         let holder = of(7);
         holder.learn(Some(7), &[2, 3]);
         let refusal = |caller, purpose| {
             let route = Route { from_node_id: caller, to_node_id: 2, ..Route::default() };
             holder.admit(&route, purpose, true, |node| node < 5).unwrap_err()
         };
-        assert_eq!(refusal(3, Purpose::Founding), IdentityError::Forgotten { node: 3, cluster: 7 });
-        assert_eq!(refusal(4, Purpose::Founding), IdentityError::Formed { caller: 4, cluster: 7 });
-        assert_eq!(refusal(5, Purpose::Founding), IdentityError::NotMember { caller: 5, cluster: 7 });
+        assert_eq!(refusal(3, Purpose::Bootstrap), IdentityError::Forgotten { node: 3, cluster: 7 });
+        assert_eq!(refusal(4, Purpose::Bootstrap), IdentityError::Formed { caller: 4, cluster: 7 });
+        assert_eq!(refusal(5, Purpose::Bootstrap), IdentityError::NotMember { caller: 5, cluster: 7 });
         assert_eq!(refusal(4, Purpose::Snapshot), IdentityError::Unnamed { caller: 4, cluster: 7 });
     }
 
     #[test]
-    fn a_member_whose_id_is_borne_by_a_node_of_another_cluster_is_known_until_it_is_back() {
+    fn a_member_is_marked_foreign_until_it_returns() {
         let own = of(7);
         assert!(admitted(&own, &of(8), Purpose::Other).is_err() && own.is_foreign(1));
-        assert!(admitted(&own, &of(0), Purpose::Other).is_ok() && own.is_foreign(1), "it does not say what it is");
+        assert!(admitted(&own, &of(0), Purpose::Other).is_ok() && own.is_foreign(1), "should remain foreign");
         assert!(admitted(&own, &of(7), Purpose::Other).is_ok() && !own.is_foreign(1));
         let route = Route { cluster_id: 8, from_node_id: 9, to_node_id: 2, ..Route::default() };
-        assert!(own.admit(&route, Purpose::Other, true, |_| false).is_err() && !own.is_foreign(9), "it is no member");
+        assert!(own.admit(&route, Purpose::Other, true, |_| false).is_err() && !own.is_foreign(9), "not a member");
     }
 
     #[tokio::test]
-    async fn an_empty_disk_that_held_data_takes_nothing_and_the_node_hears_of_it() {
+    async fn a_member_that_lost_its_disk_rejects_calls_and_fails() {
         let (empty, leader) = (of(0), of(7));
         empty.began_empty();
         leader.learn(Some(7), &[1, 2]);
         let forgotten = IdentityError::Forgotten { node: 2, cluster: 7 };
         assert_eq!(admitted(&empty, &leader, Purpose::Other), Err(forgotten.clone()));
-        assert_eq!(empty.trouble().await, forgotten);
-        // And it gets no votes itself.
+        assert_eq!(empty.fatal_error().await, forgotten);
+        // The node that lost its disk cannot obtain votes either.
         let voter = of(7);
         voter.learn(Some(7), &[1, 2]);
         let refused = admitted(&voter, &of(0), Purpose::Election);
@@ -422,20 +444,20 @@ mod tests {
     }
 
     #[test]
-    fn who_founds_a_cluster_does_not_end_when_another_one_calls_it_before_there_is_an_id() {
-        let (founder, other) = (of(0), of(7));
-        founder.began_empty();
-        founder.founds(true);
+    fn a_bootstrapping_node_survives_calls_from_another_cluster() {
+        let (bootstrap_node, other) = (of(0), of(7));
+        bootstrap_node.began_empty();
+        bootstrap_node.bootstraps(true);
         other.learn(Some(7), &[1, 2]);
         for purpose in [Purpose::Election, Purpose::Other] {
-            let refused = admitted(&founder, &other, purpose);
-            assert_eq!(refused, Err(IdentityError::Founder { node: 2, caller: 1, other: 7 }));
+            let refused = admitted(&bootstrap_node, &other, purpose);
+            assert_eq!(refused, Err(IdentityError::BootstrapNode { node: 2, caller: 1, other: 7 }));
         }
-        assert_eq!(*founder.inner.trouble.borrow(), None);
+        assert_eq!(*bootstrap_node.inner.fatal_error.borrow(), None);
     }
 
     #[test]
-    fn data_from_before_there_were_ids_is_given_one_and_votes_meanwhile() {
+    fn a_node_whose_data_predates_cluster_ids_votes_and_adopts_an_id() {
         let old = of(0);
         assert_eq!(admitted(&old, &of(7), Purpose::Election), Ok(()));
         old.learn(Some(7), &[2]);
@@ -443,19 +465,22 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_that_is_formed_again_beside_itself_gets_no_votes() {
+    fn a_non_member_that_bootstraps_a_second_cluster_gets_no_votes() {
         let route = Route { from_node_id: 4, to_node_id: 2, ..Route::default() };
         let refused = of(7).admit(&route, Purpose::Election, true, |node| node < 4);
         assert_eq!(refused, Err(IdentityError::NotMember { caller: 4, cluster: 7 }));
     }
 
     #[tokio::test]
-    async fn an_id_is_not_known_before_it_is_noted_and_never_changes() {
+    async fn the_cluster_id_is_persisted_before_use_and_never_changes() {
         let failing = ClusterIdentity::new(None, 9, |_| Err(io::Error::other("full")));
         failing.learn(Some(7), &[]);
         assert_eq!(failing.id(), None);
         let identity = of(7);
         identity.learn(Some(8), &[]);
-        assert_eq!((identity.id(), identity.trouble().await), (Some(7), IdentityError::Mixed { noted: 7, found: 8 }));
+        assert_eq!(
+            (identity.id(), identity.fatal_error().await),
+            (Some(7), IdentityError::Mixed { stored: 7, found: 8 })
+        );
     }
 }

@@ -1,38 +1,31 @@
-//! Raft for Dwell: openraft over the stores and over tonic, proposals, and the leader's timer service.
+//! Raft for Dwell, built on openraft. Start at [`group::Group`], which composes the components of one replica.
+//!
+//! Each module uses only those listed before it.
+//!
+//! | module | role |
+//! |---|---|
+//! | [`types`] | IDs, and the types that openraft is instantiated with |
+//! | [`runtime`] | task ownership and blocking work |
+//! | [`clock`] | cluster time, derived from a majority of the nodes' clocks |
+//! | [`identity`] | the cluster ID, and admission of peers |
+//! | [`raft`] | openraft's storage adapters, and views of a running Raft: status, reads, leadership |
+//! | [`peer`] | the peer protocol: replication, snapshot transfer, failover, announcements, reports |
+//! | [`proposer`] | group commit and fair queuing of commands |
+//! | [`replica`] | storage lifecycle, recovery, snapshots, hibernation |
+//! | [`leader`] | membership changes, leadership transfer, the timer service, tzdb updates |
+//! | [`cluster`] | bootstrap, member monitoring, the catalog lease |
+//! | [`group`] | startup and shutdown of a replica |
+//! | [`maintenance`] | backups, digests, disk reclamation, scrubbing, salvage |
 
-pub mod announcements;
-pub mod backup;
-pub mod blocking;
-pub mod catalog_lease;
-pub mod clock;
-pub mod codec;
-pub mod digest;
-pub mod founding;
-pub mod group;
-pub mod identity;
-mod leader_history;
-pub mod leadership;
-pub mod lifecycle;
-mod listening;
-pub mod log_store;
-pub mod membership;
-pub mod options;
-pub mod peer;
-pub mod progress;
-pub mod proposer;
-pub mod reclaim;
-pub mod recovery;
-mod renewal;
-pub mod replica;
-pub mod reports;
-mod resignation;
-pub mod rest;
-pub mod resting;
-pub mod salvage;
-pub mod scrub;
-mod shipments;
-pub mod snapshotting;
-pub mod standing;
-pub mod state_machine;
-pub mod timer;
 pub mod types;
+pub mod runtime;
+pub mod clock;
+pub mod identity;
+pub mod raft;
+pub mod peer;
+pub mod proposer;
+pub mod replica;
+pub mod leader;
+pub mod cluster;
+pub mod group;
+pub mod maintenance;

@@ -1,20 +1,21 @@
-//! From commands to log entries: the leader's group commit.
+//! Group commit on the leader: batches commands into log entries.
 //!
-//! Commands wait in bounded queues, and callers wait for room in them: that is the backpressure that reaches
-//! the clients. One task takes all that wait at the moment, up to a limit, as one log entry. A few entries may
-//! be under way at a time; while they are, the next batch grows. So an idle node adds no wait, and a busy one
-//! writes large batches. Only a command that is in no hurry waits for a moment, so that it need not have an entry
-//! of its own.
+//! Commands are buffered in bounded queues. Callers wait when a queue is full, which applies backpressure to clients. A
+//! single task combines all queued commands, up to a limit, into one log entry. Only a few entries may be in flight at
+//! a time. While the task waits for them, new commands accumulate for the next batch. Batching therefore adds no
+//! latency on an idle node, and produces large batches on a busy one. The exception is commands submitted with
+//! `Batching::Linger`, which are delayed briefly so that they can share an entry.
 
 mod batch;
 mod pending;
-mod turns;
+mod fair_queue;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dwell_machine::{Batch, Command, DetachAll, FORMAT_OF_RUNS, Identify, Reply};
+use dwell_machine::{Batch, Command, DetachAll, FORMAT_V0_1, Reply};
+use dwell_metrics::RegistryExt;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesOrdered, FuturesUnordered};
 use futures::{FutureExt, StreamExt};
@@ -22,36 +23,38 @@ use openraft::ReadPolicy;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::impls::ProgressResponder;
 use openraft::raft::ClientWriteResult;
-use prometheus::{Histogram, HistogramOpts, IntGauge, Registry, exponential_buckets};
+use prometheus::{Histogram, IntGauge, Registry, exponential_buckets};
 use tokio::sync::{RwLock, RwLockWriteGuard, oneshot};
 
-use self::batch::{Batches, Queues, Taken};
-pub use self::pending::{Hurry, Party, ProposeError};
+use self::batch::{BatchItem, Batcher, Queues};
+use self::fair_queue::Ticket;
+pub use self::pending::{Batching, FairnessKey, ProposeError};
 use self::pending::{ITEM_WEIGHT, Pending, ReplySender};
-use self::turns::Turn;
-use crate::announcements::{Announcements, NotUnderstood, members};
 use crate::clock::ClusterClock;
-use crate::leadership::silence_of_majority;
-use crate::rest::Rest;
-use crate::types::{Proposal, Raft, Replies, TypeConfig};
+use crate::peer::announcements::{Announcements, UnsupportedCommand};
+use crate::raft::handle::{Raft, members};
+use crate::raft::leadership::since_quorum_ack;
+use crate::raft::timers::RaftTimers;
+use crate::types::{Proposal, Replies, TypeConfig};
 
-/// Commands that may wait for a batch: see [`Queues::new`].
+/// The maximum number of commands waiting in a queue. See [`Queues::new`].
 const QUEUE_COMMANDS_MAX: usize = 4096;
-/// Log entries under way at a time. Two let one be written while the one before is being replicated; more
-/// only make the batches smaller.
+/// The maximum number of log entries in flight. A small limit is enough to overlap writing one entry with replicating
+/// the previous one. A higher limit would only make batches smaller.
 const ENTRIES_IN_FLIGHT_MAX: usize = 3;
 
-/// Where commands go in; cheap to clone.
+/// A handle for submitting commands to a Raft group. Cheap to clone.
 #[derive(Clone)]
 pub struct Proposer {
     queues: Queues,
-    /// Held shared while an entry is handed to Raft, and exclusively to pause.
+    /// The lock used to pause the proposer. Submitting an entry to Raft acquires the read lock, and pausing acquires
+    /// the write lock.
     writing: Arc<RwLock<()>>,
     raft: Raft,
     announcements: Announcements,
 }
 
-/// A reply that is still to come.
+/// A handle for awaiting the reply to a submitted command.
 #[derive(Debug)]
 pub struct PendingReply(oneshot::Receiver<Result<Reply, ProposeError>>);
 
@@ -63,10 +66,11 @@ impl PendingReply {
 }
 
 impl Proposer {
-    /// Starts the task that makes log entries. `announcements` tell which commands the members understand.
+    /// Starts the task that batches commands into log entries. `announcements` provides the command formats that the
+    /// members support.
     pub fn start(
         raft: Raft,
-        rest: Rest,
+        timers: RaftTimers,
         clock: ClusterClock,
         announcements: Announcements,
         registry: &Registry,
@@ -77,12 +81,12 @@ impl Proposer {
         let worker = Worker {
             writing: writing.clone(),
             raft: raft.clone(),
-            rest,
+            timers,
             clock,
             announcements: announcements.clone(),
             metrics,
             batches,
-            resting: FuturesUnordered::new(),
+            cooldowns: FuturesUnordered::new(),
             introduced: None,
             introducing: false,
         };
@@ -90,94 +94,103 @@ impl Proposer {
         Ok(Proposer { queues, writing, raft, announcements })
     }
 
-    /// Refuses commands with [`ProposeError::NotLeader`] until the guard is dropped. All earlier entries have reached Raft.
+    /// Rejects commands with [`ProposeError::NotLeader`] until the guard is dropped. When this returns, all earlier
+    /// entries have been submitted to Raft.
     pub(crate) async fn pause(&self) -> RwLockWriteGuard<'_, ()> {
         self.writing.write().await
     }
 
-    /// Hands a command over as the node's own, waiting for room.
-    pub async fn submit(&self, command: Command, hurry: Hurry) -> PendingReply {
-        self.submit_for(Party::default(), command, hurry).await
+    /// Submits a command on behalf of the node itself. Waits if the proposal queue is full.
+    pub async fn submit(&self, command: Command, batching: Batching) -> PendingReply {
+        self.submit_for(FairnessKey::default(), command, batching).await
     }
 
-    /// Hands a command over, waiting for room. What a party publishes is applied in the order of its calls, and so is what it
-    /// does as a consumer; but the latter goes before the former where both wait.
-    pub async fn submit_for(&self, party: Party, command: Command, hurry: Hurry) -> PendingReply {
-        self.submit_weighed(party, command, hurry, 0).await
+    /// Submits a command. `key` identifies the submitter for fair queuing. Waits if the queue is full.
+    ///
+    /// For a given key, publishes are applied in submission order, as are consumer commands. However, a consumer
+    /// command can overtake a publish that is still queued.
+    pub async fn submit_for(&self, key: FairnessKey, command: Command, batching: Batching) -> PendingReply {
+        self.submit_weighted(key, command, batching, 0).await
     }
 
-    /// As [`Proposer::propose`], of a command that ends up to so many leases without naming them: fewer such share a log entry.
-    pub async fn propose_ending(&self, command: Command, leases: usize) -> Result<Reply, ProposeError> {
-        self.submit_weighed(Party::default(), command, Hurry::Now, leases * ITEM_WEIGHT).await.wait().await
+    /// Like [`Proposer::propose`], but for a command that releases message leases as a side effect. `leases` is an
+    /// upper bound on their number. It counts toward the batch size limit, so that fewer such commands share a log
+    /// entry.
+    pub async fn propose_with_lease_weight(&self, command: Command, leases: usize) -> Result<Reply, ProposeError> {
+        self.submit_weighted(FairnessKey::default(), command, Batching::Immediate, leases * ITEM_WEIGHT)
+            .await
+            .wait()
+            .await
     }
 
-    async fn submit_weighed(&self, party: Party, command: Command, hurry: Hurry, more_weight: usize) -> PendingReply {
+    async fn submit_weighted(
+        &self,
+        key: FairnessKey,
+        command: Command,
+        batching: Batching,
+        more_weight: usize,
+    ) -> PendingReply {
         let (reply, receiver) = oneshot::channel();
-        if let Err(error) = self.check_understood(&command) {
+        if let Err(error) = self.check_supported(&command) {
             let _ = reply.send(Err(error.into()));
             return PendingReply(receiver);
         }
-        let mut pending = Pending::new(command, hurry, reply);
+        let mut pending = Pending::new(command, batching, reply);
         pending.weight += more_weight;
-        self.queues.send(party, pending).await;
+        self.queues.send(key, pending).await;
         PendingReply(receiver)
     }
 
-    /// Whether the state shows that all members understand commands of this format: then they need not be asked.
-    pub fn understands(&self, command_format: u32) -> bool {
+    /// Returns whether `command_format` is already in use in the group. If so, all members support the format and do
+    /// not need to be checked individually.
+    pub fn supports_format(&self, command_format: u32) -> bool {
         self.announcements.has_applied(command_format)
     }
 
-    /// True if all members are known to understand a command like this one, by the state or by what they have said.
-    pub fn is_understood(&self, alike: &Command) -> bool {
-        self.check_understood(alike).is_ok()
-    }
-
-    /// True if a member has said that it is too old for a command like this one.
-    pub fn is_too_new(&self, alike: &Command) -> bool {
-        self.check_understood(alike).is_err_and(|refused| refused.announcement.is_some())
-    }
-
-    /// Commands of formats that were applied before, which are nearly all, need no look at the members.
-    fn check_understood(&self, command: &Command) -> Result<(), NotUnderstood> {
-        if self.understands(command.format()) {
+    /// Checks that all members support `command`. The check is skipped in the common case where the group has already
+    /// applied a command in the same format.
+    fn check_supported(&self, command: &Command) -> Result<(), UnsupportedCommand> {
+        if self.supports_format(command.format()) {
             return Ok(());
         }
         self.announcements.check(command, members(&self.raft).into_iter().map(|(node_id, _)| node_id))
     }
 
-    /// Hands a command over and waits until it is applied.
+    /// Submits a command and waits until it is applied.
     pub async fn propose(&self, command: Command) -> Result<Reply, ProposeError> {
-        self.submit(command, Hurry::Now).await.wait().await
+        self.submit(command, Batching::Immediate).await.wait().await
     }
 }
 
 type WriteOutcome = Result<ClientWriteResult<TypeConfig>, String>;
-type Caller = (ReplySender, Option<Turn>);
+type Caller = (ReplySender, Option<Ticket>);
 type LeaderId = openraft::impls::leader_id_adv::LeaderId<u64, u64>;
 
 struct Worker {
     raft: Raft,
-    rest: Rest,
+    timers: RaftTimers,
     clock: ClusterClock,
     writing: Arc<RwLock<()>>,
     announcements: Announcements,
     metrics: Metrics,
-    batches: Batches,
-    /// Turns that end when their party has rested, with their costs.
-    resting: FuturesUnordered<BoxFuture<'static, (Turn, Option<usize>)>>,
-    /// The leadership whose first entry was committed: it began with [`DetachAll`].
+    batches: Batcher,
+    /// Cooldown timers for expensive commands. When a timer expires, it yields the command's [`Ticket`] and cost, which
+    /// are then passed back to the fair queue.
+    cooldowns: FuturesUnordered<BoxFuture<'static, (Ticket, Option<usize>)>>,
+    /// The leader ID (term and node) under which this node last committed its initial log entry. Every new leader must
+    /// first commit an entry that starts with [`DetachAll`].
     introduced: Option<LeaderId>,
-    /// Such an entry is under way. It may be refused, as a new leader does until a majority has answered it, and
-    /// is proposed again then; nothing may come before it.
+    /// Whether the new leader's initial entry is in flight. Nothing else is proposed while this flag is set, so that
+    /// the entry comes first even if it is retried. Retries happen because a new leader rejects writes until a majority
+    /// has responded.
     introducing: bool,
 }
 
-/// Who waits for an entry under way, and the leadership that it introduces, if it does.
+/// The bookkeeping for an in-flight log entry, including the callers that are waiting for its replies.
 struct Waiting {
     callers: Vec<Caller>,
     introduces: Option<LeaderId>,
-    /// The format that it adopts.
+    /// The command format that the group switches to when the entry is applied, if any.
     adopts: Option<u32>,
 }
 
@@ -186,7 +199,7 @@ impl Worker {
         let mut in_flight: FuturesOrdered<_> = FuturesOrdered::new();
         let mut waiting: VecDeque<Waiting> = VecDeque::new();
         loop {
-            self.metrics.looks.set(self.batches.turns.looks_under_way() as i64);
+            self.metrics.units.set(self.batches.fair_queue.cost_in_flight() as i64);
             let may_propose = in_flight.len() < ENTRIES_IN_FLIGHT_MAX && !self.introducing;
             tokio::select! {
                 Some(outcome) = in_flight.next(), if !in_flight.is_empty() => {
@@ -195,15 +208,15 @@ impl Worker {
                             self.introducing = false;
                             self.introduced = entry.introduces.filter(|_| matches!(outcome, Ok(Ok(_))));
                         }
-                        // Before anybody is answered: whoever calls next is to be served by that format.
+                        // Record the new command format before replying, so that the callers' next requests can use it.
                         if let (Some(format), Ok(Ok(_))) = (entry.adopts, &outcome) {
                             self.announcements.record_applied(format);
                         }
-                        let replies = replies_of(outcome, entry.callers.len());
+                        let replies = into_replies(outcome, entry.callers.len());
                         self.answer(entry.callers, replies);
                     }
                 }
-                Some((turn, cost)) = self.resting.next(), if !self.resting.is_empty() => self.batches.turns.end(turn, cost),
+                Some((ticket, cost)) = self.cooldowns.next(), if !self.cooldowns.is_empty() => self.batches.fair_queue.end(ticket, cost),
                 batch = self.batches.next(), if may_propose => {
                     let Some(batch) = batch else { return };
                     self.metrics.waiting.set(self.batches.waiting() as i64);
@@ -216,17 +229,18 @@ impl Worker {
         }
     }
 
-    /// Turns end here, and not with their callers: who gives a call up has had its work done all the same.
+    /// Sends each reply to its caller, and frees the command's capacity in the fair queue. Callers do not free the
+    /// capacity themselves, because a command still runs if its caller is cancelled.
     fn answer(&mut self, callers: Vec<Caller>, replies: Result<Replies, ProposeError>) {
-        let mut answer = |(sender, turn): Caller, reply: Result<Reply, ProposeError>, cost: Option<usize>| {
-            if let Some(turn) = turn {
+        let mut answer = |(sender, ticket): Caller, reply: Result<Reply, ProposeError>, cost: Option<usize>| {
+            if let Some(ticket) = ticket {
                 let applied = cost.zip(reply.as_ref().ok());
-                match applied.and_then(|(cost, reply)| self.batches.turns.rest_after(&turn, cost, reply)) {
-                    Some(rest) => self.resting.push(tokio::time::sleep(rest).map(move |()| (turn, cost)).boxed()),
-                    None => self.batches.turns.end(turn, cost),
+                match applied.and_then(|(cost, reply)| self.batches.fair_queue.cooldown_after(&ticket, cost, reply)) {
+                    Some(delay) => self.cooldowns.push(tokio::time::sleep(delay).map(move |()| (ticket, cost)).boxed()),
+                    None => self.batches.fair_queue.end(ticket, cost),
                 }
             }
-            // Whoever does not wait any more has no use for the reply.
+            // Sending fails only if the caller has stopped waiting.
             let _ = sender.send(reply);
         };
         match replies {
@@ -238,14 +252,17 @@ impl Worker {
         }
     }
 
-    async fn propose(&mut self, batch: Vec<Taken>) -> Option<(impl Future<Output = WriteOutcome> + use<>, Waiting)> {
+    async fn propose(
+        &mut self,
+        batch: Vec<BatchItem>,
+    ) -> Option<(impl Future<Output = WriteOutcome> + use<>, Waiting)> {
         let (commands, callers): (Vec<_>, Vec<_>) =
-            batch.into_iter().map(|(pending, turn)| (pending.command, (pending.reply, turn))).unzip();
+            batch.into_iter().map(|(pending, ticket)| (pending.command, (pending.reply, ticket))).unzip();
         let (Ok(leader), Ok(_writing)) = (self.raft.as_leader(), self.writing.clone().try_read_owned()) else {
             self.answer(callers, Err(ProposeError::NotLeader));
             return None;
         };
-        self.rest.stir();
+        self.timers.mark_changed();
         self.renew_lease().await;
         let Some(stamp) = self.clock.stamp().await else {
             self.answer(callers, Err(ProposeError::TimeUnknown));
@@ -255,15 +272,12 @@ impl Worker {
         let introduces = (self.introduced != Some(leader_id)).then_some(leader_id);
         self.introducing = introduces.is_some();
         let adopts = introduces.and_then(|_| self.announcements.format_to_adopt(&self.raft));
-        let introduction = if self.introducing { Worker::introduction(adopts) } else { Vec::new() };
-        let skipped = introduction.len();
+        let initial_commands = if self.introducing { Worker::initial_commands(adopts) } else { Vec::new() };
+        let skipped = initial_commands.len();
 
         self.metrics.commands.observe(commands.len() as f64);
-        let commands = introduction.into_iter().chain(commands);
-        let payload = match self.announcements.has_applied(FORMAT_OF_RUNS) {
-            true => Batch::encode_compact(stamp, commands),
-            false => Batch::encode(stamp, commands),
-        };
+        let commands = initial_commands.into_iter().chain(commands);
+        let payload = Batch::encode(stamp, commands);
         self.metrics.bytes.observe(payload.len() as f64);
 
         let (responder, complete) = ProgressResponder::complete_only();
@@ -281,32 +295,34 @@ impl Worker {
         Some((outcome, Waiting { callers, introduces, adopts }))
     }
 
-    /// openraft takes no entry without a lease, and nothing renews that of a leader without heartbeats that has had no entries.
+    /// Renews a namespace's leader lease if it has expired or will expire soon. This is needed because openraft rejects
+    /// writes without a valid lease, and an idle leader stops sending the heartbeats that would normally renew it.
     async fn renew_lease(&mut self) {
-        if !self.announcements.is_of_namespace() {
+        if !self.announcements.is_namespace() {
             return;
         }
         let lease = Duration::from_millis(self.raft.config().election_timeout_max);
-        let silence = silence_of_majority(&self.raft.metrics().borrow_watched());
+        let silence = since_quorum_ack(&self.raft.metrics().borrow_watched());
         if silence.is_none_or(|silence| silence > lease * 3 / 4) {
-            // If no majority answers, the entry is refused, and its callers are told.
+            // Ignore the error. If a majority does not respond, the next write fails and reports the error to its
+            // callers.
             let _ = self.raft.get_read_linearizer(ReadPolicy::ReadIndex).await;
         }
     }
 
-    /// What a leader's first entry begins with.
-    fn introduction(format: Option<u32>) -> Vec<Command> {
-        // It has no streams: whoever was attached to the one before is not any more, and whoever attaches from now on comes
-        // later in the log.
-        let mut commands = vec![Command::DetachAll(DetachAll {})];
-        // Or the first commands of a new cluster would be applied by the rules of the oldest version.
-        commands.extend(format.map(|format| Command::Identify(Identify { format, ..Identify::default() })));
-        commands
+    /// Returns the commands that a new leader puts at the start of its first log entry.
+    fn initial_commands(format: Option<u32>) -> Vec<Command> {
+        // It is safe to detach all consumers. Their streams were connected to the previous leader, and any `Attach`
+        // command sent to this leader comes later in the log.
+        let detach_all = Command::DetachAll(DetachAll {});
+        // Always adopt a command format before the first client command, even if some members have not yet announced
+        // which formats they support.
+        vec![detach_all, Command::adopt_format(format.unwrap_or(FORMAT_V0_1))]
     }
 }
 
-/// One for each of so many commands.
-fn replies_of(outcome: WriteOutcome, commands: usize) -> Result<Replies, ProposeError> {
+/// Converts the outcome of a write into replies, checking that there is exactly one per command.
+fn into_replies(outcome: WriteOutcome, commands: usize) -> Result<Replies, ProposeError> {
     match outcome {
         Ok(Ok(response)) if response.data.len() == commands => Ok(response.data),
         Ok(Ok(response)) => {
@@ -322,28 +338,34 @@ struct Metrics {
     commands: Histogram,
     bytes: Histogram,
     waiting: IntGauge,
-    looks: IntGauge,
+    units: IntGauge,
 }
 
 impl Metrics {
     fn register(registry: &Registry) -> Result<Metrics, prometheus::Error> {
-        let commands = Histogram::with_opts(
-            HistogramOpts::new("dwell_proposal_commands", "Commands of one log entry.")
-                .buckets(exponential_buckets(1.0, 2.0, 11)?),
+        let commands = registry.histogram(
+            "dwell_proposal_commands",
+            "Number of commands per log entry proposed by this node as a leader, across all its replicas.",
+            exponential_buckets(1.0, 2.0, 11)?,
         )?;
-        let bytes = Histogram::with_opts(
-            HistogramOpts::new("dwell_proposal_bytes", "Encoded size of one log entry's commands.")
-                .buckets(exponential_buckets(64.0, 4.0, 10)?),
+        let bytes = registry.histogram(
+            "dwell_proposal_bytes",
+            "Encoded size in bytes of the commands in each log entry proposed by this node as a leader, across all \
+             its replicas.",
+            exponential_buckets(64.0, 4.0, 10)?,
         )?;
-        let waiting = IntGauge::new("dwell_proposal_queue", "Commands waiting to become part of a log entry.")?;
-        let looks = IntGauge::new(
-            "dwell_routing_work_under_way",
-            "What commands under way may cost that exchanges or filters decide, in looks at bindings.",
+        let waiting = registry.gauge(
+            "dwell_proposal_queue",
+            "Number of commands waiting on the leader to be batched into a log entry, summed over this node's \
+             replicas. Each replica queues up to 4096 consumer commands. Other commands are limited to 4096 per user \
+             and 8192 in total.",
         )?;
-        registry.register(Box::new(looks.clone()))?;
-        registry.register(Box::new(commands.clone()))?;
-        registry.register(Box::new(bytes.clone()))?;
-        registry.register(Box::new(waiting.clone()))?;
-        Ok(Metrics { commands, bytes, waiting, looks })
+        let units = registry.gauge(
+            "dwell_routing_cost_in_flight",
+            "Estimated cost of in-flight commands that route messages through exchanges, apply filters or fire \
+             schedules, summed over this node's replicas. One cost unit is one step of matching a binding, about \
+             100 ns.",
+        )?;
+        Ok(Metrics { commands, bytes, waiting, units })
     }
 }

@@ -1,49 +1,51 @@
-//! The types that openraft is instantiated with.
+//! Dwell's type configuration for openraft.
 
 use std::fmt;
 
 use bytes::Bytes;
 use dwell_machine::Reply;
 
-/// Identifies a node for ever: never reused, not even after the node was removed.
+/// The permanent ID of a node. It is never reused, even after the node is removed.
 pub type NodeId = u64;
 
-/// Identifies a Raft group, one for each namespace.
+/// The ID of a Raft group. Each namespace has one group.
 pub type GroupId = u64;
 
-/// The system group, of which all nodes are members: it keeps what belongs to the cluster, and the namespace `default`.
+/// The system group, which includes every node. It stores cluster-wide state and the `default` namespace.
 pub const DEFAULT_GROUP: GroupId = 1;
 
-/// Where a member is reached; part of the replicated membership.
+/// A member's network addresses, stored in the replicated membership.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct NodeAddress {
-    /// host:port for the other nodes.
+    /// The `host:port` that other nodes connect to.
     pub peer: String,
-    /// host:port for clients.
+    /// The `host:port` that clients connect to.
     pub client: String,
 }
 
-/// One log entry's payload: an encoded [`dwell_machine::Batch`]. Encoded once by the proposer, shared from
-/// there on by log, replication and apply.
+/// The payload of a log entry: an encoded [`dwell_machine::Batch`]. The proposer encodes it once, and the log,
+/// replication and the state machine share those bytes.
 #[derive(Clone)]
 pub struct Proposal {
     batch: Bytes,
     /// The CRC-32 of `batch`, computed by the proposer.
     crc32: u32,
-    /// The encoded entry that `batch` is a part of, if it was read from one, with that entry's term, leader and index.
+    /// The ID and encoded bytes of the log entry from which this proposal was decoded, if any. `batch` is a slice of
+    /// those bytes.
     entry: Option<(EntryId, Bytes)>,
 }
 
-/// A [`LogId`], which a type that it is defined by cannot name.
+/// The term, leader and index of a [`LogId`]. `Proposal` cannot contain a `LogId` directly, because the type
+/// definitions would be circular.
 pub(crate) type EntryId = (u64, NodeId, u64);
 
 impl Proposal {
-    /// Of an encoded batch.
+    /// Creates a proposal from an encoded batch.
     pub fn new(batch: Bytes) -> Proposal {
         Proposal { crc32: crc32fast::hash(&batch), batch, entry: None }
     }
 
-    /// The encoded batch.
+    /// Returns the encoded batch.
     pub fn batch(&self) -> &Bytes {
         &self.batch
     }
@@ -52,12 +54,13 @@ impl Proposal {
         self.crc32
     }
 
-    /// Of a batch that is a part of this encoded entry.
+    /// Creates a proposal whose `batch` is a slice of the encoded `entry`.
     pub(crate) fn within(batch: Bytes, id: EntryId, entry: Bytes) -> Proposal {
         Proposal { entry: Some((id, entry)), ..Proposal::new(batch) }
     }
 
-    /// The encoded entry with this id, if that is at hand.
+    /// Returns the raw log entry that this proposal was decoded from. Returns `None` if the proposal did not come from
+    /// the entry identified by `id`.
     pub(crate) fn entry(&self, id: EntryId) -> Option<&Bytes> {
         self.entry.as_ref().filter(|(own, _)| *own == id).map(|(_, entry)| entry)
     }
@@ -83,12 +86,12 @@ impl fmt::Display for Proposal {
     }
 }
 
-/// The machine's answers to the commands of one proposal, in order, each with its [cost](dwell_machine::Applied::costs). Empty for
-/// entries without commands.
+/// The state machine's replies to a proposal's commands, in order. Each reply is paired with the
+/// [cost](dwell_machine::Applied::costs) of its command. Empty for log entries without commands.
 pub type Replies = Vec<(Reply, usize)>;
 
 openraft::declare_raft_types!(
-    /// Dwell's instantiation of openraft.
+    /// Dwell's type configuration for openraft.
     pub TypeConfig:
         D = Proposal,
         R = Replies,
@@ -98,13 +101,11 @@ openraft::declare_raft_types!(
 
 /// A log entry.
 pub type Entry = openraft::alias::EntryOf<TypeConfig>;
-/// Position of an entry in the log, with the leader that proposed it.
+/// The ID of a log entry, which consists of the entry's index and the ID of the leader that proposed it.
 pub type LogId = openraft::alias::LogIdOf<TypeConfig>;
-/// A vote, granted or asked for.
+/// A Raft vote, either granted or requested.
 pub type Vote = openraft::alias::VoteOf<TypeConfig>;
-/// A membership with the log id it was proposed at.
+/// A membership configuration, together with the ID of the log entry that contains it.
 pub type StoredMembership = openraft::alias::StoredMembershipOf<TypeConfig>;
-/// What a snapshot covers.
+/// A snapshot's metadata: its last log ID and its membership.
 pub type SnapshotMeta = openraft::alias::SnapshotMetaOf<TypeConfig>;
-/// A running group.
-pub type Raft = openraft::Raft<TypeConfig, crate::state_machine::StateMachine>;

@@ -1,51 +1,53 @@
-//! A thousand nodes with 100 000 namespaces; some nodes join, some are drained, some die. Prints the tables of `docs/scale.md`.
+//! Simulates 1,000 nodes with 100,000 namespaces while nodes join, drain and fail, and prints the results as a table.
 //!
-//! Only the planner runs: a move or a handover is done as soon as it is said. Arguments: nodes, namespaces.
+//! Only the planner runs, so moves and leadership transfers complete instantly. The optional arguments are the number
+//! of nodes and the number of namespaces.
 
 use std::collections::BTreeSet;
 use std::error::Error;
 use std::time::{Duration, Instant};
 
 use dwell_placement::{
-    Node, NodeState, Placed, PlacementError, Placer, next_handover, next_handovers, next_move, place,
+    GroupPlacement, Node, NodeState, PlacementError, Placer, next_handover, next_handovers, next_move, place,
 };
 
 const ZONES: u64 = 5;
 const REPLICAS: usize = 3;
-/// So many nodes join, are drained, and die.
+/// The number of nodes that join, drain or fail in each phase.
 const CHANGED: u64 = 3;
 
-/// Ids of nodes and groups are their places in the lists.
+/// The simulated cluster. Node and group IDs are indexes into the lists.
 struct World {
     nodes: Vec<Node>,
-    groups: Vec<Placed>,
-    lot: u64,
+    groups: Vec<GroupPlacement>,
+    rng_state: u64,
 }
 
 impl World {
     fn new(nodes: u64, namespaces: u64) -> Result<Self, PlacementError> {
-        let mut world = Self { nodes: Vec::new(), groups: Vec::new(), lot: 1 };
+        let mut world = Self { nodes: Vec::new(), groups: Vec::new(), rng_state: 1 };
         world.join(nodes);
         let nodes = world.nodes.clone();
         let mut placer = Placer::new(&nodes);
         for group_id in 0..namespaces {
-            // A namespace is empty when it is placed, and has grown when the next one is.
+            // Each namespace is empty when placed, and reaches its full size before the next one is placed.
             let nodes = placer.place(REPLICAS, &[])?;
             let (leader, bytes) = (nodes.first().copied(), world.draw_bytes());
-            let group = Placed { group_id, replicas: REPLICAS, nodes, leader, bytes, ..Placed::default() };
+            let group =
+                GroupPlacement { group_id, replicas: REPLICAS, nodes, leader, bytes, ..GroupPlacement::default() };
             placer.add(&group);
             world.groups.push(group);
         }
         Ok(world)
     }
 
-    /// The same numbers in every run, below `bound`.
+    /// Returns a deterministic pseudorandom number below `bound`.
     fn draw(&mut self, bound: u64) -> u64 {
-        self.lot = self.lot.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        (self.lot >> 33) % bound
+        self.rng_state = self.rng_state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        (self.rng_state >> 33) % bound
     }
 
-    /// Nine in ten hold up to 100 MiB, one in a hundred up to 10 GiB, the rest up to 1 GiB.
+    /// Returns a random namespace size: 90% are up to 100 MiB, 9% up to 1 GiB, and 1% up to 10 GiB.
     fn draw_bytes(&mut self) -> u64 {
         let mebibytes_max = match self.draw(100) {
             0 => 10 << 10,
@@ -61,7 +63,8 @@ impl World {
         }
     }
 
-    /// Some nodes leave, all of one zone, so that no group loses its majority. Returns how many replicas they hold.
+    /// Simulates draining or losing several nodes, and returns the number of replicas on them. The nodes are all in the
+    /// same zone, so no Raft group loses its majority.
     fn leave(&mut self, zone: u64, state: NodeState) -> u64 {
         let held = self.sums(|_, _| 1);
         let ids = (0..CHANGED).map(|nth| (nth * ZONES + zone) as usize);
@@ -71,7 +74,7 @@ impl World {
     }
 
     fn elect(&mut self, group: usize) {
-        let Placed { nodes, leader, .. } = &self.groups[group];
+        let GroupPlacement { nodes, leader, .. } = &self.groups[group];
         let can_lead = |id: &u64| nodes.contains(id) && self.nodes[*id as usize].state != NodeState::Gone;
         if !leader.as_ref().is_some_and(can_lead) {
             let voters: Vec<u64> = nodes.iter().copied().filter(can_lead).collect();
@@ -79,7 +82,7 @@ impl World {
         }
     }
 
-    /// Does what the planner says until it is content, and prints a row.
+    /// Applies the planner's decisions until there are none left, then prints a table row.
     fn settle(&mut self, event: &str, moves_min: u64) {
         let began = Instant::now();
         let (mut moves, mut moved_bytes) = (0, 0);
@@ -109,8 +112,8 @@ impl World {
         );
     }
 
-    /// For each node, the sum of something over its replicas.
-    fn sums(&self, of: impl Fn(&Placed, u64) -> u64) -> Vec<u64> {
+    /// Applies the callback to every replica and sums the results by node.
+    fn sums(&self, of: impl Fn(&GroupPlacement, u64) -> u64) -> Vec<u64> {
         let mut sums = vec![0; self.nodes.len()];
         for group in &self.groups {
             group.nodes.iter().for_each(|&id| sums[id as usize] += of(group, id));
@@ -118,7 +121,7 @@ impl World {
         sums
     }
 
-    /// The least, the mean and the most among the nodes that are up.
+    /// Returns the minimum, mean and maximum of the per-node `values`, considering only nodes that are up.
     fn range(&self, values: &[u64]) -> (u64, f64, u64) {
         let up = || self.nodes.iter().filter(|node| node.state == NodeState::Up).map(|node| values[node.id as usize]);
         (up().min().unwrap_or(0), up().sum::<u64>() as f64 / up().count() as f64, up().max().unwrap_or(0))
@@ -128,7 +131,7 @@ impl World {
         let (fewest, _, most) = self.range(&self.sums(|_, _| 1));
         let (fewest_led, _, most_led) = self.range(&self.sums(|group, id| u64::from(group.leader == Some(id))));
         let (_, mean_bytes, most_bytes) = self.range(&self.sums(|group, _| group.bytes));
-        let is_misplaced = |group: &&Placed| {
+        let is_misplaced = |group: &&GroupPlacement| {
             let up = group.nodes.iter().map(|&id| &self.nodes[id as usize]).filter(|node| node.state == NodeState::Up);
             up.map(|node| &node.zone).collect::<BTreeSet<_>>().len() < REPLICAS
         };
@@ -137,7 +140,7 @@ impl World {
         format!("{fewest} to {most} | {fewest_led} to {most_led} | {fullest:.2} | {misplaced}")
     }
 
-    /// With how many others each node shares a group.
+    /// Returns, for each node, the number of other nodes with which it shares a group.
     fn peers(&self) -> Vec<u64> {
         let mut peers = vec![BTreeSet::<u64>::new(); self.nodes.len()];
         for group in &self.groups {
@@ -149,7 +152,7 @@ impl World {
     }
 }
 
-/// The median of some calls.
+/// Returns the median duration of repeated calls.
 fn time<T>(call: impl Fn() -> T) -> Duration {
     let mut times = [(); 21].map(|()| {
         let began = Instant::now();
@@ -168,12 +171,12 @@ fn main() -> Result<(), Box<dyn Error>> {
     }
     println!("{nodes} nodes in {ZONES} zones, {namespaces} namespaces of {REPLICAS} replicas\n");
     println!(
-        "| | moves | at least | GiB moved | to plan one | handovers, in rounds | replicas of a node | leaders \
-         | most bytes / mean | not in {REPLICAS} zones |\n|---|---|---|---|---|---|---|---|---|---|"
+        "| | moves | minimum | GiB moved | planning per move | transfers in rounds | replicas per node | leaders \
+         | max / mean bytes | not in {REPLICAS} zones |\n|---|---|---|---|---|---|---|---|---|---|"
     );
     let mut world = World::new(nodes, namespaces)?;
     println!("| as created | | | | | | {} |", world.quality());
-    world.settle("evened out", 0);
+    world.settle("balanced", 0);
     world.join(CHANGED);
     world.settle(&format!("{CHANGED} nodes join"), CHANGED * (namespaces * REPLICAS as u64 / (nodes + CHANGED)));
     let held = world.leave(1, NodeState::Draining);
@@ -182,9 +185,9 @@ fn main() -> Result<(), Box<dyn Error>> {
     world.settle(&format!("{CHANGED} die"), held);
 
     let (fewest, mean, most) = world.range(&world.peers());
-    println!("\nA node shares groups with {fewest} to {most} others, {mean:.0} in the mean.");
+    println!("\nA node shares groups with {fewest} to {most} others, {mean:.0} on average.");
     let World { nodes, groups, .. } = &world;
-    println!("One call, when all is even:");
+    println!("Time per call on a balanced cluster:");
     println!("  place          {:.2?}", time(|| place(nodes, groups, REPLICAS, &[])));
     println!("  next_move      {:.2?}", time(|| next_move(nodes, groups)));
     println!("  next_handover  {:.2?}", time(|| next_handover(0, nodes, groups)));

@@ -1,7 +1,9 @@
-//! Moves for the nodes' sake: they even out replicas, and then bytes. None spreads a group worse over zones.
+//! Plans replica moves that balance the cluster, first by replica count and then by data size, without reducing zone
+//! diversity.
 //!
-//! Why it ends: a move for the count lessens the sum of the squares of the nodes' counts. A move for bytes, together with the one
-//! for the count that it may call for, does not raise that sum, and lessens the same sum of their bytes.
+//! Balancing always terminates. Let C be the sum of the squared replica counts of all nodes, and B the sum of their
+//! squared data sizes. A move that balances counts reduces C. A move that balances data size, together with any
+//! compensating move that it triggers, reduces B and does not increase C.
 
 use std::cmp::Reverse;
 
@@ -10,39 +12,42 @@ use crate::cluster::Member;
 use crate::layout::Layout;
 use crate::targets::Targets;
 
-/// A node is relieved of bytes only if it holds more than so much of the mean.
+/// The threshold for rebalancing by data size, as a percentage of the mean data size per node. Replicas are moved off a
+/// node only if its data size exceeds this threshold.
 const FULL_PERCENT_OF_MEAN: i128 = 120;
-/// Who takes the bytes ends with at most so much of what the giver had. So queues that swell and shrink send nothing back.
-const TAKER_PERCENT_OF_GIVER_MAX: i128 = 80;
-/// A smaller replica is not worth a move for its bytes.
+/// After a replica move, the target node may hold at most this percentage of the data that the source node held before
+/// the move. This margin prevents replicas from moving back and forth as queue sizes fluctuate.
+const TARGET_PERCENT_OF_SOURCE_MAX: i128 = 80;
+/// The minimum size of a replica that may be moved to balance data across nodes.
 const MOVED_BYTES_MIN: u64 = 64 << 20;
-/// Nor is one that is less than so much of what its node holds.
-const MOVED_PERCENT_OF_GIVER_MIN: i128 = 1;
-/// Trying a move out may take a look at all groups.
+/// The minimum replica size for rebalancing by data size, as a percentage of the data on the source node. Smaller
+/// replicas are not worth moving.
+const MOVED_PERCENT_OF_SOURCE_MIN: i128 = 1;
+/// The maximum number of candidate moves to simulate. Each simulation may scan all groups.
 const TRIALS_MAX: usize = 16;
 
-/// The next move that evens the nodes out.
+/// Returns the next move that improves the balance between nodes.
 pub(crate) fn next(layout: Layout) -> Option<Change> {
     let mut balancer = Balancer::new(layout);
     let (shift, reason) = match balancer.by_count() {
         Some(shift) => (shift, Reason::Count),
         None => (balancer.by_bytes()?, Reason::Bytes),
     };
-    Some(Change { group: shift.group, seat: Some(shift.seat), to: Some(shift.to), reason })
+    Some(Change { group: shift.group, slot: Some(shift.slot), to: Some(shift.to), reason })
 }
 
-/// A replica goes from one node to another.
+/// A candidate move of one replica between two nodes.
 #[derive(Clone, Copy)]
 struct Shift {
     group: usize,
-    seat: usize,
+    slot: usize,
     from: usize,
     to: usize,
 }
 
 struct Balancer<'a> {
     layout: Layout<'a>,
-    /// For each node, group and seat of the replicas that can be moved now.
+    /// For each node, the replicas that can currently be moved, as `(group index, index in the group's node list)`.
     movable: Vec<Vec<(usize, usize)>>,
 }
 
@@ -50,137 +55,148 @@ impl<'a> Balancer<'a> {
     fn new(layout: Layout<'a>) -> Self {
         let mut movable: Vec<_> = layout.cluster.members.iter().map(|node| Vec::with_capacity(node.replicas)).collect();
         for group in (0..layout.groups.len()).filter(|&group| layout.is_ready(group)) {
-            for (seat, &node) in layout.nodes_of(group).iter().enumerate() {
-                movable[node].push((group, seat));
+            for (slot, &node) in layout.nodes_of(group).iter().enumerate() {
+                movable[node].push((group, slot));
             }
         }
         Self { layout, movable }
     }
 
-    /// From the node with the most replicas that can give one, to the one with the fewest that can take it.
+    /// Finds a move that evens out replica counts. Among the eligible nodes, the source has the most replicas and the
+    /// destination has the fewest.
     ///
-    /// Among nodes with as many, a replica that clearly evens the bytes out, or else the smallest. Which node is the fullest changes
-    /// from one minute to the next: by that alone, a big replica that has just been moved for its bytes could be sent back.
+    /// Prefers a move that also significantly improves the balance of data. If there is none, picks the smallest
+    /// replica. Always moving a replica off the node with the most data would be unstable, because size fluctuations
+    /// could send a large replica back and forth.
     fn by_count(&self) -> Option<Shift> {
         let layout = &self.layout;
         let targets = Targets::new(layout, Member::load);
         let fewest = layout.cluster.up().map(|node| layout.member(node).replicas).min()?;
-        let mut givers: Vec<_> =
+        let mut sources: Vec<_> =
             layout.cluster.up().filter(|&node| layout.member(node).replicas >= fewest + 2).collect();
-        givers.sort_by_key(|&node| Reverse(layout.member(node).load()));
+        sources.sort_by_key(|&node| Reverse(layout.member(node).load()));
         let is_level = |one: &usize, other: &usize| layout.member(*one).replicas == layout.member(*other).replicas;
-        givers.chunk_by(is_level).find_map(|level| {
+        sources.chunk_by(is_level).find_map(|level| {
             let mut others = Vec::new();
             for shift in level.iter().filter_map(|&from| self.by_count_from(&targets, from)) {
-                if self.needless_bytes(&shift) == 0 {
+                if self.excess_bytes(&shift) == 0 {
                     return Some(shift);
                 }
                 others.push(shift);
             }
-            others.into_iter().min_by_key(|shift| self.needless_bytes(shift))
+            others.into_iter().min_by_key(|shift| self.excess_bytes(shift))
         })
     }
 
     fn by_count_from(&self, targets: &Targets, from: usize) -> Option<Shift> {
         let layout = &self.layout;
-        let giver = layout.member(from);
-        let shifts = self.shifts(targets, from).filter(|shift| giver.replicas >= layout.member(shift.to).replicas + 2);
+        let source = layout.member(from);
+        let shifts = self.shifts(targets, from).filter(|shift| source.replicas >= layout.member(shift.to).replicas + 2);
         shifts.min_by_key(|shift| {
-            // The replica whose size evens the bytes out as well saves a move for those later.
-            let taker = layout.member(shift.to);
-            let ideal = (giver.bytes - taker.bytes) / (giver.replicas - taker.replicas) as i128;
+            // Prefer a move that also balances the amount of data on the two nodes, to avoid another move later.
+            let target = layout.member(shift.to);
+            let ideal = (source.bytes - target.bytes) / (source.replicas - target.replicas) as i128;
             (
-                taker.replicas,
-                self.needless_bytes(shift),
-                taker.load(),
+                target.replicas,
+                self.excess_bytes(shift),
+                target.load(),
                 (self.bytes(shift) - ideal).abs(),
                 self.cost(shift),
             )
         })
     }
 
-    /// From the node with the most bytes that can be relieved of some.
+    /// Finds a replica move that spreads the data more evenly. Prefers to move a replica off the nodes that hold the
+    /// most data.
     fn by_bytes(&mut self) -> Option<Shift> {
         let layout = &self.layout;
         let targets = Targets::new(layout, |member| member.bytes);
-        let mut givers: Vec<usize> = layout.cluster.up().collect();
-        let all: i128 = givers.iter().map(|&node| layout.member(node).bytes).sum();
-        let mean = all.checked_div(givers.len() as i128)?;
-        givers.retain(|&node| layout.member(node).bytes * 100 > mean * FULL_PERCENT_OF_MEAN);
-        givers.sort_by_key(|&node| Reverse(layout.member(node).bytes));
+        let mut sources: Vec<usize> = layout.cluster.up().collect();
+        let all: i128 = sources.iter().map(|&node| layout.member(node).bytes).sum();
+        let mean = all.checked_div(sources.len() as i128)?;
+        sources.retain(|&node| layout.member(node).bytes * 100 > mean * FULL_PERCENT_OF_MEAN);
+        sources.sort_by_key(|&node| Reverse(layout.member(node).bytes));
         let best_of = |from| {
             self.shifts(&targets, from)
                 .filter(|shift| self.is_worth_it(shift))
                 .min_by_key(|shift| (Reverse(self.bytes_gain(shift)), shift.to, self.cost(shift)))
         };
-        let shifts: Vec<Shift> = givers.into_iter().filter_map(best_of).take(TRIALS_MAX).collect();
-        shifts.into_iter().find(|shift| self.would_last(shift))
+        let shifts: Vec<Shift> = sources.into_iter().filter_map(best_of).take(TRIALS_MAX).collect();
+        shifts.into_iter().find(|shift| self.is_stable(shift))
     }
 
     fn is_worth_it(&self, shift: &Shift) -> bool {
         let bytes = self.bytes(shift);
         bytes >= i128::from(MOVED_BYTES_MIN)
-            && bytes * 100 >= self.layout.member(shift.from).bytes * MOVED_PERCENT_OF_GIVER_MIN
+            && bytes * 100 >= self.layout.member(shift.from).bytes * MOVED_PERCENT_OF_SOURCE_MIN
             && self.evens_bytes(shift)
     }
 
-    /// Whether it does so however the queues swell and shrink.
+    /// Returns whether the move spreads data more evenly across the nodes. The comparison includes a margin, because
+    /// queue sizes fluctuate.
     fn evens_bytes(&self, shift: &Shift) -> bool {
-        let (giver, taker) = (self.layout.member(shift.from).bytes, self.layout.member(shift.to).bytes);
-        (taker + self.bytes(shift)) * 100 <= giver * TAKER_PERCENT_OF_GIVER_MAX
+        let (source, target) = (self.layout.member(shift.from).bytes, self.layout.member(shift.to).bytes);
+        (target + self.bytes(shift)) * 100 <= source * TARGET_PERCENT_OF_SOURCE_MAX
     }
 
-    /// What is copied for the counts' sake alone.
-    fn needless_bytes(&self, shift: &Shift) -> i128 {
+    /// Returns the cost of moving a replica: 0 if the move spreads the data more evenly, or the number of bytes to copy
+    /// otherwise.
+    fn excess_bytes(&self, shift: &Shift) -> i128 {
         if self.evens_bytes(shift) { 0 } else { self.bytes(shift) }
     }
 
-    /// Counts go before bytes, so a move that upsets them is answered by another. The two are an exchange of a big replica for a
-    /// small one, unless the answer undoes what was gained. Sizes will have changed by then, so only a small answer is counted on:
-    /// what [`Self::by_count`] takes in its place is smaller still, or evens the bytes out.
-    fn would_last(&mut self, shift: &Shift) -> bool {
+    /// Checks that a replica move made to balance data size will not be undone when replica counts are rebalanced.
+    ///
+    /// Balancing replica counts takes priority over balancing data size, so a move that unbalances the counts triggers
+    /// a compensating move. Together, the two moves should swap a large replica for a small one. The second replica
+    /// must be much smaller than the first, to allow for size changes between the moves. It is harmless if
+    /// [`Self::by_count`] later picks a different replica: either that replica is smaller still, or moving it improves
+    /// the data balance.
+    fn is_stable(&mut self, shift: &Shift) -> bool {
         let (count_gain, bytes_gain) = (self.count_gain(shift), self.bytes_gain(shift));
         if count_gain >= 0 {
             return true;
         }
         self.apply(shift);
-        let lasts = self.by_count().is_some_and(|answer| {
-            let bytes_lost = self.bytes_gain(&answer).saturating_neg();
-            let is_much_smaller = self.bytes(&answer) <= self.bytes(shift) / 2;
-            count_gain + self.count_gain(&answer) >= 0 && is_much_smaller && bytes_lost <= bytes_gain / 2
+        let lasts = self.by_count().is_some_and(|follow_up| {
+            let bytes_lost = self.bytes_gain(&follow_up).saturating_neg();
+            let is_much_smaller = self.bytes(&follow_up) <= self.bytes(shift) / 2;
+            count_gain + self.count_gain(&follow_up) >= 0 && is_much_smaller && bytes_lost <= bytes_gain / 2
         });
         self.apply(&Shift { from: shift.to, to: shift.from, ..*shift });
         lasts
     }
 
     fn shifts(&self, targets: &Targets, from: usize) -> impl Iterator<Item = Shift> {
-        self.movable[from].iter().flat_map(move |&(group, seat)| {
-            targets.no_worse(&self.layout, group, seat).map(move |to| Shift { group, seat, from, to })
+        self.movable[from].iter().flat_map(move |&(group, slot)| {
+            targets.no_worse(&self.layout, group, slot).map(move |to| Shift { group, slot, from, to })
         })
     }
 
     fn apply(&mut self, shift: &Shift) {
-        self.layout.reseat(shift.group, shift.seat, shift.to);
+        self.layout.reassign(shift.group, shift.slot, shift.to);
         self.movable[shift.from].retain(|&(group, _)| group != shift.group);
-        self.movable[shift.to].push((shift.group, shift.seat));
+        self.movable[shift.to].push((shift.group, shift.slot));
     }
 
     fn bytes(&self, shift: &Shift) -> i128 {
         self.layout.groups[shift.group].bytes.into()
     }
 
-    /// Of moves that do the same good, the one that copies least and leaves its leader alone.
+    /// Returns a tie-breaking key that prefers moves that copy less data and leave the leader in place.
     fn cost(&self, shift: &Shift) -> (u64, bool, u64) {
         let placed = &self.layout.groups[shift.group];
         (placed.bytes, self.layout.leader(shift.group) == Some(shift.from), placed.group_id)
     }
 
-    /// Half of what the sum of the squares of the counts falls by.
+    /// Measures how much the move evens out replica counts. Imbalance is defined as half the sum of the squared
+    /// per-node counts, and the result is the decrease in imbalance.
     fn count_gain(&self, shift: &Shift) -> i128 {
         self.layout.member(shift.from).replicas as i128 - self.layout.member(shift.to).replicas as i128 - 1
     }
 
-    /// Half of what the sum of the squares of the bytes falls by.
+    /// Measures how much a move improves the balance of data across nodes. Imbalance is defined as the sum of the
+    /// squared data sizes of all nodes. The score is half the reduction in imbalance.
     fn bytes_gain(&self, shift: &Shift) -> i128 {
         let gap = self.layout.member(shift.from).bytes - self.layout.member(shift.to).bytes;
         self.bytes(shift).saturating_mul(gap - self.bytes(shift))

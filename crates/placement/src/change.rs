@@ -1,26 +1,26 @@
-//! A change of one node of one group, and why it is made.
+//! Types that describe placement changes and the reasons for them. Each change adds, removes or replaces one replica.
 
-/// Why a group is moved. The more urgent is the lesser.
+/// The reason for moving a replica. The variants are ordered from most to least urgent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Reason {
-    /// One of its nodes is gone.
+    /// One of the group's nodes is permanently unavailable.
     Gone,
-    /// It has fewer replicas than it is to have.
+    /// The group has fewer replicas than configured.
     TooFewReplicas,
-    /// One of its nodes is being emptied.
+    /// One of the group's nodes is draining.
     Draining,
-    /// It has more replicas than it is to have.
+    /// The group has more replicas than configured.
     TooManyReplicas,
-    /// It can be spread better over zones, or has a replica outside of its zones.
+    /// The group could be spread more evenly across zones, or has a replica outside its allowed zones.
     Zones,
-    /// One of its nodes has at least two replicas more than another.
+    /// A node that hosts this group has at least two more replicas in total than some other node.
     Count,
-    /// One of its nodes has far more bytes than others.
+    /// One of the group's nodes stores far more data than other nodes.
     Bytes,
 }
 
 impl Reason {
-    /// Each of them.
+    /// All reasons, from most to least urgent.
     pub const ALL: [Reason; 7] = [
         Self::Gone,
         Self::TooFewReplicas,
@@ -31,7 +31,7 @@ impl Reason {
         Self::Bytes,
     ];
 
-    /// For logs, and as the label of a metric.
+    /// Returns the name used in logs and metric labels.
     pub fn name(self) -> &'static str {
         match self {
             Self::Gone => "gone",
@@ -45,14 +45,15 @@ impl Reason {
     }
 }
 
-/// A replica is added, removed, or both.
+/// The addition, removal or replacement of one replica.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Change {
-    /// Its place among the groups.
+    /// The index of the group.
     pub group: usize,
-    /// The replica that goes, by its place among the group's nodes: nodes that are not known cannot be told apart otherwise.
-    pub seat: Option<usize>,
-    /// The node that gets one.
+    /// The replica to remove, as an index into the group's node list. A cluster-wide node index would be ambiguous,
+    /// because all unknown nodes map to the same placeholder.
+    pub slot: Option<usize>,
+    /// The node that receives a new replica.
     pub to: Option<usize>,
     pub reason: Reason,
 }

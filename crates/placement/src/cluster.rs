@@ -1,16 +1,16 @@
-//! The nodes, with what each one holds.
+//! An index of the nodes and their load.
 
-use crate::model::{Node, NodeState, Placed};
+use crate::model::{GroupPlacement, Node, NodeState};
 
-/// A node, and the sum of what is placed on it.
+/// A node, with the number and total size of its replicas.
 #[derive(Debug)]
 pub(crate) struct Member {
     pub id: u64,
-    /// Its place in [`Cluster::zones`].
+    /// An index into [`Cluster::zones`].
     pub zone: usize,
     pub state: NodeState,
     pub replicas: usize,
-    /// Wide and signed, so that sums and differences need no care.
+    /// The total size of the node's replicas, as an `i128` so that sums and differences cannot overflow.
     pub bytes: i128,
 }
 
@@ -19,24 +19,24 @@ impl Member {
         self.state == NodeState::Up
     }
 
-    /// The lesser takes a replica first.
+    /// Returns a sort key. The node with the lowest key is the first to receive a replica.
     pub fn load(&self) -> (usize, i128, u64) {
         (self.replicas, self.bytes, self.id)
     }
 }
 
-/// Inside this crate a node is known by its place in `members`.
+/// The nodes and zones of a cluster. This crate identifies a node by its index in `members`.
 #[derive(Debug)]
 pub(crate) struct Cluster<'a> {
-    /// In the order of their ids. One more at the end stands for all nodes that are not known.
+    /// The nodes, sorted by ID, followed by one placeholder for all unknown nodes.
     pub members: Vec<Member>,
-    /// In the order of their names. There is one at least.
+    /// The sorted zone names. Never empty.
     pub zones: Vec<&'a str>,
     ids: Vec<u64>,
 }
 
 impl<'a> Cluster<'a> {
-    /// The nodes, with nothing on them.
+    /// Creates a cluster with no replicas.
     pub fn new(nodes: &'a [Node]) -> Self {
         let mut zones: Vec<&str> = nodes.iter().map(|node| node.zone.as_str()).chain([""]).collect();
         zones.sort_unstable();
@@ -64,9 +64,9 @@ impl<'a> Cluster<'a> {
         (0..self.members.len()).filter(|&node| self.members[node].is_up())
     }
 
-    /// The group's leader, if it has one that answers.
-    pub fn leader_of(&self, group: &Placed) -> Option<usize> {
-        group.leader.map(|id| self.find(id)).filter(|&node| self.members[node].state.answers())
+    /// Returns the Raft group's leader, or `None` if the leader is unknown or unreachable.
+    pub fn leader_of(&self, group: &GroupPlacement) -> Option<usize> {
+        group.leader.map(|id| self.find(id)).filter(|&node| self.members[node].state.is_reachable())
     }
 
     pub fn add_replica(&mut self, node: usize, bytes: u64) {

@@ -1,31 +1,36 @@
-//! Why a group cannot be placed.
+//! Placement errors.
 
-/// Why a group cannot be placed.
+/// An error returned when a Raft group's replicas cannot be assigned to nodes.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PlacementError {
-    /// No replicas were asked for.
+    /// The requested replica count is zero.
     #[error("`replicas` must be at least 1")]
     NoReplicas,
-    /// A zone has no node, or only such as are draining or gone.
-    #[error("`zones` names `{zone}`, but no node that takes replicas is in that zone")]
+    /// A requested zone has no nodes, or all of its nodes are draining or permanently lost.
+    #[error("`zones` includes `{zone}`, but no node in that zone can host a replica; add a node or remove the zone")]
     EmptyZone {
-        /// The first such zone.
+        /// The first requested zone without an eligible node.
         zone: String,
     },
-    /// There are fewer nodes than replicas.
-    #[error("`replicas` is {replicas}, but only {nodes} of the nodes can take one")]
+    /// There are fewer eligible nodes than replicas.
+    #[error(
+        "`replicas` is {replicas}, but only {nodes} of the nodes can host a replica; add nodes or lower `replicas`"
+    )]
     TooFewNodes {
-        /// As many were asked for.
+        /// The requested replica count.
         replicas: usize,
-        /// Those in the group's zones that are neither draining nor gone.
+        /// The number of nodes in the allowed zones that are neither draining nor permanently lost.
         nodes: usize,
     },
-    /// There are nodes enough, but the group could elect no leader now.
-    #[error("`replicas` is {replicas}, which needs {} nodes up, but only {up} of those that can take one answer", replicas / 2 + 1)]
+    /// There are enough eligible nodes, but too few are up to elect a leader.
+    #[error(
+        "not enough eligible nodes are running: a quorum of {replicas} replicas requires {} (found {up})",
+        replicas / 2 + 1
+    )]
     TooFewUp {
-        /// As many were asked for.
+        /// The requested replica count.
         replicas: usize,
-        /// The nodes in the group's zones that are up.
+        /// The number of running nodes in the allowed zones.
         up: usize,
     },
 }

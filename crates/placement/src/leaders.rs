@@ -1,39 +1,44 @@
-//! Spreads leaders over the nodes.
+//! Balances leadership across nodes.
 //!
-//! Every node works out the same plan for all, and does its own part of it. So they do not all rush at the node that leads least.
-//! It ends when no node can pass a leader on, directly or along a chain of others, to one that leads two fewer. Then the most that
-//! any node leads is as little as the placement allows (Harvey, Ladner, Lovász and Tamir, *Semi-matchings for bipartite graphs
-//! and load balancing*, 2003).
+//! Every node computes the same cluster-wide plan and executes only its own transfers. This prevents all nodes from
+//! transferring leadership to the least loaded node at the same time.
+//!
+//! Balancing stops when no node can pass leadership, directly or through a chain of transfers, to a node that leads at
+//! least two fewer Raft groups. The busiest node then leads as few groups as the replica placement allows (Harvey,
+//! Ladner, Lovász and Tamir, *Semi-matchings for bipartite graphs and load balancing*, 2003).
 
 use std::cmp::Reverse;
 use std::collections::VecDeque;
 
 use crate::cluster::Cluster;
 use crate::layout::Layout;
-use crate::model::{Node, NodeState, Placed};
+use crate::model::{GroupPlacement, Node, NodeState};
 
-/// A group that another node is to lead.
+/// A planned leadership transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Handover {
-    /// The group.
+    /// The ID of the group.
     pub group_id: u64,
-    /// One of its nodes, which is up.
+    /// The node ID of the new leader. The node is up and is a member of the group.
     pub to: u64,
 }
 
-/// Which of the groups that the node `own_id` leads it should hand over now, if any. A draining node hands over all that it can.
+/// Returns the next leadership transfer for node `own_id`, if any. A draining node gives up leadership of as many Raft
+/// groups as possible.
 ///
-/// Groups that are moving keep their leaders. What the node knows of others may be a little old, but a group that it has handed
-/// over must no longer be given as its own.
-pub fn next_handover(own_id: u64, nodes: &[Node], placed: &[Placed]) -> Option<Handover> {
+/// Groups with a replica move in progress keep their leaders. Information about other nodes may be slightly stale, but
+/// `placed` must reflect all transfers that node `own_id` has already made.
+pub fn next_handover(own_id: u64, nodes: &[Node], placed: &[GroupPlacement]) -> Option<Handover> {
     next_handovers(nodes, placed).into_iter().find_map(|(from, handover)| (from == own_id).then_some(handover))
 }
 
-/// What [`next_handover`] says on each node for which it says something, with that node's id.
-pub fn next_handovers(nodes: &[Node], placed: &[Placed]) -> Vec<(u64, Handover)> {
+/// Computes [`next_handover`] for all nodes. Returns each planned leadership transfer, paired with the ID of the node
+/// that should start it.
+pub fn next_handovers(nodes: &[Node], placed: &[GroupPlacement]) -> Vec<(u64, Handover)> {
     let leaders = Leaders::new(Layout::new(Cluster::new(nodes), placed));
     let mut steps = leaders.direct_steps();
-    // A step along a chain gains nothing by itself, so it is not taken on a guess.
+    // If no single leadership transfer improves the balance, try a chain of transfers. A chain helps only if it runs to
+    // completion, so do not start one while a leader election is pending.
     if steps.is_empty() && leaders.may_win.iter().all(|&groups| groups == 0) {
         steps.extend(leaders.step_along_chain());
     }
@@ -49,9 +54,10 @@ struct Step {
 
 struct Leaders<'a> {
     layout: Layout<'a>,
-    /// For each node, the groups that it leads, in the order of their ids.
+    /// For each node, the groups that it leads, sorted by ID.
     led: Vec<Vec<usize>>,
-    /// For each node, how many groups it may lead already without that being known.
+    /// For each node, the number of its Raft groups that have no known leader. The node may already have won the
+    /// election in any of these groups.
     may_win: Vec<usize>,
 }
 
@@ -63,7 +69,9 @@ impl<'a> Leaders<'a> {
             let nodes = layout.nodes_of(group);
             match layout.leader(group) {
                 Some(leader) => led[leader].push(group),
-                None if layout.members_of(group).filter(|member| member.state.answers()).count() > nodes.len() / 2 => {
+                None if layout.members_of(group).filter(|member| member.state.is_reachable()).count()
+                    > nodes.len() / 2 =>
+                {
                     nodes.iter().for_each(|&node| may_win[node] += 1);
                 }
                 None => {}
@@ -75,7 +83,7 @@ impl<'a> Leaders<'a> {
         Self { layout, led, may_win }
     }
 
-    /// All handovers that a node could make.
+    /// Returns every leadership transfer that node `from` could make.
     fn steps(&self, from: usize) -> impl Iterator<Item = Step> {
         self.led[from].iter().filter(|&&group| self.layout.is_ready(group)).flat_map(move |&group| {
             let group_id = self.layout.groups[group].group_id;
@@ -84,19 +92,21 @@ impl<'a> Leaders<'a> {
         })
     }
 
-    /// At most one for each node. Each is a gain, whichever of the others are made.
+    /// Returns at most one leadership transfer per node. Each transfer distributes the leaders more evenly, whether or
+    /// not the other transfers are executed.
     fn direct_steps(&self) -> Vec<Step> {
         let is_draining = |node| self.layout.member(node).state == NodeState::Draining;
         let mut at_most: Vec<usize> = self.led.iter().zip(&self.may_win).map(|(led, more)| led.len() + more).collect();
-        let mut givers: Vec<usize> = (0..self.led.len()).collect();
-        givers.sort_by_key(|&node| Reverse((is_draining(node), self.led[node].len())));
+        let mut sources: Vec<usize> = (0..self.led.len()).collect();
+        sources.sort_by_key(|&node| Reverse((is_draining(node), self.led[node].len())));
         let share = self.layout.groups.len().div_ceil(self.layout.cluster.up().count().max(1));
         let mut is_served = vec![false; self.led.len()];
         let mut steps = Vec::new();
-        for from in givers {
+        for from in sources {
             let Some(step) = self.steps(from).min_by_key(|step| (at_most[step.to], step.to)) else { continue };
             let leads = self.led[from].len();
-            // A node within its share leaves the gap to a busier one, which may have filled it by now.
+            // If a transfer from a busier node to this target is already planned, the target may have no capacity left.
+            // In that case, plan another one only if `from` leads more than its fair share of groups.
             if is_draining(from) || (leads >= at_most[step.to] + 2 && (leads > share || !is_served[step.to])) {
                 is_served[step.to] = true;
                 at_most[step.to] += 1;
@@ -106,14 +116,17 @@ impl<'a> Leaders<'a> {
         steps
     }
 
-    /// The last step of the shortest chain from a node to one that leads two fewer, beginning with those that lead most.
+    /// Finds the shortest chain of leadership transfers from a busy node to a node that leads at least two fewer
+    /// groups. Tries the busiest nodes first, and returns the last transfer in the chain.
     ///
-    /// The last, so that no node leads more than the first one meanwhile. Afterwards the chain is shorter, so this ends.
+    /// The transfers run in reverse order, so that no node temporarily leads more groups than the first node in the
+    /// chain. Each transfer shortens the chain, so balancing always terminates.
     fn step_along_chain(&self) -> Option<Step> {
         let leads = |node: usize| self.led[node].len();
         let mut nodes: Vec<usize> = self.layout.cluster.up().collect();
         nodes.sort_by_key(|&node| Reverse(leads(node)));
-        // What led nowhere from nodes that lead more leads nowhere from the others: each node is looked at once.
+        // Visit each node only once. The searches start at progressively less busy nodes, so a dead end in one search
+        // is also a dead end in every later search.
         let mut seen = vec![false; self.led.len()];
         for equals in nodes.chunk_by(|&one, &other| leads(one) == leads(other)) {
             let level = leads(equals[0]);

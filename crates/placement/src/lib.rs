@@ -1,29 +1,33 @@
-//! Decides which nodes hold a namespace's Raft group, which one leads it, and what to move next.
+//! Decides which nodes host each namespace's Raft group, which node leads the group, and which replica to move next.
 //!
-//! All of it is pure and keeps nothing between calls. The answer follows from the nodes and groups that are given, in whatever
-//! order. So a new leader of the cluster goes on where the old one stopped, and nodes that know the same agree without a word.
+//! All functions are pure: the result depends only on the given nodes and groups, and not on their order. A new cluster
+//! leader can therefore resume where the old one stopped, and nodes with the same input agree without coordination.
 //!
-//! - [`place`] finds the nodes for a new group; [`check_room`] says whether there are enough.
-//! - [`next_move`] changes one node of one group. Asked again and again, it comes to an end.
-//! - [`next_handover`] tells a node which of the groups that it leads another should lead.
+//! - [`place`] chooses the nodes for a new group, and [`check_capacity`] checks that there are enough nodes.
+//! - [`next_move`] changes one replica of one group. Applying it repeatedly always terminates.
+//! - [`next_handover`] chooses a group whose leadership a node should transfer.
 //!
-//! Replicas are spread over zones first, then by their count, then by their bytes.
+//! The goals, in priority order, are zone diversity, equal replica counts per node, and equal data size per node.
+//!
+//! The modules are layered. `model`, `error` and `change` define the data types. `cluster`, `layout` and `targets`
+//! build indexes over the input. `repair` and `balance` propose changes. `placer`, `moves` and `leaders` are the entry
+//! points.
 
-mod balance;
+mod model;
+mod error;
 mod change;
 mod cluster;
-mod error;
 mod layout;
-mod leaders;
-mod model;
-mod moves;
-mod placer;
-mod repair;
 mod targets;
+mod repair;
+mod balance;
+mod placer;
+mod moves;
+mod leaders;
 
 pub use change::Reason;
 pub use error::PlacementError;
 pub use leaders::{Handover, next_handover, next_handovers};
-pub use model::{Node, NodeState, Placed};
+pub use model::{GroupPlacement, Node, NodeState};
 pub use moves::{Move, next_move};
-pub use placer::{Placer, check_room, place};
+pub use placer::{Placer, check_capacity, place};

@@ -1,31 +1,31 @@
-//! What the caller knows of nodes and groups.
+//! The planner's input: nodes and groups.
 
 /// A member of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Node {
-    /// No two nodes have the same.
+    /// The unique node ID.
     pub id: u64,
-    /// What fails together. The nodes that have none are one zone.
+    /// The node's failure domain. Nodes with an empty zone name are treated as being in the same zone.
     pub zone: String,
-    /// Whether it keeps and takes replicas.
+    /// The node's availability for placement.
     pub state: NodeState,
 }
 
-/// Whether a node keeps and takes replicas.
+/// The availability of a node for placement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NodeState {
-    /// It answers, and takes replicas and leaders.
+    /// The node is reachable. It can host new replicas and become a leader.
     Up,
-    /// It does not answer, but may come back: it keeps what it has, and takes nothing.
+    /// The node is unreachable but may recover. It keeps its replicas and receives no new ones.
     Silent,
-    /// It answers, and is to be emptied.
+    /// The node is reachable, and its replicas are being moved to other nodes.
     Draining,
-    /// It is given up: its replicas are made anew elsewhere.
+    /// The node is considered permanently lost. Its replicas are rebuilt on other nodes.
     Gone,
 }
 
 impl NodeState {
-    pub(crate) fn answers(self) -> bool {
+    pub(crate) fn is_reachable(self) -> bool {
         matches!(self, Self::Up | Self::Draining)
     }
 
@@ -34,28 +34,29 @@ impl NodeState {
     }
 }
 
-/// A group, and where it is.
+/// A Raft group and the nodes that hold its replicas.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Placed {
-    /// No two groups have the same.
+pub struct GroupPlacement {
+    /// The unique group ID.
     pub group_id: u64,
-    /// On how many nodes it is to be.
+    /// The desired number of replicas.
     pub replicas: usize,
-    /// It is placed in these zones only. Empty: in any.
+    /// The zones in which replicas are allowed. If empty, all zones are allowed.
     pub zones: Vec<String>,
-    /// The nodes that it is on, or is being moved to. One that is not among the cluster's is [`NodeState::Gone`].
+    /// The nodes that host the group, or that will host it once the current move completes. A node that is not in the
+    /// cluster is treated as [`NodeState::Gone`].
     pub nodes: Vec<u64>,
-    /// Who leads it, if that is known. A leader that does not answer is as good as none.
+    /// The leader's node ID, if known. An unreachable leader is ignored.
     pub leader: Option<u64>,
-    /// Of one replica.
+    /// The size of one replica, in bytes.
     pub bytes: u64,
-    /// Whether its last move is still under way.
+    /// Whether a replica move is in progress for this Raft group.
     pub is_moving: bool,
-    /// Whether that has taken far longer than it should.
+    /// Whether the move in progress has taken much longer than expected.
     pub is_overdue: bool,
 }
 
-/// Whether a group that is bound to `zones` may be in `zone`.
+/// Returns true if a group restricted to `zones` may have a replica in `zone`.
 pub(crate) fn allows(zones: &[String], zone: &str) -> bool {
     zones.is_empty() || zones.iter().any(|allowed| allowed == zone)
 }

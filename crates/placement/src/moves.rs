@@ -1,51 +1,54 @@
-//! Which group is moved next, if any.
+//! Selects the next replica move.
 
 use crate::change::{Change, Reason};
 use crate::cluster::{Cluster, Member};
 use crate::layout::Layout;
-use crate::model::{Node, NodeState, Placed};
+use crate::model::{GroupPlacement, Node, NodeState};
 use crate::targets::Targets;
 use crate::{balance, repair};
 
-/// Where a group is to be.
+/// A new placement for a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Move {
-    /// The group.
+    /// The ID of the group.
     pub group_id: u64,
-    /// All its nodes: those that it has, with one more, one less, or one replaced.
+    /// The group's complete new node list, with one node added, removed or replaced.
     pub nodes: Vec<u64>,
-    /// Why.
+    /// The reason for the move.
     pub reason: Reason,
 }
 
-/// The most urgent move, in the order of [`Reason`]. None if all is as good as it gets, or a move is under way.
+/// Returns the most urgent move, as ordered by [`Reason`]. Returns `None` if the placement cannot be improved or a move
+/// is in progress.
 ///
-/// - Only a node that is up gets a replica, and no group is taken below the replicas that it is to have.
-/// - Only a group with a leader is moved.
-/// - A move that is overdue, has no leader, or a node that does not answer, holds no other up. If that node is gone, it is replaced.
-/// - While a node is silent, nothing is moved for zones, counts or bytes; and its own groups only to replace a node that is gone.
-pub fn next_move(nodes: &[Node], placed: &[Placed]) -> Option<Move> {
+/// - Only nodes that are up receive replicas, and no group is reduced below its desired replica count.
+/// - Only groups with a leader are moved.
+/// - A move in progress does not block other moves if it is overdue, its group has no leader, or it involves an
+///   unreachable node. A node that is permanently lost is replaced even during a move.
+/// - While any node is temporarily unreachable (`Silent`), balancing by zone, replica count and data size is suspended.
+///   That node's groups are changed only to replace a permanently lost node.
+pub fn next_move(nodes: &[Node], placed: &[GroupPlacement]) -> Option<Move> {
     let cluster = Cluster::new(nodes);
-    if placed.iter().any(|group| is_under_way(&cluster, group)) {
+    if placed.iter().any(|group| is_in_progress(&cluster, group)) {
         return None;
     }
     let layout = Layout::new(cluster, placed);
     let ids: Vec<u64> = layout.cluster.members.iter().map(|member| member.id).collect();
-    let Change { group, seat, to, reason } = next_change(layout)?;
+    let Change { group, slot, to, reason } = next_change(layout)?;
 
     let mut nodes = placed[group].nodes.clone();
-    if let Some(seat) = seat {
-        nodes.remove(seat);
+    if let Some(slot) = slot {
+        nodes.remove(slot);
     }
     nodes.extend(to.map(|node| ids[node]));
     Some(Move { group_id: placed[group].group_id, nodes, reason })
 }
 
-fn is_under_way(cluster: &Cluster, group: &Placed) -> bool {
+fn is_in_progress(cluster: &Cluster, group: &GroupPlacement) -> bool {
     group.is_moving
         && !group.is_overdue
         && cluster.leader_of(group).is_some()
-        && group.nodes.iter().all(|&id| cluster.members[cluster.find(id)].state.answers())
+        && group.nodes.iter().all(|&id| cluster.members[cluster.find(id)].state.is_reachable())
 }
 
 fn next_change(layout: Layout) -> Option<Change> {
@@ -53,7 +56,7 @@ fn next_change(layout: Layout) -> Option<Change> {
     if let Some(change) = repair::most_urgent(&layout, &targets) {
         return Some(change);
     }
-    // What is even depends on whether that node comes back.
+    // Suspend balancing, because the best placement depends on whether the unreachable node recovers.
     if layout.cluster.members.iter().any(|member| member.state == NodeState::Silent) {
         return None;
     }

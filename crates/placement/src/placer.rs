@@ -1,11 +1,12 @@
-//! Finds the nodes for a new group.
+//! Chooses the nodes for a new Raft group.
 
 use crate::cluster::Cluster;
 use crate::error::PlacementError;
-use crate::model::{Node, NodeState, Placed, allows};
+use crate::model::{GroupPlacement, Node, NodeState, allows};
 
-/// Whether a group of so many `replicas` in these `zones` (none: any) has room. Silent nodes count: they may come back.
-pub fn check_room(nodes: &[Node], replicas: usize, zones: &[String]) -> Result<(), PlacementError> {
+/// Checks that the given zones have enough nodes for the requested number of replicas. If `zones` is empty, all zones
+/// are considered. Temporarily unreachable nodes are counted, because they may recover.
+pub fn check_capacity(nodes: &[Node], replicas: usize, zones: &[String]) -> Result<(), PlacementError> {
     if replicas == 0 {
         return Err(PlacementError::NoReplicas);
     }
@@ -19,10 +20,17 @@ pub fn check_room(nodes: &[Node], replicas: usize, zones: &[String]) -> Result<(
     }
 }
 
-/// The nodes for a new group: in as many zones as can be, then those with the fewest replicas, then with the fewest bytes.
+/// Chooses the nodes for a new Raft group, spreading the replicas over as many zones as possible. Within that
+/// constraint, prefers the nodes with the fewest replicas, and breaks ties in favor of those with the least data.
 ///
-/// The first one is to lead: it leads the fewest. Silent nodes are taken only if too few are up, and only as a minority.
-pub fn place(nodes: &[Node], placed: &[Placed], replicas: usize, zones: &[String]) -> Result<Vec<u64>, PlacementError> {
+/// The first node in the result should become the leader, because it currently leads the fewest groups. Temporarily
+/// unreachable nodes are used only if too few nodes are up, and only for a minority of the replicas.
+pub fn place(
+    nodes: &[Node],
+    placed: &[GroupPlacement],
+    replicas: usize,
+    zones: &[String],
+) -> Result<Vec<u64>, PlacementError> {
     let mut placer = Placer::new(nodes);
     for group in placed {
         placer.add(group);
@@ -30,7 +38,7 @@ pub fn place(nodes: &[Node], placed: &[Placed], replicas: usize, zones: &[String
     placer.place(replicas, zones)
 }
 
-/// [`place`] for many groups in a row, without counting all the others anew for each.
+/// An incremental version of [`place`], which does not recount the existing groups each time it places a new one.
 #[derive(Debug)]
 pub struct Placer<'a> {
     nodes: &'a [Node],
@@ -39,14 +47,15 @@ pub struct Placer<'a> {
 }
 
 impl<'a> Placer<'a> {
-    /// For nodes that hold nothing yet.
+    /// Creates a placer in which no node hosts any replicas yet.
     pub fn new(nodes: &'a [Node]) -> Self {
         let cluster = Cluster::new(nodes);
         Self { nodes, leaders: vec![0; cluster.members.len()], cluster }
     }
 
-    /// Counts a group. One without a leader counts as led by its first node, which is about to be elected if it is new.
-    pub fn add(&mut self, group: &Placed) {
+    /// Records the load that an existing Raft group places on its nodes. If the group has no leader, assumes that its
+    /// first node will become the leader, as happens in a new group.
+    pub fn add(&mut self, group: &GroupPlacement) {
         for &id in &group.nodes {
             self.cluster.add_replica(self.cluster.find(id), group.bytes);
         }
@@ -55,9 +64,10 @@ impl<'a> Placer<'a> {
         }
     }
 
-    /// What [`place`] says, given the groups that were added.
+    /// Chooses the nodes for a new Raft group in the same way as [`place`], taking into account the groups added so
+    /// far.
     pub fn place(&self, replicas: usize, zones: &[String]) -> Result<Vec<u64>, PlacementError> {
-        check_room(self.nodes, replicas, zones)?;
+        check_capacity(self.nodes, replicas, zones)?;
         let members = &self.cluster.members;
         let mut free: Vec<usize> = (0..members.len())
             .filter(|&node| members[node].state.keeps_replicas() && allows(zones, self.cluster.zone_name(node)))

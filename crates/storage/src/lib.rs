@@ -1,15 +1,21 @@
-//! Where a node keeps things: the log on raft-engine, the state on RocksDB, snapshots as checkpoints.
+//! A node's persistent storage. Each module uses only those listed before it.
+//!
+//! | module | role |
+//! |---|---|
+//! | [`file`](mod@file) | durable file operations, and a checksummed format for small files |
+//! | [`corruption`] | reporting and recording of corrupt files |
+//! | [`verify`] | verification of RocksDB files against their embedded checksums |
+//! | [`log`] | the Raft logs of all groups, stored in raft-engine |
+//! | [`snapshot`] | snapshots: RocksDB checkpoints with a manifest |
+//! | [`state`] | each group's state, stored in RocksDB |
+//! | [`backup`] | backups: snapshots stored outside the cluster |
+//! | [`data_directory`] | the layout of a node's data directory |
 
-pub mod backup;
-pub mod damage;
-mod disk_full;
-mod durable;
-pub mod enrolment;
-pub mod file_list;
+pub mod file;
+pub mod corruption;
+pub mod verify;
 pub mod log;
-pub mod recovery;
-pub mod replicas;
-mod sealed;
 pub mod snapshot;
 pub mod state;
-pub mod verify;
+pub mod backup;
+pub mod data_directory;

@@ -1,22 +1,24 @@
 //! Verifies RocksDB files against the checksums that RocksDB embedded when it wrote them.
 //!
-//! A checksum taken from a file on disk only proves that the file has not changed since. The embedded checksums are computed in
-//! memory before the write, so they also reveal earlier corruption.
+//! A checksum computed from a file on disk can only detect later changes. The embedded checksums are computed in memory
+//! before the write, so they also reveal earlier corruption.
 //!
-//! This module parses the file formats because RocksDB offers no alternative. The binding does not expose `VerifyChecksum`, an
-//! iterator skips filter blocks, shadowed blobs and cached blocks, and files written by Dwell 0.1.0 have no whole-file checksums.
-//! Only the formats that `state::options` selects are supported.
+//! This module parses the file formats itself, because none of the alternatives work: the `rocksdb` crate does not
+//! expose `VerifyChecksum`; iterators skip filter blocks, shadowed blobs and cached blocks; and files written by Dwell
+//! 0.1.0 have no whole-file checksums. Only the formats configured in `state::options` are supported.
 
 mod blob;
 mod error;
 mod input;
 mod manifest;
+pub mod manifest_framing;
 mod table;
 
 use std::path::{Path, PathBuf};
 
-pub use error::{VerifyError, VerifyErrorKind};
 use input::Input;
+
+pub use error::{VerifyError, VerifyErrorKind};
 
 /// The length and CRC-32 of the bytes that were verified.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -25,7 +27,7 @@ pub(crate) struct FileSummary {
     pub crc32: u32,
 }
 
-/// An incremental verification of one file. Holds one block of the file in memory at a time.
+/// An incremental verifier for one RocksDB file. It holds only one block in memory at a time.
 pub(crate) struct FileVerifier {
     path: PathBuf,
     input: Input,
@@ -42,7 +44,7 @@ enum Format {
     Opaque,
 }
 
-/// Verifies a complete file.
+/// Verifies an entire file in one pass.
 pub(crate) fn verify_file(path: &Path) -> Result<FileSummary, VerifyError> {
     let mut verifier = FileVerifier::open(path)?;
     verifier.advance(u64::MAX)?;
@@ -50,7 +52,7 @@ pub(crate) fn verify_file(path: &Path) -> Result<FileSummary, VerifyError> {
 }
 
 impl FileVerifier {
-    /// Opens a file, whose name determines the format.
+    /// Opens a file for verification. The format is inferred from the file name.
     pub fn open(path: &Path) -> Result<FileVerifier, VerifyError> {
         let open = || {
             let input = Input::open(path)?;
@@ -65,19 +67,21 @@ impl FileVerifier {
         open().map_err(|kind| VerifyError { path: path.to_owned(), kind })
     }
 
-    /// Accepts an incomplete last record in a manifest, to which an open database may be appending.
+    /// Allows the last record of a manifest to be incomplete, because an open database may still be appending to the
+    /// file.
     pub fn allow_appends(&mut self) {
         if let Format::Manifest { is_live } = &mut self.format {
             *is_live = true;
         }
     }
 
-    /// Asks the operating system to drop its cached copy of the file, which would mask corruption on the disk.
+    /// Evicts the file from the operating system's page cache, because a cached copy would hide corruption on the disk.
     pub fn evict_page_cache(&self) {
         self.input.evict_page_cache();
     }
 
-    /// Verifies about `bytes` more bytes, rounded up to a whole block. Returns `true` at the end of the file.
+    /// Verifies the next chunk of the file. The chunk size is `bytes`, rounded up to a whole block. Returns `true` at
+    /// the end of the file.
     pub fn advance(&mut self, bytes: u64) -> Result<bool, VerifyError> {
         let input = &mut self.input;
         let until = input.offset().saturating_add(bytes);
@@ -95,7 +99,7 @@ impl FileVerifier {
         }
     }
 
-    /// Returns the length and checksum of the part verified so far.
+    /// Returns the length and checksum of the data verified so far.
     pub fn summary(&self) -> FileSummary {
         FileSummary { length: self.input.offset(), crc32: self.input.crc32() }
     }

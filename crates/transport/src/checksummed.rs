@@ -1,9 +1,11 @@
-//! Checksums for connections between nodes that do not use TLS.
+//! Checksums for plaintext (non-TLS) connections between nodes.
 //!
-//! TCP's own checksum is weak, and proxies recompute it. This transport verifies every byte before HTTP/2 sees it, which covers
-//! Raft messages, forwarded calls and their headers alike. A mismatch breaks the connection, and callers retry as usual.
+//! TCP's own checksum is weak, and proxies recompute it. This transport verifies every byte before passing it to
+//! HTTP/2, so Raft messages, forwarded RPCs and headers are all protected. A mismatch closes the connection, and
+//! callers retry as usual.
 //!
-//! The client opens with [`HELLO`] and the server echoes it. Dwell 0.1.0 sends HTTP/2 instead, and gets a plain connection.
+//! The client first sends [`HELLO`], and the server echoes it. A peer running Dwell 0.1.0 skips this handshake and
+//! speaks HTTP/2 directly, so its connections have no checksums.
 
 mod stream;
 
@@ -19,10 +21,12 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use self::stream::{ChecksummedStream, OnMismatch};
 use crate::{Connection, Incoming, Transport};
 
-/// Shorter than the preface of either side of HTTP/2, so reading this many bytes never waits for a plain peer.
+/// The greeting that enables checksums. A peer without checksum support sends an HTTP/2 client or server preface
+/// instead. Both prefaces are longer than the greeting, so reading this many bytes never hangs.
 const HELLO: [u8; 8] = *b"DWELLCK1";
 
-/// A transport that detects corruption on another transport's connections. Each connection buffers about 800 KiB at most.
+/// A transport that wraps another transport and adds checksums to the data. Each connection buffers up to about 800
+/// KiB.
 #[derive(Clone)]
 pub struct Checksummed {
     inner: Arc<dyn Transport>,
@@ -30,8 +34,8 @@ pub struct Checksummed {
 }
 
 impl Checksummed {
-    /// Wraps `inner`, which must limit the number of incoming connections and time out silent ones. `on_mismatch` is called for
-    /// each connection that is closed because of corruption.
+    /// Wraps the `inner` transport, which is responsible for limiting incoming connections and timing out silent
+    /// clients. `on_mismatch` is called whenever a connection is closed because of corruption.
     pub fn new(inner: Arc<dyn Transport>, on_mismatch: impl Fn() + Send + Sync + 'static) -> Checksummed {
         Checksummed { inner, on_mismatch: Arc::new(on_mismatch) }
     }
@@ -63,17 +67,20 @@ impl Checksummed {
         let on_mismatch = self.on_mismatch.clone();
         Box::new(move || {
             on_mismatch();
-            tracing::warn!(peer, "closing a peer connection: data was corrupted in transit");
+            tracing::warn!(peer, "data corrupted in transit; closing the peer connection");
             io::Error::new(io::ErrorKind::InvalidData, format!("checksum mismatch in data from {peer}"))
         })
     }
 }
 
-/// Reads the peer's first bytes. A near miss is an error, so that corruption cannot turn the checksums off.
+/// Reads the peer's greeting.
+///
+/// Returns an error if the greeting almost matches `HELLO`, because it was probably corrupted. Accepting it would
+/// silently disable checksums.
 async fn read_hello(connection: &mut Connection, on_mismatch: &OnMismatch) -> io::Result<[u8; HELLO.len()]> {
     let mut hello = [0; HELLO.len()];
     connection.read_exact(&mut hello).await.map_err(|error| match error.kind() {
-        // The probe for dead leaders recognizes a dying process by this kind.
+        // The leader liveness probe relies on this error kind to detect an exiting process.
         io::ErrorKind::UnexpectedEof => io::ErrorKind::ConnectionReset.into(),
         _ => error,
     })?;
@@ -93,7 +100,8 @@ impl Transport for Checksummed {
                 let transport = transport.clone();
                 async move { transport.accept(connection?).await }
             });
-            // Concurrent, so that a silent client delays no other. A failed handshake affects only its own connection.
+            // Run handshakes concurrently so that an idle client cannot delay others. A failed handshake affects only
+            // its own connection.
             Ok(handshakes.buffer_unordered(usize::MAX).filter(|accepted| future::ready(accepted.is_ok())).boxed())
         })
     }
@@ -116,7 +124,7 @@ mod tests {
         Checksummed::new(Arc::new(Tcp::default()), || {})
     }
 
-    /// Returns what a server reads from a client that sends `bytes`.
+    /// Sends `bytes` from a client, and returns the data that the server reads.
     async fn served(bytes: &[u8]) -> io::Result<Vec<u8>> {
         let client = Connection::new(tokio::io::join(Cursor::new(bytes.to_vec()), tokio::io::sink()));
         let mut read = Vec::new();

@@ -1,4 +1,4 @@
-//! TCP, of the operating system.
+//! Plain TCP.
 
 use std::io;
 use std::net::SocketAddr;
@@ -8,33 +8,35 @@ use futures::future::BoxFuture;
 use futures::{Stream, StreamExt};
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::{Connection, Door, Incoming, Place, Remote, Transport};
+use crate::{Connection, ConnectionLimiter, ConnectionSlot, Incoming, Remote, Transport};
 
-/// Pause after a failure to accept, which may be for want of file descriptors and then lasts.
+/// The pause after a failed `accept`. It avoids a busy loop on persistent errors, such as running out of file
+/// descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
-/// TCP without Nagle's algorithm: everything is written in whole frames.
+/// The plain TCP transport. Nagle's algorithm is disabled because callers write whole frames.
 #[derive(Debug, Clone, Default)]
 pub struct Tcp {
-    door: Door,
+    limiter: ConnectionLimiter,
 }
 
 impl Tcp {
-    /// What comes in goes through this door.
-    pub fn behind(door: Door) -> Tcp {
-        Tcp { door }
+    /// Creates a TCP transport that uses `limiter` to limit incoming connections.
+    pub fn with_limiter(limiter: ConnectionLimiter) -> Tcp {
+        Tcp { limiter }
     }
 
-    /// The HTTP/2 connections that come in on a listener that is bound already.
+    /// Accepts HTTP/2 connections on a bound listener.
     pub fn incoming(&self, listener: TcpListener) -> Incoming {
-        self.connections(listener).map(|connection| Ok(connection.must_speak())).boxed()
+        self.connections(listener).map(|connection| Ok(connection.require_preface())).boxed()
     }
 
-    /// Those of any protocol: whoever serves them is to end what says nothing.
+    /// Accepts connections without assuming a particular protocol. The caller is responsible for timing out clients
+    /// that send no data.
     pub fn connections(&self, listener: TcpListener) -> impl Stream<Item = Connection> + Send + use<> {
-        accepted(listener, self.door.clone()).map(|(stream, place)| {
+        accepted(listener, self.limiter.clone()).map(|(stream, slot)| {
             let remote = Remote { address: stream.peer_addr().ok(), ..Remote::default() };
-            Connection::new(stream).with(remote).at(place)
+            Connection::new(stream).with(remote).with_slot(slot)
         })
     }
 }
@@ -50,44 +52,48 @@ impl Transport for Tcp {
     }
 }
 
-/// Connects to host:port.
+/// Connects to `authority`, given as `host:port`.
 pub(crate) async fn connect(authority: &str) -> io::Result<TcpStream> {
     let stream = TcpStream::connect(authority).await?;
     stream.set_nodelay(true)?;
     Ok(stream)
 }
 
-/// The connections that come in, with their places.
-pub(crate) fn accepted(listener: TcpListener, door: Door) -> impl Stream<Item = (TcpStream, Place)> + Send {
-    futures::stream::unfold((listener, door), |(listener, door)| async {
-        Some((accept(&listener, &door).await, (listener, door)))
+/// Returns a stream of accepted connections, each with its permit from the connection limiter.
+pub(crate) fn accepted(
+    listener: TcpListener,
+    limiter: ConnectionLimiter,
+) -> impl Stream<Item = (TcpStream, ConnectionSlot)> + Send {
+    futures::stream::unfold((listener, limiter), |(listener, limiter)| async {
+        Some((accept(&listener, &limiter).await, (listener, limiter)))
     })
 }
 
-/// The next connection that stands and has a place.
-async fn accept(listener: &TcpListener, door: &Door) -> (TcpStream, Place) {
+/// Accepts the next connection, skipping any that are already closed or exceed the connection limit.
+async fn accept(listener: &TcpListener, limiter: &ConnectionLimiter) -> (TcpStream, ConnectionSlot) {
     loop {
         match listener.accept().await {
             Ok((stream, remote)) => {
-                // Or it is gone before it was looked at.
+                // `set_nodelay` fails if the peer has already disconnected.
                 if stream.set_nodelay(true).is_ok()
-                    && let Some(place) = door.enter(remote.ip())
+                    && let Some(slot) = limiter.try_acquire(remote.ip())
                 {
                     limit_unsent(&stream);
-                    return (stream, place);
+                    return (stream, slot);
                 }
             }
             Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
             Err(error) => {
-                tracing::warn!(%error, "a connection could not be accepted");
+                tracing::warn!(%error, "failed to accept a connection");
                 tokio::time::sleep(ACCEPT_PAUSE).await;
             }
         }
     }
 }
 
-/// Limits the data that the kernel queues for a peer that does not read. The default is up to 4 MiB for each socket, which cgroup v2
-/// charges to the process. Data in flight is not limited, so links with high latency keep their throughput.
+/// Limits how much unsent data the kernel buffers for a peer that has stopped reading. By default, each socket can
+/// buffer up to 4 MiB, and cgroup v2 charges this memory to the process. The limit does not apply to data in flight, so
+/// it does not reduce throughput on high-latency links.
 fn limit_unsent(stream: &TcpStream) {
     #[cfg(target_os = "linux")]
     if let Err(error) = socket2::SockRef::from(stream).set_tcp_notsent_lowat(128 * 1024) {

@@ -1,4 +1,4 @@
-//! TLS over TCP: who one is and whom one trusts come from PEM files, which are read again while it runs.
+//! TLS over TCP. Certificates are loaded from PEM files and can be reloaded at runtime.
 
 mod accept;
 mod files;
@@ -14,99 +14,89 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::pki_types::ServerName;
-use tokio_rustls::rustls::server::danger::ClientCertVerifier;
-use tokio_rustls::rustls::{ClientConfig, ServerConfig};
 
+use accept::Acceptor;
+pub use accept::{HandshakeFailures, KnownHosts};
+use files::Material;
 pub use files::{TlsError, TlsFiles};
 
-use crate::{Connection, Door, Incoming, Seldom, Transport, tcp};
+use crate::{Connection, ConnectionLimiter, Incoming, Transport, tcp};
 
-/// Told of each connection that came in and was not agreed on.
-pub type HandshakeFailures = Arc<dyn Fn() + Send + Sync>;
-
-/// The hosts that those who connect must have a certificate of; none: any of a trusted authority will do.
-pub type KnownHosts = Arc<dyn Fn() -> Vec<String> + Send + Sync>;
-
-/// TCP with TLS 1.2 or 1.3 over it, HTTP/2 inside. Cheap to clone; the clones share what was read.
+/// A transport for HTTP/2 over TLS 1.2 or 1.3. Clones are cheap and share the loaded certificates.
 #[derive(Clone)]
 pub struct Tls {
     files: Arc<TlsFiles>,
-    /// The name that servers' certificates must have, instead of the host that is dialled.
+    /// The name to verify server certificates against, instead of the dialed host.
     server_name: Option<String>,
-    current: Arc<watch::Sender<Arc<Material>>>,
-    handshake_failures: Option<HandshakeFailures>,
-    told: Arc<Seldom>,
-    known_hosts: Option<KnownHosts>,
-    door: Door,
-}
-
-/// What the files held when they were read.
-struct Material {
-    /// To see whether they have changed.
-    contents: Vec<Vec<u8>>,
-    /// None without a certificate: then it only dials.
-    server: Option<Arc<ServerConfig>>,
-    /// Looks at the certificates of those who connect; none if they need not have any.
-    clients: Option<Arc<dyn ClientCertVerifier>>,
-    client: Arc<ClientConfig>,
-    expires_at_unix: Option<i64>,
+    acceptor: Acceptor,
 }
 
 impl Tls {
-    /// Reads the files. Errors: [`TlsError`] names the file, and what is wrong with it.
+    /// Loads the certificates and key from `files`.
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`TlsError`] that names the unreadable or invalid file.
     pub fn open(files: TlsFiles) -> Result<Tls, TlsError> {
         let material = files.load()?;
-        Ok(Tls {
-            files: Arc::new(files),
-            server_name: None,
+        let acceptor = Acceptor {
             current: Arc::new(watch::Sender::new(Arc::new(material))),
             handshake_failures: None,
-            told: Arc::default(),
+            log_throttle: Arc::default(),
             known_hosts: None,
-            door: Door::default(),
-        })
+            limiter: ConnectionLimiter::default(),
+        };
+        Ok(Tls { files: Arc::new(files), server_name: None, acceptor })
     }
 
-    /// Servers' certificates must have this name, and not the host that is dialled: for ways that do not lead to the
-    /// servers by their own names, as through a tunnel.
+    /// Verifies server certificates against `name` instead of the dialed host. Use this when connecting indirectly, for
+    /// example through a tunnel.
     pub fn with_server_name(self, name: impl Into<String>) -> Tls {
         Tls { server_name: Some(name.into()), ..self }
     }
 
-    /// Calls this for each connection that comes in and is not agreed on.
-    pub fn on_handshake_failure(self, told: HandshakeFailures) -> Tls {
-        Tls { handshake_failures: Some(told), ..self }
+    /// Sets a callback to run for each incoming connection whose handshake fails.
+    pub fn on_handshake_failure(self, callback: HandshakeFailures) -> Tls {
+        Tls { acceptor: Acceptor { handshake_failures: Some(callback), ..self.acceptor }, ..self }
     }
 
-    /// Takes connections only from those whose certificate names one of these hosts: an authority may sign for others, too.
-    pub fn only_from(self, known_hosts: KnownHosts) -> Tls {
-        Tls { known_hosts: Some(known_hosts), ..self }
+    /// Accepts only certificates issued for one of `known_hosts`, because the CA may also issue certificates to
+    /// unrelated hosts.
+    pub fn with_known_hosts(self, known_hosts: KnownHosts) -> Tls {
+        Tls { acceptor: Acceptor { known_hosts: Some(known_hosts), ..self.acceptor }, ..self }
     }
 
-    /// What comes in goes through this door.
-    pub fn behind(self, door: Door) -> Tls {
-        Tls { door, ..self }
+    /// Limits incoming connections with `limiter`.
+    pub fn with_limiter(self, limiter: ConnectionLimiter) -> Tls {
+        Tls { acceptor: Acceptor { limiter, ..self.acceptor }, ..self }
     }
 
-    /// Reads the files again. True if they have changed: new connections use what they hold now. Those that stand go on, unless their
-    /// certificate is of an authority that is not trusted any more: then they end. After an error everything stays as it was.
+    /// Reloads the TLS files and returns true if they have changed.
+    ///
+    /// New connections use the reloaded files. An existing connection is closed only if the CA that signed the peer's
+    /// certificate is no longer trusted.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a file is unreadable or invalid. The previous configuration then stays in use.
     pub fn reload(&self) -> Result<bool, TlsError> {
         let contents = self.files.read()?;
-        if contents == self.current.borrow().contents {
+        if contents == self.acceptor.current.borrow().contents {
             return Ok(false);
         }
         let material = self.files.build(contents)?;
-        self.current.send_replace(Arc::new(material));
+        self.acceptor.current.send_replace(Arc::new(material));
         Ok(true)
     }
 
-    /// When the own certificate expires, in seconds since 1970. None without one.
+    /// Returns the local certificate's expiry time in seconds since the Unix epoch, or `None` if there is no
+    /// certificate.
     pub fn expires_at_unix(&self) -> Option<i64> {
         self.current().expires_at_unix
     }
 
     fn current(&self) -> Arc<Material> {
-        self.current.borrow().clone()
+        self.acceptor.current.borrow().clone()
     }
 }
 
@@ -122,16 +112,16 @@ impl Transport for Tls {
         let name = self.server_name.clone().unwrap_or_else(|| host_of(&authority).to_owned());
         Box::pin(async move {
             let name = ServerName::try_from(name).map_err(|error| {
-                io::Error::new(ErrorKind::InvalidInput, format!("the host of {authority}: {error}"))
+                io::Error::new(ErrorKind::InvalidInput, format!("invalid host name in {authority}: {error}"))
             })?;
             let stream = tcp::connect(&authority).await?;
-            connector.connect(name, stream).await.map(Connection::new).map_err(told_plainly)
+            connector.connect(name, stream).await.map(Connection::new).map_err(explain_handshake_error)
         })
     }
 
     fn listen(&self, address: SocketAddr) -> BoxFuture<'static, io::Result<Incoming>> {
-        let tls = self.clone();
-        Box::pin(async move { Ok(accept::incoming(TcpListener::bind(address).await?, tls.clone(), tls.door)) })
+        let acceptor = self.acceptor.clone();
+        Box::pin(async move { Ok(accept::incoming(TcpListener::bind(address).await?, acceptor)) })
     }
 
     fn is_secure(&self) -> bool {
@@ -139,19 +129,19 @@ impl Transport for Tls {
     }
 }
 
-/// Without the port, and without the brackets of an IPv6 address.
+/// Returns the host part of `host:port`, without the brackets around an IPv6 address.
 pub fn host_of(authority: &str) -> &str {
     let host = authority.rsplit_once(':').map_or(authority, |(host, _)| host);
     host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host)
 }
 
-/// What a client is told that came by TLS to a port without.
+/// The error message for a TLS client that connects to a plaintext port.
 pub const SPEAKS_NO_TLS: &str =
     "the server does not speak TLS at this port: connect to it without TLS, or configure its certificate";
 
-/// An end in the middle of a handshake is that of the process behind it, and what is not TLS is most likely a port without
-/// it.
-fn told_plainly(error: io::Error) -> io::Error {
+/// Makes a handshake error easier to understand. An EOF is reported as a connection reset, and a non-TLS reply is
+/// reported as [`SPEAKS_NO_TLS`].
+fn explain_handshake_error(error: io::Error) -> io::Error {
     use tokio_rustls::rustls::Error;
     if error.kind() == ErrorKind::UnexpectedEof {
         return io::Error::new(ErrorKind::ConnectionReset, error);

@@ -1,17 +1,18 @@
-//! What a majority of clocks agrees on, by Marzullo's algorithm.
+//! Computes the time that a majority of the nodes' clocks agree on, using Marzullo's algorithm.
 //!
-//! Each clock is a source: an interval in which the true time lies if the clock is right. Of all moments the one that
-//! lies in the most intervals is looked for; the sources that hold it agree, the others are wrong. Then not their
-//! intersection counts, which one clock at its edge could move, but their median: while a majority of all clocks is
-//! right, it lies among the right ones, wherever the wrong ones stand.
+//! Each clock provides an interval that contains the true time if the clock is correct. The algorithm finds the instant
+//! at which the most intervals overlap. Clocks whose intervals contain that instant agree, and all other clocks are
+//! outliers. The result is the median of the agreeing intervals. Their intersection is not used, because a single
+//! borderline clock could shift it. As long as a majority of all clocks is correct, the median lies within the range of
+//! the correct clocks, regardless of what the faulty clocks report.
 
 use crate::types::NodeId;
 
-/// How far from the true time a clock may be that is called right, in microseconds: two that differ by more than twice
-/// that do not agree.
+/// How far a clock may be off and still be considered correct, in microseconds. Two clocks disagree if they differ by
+/// more than twice this value.
 pub(super) const TOLERANCE_US: i64 = 250_000;
 
-/// What one node's clock shows, within bounds.
+/// Lower and upper bounds on the reading of one node's clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Source {
     pub node_id: NodeId,
@@ -19,18 +20,18 @@ pub(super) struct Source {
     pub upper_us: i64,
 }
 
-/// What the agreeing clocks show.
+/// A time estimate derived from the clocks that agree with each other.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Agreement {
-    /// The median of the clocks lies here.
+    /// The lower bound on the median of the clocks.
     pub lower_us: i64,
     pub upper_us: i64,
-    /// Whose clocks agree, in the order of the sources.
+    /// The nodes whose clocks agree, in the order in which they were passed to `agree`.
     pub agreeing: Vec<NodeId>,
 }
 
-/// The agreement of at least `quorum` sources, if there is one. Of two that are equally large the earlier counts: to be
-/// late is the lesser evil.
+/// Returns the time that at least `quorum` clocks agree on, if any. Ties are resolved in favor of the earlier time,
+/// because delivering messages late is safer than delivering them early.
 pub(super) fn agree(sources: &[Source], quorum: usize) -> Option<Agreement> {
     let (begins, ends) = most_common(sources)?;
     let agreeing: Vec<&Source> = sources
@@ -45,20 +46,20 @@ pub(super) fn agree(sources: &[Source], quorum: usize) -> Option<Agreement> {
         bounds.sort_unstable();
         bounds
     };
-    // Of an even number both in the middle.
+    // With an even number of clocks there is no single median, so the bounds span both middle values.
     let lower_us = sorted(|source| source.lower_us)[(agreeing.len() - 1) / 2];
     let upper_us = sorted(|source| source.upper_us)[agreeing.len() / 2];
     Some(Agreement { lower_us, upper_us, agreeing: agreeing.iter().map(|source| source.node_id).collect() })
 }
 
-/// The first of the stretches that lie in the most intervals.
+/// Returns the range that is covered by the largest number of intervals. If there is a tie, returns the earliest range.
 fn most_common(sources: &[Source]) -> Option<(i64, i64)> {
-    // Intervals that only touch have a moment in common: what begins is counted before what ends.
+    // If one interval starts exactly where another ends, sort the start first so that the two count as overlapping.
     let begin = |source: &Source| (source.lower_us - TOLERANCE_US, false);
     let end = |source: &Source| (source.upper_us + TOLERANCE_US, true);
     let mut edges: Vec<(i64, bool)> = sources.iter().flat_map(|source| [begin(source), end(source)]).collect();
     edges.sort_unstable();
-    let (mut inside, mut most, mut stretch) = (0, 0, None);
+    let (mut inside, mut most, mut overlap) = (0, 0, None);
     for (place, (at_us, is_end)) in edges.iter().enumerate() {
         if *is_end {
             inside -= 1;
@@ -67,11 +68,12 @@ fn most_common(sources: &[Source]) -> Option<(i64, i64)> {
         inside += 1;
         if inside > most {
             most = inside;
-            // The next edge ends it, or another interval begins there and takes its place.
-            stretch = edges.get(place + 1).map(|(next_us, _)| (*at_us, *next_us));
+            // The overlap extends to the next interval boundary. If another interval starts there, the next iteration
+            // replaces this result.
+            overlap = edges.get(place + 1).map(|(next_us, _)| (*at_us, *next_us));
         }
     }
-    stretch
+    overlap
 }
 
 #[cfg(test)]
@@ -112,26 +114,26 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_that_is_off_by_less_than_the_tolerance_moves_nothing_either() {
+    fn an_error_within_the_tolerance_does_not_shift_the_agreement() {
         assert_eq!(agreed(&[0, 400, 2], 2), Some((1, 3, vec![1, 2, 3])));
         assert_eq!(agreed(&[0, -400, -2], 2), Some((-3, -1, vec![1, 2, 3])));
     }
 
     #[test]
-    fn no_agreement_is_made_by_a_minority() {
+    fn a_minority_cannot_form_an_agreement() {
         assert_eq!(agreed(&[0, 1000, 2000], 2), None);
         assert_eq!(agreed(&[0, 1000], 2), None);
         assert_eq!(agreed(&[0, 1, 5000, 5001], 3), None);
     }
 
     #[test]
-    fn of_two_agreements_of_one_size_the_earlier_counts() {
+    fn the_earlier_agreement_wins_a_tie() {
         assert_eq!(agreed(&[800, 400, 0], 2), Some((-1, 401, vec![2, 3])));
     }
 
     proptest! {
         #[test]
-        fn while_a_majority_is_right_the_agreement_lies_among_the_right_ones(
+        fn a_correct_majority_bounds_the_agreement(
             right in prop::collection::vec((-10 * MS..10 * MS, 0..30 * MS), 3),
             wrong in prop::collection::vec((-10 * YEAR_US..10 * YEAR_US, 0..30 * MS), 0..3),
         ) {
@@ -139,7 +141,7 @@ mod tests {
                 Source { node_id: place as NodeId, lower_us: shown_us - error_us, upper_us: shown_us + error_us }
             }).collect();
             let agreement = agree(&all, all.len() / 2 + 1);
-            let agreement = agreement.expect("three of at most five are right");
+            let agreement = agreement.expect("three correct clocks out of at most five should agree");
             let least = all[..3].iter().map(|source| source.lower_us).min().unwrap();
             let greatest = all[..3].iter().map(|source| source.upper_us).max().unwrap();
             prop_assert!(least <= agreement.lower_us && agreement.upper_us <= greatest, "{agreement:?}");

@@ -1,69 +1,73 @@
-//! The time that the cluster makes of its nodes' clocks, as one node knows it.
+//! One node's estimate of cluster time.
 //!
-//! To ensure correctness:
-//! - while a majority of the voters' clocks agree, machine time follows them, and no others;
-//! - it follows slowly (see [`SLEW_PPM_MAX`]), also where clocks are set, and goes on by the monotonic clock where no
-//!   majority agrees;
-//! - it is jumped to only when the first leader after a stop of all nodes begins to stamp, from the time of the last entry to
-//!   the agreed one, and never back; and not even then if that node knows by its monotonic clock that no such time has
-//!   passed. Where the clocks are set right only minutes later, a command sets machine time forward;
-//! - a new leader goes on where the one before it was, whatever its own wall clock shows;
-//! - the leader of a namespace stamps by what it has learned from the cluster's. While it does not hear that one, it keeps time by the
-//!   same rules;
-//! - a node that does not know the time, and reaches no majority that it could learn it from, stamps nothing.
+//! # Correctness
+//!
+//! - As long as a majority of the voters' clocks agree, cluster time follows those clocks and ignores the others.
+//! - Cluster time slews gradually (see [`SLEW_PPM_MAX`]), even if the clocks are stepped. Without an agreeing majority,
+//!   it advances with the monotonic clock.
+//! - Cluster time jumps only after a full cluster shutdown, when the first leader starts to timestamp log entries. It
+//!   jumps from the time of the last entry to the time that the clocks agree on, and never backward. Even that jump is
+//!   skipped if the leader's monotonic clock contradicts the apparent downtime. If the clocks were wrong at startup and
+//!   are corrected within a few minutes, the leader proposes a command that moves cluster time forward.
+//! - A new leader continues from the previous leader's time, regardless of its own wall clock.
+//! - A namespace leader timestamps entries with the time obtained from the cluster leader. While the cluster leader is
+//!   unreachable, the namespace leader keeps time by these same rules.
+//! - A node does not timestamp entries if it has no cluster time and cannot reach a majority to obtain it.
 
-use std::fmt;
-use std::io;
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fmt, io};
 
-use dwell_machine::{SetMachineTime, Stamp};
+use dwell_machine::{SetClusterTime, Stamp};
 use dwell_proto::peer as wire;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use super::line::SLEW_PPM_MAX;
+use super::checkpoint::Checkpoints;
+use super::linear_model::SLEW_PPM_MAX;
 use super::metrics::ClockMetrics;
-use super::notes::Notes;
 use super::samples::Sample;
 use super::source::{Clock, Moment, bounded, monotonic};
-use super::state::{Circumstances, State, Told};
+use super::state::{GroupView, PeerTime, State};
 use super::status::ClockStatus;
 use crate::types::NodeId;
 
-/// How long a leader that knows of no machine time waits for the cluster's leader, or for a majority's clocks, before it goes on
-/// without, or gives up.
-const PATIENCE: Duration = Duration::from_secs(2);
-/// It is counted in so many parts, so that a process which stood still has not used it up without asking anybody.
-const PATIENCE_PARTS: u32 = 20;
+/// How long a starting node waits to obtain cluster time from the cluster leader or from a majority of the nodes'
+/// clocks. After this timeout, the node falls back to its own estimate if it can do so safely. Otherwise, cluster time
+/// remains uninitialized.
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(2);
+/// The number of short waits that make up the startup timeout. With one long wait, a process pause could use up the
+/// whole timeout before any peer has been polled.
+const STARTUP_TIMEOUT_STEPS: u32 = 20;
 
-/// How far a round of questions has come.
+/// The progress of one round of polling the other nodes' clocks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Round {
-    UnderWay,
-    /// All have answered, or were given up.
+    InFlight,
+    /// Every request has completed or timed out.
     Over,
 }
 
-/// What a node tells of its clocks when it is asked.
+/// The clock readings that a node returns when polled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Reading {
-    /// Its wall clock, in microseconds since the Unix epoch.
+    /// The node's wall clock, in microseconds since the Unix epoch.
     wall_us: i64,
-    /// Machine time as it knows it, and by how many millionths that goes faster than the agreed time.
+    /// The node's cluster time in microseconds, and its slew rate in parts per million.
     pub(super) machine: Option<(i64, i64)>,
-    /// That is what there is while the clocks have not agreed.
+    /// Whether cluster time is still provisional. It is provisional until the nodes' clocks first agree.
     pub(super) is_provisional: bool,
-    /// How often machine time had been set by then; a version may not tell.
+    /// The number of times that cluster time has been set explicitly, or `None` if the node runs an older version that
+    /// does not report this count.
     settings: Option<u64>,
 }
 
 impl From<Reading> for wire::ClockReading {
     fn from(reading: Reading) -> wire::ClockReading {
-        let (machine_us, slew_ppm) = reading.machine.unwrap_or_default();
+        let (cluster_us, slew_ppm) = reading.machine.unwrap_or_default();
         wire::ClockReading {
             wall_us: reading.wall_us.unsigned_abs(),
-            machine_us: machine_us.unsigned_abs(),
+            cluster_us: cluster_us.unsigned_abs(),
             slew_ppm,
             settings: reading.settings,
             provisional: reading.is_provisional,
@@ -74,21 +78,21 @@ impl From<Reading> for wire::ClockReading {
 impl From<wire::ClockReading> for Reading {
     fn from(reading: wire::ClockReading) -> Reading {
         let slew_ppm = reading.slew_ppm.clamp(-SLEW_PPM_MAX, SLEW_PPM_MAX);
-        let machine = Some((bounded(reading.machine_us), slew_ppm)).filter(|(machine_us, _)| *machine_us > 0);
+        let machine = Some((bounded(reading.cluster_us), slew_ppm)).filter(|(cluster_us, _)| *cluster_us > 0);
         let (wall_us, is_provisional) = (bounded(reading.wall_us), reading.provisional);
         Reading { wall_us, machine, is_provisional, settings: reading.settings }
     }
 }
 
-/// The cluster's time on one node; cheap to clone.
+/// One node's view of cluster time. Cheap to clone.
 #[derive(Clone)]
 pub struct ClusterClock {
     node_id: NodeId,
     source: Arc<dyn Clock>,
     metrics: ClockMetrics,
-    notes: Option<Notes>,
+    checkpoints: Option<Checkpoints>,
     state: Arc<Mutex<State>>,
-    /// True when machine time is known.
+    /// Whether cluster time is initialized.
     begun: watch::Sender<bool>,
 }
 
@@ -99,78 +103,89 @@ impl fmt::Debug for ClusterClock {
 }
 
 impl ClusterClock {
-    /// Of this node, with its clocks. Machine time is not known yet.
+    /// Creates the cluster clock for a node. Cluster time starts out uninitialized.
     pub fn new(node_id: NodeId, source: Arc<dyn Clock>, metrics: ClockMetrics) -> ClusterClock {
         let begun = watch::Sender::new(false);
-        ClusterClock { node_id, source, metrics, notes: None, state: Arc::default(), begun }
+        ClusterClock { node_id, source, metrics, checkpoints: None, state: Arc::default(), begun }
     }
 
-    /// Knows how much time has passed since `noted`, which the node's process before this one kept, if the machine was not
-    /// started anew; and keeps notes for the next process. They need not outlive the machine.
-    pub fn with_notes(
+    /// Enables clock checkpoints. They let a restarted node measure how long it was down, provided that the host has
+    /// not rebooted.
+    ///
+    /// `saved` is the last checkpoint from the previous run. The `persist` callback stores new checkpoints. They must
+    /// survive a process restart, but need not survive a reboot.
+    pub fn with_checkpoint(
         self,
-        noted: Option<&[u8]>,
-        keep: impl Fn(&[u8]) -> io::Result<()> + Send + Sync + 'static,
+        saved: Option<&[u8]>,
+        persist: impl Fn(&[u8]) -> io::Result<()> + Send + Sync + 'static,
     ) -> ClusterClock {
-        let notes = self.source.boot_id().map(|boot_id| Notes::new(boot_id, Box::new(keep)));
-        let known = notes.as_ref().zip(noted).and_then(|(notes, noted)| notes.read(noted, self.monotonic_us()));
-        self.state.lock().note = known;
-        ClusterClock { notes, ..self }
+        let checkpoints = self.source.boot_id().map(|boot_id| Checkpoints::new(boot_id, Box::new(persist)));
+        let known = checkpoints
+            .as_ref()
+            .zip(saved)
+            .and_then(|(checkpoints, saved)| checkpoints.read(saved, self.monotonic_us()));
+        self.state.lock().checkpoint = known;
+        ClusterClock { checkpoints, ..self }
     }
 
-    /// The cluster's time in milliseconds since the Unix epoch: machine time as it is now, or as it would be if this node
-    /// led. Before it is known, what the clocks agree on, or else the time of the last entry; this node's wall clock, which may
-    /// be years off, only if there was none.
+    /// Returns this node's estimate of cluster time, in milliseconds since the Unix epoch.
+    ///
+    /// If cluster time is not initialized yet, returns the time on which a majority of the clocks agree. If there is no
+    /// such majority, returns the timestamp of the last log entry. The local wall clock is used only as a last resort,
+    /// because it may be off by years.
     pub fn now_ms(&self) -> u64 {
-        let machine_us = self.state.lock().likely_us(self.monotonic_us());
-        let now_us = machine_us.unwrap_or_else(|| bounded(self.source.wall_us()));
+        let cluster_us = self.state.lock().estimate_us(self.monotonic_us());
+        let now_us = cluster_us.unwrap_or_else(|| bounded(self.source.wall_us()));
         now_us.unsigned_abs() / 1000
     }
 
-    /// What this node's wall clock shows, in milliseconds since the Unix epoch: for what is kept outside of the cluster.
+    /// Returns the local wall clock time, in milliseconds since the Unix epoch. Use it to timestamp data that is stored
+    /// outside the cluster, such as backups.
     pub fn wall_ms(&self) -> u64 {
         self.source.wall_us() / 1000
     }
 
-    /// The time that a leader stamps an entry with. Waits until it is known, which may take twice [`PATIENCE`] after a
-    /// start, and else nothing. None if there is nobody to learn it from.
+    /// Returns the timestamp for a new log entry, or `None` if no source of cluster time is reachable.
+    ///
+    /// If cluster time is not initialized yet, this waits for up to twice [`STARTUP_TIMEOUT`]. Otherwise it returns
+    /// immediately.
     pub(crate) async fn stamp(&self) -> Option<Stamp> {
-        if !self.has_begun() {
+        if !self.is_initialized() {
             self.begin().await;
         }
         let now_us = self.monotonic_us();
         let state = self.state.lock();
-        let at_us = state.machine_us(now_us)?;
+        let at_us = state.cluster_us(now_us)?;
         Some(Stamp { at_ms: at_us.unsigned_abs() / 1000, settings: Some(state.settings) })
     }
 
-    /// How often machine time has been set, as far as this node has applied the system group's log.
+    /// Returns the number of manual adjustments to cluster time that the system Raft group has applied.
     pub(crate) fn settings(&self) -> u64 {
         self.state.lock().settings
     }
 
-    /// True when machine time is known.
-    pub(crate) fn has_begun(&self) -> bool {
+    /// Returns whether cluster time is known.
+    pub(crate) fn is_initialized(&self) -> bool {
         *self.begun.borrow()
     }
 
-    /// What this node says of its clocks.
+    /// Returns the clock readings that this node reports to its peers.
     pub(crate) fn reading(&self) -> Reading {
         let moment = Moment::now(&*self.source);
         let state = self.state.lock();
-        let machine = state.machine_us(moment.monotonic_us);
-        let machine = machine.zip(state.line).map(|(machine_us, line)| (machine_us, line.slew_ppm()));
+        let machine = state.cluster_us(moment.monotonic_us);
+        let machine = machine.zip(state.model).map(|(cluster_us, model)| (cluster_us, model.slew_ppm()));
         let is_provisional = state.is_provisional;
         Reading { wall_us: moment.wall_us, machine, is_provisional, settings: Some(state.settings) }
     }
 
-    /// This node's monotonic clock, in microseconds.
+    /// Returns the local monotonic time in microseconds.
     pub(crate) fn monotonic_us(&self) -> i64 {
         monotonic(&*self.source)
     }
 
-    /// Takes what another node said of its clocks between two moments of this node's monotonic clock. `None`: its version
-    /// does not tell.
+    /// Records a peer's clock reading, which was taken between `asked_us` and `answered_us` on the local monotonic
+    /// clock. `reading` is `None` if the peer runs a version that does not report clock readings.
     pub(crate) fn record(&self, node_id: NodeId, reading: Option<Reading>, asked_us: i64, answered_us: i64) {
         let mut state = self.state.lock();
         let Some(reading) = reading else {
@@ -179,101 +194,110 @@ impl ClusterClock {
         };
         state.silent.remove(&node_id);
         state.samples.record(node_id, Sample::new(reading.wall_us, asked_us, answered_us));
-        // Of one that does not tell: it was asked after this node learned of the last setting.
+        // Older peers do not report how many times cluster time has been set, so their readings may be stale. Accept
+        // such a reading only if this node requested it after applying the latest time change.
         let is_newer = state.set_at_us.is_none_or(|set_us| asked_us > set_us);
         let settings = reading.settings.or_else(|| is_newer.then_some(state.settings));
         match reading.machine.zip(settings) {
-            Some(((machine_us, slew_ppm), settings)) => {
-                let sample = Sample::new(machine_us, asked_us, answered_us);
+            Some(((cluster_us, slew_ppm), settings)) => {
+                let sample = Sample::new(cluster_us, asked_us, answered_us);
                 let is_provisional = reading.is_provisional;
-                state.told.insert(node_id, Told { sample, slew_ppm, is_provisional, settings });
+                state.reported.insert(node_id, PeerTime { sample, slew_ppm, is_provisional, settings });
             }
             None => {
-                state.told.remove(&node_id);
+                state.reported.remove(&node_id);
             }
         }
     }
 
-    /// Machine time as of an entry that was applied, or of a snapshot, and how often an administrator has set it until then.
-    pub(crate) fn applied(&self, machine_ms: u64, settings: u64) {
-        let machine_us = bounded(machine_ms.saturating_mul(1000));
+    /// Records the cluster time after the system Raft group applies a log entry or snapshot. `settings` counts the
+    /// explicit changes to cluster time up to that point.
+    pub(crate) fn applied(&self, cluster_ms: u64, settings: u64) {
+        let cluster_us = bounded(cluster_ms.saturating_mul(1000));
         let mut state = self.state.lock();
         let was_set = std::mem::replace(&mut state.settings, settings) != settings;
-        state.applied_us = machine_us;
+        state.applied_us = cluster_us;
         let now_us = self.monotonic_us();
         if was_set {
             state.set_at_us = Some(now_us);
         }
-        if let Some(line) = &mut state.line
-            && (was_set || line.at(now_us) < machine_us)
+        if let Some(model) = &mut state.model
+            && (was_set || model.at(now_us) < cluster_us)
         {
-            let jumped_us = machine_us - line.at(now_us);
-            line.set(now_us, machine_us);
+            let jumped_us = cluster_us - model.at(now_us);
+            model.set(now_us, cluster_us);
             if was_set {
                 state.jumped_us = jumped_us;
             }
         }
     }
 
-    /// The same of an entry of a namespace.
-    pub(crate) fn applied_in_namespace(&self, machine_ms: u64, settings: u64) {
+    /// Records the cluster time of an entry that was applied in a namespace.
+    pub(crate) fn applied_in_namespace(&self, cluster_ms: u64, settings: u64) {
         let furthest = &mut self.state.lock().applied_in_namespace;
-        *furthest = (settings, bounded(machine_ms.saturating_mul(1000))).max(*furthest);
+        *furthest = (settings, bounded(cluster_ms.saturating_mul(1000))).max(*furthest);
     }
 
-    /// Draws conclusions from what was heard so far.
-    pub(crate) fn conclude(&self, now: &Circumstances, round: Round) {
+    /// Recomputes the time that the clocks agree on, using the samples received so far. Then updates cluster time, the
+    /// metrics and the checkpoint.
+    pub(crate) fn conclude(&self, now: &GroupView, round: Round) {
         let moment = Moment::now(&*self.source);
         let mut state = self.state.lock();
         state.agree(self.node_id, now, moment);
-        // Before that some samples are of the round before, and a drift would be learned a round late.
+        // Update the drift estimate only after all peers have been polled. Until then, some samples are left over from
+        // the previous round, which would delay drift detection by one round.
         if round == Round::Over {
-            state.observe_pace(moment.monotonic_us);
+            state.observe_drift(moment.monotonic_us);
         }
-        state.keep_time(moment.monotonic_us, now);
-        let is_known = state.line.is_some();
+        state.update_time(moment.monotonic_us, now);
+        let is_known = state.model.is_some();
         let status = state.status(self.node_id, moment);
-        state.tell(self.node_id, now, &status);
+        state.log_changes(self.node_id, now, &status);
         let is_provisional = state.is_provisional;
         drop(state);
-        self.metrics.show(&status, moment);
-        if let Some((notes, machine_us)) = self.notes.as_ref().zip(status.machine_us) {
-            notes.write(moment.monotonic_us, machine_us, status.settings, is_provisional);
+        self.metrics.export(&status, moment);
+        if let Some((checkpoints, cluster_us)) = self.checkpoints.as_ref().zip(status.cluster_us) {
+            checkpoints.write(moment.monotonic_us, cluster_us, status.settings, is_provisional);
         }
         self.begun.send_if_modified(|begun| !std::mem::replace(begun, is_known) && is_known);
     }
 
-    /// How time is kept.
+    /// Returns the status of clock synchronization.
     pub fn status(&self) -> ClockStatus {
         let moment = Moment::now(&*self.source);
         self.state.lock().status(self.node_id, moment)
     }
 
-    /// The time that a majority of the clocks agrees on, in milliseconds since the Unix epoch.
+    /// Returns the current time according to a majority of the nodes' clocks, in milliseconds since the Unix epoch.
     pub fn agreed_ms(&self) -> Option<u64> {
         let now_us = self.monotonic_us();
         let offset_us = self.state.lock().agreed_offset_us?;
         Some((now_us + offset_us).unsigned_abs() / 1000)
     }
 
-    /// What is to be proposed when the clocks were set right only after the cluster had gone on from a stop, and machine time
-    /// is far behind them: this sets it forward, and leases and windows keep what is left of them.
-    pub(crate) fn catch_up(&self) -> Option<SetMachineTime> {
+    /// Returns a command that moves cluster time forward, or `None` if no correction is needed. A correction is needed
+    /// if the nodes' clocks were far behind when the cluster restarted and have since been fixed. The command preserves
+    /// the time remaining on leases and monotonic timers.
+    pub(crate) fn catch_up(&self) -> Option<SetClusterTime> {
         let state = self.state.lock();
-        let (agreed_us, machine_us) = state.caught_up_us?;
-        Some(SetMachineTime {
+        let (agreed_us, cluster_us) = state.caught_up_us?;
+        Some(SetClusterTime {
             at_ms: agreed_us.unsigned_abs() / 1000,
-            expected_now_ms: machine_us.unsigned_abs() / 1000,
-            expected_settings: state.settings,
+            expected_now_ms: cluster_us.unsigned_abs() / 1000,
+            expected_epoch: state.settings,
         })
     }
 
     async fn begin(&self) {
         let mut begun = self.begun.subscribe();
-        // Counted apart: when the first clocks come within reach, the others get their time as well.
+        // Count the time spent with and without a reachable majority separately. This gives the remaining nodes a full
+        // timeout period to report their clocks, even if a majority becomes reachable late.
         let (mut in_reach, mut out_of_reach) = (0, 0);
-        while in_reach < PATIENCE_PARTS && out_of_reach < PATIENCE_PARTS {
-            if tokio::time::timeout(PATIENCE / PATIENCE_PARTS, begun.wait_for(|begun| *begun)).await.is_ok() {
+        while in_reach < STARTUP_TIMEOUT_STEPS && out_of_reach < STARTUP_TIMEOUT_STEPS {
+            if tokio::time::timeout(STARTUP_TIMEOUT / STARTUP_TIMEOUT_STEPS, begun.wait_for(|begun| *begun))
+                .await
+                .is_ok()
+            {
                 return;
             }
             match self.state.lock().may_begin_without_agreement() {
@@ -283,11 +307,11 @@ impl ClusterClock {
         }
         let moment = Moment::now(&*self.source);
         let mut state = self.state.lock();
-        state.take_up(moment.monotonic_us);
-        if state.line.is_none() && in_reach == PATIENCE_PARTS {
+        state.adopt_time(moment.monotonic_us);
+        if state.model.is_none() && in_reach == STARTUP_TIMEOUT_STEPS {
             state.begin_without_agreement(moment);
         }
-        let is_known = state.line.is_some();
+        let is_known = state.model.is_some();
         drop(state);
         if is_known {
             self.begun.send_replace(true);

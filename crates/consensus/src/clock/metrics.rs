@@ -1,8 +1,9 @@
-//! What a node's metrics tell of clocks.
+//! Clock metrics.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use dwell_metrics::RegistryExt;
 use parking_lot::Mutex;
 use prometheus::{Gauge, GaugeVec, Opts, Registry};
 
@@ -10,77 +11,78 @@ use super::source::Moment;
 use super::status::{ClockMode, ClockStatus};
 use crate::types::NodeId;
 
-/// Gauges, in seconds unless they say otherwise.
+/// The gauges for clock synchronization. Times are in seconds.
 #[derive(Clone)]
 pub struct ClockMetrics {
     offset: GaugeVec,
     uncertainty: GaugeVec,
     wrong: GaugeVec,
-    machine_minus_wall: Gauge,
+    cluster_minus_wall: Gauge,
     error: Gauge,
     holdover: Gauge,
     slew: Gauge,
     jump: Gauge,
-    /// The nodes that are shown.
+    /// The nodes whose clock metrics are currently exported.
     shown: Arc<Mutex<BTreeSet<NodeId>>>,
 }
 
 impl ClockMetrics {
-    /// Registers them.
+    /// Registers the clock metrics.
     pub fn register(registry: &Registry) -> Result<ClockMetrics, prometheus::Error> {
-        let by_node = |name: &str, help: &str| -> Result<GaugeVec, prometheus::Error> {
-            let gauges = GaugeVec::new(Opts::new(name, help), &["node"])?;
-            registry.register(Box::new(gauges.clone()))?;
-            Ok(gauges)
-        };
-        let single = |name: &str, help: &str| -> Result<Gauge, prometheus::Error> {
-            let gauge = Gauge::new(name, help)?;
-            registry.register(Box::new(gauge.clone()))?;
-            Ok(gauge)
-        };
+        let by_node = |name: &str, help: &str| registry.add(GaugeVec::new(Opts::new(name, help), &["node"])?);
+        let single = |name: &str, help: &str| registry.add(Gauge::new(name, help)?);
         Ok(ClockMetrics {
             offset: by_node(
                 "dwell_clock_offset_seconds",
-                "By how much a node's wall clock is ahead of machine time, as this node sees it.",
+                "Offset of a node's wall clock from cluster time, in seconds, as measured by this node. Positive if \
+                 the wall clock is ahead.",
             )?,
-            uncertainty: by_node("dwell_clock_uncertainty_seconds", "How far that may be from the truth.")?,
+            uncertainty: by_node(
+                "dwell_clock_uncertainty_seconds",
+                "Measurement uncertainty of a node's clock offset (`dwell_clock_offset_seconds`), in seconds.",
+            )?,
             wrong: by_node(
-                "dwell_clock_wrong",
-                "1 if a node's wall clock is not among those that a majority agrees with.",
+                "dwell_clock_outlier",
+                "1 if a node's wall clock is not among the majority of clocks that agree, otherwise 0. Always 0 while \
+                 no majority agrees.",
             )?,
-            machine_minus_wall: single(
-                "dwell_clock_machine_minus_wall_seconds",
-                "By how much machine time is ahead of this node's wall clock.",
+            cluster_minus_wall: single(
+                "dwell_clock_cluster_minus_wall_seconds",
+                "Cluster time minus this node's wall clock time, in seconds.",
             )?,
             error: single(
                 "dwell_clock_error_seconds",
-                "The time that a majority of the clocks agrees on, less machine time.",
+                "Time agreed on by a majority of the voters' clocks minus cluster time, in seconds. 0 while no \
+                 majority agrees.",
             )?,
             holdover: single(
                 "dwell_clock_holdover",
-                "1 while no majority of the clocks agrees, and machine time goes on by the leader's monotonic clock.",
+                "1 while no majority of the voters' clocks agrees and cluster time advances with the leader's \
+                 monotonic clock, otherwise 0.",
             )?,
             slew: single(
                 "dwell_clock_slew_ratio",
-                "How much faster machine time goes than the agreed time, to come back to it: 0.03 is 3 %.",
+                "Rate at which cluster time is slewing toward the time agreed on by a majority of the clocks, from \
+                 -0.03 (3% slower) to 0.03 (3% faster).",
             )?,
             jump: single(
                 "dwell_clock_jump_seconds",
-                "By how much machine time jumped last, after a stop of all nodes or as it was set; 0 if it has not since this \
-                 process was started.",
+                "Size of the last step in cluster time, in seconds, caused by a full cluster restart or by setting \
+                 the time. 0 if there has been no step since this process started.",
             )?,
             shown: Arc::default(),
         })
     }
 
-    pub(super) fn show(&self, status: &ClockStatus, moment: Moment) {
-        // Nodes that are not heard of any more are not shown. The others always are: an alert would begin to wait anew.
+    pub(super) fn export(&self, status: &ClockStatus, moment: Moment) {
+        // Remove metrics only for nodes that have no recent clock sample. Clearing all metrics, even briefly, would
+        // reset the timers of pending Prometheus alerts.
         let heard: BTreeSet<NodeId> = status.nodes.iter().map(|node| node.node_id).collect();
         let mut shown = self.shown.lock();
         for gone in shown.difference(&heard) {
             let label = [&*gone.to_string()];
             for gauges in [&self.offset, &self.uncertainty, &self.wrong] {
-                // It is there, or was never shown.
+                // Removal fails only if the series was never exported.
                 let _ = gauges.remove_label_values(&label);
             }
         }
@@ -92,8 +94,8 @@ impl ClockMetrics {
             let is_wrong = status.mode == ClockMode::Agreed && !node.agrees;
             self.wrong.with_label_values(&label).set(f64::from(is_wrong));
         }
-        if let Some(machine_us) = status.machine_us {
-            self.machine_minus_wall.set(seconds(machine_us - moment.wall_us));
+        if let Some(cluster_us) = status.cluster_us {
+            self.cluster_minus_wall.set(seconds(cluster_us - moment.wall_us));
         }
         self.error.set(seconds(status.error_us.unwrap_or_default()));
         self.holdover.set(f64::from(status.mode == ClockMode::Holdover));
@@ -116,7 +118,7 @@ mod tests {
     fn status(nodes: &[NodeId]) -> ClockStatus {
         let clock = |node_id: &NodeId| NodeClock { node_id: *node_id, offset_us: 0, uncertainty_us: 0, agrees: false };
         ClockStatus {
-            machine_us: Some(1),
+            cluster_us: Some(1),
             mode: ClockMode::Agreed,
             error_us: Some(0),
             slew_ppm: 0,
@@ -126,24 +128,24 @@ mod tests {
         }
     }
 
-    /// How many nodes are shown as wrong.
+    /// Returns the number of exported `dwell_clock_outlier` series.
     fn wrong(registry: &Registry) -> usize {
         let families = registry.gather();
-        let family = families.iter().find(|family| family.name() == "dwell_clock_wrong");
+        let family = families.iter().find(|family| family.name() == "dwell_clock_outlier");
         family.map_or(0, |family| family.get_metric().len())
     }
 
     #[test]
-    fn a_clock_is_shown_without_a_gap_until_it_is_not_heard_of() {
+    fn a_clock_is_exported_until_its_samples_expire() {
         let registry = Registry::new();
         let metrics = ClockMetrics::register(&registry).unwrap();
         let moment = Moment { wall_us: 0, monotonic_us: 0 };
-        metrics.show(&status(&[1, 2]), moment);
+        metrics.export(&status(&[1, 2]), moment);
         let is_over = AtomicBool::new(false);
         std::thread::scope(|scope| {
             scope.spawn(|| {
                 for _ in 0..20_000 {
-                    metrics.show(&status(&[1, 2]), moment);
+                    metrics.export(&status(&[1, 2]), moment);
                 }
                 is_over.store(true, Ordering::Relaxed);
             });
@@ -151,7 +153,7 @@ mod tests {
                 assert_eq!(wrong(&registry), 2);
             }
         });
-        metrics.show(&status(&[2]), moment);
+        metrics.export(&status(&[2]), moment);
         assert_eq!(wrong(&registry), 1);
     }
 }

@@ -1,121 +1,130 @@
-//! What one node knows of clocks, and the conclusions that it draws: nothing here reads a clock.
+//! The clock synchronization algorithm. This module never reads a clock; callers pass in all readings.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::agreement::{Agreement, Source, TOLERANCE_US, agree};
-use super::line::{Line, slew_for};
-use super::notes::Note;
-use super::pace::Pace;
+use super::checkpoint::Checkpoint;
+use super::drift::DriftEstimator;
+use super::linear_model::{LinearModel, slew_for};
 use super::samples::{Sample, Samples};
 use super::source::Moment;
 use super::status::{ClockMode, ClockStatus, NodeClock};
 use crate::types::NodeId;
 
-/// An error of machine time that is made up for only when the clocks have stood for a while, in microseconds.
+/// The largest error in cluster time that is corrected right away, in microseconds. Larger errors are corrected only
+/// once the nodes' clocks are stable.
 const FOLLOWED_US: i64 = 200_000;
-/// An error of machine time that is told of, in microseconds.
-const TOLD_US: i64 = 500_000;
-/// So long after a stop of all nodes clocks may be set right that were not when the machines started, in microseconds;
+/// The cluster time error above which a warning is logged, in microseconds.
+const LOGGED_ERROR_US: i64 = 500_000;
+/// The grace period after a full cluster restart, in microseconds. If clocks that were wrong at boot are corrected
+/// during this period, cluster time may jump forward to match them.
 const CORRECTED_US: i64 = 600_000_000;
-/// machine time then goes forward at once if it would take more than half an hour to follow.
+/// How far cluster time must lag behind the clocks before it jumps forward, in microseconds. Such jumps happen only
+/// shortly after a full cluster restart. Correcting this much lag gradually would take more than half an hour.
 const CAUGHT_UP_US_MIN: i64 = 60_000_000;
-/// A stop that is told of as a warning, in microseconds: so much comes early if there was none, and a clock is wrong.
+/// The minimum cluster downtime that triggers a warning, in microseconds. What looks like downtime may really be a
+/// clock error, which would cause messages to be delivered early by the same amount.
 const LONG_STOP_US: i64 = 3_600_000_000;
 
-/// A leader is followed for so long after its last word, in microseconds: by then it has made up for a small error.
-const LED_US: i64 = 1_000_000;
+/// The age at which a follower considers the leader's clock reading stale, in microseconds. It matches the time that
+/// the leader takes to correct a small clock error.
+const LEADER_SAMPLE_AGE_US: i64 = 1_000_000;
 
 const _: () = assert!(FOLLOWED_US < TOLERANCE_US);
 
-/// What a node is to its group while it looks at clocks.
+/// The voters and the leader of the system group.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Circumstances {
-    /// The members whose clocks count.
+pub(crate) struct GroupView {
+    /// The voting members. Only their clocks are used to determine cluster time.
     pub voters: BTreeSet<NodeId>,
-    /// Who leads.
+    /// The current leader, if known.
     pub leader: Option<NodeId>,
-    /// This node leads.
+    /// Whether this node is the leader.
     pub leads: bool,
-    /// It leads, and a majority has just answered it.
+    /// Whether this node is the leader and a majority has recently acknowledged it.
     pub is_confirmed: bool,
 }
 
-/// What another node knew of machine time.
+/// The cluster time that another node reported.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Told {
-    /// Machine time less this node's monotonic clock.
+pub(super) struct PeerTime {
+    /// The peer's cluster time minus the local monotonic time.
     pub sample: Sample,
     pub slew_ppm: i64,
     /// See [`State::is_provisional`].
     pub is_provisional: bool,
-    /// How often it had been set.
+    /// The number of times that cluster time had been set, according to the peer.
     pub settings: u64,
 }
 
-/// What a node knows of clocks.
+/// A node's clock synchronization state.
 #[derive(Default)]
 pub(super) struct State {
     pub samples: Samples,
-    pub told: BTreeMap<NodeId, Told>,
-    /// Members of versions that do not tell.
+    pub reported: BTreeMap<NodeId, PeerTime>,
+    /// The members whose server version is too old to report clock readings.
     pub silent: BTreeSet<NodeId>,
-    pace: Pace,
-    pub line: Option<Line>,
-    /// The line begins at the last entry's time, and is to be moved to the first agreement.
+    drift: DriftEstimator,
+    pub model: Option<LinearModel>,
+    /// Whether cluster time is only a guess based on the last log entry. If so, it jumps forward once a majority of the
+    /// clocks agree.
     pub is_provisional: bool,
-    /// Machine time as of the last applied entry, in microseconds.
+    /// Cluster time as of the last applied entry, in microseconds.
     pub applied_us: i64,
-    /// How often it has been set until then,
+    /// The number of times that cluster time has been set explicitly, as of the last applied log entry.
     pub settings: u64,
-    /// and when this node learned of the last time.
+    /// The monotonic time at which this node last applied a command that set cluster time.
     pub set_at_us: Option<i64>,
-    /// The same two of the namespace that is furthest: how often it has been set, and machine time.
+    /// The timestamp of the latest log entry applied in any namespace. The first element is the number of times that
+    /// cluster time had been set explicitly, and the second is the cluster time.
     pub applied_in_namespace: (u64, i64),
-    /// What this node's process before this one knew.
-    pub note: Option<Note>,
-    /// When this node went on after a stop of which the clocks alone told how long it was.
+    /// The clock checkpoint that this node saved before it restarted.
+    pub checkpoint: Option<Checkpoint>,
+    /// The monotonic time at which cluster time resumed after a restart. Set only if the downtime had to be estimated
+    /// from wall clocks alone.
     guessed_at_us: Option<i64>,
-    /// By how much machine time jumped last.
+    /// The size of the last jump in cluster time, in microseconds.
     pub jumped_us: i64,
-    /// Where machine time is to be set to, and where it is.
+    /// A pending forward jump of cluster time, as `(target time, current time)`.
     pub caught_up_us: Option<(i64, i64)>,
     agreement: Option<Agreement>,
-    /// The agreed time less the monotonic clock.
+    /// The time according to a majority of the clocks, expressed as an offset from the local monotonic clock.
     pub agreed_offset_us: Option<i64>,
-    /// Since when there has been one.
+    /// The monotonic time since which the nodes' clocks have agreed without interruption.
     agreed_since_us: Option<i64>,
-    /// A majority of the voters has answered of late, whatever their clocks show.
+    /// Whether a majority of the voters has responded recently, even if their clocks disagree.
     reaches_majority: bool,
-    told_of: ToldOf,
+    logged: Logged,
 }
 
-/// What was written to the log last.
+/// The most recently logged clock status, used to avoid logging the same status again.
 #[derive(Default)]
-struct ToldOf {
+struct Logged {
     mode: Option<ClockMode>,
     wrong: BTreeSet<NodeId>,
     is_off: bool,
 }
 
 impl State {
-    pub fn machine_us(&self, now_us: i64) -> Option<i64> {
-        self.line.map(|line| line.at(now_us).max(self.applied_us))
+    pub fn cluster_us(&self, now_us: i64) -> Option<i64> {
+        self.model.map(|model| model.at(now_us).max(self.applied_us))
     }
 
-    /// Machine time, or the best guess at it that does not rest on this node's wall clock alone.
-    pub fn likely_us(&self, now_us: i64) -> Option<i64> {
+    /// Returns cluster time if it is initialized. Otherwise returns the best estimate that does not depend solely on
+    /// the local wall clock.
+    pub fn estimate_us(&self, now_us: i64) -> Option<i64> {
         let agreed_us = || self.agreed_offset_us.map(|offset_us| now_us + offset_us);
-        self.machine_us(now_us).or_else(agreed_us).or_else(|| Some(self.last_entry_us()).filter(|last_us| *last_us > 0))
+        self.cluster_us(now_us).or_else(agreed_us).or_else(|| Some(self.last_entry_us()).filter(|last_us| *last_us > 0))
     }
 
-    /// Looks what the voters' clocks agree on.
-    pub fn agree(&mut self, own_id: NodeId, now: &Circumstances, moment: Moment) {
+    /// Recomputes the agreed time from the voters' clocks.
+    pub fn agree(&mut self, own_id: NodeId, now: &GroupView, moment: Moment) {
         let now_us = moment.monotonic_us;
         self.samples.retain(|node_id| now.voters.contains(&node_id));
-        self.told.retain(|node_id, _| now.voters.contains(node_id));
+        self.reported.retain(|node_id, _| now.voters.contains(node_id));
         self.silent.retain(|node_id| now.voters.contains(node_id));
-        let telling = now.voters.iter().filter(|node_id| !self.silent.contains(node_id));
-        let quorum = telling.clone().count() / 2 + 1;
+        let reporters = now.voters.iter().filter(|node_id| !self.silent.contains(node_id));
+        let quorum = reporters.clone().count() / 2 + 1;
         let source = |node_id: &NodeId| {
             if *node_id == own_id {
                 let offset_us = moment.offset_us();
@@ -124,43 +133,48 @@ impl State {
             let sample = self.samples.of(*node_id, now_us)?;
             Some(Source { node_id: *node_id, lower_us: sample.lower_us, upper_us: sample.upper_us })
         };
-        let sources: Vec<Source> = telling.filter_map(source).collect();
-        // Raft's calls may get through where questions about clocks take too long.
+        let sources: Vec<Source> = reporters.filter_map(source).collect();
+        // If a quorum recently acknowledged this leader, treat the majority as reachable even if requests for clock
+        // readings time out.
         self.reaches_majority = sources.len() >= quorum || now.is_confirmed;
         self.agreement = agree(&sources, quorum);
-        let noted = self.noted().filter(|note| self.line.is_none() && !note.is_provisional);
-        let noted_offset_us = noted.map(|note| note.at(now_us) - now_us);
+        let saved = self.saved().filter(|checkpoint| self.model.is_none() && !checkpoint.is_provisional);
+        let saved_offset_us = saved.map(|checkpoint| checkpoint.at(now_us) - now_us);
         self.agreed_offset_us = self.agreement.as_ref().map(|agreed| {
-            // A clock of this node's own that is right is known exactly; a wrong one must not choose among what the others leave
-            // possible. The note may: at a start answers are slow, and leave much.
-            let known_us = agreed.agreeing.contains(&own_id).then(|| moment.offset_us()).or(noted_offset_us);
+            // A majority of the clocks agree on a range of times. Pick a point in that range. Prefer the local clock if
+            // it is part of the majority, because it has no measurement error. Otherwise, use the saved checkpoint if
+            // there is one. This improves accuracy at startup, when slow responses widen the range.
+            let known_us = agreed.agreeing.contains(&own_id).then(|| moment.offset_us()).or(saved_offset_us);
             let middle_us = agreed.lower_us + (agreed.upper_us - agreed.lower_us) / 2;
             known_us.map_or(middle_us, |known_us| known_us.clamp(agreed.lower_us, agreed.upper_us))
         });
         self.agreed_since_us = self.agreed_offset_us.map(|_| self.agreed_since_us.unwrap_or(now_us));
     }
 
-    /// Learns how fast the agreed time goes, and whether it was set.
-    pub fn observe_pace(&mut self, now_us: i64) {
+    /// Updates the drift estimate and detects jumps in the agreed time.
+    pub fn observe_drift(&mut self, now_us: i64) {
         match self.agreed_offset_us {
             Some(offset_us) => {
-                if let Some(step_us) = self.pace.observe(now_us, offset_us) {
-                    tracing::info!(step_ms = step_us / 1000, "the time that the clocks agree on was set");
+                if let Some(step_us) = self.drift.observe(now_us, offset_us) {
+                    tracing::info!(step_ms = step_us / 1000, "a majority of the node clocks jumped");
                 }
             }
-            None => self.pace.lose(),
+            None => self.drift.enter_holdover(),
         }
     }
 
-    /// Carries machine time on, or learns it. A node whose leader is silent carries it on by itself: it may lead namespaces.
-    pub fn keep_time(&mut self, now_us: i64, now: &Circumstances) {
-        let told = now.leader.and_then(|leader| self.told.get(&leader));
-        let is_led = told.is_some_and(|told| now_us - told.sample.at_us < LED_US);
-        if now.leads || self.line.is_some() && !is_led {
-            self.take_up(now_us);
-            // Who does not lead the cluster gives all others the time to say what they know.
-            if now.leads || self.agreed_since_us.is_some_and(|since_us| now_us - since_us >= LED_US) {
-                self.go_to_agreement(now_us);
+    /// Advances cluster time or synchronizes it with the cluster leader. If that leader is unresponsive, this node
+    /// advances cluster time on its own. The node still needs to timestamp log entries for the namespaces that it
+    /// leads.
+    pub fn update_time(&mut self, now_us: i64, now: &GroupView) {
+        let reported = now.leader.and_then(|leader| self.reported.get(&leader));
+        let is_led = reported.is_some_and(|reported| now_us - reported.sample.at_us < LEADER_SAMPLE_AGE_US);
+        if now.leads || self.model.is_some() && !is_led {
+            self.adopt_time(now_us);
+            // The cluster leader may jump to the agreed time immediately. Other nodes wait briefly first, so that all
+            // peers can report their cluster time.
+            if now.leads || self.agreed_since_us.is_some_and(|since_us| now_us - since_us >= LEADER_SAMPLE_AGE_US) {
+                self.step_to_agreement(now_us);
             }
             self.steer(now_us, now.voters.len() < 2);
         } else {
@@ -168,112 +182,123 @@ impl State {
         }
     }
 
-    /// Takes machine time, if it is not known, from another node, or else from the clocks, if they agree. What another node is sure of
-    /// also replaces what this one makes do with.
-    pub fn take_up(&mut self, now_us: i64) {
-        // Whoever was led goes on where the leader was.
-        let told = self.told.values().filter(|told| told.sample.is_current(now_us) && self.is_of_now(told));
-        let told = told.max_by_key(|told| (!told.is_provisional, told.sample.at_us)).copied();
-        let knows_better = self.is_provisional && told.is_some_and(|told| !told.is_provisional);
-        if self.line.is_some() && !knows_better {
+    /// Initializes cluster time from a peer's report. If no peer has reported, uses the time shown by a majority of the
+    /// nodes' clocks. A provisional cluster time is replaced as soon as a peer reports a confirmed one.
+    pub fn adopt_time(&mut self, now_us: i64) {
+        // Prefer a peer's cluster time, so that time continues from where the previous leader left off.
+        let reported = self
+            .reported
+            .values()
+            .filter(|reported| reported.sample.is_current(now_us) && self.is_current_epoch(reported));
+        let reported = reported.max_by_key(|reported| (!reported.is_provisional, reported.sample.at_us)).copied();
+        let knows_better = self.is_provisional && reported.is_some_and(|reported| !reported.is_provisional);
+        if self.model.is_some() && !knows_better {
             return;
         }
         let agreed_us = self.agreed_offset_us.map(|offset_us| now_us + offset_us);
-        let told_us = told.map(|told| now_us + self.within(&told.sample));
-        let begin_us = told_us.or_else(|| Some(self.begin(now_us, agreed_us?)));
-        self.is_provisional = told.is_some_and(|told| told.is_provisional);
-        self.line = begin_us.map(|begin_us| Line::through(now_us, begin_us));
+        let reported_us = reported.map(|reported| now_us + self.within(&reported.sample));
+        let begin_us = reported_us.or_else(|| Some(self.begin(now_us, agreed_us?)));
+        self.is_provisional = reported.is_some_and(|reported| reported.is_provisional);
+        self.model = begin_us.map(|begin_us| LinearModel::through(now_us, begin_us));
     }
 
-    /// Moves a provisional line forward to what the clocks agree on.
-    fn go_to_agreement(&mut self, now_us: i64) {
-        let Some((line, offset_us)) = self.line.as_mut().zip(self.agreed_offset_us) else { return };
-        let stopped_us = now_us + offset_us - line.at(now_us);
+    /// If cluster time is still provisional, advances it to match the majority of the nodes' clocks.
+    fn step_to_agreement(&mut self, now_us: i64) {
+        let Some((model, offset_us)) = self.model.as_mut().zip(self.agreed_offset_us) else { return };
+        let stopped_us = now_us + offset_us - model.at(now_us);
         if std::mem::take(&mut self.is_provisional) && stopped_us > 0 {
-            line.set(now_us, now_us + offset_us);
-            self.went_on_after(stopped_us);
+            model.set(now_us, now_us + offset_us);
+            self.record_downtime(stopped_us);
         }
     }
 
-    /// Carries machine time on, at a pace that brings it to the agreed time.
+    /// Speeds up or slows down cluster time until it matches a majority of the nodes' clocks.
     fn steer(&mut self, now_us: i64, is_alone: bool) {
         let agreed_us = self.agreed_offset_us.map(|offset_us| now_us + offset_us);
-        let Some(line) = &mut self.line else { return };
-        let error_us = agreed_us.map_or(0, |agreed_us| agreed_us - line.at(now_us));
-        let is_settled = self.pace.is_settled(now_us, is_alone);
+        let Some(model) = &mut self.model else { return };
+        let error_us = agreed_us.map_or(0, |agreed_us| agreed_us - model.at(now_us));
+        let is_settled = self.drift.is_settled(now_us, is_alone);
         let is_followed = error_us.abs() <= FOLLOWED_US || is_settled;
         let slew_ppm = if is_followed { slew_for(error_us) } else { 0 };
-        line.set_pace(now_us, self.pace.drift_ppm(), slew_ppm);
+        model.set_rate(now_us, self.drift.drift_ppm(), slew_ppm);
         let may_be_corrected = self.guessed_at_us.is_some_and(|guessed_us| now_us - guessed_us < CORRECTED_US);
         let is_caught_up = may_be_corrected && is_settled && error_us > CAUGHT_UP_US_MIN;
-        self.caught_up_us = agreed_us.filter(|_| is_caught_up).map(|agreed_us| (agreed_us, line.at(now_us)));
+        self.caught_up_us = agreed_us.filter(|_| is_caught_up).map(|agreed_us| (agreed_us, model.at(now_us)));
     }
 
-    /// What this node knows of machine time by itself, as if nothing but time had passed since its process before this one. It may
-    /// be provisional.
-    fn noted(&self) -> Option<&Note> {
-        self.note.as_ref().filter(|note| note.settings == self.settings)
+    /// Returns the clock checkpoint that was saved before the node restarted. Returns `None` if there is no checkpoint,
+    /// or if cluster time has been set explicitly since then. The saved time may be provisional.
+    fn saved(&self) -> Option<&Checkpoint> {
+        self.checkpoint.as_ref().filter(|checkpoint| checkpoint.settings == self.settings)
     }
 
-    /// Where machine time goes on after a stop of all nodes: where the clocks agree, unless this node knows better.
+    /// Returns the cluster time to resume from after a full cluster shutdown. This is the agreed wall-clock time
+    /// (`agreed_us`), unless the saved checkpoint shows that the wall clocks have jumped.
     fn begin(&mut self, now_us: i64, agreed_us: i64) -> i64 {
-        let noted = self.noted().filter(|note| !note.is_provisional);
-        let noted = noted.map(|note| (note.at(now_us), note.uncertainty_us(now_us)));
-        if let Some((noted_us, uncertainty_us)) = noted
-            && (agreed_us - noted_us).abs() > uncertainty_us
+        let saved = self.saved().filter(|checkpoint| !checkpoint.is_provisional);
+        let saved = saved.map(|checkpoint| (checkpoint.at(now_us), checkpoint.uncertainty_us(now_us)));
+        if let Some((saved_us, uncertainty_us)) = saved
+            && (agreed_us - saved_us).abs() > uncertainty_us
         {
-            // The clocks were set. They are followed as if the process had not ended.
-            self.pace.distrust(now_us);
-            return noted_us.max(self.applied_us);
+            // The wall clocks jumped while the node was down. Resume from the checkpoint and correct the difference
+            // gradually, as if the process had kept running.
+            self.drift.distrust(now_us);
+            return saved_us.max(self.applied_us);
         }
-        if noted.is_none() {
+        if saved.is_none() {
             self.guess(now_us);
-            self.went_on_after(agreed_us - self.applied_us);
+            self.record_downtime(agreed_us - self.applied_us);
         }
         agreed_us.max(self.applied_us)
     }
 
-    /// Whether machine time may go on without an agreement. Not by a guess while a majority is out of reach: that may know the time,
-    /// and delays that began by the guess would end early when this node learns it.
+    /// Returns whether this node may initialize cluster time without agreement from a majority of the clocks.
+    ///
+    /// Guessing the time is unsafe while a majority of the nodes are unreachable, because they may know the real
+    /// cluster time. This node would later jump forward to that time, and delays based on the guessed time would expire
+    /// early.
     pub fn may_begin_without_agreement(&self) -> bool {
-        self.noted().is_some() || self.reaches_majority
+        self.saved().is_some() || self.reaches_majority
     }
 
-    /// Where machine time goes on while no majority of the clocks agrees.
+    /// Initializes cluster time without agreement from a majority of the nodes' clocks.
     pub fn begin_without_agreement(&mut self, moment: Moment) {
         let now_us = moment.monotonic_us;
-        let noted = self.noted().map(|note| (note.at(now_us), note.is_provisional));
+        let saved = self.saved().map(|checkpoint| (checkpoint.at(now_us), checkpoint.is_provisional));
         let last_us = self.last_entry_us();
-        let from_us = match noted {
-            Some((noted_us, _)) => noted_us.max(last_us),
-            // The entries of a new cluster must have some time; all others go on from the last.
+        let from_us = match saved {
+            Some((saved_us, _)) => saved_us.max(last_us),
+            // A new cluster has no log entries, so it starts from the wall clock. An existing cluster resumes from the
+            // time of its last entry.
             None if last_us == 0 => moment.wall_us,
             None => last_us,
         };
         tracing::warn!(
-            machine_us = from_us,
-            is_noted = noted.is_some(),
-            "no majority of the clocks agrees: going on from the time that this node knows last"
+            cluster_us = from_us,
+            from_checkpoint = saved.is_some(),
+            "no majority agreement among node clocks; resuming from the last known cluster time"
         );
-        self.line = Some(Line::through(now_us, from_us));
-        self.is_provisional = noted.is_none_or(|(_, is_provisional)| is_provisional);
+        self.model = Some(LinearModel::through(now_us, from_us));
+        self.is_provisional = saved.is_none_or(|(_, is_provisional)| is_provisional);
         if self.is_provisional {
             self.guess(now_us);
         }
     }
 
-    /// Machine time of the last entry of any group: the system group may have had none for days.
+    /// Returns the timestamp of the latest log entry in any Raft group. The system group's last entry is not enough,
+    /// because that group may have been idle for days.
     fn last_entry_us(&self) -> i64 {
-        let (settings, machine_us) = self.applied_in_namespace;
-        if settings == self.settings { self.applied_us.max(machine_us) } else { self.applied_us }
+        let (settings, cluster_us) = self.applied_in_namespace;
+        if settings == self.settings { self.applied_us.max(cluster_us) } else { self.applied_us }
     }
 
-    /// A new cluster has no time to go on from, and was not stopped.
+    /// Records that the cluster's downtime was estimated rather than measured. Does not apply to a new cluster, which
+    /// has had no downtime.
     fn guess(&mut self, now_us: i64) {
         self.guessed_at_us = Some(now_us).filter(|_| self.applied_us > 0);
     }
 
-    fn went_on_after(&mut self, stopped_us: i64) {
+    fn record_downtime(&mut self, stopped_us: i64) {
         if self.applied_us == 0 || stopped_us <= 0 {
             return;
         }
@@ -282,66 +307,71 @@ impl State {
         match stopped_us >= LONG_STOP_US {
             true => tracing::warn!(
                 stopped_s,
-                "by the clocks all nodes were down for long, and what fell due meanwhile comes now: if they were not, a clock is \
-                 wrong, and machine time is to be set back"
+                "long cluster outage detected; releasing overdue messages. If there was no outage, fix the system \
+                 clocks and reset cluster time with `dwell cluster time`"
             ),
-            false => tracing::info!(stopped_s, "machine time goes on after a stop of all nodes"),
+            false => tracing::info!(stopped_s, "cluster time resumed after a full cluster shutdown"),
         }
     }
 
-    /// Machine time of before a setting says nothing after it.
-    fn is_of_now(&self, told: &Told) -> bool {
-        told.settings == self.settings
+    /// Returns whether the peer and this node have applied the same commands to set cluster time. Each such command
+    /// invalidates all earlier clock readings.
+    fn is_current_epoch(&self, reported: &PeerTime) -> bool {
+        reported.settings == self.settings
     }
 
-    /// Learns machine time from the leader.
+    /// Synchronizes cluster time with the leader's latest reading.
     fn follow(&mut self, now_us: i64, leader: Option<NodeId>) {
-        let began_us = self.line.map_or(i64::MIN, |line| line.began_us());
-        let told = leader.and_then(|leader| self.told.get(&leader)).copied();
-        let told = told.filter(|told| self.is_of_now(told));
-        let is_told = told.is_some();
-        // What this node is sure of counts for more than what its leader makes do with.
-        let told = told.filter(|told| !told.is_provisional || self.is_provisional || self.line.is_none());
-        let told = told.filter(|told| told.sample.at_us >= began_us);
-        let drift_ppm = self.pace.drift_ppm();
-        match (&mut self.line, told) {
-            (Some(line), Some(Told { sample, slew_ppm, is_provisional, .. })) => {
-                // What lies within the bounds is as good as any other moment there.
-                let known_us = line.at(sample.at_us);
+        let began_us = self.model.map_or(i64::MIN, |model| model.began_us());
+        let reported = leader.and_then(|leader| self.reported.get(&leader)).copied();
+        let reported = reported.filter(|reported| self.is_current_epoch(reported));
+        let is_reported = reported.is_some();
+        // Ignore the leader's time if it is only provisional and this node already has a confirmed time.
+        let reported =
+            reported.filter(|reported| !reported.is_provisional || self.is_provisional || self.model.is_none());
+        let reported = reported.filter(|reported| reported.sample.at_us >= began_us);
+        let drift_ppm = self.drift.drift_ppm();
+        match (&mut self.model, reported) {
+            (Some(model), Some(PeerTime { sample, slew_ppm, is_provisional, .. })) => {
+                // No adjustment is needed if the local estimate is already within the sample's bounds.
+                let known_us = model.at(sample.at_us);
                 let bounds = (sample.at_us + sample.lower_us, sample.at_us + sample.upper_us);
                 if self.is_provisional == is_provisional && (bounds.0..=bounds.1).contains(&known_us) {
-                    line.set_pace(now_us, drift_ppm, slew_ppm);
+                    model.set_rate(now_us, drift_ppm, slew_ppm);
                     return;
                 }
-                *line = Line::through(sample.at_us, known_us.clamp(bounds.0, bounds.1));
-                line.set_pace(sample.at_us, drift_ppm, slew_ppm);
+                *model = LinearModel::through(sample.at_us, known_us.clamp(bounds.0, bounds.1));
+                model.set_rate(sample.at_us, drift_ppm, slew_ppm);
                 self.is_provisional = is_provisional;
             }
-            (None, Some(Told { sample, slew_ppm, is_provisional, .. })) => {
-                let mut line = Line::through(sample.at_us, sample.at_us + self.within(&sample));
-                line.set_pace(sample.at_us, drift_ppm, slew_ppm);
-                self.line = Some(line);
+            (None, Some(PeerTime { sample, slew_ppm, is_provisional, .. })) => {
+                let mut model = LinearModel::through(sample.at_us, sample.at_us + self.within(&sample));
+                model.set_rate(sample.at_us, drift_ppm, slew_ppm);
+                self.model = Some(model);
                 self.is_provisional = is_provisional;
             }
-            (Some(line), None) => line.set_pace(now_us, drift_ppm, if is_told { line.slew_ppm() } else { 0 }),
+            (Some(model), None) => model.set_rate(now_us, drift_ppm, if is_reported { model.slew_ppm() } else { 0 }),
             (None, None) => {}
         }
     }
 
-    /// What machine time that lies within these bounds probably is, less the monotonic clock: an answer that took long says
-    /// little, and the clocks may say more. Without them the earliest: to be late is the lesser evil.
-    fn within(&self, told: &Sample) -> i64 {
-        self.agreed_offset_us.unwrap_or(told.lower_us).clamp(told.lower_us, told.upper_us)
+    /// Estimates the offset of cluster time from the local monotonic clock, given a peer's sample of cluster time.
+    ///
+    /// A sample gives a range of possible offsets, which is wide if the peer was slow to respond. If the nodes' clocks
+    /// agree, the estimate is their common offset, clamped to this range. Otherwise, it is the lower bound of the
+    /// range, because late delivery is safer than early delivery.
+    fn within(&self, reported: &Sample) -> i64 {
+        self.agreed_offset_us.unwrap_or(reported.lower_us).clamp(reported.lower_us, reported.upper_us)
     }
 
     pub fn status(&self, own_id: NodeId, moment: Moment) -> ClockStatus {
         let now_us = moment.monotonic_us;
-        let machine_us = self.machine_us(now_us);
-        let machine_offset_us = machine_us.map_or(moment.offset_us(), |machine_us| machine_us - now_us);
+        let cluster_us = self.cluster_us(now_us);
+        let cluster_offset_us = cluster_us.map_or(moment.offset_us(), |cluster_us| cluster_us - now_us);
         let agrees = |node_id: NodeId| self.agreement.as_ref().is_some_and(|agreed| agreed.agreeing.contains(&node_id));
         let own = NodeClock {
             node_id: own_id,
-            offset_us: moment.offset_us() - machine_offset_us,
+            offset_us: moment.offset_us() - cluster_offset_us,
             uncertainty_us: 0,
             agrees: agrees(own_id),
         };
@@ -350,48 +380,48 @@ impl State {
             .current(now_us)
             .map(|(node_id, sample)| NodeClock {
                 node_id,
-                offset_us: sample.middle_us() - machine_offset_us,
+                offset_us: sample.middle_us() - cluster_offset_us,
                 uncertainty_us: sample.uncertainty_us(now_us),
                 agrees: agrees(node_id),
             })
             .chain([own])
             .collect();
         nodes.sort_by_key(|node| node.node_id);
-        let mode = match (machine_us, self.agreed_offset_us) {
+        let mode = match (cluster_us, self.agreed_offset_us) {
             (None, _) => ClockMode::Unset,
             (Some(_), Some(_)) => ClockMode::Agreed,
             (Some(_), None) => ClockMode::Holdover,
         };
         ClockStatus {
-            machine_us,
+            cluster_us,
             mode,
-            error_us: machine_us.and(self.agreed_offset_us).map(|offset_us| offset_us - machine_offset_us),
-            slew_ppm: self.line.map_or(0, |line| line.slew_ppm()),
+            error_us: cluster_us.and(self.agreed_offset_us).map(|offset_us| offset_us - cluster_offset_us),
+            slew_ppm: self.model.map_or(0, |model| model.slew_ppm()),
             settings: self.settings,
             jumped_us: self.jumped_us,
             nodes,
         }
     }
 
-    /// Writes to the log what has changed.
-    pub fn tell(&mut self, own_id: NodeId, now: &Circumstances, status: &ClockStatus) {
-        let told_of = &mut self.told_of;
+    /// Logs changes in the clock mode, the set of outliers, and the cluster time error.
+    pub fn log_changes(&mut self, own_id: NodeId, now: &GroupView, status: &ClockStatus) {
+        let logged = &mut self.logged;
         let mode = status.mode;
-        if let Some(before) = told_of.mode.replace(mode).filter(|before| *before != mode) {
+        if let Some(before) = logged.mode.replace(mode).filter(|before| *before != mode) {
             let clocks = status.nodes.len();
             match mode {
                 ClockMode::Holdover => tracing::warn!(
                     from = before.name(),
                     clocks,
                     voters = now.voters.len(),
-                    "no majority of the clocks agrees: machine time goes on by the leader's monotonic clock"
+                    "no majority of the clocks agrees; cluster time is in holdover on the leader's monotonic clock"
                 ),
-                _ => tracing::info!(from = before.name(), to = mode.name(), clocks, "machine time is kept another way"),
+                _ => tracing::info!(from = before.name(), to = mode.name(), clocks, "clock mode changed"),
             }
         }
         for node in &status.nodes {
             let is_wrong = mode == ClockMode::Agreed && now.voters.contains(&node.node_id) && !node.agrees;
-            if is_wrong && told_of.wrong.insert(node.node_id) {
+            if is_wrong && logged.wrong.insert(node.node_id) {
                 let offset_ms = node.offset_us / 1000;
                 tracing::warn!(
                     node_id = node.node_id,
@@ -399,18 +429,21 @@ impl State {
                     offset_ms,
                     "a node's clock is wrong"
                 );
-            } else if !is_wrong && mode == ClockMode::Agreed && told_of.wrong.remove(&node.node_id) {
-                tracing::info!(node_id = node.node_id, "a node's clock is right again");
+            } else if !is_wrong && mode == ClockMode::Agreed && logged.wrong.remove(&node.node_id) {
+                tracing::info!(node_id = node.node_id, "a node's clock is correct again");
             }
         }
         let error_us = status.error_us.unwrap_or_default();
-        // Told of once, until it is well below.
-        let is_off = error_us.abs() > if told_of.is_off { TOLD_US / 2 } else { TOLD_US };
-        if now.leads && is_off != std::mem::replace(&mut told_of.is_off, is_off) {
+        // Apply hysteresis, so that the warning repeats only after the error has dropped well below the threshold.
+        let is_off = error_us.abs() > if logged.is_off { LOGGED_ERROR_US / 2 } else { LOGGED_ERROR_US };
+        if now.leads && is_off != std::mem::replace(&mut logged.is_off, is_off) {
             let error_ms = error_us / 1000;
             match is_off {
-                true => tracing::warn!(error_ms, "machine time is not what the clocks agree on: it follows slowly"),
-                false => tracing::info!(error_ms, "machine time is what the clocks agree on again"),
+                true => tracing::warn!(
+                    error_ms,
+                    "cluster time is out of sync with the majority of node clocks; correcting gradually"
+                ),
+                false => tracing::info!(error_ms, "cluster time is back in sync with the majority of node clocks"),
             }
         }
     }

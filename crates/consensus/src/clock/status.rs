@@ -1,20 +1,21 @@
-//! How time is kept, for those who look at it.
+//! The clock synchronization status that is shown to operators and exported as metrics.
 
 use crate::types::NodeId;
 
-/// How machine time is kept.
+/// The synchronization mode of cluster time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ClockMode {
-    /// No machine time is known yet.
+    /// Cluster time is not initialized yet.
     Unset,
-    /// It follows the time that a majority of the voters' clocks agrees on.
+    /// Cluster time is synchronized with a majority of the voters' clocks.
     Agreed,
-    /// No majority agrees, or is heard of: it goes on by the leader's monotonic clock.
+    /// Too few clocks are reachable and in agreement to form a majority. Cluster time follows the leader's monotonic
+    /// clock instead.
     Holdover,
 }
 
 impl ClockMode {
-    /// For people, and as the value of a label.
+    /// Returns the mode's name, for display and for use in metric labels.
     pub fn name(self) -> &'static str {
         match self {
             ClockMode::Unset => "unset",
@@ -24,35 +25,37 @@ impl ClockMode {
     }
 }
 
-/// One node's wall clock, as another sees it.
+/// A node's wall clock, as measured by the reporting node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct NodeClock {
-    /// Whose it is.
+    /// The node that the clock belongs to.
     pub node_id: NodeId,
-    /// By how many microseconds it is ahead of machine time.
+    /// The clock's offset from cluster time, in microseconds. Positive if the clock is ahead.
     pub offset_us: i64,
-    /// How far that may be from the truth.
+    /// The maximum error of `offset_us`.
     pub uncertainty_us: i64,
-    /// It is among those that agree.
+    /// Whether this clock agrees with the majority.
     pub agrees: bool,
 }
 
-/// How time is kept, as one node sees it.
+/// One node's view of clock synchronization.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClockStatus {
-    /// Machine time, in microseconds since the Unix epoch; none before it is known.
-    pub machine_us: Option<i64>,
-    /// How it is kept.
+    /// Cluster time in microseconds since the Unix epoch, or `None` until it is initialized.
+    pub cluster_us: Option<i64>,
+    /// The synchronization mode.
     pub mode: ClockMode,
-    /// The agreed time less machine time, in microseconds; none without an agreement.
+    /// The amount by which cluster time lags behind the majority of the clocks, in microseconds. `None` if no majority
+    /// agrees.
     pub error_us: Option<i64>,
-    /// How much faster machine time goes than the agreed time, in millionths.
+    /// The rate at which cluster time is being corrected, in parts per million. A positive value makes cluster time run
+    /// faster.
     pub slew_ppm: i64,
-    /// How often an administrator has set machine time.
+    /// The number of times that cluster time has been set.
     pub settings: u64,
-    /// By how many microseconds machine time jumped last while this node's process ran: after a stop of all nodes, or as it
-    /// was set.
+    /// The size of the last jump in cluster time since this process started, in microseconds. A jump occurs when the
+    /// whole cluster restarts or when an administrator sets the time.
     pub jumped_us: i64,
-    /// The clocks that were heard of, this node's included.
+    /// This node's clock and all recently sampled peer clocks.
     pub nodes: Vec<NodeClock>,
 }

@@ -1,5 +1,5 @@
-//! Clusters of clocks: what machine time does when clocks are wrong. All times are in microseconds; true time begins at
-//! [`BEGIN`].
+//! Tests of cluster time in simulated clusters with faulty clocks. All times are in microseconds, and true time starts
+//! at [`BEGIN`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -8,25 +8,25 @@ use dwell_proto::peer as wire;
 use parking_lot::Mutex;
 use proptest::prelude::*;
 
-use super::{Circumstances, Clock, ClockMetrics, ClockMode, ClusterClock, Reading, Round};
+use super::{Clock, ClockMetrics, ClockMode, ClusterClock, GroupView, Reading, Round};
 use crate::types::NodeId;
 
 const MS: i64 = 1000;
 const SECOND: i64 = 1_000_000;
 const DAY: i64 = 86_400 * SECOND;
 const BEGIN: i64 = 1_790_000_000 * SECOND;
-/// How often the nodes ask each other.
+/// The interval at which the nodes poll each other.
 const ROUND: i64 = SECOND / 2;
 
-/// One machine: an oscillator that drifts, a wall clock that was set, and what the node's process has noted.
+/// A simulated host with a drifting oscillator, an adjustable wall clock and a stored checkpoint.
 #[derive(Default)]
 struct Clocks {
-    /// Of the monotonic clock, which began when the node did.
+    /// The monotonic time, which starts at zero on boot.
     elapsed: i64,
     drift_ppm: i64,
     wall_offset: i64,
     reboots: u64,
-    note: Option<Vec<u8>>,
+    checkpoint: Option<Vec<u8>>,
 }
 
 #[derive(Clone, Default)]
@@ -43,7 +43,7 @@ impl ManualClock {
         self.0.lock().wall_offset += offset;
     }
 
-    /// The machine is started anew. Its wall clock goes on.
+    /// Reboots the host, which resets the monotonic clock but not the wall clock.
     fn reboot(&self) {
         let mut clocks = self.0.lock();
         clocks.wall_offset += std::mem::take(&mut clocks.elapsed);
@@ -71,17 +71,17 @@ struct Cluster {
     nodes: BTreeMap<NodeId, ClusterClock>,
     down: BTreeSet<NodeId>,
     leader: NodeId,
-    /// True time since the beginning.
+    /// The true time elapsed since the start of the test.
     elapsed: i64,
-    /// How long a question and its answer take each.
+    /// The one-way network latency.
     latency: i64,
 }
 
 fn clock_of(node_id: NodeId, source: &ManualClock) -> ClusterClock {
     let metrics = ClockMetrics::register(&prometheus::Registry::new()).unwrap();
-    let (noted, disk) = (source.0.lock().note.clone(), source.clone());
-    ClusterClock::new(node_id, Arc::new(source.clone()), metrics).with_notes(noted.as_deref(), move |note| {
-        disk.0.lock().note = Some(note.to_vec());
+    let (saved, disk) = (source.0.lock().checkpoint.clone(), source.clone());
+    ClusterClock::new(node_id, Arc::new(source.clone()), metrics).with_checkpoint(saved.as_deref(), move |checkpoint| {
+        disk.0.lock().checkpoint = Some(checkpoint.to_vec());
         Ok(())
     })
 }
@@ -104,11 +104,11 @@ impl Cluster {
         self.sources.values().for_each(|source| source.pass(duration));
     }
 
-    /// All nodes that run ask each other once.
+    /// Runs one round in which all running nodes poll each other.
     fn round(&mut self) {
         let running: Vec<NodeId> = self.nodes.keys().copied().filter(|id| !self.down.contains(id)).collect();
         for asking in &running {
-            self.conclude_in(*asking, Round::UnderWay);
+            self.conclude_in(*asking, Round::InFlight);
             for asked in running.iter().filter(|asked| *asked != asking) {
                 let asked_us = self.nodes[asking].monotonic_us();
                 self.pass(self.latency);
@@ -116,7 +116,7 @@ impl Cluster {
                 self.pass(self.latency);
                 let answered_us = self.nodes[asking].monotonic_us();
                 self.nodes[asking].record(*asked, Some(reading), asked_us, answered_us);
-                self.conclude_in(*asking, Round::UnderWay);
+                self.conclude_in(*asking, Round::InFlight);
             }
             self.conclude(*asking);
         }
@@ -128,16 +128,16 @@ impl Cluster {
 
     fn conclude_in(&self, node: NodeId, round: Round) {
         let voters = self.nodes.keys().copied().collect();
-        let now = Circumstances { voters, leader: Some(self.leader), leads: node == self.leader, is_confirmed: false };
+        let now = GroupView { voters, leader: Some(self.leader), leads: node == self.leader, is_confirmed: false };
         self.nodes[&node].conclude(&now, round);
     }
 
-    /// Goes on for a while; what is stamped is applied everywhere.
+    /// Runs the cluster for `duration`, applying the leader's timestamps on every running node.
     fn run(&mut self, duration: i64) {
         let until = self.elapsed + duration;
         while self.elapsed < until {
             self.round();
-            if self.nodes[&self.leader].has_begun() {
+            if self.nodes[&self.leader].is_initialized() {
                 let stamp_ms = self.nodes[&self.leader].now_ms();
                 self.nodes
                     .iter()
@@ -148,7 +148,8 @@ impl Cluster {
         }
     }
 
-    /// Goes on, looks every 50 ms at the leader's time, and returns how far it was from the truth: least and greatest.
+    /// Runs the cluster for `duration` and samples the leader's cluster time every 50 ms. Returns the minimum and
+    /// maximum error.
     fn errors_during(&mut self, duration: i64) -> (i64, i64) {
         let until = self.elapsed + duration;
         let (mut least, mut greatest) = (i64::MAX, i64::MIN);
@@ -163,13 +164,13 @@ impl Cluster {
         (least, greatest)
     }
 
-    /// The leader's machine time less the true time.
+    /// Returns the leader's cluster time minus the true time.
     fn error(&self) -> i64 {
-        self.machine() - (BEGIN + self.elapsed)
+        self.cluster_us() - (BEGIN + self.elapsed)
     }
 
-    fn machine(&self) -> i64 {
-        self.nodes[&self.leader].status().machine_us.expect("machine time is known")
+    fn cluster_us(&self) -> i64 {
+        self.nodes[&self.leader].status().cluster_us.expect("cluster time should be known")
     }
 
     fn restart(&mut self, node: NodeId, applied_us: i64) {
@@ -180,13 +181,14 @@ impl Cluster {
 
     fn lead(&mut self, node: NodeId) {
         self.leader = node;
-        // Raft tells it before the next round.
+        // Update the new leader's clock state now. In a real cluster, Raft reports the leader change before the next
+        // polling round.
         self.conclude(node);
     }
 }
 
 #[test]
-fn clocks_that_are_right_are_followed_exactly() {
+fn correct_clocks_are_followed_exactly() {
     let mut cluster = Cluster::started(3);
     assert_eq!(cluster.errors_during(20 * SECOND), (0, 0));
     assert_eq!(cluster.nodes[&1].status().mode, ClockMode::Agreed);
@@ -195,42 +197,42 @@ fn clocks_that_are_right_are_followed_exactly() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_cluster_whose_clocks_have_never_agreed_goes_on_through_changes_of_its_leader() {
+async fn provisional_time_is_continuous_across_leader_changes() {
     let mut cluster = Cluster::new(3);
     cluster.sources[&2].set_wall(3 * SECOND);
     cluster.sources[&3].set_wall(-3 * SECOND);
     cluster.round();
     cluster.nodes[&1].stamp().await.unwrap();
     cluster.run(2 * SECOND);
-    let goes_on = |cluster: &mut Cluster, leader: NodeId| {
+    let assert_continuous = |cluster: &mut Cluster, leader: NodeId| {
         let before = cluster.error();
-        // Nothing is stamped meanwhile.
+        // No entries are timestamped during this period.
         cluster.errors_during(30 * SECOND);
         cluster.lead(leader);
         let lost = before - cluster.error();
         assert!(lost.abs() < 20 * MS, "node {leader}: {lost}");
     };
-    goes_on(&mut cluster, 2);
-    goes_on(&mut cluster, 3);
+    assert_continuous(&mut cluster, 2);
+    assert_continuous(&mut cluster, 3);
     for node in 1..=3 {
         assert_eq!(cluster.nodes[&node].status().mode, ClockMode::Holdover, "node {node}");
     }
-    // All processes end; by their machines' monotonic clocks they know how much time has passed.
-    let (before, applied) = (cluster.error(), cluster.machine() - 30 * SECOND);
+    // Restart all nodes. Each node uses its host's monotonic clock to measure how long it was down.
+    let (before, applied) = (cluster.error(), cluster.cluster_us() - 30 * SECOND);
     cluster.pass(10 * SECOND);
     (1..=3).for_each(|node| cluster.restart(node, applied));
     cluster.nodes[&3].stamp().await.unwrap();
     assert!((cluster.error() - before).abs() < 20 * MS, "{} and {before}", cluster.error());
-    // The clocks are set right, and are ahead of what there was.
+    // Make two of the clocks agree on a time that is ahead of the provisional cluster time.
     cluster.sources[&2].set_wall(57 * SECOND);
     cluster.sources[&3].set_wall(63 * SECOND);
     cluster.run(SECOND);
     let error = cluster.error() - 60 * SECOND;
-    assert!(error.abs() < 20 * MS, "the first agreement is gone forward to: {error}");
+    assert!(error.abs() < 20 * MS, "time should step forward to the first agreement: {error}");
 }
 
 #[test]
-fn a_leader_400_days_ahead_for_two_seconds_moves_nothing() {
+fn a_leader_clock_briefly_400_days_ahead_does_not_affect_cluster_time() {
     let mut cluster = Cluster::started(3);
     cluster.sources[&1].set_wall(400 * DAY);
     let (least, greatest) = cluster.errors_during(2 * SECOND);
@@ -244,7 +246,7 @@ fn a_leader_400_days_ahead_for_two_seconds_moves_nothing() {
 }
 
 #[test]
-fn a_failover_to_a_node_an_hour_behind_or_ahead_is_not_noticed() {
+fn failover_to_a_node_with_a_wrong_clock_does_not_affect_cluster_time() {
     for offset in [-3600 * SECOND, 3600 * SECOND, -10 * 365 * DAY] {
         let mut cluster = Cluster::started(3);
         cluster.sources[&2].set_wall(offset);
@@ -253,32 +255,32 @@ fn a_failover_to_a_node_an_hour_behind_or_ahead_is_not_noticed() {
         cluster.lead(2);
         let (least, greatest) = cluster.errors_during(60 * SECOND);
         assert!(-20 * MS <= least && greatest <= 20 * MS, "{offset}: {least} to {greatest}");
-        // Two clocks that differ are no majority that agrees.
+        // The two remaining clocks disagree, so they do not form a majority.
         assert_eq!(cluster.nodes[&2].status().mode, ClockMode::Holdover);
     }
 }
 
 #[test]
-fn all_clocks_set_by_a_minute_are_followed_slowly() {
+fn cluster_time_slews_when_all_clocks_step_by_a_minute() {
     for step in [60 * SECOND, -60 * SECOND] {
         let mut cluster = Cluster::started(3);
         cluster.sources.values().for_each(|source| source.set_wall(step));
-        let mut before = cluster.machine();
+        let mut before = cluster.cluster_us();
         for _ in 0..5000 {
             let from = cluster.elapsed;
             cluster.round();
             cluster.pass(ROUND);
-            let (passed, machine) = (cluster.elapsed - from, cluster.machine() - before);
-            before += machine;
-            // Of the pace itself at most 3 %, and a little for what was learned of it meanwhile.
-            assert!((machine - passed).abs() <= passed * 31 / 1000, "{machine} in {passed}");
+            let (passed, advanced) = (cluster.elapsed - from, cluster.cluster_us() - before);
+            before += advanced;
+            // Allow 3% for slewing, plus a small margin for the drift estimate.
+            assert!((advanced - passed).abs() <= passed * 31 / 1000, "{advanced} in {passed}");
         }
-        assert!((cluster.error() - step).abs() < 10 * MS, "it arrives: {}", cluster.error());
+        assert!((cluster.error() - step).abs() < 10 * MS, "time should converge: {}", cluster.error());
     }
 }
 
 #[test]
-fn a_leader_whose_clocks_drift_by_5_per_cent_keeps_time() {
+fn a_leader_whose_clocks_drift_by_5_percent_keeps_time() {
     for drift_ppm in [50_000, -50_000] {
         let mut cluster = Cluster::started(3);
         cluster.sources[&1].0.lock().drift_ppm = drift_ppm;
@@ -286,7 +288,7 @@ fn a_leader_whose_clocks_drift_by_5_per_cent_keeps_time() {
         assert!(-50 * MS < least && greatest < 50 * MS, "{least} to {greatest}");
         let (least, greatest) = cluster.errors_during(60 * SECOND);
         assert!(-10 * MS < least && greatest < 10 * MS, "{least} to {greatest}");
-        // As the leader of a drifting follower does.
+        // Cluster time also stays accurate when the drifting node becomes a follower and later regains leadership.
         cluster.lead(2);
         cluster.run(60 * SECOND);
         cluster.lead(1);
@@ -296,7 +298,7 @@ fn a_leader_whose_clocks_drift_by_5_per_cent_keeps_time() {
 }
 
 #[test]
-fn a_drift_that_turns_round_is_noticed_by_the_next_answers() {
+fn a_reversed_drift_is_detected_by_the_next_samples() {
     let mut cluster = Cluster::started(5);
     cluster.sources[&1].set_wall(DAY);
     cluster.sources[&1].0.lock().drift_ppm = 40_000;
@@ -307,7 +309,7 @@ fn a_drift_that_turns_round_is_noticed_by_the_next_answers() {
 }
 
 #[test]
-fn a_node_alone_follows_its_clock_only_when_that_has_stood() {
+fn a_single_node_follows_its_clock_once_it_settles() {
     let mut cluster = Cluster::started(1);
     cluster.sources[&1].set_wall(3600 * SECOND);
     assert_eq!(cluster.errors_during(50 * SECOND), (0, 0));
@@ -319,25 +321,25 @@ fn a_node_alone_follows_its_clock_only_when_that_has_stood() {
 }
 
 #[test]
-fn after_a_stop_of_all_nodes_time_is_jumped_to_once_and_never_back() {
+fn time_steps_once_and_never_backward_after_a_full_restart() {
     let mut cluster = Cluster::started(3);
     let last_us = BEGIN + cluster.elapsed;
     cluster.pass(DAY);
     cluster.sources[&1].set_wall(400 * DAY);
     (1..=3).for_each(|node| cluster.restart(node, last_us));
     cluster.conclude(1);
-    assert!(!cluster.nodes[&1].has_begun(), "its own clock alone says nothing");
+    assert!(!cluster.nodes[&1].is_initialized(), "the local clock alone must not initialize cluster time");
     cluster.round();
     let error = cluster.error();
     assert!(error.abs() < 10 * MS, "{error}");
-    // Poisoned by a former version: time goes on from there.
+    // If an older Dwell version wrote a timestamp far in the future, cluster time resumes from that timestamp.
     let poisoned_us = BEGIN + cluster.elapsed + 400 * DAY;
     (1..=3).for_each(|node| cluster.restart(node, poisoned_us));
     cluster.run(10 * SECOND);
-    let passed = cluster.machine() - poisoned_us;
+    let passed = cluster.cluster_us() - poisoned_us;
     assert!((9 * SECOND..11 * SECOND).contains(&passed), "{passed}");
     assert!(cluster.nodes[&1].status().error_us.unwrap() < -399 * DAY);
-    // Set back by an administrator: machine time as applied is less than before.
+    // An administrator sets the time back, so the applied cluster time decreases.
     let right_us = BEGIN + cluster.elapsed;
     cluster.nodes.values().for_each(|node| node.applied((right_us / MS) as u64, 1));
     assert!(cluster.error().abs() < 10 * MS, "{}", cluster.error());
@@ -346,7 +348,7 @@ fn after_a_stop_of_all_nodes_time_is_jumped_to_once_and_never_back() {
 }
 
 #[test]
-fn nodes_that_are_started_again_know_how_much_time_has_passed_whatever_their_clocks_show() {
+fn restarted_nodes_measure_downtime_despite_wrong_clocks() {
     for (count, step) in [(1, 400 * DAY), (1, -400 * DAY), (3, 400 * DAY), (3, -3600 * SECOND), (3, 0)] {
         let mut cluster = Cluster::started(count);
         let last_us = BEGIN + cluster.elapsed;
@@ -361,12 +363,12 @@ fn nodes_that_are_started_again_know_how_much_time_has_passed_whatever_their_clo
 }
 
 #[test]
-fn a_leader_whose_clock_is_wrong_does_not_begin_in_the_middle_of_what_slow_answers_leave_possible() {
+fn a_leader_with_a_wrong_clock_does_not_start_from_imprecise_samples() {
     let mut cluster = Cluster::started(3);
     cluster.sources[&1].set_wall(DAY);
-    let last = cluster.machine();
+    let last = cluster.cluster_us();
     (1..=3).for_each(|node| cluster.restart(node, last));
-    // The others are starting, and look at the question only after 200 ms.
+    // The peers are still starting and take 200 ms to handle the request.
     let asked_us = cluster.nodes[&1].monotonic_us();
     cluster.pass(200 * MS);
     for node in [2, 3] {
@@ -377,7 +379,7 @@ fn a_leader_whose_clock_is_wrong_does_not_begin_in_the_middle_of_what_slow_answe
     assert!(cluster.error().abs() < 5 * MS, "{}", cluster.error());
 }
 
-/// All nodes lose their power for eight hours, and their clocks show nothing of it.
+/// Returns a cluster that has restarted after an eight-hour power outage, during which all clocks stopped.
 fn after_a_power_cut(count: u64) -> Cluster {
     let mut cluster = Cluster::started(count);
     let last_us = BEGIN + cluster.elapsed;
@@ -394,15 +396,15 @@ fn after_a_power_cut(count: u64) -> Cluster {
 }
 
 #[test]
-fn clocks_that_are_set_right_soon_after_a_start_are_caught_up_with_at_once_when_they_have_stood() {
+fn clocks_corrected_soon_after_startup_are_adopted_once_settled() {
     for (count, standing) in [(1, 60), (3, 10)] {
         let mut cluster = after_a_power_cut(count);
         cluster.sources.values().for_each(|source| source.set_wall(8 * 3600 * SECOND));
         cluster.run((standing - 2) * SECOND);
-        assert_eq!(cluster.nodes[&1].catch_up(), None, "the clocks must stand first");
+        assert_eq!(cluster.nodes[&1].catch_up(), None, "the clocks must settle first");
         cluster.run(4 * SECOND);
-        let set = cluster.nodes[&1].catch_up().expect("eight hours behind");
-        assert_eq!(set.expected_settings, 0);
+        let set = cluster.nodes[&1].catch_up().expect("a lag of eight hours should trigger a step");
+        assert_eq!(set.expected_epoch, 0);
         cluster.nodes.values().for_each(|node| node.applied(set.at_ms, 1));
         assert!(cluster.error().abs() < SECOND, "{}", cluster.error());
         assert!(cluster.nodes[&1].status().jumped_us > 7 * 3600 * SECOND);
@@ -410,7 +412,7 @@ fn clocks_that_are_set_right_soon_after_a_start_are_caught_up_with_at_once_when_
 }
 
 #[test]
-fn clocks_that_are_set_later_or_without_a_stop_are_followed_slowly_however_far() {
+fn large_clock_steps_are_slewed_outside_the_restart_window() {
     let mut long_after = after_a_power_cut(3);
     long_after.run(600 * SECOND);
     for mut cluster in [long_after, Cluster::started(3)] {
@@ -422,7 +424,7 @@ fn clocks_that_are_set_later_or_without_a_stop_are_followed_slowly_however_far()
 }
 
 #[test]
-fn what_the_leader_said_of_machine_time_before_it_was_set_does_not_undo_the_setting() {
+fn a_stale_leader_sample_does_not_undo_setting_the_time() {
     for is_old in [false, true] {
         let mut cluster = Cluster::started(3);
         let ahead_us = BEGIN + cluster.elapsed + 400 * DAY;
@@ -433,9 +435,9 @@ fn what_the_leader_said_of_machine_time_before_it_was_set_does_not_undo_the_sett
         let right_us = BEGIN + cluster.elapsed;
         cluster.nodes.values().for_each(|node| node.applied((right_us / MS) as u64, 1));
         cluster.pass(MS);
-        let told = wire::ClockReading::from(said);
-        // A version from before settings were told.
-        let said = Reading::from(wire::ClockReading { settings: told.settings.filter(|_| !is_old), ..told });
+        let reported = wire::ClockReading::from(said);
+        // Older versions do not report how many times cluster time has been set.
+        let said = Reading::from(wire::ClockReading { settings: reported.settings.filter(|_| !is_old), ..reported });
         cluster.nodes[&2].record(1, Some(said), asked_us, cluster.nodes[&2].monotonic_us());
         cluster.conclude(2);
         cluster.lead(2);
@@ -444,7 +446,7 @@ fn what_the_leader_said_of_machine_time_before_it_was_set_does_not_undo_the_sett
 }
 
 #[test]
-fn a_node_that_hears_of_no_leader_makes_up_for_nothing_more() {
+fn a_node_without_a_leader_stops_slewing() {
     let mut cluster = Cluster::started(3);
     cluster.sources.values().for_each(|source| source.set_wall(3600 * SECOND));
     cluster.run(20 * SECOND);
@@ -458,7 +460,7 @@ fn a_node_that_hears_of_no_leader_makes_up_for_nothing_more() {
 }
 
 #[test]
-fn an_hour_of_jitter_is_no_drift_when_no_clocks_agree_any_more() {
+fn holdover_does_not_mistake_jitter_for_drift() {
     let mut cluster = Cluster::started(3);
     for _ in 0..3600 {
         for jitter in [MS, -MS] {
@@ -476,9 +478,9 @@ fn an_hour_of_jitter_is_no_drift_when_no_clocks_agree_any_more() {
 }
 
 #[test]
-fn a_node_that_was_restarted_takes_over_the_time_of_the_others() {
+fn a_restarted_node_adopts_the_time_of_its_peers() {
     let mut cluster = Cluster::started(3);
-    // Machine time is a minute behind the clocks, and follows slowly.
+    // Move all wall clocks one minute ahead, so that cluster time starts to catch up gradually.
     cluster.sources.values().for_each(|source| source.set_wall(60 * SECOND));
     cluster.run(15 * SECOND);
     let behind = cluster.error();
@@ -491,7 +493,7 @@ fn a_node_that_was_restarted_takes_over_the_time_of_the_others() {
 }
 
 #[test]
-fn members_too_old_to_tell_leave_time_to_the_others() {
+fn members_without_clock_readings_are_ignored() {
     let mut cluster = Cluster::new(3);
     for old in [2, 3] {
         cluster.nodes[&1].record(old, None, 0, 1);
@@ -502,7 +504,7 @@ fn members_too_old_to_tell_leave_time_to_the_others() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_whose_majority_does_not_agree_goes_on_from_the_last_entry_after_a_while() {
+async fn a_leader_without_agreement_resumes_from_the_last_entry_after_a_timeout() {
     let mut cluster = Cluster::new(3);
     cluster.restart(1, BEGIN - DAY);
     cluster.down.insert(3);
@@ -511,7 +513,7 @@ async fn a_leader_whose_majority_does_not_agree_goes_on_from_the_last_entry_afte
     let stamp = cluster.nodes[&1].stamp().await.unwrap();
     assert_eq!(stamp.at_ms as i64, (BEGIN - DAY) / MS);
     assert_eq!(cluster.nodes[&1].status().mode, ClockMode::Holdover);
-    assert!(cluster.nodes[&1].reading().is_provisional, "others are told what it is worth");
+    assert!(cluster.nodes[&1].reading().is_provisional, "the time should be reported as provisional");
     cluster.down.clear();
     cluster.round();
     assert!(cluster.error().abs() < 10 * MS, "{}", cluster.error());
@@ -519,7 +521,7 @@ async fn a_leader_whose_majority_does_not_agree_goes_on_from_the_last_entry_afte
 
 proptest! {
     #[test]
-    fn while_a_majority_is_right_machine_time_is_right(
+    fn cluster_time_is_correct_while_a_majority_of_clocks_is_correct(
         wrong in prop::collection::btree_set(1u64..=5, 0..=2),
         steps in prop::collection::vec((0usize..2, -10 * 365 * DAY..10 * 365 * DAY, 1i64..8), 1..12),
         leaders in prop::collection::vec(1u64..=5, 12),
@@ -537,15 +539,16 @@ proptest! {
     }
 }
 
-/// How far a node's machine time is from the true time.
+/// Returns a node's cluster time minus the true time.
 fn error_of(cluster: &Cluster, node: NodeId) -> i64 {
-    cluster.nodes[&node].status().machine_us.expect("machine time is known") - (BEGIN + cluster.elapsed)
+    cluster.nodes[&node].status().cluster_us.expect("cluster time should be known") - (BEGIN + cluster.elapsed)
 }
 
-/// Nodes 2 and 3 are started on machines that have forgotten all, after an entry of so long ago; their leader says nothing.
+/// Returns a cluster in which the leader is down and nodes 2 and 3 have rebooted, so their clock checkpoints are
+/// invalid. `stopped` is the time that has passed since the last log entry.
 fn without_their_leader(stopped: i64) -> Cluster {
     let mut cluster = Cluster::started(3);
-    let last = cluster.machine();
+    let last = cluster.cluster_us();
     cluster.down.insert(1);
     cluster.pass(stopped);
     for node in [2, 3] {
@@ -556,13 +559,13 @@ fn without_their_leader(stopped: i64) -> Cluster {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_leader_of_a_namespace_that_does_not_hear_the_clusters_goes_by_the_clocks() {
+async fn a_namespace_leader_without_a_cluster_leader_follows_the_clocks() {
     let mut cluster = without_their_leader(DAY);
     cluster.round();
     cluster.nodes[&2].stamp().await.unwrap();
     assert!(error_of(&cluster, 2).abs() < 5 * MS);
 
-    // Also if it had to begin before they agreed.
+    // The node also converges on the correct time if it had to start before the clocks agreed.
     let mut cluster = without_their_leader(DAY);
     cluster.sources[&3].set_wall(DAY);
     cluster.round();
@@ -576,12 +579,12 @@ async fn the_leader_of_a_namespace_that_does_not_hear_the_clusters_goes_by_the_c
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_had_to_guess_believes_another_node_rather_than_clocks_that_were_set() {
+async fn a_node_with_provisional_time_prefers_a_peer_to_stepped_clocks() {
     let mut cluster = Cluster::started(3);
     cluster.sources.values().for_each(|source| source.set_wall(DAY));
     cluster.run(SECOND);
-    let last = cluster.machine();
-    // Node 1 is of no help: it has forgotten all as well, and its clock is off.
+    let last = cluster.cluster_us();
+    // Node 1 cannot supply the time, because it also reboots and its clock is wrong.
     cluster.down = [3].into();
     cluster.sources[&1].set_wall(DAY);
     for node in [1, 2] {
@@ -599,7 +602,7 @@ async fn a_node_that_had_to_guess_believes_another_node_rather_than_clocks_that_
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_has_to_guess_goes_on_from_the_last_entry_of_any_group() {
+async fn provisional_time_starts_at_the_last_entry_of_any_group() {
     let mut cluster = without_their_leader(DAY);
     cluster.sources[&3].set_wall(DAY);
     cluster.round();
@@ -609,15 +612,15 @@ async fn a_node_that_has_to_guess_goes_on_from_the_last_entry_of_any_group() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_reaches_no_majority_stamps_only_if_it_knows_how_much_time_has_passed() {
+async fn an_isolated_node_needs_a_checkpoint_to_timestamp_entries() {
     let mut cluster = without_their_leader(DAY);
     cluster.conclude(2);
-    assert!(cluster.nodes[&2].stamp().await.is_none(), "a delay that began a day ago would be over at once");
+    assert!(cluster.nodes[&2].stamp().await.is_none(), "a day-old timestamp would make delays end early");
     cluster.round();
     cluster.nodes[&2].stamp().await.unwrap();
     assert!(error_of(&cluster, 2).abs() < 5 * MS);
 
-    // Only its process ends.
+    // Restart the process without a reboot, so the checkpoint stays valid.
     cluster.round();
     cluster.pass(SECOND);
     cluster.restart(2, BEGIN);
@@ -627,26 +630,26 @@ async fn a_node_that_reaches_no_majority_stamps_only_if_it_knows_how_much_time_h
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_that_raft_confirms_goes_on_although_no_clock_answers_in_time() {
+async fn a_confirmed_leader_proceeds_when_clock_polls_time_out() {
     let cluster = without_their_leader(DAY);
     for is_confirmed in [false, true] {
-        let now = Circumstances { voters: [1, 2, 3].into(), leader: Some(2), leads: true, is_confirmed };
+        let now = GroupView { voters: [1, 2, 3].into(), leader: Some(2), leads: true, is_confirmed };
         cluster.nodes[&2].conclude(&now, Round::Over);
         assert_eq!(cluster.nodes[&2].stamp().await.is_some(), is_confirmed);
     }
 }
 
 #[test]
-fn a_node_that_does_not_know_machine_time_yet_does_not_tell_its_own_clock_for_it() {
+fn an_uninitialized_node_does_not_report_its_wall_clock_as_cluster_time() {
     let mut cluster = without_their_leader(SECOND);
     cluster.sources[&2].set_wall(200 * DAY);
     cluster.round();
-    let told_us = cluster.nodes[&2].now_ms() as i64 * MS;
-    assert!(!cluster.nodes[&2].has_begun() && (told_us - BEGIN - cluster.elapsed).abs() < 2 * SECOND);
+    let reported_us = cluster.nodes[&2].now_ms() as i64 * MS;
+    assert!(!cluster.nodes[&2].is_initialized() && (reported_us - BEGIN - cluster.elapsed).abs() < 2 * SECOND);
 }
 
 #[test]
-fn a_node_does_not_go_on_making_up_for_an_error_because_its_leader_did_when_it_was_last_heard() {
+fn a_follower_stops_slewing_for_a_silent_leader() {
     let mut cluster = Cluster::started(3);
     cluster.sources.values().for_each(|source| source.set_wall(60 * MS));
     cluster.round();

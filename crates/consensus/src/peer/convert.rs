@@ -1,5 +1,5 @@
-//! Between openraft's messages and those on the wire. What comes from the wire is not trusted to make sense:
-//! openraft asserts what is checked here.
+//! Conversions between openraft's messages and the wire format. Input is validated here, because invalid input would
+//! trigger assertions in openraft.
 
 use dwell_proto::peer as wire;
 use openraft::raft::{
@@ -8,25 +8,25 @@ use openraft::raft::{
 };
 use tonic::Status;
 
-use crate::codec::{self, COUNT_MAX, CodecError, log_id_of};
+use crate::raft::codec::{self, COUNT_MAX, CodecError, log_id_of};
 use crate::types::{Entry, LogId, NodeId, TypeConfig, Vote};
 
-/// A message from another node that makes no sense.
+/// A validation error in a message from a peer.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum WireError {
-    #[error("`{0}` is missing")]
+    #[error("required field `{0}` is missing")]
     Missing(&'static str),
-    #[error("`{0}` is not a leader's vote")]
+    #[error("invalid `{0}`: the sender is not an elected leader (its Raft vote is uncommitted)")]
     NotALeader(&'static str),
-    #[error("`{0}` is the receiver's own vote")]
+    #[error("invalid `{0}`: the request names the receiving node as the leader")]
     OwnVote(&'static str),
-    #[error("entry {index} stands where {expected} is due")]
+    #[error("log entries are not consecutive: expected index {expected}, got {index}")]
     Gap { index: u64, expected: u64 },
-    #[error("entry {index} is newer than the leader that sends it")]
+    #[error("invalid log entry {index}: its leader ID is newer than the sender's")]
     FutureEntry { index: u64 },
-    #[error("`{field}` has a term or an index of {value}, which nobody counted")]
+    #[error("`{field}` has an out-of-range term or index: {value}")]
     Count { field: &'static str, value: u64 },
-    #[error("`entries` holds what is not an entry: {0}")]
+    #[error("`entries` contains an invalid entry: {0}")]
     Entry(#[from] CodecError),
 }
 
@@ -42,14 +42,14 @@ pub(super) fn vote_to_wire(vote: &Vote) -> wire::RaftVote {
 
 pub(super) fn vote_from_wire(vote: Option<wire::RaftVote>, field: &'static str) -> Result<Vote, WireError> {
     let vote = vote.ok_or(WireError::Missing(field))?;
-    Ok(codec::vote(counted(vote.term, field)?, vote.node_id, vote.committed))
+    Ok(codec::vote(checked_count(vote.term, field)?, vote.node_id, vote.committed))
 }
 
-fn counted(value: u64, field: &'static str) -> Result<u64, WireError> {
+fn checked_count(value: u64, field: &'static str) -> Result<u64, WireError> {
     if value > COUNT_MAX { Err(WireError::Count { field, value }) } else { Ok(value) }
 }
 
-/// A vote of another node that leads.
+/// Decodes a Raft vote from the wire format. Fails unless the vote belongs to an elected leader other than this node.
 pub(super) fn leader_vote_from_wire(
     vote: Option<wire::RaftVote>,
     field: &'static str,
@@ -70,10 +70,10 @@ pub(crate) fn log_id_to_wire(log_id: &LogId) -> wire::LogId {
 }
 
 pub(super) fn log_id_from_wire(log_id: wire::LogId, field: &'static str) -> Result<LogId, WireError> {
-    Ok(log_id_of(counted(log_id.term, field)?, log_id.node_id, counted(log_id.index, field)?))
+    Ok(log_id_of(checked_count(log_id.term, field)?, log_id.node_id, checked_count(log_id.index, field)?))
 }
 
-/// A log id that may be absent, of an empty log say.
+/// Converts a log ID that may be absent, for example because the log is empty.
 pub(crate) fn optional_log_id(log_id: Option<wire::LogId>, field: &'static str) -> Result<Option<LogId>, WireError> {
     log_id.map(|log_id| log_id_from_wire(log_id, field)).transpose()
 }
@@ -100,7 +100,7 @@ pub(super) fn vote_request_from_wire(
     if vote.leader_id.node_id == receiver {
         return Err(WireError::OwnVote("vote"));
     }
-    // A candidate's vote is not committed; if it were, the receiver would take the candidate for the leader.
+    // Clear the vote's `committed` flag, or the receiver would mistake the candidate for an elected leader.
     let vote = Vote { committed: false, ..vote };
     let mut converted = VoteRequest::new(vote, optional_log_id(request.last_log_id, "last_log_id")?);
     converted.leadership_transfer = request.leadership_transfer;
@@ -233,10 +233,15 @@ pub(super) fn transfer_response_from_wire(
     })
 }
 
+/// Returns the gRPC error for a request to a Raft group that has stopped because of a storage failure or shutdown.
+pub(super) fn stopped(error: impl std::fmt::Display) -> Status {
+    Status::unavailable(format!("the Raft group has stopped: {error}"))
+}
+
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use dwell_hostile_bytes::{Bound, cases, decode_within, must, tampered};
+    use dwell_test_support::decoding::{Bound, cases, decode_within, must, tampered};
     use openraft::EntryPayload;
     use proptest::prelude::*;
     use proptest::sample::select;
@@ -264,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn an_append_request_arrives_as_it_was_sent() {
+    fn an_append_request_round_trips() {
         let sent = request(Some(6), vec![entry(2, 7), entry(3, 8)]);
         let received = received(&sent).unwrap();
         assert_eq!(format!("{received:?}"), format!("{sent:?}"));
@@ -302,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn a_vote_request_arrives_as_it_was_sent_and_never_committed() {
+    fn a_vote_request_round_trips_with_committed_cleared() {
         let mut sent = VoteRequest::new(codec::vote(4, 3, true), Some(log_id_of(3, 1, 9)));
         sent.leadership_transfer = true;
         let received = vote_request_from_wire(vote_request_to_wire(wire::Route::default(), &sent, false), 2).unwrap();
@@ -311,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn every_answer_to_an_append_arrives_as_it_was_given() {
+    fn every_append_response_round_trips() {
         let answers: [StreamAppendResult<TypeConfig>; 4] = [
             Ok(None),
             Ok(Some(log_id_of(1, 2, 3))),
@@ -325,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn every_answer_to_a_transfer_arrives_as_it_was_given() {
+    fn every_transfer_response_round_trips() {
         let answers: [TransferLeaderResponse<TypeConfig>; 3] = [
             Ok(()),
             Err(TransferLeaderError::VoteChanged {
@@ -340,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn a_term_or_an_index_that_nobody_counted_is_refused_by_name() {
+    fn an_out_of_range_term_or_index_is_rejected_by_name() {
         let mut message = append_entries_to_wire(&request(Some(6), vec![]));
         message.leader_commit = Some(wire::LogId { term: 1, node_id: 1, index: u64::MAX });
         let refused = append_entries_from_wire(message, 2);
@@ -350,7 +355,7 @@ mod tests {
         assert!(matches!(refused, Err(WireError::Count { field: "vote", .. })));
     }
 
-    /// Requests and answers, encoded; a decoder is also given those of other kinds.
+    /// Returns encoded requests and responses of various types. Every decoder is tested against all of them.
     fn messages() -> Vec<Bytes> {
         let transfer = TransferLeaderRequest::new(codec::vote(3, 1, true), 2, Some(log_id_of(3, 1, 9)));
         let refusal = Err(TransferLeaderError::VoteChanged {
@@ -381,8 +386,8 @@ mod tests {
         #![proptest_config(cases(3000))]
 
         #[test]
-        fn tampered_messages_are_refused_or_make_sense_to_raft(bytes in tampered(select(messages()), 0)) {
-            // An entry takes more room decoded than its bytes do.
+        fn tampered_messages_are_rejected_or_valid_for_raft(bytes in tampered(select(messages()), 0)) {
+            // A decoded entry uses more memory than its encoding.
             let bound = Bound::elements(size_of::<Bytes>() + size_of::<Entry>());
             let receiver = 2;
             let appended = decode_within(bytes.len(), bound, || {

@@ -1,4 +1,4 @@
-//! The groups that this node hosts, as its peers reach them.
+//! Routes incoming peer requests to the Raft groups on this node.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -14,29 +14,39 @@ use tokio::sync::Mutex;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
-use super::PeerMetrics;
-use super::history::{Divergence, HistoryCheck};
-use super::succession::Succession;
-use crate::announcements::{Announcer, members};
+use super::announcer::Announcer;
+use super::divergence::{Divergence, HistoryCheck};
+use super::failover::Failover;
+use super::metrics::PeerMetrics;
+use super::reports::Reports;
 use crate::identity::{ClusterIdentity, IdentityError, Purpose};
-use crate::recovery::RecoveryGate;
-use crate::reports::Reports;
-use crate::rest::Rest;
-use crate::types::{GroupId, LogId, NodeId, Raft, TypeConfig};
+use crate::raft::handle::{Raft, members};
+use crate::raft::recovery_gate::RecoveryGate;
+use crate::raft::timers::RaftTimers;
+use crate::types::{GroupId, LogId, NodeId, TypeConfig};
 
-/// The handler of the peer calls that concern catalog leases.
+/// Handles peer requests for leases on the namespace catalog.
 #[tonic::async_trait]
 pub trait LeaseService: Send + Sync {
-    /// Grants a lease to `holder`, whose last committed entry is `committed`. Fails unless this node leads the system group.
+    /// Grants a catalog lease to the node `holder`. `committed` is the ID of that node's last committed log entry.
+    ///
+    /// # Errors
+    ///
+    /// Fails unless this node leads the system group.
     async fn grant(&self, holder: NodeId, committed: Option<LogId>) -> Result<RenewLeaseResponse, Status>;
 
-    /// Waits until this node serves clients with this catalog version or a later one. Fails if that takes too long.
+    /// Waits until this node is serving clients with a namespace catalog that is at least as new as `version`.
+    ///
+    /// # Errors
+    ///
+    /// Fails on timeout.
     async fn sync(&self, version: Option<LogId>) -> Result<(), Status>;
 }
 
-/// The groups of a node; cheap to clone. Groups may come and go while the node serves its peers.
+/// The Raft groups on this node that accept peer requests. Groups can be added and removed while the server is running.
+/// Cheap to clone.
 #[derive(Clone)]
-pub struct Groups {
+pub struct PeerGroups {
     node: NodeId,
     metrics: PeerMetrics,
     transport: Arc<dyn Transport>,
@@ -44,30 +54,30 @@ pub struct Groups {
     announcer: Announcer,
     pub(super) reports: Reports,
     leases: Option<Arc<dyn LeaseService>>,
-    /// Why a call was refused last for where it comes from.
+    /// The most recently logged cluster identity error, used to suppress duplicate log messages.
     refused: Arc<parking_lot::Mutex<String>>,
     groups: Arc<RwLock<BTreeMap<GroupId, Arc<PeerGroup>>>>,
 }
 
-/// One group, as its peers reach it.
-pub(super) struct PeerGroup {
+/// The state needed to handle peer requests for one Raft group.
+pub(crate) struct PeerGroup {
     pub(super) node: NodeId,
     pub(super) raft: Raft,
     pub(super) snapshot_directory: PathBuf,
-    /// Held while a snapshot is received.
+    /// A lock that allows only one incoming snapshot at a time.
     pub(super) receiving: Arc<Mutex<()>>,
     /// Cancelled when the group is removed.
     pub(super) removed: CancellationToken,
-    pub(super) succession: Succession,
+    pub(super) failover: Failover,
     pub(super) history: HistoryCheck,
     pub(super) gate: RecoveryGate,
-    pub(super) rest: Rest,
+    pub(super) timers: RaftTimers,
     identity: ClusterIdentity,
     announcer: Announcer,
 }
 
-impl Groups {
-    /// No groups yet, on this node, `node`.
+impl PeerGroups {
+    /// Creates an empty set of groups for the local node `node`.
     pub fn new(node: NodeId, metrics: PeerMetrics) -> Self {
         let (transport, reports) = (Arc::new(Tcp::default()), Reports::new(0));
         let (identity, announcer) = (ClusterIdentity::default(), Announcer::default());
@@ -75,17 +85,17 @@ impl Groups {
         Self { node, metrics, transport, identity, announcer, reports, leases: None, refused, groups }
     }
 
-    /// Reaches peers over another transport than TCP. Before groups are inserted.
+    /// Uses `transport` instead of TCP to reach peers. Must be called before any group is inserted.
     pub fn over(self, transport: Arc<dyn Transport>) -> Self {
         Self { transport, ..self }
     }
 
-    /// Tells peers what this node says of the groups of namespaces.
+    /// Lets peers fetch this node's report, which lists the namespace groups that it leads.
     pub fn reporting(self, reports: Reports) -> Self {
         Self { reports, ..self }
     }
 
-    /// Serves the calls that concern catalog leases.
+    /// Sets the handler for catalog lease requests.
     pub fn with_leases(self, leases: impl LeaseService + 'static) -> Self {
         Self { leases: Some(Arc::new(leases)), ..self }
     }
@@ -94,21 +104,30 @@ impl Groups {
         self.leases.as_deref().ok_or_else(|| Status::unimplemented("this node does not use catalog leases"))
     }
 
-    /// Returns how this node's replica of a group has diverged from its leader, if it has.
+    /// Returns the conflict between the local replica's committed log and the leader's log, if one was detected for
+    /// `group`.
     pub fn divergence(&self, group: GroupId) -> Option<Divergence> {
         self.groups.read().get(&group)?.history.divergence()
     }
 
-    /// Refuses calls from other clusters, and tells peers what this node is. Before groups are inserted.
+    /// Sets the cluster identity and the announcer. `identity` is used to reject requests from other clusters, and
+    /// `announcer` reports this node's status to peers. Must be called before any group is inserted.
     pub fn identified(self, identity: ClusterIdentity, announcer: Announcer) -> Self {
         Self { identity, announcer, ..self }
     }
 
-    /// Lets peers reach a group. Snapshots that they send are received in `snapshot_directory`. Votes are refused while `gate`
-    /// is closed.
-    pub fn insert(&self, group: GroupId, raft: Raft, snapshot_directory: PathBuf, gate: RecoveryGate, rest: Rest) {
+    /// Registers a Raft group so that it receives peer requests. Incoming snapshots are written to
+    /// `snapshot_directory`. `gate` restricts voting while the replica is recovering.
+    pub fn insert(
+        &self,
+        group: GroupId,
+        raft: Raft,
+        snapshot_directory: PathBuf,
+        gate: RecoveryGate,
+        timers: RaftTimers,
+    ) {
         let (transport, dead_leaders) = (self.transport.clone(), self.metrics.dead_leaders.clone());
-        let succession = Succession::new(raft.clone(), self.node, dead_leaders, transport, gate.clone(), rest.clone());
+        let failover = Failover::new(raft.clone(), dead_leaders, transport, gate.clone(), timers.clone());
         let (receiving, removed) = Default::default();
         let history = HistoryCheck::new(raft.clone());
         let (node, identity, announcer) = (self.node, self.identity.clone(), self.announcer.clone());
@@ -118,17 +137,18 @@ impl Groups {
             snapshot_directory,
             receiving,
             removed,
-            succession,
+            failover,
             history,
             gate,
-            rest,
+            timers,
             identity,
             announcer,
         };
         self.groups.write().insert(group, Arc::new(peer_group));
     }
 
-    /// Makes the group unreachable, cancels an incoming snapshot, and waits until nothing more of it is written.
+    /// Unregisters a Raft group. Cancels any incoming snapshot transfer, and waits for the transfer to stop writing to
+    /// disk.
     pub async fn remove(&self, group: GroupId) {
         let removed = self.groups.write().remove(&group);
         if let Some(group) = removed {
@@ -137,7 +157,7 @@ impl Groups {
         }
     }
 
-    /// The group that a call is for, if it may answer it.
+    /// Validates a request's routing header and cluster identity, and returns the target Raft group.
     pub(super) fn route(&self, route: Option<&Route>, purpose: Purpose) -> Result<Arc<PeerGroup>, Status> {
         let route = route.ok_or_else(|| Status::invalid_argument("`route` is missing"))?;
         if route.to_node_id != self.node {
@@ -145,10 +165,13 @@ impl Groups {
             return Err(Status::failed_precondition(message));
         }
         if route.from_node_id == self.node {
-            return Err(Status::failed_precondition(format!("node {} calls itself", self.node)));
+            return Err(Status::failed_precondition(format!(
+                "node {} received a request from a peer with the same node ID",
+                self.node
+            )));
         }
         let group = self.groups.read().get(&route.group_id).cloned();
-        let missing = || Status::not_found(format!("group {} is not on node {}", route.group_id, self.node));
+        let missing = || Status::not_found(format!("group {} not found on node {}", route.group_id, self.node));
         let group = group.ok_or_else(missing)?;
         let has_log = group.raft.data_metrics().borrow_watched().last_log.is_some();
         let is_member = |node: NodeId| members(&group.raft).into_iter().any(|(member, _)| member == node);
@@ -163,46 +186,48 @@ impl Groups {
 
     fn refusal(&self, error: &IdentityError) -> Status {
         let message = error.to_string();
-        // It passes by itself.
+        // Report transient errors as `UNAVAILABLE`, without logging them.
         if matches!(
             error,
-            IdentityError::NotJoined { .. } | IdentityError::NotFounded { .. } | IdentityError::Unnamed { .. }
+            IdentityError::NotJoined { .. } | IdentityError::NotBootstrapped { .. } | IdentityError::Unnamed { .. }
         ) {
             return Status::unavailable(message);
         }
-        // A foreign node calls again and again: said once, as long as it stays the same.
+        // A node from another cluster retries indefinitely. To avoid flooding the log, skip errors that repeat the
+        // previous one.
         let mut last = self.refused.lock();
         if *last != message {
             last.clone_from(&message);
-            tracing::warn!(reason = message, "refused a peer's call");
+            tracing::warn!(reason = message, "rejected a peer request");
         }
         Status::failed_precondition(message)
     }
 }
 
 impl PeerGroup {
-    /// What this node says of itself.
+    /// Returns the status announcement that this node sends to its peers.
     pub(super) async fn announce(&self) -> AnnounceResponse {
         let cluster_id = self.identity.id();
-        let may_found = cluster_id.is_none() && !self.gate.is_recovering() && !self.has_data().await;
-        let said = self.announcer.announce(cluster_id, may_found.then(|| self.identity.fresh()));
-        AnnounceResponse { recovers: self.gate.is_recovering(), ..said }
+        let may_bootstrap = cluster_id.is_none() && !self.gate.is_recovering() && !self.has_data().await;
+        let announced = self.announcer.announce(cluster_id, may_bootstrap.then(|| self.identity.fresh()));
+        AnnounceResponse { recovers: self.gate.is_recovering(), ..announced }
     }
 
-    /// True if there is more in the log than a first membership; or if there is no telling.
+    /// Returns `true` if the log contains any entries after the initial membership entry, or if the check fails.
     async fn has_data(&self) -> bool {
         let begins = |state: &RaftState<TypeConfig>| state.log_ids.last().is_none_or(|last| last.index == 0);
         !self.raft.with_raft_state(begins).await.unwrap_or(false)
     }
 
-    /// Looks whether entries may be taken from a leader. A stream may have been begun before the leader knew its cluster's id.
+    /// Checks whether entries from a leader may be accepted. This runs for every request, because the stream may have
+    /// been opened before the leader had a cluster ID.
     pub(super) async fn check_leader(
         &self,
         from: NodeId,
         request: &AppendEntriesRequest<TypeConfig>,
     ) -> Result<(), Status> {
         if self.identity.is_foreign(from) {
-            let message = format!("node {from} leads another cluster than that of node {}", self.node);
+            let message = format!("node {from} leads a cluster that node {} does not belong to", self.node);
             return Err(Status::failed_precondition(message));
         }
         Ok(self.history.check_append(request).await?)

@@ -11,46 +11,53 @@ use prometheus::{IntCounter, IntGauge};
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status};
 
-use super::{MESSAGE_BYTES_MAX, PeerMetrics};
+use super::metrics::PeerMetrics;
 
-/// A node on the same network accepts within a millisecond. What takes longer than this is gone, and the
-/// caller should know so that it can back off and try again.
+/// The timeout for connecting to a peer. Connecting normally takes under a millisecond on a local network. A peer that
+/// times out is treated as down, and the caller retries with backoff.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// A process that dies breaks its connections at once. A machine that loses its power or its network does not:
-/// only a ping that stays unanswered tells. Idle connections are pinged too, because votes go over connections
-/// that carry nothing else.
+/// The interval between keepalive pings. A process crash breaks connections immediately, but a power or network failure
+/// can only be detected by a ping timeout. Idle connections are also pinged, because vote requests use dedicated
+/// connections that are idle between elections.
 const PING_INTERVAL: Duration = Duration::from_millis(500);
 
-/// A ping waits behind what was sent before it, so a full window on a slow line must not be taken for a peer that
-/// vanished: this is a window of 8 MiB at 22 Mbit/s.
+/// The timeout for a keepalive ping. A ping may have to wait until a full flow control window (8 MiB) has been sent.
+/// The timeout allows for this on links as slow as 22 Mbit/s. With a shorter timeout, a slow link could be mistaken for
+/// a dead peer.
 const PING_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The same for snapshots, where a window is always full, and nobody waits for a vote: 7 Mbit/s.
+/// The keepalive timeout for snapshot connections. It is longer than for other connections, because pings can be
+/// delayed behind snapshot data and elections do not depend on these connections. It allows for links as slow as 7
+/// Mbit/s.
 const BULK_PING_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What a stream may have in flight unread, in bytes: more than bandwidth times delay of a 10 Gbit/s network
-/// with 5 ms, so that flow control never slows a follower that keeps up.
+/// The per-stream flow control window, in bytes. It exceeds the bandwidth-delay product of a 10 Gbit/s link with 5 ms
+/// of latency, so flow control only affects slow followers.
 pub(super) const STREAM_WINDOW_BYTES: u32 = 8 * 1024 * 1024;
 
-/// The same for all streams of a connection: several times a stream's, so that one group's slow reader
-/// leaves room for the others.
+/// The per-connection flow control window, in bytes. It is several times larger than the per-stream window, so that a
+/// slow reader in one Raft group does not block the other groups.
 pub(super) const CONNECTION_WINDOW_BYTES: u32 = 64 * 1024 * 1024;
 
-/// Why there can be no connection.
+/// The maximum size of a gRPC message from a peer, in bytes. Replication requests are normally limited to a few
+/// megabytes. However, log entries are never split, and one entry may hold a batch that includes a 16 MiB message body.
+pub const MESSAGE_BYTES_MAX: usize = 64 * 1024 * 1024;
+
+/// An error from setting up the connections to a peer.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum LinkError {
-    /// Not a host:port.
-    #[error("peer address `{address}` is not host:port: {reason}")]
+    /// The address is not in `host:port` form.
+    #[error("invalid peer address `{address}` (expected host:port): {reason}")]
     Address {
         /// The address as configured.
         address: String,
-        /// What is wrong with it.
+        /// The reason why the address is invalid.
         reason: String,
     },
 }
 
-/// The connections to all other nodes; cheap to clone, shared by all groups of a node.
+/// This node's connections to its peers, shared by all of its Raft groups. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct PeerLinks {
     links: Arc<Mutex<BTreeMap<String, PeerLink>>>,
@@ -59,17 +66,22 @@ pub struct PeerLinks {
 }
 
 impl PeerLinks {
-    /// No connections yet: each is made when first needed, and made again when it breaks.
+    /// Creates an empty pool of TCP connections. Each is opened on first use and reopened if it breaks.
     pub fn new(metrics: PeerMetrics) -> Self {
         Self::over(Arc::new(Tcp::default()), metrics)
     }
 
-    /// The same over another transport than TCP.
+    /// Creates an empty connection pool that uses `transport` instead of TCP.
     pub fn over(transport: Arc<dyn Transport>, metrics: PeerMetrics) -> Self {
         Self { links: Arc::default(), metrics, transport }
     }
 
-    /// The connections to a node's peer address (host:port). Must be called in a tokio runtime.
+    /// Returns a client for unary calls to a peer address.
+    pub(crate) fn calls(&self, address: &str) -> Result<RaftClient<Channel>, Status> {
+        Ok(self.link(address).map_err(|error| Status::invalid_argument(error.to_string()))?.calls())
+    }
+
+    /// Returns the connections to a peer address (`host:port`). Must be called within a Tokio runtime.
     pub fn link(&self, address: &str) -> Result<PeerLink, LinkError> {
         let mut links = self.links.lock();
         if let Some(link) = links.get(address) {
@@ -81,7 +93,7 @@ impl PeerLinks {
     }
 }
 
-/// The connections to one node; cheap to clone.
+/// The connections to one node. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct PeerLink {
     calls: Channel,
@@ -90,7 +102,7 @@ pub struct PeerLink {
     address: String,
     reachable: IntGauge,
     failures: IntCounter,
-    /// What a peer said last when it refused calls for good.
+    /// The last non-retryable error returned by the peer, used to suppress duplicate log messages.
     refusal: Arc<Mutex<String>>,
     pub(super) append_bytes: IntCounter,
     pub(super) snapshot_bytes: IntCounter,
@@ -112,17 +124,19 @@ impl PeerLink {
         })
     }
 
-    /// For votes and entries.
+    /// Returns the gRPC client used for vote requests and log replication.
     pub(crate) fn calls(&self) -> RaftClient<Channel> {
         client(self.calls.clone())
     }
 
-    /// For reports: a connection of its own, since they stand for the heartbeats of all that crowds the other one.
+    /// Returns the client for polling the peer's leadership reports. These reports replace the heartbeats of idle
+    /// groups, so they use a dedicated connection that replication traffic cannot congest.
     pub(crate) fn reports(&self) -> RaftClient<Channel> {
         client(self.reports.clone())
     }
 
-    /// For snapshots: a connection of its own, lest heartbeats wait behind megabytes in the socket's buffer.
+    /// Returns the client for snapshots. It uses a dedicated connection, so that heartbeats do not queue behind
+    /// megabytes of data in the socket buffer.
     pub(super) fn bulk(&self) -> RaftClient<Channel> {
         client(self.bulk.clone())
     }
@@ -134,11 +148,11 @@ impl PeerLink {
     pub(super) fn failed(&self, status: &Status) {
         self.reachable.set(0);
         self.failures.inc();
-        // Something that does not mend itself: said once, as long as it stays the same.
+        // A `FailedPrecondition` error recurs on every retry, so log it only when its message changes.
         let mut refusal = self.refusal.lock();
         if status.code() == Code::FailedPrecondition && *refusal != status.message() {
             status.message().clone_into(&mut refusal);
-            tracing::warn!(address = self.address, reason = status.message(), "a peer refuses this node's calls");
+            tracing::warn!(address = self.address, reason = status.message(), "request rejected by peer");
         }
         tracing::debug!(code = ?status.code(), message = status.message(), "peer call failed");
     }
@@ -158,7 +172,9 @@ fn endpoint(address: &str) -> Result<Endpoint, LinkError> {
         .connect_timeout(CONNECT_TIMEOUT)
         .http2_keep_alive_interval(PING_INTERVAL)
         .keep_alive_while_idle(true)
-        // Answers to calls that were given up are counted for ever, and 1024 would end the connection of all groups.
+        // Disable the limit on HTTP/2 stream resets. A response that arrives for a cancelled request counts as a reset,
+        // and the count never decreases. The connection, which all groups share, would therefore eventually reach the
+        // default limit of 1024 and be closed.
         .http2_max_local_error_reset_streams(None)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES))

@@ -1,8 +1,9 @@
-//! What the peer network counts.
+//! Metrics for peer connections.
 
-use prometheus::{IntCounter, IntCounterVec, IntGaugeVec, Opts, Registry};
+use dwell_metrics::RegistryExt;
+use prometheus::{IntCounter, IntCounterVec, IntGaugeVec, Registry};
 
-/// Metrics of the connections to other nodes; cheap to clone.
+/// Metrics for the connections to other nodes. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct PeerMetrics {
     pub(super) reachable: IntGaugeVec,
@@ -14,32 +15,39 @@ pub struct PeerMetrics {
 }
 
 impl PeerMetrics {
-    /// Registers the metrics. Fails if they are registered already: once for each node.
+    /// Registers the peer metrics. Call this once per node.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the metrics are already registered.
     pub fn new(registry: &Registry) -> Result<Self, prometheus::Error> {
-        let per_peer = |name: &str, help: &str| IntCounterVec::new(Opts::new(name, help), &["peer"]);
-        let metrics = Self {
-            reachable: IntGaugeVec::new(
-                Opts::new("dwell_peer_reachable", "1 if the last call to this peer address was answered, else 0"),
+        let per_peer = |name: &str, help: &str| registry.counter_vec(name, help, &["peer"]);
+        Ok(Self {
+            reachable: registry.gauge_vec(
+                "dwell_peer_reachable",
+                "1 if the last Raft call to this peer address succeeded, otherwise 0. Only leaders make these calls \
+                 continuously, so the value may be stale on other nodes.",
                 &["peer"],
             )?,
-            failures: per_peer("dwell_peer_failures_total", "Calls to this peer address that were not answered")?,
-            append_bytes: per_peer("dwell_peer_append_bytes_total", "Bytes of log entries sent to this peer")?,
-            snapshot_bytes: per_peer("dwell_peer_snapshot_bytes_total", "Bytes of snapshots sent to this peer")?,
-            dead_leaders: IntCounter::new(
+            failures: per_peer(
+                "dwell_peer_failures_total",
+                "Raft calls to this peer address that failed, were rejected or timed out.",
+            )?,
+            append_bytes: per_peer("dwell_peer_append_bytes_total", "Bytes of log entries sent to this peer address.")?,
+            snapshot_bytes: per_peer(
+                "dwell_peer_snapshot_bytes_total",
+                "Bytes of snapshot data sent to this peer address.",
+            )?,
+            dead_leaders: registry.counter(
                 "dwell_dead_leaders_total",
-                "Leaders that this node found dead by their broken connection",
+                "Times that this node found a leader's process dead by probing it after a broken connection or \
+                 missed heartbeats. Each detection triggers failover without waiting for the election timeout.",
             )?,
-            identity_refusals: IntCounter::new(
+            identity_refusals: registry.counter(
                 "dwell_peer_identity_refusals_total",
-                "Calls refused because they came from a node of another cluster, or one whose disk has forgotten",
+                "Peer calls that this node rejected in the cluster identity check, for example because the caller \
+                 belongs to another cluster or has lost its data.",
             )?,
-        };
-        registry.register(Box::new(metrics.reachable.clone()))?;
-        registry.register(Box::new(metrics.failures.clone()))?;
-        registry.register(Box::new(metrics.append_bytes.clone()))?;
-        registry.register(Box::new(metrics.snapshot_bytes.clone()))?;
-        registry.register(Box::new(metrics.dead_leaders.clone()))?;
-        registry.register(Box::new(metrics.identity_refusals.clone()))?;
-        Ok(metrics)
+        })
     }
 }

@@ -1,14 +1,12 @@
-//! The sending side: what a group's Raft calls to reach the other members.
+//! The implementation of openraft's network traits.
 
-use std::future::Future;
 use std::num::NonZeroU64;
-use std::time::Duration;
 
 use dwell_proto::peer as wire;
 use dwell_storage::snapshot::Snapshot;
 use futures::Stream;
 use openraft::base::BoxFuture;
-use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
+use openraft::errors::{RPCError, ReplicationClosed, StreamingError};
 use openraft::network::{
     Backoff, NetBackoff, NetSnapshot, NetStreamAppend, NetTransferLeader, NetVote, RPCOption, RaftNetworkFactory,
 };
@@ -16,50 +14,62 @@ use openraft::raft::{
     AppendEntriesRequest, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{OptionalSend, RPCTypes};
-use tonic::{Response, Status};
 
-use super::append::{AppendAnswers, stream_append};
-use super::convert::{
-    WireError, transfer_request_to_wire, transfer_response_from_wire, vote_request_to_wire, vote_response_from_wire,
-};
-use super::retry::{self, Retry};
-use super::ship::ship_snapshot;
-use super::{LinkError, PeerLink, PeerLinks};
+use super::backoff::{self, Retry};
+use super::client::{PeerClient, invalid_response};
+use super::convert::{transfer_request_to_wire, transfer_response_from_wire};
+use super::links::PeerLinks;
+use super::replication::send::{AppendAnswers, stream_append};
+use super::snapshot_transfer::send::send_snapshot;
 use crate::identity::ClusterIdentity;
-use crate::shipments::Shipments;
+use crate::raft::log_retention::LogRetention;
 use crate::types::{GroupId, NodeAddress, NodeId, TypeConfig, Vote};
 
-/// Makes the clients through which one group on this node reaches its other members.
+/// The network layer that a Raft group uses to send requests to other nodes. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct PeerNetwork {
     links: PeerLinks,
     group: GroupId,
     node: NodeId,
     identity: ClusterIdentity,
-    shipments: Shipments,
+    retention: LogRetention,
     snapshot_bytes_per_second: Option<NonZeroU64>,
 }
 
 impl PeerNetwork {
-    /// The network of `group` on this node, `node`.
+    /// Creates the network for `group` on the local node `node`.
     pub fn new(links: PeerLinks, group: GroupId, node: NodeId) -> Self {
-        let (identity, shipments) = Default::default();
-        Self { links, group, node, identity, shipments, snapshot_bytes_per_second: None }
+        let (identity, retention) = Default::default();
+        Self { links, group, node, identity, retention, snapshot_bytes_per_second: None }
     }
 
-    /// Sends each snapshot no faster than this.
+    /// Sets the rate limit for each snapshot transfer. 0 means unlimited.
     pub(crate) fn throttled(self, bytes_per_second: u64) -> Self {
         Self { snapshot_bytes_per_second: NonZeroU64::new(bytes_per_second), ..self }
     }
 
-    /// Notes there the snapshots that take long.
-    pub(crate) fn noting(self, shipments: Shipments) -> Self {
-        Self { shipments, ..self }
+    /// Sets the handle used to postpone log purges during slow snapshot transfers.
+    pub(crate) fn with_log_retention(self, retention: LogRetention) -> Self {
+        Self { retention, ..self }
     }
 
-    /// Says in each call which cluster this node belongs to.
+    /// Attaches this node's cluster ID to every outgoing request.
     pub fn identified(self, identity: ClusterIdentity) -> Self {
         Self { identity, ..self }
+    }
+
+    /// Returns the routing header for a request to another member.
+    pub(crate) fn route_to(&self, to_node_id: NodeId) -> wire::Route {
+        let (group_id, from_node_id) = (self.group, self.node);
+        self.identity.stamp(wire::Route { group_id, from_node_id, to_node_id, ..wire::Route::default() })
+    }
+
+    pub(crate) fn group_id(&self) -> GroupId {
+        self.group
+    }
+
+    pub(crate) fn identity(&self) -> &ClusterIdentity {
+        &self.identity
     }
 
     pub(crate) fn links(&self) -> &PeerLinks {
@@ -71,86 +81,15 @@ impl RaftNetworkFactory<TypeConfig> for PeerNetwork {
     type Network = PeerClient;
 
     async fn new_client(&mut self, target: NodeId, node: &NodeAddress) -> PeerClient {
-        let (group_id, from_node_id) = (self.group, self.node);
-        let route = wire::Route { group_id, from_node_id, to_node_id: target, ..wire::Route::default() };
         PeerClient {
             link: self.links.link(&node.peer),
-            route,
+            route: self.route_to(target),
             identity: self.identity.clone(),
-            retry: Retry::of(group_id),
-            shipments: self.shipments.clone(),
+            retry: Retry::for_group(self.group),
+            retention: self.retention.clone(),
             snapshot_bytes_per_second: self.snapshot_bytes_per_second,
         }
     }
-}
-
-/// Reaches one member of one group.
-#[derive(Debug)]
-pub struct PeerClient {
-    link: Result<PeerLink, LinkError>,
-    route: wire::Route,
-    identity: ClusterIdentity,
-    pub(super) retry: Retry,
-    pub(super) shipments: Shipments,
-    pub(super) snapshot_bytes_per_second: Option<NonZeroU64>,
-}
-
-impl PeerClient {
-    /// Whom a call is from and for, as of now.
-    pub(super) fn route(&self) -> wire::Route {
-        self.identity.stamp(self.route)
-    }
-
-    /// The connections. An address that makes no sense is a peer that cannot be reached.
-    pub(super) fn link(&self) -> Result<&PeerLink, Unreachable<TypeConfig>> {
-        self.link.as_ref().map_err(Unreachable::new)
-    }
-
-    /// Waits for an answer, but not longer than `limit`.
-    async fn answer<T>(
-        &self,
-        action: RPCTypes,
-        limit: Duration,
-        call: impl Future<Output = Result<Response<T>, Status>>,
-    ) -> Result<T, RPCError<TypeConfig>> {
-        let link = self.link()?;
-        match tokio::time::timeout(limit, call).await {
-            Ok(Ok(response)) => {
-                link.answered();
-                Ok(response.into_inner())
-            }
-            Ok(Err(status)) => Err(unreachable(link, &status).into()),
-            Err(_) => {
-                link.failed(&Status::deadline_exceeded("no answer in time"));
-                let (id, target) = (self.route.from_node_id, self.route.to_node_id);
-                Err(Timeout { action, id, target, timeout: limit }.into())
-            }
-        }
-    }
-
-    async fn request_vote(
-        &self,
-        request: &VoteRequest<TypeConfig>,
-        pre_vote: bool,
-        option: &RPCOption,
-    ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let mut client = self.link()?.calls();
-        let message = vote_request_to_wire(self.route(), request, pre_vote);
-        let answer = self.answer(RPCTypes::Vote, option.soft_ttl(), client.vote(message)).await?;
-        Ok(vote_response_from_wire(answer).map_err(nonsense)?)
-    }
-}
-
-/// A call that failed, whatever the reason, is not worth repeating at once: openraft backs off from a peer that
-/// is unreachable, and from no other. A refusal (unknown group, wrong node) does not go away in a millisecond.
-pub(super) fn unreachable(link: &PeerLink, status: &Status) -> Unreachable<TypeConfig> {
-    link.failed(status);
-    Unreachable::new(status)
-}
-
-/// The peer answers, but not in a way that this node understands.
-pub(super) fn nonsense(error: WireError) -> Unreachable<TypeConfig> {
-    Unreachable::new(&error)
 }
 
 impl NetStreamAppend<TypeConfig> for PeerClient {
@@ -196,7 +135,7 @@ impl NetSnapshot<TypeConfig> for PeerClient {
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         tokio::select! {
             closed = cancel => Err(closed.into()),
-            answer = ship_snapshot(self, vote, snapshot.snapshot, &option) => answer,
+            answer = send_snapshot(self, vote, snapshot.snapshot, &option) => answer,
         }
     }
 }
@@ -210,12 +149,12 @@ impl NetTransferLeader<TypeConfig> for PeerClient {
         let mut client = self.link()?.calls();
         let message = transfer_request_to_wire(self.route(), &request);
         let answer = self.answer(RPCTypes::TransferLeader, option.soft_ttl(), client.transfer_leader(message)).await?;
-        Ok(transfer_response_from_wire(answer).map_err(nonsense)?)
+        Ok(transfer_response_from_wire(answer).map_err(invalid_response)?)
     }
 }
 
 impl NetBackoff<TypeConfig> for PeerClient {
     fn backoff(&self) -> Option<Backoff> {
-        Some(Backoff::new(retry::delays()))
+        Some(Backoff::new(backoff::delays()))
     }
 }

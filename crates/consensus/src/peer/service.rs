@@ -1,38 +1,26 @@
-//! The receiving side: what peers call.
+//! The gRPC handlers of the peer protocol.
 
 use std::time::Duration;
 
 use dwell_proto::peer as wire;
-use dwell_proto::peer::raft_server::{Raft as RaftService, RaftServer};
+use dwell_proto::peer::raft_server::Raft as RaftService;
 use futures::StreamExt;
 use futures::stream::BoxStream;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::convert::{
-    optional_log_id, transfer_request_from_wire, transfer_response_to_wire, vote_request_from_wire,
+    optional_log_id, stopped, transfer_request_from_wire, transfer_response_to_wire, vote_request_from_wire,
     vote_response_to_wire,
 };
-use super::groups::PeerGroup;
-use super::{Groups, MESSAGE_BYTES_MAX, incoming, position, receive};
+use super::groups::{PeerGroup, PeerGroups};
+use super::{log_position, replication, snapshot_transfer};
 use crate::identity::Purpose;
-use crate::rest::Timers;
+use crate::raft::timers::TimerMode;
 
-/// Answers the other nodes, for all groups of this one.
+/// The service that handles peer requests for all Raft groups on this node.
 #[derive(Clone)]
-pub struct PeerService {
-    groups: Groups,
-}
-
-impl PeerService {
-    /// Answers for `groups`.
-    pub fn new(groups: Groups) -> Self {
-        Self { groups }
-    }
-
-    /// The gRPC service, to be added to a server.
-    pub fn into_server(self) -> RaftServer<Self> {
-        RaftServer::new(self).max_decoding_message_size(MESSAGE_BYTES_MAX)
-    }
+pub(super) struct PeerService {
+    pub groups: PeerGroups,
 }
 
 #[tonic::async_trait]
@@ -44,9 +32,10 @@ impl RaftService for PeerService {
             refuse_recovering(&group)?;
         }
         let pre_vote = message.pre_vote;
-        if pre_vote && group.rest.timers() == Timers::Vouched {
-            // In place of the lease, which ran out: one who alone does not hear the leader's node is not to depose it.
-            return Err(Status::unavailable(format!("node {} hears the leader's node", group.node)));
+        if pre_vote && group.timers.mode() == TimerMode::Suspended {
+            // Reject the pre-vote, so that a single disconnected node cannot depose a healthy leader. The leader lease
+            // normally prevents this, but the lease is not renewed while heartbeats are suspended.
+            return Err(Status::unavailable(format!("pre-vote rejected: node {} has an active leader", group.node)));
         }
         let request = vote_request_from_wire(message, group.node)?;
         let answer = if pre_vote { group.raft.pre_vote(request).await } else { group.raft.vote(request).await };
@@ -62,10 +51,10 @@ impl RaftService for PeerService {
         let mut messages = request.into_inner();
         let first = messages.message().await?.and_then(|message| message.part);
         let Some(wire::append_request::Part::Begin(route)) = first else {
-            return Err(Status::invalid_argument("an append stream starts with `begin`"));
+            return Err(Status::invalid_argument("an append stream must start with a `begin` message"));
         };
         let group = self.groups.route(Some(&route), Purpose::Other)?;
-        Ok(Response::new(incoming::append(group, route.from_node_id, messages).boxed()))
+        Ok(Response::new(replication::receive::append(group, route.from_node_id, messages).boxed()))
     }
 
     async fn install_snapshot(
@@ -75,10 +64,10 @@ impl RaftService for PeerService {
         let mut parts = request.into_inner();
         let first = parts.message().await?.and_then(|message| message.part);
         let Some(wire::snapshot_part::Part::Begin(begin)) = first else {
-            return Err(Status::invalid_argument("a snapshot starts with `begin`"));
+            return Err(Status::invalid_argument("a snapshot stream must start with a `begin` message"));
         };
         let group = self.groups.route(begin.route.as_ref(), Purpose::Snapshot)?;
-        Ok(Response::new(receive::install_snapshot(&group, begin, parts).await?))
+        Ok(Response::new(snapshot_transfer::receive::install_snapshot(&group, begin, parts).await?))
     }
 
     async fn transfer_leader(
@@ -98,7 +87,7 @@ impl RaftService for PeerService {
         request: Request<wire::PositionRequest>,
     ) -> Result<Response<wire::PositionResponse>, Status> {
         let group = self.groups.route(request.into_inner().route.as_ref(), Purpose::Other)?;
-        Ok(Response::new(position::answer(&group).await?))
+        Ok(Response::new(log_position::answer(&group).await?))
     }
 
     async fn announce(
@@ -106,7 +95,7 @@ impl RaftService for PeerService {
         request: Request<wire::AnnounceRequest>,
     ) -> Result<Response<wire::AnnounceResponse>, Status> {
         let request = request.into_inner();
-        let purpose = if request.founds { Purpose::Founding } else { Purpose::Other };
+        let purpose = if request.bootstraps { Purpose::Bootstrap } else { Purpose::Other };
         let group = self.groups.route(request.route.as_ref(), purpose)?;
         Ok(Response::new(group.announce().await))
     }
@@ -134,23 +123,19 @@ impl RaftService for PeerService {
     async fn report(&self, request: Request<wire::ReportRequest>) -> Result<Response<wire::ReportResponse>, Status> {
         let wire::ReportRequest { route, known_version } = request.into_inner();
         let group = self.groups.route(route.as_ref(), Purpose::Other)?;
-        let patience = Duration::from_millis(group.raft.config().heartbeat_interval * 2);
-        Ok(Response::new(match self.groups.reports.own_unless(known_version, patience).await {
+        let max_wait = Duration::from_millis(group.raft.config().heartbeat_interval * 2);
+        Ok(Response::new(match self.groups.reports.wait_for_change(known_version, max_wait).await {
             Some((version, report)) => wire::ReportResponse { version, report: Some(wire::Report::clone(&report)) },
             None => wire::ReportResponse { version: known_version.unwrap_or_default(), report: None },
         }))
     }
 }
 
-/// A node that may have lost what it acknowledged has no part in elections.
+/// Rejects an election request if the local replica is recovering. Such a replica must not take part in elections,
+/// because it may have lost entries that it acknowledged.
 fn refuse_recovering(group: &PeerGroup) -> Result<(), Status> {
     if group.gate.is_recovering() {
-        return Err(Status::unavailable(format!("node {} recovers from damage and does not vote", group.node)));
+        return Err(Status::unavailable(format!("node {} is recovering from corruption and cannot vote", group.node)));
     }
     Ok(())
-}
-
-/// Raft takes no more calls: a storage fault, or the node is on its way out.
-pub(super) fn stopped(error: impl std::fmt::Display) -> Status {
-    Status::unavailable(format!("the group has stopped: {error}"))
 }

@@ -1,53 +1,58 @@
-//! Which commands share a log entry.
+//! Collects commands into batches, one per log entry.
 
 use std::time::Duration;
 
 use dwell_machine::Command;
-use dwell_shares::Shares;
+use dwell_pools::Shares;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use super::pending::{Hurry, ITEM_WEIGHT, Party, Pending};
-use super::turns::{Queued, Turn, Turns};
+use super::fair_queue::{FairQueue, Queued, Ticket};
+use super::pending::{Batching, FairnessKey, ITEM_WEIGHT, Pending};
 
-/// Most commands of one log entry.
+/// The maximum number of commands in one log entry.
 const BATCH_COMMANDS_MAX: usize = 1024;
-/// A batch takes no further command once its commands weigh this much.
+/// The maximum total weight (roughly, the size in bytes) of the commands in a batch.
 const BATCH_WEIGHT_MAX: usize = 1024 * 1024;
 
-/// How long a command that is in no hurry waits for another to share a log entry with. Long enough for a client that was
-/// sent a message to publish the next one as well; too short for anybody to notice.
-const PATIENCE: Duration = Duration::from_millis(2);
-/// So much is worth an entry of its own: then nothing waits.
-const PATIENT_WEIGHT_MAX: usize = 64 * ITEM_WEIGHT;
+/// The maximum time that a `Batching::Linger` command waits for other commands to join its batch. This gives a client
+/// that has just received a message enough time to publish another one, without adding noticeable latency.
+const LINGER: Duration = Duration::from_millis(2);
+/// The weight (approximate size in bytes) at which a batch is proposed without waiting for more commands.
+const LINGER_WEIGHT_MAX: usize = 64 * ITEM_WEIGHT;
 
-/// What a command takes at least of the room for those that wait, so that one figure bounds their number and their bytes.
-const PLACE_WEIGHT: usize = 64 * 1024;
+/// The minimum amount of queue capacity that a command uses. This lets a single limit bound both the number and the
+/// total size of queued commands.
+const PERMIT_WEIGHT_MIN: usize = 64 * 1024;
 
-/// A command of a batch, with the turn that is to be ended after it.
-pub(super) type Taken = (Pending, Option<Turn>);
+/// A batched command and its [`Ticket`], which must be returned to the fair queue when the command completes.
+pub(super) type BatchItem = (Pending, Option<Ticket>);
 
-/// Who consumes goes first, and the timer: what is published waits for consumers, and would wait in vain while what they have
-/// done stands behind further publishes. So their commands wait in a queue of their own; all others take [`Turns`].
+/// The sending side of the proposer's two queues.
+///
+/// Consumer and timer commands use a priority queue, so that a flood of publishes cannot keep consumers from draining
+/// the backlog. All other commands go through the [`FairQueue`].
 #[derive(Clone)]
 pub(super) struct Queues {
     first: mpsc::Sender<Pending>,
-    /// Bounded by `room`.
+    /// The channel to the fair queue. Its length is bounded by `capacity`.
     others: mpsc::UnboundedSender<Queued>,
-    room: Shares<Party>,
+    capacity: Shares<FairnessKey>,
 }
 
 impl Queues {
-    /// For so many commands of those who consume, and as many others of a party that is alone.
-    pub(super) fn new(commands_max: usize) -> (Queues, Batches) {
+    /// Creates both queues. The priority queue holds up to `commands_max` commands, and the fair queue accepts up to
+    /// `commands_max` commands from a single [`FairnessKey`].
+    pub(super) fn new(commands_max: usize) -> (Queues, Batcher) {
         let ((first, first_waiting), (others, others_waiting)) =
             (mpsc::channel(commands_max), mpsc::unbounded_channel());
-        let room = Shares::new(2 * commands_max * PLACE_WEIGHT);
-        (Queues { first, others, room }, Batches::new(first_waiting, others_waiting))
+        let capacity = Shares::new(2 * commands_max * PERMIT_WEIGHT_MIN);
+        (Queues { first, others, capacity }, Batcher::new(first_waiting, others_waiting))
     }
 
-    /// Waits for room. A closed queue drops the command, which whoever waits for its reply is told.
-    pub(super) async fn send(&self, party: Party, pending: Pending) {
+    /// Enqueues a command, waiting for capacity. If the queue is closed, the command is dropped and the caller waiting
+    /// for its reply gets an error.
+    pub(super) async fn send(&self, key: FairnessKey, pending: Pending) {
         match pending.command {
             Command::Attach(_)
             | Command::Detach(_)
@@ -58,125 +63,136 @@ impl Queues {
             | Command::Extend(_)
             | Command::Release(_) => drop(self.first.send(pending).await),
             _ => {
-                let _place = self.room.wait_for(party, pending.weight.clamp(PLACE_WEIGHT, self.room.whole() / 2)).await;
-                drop(self.others.send(Queued { party, pending, _place }));
+                let _permit = self
+                    .capacity
+                    .wait_for(key, pending.weight.clamp(PERMIT_WEIGHT_MIN, self.capacity.capacity() / 2))
+                    .await;
+                drop(self.others.send(Queued { key, pending, _permit }));
             }
         }
     }
 }
 
-/// Takes commands from the queues, and makes batches of them.
-pub(super) struct Batches {
+/// The receiving side of the proposer's queues, which assembles commands into batches.
+pub(super) struct Batcher {
     first: mpsc::Receiver<Pending>,
     others: mpsc::UnboundedReceiver<Queued>,
-    pub(super) turns: Turns,
-    growing: Vec<Taken>,
-    /// Of those in `growing`.
+    pub(super) fair_queue: FairQueue,
+    current: Vec<BatchItem>,
+    /// The total weight (approximate size in bytes) of the commands in the current batch.
     weight: usize,
-    /// One in `growing` is in a hurry.
-    hurried: bool,
-    /// When those in `growing` have waited long enough. Of no meaning while there are none.
-    patient_until: Instant,
-    /// Taken from a queue, and over the limit of `growing`.
-    carried: Option<Taken>,
+    /// Whether the current batch must be proposed without waiting for more commands.
+    is_urgent: bool,
+    /// The time at which the current batch stops waiting for more commands. Ignored while the batch is empty.
+    linger_until: Instant,
+    /// A dequeued command that did not fit in `current`. It starts the next batch.
+    overflow: Option<BatchItem>,
 }
 
-impl Batches {
-    fn new(first: mpsc::Receiver<Pending>, others: mpsc::UnboundedReceiver<Queued>) -> Batches {
-        let patient_until = Instant::now();
-        Batches {
+impl Batcher {
+    fn new(first: mpsc::Receiver<Pending>, others: mpsc::UnboundedReceiver<Queued>) -> Batcher {
+        let linger_until = Instant::now();
+        Batcher {
             first,
             others,
-            turns: Turns::default(),
-            growing: Vec::new(),
+            fair_queue: FairQueue::default(),
+            current: Vec::new(),
             weight: 0,
-            hurried: false,
-            patient_until,
-            carried: None,
+            is_urgent: false,
+            linger_until,
+            overflow: None,
         }
     }
 
-    /// Commands that are still in the queues.
+    /// Returns the number of queued commands.
     pub(super) fn waiting(&self) -> usize {
-        self.first.len() + self.others.len() + self.turns.waiting()
+        self.first.len() + self.others.len() + self.fair_queue.waiting()
     }
 
-    /// All that waits, up to the limits of one entry; waits if there is nothing, or nothing that is in a hurry. None when
-    /// there will be no more. Cancel safe.
-    pub(super) async fn next(&mut self) -> Option<Vec<Taken>> {
+    /// Returns the next batch of commands for a log entry, or `None` once the queues are closed and drained.
+    ///
+    /// Waits for at least one command. If all commands in the batch use `Batching::Linger`, also waits briefly for
+    /// more. This method is cancel safe.
+    pub(super) async fn next(&mut self) -> Option<Vec<BatchItem>> {
         loop {
-            self.take_what_waits();
-            if self.hurried || self.weight >= PATIENT_WEIGHT_MAX {
+            self.fill();
+            if self.is_urgent || self.weight >= LINGER_WEIGHT_MAX {
                 return Some(self.finish());
             }
-            if self.growing.is_empty() {
+            if self.current.is_empty() {
                 self.receive().await?;
-            } else if !matches!(tokio::time::timeout_at(self.patient_until, self.receive()).await, Ok(Some(()))) {
+            } else if !matches!(tokio::time::timeout_at(self.linger_until, self.receive()).await, Ok(Some(()))) {
                 return Some(self.finish());
             }
         }
     }
 
-    /// Takes in the next command of either queue. None when there will be no more. Cancel safe.
+    /// Receives the next command from the priority channel or the regular channel. Returns `None` once both channels
+    /// are closed and empty. This method is cancel safe.
     async fn receive(&mut self) -> Option<()> {
         tokio::select! {
             biased;
             Some(next) = self.first.recv() => self.add((next, None)),
-            Some(next) = self.others.recv() => self.turns.push(next),
+            Some(next) = self.others.recv() => self.fair_queue.push(next),
             else => return None,
         }
         Some(())
     }
 
-    /// Half of a batch is left for those who come second, so that nobody keeps them out by consuming and giving back.
-    fn take_what_waits(&mut self) {
+    /// Moves queued commands into the current batch. Half of the batch is reserved for non-priority commands, such as
+    /// publishes. Otherwise, a client that receives and requeues messages in a loop could starve those commands.
+    fn fill(&mut self) {
         let half =
-            |batches: &Batches| batches.growing.len() < BATCH_COMMANDS_MAX / 2 && batches.weight < BATCH_WEIGHT_MAX / 2;
-        let all = |batches: &Batches| batches.growing.len() < BATCH_COMMANDS_MAX && batches.weight < BATCH_WEIGHT_MAX;
-        let first = |batches: &mut Batches| Some((batches.first.try_recv().ok()?, None));
+            |batches: &Batcher| batches.current.len() < BATCH_COMMANDS_MAX / 2 && batches.weight < BATCH_WEIGHT_MAX / 2;
+        let all = |batches: &Batcher| batches.current.len() < BATCH_COMMANDS_MAX && batches.weight < BATCH_WEIGHT_MAX;
+        let first = |batches: &mut Batcher| Some((batches.first.try_recv().ok()?, None));
         while let Ok(queued) = self.others.try_recv() {
-            self.turns.push(queued);
+            self.fair_queue.push(queued);
         }
         self.take_while(half, first);
-        self.take_while(all, |batches| batches.turns.pop().map(|(pending, turn)| (pending, Some(turn))));
+        self.take_while(all, |batches| batches.fair_queue.pop().map(|(pending, ticket)| (pending, Some(ticket))));
         self.take_while(all, first);
     }
 
-    fn take_while(&mut self, has_room: impl Fn(&Batches) -> bool, next: impl Fn(&mut Batches) -> Option<Taken>) {
-        while self.carried.is_none()
-            && has_room(self)
+    fn take_while(
+        &mut self,
+        has_capacity: impl Fn(&Batcher) -> bool,
+        next: impl Fn(&mut Batcher) -> Option<BatchItem>,
+    ) {
+        while self.overflow.is_none()
+            && has_capacity(self)
             && let Some(next) = next(self)
         {
             self.add(next);
         }
     }
 
-    fn add(&mut self, taken: Taken) {
+    fn add(&mut self, taken: BatchItem) {
         if taken.0.is_abandoned() {
-            if let Some(turn) = taken.1 {
-                self.turns.end(turn, None);
+            if let Some(ticket) = taken.1 {
+                self.fair_queue.end(ticket, None);
             }
             return;
         }
-        let Pending { weight, hurry, .. } = taken.0;
-        if self.growing.is_empty() {
-            self.patient_until = Instant::now() + PATIENCE;
+        let Pending { weight, batching, .. } = taken.0;
+        if self.current.is_empty() {
+            self.linger_until = Instant::now() + LINGER;
         } else if self.weight + weight > BATCH_WEIGHT_MAX {
-            self.carried = Some(taken);
-            // What does not fit any more fills the batch.
-            self.hurried = true;
+            self.overflow = Some(taken);
+            // The batch is full, so do not wait for more commands.
+            self.is_urgent = true;
             return;
         }
         self.weight += weight;
-        self.hurried |= hurry == Hurry::Now;
-        self.growing.push(taken);
+        self.is_urgent |= batching == Batching::Immediate;
+        self.current.push(taken);
     }
 
-    fn finish(&mut self) -> Vec<Taken> {
-        let batch = std::mem::take(&mut self.growing);
-        (self.weight, self.hurried) = (0, false);
-        if let Some(carried) = self.carried.take() {
-            self.add(carried);
+    fn finish(&mut self) -> Vec<BatchItem> {
+        let batch = std::mem::take(&mut self.current);
+        (self.weight, self.is_urgent) = (0, false);
+        if let Some(overflow) = self.overflow.take() {
+            self.add(overflow);
         }
         batch
     }
@@ -191,36 +207,36 @@ mod tests {
 
     use super::*;
 
-    fn pending(command: Command, hurry: Hurry) -> Pending {
-        Pending::new(command, hurry, oneshot::channel().0)
+    fn pending(command: Command, batching: Batching) -> Pending {
+        Pending::new(command, batching, oneshot::channel().0)
     }
 
     fn release() -> Pending {
-        pending(Command::Release(Release::default()), Hurry::Now)
+        pending(Command::Release(Release::default()), Batching::Immediate)
     }
 
     fn ack(leases: usize) -> Pending {
-        pending(Command::Ack(Ack { leases: vec![Default::default(); leases], ..Ack::default() }), Hurry::None)
+        pending(Command::Ack(Ack { leases: vec![Default::default(); leases], ..Ack::default() }), Batching::Linger)
     }
 
-    fn batches() -> (Queues, Batches) {
+    fn batches() -> (Queues, Batcher) {
         Queues::new(2 * BATCH_COMMANDS_MAX)
     }
 
     impl Queues {
-        fn hand_over(&self, pending: Pending) {
-            let sent = tokio::task::unconstrained(self.send(Party::default(), pending)).now_or_never();
-            assert!(sent.is_some(), "there is room");
+        fn submit(&self, pending: Pending) {
+            let sent = tokio::task::unconstrained(self.send(FairnessKey::default(), pending)).now_or_never();
+            assert!(sent.is_some(), "the queue should have capacity");
         }
     }
 
     #[tokio::test(start_paused = true)]
-    async fn who_consumes_goes_first_and_leaves_half_of_a_batch_to_the_others() {
+    async fn consumer_commands_have_priority_for_half_of_a_batch() {
         let (queue, mut batches) = batches();
-        let publish = || pending(Command::Publish(Publish::default()), Hurry::Now);
+        let publish = || pending(Command::Publish(Publish::default()), Batching::Immediate);
         for _ in 0..BATCH_COMMANDS_MAX {
-            queue.hand_over(publish());
-            queue.hand_over(ack(1));
+            queue.submit(publish());
+            queue.submit(ack(1));
         }
         for _ in 0..2 {
             let batch = batches.next().await.unwrap();
@@ -230,18 +246,18 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_a_producer_sends_again_does_not_wait_behind_what_it_gave_up() {
+    async fn abandoned_publishes_do_not_delay_their_retries() {
         let (queue, mut batches) = batches();
         let messages = vec![PublishMessage { exchange: "events".into(), ..PublishMessage::default() }];
         let numbered = Command::Publish(Publish { messages, producer: Some(Default::default()) });
-        (0..100).for_each(|_| queue.hand_over(pending(numbered.clone(), Hurry::Now)));
+        (0..100).for_each(|_| queue.submit(pending(numbered.clone(), Batching::Immediate)));
         let (reply, _waiting) = oneshot::channel();
-        queue.hand_over(Pending::new(numbered, Hurry::Now, reply));
+        queue.submit(Pending::new(numbered, Batching::Immediate, reply));
         assert_eq!((batches.next().await.unwrap().len(), batches.waiting()), (1, 0));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn an_entry_has_few_attaches_with_much_credit_and_few_bindings_with_many_headers() {
+    async fn attach_credit_and_binding_headers_count_toward_the_batch_weight() {
         let attach = |credit| Command::Attach(Attach { credit, ..Attach::default() });
         let bind = |headers: usize| {
             let headers = (0..headers).map(|number| (number.to_string(), String::new())).collect();
@@ -249,7 +265,7 @@ mod tests {
         };
         let in_one_entry = async |command: Command| {
             let (queue, mut batches) = batches();
-            (0..100).for_each(|_| queue.hand_over(pending(command.clone(), Hurry::Now)));
+            (0..100).for_each(|_| queue.submit(pending(command.clone(), Batching::Immediate)));
             batches.next().await.unwrap().len()
         };
         for (small, large) in [(attach(1), attach(CREDIT_MAX)), (bind(0), bind(HEADERS_MAX))] {
@@ -258,46 +274,48 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_party_without_room_leaves_room_for_others() {
+    async fn a_key_at_its_limit_leaves_capacity_for_others() {
         let (queue, _batches) = Queues::new(8);
         let send = |name| {
-            queue.send(Party::named(name), pending(Command::Publish(Publish::default()), Hurry::Now)).now_or_never()
+            queue
+                .send(FairnessKey::named(name), pending(Command::Publish(Publish::default()), Batching::Immediate))
+                .now_or_never()
         };
         assert_eq!(std::iter::from_fn(|| send("eve")).count(), 8);
         assert!(send("ann").is_some());
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_is_in_no_hurry_goes_with_the_next_that_is() {
+    async fn a_lingering_command_joins_the_next_immediate_one() {
         let (queue, mut batches) = batches();
-        queue.hand_over(ack(1));
+        queue.submit(ack(1));
         assert!(batches.next().now_or_never().is_none());
-        queue.hand_over(release());
+        queue.submit(release());
         let batch = batches.next().now_or_never().unwrap().unwrap();
-        assert!(matches!(batch[..], [(Pending { command: Command::Ack(_), .. }, _), _]), "the order is kept");
+        assert!(matches!(batch[..], [(Pending { command: Command::Ack(_), .. }, _), _]), "order should be kept");
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_is_in_no_hurry_waits_for_a_moment_only() {
+    async fn lingering_is_bounded() {
         let (queue, mut batches) = batches();
-        queue.hand_over(ack(1));
+        queue.submit(ack(1));
         let began = Instant::now();
         assert_eq!(batches.next().await.unwrap().len(), 1);
-        assert!(began.elapsed() >= PATIENCE && began.elapsed() <= 2 * PATIENCE);
+        assert!(began.elapsed() >= LINGER && began.elapsed() <= 2 * LINGER);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn many_that_are_in_no_hurry_do_not_wait() {
+    async fn a_large_batch_does_not_linger() {
         let (queue, mut batches) = batches();
-        queue.hand_over(ack(64));
+        queue.submit(ack(64));
         assert_eq!(batches.next().now_or_never().unwrap().unwrap().len(), 1);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn nothing_is_lost_at_the_limit_of_a_batch_nor_at_the_end() {
+    async fn no_command_is_lost_when_a_batch_overflows_or_the_queue_closes() {
         let (queue, mut batches) = batches();
         for _ in 0..3 {
-            queue.hand_over(ack(1500));
+            queue.submit(ack(1500));
         }
         drop(queue);
         let mut sizes = Vec::new();
@@ -308,10 +326,10 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_batch_has_no_more_commands_than_one_entry_may() {
+    async fn a_batch_respects_the_command_limit() {
         let (queue, mut batches) = batches();
         for _ in 0..=BATCH_COMMANDS_MAX {
-            queue.hand_over(release());
+            queue.submit(release());
         }
         assert_eq!(batches.next().await.unwrap().len(), BATCH_COMMANDS_MAX);
         assert_eq!(batches.next().await.unwrap().len(), 1);

@@ -1,81 +1,84 @@
-//! A command that waits to become part of a log entry.
+//! Commands waiting to be batched into a log entry, and estimates of their size.
 
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher, Hash};
 
-use dwell_machine::limits::{REVISE_HANDLES_MAX, REVISE_STEP_MAX};
-use dwell_machine::{Ack, Command, Extend, Nack, PublishMessage, Receive, Reply, Revise};
+use dwell_machine::limits::{MUTATE_HANDLES_MAX, MUTATE_STEP_MAX};
+use dwell_machine::{Ack, Command, Extend, Mutate, Nack, PublishMessage, Receive, Reply};
 use tokio::sync::oneshot;
 
-use crate::announcements::NotUnderstood;
+use crate::peer::announcements::UnsupportedCommand;
 
-/// What a message or a lease weighs besides its body, so that a batch holds no more than some thousand: applying
-/// them takes ten milliseconds or so, for which the commands of others wait.
+/// The fixed overhead added to a batch's size for each message or lease. It limits a batch to a few thousand items, so
+/// that applying the batch delays other commands by only about 10 ms.
 pub(super) const ITEM_WEIGHT: usize = 512;
 
-/// Why a command has no reply.
+/// An error returned when a proposed command gets no reply.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum ProposeError {
-    /// This node is not the leader. The command was not applied, and will not be.
+    /// This node is not the leader. The command will never be applied.
     #[error("this node is not the leader")]
     NotLeader,
-    /// Leadership was lost, or storage failed, while the command was under way: it may be applied or not.
-    #[error("the outcome is unknown: {0}")]
+    /// Leadership was lost or storage failed while the command was in flight. The command may or may not be applied.
+    #[error("request outcome unknown: {0}")]
     Unknown(String),
-    /// This node's machine was started anew, and it has not learned since what time it is. The command was not proposed.
-    #[error(
-        "this node does not know what time it is: it has not reached a majority of the cluster's nodes since its start"
-    )]
+    /// The command was not proposed, because this node's host was rebooted and the node does not know the cluster time
+    /// yet.
+    #[error("cluster time is unknown: this node has had no contact with a quorum since startup")]
     TimeUnknown,
-    /// A member would stop at the command. It was not proposed.
+    /// A member does not support the command and would halt when applying it. The command was not proposed.
     #[error(transparent)]
-    NotUnderstood(#[from] NotUnderstood),
+    UnsupportedCommand(#[from] UnsupportedCommand),
 }
 
-/// Whether a command may wait for others.
+/// Whether a command may be delayed briefly so that it can share a log entry with other commands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Hurry {
-    /// It becomes part of the next log entry.
-    Now,
-    /// It may wait up to two milliseconds for another to share a log entry with, and is applied before those that are
-    /// handed over later.
-    None,
+pub enum Batching {
+    /// The command is added to the next log entry without delay.
+    Immediate,
+    /// The command may wait up to 2 ms to be batched with others in one log entry. It is still applied before commands
+    /// that are submitted later.
+    Linger,
 }
 
-/// Who takes turns with others at the log. The default is the node itself.
+/// A key that identifies who submitted a command, used for fair queuing. The default key represents the node itself.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Party(u64);
+pub struct FairnessKey(u64);
 
-impl Party {
-    /// The same for all that have this name.
-    pub fn named(name: impl Hash) -> Party {
-        Party(BuildHasherDefault::<DefaultHasher>::new().hash_one(name))
+impl FairnessKey {
+    /// Derives a key from `name`. Equal names give equal keys.
+    pub fn named(name: impl Hash) -> FairnessKey {
+        FairnessKey(BuildHasherDefault::<DefaultHasher>::new().hash_one(name))
     }
 }
 
-/// Where a command's reply goes.
+/// The channel that delivers a command's reply to its caller.
 pub(super) type ReplySender = oneshot::Sender<Result<Reply, ProposeError>>;
 
 pub(super) struct Pending {
     pub command: Command,
-    pub hurry: Hurry,
-    /// See [`weight`].
+    pub batching: Batching,
+    /// The command's contribution to the batch size. See [`weight`].
     pub weight: usize,
     pub reply: ReplySender,
 }
 
 impl Pending {
-    pub fn new(command: Command, hurry: Hurry, reply: ReplySender) -> Pending {
-        Pending { weight: weight(&command), command, hurry, reply }
+    pub fn new(command: Command, batching: Batching, reply: ReplySender) -> Pending {
+        Pending { weight: weight(&command), command, batching, reply }
     }
 
-    /// True for a numbered publish whose caller has gone. A producer that has lost its patience sends all its requests again: were they
-    /// to wait behind the first ones, it would lose it again, and leave still more behind.
+    /// Returns whether this is an idempotent publish whose caller has stopped waiting. A publish is idempotent if it
+    /// has a producer sequence number.
+    ///
+    /// Such a publish is dropped, because the producer resends all its requests after a timeout. If the retries had to
+    /// wait behind the original requests, they would time out too, and the backlog would keep growing.
     pub fn is_abandoned(&self) -> bool {
         matches!(&self.command, Command::Publish(publish) if publish.producer.is_some()) && self.reply.is_closed()
     }
 }
 
-/// How much a command adds to a batch: its bodies and headers, and the work of its messages and leases.
+/// Returns how much a command counts toward the batch size. This is the size of its message bodies and headers, plus a
+/// fixed overhead per message or lease.
 fn weight(command: &Command) -> usize {
     match command {
         Command::Publish(publish) => weight_of_messages(&publish.messages),
@@ -87,13 +90,13 @@ fn weight(command: &Command) -> usize {
         | Command::Nack(Nack { leases, .. })
         | Command::Extend(Extend { leases, .. }) => leases.len() * ITEM_WEIGHT,
         Command::Receive(Receive { messages_max, .. }) => *messages_max as usize * ITEM_WEIGHT,
-        // It may be told again of all that it holds.
-        Command::Attach(attach) => ITEM_WEIGHT + attach.credit as usize * ITEM_WEIGHT / 16,
+        // Attaching a consumer may resend every message that is leased to it.
+        Command::Attach(attach) => ITEM_WEIGHT + attach.holding.len().max(attach.credit as usize) * ITEM_WEIGHT / 16,
         Command::Bind(binding) => (1 + binding.headers.len()) * ITEM_WEIGHT,
-        Command::Revise(Revise { sequences, .. }) => sequences.len() * ITEM_WEIGHT,
-        // How many messages these find is known when they are applied: they count as if they found the most.
-        Command::ReviseById(_) => REVISE_HANDLES_MAX * ITEM_WEIGHT,
-        Command::ReviseMatching(_) | Command::RedriveMatching(_) => REVISE_STEP_MAX * ITEM_WEIGHT,
+        Command::Mutate(Mutate { sequences, .. }) => sequences.len() * ITEM_WEIGHT,
+        // The number of matching messages is known only at apply time, so assume the maximum.
+        Command::MutateById(_) => MUTATE_HANDLES_MAX * ITEM_WEIGHT,
+        Command::MutateMatching(_) | Command::RedriveMatching(_) => MUTATE_STEP_MAX * ITEM_WEIGHT,
         Command::DeclareSchedule(declare) => weight_of_messages(std::slice::from_ref(&declare.definition.message)),
         _ => ITEM_WEIGHT,
     }

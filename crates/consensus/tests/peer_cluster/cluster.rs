@@ -6,13 +6,14 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use dwell_consensus::announcements::Announcer;
 use dwell_consensus::identity::ClusterIdentity;
-use dwell_consensus::options::{RaftOptions, raft_config};
-use dwell_consensus::peer::{Groups, PeerLinks, PeerMetrics, PeerNetwork, serve};
-use dwell_consensus::recovery::RecoveryGate;
-use dwell_consensus::rest::Rest;
-use dwell_consensus::types::{DEFAULT_GROUP, NodeAddress, NodeId, Raft, TypeConfig};
+use dwell_consensus::peer::announcer::Announcer;
+use dwell_consensus::peer::{PeerGroups, PeerLinks, PeerMetrics, PeerNetwork, serve};
+use dwell_consensus::raft::handle::Raft;
+use dwell_consensus::raft::options::{RaftOptions, raft_config};
+use dwell_consensus::raft::recovery_gate::RecoveryGate;
+use dwell_consensus::raft::timers::RaftTimers;
+use dwell_consensus::types::{DEFAULT_GROUP, NodeAddress, NodeId, TypeConfig};
 use openraft::RaftMetrics;
 use openraft::async_runtime::WatchReceiver;
 use tempfile::TempDir;
@@ -22,11 +23,11 @@ use tokio::sync::oneshot;
 use super::proxy::{Line, Proxy};
 use super::stores;
 
-/// Longest wait for anything; nothing that works takes a tenth of it.
+/// The timeout for each wait in these tests. It is more than ten times what a passing test needs.
 pub const DEADLINE: Duration = Duration::from_secs(30);
 
-/// With these nobody says anything for its own sake, grows suspicious of silence, or starts an election for it, within
-/// [`DEADLINE`]: what happens was not brought about by a timer, however long a disk or the machine stands still.
+/// Returns options that prevent heartbeat and election timers from firing within [`DEADLINE`]. This rules out timers as
+/// the cause of any observed behavior, even if the disk or the host stalls.
 pub fn undisturbed_options() -> RaftOptions {
     RaftOptions {
         heartbeat_interval: Duration::from_secs(40),
@@ -36,7 +37,8 @@ pub fn undisturbed_options() -> RaftOptions {
     }
 }
 
-/// For tests that wait for an election by silence, and want none while the machine stands still for a moment.
+/// Returns options with an election timeout that is long enough to tolerate a brief host stall, but short enough that a
+/// test can wait for an election.
 pub fn patient_options() -> RaftOptions {
     RaftOptions {
         election_timeout_min: Duration::from_millis(2500),
@@ -48,13 +50,13 @@ pub fn patient_options() -> RaftOptions {
 pub struct TestNode {
     pub raft: Raft,
     pub registry: prometheus::Registry,
-    /// The node's thread ends, and all that is its, when this is dropped.
+    /// A guard that stops the node's thread and all its tasks when dropped.
     _life: oneshot::Sender<()>,
 }
 
-/// A runtime on one thread of its own, on which tasks run until the sender is dropped. Then all of them are
-/// dropped at once, and none of them runs any more meanwhile: as in a process that is killed.
-fn live() -> (oneshot::Sender<()>, Handle, JoinHandle<()>) {
+/// Starts a runtime on a dedicated thread. When the returned sender is dropped, all tasks are dropped without being
+/// polled again, which simulates a killed process.
+fn spawn_runtime() -> (oneshot::Sender<()>, Handle, JoinHandle<()>) {
     let runtime = Builder::new_current_thread().enable_all().build().unwrap();
     let handle = runtime.handle().clone();
     let (life, end) = oneshot::channel();
@@ -69,24 +71,24 @@ pub struct TestCluster {
     directory: TempDir,
     options: RaftOptions,
     max_payload_entries: Option<u64>,
-    /// Where each node listens, until it is started.
+    /// The listeners of nodes that have not been started yet.
     listeners: BTreeMap<NodeId, TcpListener>,
     listen_addresses: BTreeMap<NodeId, String>,
     members: BTreeMap<NodeId, NodeAddress>,
     pub nodes: BTreeMap<NodeId, TestNode>,
-    /// Of all nodes, of those that are dead too.
+    /// The threads of all nodes, including killed ones.
     threads: Vec<JoinHandle<()>>,
     holds: Vec<stores::Hold>,
-    /// Of nodes that recover.
+    /// The voting restrictions for nodes that start in recovery mode.
     pub gates: BTreeMap<NodeId, RecoveryGate>,
-    /// Of nodes that are known to belong to a cluster.
+    /// The identities of nodes that start with a known cluster ID.
     pub identities: BTreeMap<NodeId, ClusterIdentity>,
-    /// Of nodes that announce something of their own.
+    /// Per-node overrides of the status that a node announces to its peers.
     pub announcers: BTreeMap<NodeId, Announcer>,
 }
 
 impl TestCluster {
-    /// Gives `nodes` addresses; starts none.
+    /// Allocates addresses for the given number of nodes, without starting the nodes.
     pub fn new(nodes: u64, options: RaftOptions) -> Self {
         let mut cluster = Self {
             directory: TempDir::new().unwrap(),
@@ -112,25 +114,25 @@ impl TestCluster {
         cluster
     }
 
-    /// Three nodes, all started, the first of them leading.
+    /// Starts a three-node cluster with node 1 as the leader.
     pub async fn three(options: RaftOptions) -> Self {
         let mut cluster = Self::new(3, options);
         cluster.start_all().await;
         cluster
     }
 
-    /// One entry to a request, so that requests can be counted.
+    /// Limits each append request to one entry, so that requests can be counted.
     pub fn with_one_entry_per_request(mut self) -> Self {
         self.max_payload_entries = Some(1);
         self
     }
 
-    /// Where a node really listens.
+    /// Returns the address that a node listens on, bypassing any proxy.
     pub fn listen_address(&self, node: NodeId) -> String {
         self.listen_addresses[&node].clone()
     }
 
-    /// Lets the others reach `node` through a proxy. Before the cluster is formed.
+    /// Routes peer connections to `node` through a proxy. Call this before the cluster is bootstrapped.
     pub async fn reach_through_proxy(&mut self, node: NodeId, line: Line) -> Proxy {
         let proxy = Proxy::start(self.listen_addresses[&node].clone(), line).await;
         self.members.get_mut(&node).unwrap().peer = proxy.address.clone();
@@ -144,23 +146,23 @@ impl TestCluster {
         self.form().await;
     }
 
-    /// Lets node 1 form the cluster with all members, and waits until it takes writes.
+    /// Bootstraps the cluster on node 1, using the full member list. Waits until the cluster accepts writes.
     pub async fn form(&mut self) {
         let first = self.nodes[&1].raft.clone();
         first.initialize(self.members.clone()).await.unwrap();
         self.wait_for_writes(1).await;
     }
 
-    /// Waits until a leader takes writes: not before a majority has answered it.
+    /// Waits until `leader` accepts writes, which requires a response from a majority.
     pub async fn wait_for_writes(&self, leader: NodeId) {
-        self.wait(leader, "the leader takes writes", |metrics| {
+        self.wait(leader, "the leader accepts writes", |metrics| {
             metrics.last_applied.is_some_and(|applied| applied.leader_id == metrics.vote.leader_id)
         })
         .await;
     }
 
     pub async fn start(&mut self, node: NodeId) {
-        let (life, runtime, thread) = live();
+        let (life, runtime, thread) = spawn_runtime();
         self.threads.push(thread);
         let directory = self.directory.path().join(node.to_string());
         let mut config = raft_config(&self.options).unwrap();
@@ -174,7 +176,7 @@ impl TestCluster {
         let metrics = PeerMetrics::new(&registry).unwrap();
         let identity = self.identities.get(&node).cloned().unwrap_or_default();
         let announcer = self.announcers.get(&node).cloned().unwrap_or_default();
-        let groups = Groups::new(node, metrics.clone()).identified(identity.clone(), announcer);
+        let groups = PeerGroups::new(node, metrics.clone()).identified(identity.clone(), announcer);
         let start = async move {
             let (log_store, state_machine, snapshots, hold) = stores::open(&directory);
             let network = PeerNetwork::new(PeerLinks::new(metrics), DEFAULT_GROUP, node).identified(identity);
@@ -183,7 +185,7 @@ impl TestCluster {
         };
         let (raft, snapshots, hold) = runtime.spawn(start).await.unwrap();
         self.holds.push(hold);
-        groups.insert(DEFAULT_GROUP, raft.clone(), snapshots, gate, Rest::of(&raft, Default::default()));
+        groups.insert(DEFAULT_GROUP, raft.clone(), snapshots, gate, RaftTimers::new(&raft, Default::default()));
         let listener = self.listeners.remove(&node).unwrap();
         listener.set_nonblocking(true).unwrap();
         runtime.spawn(async move {
@@ -200,7 +202,7 @@ impl TestCluster {
         self.nodes.insert(node, TestNode { raft, registry, _life: life });
     }
 
-    /// Ends a node as `kill -9` would: its connections break, its listener is gone, nothing is told to anyone.
+    /// Stops a node as `kill -9` would: its connections and its listener close without a graceful shutdown.
     pub fn kill(&mut self, node: NodeId) -> Instant {
         let node = self.nodes.remove(&node).unwrap();
         let killed = Instant::now();
@@ -212,22 +214,22 @@ impl TestCluster {
         self.nodes[&node].raft.clone()
     }
 
-    /// Waits until a node's metrics are as they should be.
+    /// Waits until a node's Raft metrics satisfy `condition`.
     pub async fn wait(
         &self,
         node: NodeId,
         what: &str,
-        is_so: impl Fn(&RaftMetrics<TypeConfig>) -> bool + Send,
+        condition: impl Fn(&RaftMetrics<TypeConfig>) -> bool + Send,
     ) -> RaftMetrics<TypeConfig> {
-        wait(&self.nodes[&node].raft, what, is_so).await
+        wait(&self.nodes[&node].raft, what, condition).await
     }
 
-    /// Waits until one of the nodes leads; returns which.
+    /// Waits until a node becomes the leader, and returns its ID.
     pub async fn wait_for_leader(&self) -> NodeId {
         let leads = self.nodes.iter().map(|(id, node)| {
             let id = *id;
             Box::pin(async move {
-                wait(&node.raft, "some node leads", |metrics| {
+                wait(&node.raft, "a leader is elected", |metrics| {
                     metrics.current_leader == Some(id) && metrics.state == openraft::ServerState::Leader
                 })
                 .await
@@ -237,7 +239,7 @@ impl TestCluster {
         futures::future::select_all(leads).await.0
     }
 
-    /// A counter or gauge of a node, over all its labels.
+    /// Returns the value of a node's counter or gauge, summed over all labels.
     pub fn metric(&self, node: NodeId, name: &str) -> f64 {
         let families = self.nodes[&node].registry.gather();
         let family = families.iter().find(|family| family.name() == name);
@@ -252,12 +254,12 @@ impl TestCluster {
 }
 
 impl Drop for TestCluster {
-    /// Closes the stores before their directory is removed. The threads that flush are shared by all databases of a process,
-    /// and a flush that fails keeps its thread for seconds: the snapshots of other tests would wait for that.
+    /// Closes the stores before their directory is removed. Otherwise, a failing flush would block one of the
+    /// process-wide flush threads for seconds, and delay snapshots in other tests.
     fn drop(&mut self) {
         self.nodes.clear();
         for thread in self.threads.drain(..) {
-            // A node that panicked has failed the test.
+            // Ignore the result, because a panic on a node's thread would already have failed the test.
             let _ = thread.join();
         }
         self.holds.clear();
@@ -267,13 +269,13 @@ impl Drop for TestCluster {
 pub async fn wait(
     raft: &Raft,
     what: &str,
-    is_so: impl Fn(&RaftMetrics<TypeConfig>) -> bool + Send,
+    condition: impl Fn(&RaftMetrics<TypeConfig>) -> bool + Send,
 ) -> RaftMetrics<TypeConfig> {
     let mut metrics = raft.metrics();
     let waiting = async {
         loop {
             let now = metrics.borrow_watched().clone();
-            if is_so(&now) {
+            if condition(&now) {
                 return now;
             }
             metrics.changed().await.unwrap();
@@ -281,6 +283,8 @@ pub async fn wait(
     };
     match tokio::time::timeout(DEADLINE, waiting).await {
         Ok(metrics) => metrics,
-        Err(_) => panic!("not within {DEADLINE:?}: {what}; {}", raft.metrics().borrow_watched().clone()),
+        Err(_) => {
+            panic!("timed out after {DEADLINE:?} waiting until {what}; {}", raft.metrics().borrow_watched().clone())
+        }
     }
 }

@@ -1,12 +1,12 @@
-//! Nodes in one process, each with a runtime, stores and a server of its own, which talk over TCP.
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on panics, in its helpers too")]
+//! Tests of in-process clusters that communicate over TCP. Each node has its own runtime, stores and server.
+#![allow(clippy::unwrap_used, reason = "tests and their helpers fail by panicking")]
 
-mod announcing;
+mod announcements;
 mod cluster;
 mod proxy;
 mod recovery;
-mod refusal;
+mod invalid_requests;
 mod replication;
-mod snapshot;
+mod snapshot_transfer;
 mod stores;
-mod succession;
+mod failover;

@@ -1,5 +1,4 @@
-//! What lies between a node and the others: it passes everything on, in order, at some bandwidth, and can be cut, or hold back the
-//! node's answers.
+//! A TCP proxy between a node and its peers. It can limit bandwidth, break connections and delay the node's responses.
 
 use std::io;
 use std::time::Duration;
@@ -10,15 +9,15 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinHandle, JoinSet};
 
-/// How good a line is.
+/// The properties of a simulated network link.
 #[derive(Clone, Copy)]
 pub struct Line {
-    /// Of each connection and direction.
+    /// The bandwidth of each connection, in each direction.
     pub bytes_per_second: f64,
 }
 
 impl Line {
-    /// Hides nothing.
+    /// A link with unlimited bandwidth.
     pub const PERFECT: Line = Line { bytes_per_second: f64::INFINITY };
 }
 
@@ -26,13 +25,13 @@ pub struct Proxy {
     pub address: String,
     target: String,
     line: Line,
-    /// True while the node's answers are held back.
+    /// Whether the node's responses are being held back.
     held: watch::Sender<bool>,
     running: Option<JoinHandle<()>>,
 }
 
 impl Proxy {
-    /// Listens on an address of its own.
+    /// Starts a proxy for `target` on a free local port.
     pub async fn start(target: String, line: Line) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
@@ -41,20 +40,20 @@ impl Proxy {
         proxy
     }
 
-    /// Holds back what the node says to the others, or passes it on again.
+    /// Pauses or resumes forwarding of the node's responses.
     pub fn hold_answers(&self, held: bool) {
         self.held.send_replace(held);
     }
 
-    /// Breaks all connections, and lets nobody connect.
+    /// Breaks all connections and refuses new ones.
     pub async fn cut(&mut self) {
         let running = self.running.take().unwrap();
         running.abort();
         assert!(running.await.unwrap_err().is_cancelled());
     }
 
-    /// Lets everybody connect again.
-    pub async fn mend(&mut self) {
+    /// Accepts connections again.
+    pub async fn fix(&mut self) {
         let listener = TcpListener::bind(&self.address).await.unwrap();
         self.run(listener);
     }
@@ -62,7 +61,7 @@ impl Proxy {
     fn run(&mut self, listener: TcpListener) {
         let (target, line, held) = (self.target.clone(), self.line, self.held.subscribe());
         self.running = Some(tokio::spawn(async move {
-            // Dropped with this task, and their connections with them.
+            // Aborting this task drops the `JoinSet`, which closes all connections.
             let mut connections = JoinSet::new();
             loop {
                 let (inbound, _) = listener.accept().await.unwrap();
@@ -104,7 +103,7 @@ async fn pass(
     };
     let writing = async move {
         while let Some(bytes) = on_the_way.recv().await {
-            // The proxy may be gone, and nobody to hold anything back.
+            // An error means that the sender was dropped, so there is no reason to wait.
             let _ = held.wait_for(|held| !*held).await;
             to.write_all(&bytes).await?;
             tokio::time::sleep(Duration::from_secs_f64(bytes.len() as f64 / line.bytes_per_second)).await;

@@ -1,7 +1,8 @@
-//! A node that begins anew after damage has no part in elections until it has caught up.
+//! Tests that a node recovering from corruption stays out of elections until it has caught up.
 
 use dwell_consensus::peer::{PeerLinks, PeerMetrics};
-use dwell_consensus::recovery::{RecoveryGate, caught_up};
+use dwell_consensus::raft::recovery_gate::RecoveryGate;
+use dwell_consensus::replica::recovery::caught_up;
 use dwell_consensus::types::DEFAULT_GROUP;
 use dwell_proto::peer::raft_client::RaftClient;
 use dwell_proto::peer::{PositionRequest, RaftVote, Route, TransferLeaderRequest, VoteRequest};
@@ -13,14 +14,14 @@ use super::stores;
 const RECOVERING: u64 = 3;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_recovering_node_refuses_votes_and_leads_to_no_leader_until_it_has_caught_up() {
+async fn a_recovering_node_neither_votes_nor_campaigns_until_it_has_caught_up() {
     let mut cluster = TestCluster::new(3, patient_options());
     let gate = RecoveryGate::recovering();
     cluster.gates.insert(RECOVERING, gate.clone());
     cluster.start_all().await;
     cluster.raft(1).client_write(stores::queue()).await.unwrap();
     let written = cluster.raft(1).client_write(stores::message("one")).await.unwrap();
-    cluster.wait(RECOVERING, "it takes entries", |m| m.last_applied >= Some(written.log_id)).await;
+    cluster.wait(RECOVERING, "the entries are applied", |m| m.last_applied >= Some(written.log_id)).await;
 
     let address = format!("http://{}", cluster.listen_address(RECOVERING));
     let mut client = RaftClient::connect(address).await.unwrap();
@@ -34,13 +35,13 @@ async fn a_recovering_node_refuses_votes_and_leads_to_no_leader_until_it_has_cau
     let transfer = TransferLeaderRequest { route, from_leader, new_leader_node_id: RECOVERING, last_log_id: None };
     assert_eq!(client.transfer_leader(transfer).await.unwrap_err().code(), Code::Unavailable);
     let position = client.position(PositionRequest { route }).await.unwrap_err();
-    assert_eq!(position.code(), Code::FailedPrecondition, "only a leader tells where its log ends");
+    assert_eq!(position.code(), Code::FailedPrecondition, "only a leader reports its log position");
 
-    // With the leader dead, the two others are a majority in number, but one of them does not vote.
+    // The two surviving nodes would form a majority, but the recovering node does not vote.
     cluster.kill(1);
     tokio::time::sleep(3 * patient_options().election_timeout_max).await;
-    let term = cluster.wait(RECOVERING, "it is there", |_| true).await.current_term;
-    assert_eq!(term, 1, "nobody was elected, and the recovering node asked for no votes");
+    let term = cluster.wait(RECOVERING, "metrics are available", |_| true).await.current_term;
+    assert_eq!(term, 1, "no leader should be elected, and the recovering node must not campaign");
 
     gate.end(&cluster.raft(RECOVERING));
     let leader = cluster.wait_for_leader().await;
@@ -48,7 +49,7 @@ async fn a_recovering_node_refuses_votes_and_leads_to_no_leader_until_it_has_cau
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_has_caught_up_when_it_has_applied_what_the_leader_had() {
+async fn a_node_has_caught_up_once_it_has_applied_the_leaders_log() {
     let mut cluster = TestCluster::new(3, undisturbed_options());
     cluster.gates.insert(RECOVERING, RecoveryGate::recovering());
     cluster.start(1).await;
@@ -63,7 +64,7 @@ async fn a_node_has_caught_up_when_it_has_applied_what_the_leader_had() {
     let raft = cluster.raft(RECOVERING);
     let links = PeerLinks::new(PeerMetrics::new(&prometheus::Registry::new()).unwrap());
     let caught_up = caught_up(&raft, &links, DEFAULT_GROUP, RECOVERING);
-    tokio::time::timeout(super::cluster::DEADLINE, caught_up).await.expect("it catches up");
-    let metrics = cluster.wait(RECOVERING, "it is there", |_| true).await;
+    tokio::time::timeout(super::cluster::DEADLINE, caught_up).await.expect("the node should catch up");
+    let metrics = cluster.wait(RECOVERING, "metrics are available", |_| true).await;
     assert!(metrics.last_applied >= last, "{metrics:?}");
 }

@@ -1,4 +1,4 @@
-//! Entries reach the followers.
+//! Tests log replication to followers.
 
 use std::time::Instant;
 
@@ -11,7 +11,7 @@ use super::proxy::Line;
 use super::stores;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_node_applies_what_was_written() {
+async fn every_node_applies_all_writes() {
     let cluster = TestCluster::three(undisturbed_options()).await;
     let leader = cluster.raft(1);
     leader.client_write(stores::queue()).await.unwrap();
@@ -30,7 +30,7 @@ async fn every_node_applies_what_was_written() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn requests_do_not_wait_for_each_others_answers() {
+async fn append_requests_are_pipelined() {
     const REQUESTS: u64 = 50;
     let mut cluster = TestCluster::new(3, undisturbed_options()).with_one_entry_per_request();
     let proxy = cluster.reach_through_proxy(3, Line::PERFECT).await;
@@ -46,7 +46,7 @@ async fn requests_do_not_wait_for_each_others_answers() {
         REQUESTS
     );
     let all_came = |m: &RaftMetrics<TypeConfig>| m.last_log_index >= Some(before.index + REQUESTS);
-    cluster.wait(3, "all requests come, and none is answered", all_came).await;
+    cluster.wait(3, "all requests arrive while responses are held back", all_came).await;
     proxy.hold_answers(false);
 }
 
@@ -62,7 +62,7 @@ async fn an_entry_larger_than_a_usual_grpc_message_is_replicated() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_that_comes_back_is_fed_at_once_and_keeps_its_leader() {
+async fn a_reconnected_follower_catches_up_immediately_and_keeps_its_leader() {
     let mut cluster = TestCluster::new(3, undisturbed_options());
     let mut proxy = cluster.reach_through_proxy(3, Line::PERFECT).await;
     cluster.start_all().await;
@@ -71,11 +71,11 @@ async fn a_follower_that_comes_back_is_fed_at_once_and_keeps_its_leader() {
     let before = cluster.wait(3, "node 1 leads", |m| m.current_leader == Some(1)).await;
     proxy.cut().await;
     let response = leader.client_write(stores::message("meanwhile")).await.unwrap();
-    proxy.mend().await;
+    proxy.fix().await;
     let back = Instant::now();
-    let after = cluster.wait(3, "it caught up", |m| m.last_applied >= Some(response.log_id)).await;
-    println!("a follower that came back was fed after {:?}", back.elapsed());
-    // Its streams broke, but the leader lives: no election came of it.
+    let after = cluster.wait(3, "node 3 has caught up", |m| m.last_applied >= Some(response.log_id)).await;
+    println!("the reconnected follower caught up after {:?}", back.elapsed());
+    // The broken streams must not cause an election, because the leader is still alive.
     assert_eq!(after.vote, before.vote);
     assert_eq!(cluster.metric(3, "dwell_dead_leaders_total"), 0.0);
 }

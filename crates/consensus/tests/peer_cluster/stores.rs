@@ -1,13 +1,14 @@
-//! The real stores, and proposals for them.
+//! Helpers that open on-disk stores and build proposals.
 
 use std::any::Any;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use dwell_consensus::log_store::LogStore;
-use dwell_consensus::state_machine::{ApplyObserver, StateMachine};
-use dwell_consensus::types::{DEFAULT_GROUP, Proposal, Raft};
+use dwell_consensus::raft::handle::Raft;
+use dwell_consensus::raft::log_store::LogStore;
+use dwell_consensus::raft::state_machine::{ApplyObserver, StateMachine};
+use dwell_consensus::types::{DEFAULT_GROUP, Proposal};
 use dwell_machine::{
     Batch, Command, Content, DeclareQueue, Effect, Machine, Publish, PublishMessage, QueueSettings, Released,
 };
@@ -16,19 +17,19 @@ use dwell_storage::state::{StateOptions, StateResources, StateStore};
 
 const QUEUE: &str = "orders";
 
-struct Unobserved;
+struct NoopObserver;
 
-impl ApplyObserver for Unobserved {
+impl ApplyObserver for NoopObserver {
     fn applied(&self, _effects: Vec<Effect>, _released: Vec<Released>, _machine: &Machine) {}
 
     fn replaced(&self, _machine: &Machine) {}
 }
 
-/// Closing a store flushes it, which takes a while: a process that is killed does not do that. So somebody holds
-/// on to the stores while their node is killed.
+/// A guard that keeps a node's stores open after the node is killed. Closing the stores would trigger a slow flush,
+/// which would not happen in a real crash.
 pub type Hold = Box<dyn Any + Send>;
 
-/// Opens a node's stores, and tells where it receives snapshots.
+/// Opens a node's stores. Also returns the directory for incoming snapshots.
 pub fn open(directory: &Path) -> (LogStore, StateMachine, PathBuf, Hold) {
     let log = Log::open(&directory.join("log"), LogOptions::default()).unwrap();
     let log_store = LogStore::open(log.clone(), DEFAULT_GROUP).unwrap();
@@ -36,17 +37,17 @@ pub fn open(directory: &Path) -> (LogStore, StateMachine, PathBuf, Hold) {
     let state = StateStore::open(&directory.join("state"), &resources).unwrap();
     let snapshots = state.snapshot_directory().to_path_buf();
     let hold = Box::new((log, state.reader()));
-    let state_machine = StateMachine::open(state, Arc::new(Unobserved), &prometheus::Registry::new()).unwrap();
+    let state_machine = StateMachine::open(state, Arc::new(NoopObserver), &prometheus::Registry::new()).unwrap();
     (log_store, state_machine, snapshots, hold)
 }
 
-/// Makes the queue that [`message`] publishes to.
+/// Returns a proposal that declares the queue used by [`message`].
 pub fn queue() -> Proposal {
     let settings = QueueSettings { lease_timeout_ms: 30_000, ..QueueSettings::default() };
     propose(Command::DeclareQueue(DeclareQueue { queue: QUEUE.to_owned(), settings, ..Default::default() }))
 }
 
-/// One message with this body.
+/// Returns a proposal that publishes one message with `body`.
 pub fn message(body: impl Into<Bytes>) -> Proposal {
     let content = Content { body: body.into(), ..Content::default() };
     let message = PublishMessage { routing_key: QUEUE.to_owned(), content, ..PublishMessage::default() };
@@ -54,10 +55,10 @@ pub fn message(body: impl Into<Bytes>) -> Proposal {
 }
 
 fn propose(command: Command) -> Proposal {
-    Proposal::new(Batch::encode(1, [command]))
+    Proposal::new(Batch::encode(1, [Command::adopt_current_format(), command]))
 }
 
-/// What a node's machine holds, for comparison.
+/// Returns a description of a node's queues, for comparing replicas.
 pub async fn contents(raft: &Raft) -> String {
     raft.with_state_machine(|state_machine: &mut StateMachine| {
         let queues = format!("{:?}", state_machine.machine().queues("", None, 100));

@@ -1,4 +1,4 @@
-//! Leaders go from node to node.
+//! Tests leadership transfers.
 
 use dwell_placement::NodeState::{Draining, Silent};
 
@@ -13,7 +13,7 @@ fn all_led_by_one(groups: usize) -> World {
 }
 
 #[test]
-fn nine_groups_on_three_nodes_end_with_three_each_and_late_news_cost_one_detour_at_most() {
+fn stale_reports_cost_at_most_one_extra_transfer() {
     for lag in 0..5 {
         let mut world = all_led_by_one(9);
         assert!(world.spread_leaders(|_, _| lag) <= 6 + lag.min(1));
@@ -56,7 +56,7 @@ fn leaders_are_passed_along_a_chain() {
 }
 
 #[test]
-fn a_draining_node_hands_all_over_to_those_that_are_up() {
+fn a_draining_node_transfers_leadership_to_nodes_that_are_up() {
     let mut world = all_led_by_one(4);
     world.set(1, Draining);
     world.set(2, Silent);

@@ -1,7 +1,7 @@
-//! What comes of doing as the planner says.
+//! Tests the planner by applying its decisions to a simulated cluster.
 
 mod handovers;
 mod moves;
-mod placing;
+mod new_groups;
 mod properties;
 mod world;

@@ -1,4 +1,4 @@
-//! Replicas go from node to node.
+//! Tests replica moves.
 
 use dwell_placement::NodeState::{Draining, Gone, Silent, Up};
 use dwell_placement::{Move, Reason};
@@ -48,7 +48,7 @@ fn a_replica_stays_if_no_node_can_take_it() {
 }
 
 #[test]
-fn the_more_urgent_goes_first() {
+fn moves_are_ordered_by_urgency() {
     let mut world = World::new("aabbccc");
     world.put(&[1, 2, 3]);
     world.put(&[1, 3, 5]).replicas = 1;
@@ -79,7 +79,7 @@ fn a_zone_of_one_node_keeps_a_replica_of_each_group() {
 }
 
 #[test]
-fn nothing_is_evened_out_while_a_node_is_silent() {
+fn an_unreachable_node_suspends_balancing() {
     let mut world = World::new("aaaa");
     world.create(8, 3);
     world.join("a");
@@ -90,7 +90,7 @@ fn nothing_is_evened_out_while_a_node_is_silent() {
 }
 
 #[test]
-fn a_move_holds_others_up_only_while_it_can_go_on() {
+fn a_stalled_move_does_not_block_others() {
     let mut world = World::new("aaaaa");
     world.put(&[1, 2, 3]).is_moving = true;
     world.put(&[1, 2, 9]);
@@ -109,7 +109,7 @@ fn a_move_holds_others_up_only_while_it_can_go_on() {
     assert_eq!(world.next_move(), Some(Move { group_id: 0, nodes: vec![1, 2, 4], reason: Reason::Gone }));
 }
 
-/// Two nodes with four groups each, of so many bytes on the first and on the second.
+/// Creates two nodes with four groups each. Each group holds `first` bytes on node 1 or `second` bytes on node 2.
 fn two_nodes(first: u64, second: u64) -> World {
     let mut world = World::new("aa");
     for _ in 0..4 {
@@ -127,7 +127,7 @@ fn big_replicas_are_exchanged_for_small_ones() {
 }
 
 #[test]
-fn a_big_replica_that_swells_on_its_way_is_not_sent_back() {
+fn a_large_replica_that_grows_during_a_move_is_not_moved_back() {
     let mut world = World::new("abbb");
     world.put(&[1, 3, 4]).bytes = GIB / 2;
     world.put(&[1, 3, 4]).bytes = GIB / 2;
@@ -138,14 +138,14 @@ fn a_big_replica_that_swells_on_its_way_is_not_sent_back() {
     assert_eq!(first, Move { group_id: 3, nodes: vec![1], reason: Reason::Bytes });
     world.carry_out(&first);
 
-    // Now its new node is the fullest of those that have a replica too many.
+    // Grow the moved replica, so that its new node stores more data than any other node that has too many replicas.
     world.groups[3].bytes = 39 * GIB;
     assert_eq!(reasons(&world.settle()), [Reason::Count]);
     assert_eq!(world.groups[3].nodes, [1]);
 }
 
 #[test]
-fn few_bytes_small_differences_and_one_giant_move_nothing() {
+fn small_replicas_small_differences_and_one_huge_replica_cause_no_moves() {
     assert_eq!(two_nodes(1 << 20, 0).settle(), []);
     assert_eq!(two_nodes(13 * GIB, 10 * GIB).settle(), []);
     let mut world = two_nodes(GIB, GIB);

@@ -1,17 +1,17 @@
-//! A cluster that does at once what it is told, and checks each order.
+//! A simulated cluster that validates each placement decision and applies it immediately.
 
-use dwell_placement::{Move, Node, NodeState, Placed, next_handover, next_move, place};
+use dwell_placement::{GroupPlacement, Move, Node, NodeState, next_handover, next_move, place};
 
 pub const GIB: u64 = 1 << 30;
 
 #[derive(Clone, Debug)]
 pub struct World {
     pub nodes: Vec<Node>,
-    pub groups: Vec<Placed>,
+    pub groups: Vec<GroupPlacement>,
 }
 
 impl World {
-    /// A node for each letter, which is its zone. Ids count from 1.
+    /// Creates one node for each letter in `zones`, using the letter as the node's zone. Node IDs start at 1.
     pub fn new(zones: &str) -> Self {
         let mut world = Self { nodes: Vec::new(), groups: Vec::new() };
         world.join(zones);
@@ -32,29 +32,35 @@ impl World {
         self.nodes.get(id as usize - 1).map_or(NodeState::Gone, |node| node.state)
     }
 
-    pub fn answers(&self, id: u64) -> bool {
+    pub fn is_reachable(&self, id: u64) -> bool {
         matches!(self.state(id), NodeState::Up | NodeState::Draining)
     }
 
-    /// A group on these nodes, led by the first. Ids count from 0.
-    pub fn put(&mut self, nodes: &[u64]) -> &mut Placed {
+    /// Adds a Raft group with replicas on `nodes`. The first node is the leader. Group IDs start at 0.
+    pub fn put(&mut self, nodes: &[u64]) -> &mut GroupPlacement {
         let at = self.groups.len();
         let (group_id, leader) = (at as u64, Some(nodes[0]));
-        self.groups.push(Placed { group_id, replicas: nodes.len(), nodes: nodes.into(), leader, ..Placed::default() });
+        self.groups.push(GroupPlacement {
+            group_id,
+            replicas: nodes.len(),
+            nodes: nodes.into(),
+            leader,
+            ..GroupPlacement::default()
+        });
         &mut self.groups[at]
     }
 
     pub fn create(&mut self, groups: usize, replicas: usize) {
         for _ in 0..groups {
-            self.put(&place(&self.nodes, &self.groups, replicas, &[]).expect("there is room"));
+            self.put(&place(&self.nodes, &self.groups, replicas, &[]).expect("the cluster should have enough nodes"));
         }
     }
 
-    /// Groups whose leader does not answer, or has left, elect another if they can.
+    /// Elects a new leader, if possible, for each group whose leader is unreachable or was removed.
     pub fn elect(&mut self) {
         for at in 0..self.groups.len() {
             let group = &self.groups[at];
-            let voters: Vec<u64> = group.nodes.iter().copied().filter(|&id| self.answers(id)).collect();
+            let voters: Vec<u64> = group.nodes.iter().copied().filter(|&id| self.is_reachable(id)).collect();
             let leader = group.leader.filter(|id| voters.contains(id)).or(voters.first().copied());
             self.groups[at].leader = leader.filter(|_| voters.len() > group.nodes.len() / 2);
         }
@@ -64,14 +70,14 @@ impl World {
         next_move(&self.nodes, &self.groups)
     }
 
-    /// Makes moves until there is none, and returns them.
+    /// Applies replica moves until the planner proposes no more, and returns the applied moves.
     pub fn settle(&mut self) -> Vec<Move> {
         let mut moves = Vec::new();
         self.elect();
         while let Some(next) = self.next_move() {
             self.carry_out(&next);
             moves.push(next);
-            assert!(moves.len() < 1000, "it does not end: {:?}", &moves[990..]);
+            assert!(moves.len() < 1000, "balancing did not terminate: {:?}", &moves[990..]);
         }
         moves
     }
@@ -82,17 +88,17 @@ impl World {
         let removed: Vec<_> = group.nodes.iter().filter(|id| !next.nodes.contains(id)).collect();
         assert!(group.leader.is_some());
         assert_eq!(added.len().max(removed.len()), 1, "{next:?} of {group:?}");
-        assert_eq!(next.nodes.len() + removed.len(), group.nodes.len() + added.len(), "a node is named twice");
+        assert_eq!(next.nodes.len() + removed.len(), group.nodes.len() + added.len(), "a node is listed twice");
         assert!(next.nodes.len() >= group.replicas.min(group.nodes.len()));
         assert!(next.nodes.len() <= group.replicas.max(group.nodes.len()));
-        assert!(added.iter().all(|&&id| self.takers(group).any(|node| node.id == id)), "{next:?} of {group:?}");
+        assert!(added.iter().all(|&&id| self.eligible_nodes(group).any(|node| node.id == id)), "{next:?} of {group:?}");
         assert!(removed.iter().all(|&&id| self.state(id) != NodeState::Silent));
         self.groups[next.group_id as usize].nodes.clone_from(&next.nodes);
         self.elect();
     }
 
-    /// The nodes that could take one more replica of the group.
-    pub fn takers(&self, group: &Placed) -> impl Iterator<Item = &Node> {
+    /// Returns the nodes that could host another replica of the group.
+    pub fn eligible_nodes(&self, group: &GroupPlacement) -> impl Iterator<Item = &Node> {
         self.nodes.iter().filter(|node| {
             node.state == NodeState::Up
                 && !group.nodes.contains(&node.id)
@@ -100,14 +106,15 @@ impl World {
         })
     }
 
-    /// All nodes hand over at once, round by round, until none wants to. Returns how many handovers were made.
+    /// Runs rounds of simultaneous leadership transfers until no more are needed. Returns the number of transfers.
     ///
-    /// A node knows what it leads itself. What another leads, it hears `lag(own, other)` rounds late, and four at most.
+    /// A node knows immediately which groups it leads. It learns about another node's leadership changes after
+    /// `lag(own, other)` rounds (at most four).
     pub fn spread_leaders(&mut self, lag: impl Fn(u64, u64) -> usize) -> usize {
         let mut history = vec![self.leaders(); 5];
         let mut handovers = 0;
         while history.len() == 5 || history[history.len() - 6..].windows(2).any(|pair| pair[0] != pair[1]) {
-            assert!(history.len() < 300, "it does not end: {:?}", self.led());
+            assert!(history.len() < 300, "balancing did not terminate: {:?}", self.led());
             let mut leaders = self.leaders();
             for own in self.nodes.iter().map(|node| node.id) {
                 let mut view = self.groups.clone();
@@ -144,7 +151,7 @@ impl World {
         self.sum(|group, id| u64::from(group.nodes.contains(&id)) * group.bytes)
     }
 
-    fn sum(&self, of: impl Fn(&Placed, u64) -> u64) -> Vec<u64> {
+    fn sum(&self, of: impl Fn(&GroupPlacement, u64) -> u64) -> Vec<u64> {
         self.nodes.iter().map(|node| self.groups.iter().map(|group| of(group, node.id)).sum()).collect()
     }
 }

@@ -1,10 +1,10 @@
-//! What a backup says of itself.
+//! The manifest of a backup.
 
 use bytes::Bytes;
 use prost::Message as _;
 
-use super::BackupError;
-use crate::sealed::Seal;
+use super::error::BackupError;
+use crate::file::sealed::Seal;
 use crate::snapshot::SnapshotFile;
 
 const SEAL: Seal = Seal { magic: b"DWELLBAK", version: 1 };
@@ -12,72 +12,75 @@ const SEAL: Seal = Seal { magic: b"DWELLBAK", version: 1 };
 /// A member of the cluster that was backed up.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct BackupMember {
-    /// The node's id.
+    /// The node ID.
     #[prost(uint64, tag = "1")]
     pub node_id: u64,
-    /// host:port where the other nodes reached it.
+    /// The node's address for peer connections, as `host:port`.
     #[prost(string, tag = "2")]
     pub peer_address: String,
-    /// host:port where clients reached it.
+    /// The node's address for client connections, as `host:port`.
     #[prost(string, tag = "3")]
     pub client_address: String,
-    /// Whether it had a vote.
+    /// Whether the node was a voter.
     #[prost(bool, tag = "4")]
     pub voter: bool,
 }
 
-/// Where a backup comes from, and what it covers.
+/// The metadata of a backup, such as its source cluster and log position.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct BackupDescription {
-    /// A number that no other backup has, drawn by the node that made it.
+    /// A unique ID, chosen at random by the node that created the backup.
     #[prost(fixed64, tag = "7")]
     pub backup_id: u64,
-    /// The cluster that was backed up, in the notation of `dwell cluster status`; empty if it had no id yet.
+    /// The ID of the source cluster, as shown by `dwell cluster status`. Empty if the cluster had no ID yet.
     #[prost(string, tag = "8")]
     pub cluster_id: String,
-    /// The node that made it.
+    /// The ID of the node that created the backup.
     #[prost(uint64, tag = "1")]
     pub node_id: u64,
-    /// The version of that node.
+    /// The Dwell version of the node that created the backup.
     #[prost(string, tag = "2")]
     pub node_version: String,
-    /// Index of the last log entry that it covers.
+    /// The index of the last log entry included in the backup.
     #[prost(uint64, tag = "3")]
     pub index: u64,
-    /// The term of that entry.
+    /// The term of the last log entry included in the backup.
     #[prost(uint64, tag = "4")]
     pub term: u64,
-    /// When it was begun, by the node's clock, in milliseconds since the Unix epoch. It covers all that was confirmed before.
+    /// The start time of the backup according to the node's clock, in milliseconds since the Unix epoch. The backup
+    /// includes every write confirmed before this time.
     #[prost(uint64, tag = "5")]
-    pub begun_at_ms: u64,
-    /// The members of the cluster then.
+    pub started_at_ms: u64,
+    /// The members of the cluster at the time of the backup.
     #[prost(message, repeated, tag = "6")]
     pub members: Vec<BackupMember>,
-    /// The namespace that it is of. Empty: `default`, with the users and the catalog of the others.
+    /// The namespace that was backed up, or an empty string for `default`. A backup of `default` also contains the
+    /// users and the namespace catalog.
     #[prost(string, tag = "9")]
     pub namespace: String,
 }
 
-/// A namespace that a backup of a cluster has in a folder of its own.
+/// A namespace stored in a subdirectory of a cluster backup.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct BackupNamespace {
-    /// Its name, and the folder's.
+    /// The namespace's name, which is also used as the name of its subdirectory.
     #[prost(string, tag = "1")]
     pub name: String,
-    /// Its group in the catalog.
+    /// The namespace's Raft group ID, as recorded in the catalog.
     #[prost(uint64, tag = "2")]
     pub group_id: u64,
-    /// Of the backup in that folder, so that no other one is taken for it.
+    /// The ID of the nested backup. It is used to verify that the subdirectory was not copied from a different backup.
     #[prost(fixed64, tag = "3")]
     pub backup_id: u64,
 }
 
-/// What is in a backup's own file.
+/// The contents of the `BACKUP` file.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub(super) struct BackupManifest {
     #[prost(message, optional, tag = "1")]
     pub description: Option<BackupDescription>,
-    /// The list of all other files, with their lengths and checksums.
+    /// The length and checksum of the snapshot manifest, which in turn records the length and checksum of every other
+    /// file.
     #[prost(message, optional, tag = "2")]
     pub files: Option<SnapshotFile>,
     #[prost(message, repeated, tag = "3")]
@@ -96,7 +99,7 @@ impl BackupManifest {
 
 #[cfg(test)]
 mod tests {
-    use dwell_hostile_bytes::{Bound, cases, decode_within, must, tampered};
+    use dwell_test_support::decoding::{Bound, cases, decode_within, must, tampered};
     use proptest::prelude::*;
 
     use super::*;
@@ -116,7 +119,7 @@ mod tests {
                 node_version: "0.1.0".into(),
                 index: 77,
                 term: 3,
-                begun_at_ms: 1_800_000_000_000,
+                started_at_ms: 1_800_000_000_000,
                 members: (1..=3).map(member).collect(),
                 namespace: String::new(),
             }),
@@ -126,12 +129,12 @@ mod tests {
     }
 
     #[test]
-    fn what_was_encoded_decodes() {
+    fn encoding_round_trips() {
         assert_eq!(BackupManifest::decode(&manifest().encode()).unwrap(), manifest());
     }
 
     #[test]
-    fn bytes_that_are_no_manifest_are_refused() {
+    fn an_invalid_manifest_is_rejected() {
         assert!(matches!(BackupManifest::decode(&SEAL.close(b"\xff\xff\xff")), Err(BackupError::Decode(_))));
         assert!(matches!(BackupManifest::decode(&Bytes::from_static(b"junk")), Err(BackupError::Seal(_))));
     }

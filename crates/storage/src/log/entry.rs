@@ -1,4 +1,5 @@
-//! The one file that knows that raft-engine wants protobuf 2 messages for entries.
+//! Raft log entries. They implement the `Message` trait from version 2 of the `protobuf` crate, as required by
+//! raft-engine.
 
 use std::any::Any;
 
@@ -10,7 +11,7 @@ use protobuf::{Clear, CodedInputStream, CodedOutputStream, Message, ProtobufResu
 const FIELD_INDEX: u32 = 1;
 const FIELD_PAYLOAD: u32 = 2;
 
-/// One entry of a group's log: a position, and bytes that mean nothing to this crate.
+/// An entry in a group's log: an index and an opaque payload.
 ///
 /// Cheap to clone: the payload is shared.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -21,33 +22,34 @@ pub struct LogEntry {
 }
 
 impl LogEntry {
-    /// An entry to be appended at `index`.
+    /// Creates an entry to be appended at `index`.
     pub fn new(index: u64, payload: Bytes) -> Self {
         Self { index, payload, unknown: UnknownFields::default() }
     }
 
-    /// Position in the log of its group.
+    /// Returns the index of the entry in its group's log.
     pub fn index(&self) -> u64 {
         self.index
     }
 
-    /// What was appended.
+    /// Returns the payload.
     pub fn payload(&self) -> &Bytes {
         &self.payload
     }
 
-    /// Takes the payload out.
+    /// Consumes the entry and returns its payload.
     pub fn into_payload(self) -> Bytes {
         self.payload
     }
 
-    /// What the entry weighs in queues and caches (bytes): its payload and the bookkeeping around it.
+    /// Returns the number of bytes that the entry counts toward the queue and cache limits: its payload length plus a
+    /// fixed overhead.
     pub(super) fn weight(&self) -> usize {
         self.payload.len() + size_of::<Self>()
     }
 }
 
-/// Tells raft-engine where an entry's index is.
+/// An adapter that gives raft-engine access to the index of an entry.
 pub(super) struct Adapter;
 
 impl raft_engine::MessageExt for Adapter {
@@ -65,8 +67,8 @@ impl Clear for LogEntry {
 }
 
 impl Message for LogEntry {
-    // Asked for only to name a message whose required fields are missing, and this one has none. A wrapper
-    // of bytes is what it is.
+    // The `protobuf` crate uses the descriptor only to report missing required fields. This message has no required
+    // fields, so the `BytesValue` descriptor serves as a placeholder.
     fn descriptor(&self) -> &'static protobuf::reflect::MessageDescriptor {
         BytesValue::descriptor_static()
     }
@@ -81,9 +83,9 @@ impl Message for LogEntry {
             match (field, wire_type) {
                 (FIELD_INDEX, WireType::WireTypeVarint) => self.index = input.read_uint64()?,
                 (FIELD_PAYLOAD, WireType::WireTypeLengthDelimited) => self.payload = Bytes::from(input.read_bytes()?),
-                // Read as something else, they would turn all that follows into something else too.
+                // Decoding a field with the wrong wire type would misinterpret all the bytes after it.
                 (FIELD_INDEX | FIELD_PAYLOAD, _) => return Err(rt::unexpected_wire_type(wire_type)),
-                // Written by a newer node: kept, as protobuf has it.
+                // Preserve unknown fields written by a newer version, as is usual for protobuf.
                 _ => rt::read_unknown_or_skip_group(field, wire_type, input, &mut self.unknown)?,
             }
         }
@@ -130,7 +132,7 @@ impl Message for LogEntry {
 
 #[cfg(test)]
 mod tests {
-    use dwell_hostile_bytes::{Bound, cases, decode_within, must, tampered};
+    use dwell_test_support::decoding::{Bound, cases, decode_within, must, tampered};
     use proptest::prelude::*;
     use proptest::sample::select;
 
@@ -155,14 +157,15 @@ mod tests {
     }
 
     #[test]
-    fn a_field_of_another_kind_is_refused() {
-        // A fixed number in place of the index, and a number in place of the payload.
+    fn a_field_with_the_wrong_wire_type_is_rejected() {
+        // Both inputs use the wrong wire type: fixed32 for the index, and varint for the payload.
         for written in [&[0x0d, 1, 0, 0, 0][..], &[0x10, 1]] {
             assert!(LogEntry::parse_from_bytes(written).is_err(), "{written:?}");
         }
     }
 
-    /// Fields of a newer version are kept in a map of lists. Besides, protobuf takes a length's word for up to 10 MB.
+    /// The allocation limit for decoding. It is high for two reasons: the protobuf decoder stores unknown fields in a
+    /// map of lists, and it may preallocate up to 10 MB after reading only a length prefix.
     const BOUND: Bound = Bound { multiple: 512, constant: 10_000_000 + 64 * 1024 };
 
     fn written() -> Vec<Bytes> {
@@ -178,7 +181,7 @@ mod tests {
         #![proptest_config(cases(3000))]
 
         #[test]
-        fn a_tampered_entry_is_refused_or_reads_back_as_it_was_understood(entry in tampered(select(written()), 0)) {
+        fn a_tampered_entry_is_rejected_or_round_trips(entry in tampered(select(written()), 0)) {
             let parsed = decode_within(entry.len(), BOUND, || LogEntry::parse_from_bytes(&entry))?;
             if let Ok(parsed) = parsed {
                 let again = must(LogEntry::parse_from_bytes(&must(parsed.write_to_bytes())?))?;

@@ -1,81 +1,86 @@
-//! What can go wrong with the log.
+//! Raft log errors.
 
 use std::path::{Path, PathBuf};
 
-/// A fault of the log. Cloned to everyone who waited for the same write.
+/// A Raft log error. If a write fails, each caller that is waiting for it receives a clone of the error.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum LogError {
-    /// The directory cannot be used: permissions, another process has it open, or it is no log.
+    /// The directory is inaccessible, is in use by another process, or does not hold a log.
     #[error("cannot open the log in {}: {reason}", directory.display())]
     Open {
         /// The log's directory.
         directory: PathBuf,
-        /// What the system or raft-engine said.
+        /// The error from the operating system or raft-engine.
         reason: String,
     },
-    /// What is on disk is not what was written. Never served, never mended silently: a node that forgot
-    /// what it acknowledged would break the promise of the majority it was part of.
+    /// The data on disk differs from what was written.
+    ///
+    /// Corrupt data is never served. It is not silently repaired either, because dropping acknowledged entries would
+    /// break Raft's durability guarantee.
     #[error("the log is corrupt: {0}")]
     Corrupt(String),
     /// The directory holds an older copy of this node's log.
-    #[error("the log is an older copy: it ends with batch {found}, but batch {acknowledged} was acknowledged")]
+    #[error(
+        "the Raft log is stale: the last write batch on disk is {found}, but this node has already acknowledged batch \
+         {acknowledged}"
+    )]
     Older {
-        /// The last batch in the log.
+        /// The sequence number of the last write batch in the log.
         found: u64,
-        /// The last batch that the node is known to have acknowledged.
+        /// The sequence number of the last write batch that the node is known to have acknowledged.
         acknowledged: u64,
     },
-    /// The directory holds the log of another node, or one that this node no longer remembers.
-    #[error("the log is not the one that this node last wrote to")]
+    /// The directory holds another node's log, or an old log that this node no longer has a record of.
+    #[error("Raft log ID mismatch: the log belongs to another node or is outdated")]
     Foreign,
-    /// Written by a newer node.
-    #[error("the log has format version {got}, this node reads up to {known}")]
+    /// The log is intact, but was written by a newer version or by a pre-release build.
+    #[error("unsupported log format version {got} (expected {known}); use the Dwell version that wrote the log")]
     Version {
         /// The version found.
         got: u32,
         /// The version that this node writes.
         known: u32,
     },
-    /// The system refused to read. What was written may still be there.
-    #[error("the log cannot be read: {0}")]
+    /// A read failed with an I/O error. The data may still be intact.
+    #[error("failed to read the log: {0}")]
     Read(String),
-    /// Options that contradict each other.
+    /// The options are invalid or inconsistent.
     #[error("invalid log options: {0}")]
     Options(String),
-    /// An earlier write failed. Whether it reached the disk is unknown, so nothing may follow it: the node
-    /// has to be restarted.
-    #[error("the log cannot be written any more: {0}")]
+    /// A write failed. It is unknown whether the data reached the disk, so the log rejects all further writes until the
+    /// node restarts.
+    #[error("the log is no longer writable: {0}")]
     Failed(String),
-    /// Entries must follow each other without holes.
-    #[error("group {group}: entry {index} cannot be appended, {expected} is next")]
+    /// An append would leave a gap in the log.
+    #[error("group {group}: cannot append entry {index}; the next index is {expected}")]
     Hole {
-        /// The group.
+        /// The group ID.
         group: u64,
-        /// What was to be appended.
+        /// The index of the rejected entry.
         index: u64,
-        /// The position after the last entry.
+        /// The index after the last entry.
         expected: u64,
     },
-    /// The position was purged: it is covered by a snapshot.
-    #[error("group {group}: entry {index} was purged, the log begins after {purged}")]
+    /// The entry at this index has been purged from the log, because a snapshot covers it.
+    #[error("group {group}: entry {index} was purged; the log starts after index {purged}")]
     Purged {
-        /// The group.
+        /// The group ID.
         group: u64,
-        /// The position asked for.
+        /// The requested index.
         index: u64,
-        /// The last purged position.
+        /// The last purged index.
         purged: u64,
     },
-    /// Group 0 belongs to the log itself.
-    #[error("group 0 is reserved")]
+    /// Group 0 is reserved for the log's own metadata.
+    #[error("Raft group ID 0 is reserved")]
     ReservedGroup,
 }
 
-/// How a full disk is called by raft-engine, which has two names for it, and by the system.
+/// Error substrings that indicate a full disk: two from raft-engine and one from the operating system.
 const DISK_FULL: [&str; 3] = ["nospace", "StorageFull", "No space left on device"];
 
 impl LogError {
-    /// A write failed. Says in plain words if a full disk did it.
+    /// Creates the error for a failed write, with a readable prefix if the disk is full.
     pub(super) fn failed(reason: impl ToString) -> Self {
         let reason = reason.to_string();
         let is_full = DISK_FULL.iter().any(|name| reason.contains(name));

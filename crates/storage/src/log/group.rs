@@ -1,4 +1,4 @@
-//! The log of one group, as its readers see it: ahead of the disk by what is still being written.
+//! The in-memory view of one group's log, including changes that are not on disk yet.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -6,45 +6,49 @@ use std::ops::Range;
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
 
-use super::LogError;
 use super::entry::LogEntry;
+use super::error::LogError;
 use super::queue::{decode_position, decode_purge};
 
-/// Keys of the caller, behind this byte.
+/// The prefix of caller-defined keys.
 pub(super) const KEY_CALLER: u8 = b'c';
-/// Up to where the log was purged, and the caller's note on it.
+/// The key that stores the last purged log index and the metadata passed to `purge`.
 pub(super) const KEY_PURGED: &[u8] = b"purged";
-/// From where the log was truncated, until something is appended again; empty otherwise.
+/// The key that marks a log truncation. It holds the first truncated index until the next append, and is empty
+/// otherwise.
 ///
-/// raft-engine drops entries only when others are appended over them, so a log reopened in between would
-/// have its tail back. The key is written over and never deleted: raft-engine may forget a deletion when it
-/// deletes the file that it stands in, and an old marker that came back would cut off what is good.
+/// raft-engine drops trailing entries only when an append overwrites them. Without this marker, reopening the log
+/// between a truncation and the next append would restore the truncated entries.
+///
+/// The key is overwritten instead of deleted, because raft-engine can forget a deletion when it removes old files. The
+/// old marker would then reappear and truncate valid entries.
 pub(super) const KEY_TRUNCATED: &[u8] = b"truncated";
 
-/// The log of one group.
+/// A single Raft group's log.
 pub(super) struct Group {
     pub id: u64,
     state: Mutex<GroupState>,
 }
 
-/// What is behind a group's lock.
+/// The mutable state of a group's log.
 #[derive(Default)]
 pub(super) struct GroupState {
-    /// The last purged position and the caller's note on it.
+    /// The last purged log index and the metadata passed to `purge`.
     pub purged: Option<(u64, Bytes)>,
-    /// Positions of the entries that are there, the end exclusive. None if there is none.
+    /// The index range of the entries in the log, or `None` if the log is empty.
     pub entries: Option<Range<u64>>,
-    /// Set after a truncation, until the next append.
+    /// The first truncated index. Cleared by the next append.
     pub truncated: Option<u64>,
-    /// The caller's keys.
+    /// The caller-defined keys and their values.
     pub values: BTreeMap<Vec<u8>, Bytes>,
-    /// The end of the log, as long as it is not on disk, with the numbers of the requests it came in.
+    /// The newest entries, which are not on disk yet. Each is paired with the sequence number of its write request.
     unwritten: VecDeque<(u64, LogEntry)>,
-    /// Grows when entries disappear, so that a reader knows that what it read from disk may be mixed.
+    /// A counter incremented whenever entries are removed. Readers use it to detect that a concurrent disk read may be
+    /// inconsistent.
     pub removals: u64,
 }
 
-/// Where to find a range of entries: some on disk, the rest in memory.
+/// A range of entries, split into a prefix on disk and a suffix in memory.
 pub(super) struct Located {
     pub on_disk: Range<u64>,
     pub in_memory: Vec<LogEntry>,
@@ -52,12 +56,12 @@ pub(super) struct Located {
 }
 
 impl Group {
-    /// A group that was never written.
+    /// Creates an empty in-memory log for a Raft group.
     pub fn new(id: u64) -> Self {
         Self { id, state: Mutex::default() }
     }
 
-    /// What the engine has of a group.
+    /// Loads a group's keys and index range from the engine.
     pub fn load(engine: &raft_engine::Engine, id: u64) -> Result<Self, LogError> {
         let mut state = GroupState::default();
         let mut parsed = Ok(());
@@ -85,7 +89,7 @@ impl GroupState {
             KEY_PURGED => self.purged = Some(decode_purge(value)?),
             KEY_TRUNCATED => self.truncated = decode_position(value)?,
             [KEY_CALLER, key @ ..] => drop(self.values.insert(key.to_vec(), Bytes::copy_from_slice(value))),
-            // Of a newer version.
+            // Ignore keys written by a newer version.
             _ => {}
         }
         Ok(())
@@ -105,12 +109,12 @@ impl GroupState {
         Ok(())
     }
 
-    /// The lowest position that was not purged.
+    /// Returns the lowest index that has not been purged.
     pub fn begin(&self) -> u64 {
         self.purged.as_ref().map_or(0, |(index, _)| index + 1)
     }
 
-    /// The position at which the log goes on; None if nothing was ever there.
+    /// Returns the index of the next entry to append, or `None` if the log has never been written.
     fn end(&self) -> Option<u64> {
         match (&self.entries, &self.purged) {
             (Some(entries), _) => Some(entries.end),
@@ -119,7 +123,8 @@ impl GroupState {
         }
     }
 
-    /// Checks that `entries` follow each other, and what is there.
+    /// Checks that `entries` have consecutive indexes, come after the purged range, and leave no gap after the existing
+    /// entries.
     pub fn check_append(&self, group: u64, entries: &[LogEntry]) -> Result<(), LogError> {
         let Some(first) = entries.first().map(LogEntry::index) else { return Ok(()) };
         if let Some((purged, _)) = &self.purged
@@ -127,7 +132,7 @@ impl GroupState {
         {
             return Err(LogError::Purged { group, index: first, purged: *purged });
         }
-        // A log may begin anywhere: the first entries may be in a snapshot that was installed.
+        // A new log may start at any index, because an installed snapshot may cover the earlier entries.
         let begin = self.end().filter(|end| first > *end).unwrap_or(first);
         for (expected, entry) in (begin..).zip(entries) {
             if entry.index() != expected {
@@ -137,7 +142,8 @@ impl GroupState {
         Ok(())
     }
 
-    /// Notes entries that were queued as request `number`. What was there from their position on is replaced.
+    /// Adds the entries of write request `number` to the in-memory log. Existing entries at or after the first new
+    /// index are replaced.
     pub fn append(&mut self, number: u64, entries: Vec<LogEntry>) {
         let (Some(first), Some(last)) = (entries.first().map(LogEntry::index), entries.last().map(LogEntry::index))
         else {
@@ -152,7 +158,7 @@ impl GroupState {
         self.unwritten.extend(entries.into_iter().map(|entry| (number, entry)));
     }
 
-    /// Notes a truncation: nothing from `index` on is there any more.
+    /// Records a truncation of all entries at or after `index`.
     pub fn truncate(&mut self, index: u64) {
         self.remove_from(index);
         self.truncated = Some(index);
@@ -167,10 +173,10 @@ impl GroupState {
         self.entries = self.entries.take().filter(|entries| !entries.is_empty());
     }
 
-    /// Notes a purge up to and including `index`.
-    pub fn purge(&mut self, index: u64, note: Bytes) {
+    /// Records a purge of all entries up to and including `index`.
+    pub fn purge(&mut self, index: u64, metadata: Bytes) {
         self.removals += 1;
-        self.purged = Some((index, note));
+        self.purged = Some((index, metadata));
         while self.unwritten.front().is_some_and(|(_, entry)| entry.index() <= index) {
             self.unwritten.pop_front();
         }
@@ -178,19 +184,19 @@ impl GroupState {
         self.entries = self.entries.take().filter(|entries| !entries.is_empty());
     }
 
-    /// Notes that nothing is there any more, as if the group had never been written.
+    /// Resets the group's in-memory log, as if it had never been written to.
     pub fn erase(&mut self) {
         *self = GroupState { removals: self.removals + 1, ..GroupState::default() };
     }
 
-    /// Forgets what is on disk now: everything of requests up to `number`.
+    /// Releases the in-memory entries that are now on disk. `number` identifies the last completed write request.
     pub fn written(&mut self, number: u64) {
         while self.unwritten.front().is_some_and(|(request, _)| *request <= number) {
             self.unwritten.pop_front();
         }
     }
 
-    /// Finds those of the entries in `range` that are there.
+    /// Splits the log entries in `range` into those on disk and those still in memory.
     pub fn locate(&self, range: Range<u64>) -> Located {
         let entries = self.entries.clone().unwrap_or_default();
         let range = range.start.max(entries.start)..range.end.min(entries.end);

@@ -1,4 +1,4 @@
-//! What consensus needs of a node's logs.
+//! The interface to the Raft logs of a node.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -6,50 +6,118 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 
-use super::{Extent, Log, LogEntry, LogError, TailBudget};
-use crate::damage::DamageSignal;
+use super::cache_budget::CacheBudget;
+use super::entry::LogEntry;
+use super::error::LogError;
+use crate::corruption::CorruptionSignal;
 
-/// Called once when a change is on disk or can never be. Must not block.
+/// The index bounds of a Raft group's log.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Extent {
+    /// The last purged index, with the metadata passed to [`GroupLogs::purge`].
+    pub purged: Option<(u64, Bytes)>,
+    /// The index of the last entry, or `None` if the log is empty.
+    pub last: Option<u64>,
+}
+
+/// A callback invoked once, when a change is durable or has failed permanently. It must not block.
 pub type Written = Box<dyn FnOnce(Result<(), LogError>) + Send>;
 
-/// The Raft logs of a node's groups. [`Log`] keeps them on disk and says what each call promises; a simulation
-/// brings its own.
+/// The Raft logs of a node's groups. [`Log`](super::Log) stores them on disk; the simulation has its own
+/// implementation.
 pub trait GroupLogs: Send + Sync + 'static {
-    /// What the groups may keep decoded of their recent entries. The same one at each call.
-    fn tail_budget(&self) -> Arc<TailBudget>;
-    /// See [`Log::used_bytes`].
+    /// Returns the memory budget for caching decoded entries. Every call returns the same instance.
+    fn cache_budget(&self) -> Arc<CacheBudget>;
+
+    /// Returns the total size of the log files that are in use, across all groups, in bytes.
     fn used_bytes(&self) -> u64;
-    /// See [`Log::idle_bytes`].
+
+    /// Returns the disk space that even an empty log may occupy, in bytes. Old files are released only when the log
+    /// exceeds this size.
     fn idle_bytes(&self) -> u64;
-    /// See [`Log::groups`].
+
+    /// Returns the IDs of the Raft groups that have any data on disk, in no particular order.
     fn groups(&self) -> Vec<u64>;
-    /// See [`Log::extent`].
+
+    /// Returns the index bounds of a Raft group's log.
     fn extent(&self, group: u64) -> Result<Extent, LogError>;
-    /// See [`Log::append`].
+
+    /// Appends entries. They are readable as soon as this call completes, and `written` is called once they are
+    /// durable.
+    ///
+    /// The entries must be consecutive and leave no gap after the last entry or purged index. Appending at an existing
+    /// index replaces that entry and all later ones. If this returns an error, `written` is not called.
+    ///
+    /// Applies backpressure while [`LogOptions::queue_bytes_max`](super::LogOptions::queue_bytes_max) bytes are queued.
+    /// If the future is dropped while it waits, nothing is appended.
     fn append(&self, group: u64, entries: Vec<LogEntry>, written: Written) -> BoxFuture<'_, Result<(), LogError>>;
-    /// See [`Log::truncate`].
+
+    /// Removes all entries at or after `index`.
+    ///
+    /// The truncation is visible to readers immediately, and `written` is called once it is durable. If this method
+    /// returns an error, `written` is not called.
     fn truncate(&self, group: u64, index: u64, written: Written) -> Result<(), LogError>;
-    /// See [`Log::purge`].
-    fn purge(&self, group: u64, index: u64, note: Bytes) -> Result<(), LogError>;
-    /// See [`Log::clean`].
+
+    /// Removes all entries up to and including `index`, and stores `metadata` with the index.
+    ///
+    /// `index` may be past the last entry, in which case the log continues at `index + 1`. Purging an already purged
+    /// index does nothing.
+    ///
+    /// The purge is visible to readers immediately. It becomes durable with the next synced write or through
+    /// [`Self::clean`]. If the node crashes before then, the entries reappear.
+    fn purge(&self, group: u64, index: u64, metadata: Bytes) -> Result<(), LogError>;
+
+    /// Starts a background cleanup that persists pending purges and releases log files that are no longer needed. Some
+    /// files may be kept, up to a total size of [`Self::idle_bytes`].
     fn clean(&self, group: u64) -> Result<(), LogError>;
-    /// See [`Log::erase`].
+
+    /// Removes a group's entries, purged index and values. The group's log may then restart at any index.
+    ///
+    /// The removal is visible to readers immediately, and `written` is called once it is durable. If this method
+    /// returns an error, `written` is not called.
+    ///
+    /// The separate backup copies of the group's Raft vote are kept, so that the node cannot vote twice in a term if it
+    /// hosts the group again.
     fn erase(&self, group: u64, written: Written) -> Result<(), LogError>;
-    /// See [`Log::forget_vote`].
+
+    /// Removes the backup copies of a group's Raft vote when the group is permanently deleted.
+    ///
+    /// The removal is asynchronous, but completes before any later write is acknowledged. Call this before
+    /// [`Self::erase`], so that both operations have completed by the time the `erase` callback runs.
     fn forget_vote(&self, group: u64) -> Result<(), LogError>;
-    /// See [`Log::put`].
+
+    /// Stores a value for a group under `key`.
+    ///
+    /// The value is readable immediately. `written` is called once the value and all earlier changes are durable. If
+    /// this method returns an error, `written` is not called.
     fn put(&self, group: u64, key: &[u8], value: Bytes, written: Written) -> Result<(), LogError>;
-    /// See [`Log::put_vote`].
+
+    /// Stores the group's Raft vote like [`Self::put`]. Also writes backup copies to
+    /// [`LogOptions::votes_directory`](super::LogOptions::votes_directory), so that the vote is preserved even if the
+    /// log is lost.
     fn put_vote(&self, group: u64, key: &[u8], vote: Bytes, written: Written) -> Result<(), LogError>;
-    /// See [`Log::kept_votes`].
-    fn kept_votes(&self, group: u64) -> Result<Option<Vec<Bytes>>, LogError>;
-    /// See [`Log::put_lazily`].
+
+    /// Returns the intact backup copies of a group's Raft vote (at most two), or `None` if vote backups are disabled.
+    fn vote_copies(&self, group: u64) -> Result<Option<Vec<Bytes>>, LogError>;
+
+    /// Stores a value. Unlike [`Self::put`], this does not trigger an fsync. The value becomes durable with the next
+    /// synced write, and may be lost in a crash before then.
     fn put_lazily(&self, group: u64, key: &[u8], value: Bytes) -> Result<(), LogError>;
-    /// See [`Log::get`].
+
+    /// Returns the value stored for a group under `key`.
     fn get(&self, group: u64, key: &[u8]) -> Result<Option<Bytes>, LogError>;
-    /// See [`Log::read`].
+
+    /// Reads the log entries whose indexes are in `range`.
+    ///
+    /// The returned entries are consecutive, but entries at either end of the range may be missing. Their total size is
+    /// limited to `bytes_max`, except that the first entry is returned regardless of its size.
+    ///
+    /// The read sees the log at a single point in time. Entries that are not on disk yet are served from memory without
+    /// waiting.
     fn read(&self, group: u64, range: Range<u64>, bytes_max: usize) -> BoxFuture<'_, Result<Vec<LogEntry>, LogError>>;
-    /// See [`Log::read_unreported`].
+
+    /// Like [`Self::read`], but does not report corruption. Use this when the caller may be able to repair the corrupt
+    /// entries.
     fn read_unreported(
         &self,
         group: u64,
@@ -58,91 +126,8 @@ pub trait GroupLogs: Send + Sync + 'static {
     ) -> BoxFuture<'_, Result<Vec<LogEntry>, LogError>> {
         self.read(group, range, bytes_max)
     }
-    /// Returns the signal on which corruption of the log is reported. By default, nothing listens to it.
-    fn damage(&self) -> DamageSignal {
-        DamageSignal::default()
-    }
-}
-
-impl GroupLogs for Log {
-    fn read_unreported(
-        &self,
-        group: u64,
-        range: Range<u64>,
-        bytes_max: usize,
-    ) -> BoxFuture<'_, Result<Vec<LogEntry>, LogError>> {
-        Box::pin(Log::read_unreported(self, group, range, bytes_max))
-    }
-
-    fn damage(&self) -> DamageSignal {
-        self.options.damage.clone()
-    }
-
-    fn tail_budget(&self) -> Arc<TailBudget> {
-        self.tail_budget.clone()
-    }
-
-    fn used_bytes(&self) -> u64 {
-        Log::used_bytes(self)
-    }
-
-    fn idle_bytes(&self) -> u64 {
-        Log::idle_bytes(self)
-    }
-
-    fn groups(&self) -> Vec<u64> {
-        Log::groups(self)
-    }
-
-    fn extent(&self, group: u64) -> Result<Extent, LogError> {
-        Log::extent(self, group)
-    }
-
-    fn append(&self, group: u64, entries: Vec<LogEntry>, written: Written) -> BoxFuture<'_, Result<(), LogError>> {
-        Box::pin(Log::append(self, group, entries, written))
-    }
-
-    fn truncate(&self, group: u64, index: u64, written: Written) -> Result<(), LogError> {
-        Log::truncate(self, group, index, written)
-    }
-
-    fn purge(&self, group: u64, index: u64, note: Bytes) -> Result<(), LogError> {
-        Log::purge(self, group, index, note)
-    }
-
-    fn clean(&self, group: u64) -> Result<(), LogError> {
-        Log::clean(self, group)
-    }
-
-    fn erase(&self, group: u64, written: Written) -> Result<(), LogError> {
-        Log::erase(self, group, written)
-    }
-
-    fn forget_vote(&self, group: u64) -> Result<(), LogError> {
-        Log::forget_vote(self, group)
-    }
-
-    fn put(&self, group: u64, key: &[u8], value: Bytes, written: Written) -> Result<(), LogError> {
-        Log::put(self, group, key, value, written)
-    }
-
-    fn put_vote(&self, group: u64, key: &[u8], vote: Bytes, written: Written) -> Result<(), LogError> {
-        Log::put_vote(self, group, key, vote, written)
-    }
-
-    fn kept_votes(&self, group: u64) -> Result<Option<Vec<Bytes>>, LogError> {
-        Log::kept_votes(self, group)
-    }
-
-    fn put_lazily(&self, group: u64, key: &[u8], value: Bytes) -> Result<(), LogError> {
-        Log::put_lazily(self, group, key, value)
-    }
-
-    fn get(&self, group: u64, key: &[u8]) -> Result<Option<Bytes>, LogError> {
-        Log::get(self, group, key)
-    }
-
-    fn read(&self, group: u64, range: Range<u64>, bytes_max: usize) -> BoxFuture<'_, Result<Vec<LogEntry>, LogError>> {
-        Box::pin(Log::read(self, group, range, bytes_max))
+    /// Returns the signal for reporting log corruption. The default implementation returns a signal with no listeners.
+    fn corruption(&self) -> CorruptionSignal {
+        CorruptionSignal::default()
     }
 }

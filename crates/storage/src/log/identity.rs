@@ -1,38 +1,23 @@
-//! The file that says what a log directory is: format version, and a number no other log has.
+//! The `IDENTITY` file, which holds the format version and random ID of a Raft log.
 
 use std::fs::{self, File};
-use std::hash::{BuildHasher, Hasher, RandomState};
-use std::io::{ErrorKind, Write};
+use std::io::ErrorKind;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
 use bytes::Bytes;
 
-use super::{LogError, mark};
-use crate::sealed::{Seal, SealError};
+use super::error::LogError;
+use super::stamp::{Stamp, random_stamp};
+use super::sync_marker;
+use crate::file::sealed::{Seal, SealError};
+use crate::file::{durable, file_names};
 
 const FILE: &str = "IDENTITY";
-const FILE_NEW: &str = "IDENTITY.new";
 const SEAL: Seal = Seal { magic: b"dwellLOG", version: 2 };
-/// Version 1 had no [`mark`]. A log keeps the version that it began with.
-const VERSION_WITHOUT_MARK: u32 = 1;
 
-/// Bytes of a [`Stamp`].
-pub(super) const STAMP_LENGTH: usize = 16;
-
-/// Ends every batch this log writes. Nobody outside knows it, so bytes that end in it are a batch of this
-/// log, and not a message body that looks like one.
-pub(super) type Stamp = [u8; STAMP_LENGTH];
-
-/// What a log directory says of itself.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Identity {
-    pub stamp: Stamp,
-    /// The log began with a [`mark`], which therefore must be there.
-    pub has_mark: bool,
-}
-
-/// Reads the identity of the log in `directory`, or gives it one if nothing is there yet.
-pub(super) fn open(directory: &Path) -> Result<Identity, LogError> {
+/// Returns the ID of the Raft log in `directory`. Generates an ID if the log is new.
+pub(super) fn open(directory: &Path) -> Result<Stamp, LogError> {
     match fs::read(directory.join(FILE)) {
         Ok(bytes) => decode(&bytes.into()),
         Err(error) if error.kind() == ErrorKind::NotFound => create(directory),
@@ -40,87 +25,81 @@ pub(super) fn open(directory: &Path) -> Result<Identity, LogError> {
     }
 }
 
-/// Makes names created in `directory` durable.
-pub(super) fn sync_directory(directory: &Path) -> std::io::Result<()> {
-    File::open(directory)?.sync_all()
+/// A detector for deletion of the log while it is in use. Writes to deleted files succeed, but the data is lost when
+/// the process exits.
+///
+/// The check deliberately uses a file that is never written to. Calling `fstat` on an active log file would cause
+/// recent Linux kernels to switch that file to fine-grained timestamps, so syncing the log would require extra metadata
+/// writes.
+pub(super) struct DeletionCheck(File);
+
+impl DeletionCheck {
+    pub fn open(directory: &Path) -> Result<DeletionCheck, LogError> {
+        File::open(directory.join(FILE)).map(DeletionCheck).map_err(|error| LogError::open(directory, error))
+    }
+
+    /// Fails if the log was deleted.
+    pub fn check(&self) -> Result<(), LogError> {
+        match self.0.metadata().map_err(LogError::failed)?.nlink() {
+            0 => Err(LogError::failed("the log directory was deleted while in use")),
+            _ => Ok(()),
+        }
+    }
 }
 
-fn create(directory: &Path) -> Result<Identity, LogError> {
-    let has_log_files = fs::read_dir(directory)
-        .and_then(|mut files| {
-            files.try_fold(false, |found, file| Ok(found || file?.file_name().to_string_lossy().ends_with(".raftlog")))
-        })
-        .map_err(|error| LogError::open(directory, error))?;
-    if has_log_files {
+fn create(directory: &Path) -> Result<Stamp, LogError> {
+    let names = file_names(directory).map_err(|error| LogError::open(directory, error))?;
+    if names.iter().any(|name| name.ends_with(".raftlog")) {
         return Err(LogError::Corrupt(format!("{} has log files but no {FILE}", directory.display())));
     }
     let stamp = random_stamp();
     let write = || -> std::io::Result<()> {
-        // First, so that no log of this version is without.
-        mark::create(directory, &stamp)?;
-        let mut file = File::create(directory.join(FILE_NEW))?;
-        file.write_all(&SEAL.close(&stamp))?;
-        file.sync_all()?;
-        fs::rename(directory.join(FILE_NEW), directory.join(FILE))?;
-        sync_directory(directory)
+        // Create the sync marker file before the `IDENTITY` file, so that an initialized log always has a sync marker.
+        sync_marker::create(directory, &stamp)?;
+        durable::replace_file(&directory.join(FILE), &SEAL.close(&stamp))
     };
     write().map_err(|error| LogError::open(directory, error))?;
-    Ok(Identity { stamp, has_mark: true })
+    Ok(stamp)
 }
 
-/// Unpredictable, as the keys of the standard hasher are: they come from the system.
-fn random_stamp() -> Stamp {
-    let mut stamp = [0; STAMP_LENGTH];
-    for half in stamp.chunks_mut(8) {
-        half.copy_from_slice(&RandomState::new().build_hasher().finish().to_be_bytes());
-    }
-    stamp
-}
-
-fn decode(sealed: &Bytes) -> Result<Identity, LogError> {
-    let (opened, has_mark) = match SEAL.open(sealed) {
-        Err(SealError::Version { got: VERSION_WITHOUT_MARK, .. }) => {
-            (Seal { version: VERSION_WITHOUT_MARK, ..SEAL }.open(sealed), false)
-        }
-        opened => (opened, true),
-    };
-    let body = opened.map_err(|error| match error {
+fn decode(sealed: &Bytes) -> Result<Stamp, LogError> {
+    let body = SEAL.open(sealed).map_err(|error| match error {
         SealError::Version { got, known } => LogError::Version { got, known },
         error => LogError::Corrupt(format!("{FILE}: {error}")),
     })?;
-    let stamp = Stamp::try_from(&body[..]).map_err(|_| LogError::Corrupt(format!("{FILE} holds no stamp")))?;
-    Ok(Identity { stamp, has_mark })
+    Stamp::try_from(&body[..]).map_err(|_| LogError::Corrupt(format!("{FILE} has an invalid log ID")))
 }
 
 #[cfg(test)]
 mod tests {
-    use dwell_hostile_bytes::{Bound, cases, decode_within, tampered};
+    use dwell_test_support::decoding::{Bound, cases, decode_within, tampered};
     use proptest::prelude::*;
 
     use super::*;
+    use crate::log::stamp::STAMP_LENGTH;
 
     #[test]
-    fn an_identity_is_kept_and_is_unlike_any_other() {
+    fn an_identity_is_persistent_and_unique() {
         let (one, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let identity = open(one.path()).unwrap();
         assert_eq!(open(one.path()).unwrap(), identity);
-        assert_ne!(open(other.path()).unwrap().stamp, identity.stamp);
+        assert_ne!(open(other.path()).unwrap(), identity);
     }
 
     #[test]
-    fn a_damaged_identity_is_refused() {
+    fn a_corrupt_identity_is_refused() {
         let directory = tempfile::tempdir().unwrap();
-        let bytes = SEAL.close(&open(directory.path()).unwrap().stamp);
+        let bytes = SEAL.close(&open(directory.path()).unwrap());
         for position in 0..bytes.len() {
-            let mut damaged = bytes.to_vec();
-            damaged[position] ^= 1;
-            assert!(matches!(decode(&damaged.into()), Err(LogError::Corrupt(_))), "byte {position}");
+            let mut corrupt = bytes.to_vec();
+            corrupt[position] ^= 1;
+            assert!(matches!(decode(&corrupt.into()), Err(LogError::Corrupt(_))), "byte {position}");
             assert!(matches!(decode(&bytes.slice(..position)), Err(LogError::Corrupt(_))), "length {position}");
         }
     }
 
     #[test]
-    fn a_newer_log_is_not_taken_for_a_damaged_one() {
+    fn a_newer_log_format_is_not_reported_as_corruption() {
         let newer = Seal { version: 3, ..SEAL }.close(b"whatever it holds");
         assert_eq!(decode(&newer), Err(LogError::Version { got: 3, known: 2 }));
     }
@@ -136,7 +115,7 @@ mod tests {
         #![proptest_config(cases(2000))]
 
         #[test]
-        fn a_tampered_identity_is_refused_or_has_its_checksum(
+        fn a_tampered_identity_is_rejected_unless_its_checksum_matches(
             identity in tampered(Just(SEAL.close(&[7; STAMP_LENGTH])), SEAL.magic.len()),
         ) {
             if decode_within(identity.len(), Bound::times(1), || decode(&identity))?.is_ok() {

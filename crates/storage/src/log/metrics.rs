@@ -1,61 +1,44 @@
-//! What the log tells about itself.
+//! Raft log metrics.
 
-use prometheus::{Histogram, HistogramOpts, IntGauge, Registry, exponential_buckets};
+use dwell_metrics::RegistryExt;
+use prometheus::{Histogram, IntGauge, Registry, exponential_buckets};
 
-use super::LogError;
-
-/// The log's metrics, one set for a node.
+/// The Raft log metrics, shared by all groups on a node.
 #[derive(Debug, Clone)]
 pub(super) struct LogMetrics {
-    /// Duration of a write with its fsync.
     pub fsync_seconds: Histogram,
-    /// Entries that shared an fsync.
     pub batch_entries: Histogram,
-    /// Bytes that shared an fsync.
     pub batch_bytes: Histogram,
-    /// Requests waiting for the disk.
     pub write_queue: IntGauge,
 }
 
 impl LogMetrics {
-    pub fn register(registry: &Registry) -> Result<Self, LogError> {
-        let metrics = || -> prometheus::Result<Self> {
-            Ok(Self {
-                // 50 us to 1.6 s.
-                fsync_seconds: histogram(
-                    registry,
-                    "dwell_log_fsync_seconds",
-                    "Duration of a write to the Raft log with its fsync",
-                    exponential_buckets(0.000_05, 2.0, 16)?,
-                )?,
-                // 1 to 65 536.
-                batch_entries: histogram(
-                    registry,
-                    "dwell_log_batch_entries",
-                    "Log entries, of all groups, written with one fsync",
-                    exponential_buckets(1.0, 2.0, 17)?,
-                )?,
-                // 256 B to 64 MiB.
-                batch_bytes: histogram(
-                    registry,
-                    "dwell_log_batch_bytes",
-                    "Bytes written to the Raft log with one fsync",
-                    exponential_buckets(256.0, 4.0, 10)?,
-                )?,
-                write_queue: {
-                    let gauge =
-                        IntGauge::new("dwell_log_write_queue", "Requests waiting to be written to the Raft log")?;
-                    registry.register(Box::new(gauge.clone()))?;
-                    gauge
-                },
-            })
-        };
-        metrics().map_err(|error| LogError::Options(format!("metrics cannot be registered: {error}")))
+    pub fn register(registry: &Registry) -> prometheus::Result<Self> {
+        Ok(Self {
+            // Buckets range from 50 microseconds to 1.6 seconds.
+            fsync_seconds: registry.histogram(
+                "dwell_log_fsync_seconds",
+                "Time to write one batch to the Raft log and fsync it, in seconds. All namespaces on a node share \
+                 the log.",
+                exponential_buckets(0.000_05, 2.0, 16)?,
+            )?,
+            // Buckets range from 1 to 65,536 entries.
+            batch_entries: registry.histogram(
+                "dwell_log_batch_entries",
+                "Number of entries written to the Raft log per batch (one fsync), across all namespaces on this node.",
+                exponential_buckets(1.0, 2.0, 17)?,
+            )?,
+            // Buckets range from 256 B to 64 MiB.
+            batch_bytes: registry.histogram(
+                "dwell_log_batch_bytes",
+                "Bytes written to the Raft log per batch (one fsync), across all namespaces on this node.",
+                exponential_buckets(256.0, 4.0, 10)?,
+            )?,
+            write_queue: registry.gauge(
+                "dwell_log_write_queue",
+                "Number of requests waiting to be written to this node's Raft log. Up to about five is normal on an \
+                 idle node, because non-urgent writes are briefly deferred so that they can share an fsync.",
+            )?,
+        })
     }
-}
-
-fn histogram(registry: &Registry, name: &str, help: &str, buckets: Vec<f64>) -> prometheus::Result<Histogram> {
-    let histogram = Histogram::with_opts(HistogramOpts::new(name, help).buckets(buckets))?;
-    registry.register(Box::new(histogram.clone()))?;
-    Ok(histogram)
 }

@@ -1,6 +1,7 @@
-//! What waits to be written, in the order in which it has to be.
+//! The ordered queue of pending log writes.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::{Condvar, Mutex};
@@ -8,33 +9,35 @@ use prometheus::IntGauge;
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::entry::LogEntry;
-use super::{LogError, Written};
+use super::error::LogError;
+use super::group_logs::Written;
 
-/// A change of a group's log.
+/// A change to a group's log.
 #[derive(Debug)]
 pub(super) enum Change {
-    /// Entries, consecutive.
+    /// Appends consecutive entries.
     Append(Vec<LogEntry>),
-    /// A key of the group.
+    /// Stores a key-value pair for the Raft group.
     Put(Vec<u8>, Vec<u8>),
-    /// The group's vote, to be kept besides in the log, and before it is there.
-    KeepVote(Vec<u8>),
-    /// The kept copies of the group's vote go.
+    /// Writes the backup copies of the group's Raft vote. This happens before the vote is written to the log.
+    CopyVote(Vec<u8>),
+    /// Removes the backup copies of the group's Raft vote.
     ForgetVote,
-    /// Entries below this position are not needed any more.
+    /// Discards the entries below this index.
     Compact(u64),
-    /// All entries and keys of the group go.
+    /// Removes all of the group's entries and keys.
     Erase,
 }
 
-/// Changes that are written together, and who waits for them.
+/// A batch of changes to write together, and a callback to run when the write completes.
 pub(super) struct Request {
     pub group: u64,
     pub changes: Vec<Change>,
-    /// Without one, the request is lazy: nobody waits, and it rides on the next write.
+    /// The completion callback. A request without a callback does not trigger a disk write, and is included in the next
+    /// batch instead.
     pub written: Option<Written>,
-    /// Room taken in the queue, given back when the request is dropped.
-    pub room: Option<OwnedSemaphorePermit>,
+    /// The queue capacity reserved for the request, released on drop.
+    pub capacity: Option<OwnedSemaphorePermit>,
 }
 
 impl Request {
@@ -42,43 +45,45 @@ impl Request {
         let change = |change: &Change| match change {
             Change::Append(entries) => entries.iter().map(LogEntry::weight).sum(),
             Change::Put(key, value) => key.len() + value.len(),
-            Change::KeepVote(vote) => vote.len(),
+            Change::CopyVote(vote) => vote.len(),
             Change::ForgetVote | Change::Compact(_) | Change::Erase => size_of::<u64>(),
         };
         self.changes.iter().map(change).sum()
     }
 }
 
-/// The writes of all groups, in order. One writer takes from it.
+/// The write queue shared by all Raft groups. A single writer processes the writes in order.
 pub(super) struct Queue {
     state: Mutex<State>,
     changed: Condvar,
     length: IntGauge,
+    idle_sync_after: Duration,
 }
 
 #[derive(Default)]
 struct State {
     requests: VecDeque<Request>,
-    /// The number of the next request.
+    /// The sequence number of the next request.
     next_number: u64,
-    /// How many of the requests somebody waits for.
+    /// The number of queued requests that have a completion callback.
     awaited: usize,
     closed: bool,
     failed: Option<LogError>,
 }
 
-/// What the writer takes at once: requests, and the number of the last one.
-pub(super) struct Taken {
+/// A batch of write requests that share one fsync. It also holds the sequence number of the last request.
+pub(super) struct WriteBatch {
     pub requests: Vec<Request>,
     pub last_number: u64,
 }
 
 impl Queue {
-    pub fn new(length: IntGauge) -> Self {
-        Self { state: Mutex::default(), changed: Condvar::new(), length }
+    pub fn new(length: IntGauge, idle_sync_after: Option<Duration>) -> Self {
+        let idle_sync_after = idle_sync_after.unwrap_or(Duration::MAX);
+        Self { state: Mutex::default(), changed: Condvar::new(), length, idle_sync_after }
     }
 
-    /// Adds a request and returns its number. Numbers grow in the order of writing.
+    /// Enqueues a request and returns its sequence number. Requests are written in sequence order.
     pub fn push(&self, request: Request) -> Result<u64, LogError> {
         let mut state = self.state.lock();
         if let Some(error) = &state.failed {
@@ -97,12 +102,14 @@ impl Queue {
         Ok(number)
     }
 
-    /// Waits until somebody waits, and takes what fits into `bytes_max`, at least one request. None when the
-    /// queue was closed and is empty.
-    pub fn take(&self, bytes_max: usize) -> Option<Taken> {
+    /// Blocks until there is a batch to write, then dequeues up to `bytes_max` bytes of requests (always at least one
+    /// request). Returns `None` once the queue is closed and empty.
+    pub fn take(&self, bytes_max: usize) -> Option<WriteBatch> {
         let mut state = self.state.lock();
         while state.awaited == 0 && !state.closed {
-            self.changed.wait(&mut state);
+            if self.changed.wait_for(&mut state, self.idle_sync_after).timed_out() && !state.requests.is_empty() {
+                break;
+            }
         }
         let mut bytes = 0;
         let mut requests = Vec::with_capacity(state.requests.len());
@@ -116,10 +123,10 @@ impl Queue {
         state.awaited -= requests.iter().filter(|request| request.written.is_some()).count();
         self.length.set(state.requests.len() as i64);
         let last_number = (state.next_number - state.requests.len() as u64).checked_sub(1)?;
-        (!requests.is_empty()).then_some(Taken { requests, last_number })
+        (!requests.is_empty()).then_some(WriteBatch { requests, last_number })
     }
 
-    /// Lets nothing in any more, and returns what still waited. The first error stays.
+    /// Rejects all future requests and returns the pending ones. Only the first error is kept.
     pub fn fail(&self, error: LogError) -> Vec<Request> {
         let mut state = self.state.lock();
         state.failed.get_or_insert(error);
@@ -128,42 +135,42 @@ impl Queue {
         state.requests.drain(..).collect()
     }
 
-    /// The error after which nothing is written any more.
+    /// Returns the error that stopped the queue from accepting requests, if any.
     pub fn failure(&self) -> Option<LogError> {
         self.state.lock().failed.clone()
     }
 
-    /// Lets the writer end when it has written what is here.
+    /// Signals the writer to exit once it has drained the queue.
     pub fn close(&self) {
         self.state.lock().closed = true;
         self.changed.notify_all();
     }
 }
 
-/// The stored form of a position, and of the absence of one.
+/// Encodes an optional log index. `None` is encoded as an empty value.
 pub(super) fn encode_position(position: Option<u64>) -> Vec<u8> {
     position.map(|position| position.to_be_bytes().to_vec()).unwrap_or_default()
 }
 
-/// See [`encode_position`].
+/// Decodes a value written by [`encode_position`].
 pub(super) fn decode_position(bytes: &[u8]) -> Result<Option<u64>, LogError> {
     if bytes.is_empty() {
         return Ok(None);
     }
     let bytes: [u8; 8] =
-        bytes.try_into().map_err(|_| LogError::Corrupt("a stored position is not 8 bytes long".to_owned()))?;
+        bytes.try_into().map_err(|_| LogError::Corrupt("a stored log index is not 8 bytes long".to_owned()))?;
     Ok(Some(u64::from_be_bytes(bytes)))
 }
 
-/// The stored form of a purge: the position, and the caller's note.
-pub(super) fn encode_purge(index: u64, note: &[u8]) -> Vec<u8> {
-    [&index.to_be_bytes(), note].concat()
+/// Encodes the index up to which the log was purged, followed by the caller's metadata.
+pub(super) fn encode_purge(index: u64, metadata: &[u8]) -> Vec<u8> {
+    [&index.to_be_bytes(), metadata].concat()
 }
 
-/// See [`encode_purge`].
+/// Decodes a value written by [`encode_purge`].
 pub(super) fn decode_purge(bytes: &[u8]) -> Result<(u64, Bytes), LogError> {
-    let (index, note) = bytes
+    let (index, metadata) = bytes
         .split_first_chunk::<8>()
-        .ok_or_else(|| LogError::Corrupt("a stored purge is shorter than 8 bytes".to_owned()))?;
-    Ok((u64::from_be_bytes(*index), Bytes::copy_from_slice(note)))
+        .ok_or_else(|| LogError::Corrupt("a purge record is shorter than 8 bytes".to_owned()))?;
+    Ok((u64::from_be_bytes(*index), Bytes::copy_from_slice(metadata)))
 }

@@ -1,8 +1,8 @@
 //! The thread that reads entries back from disk.
 //!
-//! One, and of this log alone: raft-engine remembers the last block it read for each thread, and does not
-//! ask whose it was. Two logs in one process, or one that was opened twice, would be served each other's
-//! entries; and a pool of threads would hold a block each.
+//! Each log has exactly one dedicated reader thread. raft-engine caches the most recently read block in a thread-local,
+//! without recording which engine the block came from. A shared thread could therefore return entries from another log
+//! in the same process, or from before the log was reopened. A thread pool would also retain one block per thread.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -10,15 +10,16 @@ use std::sync::mpsc::Receiver;
 
 use tokio::sync::oneshot;
 
-use super::entry::Adapter;
+use super::entry::{Adapter, LogEntry};
+use super::error::LogError;
+use super::shared::Shared;
 use super::writer::panic_message;
-use super::{LogEntry, LogError, Shared};
-use crate::damage::is_file_damage;
+use crate::corruption::is_file_corruption;
 
-/// raft-engine adds up sizes in 32 bits.
+/// The maximum size of a read. The limit is needed because raft-engine adds up entry sizes in a 32-bit integer.
 const READ_BYTES_MAX: usize = 1 << 30;
 
-/// A range of a group's entries, all of which should be on disk.
+/// A request for a range of a group's entries, all of which are expected to be on disk.
 pub(super) struct ReadRequest {
     pub group: u64,
     pub range: std::ops::Range<u64>,
@@ -26,7 +27,7 @@ pub(super) struct ReadRequest {
     pub reply: oneshot::Sender<Result<Vec<LogEntry>, LogError>>,
 }
 
-/// Reads until nobody can ask any more.
+/// The reader thread, which serves requests until the channel is closed.
 pub(super) struct Reader {
     pub shared: Arc<Shared>,
     pub requests: Receiver<ReadRequest>,
@@ -36,7 +37,7 @@ impl Reader {
     pub fn run(self) {
         while let Ok(request) = self.requests.recv() {
             let read = self.read(&request);
-            // Whoever asked may have gone away.
+            // The caller may have cancelled the read.
             request.reply.send(read).ok();
         }
     }
@@ -44,7 +45,7 @@ impl Reader {
     fn read(&self, request: &ReadRequest) -> Result<Vec<LogEntry>, LogError> {
         let ReadRequest { group, range, bytes_max, .. } = request;
         let mut entries = Vec::new();
-        // A panic is raft-engine's way to say that an entry is not the one that should be there.
+        // Catch the panic that raft-engine raises when it reads an unexpected entry.
         catch_unwind(AssertUnwindSafe(|| {
             let bytes_max = Some(READ_BYTES_MAX.min(*bytes_max));
             self.shared.engine.fetch_entries_to::<Adapter>(*group, range.start, range.end, bytes_max, &mut entries)
@@ -55,10 +56,11 @@ impl Reader {
     }
 }
 
-/// A disk that refuses to read says nothing of what is on it; everything else does.
+/// Classifies a read error. An I/O error counts as corruption only if it indicates damaged data. Any other error always
+/// counts as corruption.
 fn read_error(what: &str, error: &raft_engine::Error) -> LogError {
     match error {
-        raft_engine::Error::Io(io_error) if !is_file_damage(io_error) => LogError::Read(format!("{what}: {error}")),
+        raft_engine::Error::Io(io_error) if !is_file_corruption(io_error) => LogError::Read(format!("{what}: {error}")),
         _ => LogError::Corrupt(format!("{what}: {error}")),
     }
 }
@@ -68,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_disk_that_refuses_to_read_is_not_taken_for_damage() {
+    fn a_failed_read_is_not_reported_as_corruption() {
         let refused = |code| read_error("entries", &std::io::Error::from_raw_os_error(code).into());
         assert!(matches!(refused(5), LogError::Read(_)));
         assert!(matches!(refused(28), LogError::Read(_)));

@@ -1,10 +1,12 @@
-//! The groups' votes, kept besides in the log: a node whose log is damaged must not vote twice in a term.
+//! Backup copies of the Raft votes, stored separately from the log. They prevent a node with a corrupt log from voting
+//! twice in a term.
 //!
-//! Two files, written one after the other, each synced, before a vote goes into the log. So when somebody is answered
-//! for a vote, both hold it, and one may be damaged.
+//! A vote is written and synced to two files, one after the other, before it is written to the log. Both files
+//! therefore hold every acknowledged vote, and the node can tolerate corruption in either file.
 //!
-//! The first group has two files of its own, where every version looks for them. All others share two, with a table of
-//! their votes: however many vote at once, that costs two syncs.
+//! The system group (group 1) has its own pair of files, whose paths are the same in every Dwell version. The votes of
+//! all other groups are stored in one shared pair of files, so any number of concurrent votes can be saved with only
+//! two syncs.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
@@ -14,23 +16,24 @@ use std::path::{Path, PathBuf};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-use crate::durable;
-use crate::sealed::Seal;
+use crate::file::sealed::Seal;
+use crate::file::{durable, read_optional};
 
 const SEAL: Seal = Seal { magic: b"DWELLVOT", version: 1 };
 const TABLE_SEAL: Seal = Seal { magic: b"DWELLVTS", version: 1 };
 const FIRST_GROUP: u64 = 1;
-/// What the names of the first group's files begin with.
+/// The file name prefix for the system group's Raft vote.
 const FIRST: &str = "1";
-/// What the names of the table's files begin with.
+/// The file name prefix for the table that holds the Raft votes of all non-system groups.
 const TABLE: &str = "groups";
 const COPIES: [&str; 2] = ["a", "b"];
-/// Of a vote, as its owner encodes it.
+/// The maximum length of an encoded vote, in bytes.
 const VOTE_LENGTH_MAX: usize = 200;
-/// A table is filled up to a multiple of this, so that its files seldom change their length.
+/// The size increment for the vote table. The table is padded to a multiple of this size, so that its files rarely need
+/// to be resized.
 const TABLE_STEP_BYTES: usize = 4000;
 
-/// The writer of the vote files.
+/// A writer for the files that hold backup copies of the Raft votes.
 pub(super) struct Votes {
     first_copies: Copies,
     first: Option<Vec<u8>>,
@@ -41,20 +44,20 @@ pub(super) struct Votes {
 /// Two files with the same contents.
 struct Copies {
     paths: [PathBuf; 2],
-    /// With their length, once this process has written them.
+    /// The open files and their common length, or `None` before the first write.
     open: Option<(Vec<File>, usize)>,
-    /// They lack a change.
+    /// Whether there are changes that have not been written to the files.
     is_stale: bool,
 }
 
 impl Votes {
-    /// Keeps the votes in `directory`.
+    /// Opens the vote files in `directory`, creating the directory if needed.
     pub fn open(directory: &Path) -> io::Result<Votes> {
         fs::create_dir_all(directory)?;
         if let Some(parent) = directory.parent() {
             durable::sync_directory(parent)?;
         }
-        // Where the copies differ, the first is the newer.
+        // If the copies differ, the first is newer, because it is written first.
         let tables = read_copies(directory, TABLE, decode_table)?;
         let table = tables.first().cloned().unwrap_or_default();
         let mut votes = Votes {
@@ -63,17 +66,17 @@ impl Votes {
             table_copies: Copies::new(directory, TABLE),
             table: rows(&table).map(|(group, vote)| (group, vote.to_vec())).collect(),
         };
-        // The table is written even if it is empty, so that its absence shows that it was lost.
+        // Write the table even if it is empty, so that a missing table always indicates data loss.
         votes.table_copies.is_stale = tables.len() < COPIES.len();
         votes.write()?;
         Ok(votes)
     }
 
-    /// Notes a group's vote, for [`Votes::write`].
+    /// Stages a group's vote for the next [`Votes::write`].
     pub fn set(&mut self, group: u64, vote: &[u8]) -> io::Result<()> {
         if vote.len() > VOTE_LENGTH_MAX {
             let message =
-                format!("the vote of group {group} has {} bytes, at most {VOTE_LENGTH_MAX} are kept", vote.len());
+                format!("the vote of group {group} is {} bytes long; the limit is {VOTE_LENGTH_MAX}", vote.len());
             return Err(io::Error::new(io::ErrorKind::InvalidInput, message));
         }
         if group == FIRST_GROUP {
@@ -86,7 +89,7 @@ impl Votes {
         Ok(())
     }
 
-    /// Notes that a group's vote is to go, for [`Votes::write`].
+    /// Marks a group's vote to be removed by the next call to [`Votes::write`].
     pub fn forget(&mut self, group: u64) {
         if group == FIRST_GROUP {
             self.first = None;
@@ -96,12 +99,12 @@ impl Votes {
         }
     }
 
-    /// True if something was noted that is not kept yet.
+    /// Returns `true` if there are staged changes to write.
     pub fn is_stale(&self) -> bool {
         self.first_copies.is_stale || self.table_copies.is_stale
     }
 
-    /// Keeps what was noted, durably. The older votes are there until this returns.
+    /// Writes the staged changes durably. A crash before this returns may leave the previous votes in place.
     pub fn write(&mut self) -> io::Result<()> {
         if std::mem::take(&mut self.first_copies.is_stale) {
             match &self.first {
@@ -122,7 +125,7 @@ impl Copies {
     }
 
     fn write(&mut self, frame: &[u8]) -> io::Result<()> {
-        // Written over only while the other is known to be whole.
+        // Overwrite a file in place only while the other copy is known to be intact.
         if let Some((files, length)) = &self.open
             && *length == frame.len()
         {
@@ -146,7 +149,8 @@ impl Copies {
     }
 }
 
-/// The readable copies of a group's vote: none, one, or two, which differ if a crash came between their writes.
+/// Returns the intact backup copies of a group's Raft vote (at most two). The copies can differ if the node crashed
+/// after writing only the first.
 pub fn read_votes(directory: &Path, group: u64) -> io::Result<Vec<Bytes>> {
     if group == FIRST_GROUP {
         return read_copies(directory, FIRST, decode);
@@ -156,7 +160,8 @@ pub fn read_votes(directory: &Path, group: u64) -> io::Result<Vec<Bytes>> {
     Ok(votes.map(|(_, vote)| Bytes::copy_from_slice(vote)).collect())
 }
 
-/// Returns whether a copy of the table, which holds the votes of all groups but the first, is readable.
+/// Returns whether at least one copy of the vote table is readable. The table holds the Raft votes of all groups except
+/// the system group.
 pub fn has_vote_table(directory: &Path) -> io::Result<bool> {
     Ok(!read_copies(directory, TABLE, decode_table)?.is_empty())
 }
@@ -165,24 +170,22 @@ fn read_copies(directory: &Path, name: &str, decode: fn(&Bytes) -> Option<Bytes>
     let mut copies = Vec::new();
     for copy in COPIES {
         let path = path(directory, name, copy);
-        match fs::read(&path) {
-            Ok(frame) => match decode(&Bytes::from(frame)) {
-                Some(contents) => copies.push(contents),
-                None => tracing::warn!(file = %path.display(), "a copy of the vote is damaged"),
-            },
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            Err(error) => return Err(error),
+        let Some(frame) = read_optional(&path)? else { continue };
+        match decode(&frame) {
+            Some(contents) => copies.push(contents),
+            None => tracing::warn!(file = %path.display(), "a backup copy of the Raft vote is corrupt"),
         }
     }
     Ok(copies)
 }
 
 fn path(directory: &Path, name: &str, copy: &str) -> PathBuf {
-    // No extension: a file is replaced by way of one with the same name and another extension.
+    // The copies must differ in more than their file extension. `replace_file` names its temporary file by replacing
+    // the extension, so the temporary files would otherwise collide.
     directory.join(format!("{name}-{copy}"))
 }
 
-/// Always of the same length, so that a file that is written over keeps its length.
+/// Encodes a vote, padded to a fixed length so that overwriting a vote file never changes the file's size.
 fn encode(vote: &[u8]) -> Bytes {
     let mut body = BytesMut::with_capacity(1 + VOTE_LENGTH_MAX);
     body.put_u8(vote.len() as u8);
@@ -197,7 +200,8 @@ fn decode(frame: &Bytes) -> Option<Bytes> {
     (length < body.len()).then(|| body.slice(1..=length))
 }
 
-/// Rows of group, length and vote, and then zeros: there is no group 0.
+/// Encodes each vote as a group ID, a length and the vote's bytes. No group has ID 0, so a reader can treat zero
+/// padding as the end of the table.
 fn encode_table(table: &BTreeMap<u64, Vec<u8>>) -> Bytes {
     let mut body = BytesMut::with_capacity(TABLE_STEP_BYTES);
     for (group, vote) in table {
@@ -213,7 +217,7 @@ fn decode_table(frame: &Bytes) -> Option<Bytes> {
     TABLE_SEAL.open(frame).ok()
 }
 
-/// The groups of a table, with their votes.
+/// Iterates over the group IDs and votes in an encoded table.
 fn rows(mut table: &[u8]) -> impl Iterator<Item = (u64, &[u8])> {
     std::iter::from_fn(move || {
         let group = table.try_get_u64().ok().filter(|group| *group != 0)?;
@@ -226,7 +230,7 @@ fn rows(mut table: &[u8]) -> impl Iterator<Item = (u64, &[u8])> {
 
 #[cfg(test)]
 mod tests {
-    use dwell_hostile_bytes::{Bound, cases, decode_within, tampered};
+    use dwell_test_support::decoding::{Bound, cases, decode_within, tampered};
     use proptest::prelude::*;
 
     use super::*;
@@ -237,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn a_vote_is_in_both_copies_and_one_may_be_lost() {
+    fn a_vote_survives_the_loss_of_one_copy() {
         for (group, file) in [(1, "1-a"), (7, "groups-a")] {
             let root = tempfile::tempdir().unwrap();
             let directory = root.path().join("votes");
@@ -251,15 +255,15 @@ mod tests {
             keep(&mut Votes::open(&directory).unwrap(), group, b"third");
             assert_eq!(read_votes(&directory, group).unwrap(), [&b"third"[..], b"third"]);
 
-            let damaged = directory.join(file);
-            let whole = fs::read(&damaged).unwrap();
+            let corrupt = directory.join(file);
+            let whole = fs::read(&corrupt).unwrap();
             for position in (0..200).chain(whole.len() - 20..whole.len()) {
                 let mut bytes = whole.clone();
                 bytes[position] ^= 1;
-                fs::write(&damaged, bytes).unwrap();
+                fs::write(&corrupt, bytes).unwrap();
                 assert_eq!(read_votes(&directory, group).unwrap(), [&b"third"[..]], "byte {position}");
             }
-            fs::remove_file(&damaged).unwrap();
+            fs::remove_file(&corrupt).unwrap();
             assert_eq!(read_votes(&directory, group).unwrap(), [&b"third"[..]]);
             keep(&mut Votes::open(&directory).unwrap(), group, b"fourth");
             assert_eq!(read_votes(&directory, 2).unwrap(), [&b"other"[..], b"other"]);
@@ -268,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn a_thousand_groups_share_two_files_and_one_that_is_forgotten_leaves_the_others() {
+    fn groups_share_two_vote_files_and_can_be_removed_individually() {
         let root = tempfile::tempdir().unwrap();
         let mut votes = Votes::open(root.path()).unwrap();
         keep(&mut votes, 2, b"alone");
@@ -297,7 +301,7 @@ mod tests {
         #![proptest_config(cases(2000))]
 
         #[test]
-        fn a_tampered_vote_is_none_or_fits_its_frame(
+        fn a_tampered_vote_is_rejected_or_fits_its_frame(
             body in tampered(Just(SEAL.open(&encode(b"a vote")).unwrap()), 1),
             sealed in any::<bool>(),
         ) {
@@ -308,7 +312,7 @@ mod tests {
         }
 
         #[test]
-        fn the_votes_of_any_table_fit_into_it(table in proptest::collection::vec(0..4_u8, 0..100)) {
+        fn decoded_votes_never_exceed_the_table_length(table in proptest::collection::vec(0..4_u8, 0..100)) {
             prop_assert!(rows(&table).map(|(_, vote)| 9 + vote.len()).sum::<usize>() <= table.len());
         }
     }

@@ -1,4 +1,4 @@
-//! The thread that writes: one fsync for everything that waited, over all groups.
+//! The writer thread, which commits the pending requests of all groups with one fsync.
 
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -8,39 +8,40 @@ use std::sync::mpsc::{Receiver, SyncSender};
 use raft_engine::{Command, LogBatch};
 
 use super::entry::Adapter;
-use super::identity::Stamp;
-use super::mark::Mark;
-use super::queue::{Change, Request, Taken};
+use super::error::LogError;
+use super::identity::DeletionCheck;
+use super::queue::{Change, Request, WriteBatch};
+use super::shared::{GROUP_RESERVED, Shared};
+use super::stamp::Stamp;
+use super::sync_marker::SyncMarker;
 use super::votes::Votes;
 use super::witness::Witness;
-use super::{LogError, Shared};
-use crate::damage::{DamageSignal, DamagedPart};
+use crate::corruption::{CorruptPart, CorruptionSignal};
 
-/// The group that belongs to the log itself.
-pub(super) const GROUP_RESERVED: u64 = 0;
 const KEY_STAMP: &[u8] = b"stamp";
-/// The number of the batch that a record is; see [`Mark`].
+/// The key under which each record stores its batch number. See [`SyncMarker`].
 pub(super) const KEY_BATCH: &[u8] = b"batch";
 
-/// Writes what is in the queue until the queue is closed, or a write fails.
+/// The writer thread, which drains the queue until it is closed or a write fails.
 pub(super) struct Writer {
     pub shared: Arc<Shared>,
     pub stamp: Stamp,
-    pub mark: Mark,
+    pub marker: SyncMarker,
+    pub deletion: DeletionCheck,
     pub witness: Option<Witness>,
-    /// None: votes are in the log alone.
+    /// The writer for backup copies of the Raft votes, or `None` if votes are stored only in the log.
     pub votes: Option<Votes>,
-    /// Wakes the [`Cleaner`].
+    /// The channel that wakes the [`Cleaner`].
     pub compacted: SyncSender<()>,
     pub batch_bytes_max: usize,
-    /// Groups that were erased, and of which the [`Cleaner`] may still be copying entries.
+    /// The erased Raft groups whose old entries the [`Cleaner`] may still be using while it rewrites log files.
     pub erased: Vec<u64>,
 }
 
 impl Writer {
     pub fn run(mut self) {
         let mut batch = LogBatch::default();
-        while let Some(Taken { mut requests, last_number }) = self.shared.queue.take(self.batch_bytes_max) {
+        while let Some(WriteBatch { mut requests, last_number }) = self.shared.queue.take(self.batch_bytes_max) {
             if let Err(error) = self.write(&mut batch, &mut requests) {
                 fail(&self.shared, error, requests);
                 return;
@@ -48,45 +49,51 @@ impl Writer {
             self.shared.forget_written(&requests, last_number);
             let has_compacted = requests.iter().flat_map(|request| &request.changes).any(is_compact);
             for request in requests {
-                // First the room, so that whoever is answered finds it.
-                drop(request.room);
+                // Release the queue capacity first, so that it is available when the caller is notified.
+                drop(request.capacity);
                 if let Some(written) = request.written {
                     written(Ok(()));
                 }
             }
-            // After the answers: it is nobody's concern when old files go.
+            // Wake the cleaner thread only after running the callbacks, because removing old files is less urgent.
             if has_compacted {
-                // Full: it will look anyway. Disconnected: it has failed, and the queue with it.
+                // Send errors can be ignored. A full channel means that a wake-up is already pending, and a closed
+                // channel means that the cleaner thread has already marked the write queue as failed.
                 self.compacted.try_send(()).ok();
             }
         }
     }
 
     fn write(&mut self, batch: &mut LogBatch, requests: &mut [Request]) -> Result<(), LogError> {
-        let number = self.mark.batch() + 1;
+        let number = self.marker.batch() + 1;
         let mut entries_count = 0;
-        let has_vote = changes(requests).any(|(_, change)| matches!(change, Change::KeepVote(_)));
-        self.keep_votes(requests).map_err(|error| LogError::failed(format!("keeping votes: {error}")))?;
-        // raft-engine panics if entries that it has copied meet those of a group that has begun anew meanwhile.
-        let cleaning = self.begins_anew(requests).then(|| self.shared.cleaning.lock());
+        let has_vote = changes(requests).any(|(_, change)| matches!(change, Change::CopyVote(_)));
+        self.write_vote_copies(requests).map_err(|error| LogError::failed(format!("copying votes: {error}")))?;
+        // Block the cleaner thread, because raft-engine panics if a group is recreated while its old entries are being
+        // rewritten.
+        let cleaning = self.recreates_group(requests).then(|| self.shared.cleaning.lock());
         for request in &mut *requests {
             entries_count += add(batch, request).map_err(LogError::failed)?;
         }
-        // The stamp comes last, so that the record ends with it.
+        // Add the log ID last, because torn-write detection expects it at the end of the record.
         batch.put(GROUP_RESERVED, KEY_BATCH.to_vec(), number.to_be_bytes().to_vec()).map_err(LogError::failed)?;
         batch.put(GROUP_RESERVED, KEY_STAMP.to_vec(), self.stamp.to_vec()).map_err(LogError::failed)?;
         let metrics = &self.shared.metrics;
         let timer = metrics.fsync_seconds.start_timer();
-        // raft-engine panics when fdatasync fails, and rightly: the kernel may have dropped the pages. Here
-        // everybody who waits has to hear of it.
+        // raft-engine panics if fdatasync fails, because the kernel may have dropped the dirty pages. Catch the panic
+        // so that every waiting caller receives an error.
         let bytes = catch_unwind(AssertUnwindSafe(|| self.shared.engine.write(batch, true)))
             .map_err(|panic| LogError::failed(panic_message(&*panic)))?
             .map_err(LogError::failed)?;
         if !self.erased.is_empty() && (cleaning.is_some() || self.shared.cleaning.try_lock().is_some()) {
             self.erased.clear();
         }
-        // Before anybody is answered.
-        self.mark.advance(number).map_err(|error| LogError::failed(format!("marking a batch as durable: {error}")))?;
+        // Before acknowledging any write, check that the log still exists. Then record the batch number in both the
+        // sync marker and the witness files.
+        self.deletion.check()?;
+        self.marker
+            .advance(number)
+            .map_err(|error| LogError::failed(format!("marking a batch as durable: {error}")))?;
         if let Some(witness) = self.witness.as_mut().filter(|_| entries_count > 0 || has_vote) {
             let appends = changes(requests).filter(|(_, change)| matches!(change, Change::Append(_)));
             witness
@@ -99,12 +106,13 @@ impl Writer {
         Ok(())
     }
 
-    /// All votes of a batch together: when a node dies, all groups that it led vote at once.
-    fn keep_votes(&mut self, requests: &[Request]) -> io::Result<()> {
+    /// Writes backup copies of the Raft votes in `requests` as a single batch. Batching matters because when a node
+    /// fails, every group that it led holds an election at the same time.
+    fn write_vote_copies(&mut self, requests: &[Request]) -> io::Result<()> {
         let Some(votes) = &mut self.votes else { return Ok(()) };
         for (group, change) in changes(requests) {
             match change {
-                Change::KeepVote(vote) => votes.set(group, vote)?,
+                Change::CopyVote(vote) => votes.set(group, vote)?,
                 Change::ForgetVote => votes.forget(group),
                 _ => {}
             }
@@ -116,26 +124,26 @@ impl Writer {
         votes.write()
     }
 
-    /// Notes the groups that are erased, and answers whether one that was is appended to.
-    fn begins_anew(&mut self, requests: &[Request]) -> bool {
-        let mut begins_anew = false;
+    /// Updates the list of erased groups, and returns whether any request appends entries to an erased group.
+    fn recreates_group(&mut self, requests: &[Request]) -> bool {
+        let mut recreates_group = false;
         for (group, change) in changes(requests) {
             match change {
                 Change::Erase => self.erased.push(group),
-                Change::Append(_) => begins_anew |= self.erased.contains(&group),
+                Change::Append(_) => recreates_group |= self.erased.contains(&group),
                 _ => {}
             }
         }
-        begins_anew
+        recreates_group
     }
 }
 
-/// The changes of some requests, in order, each with its group.
+/// Iterates over the changes in `requests` in order, each with its group ID.
 fn changes(requests: &[Request]) -> impl Iterator<Item = (u64, &Change)> {
     requests.iter().flat_map(|request| request.changes.iter().map(|change| (request.group, change)))
 }
 
-/// Adds a request to the batch and returns how many entries it had.
+/// Adds a request to the batch and returns the number of entries added.
 fn add(batch: &mut LogBatch, request: &mut Request) -> raft_engine::Result<usize> {
     let mut entries_count = 0;
     for change in &mut request.changes {
@@ -145,8 +153,8 @@ fn add(batch: &mut LogBatch, request: &mut Request) -> raft_engine::Result<usize
                 entries_count += entries.len();
             }
             Change::Put(key, value) => batch.put(request.group, std::mem::take(key), std::mem::take(value))?,
-            // Not in the log.
-            Change::KeepVote(_) | Change::ForgetVote => {}
+            // These changes affect only the separate vote files, not the log.
+            Change::CopyVote(_) | Change::ForgetVote => {}
             Change::Erase => batch.add_command(request.group, Command::Clean),
             Change::Compact(index) => batch.add_command(request.group, Command::Compact { index: *index }),
         }
@@ -158,13 +166,13 @@ fn is_compact(change: &Change) -> bool {
     matches!(change, Change::Compact(_) | Change::Erase)
 }
 
-/// Recycles or deletes log files that nothing refers to any more. Apart from the writer, since raft-engine
-/// may first have to copy what an idle group still has in an old file.
+/// The thread that recycles or deletes obsolete log files. This work runs outside the writer thread because it can be
+/// slow: raft-engine may first have to copy an idle group's remaining entries out of an old file.
 pub(super) struct Cleaner {
     pub shared: Arc<Shared>,
-    /// Something was compacted. Ends with the writer.
+    /// The channel on which the writer signals that the log has been compacted. It closes when the writer exits.
     pub compacted: Receiver<()>,
-    pub damage: DamageSignal,
+    pub corruption: CorruptionSignal,
 }
 
 impl Cleaner {
@@ -176,29 +184,31 @@ impl Cleaner {
             let error = match cleaned {
                 Ok(Ok(heavy_groups)) => {
                     if !heavy_groups.is_empty() {
-                        tracing::debug!(groups = ?heavy_groups, "groups hold back old log files");
+                        tracing::debug!(groups = ?heavy_groups, "old log files are still in use by some groups");
                     }
                     continue;
                 }
-                // Unless it is recorded, the same entry stops the node again after every restart.
+                // Record the corruption so that it is handled at the next startup. Otherwise, the node would fail on
+                // the same entry after every restart.
                 Ok(Err(error @ raft_engine::Error::Corruption(_))) => {
-                    self.damage.report(DamagedPart::Log, &error);
+                    self.corruption.report(CorruptPart::Log, &error);
                     error.to_string()
                 }
                 Ok(Err(error)) => error.to_string(),
                 Err(panic) => panic_message(&*panic),
             };
-            // It copies entries that are needed, so it must not be ignored.
+            // A cleanup failure is fatal, because cleanup does more than delete old files: it also rewrites live
+            // entries.
             fail(&self.shared, LogError::failed(format!("cleaning up old log files: {error}")), Vec::new());
             return;
         }
     }
 }
 
-/// Answers everybody who waits, and lets nobody in any more.
+/// Fails all pending requests and rejects future ones.
 fn fail(shared: &Shared, error: LogError, requests: Vec<Request>) {
-    tracing::error!(%error, "the log has failed; this node takes no writes until it is restarted");
-    // Never closed: raft-engine syncs its last file at the end, and panics in whoever lets go of it if that fails.
+    tracing::error!(%error, "Raft log failure; rejecting writes until the node is restarted");
+    // Leak the engine, because its destructor syncs the last log file and panics if the sync fails.
     std::mem::forget(shared.engine.clone());
     let waiting = shared.queue.fail(error.clone());
     for written in requests.into_iter().chain(waiting).filter_map(|request| request.written) {

@@ -1,4 +1,4 @@
-//! The snapshots of a group: one current, and the places for those to come.
+//! Manages a Raft group's current snapshot and the staging directories for new snapshots.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -6,19 +6,20 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use super::manifest::Manifest;
+use super::error::SnapshotError;
+use super::handle::Snapshot;
+use super::manifest::{MANIFEST, Manifest};
 use super::receiver::RECEIVING_PREFIX;
-use super::{MANIFEST, Snapshot, SnapshotError};
-use crate::damage::DamageSignal;
-use crate::durable;
+use crate::corruption::CorruptionSignal;
+use crate::file::{DirectoryGuard, IoResultExt, durable};
 
-/// Beginning of the names of snapshots that are not complete.
+/// The name prefix for directories that hold incomplete snapshots.
 const STAGING_PREFIX: &str = "staging-";
 
-/// The directory of a group's snapshots, each in a directory of its own, named by a number that only grows.
+/// The snapshots of a group. Each is stored in a subdirectory named after a monotonically increasing ID.
 pub(crate) struct Catalog {
     root: PathBuf,
-    damage: DamageSignal,
+    corruption: CorruptionSignal,
     state: Mutex<CatalogState>,
 }
 
@@ -27,46 +28,37 @@ struct CatalogState {
     current: Option<(u64, Snapshot)>,
 }
 
-/// A place for a snapshot in the making; removed unless it is published.
-pub(super) struct Staging {
+/// The directory of a snapshot that is being built. The directory is removed on drop unless the snapshot was completed.
+pub(crate) struct Staging {
     pub id: u64,
-    pub path: PathBuf,
-}
-
-impl Drop for Staging {
-    fn drop(&mut self) {
-        if let Err(error) = durable::remove_directory(&self.path) {
-            // The next start removes it.
-            tracing::warn!(directory = %self.path.display(), %error, "unfinished snapshot not removed");
-        }
-    }
+    pub directory: DirectoryGuard,
 }
 
 impl Catalog {
-    /// Opens the directory, and removes all in it but the newest complete snapshot.
-    pub fn open(root: &Path, damage: &DamageSignal) -> Result<Catalog, SnapshotError> {
-        fs::create_dir_all(root).map_err(SnapshotError::io(root))?;
+    /// Opens the snapshot directory, and removes all snapshots except the newest complete one.
+    pub fn open(root: &Path, corruption: &CorruptionSignal) -> Result<Catalog, SnapshotError> {
+        fs::create_dir_all(root).at(root)?;
         let mut ids = Vec::new();
-        for entry in fs::read_dir(root).map_err(SnapshotError::io(root))? {
-            let entry = entry.map_err(SnapshotError::io(root))?;
+        for entry in fs::read_dir(root).at(root)? {
+            let entry = entry.at(root)?;
             let name = entry.file_name().to_string_lossy().into_owned();
             if let Ok(id) = name.parse::<u64>() {
                 ids.push(id);
             } else if name.starts_with(STAGING_PREFIX) || name.starts_with(RECEIVING_PREFIX) {
-                durable::remove_directory(&entry.path()).map_err(SnapshotError::io(&entry.path()))?;
+                durable::remove_directory(&entry.path()).at(&entry.path())?;
             }
         }
         ids.sort_unstable();
         let newest = ids.pop();
         for id in ids {
             let path = snapshot_path(root, id);
-            durable::remove_directory(&path).map_err(SnapshotError::io(&path))?;
+            durable::remove_directory(&path).at(&path)?;
         }
         let current = newest.and_then(|id| load(root, id));
-        let current = current.map(|(id, snapshot)| (id, snapshot.reporting(damage)));
+        let current = current.map(|(id, snapshot)| (id, snapshot.reporting(corruption)));
         Ok(Catalog {
             root: root.to_path_buf(),
-            damage: damage.clone(),
+            corruption: corruption.clone(),
             state: Mutex::new(CatalogState { last_id: newest.unwrap_or(0), current }),
         })
     }
@@ -79,33 +71,39 @@ impl Catalog {
         self.state.lock().current.as_ref().map(|(_, snapshot)| snapshot.clone())
     }
 
-    /// False of one that was only received, or has been replaced.
+    /// Returns whether `snapshot` is the group's current snapshot. Returns `false` if it has been replaced, or was
+    /// received but not installed.
     pub fn is_current(&self, snapshot: &Snapshot) -> bool {
         self.current().is_some_and(|current| current.is_same(snapshot))
     }
 
-    /// Returns the current snapshot if it was staged after `staging`.
-    pub(super) fn newer_than(&self, staging: &Staging) -> Option<Snapshot> {
+    /// Returns the current snapshot if it is newer than the snapshot being built in `staging`.
+    pub(crate) fn newer_than(&self, staging: &Staging) -> Option<Snapshot> {
         self.state.lock().current.as_ref().filter(|(id, _)| *id > staging.id).map(|(_, snapshot)| snapshot.clone())
     }
 
-    /// A place for the next snapshot. Of two, the one whose place was asked for later is the newer.
-    pub(super) fn stage(&self) -> Staging {
+    /// Reserves an ID and a staging directory for the next snapshot. A snapshot that is staged later counts as newer,
+    /// regardless of when it is completed.
+    pub(crate) fn stage(&self) -> Staging {
         let mut state = self.state.lock();
         state.last_id += 1;
-        Staging { id: state.last_id, path: self.root.join(format!("{STAGING_PREFIX}{}", state.last_id)) }
+        Staging {
+            id: state.last_id,
+            directory: DirectoryGuard::temporary(self.root.join(format!("{STAGING_PREFIX}{}", state.last_id))),
+        }
     }
 
-    /// Makes a staged snapshot, complete but for its manifest, the current one, durably. If a newer one was
-    /// published meanwhile, it stays the current one, and the staged one lives only as long as it is used.
-    pub(super) fn publish(&self, staging: &Staging, manifest: Manifest) -> Result<Snapshot, SnapshotError> {
+    /// Writes the manifest of a staged snapshot, and durably marks the snapshot as current. If a newer snapshot was
+    /// completed in the meantime, it stays current instead. In that case, the staged snapshot is deleted once it is no
+    /// longer in use.
+    pub(crate) fn publish(&self, staging: &Staging, manifest: Manifest) -> Result<Snapshot, SnapshotError> {
         let encoded = manifest.encode();
-        let manifest_path = staging.path.join(MANIFEST);
-        durable::replace_file(&manifest_path, &encoded).map_err(SnapshotError::io(&manifest_path))?;
+        let manifest_path = staging.directory.path.join(MANIFEST);
+        durable::replace_file(&manifest_path, &encoded).at(&manifest_path)?;
         let path = snapshot_path(&self.root, staging.id);
-        fs::rename(&staging.path, &path).map_err(SnapshotError::io(&path))?;
-        let snapshot = Snapshot::temporary(path, manifest, encoded).reporting(&self.damage);
-        durable::sync_directory(&self.root).map_err(SnapshotError::io(&self.root))?;
+        fs::rename(&staging.directory.path, &path).at(&path)?;
+        let snapshot = Snapshot::new(DirectoryGuard::temporary(path), manifest, encoded).reporting(&self.corruption);
+        durable::sync_directory(&self.root).at(&self.root)?;
         let mut state = self.state.lock();
         if state.current.as_ref().is_some_and(|(current, _)| *current > staging.id) {
             return Ok(snapshot);
@@ -119,13 +117,13 @@ impl Catalog {
         Ok(snapshot)
     }
 
-    /// Makes a snapshot that was received the current one.
+    /// Makes a received snapshot the current one.
     pub fn keep(&self, received: &Snapshot) -> Result<Snapshot, SnapshotError> {
         if self.is_current(received) {
             return Ok(received.clone());
         }
         let staging = self.stage();
-        received.link_into(&staging.path)?;
+        received.link_into(&staging.directory.path)?;
         self.publish(&staging, Manifest::clone(&received.manifest))
     }
 }
@@ -134,15 +132,17 @@ fn snapshot_path(root: &Path, id: u64) -> PathBuf {
     root.join(id.to_string())
 }
 
-/// The snapshot with this id, if it is whole as far as can be told without reading all of it. A sound state never
-/// needs it, only nodes that are behind, and then a new one is made: so a damaged one is as good as none. It stays
-/// for people to look at until there is a newer one at some start.
+/// Loads the snapshot with this ID, if its manifest and file lengths are valid.
+///
+/// A corrupt snapshot can be treated as missing. As long as the state store is intact, only lagging nodes need a
+/// snapshot, and a new snapshot can be built for them. The corrupt files are kept for inspection until a later startup
+/// finds a newer snapshot.
 fn load(root: &Path, id: u64) -> Option<(u64, Snapshot)> {
     let path = snapshot_path(root, id);
     match load_complete(&path) {
         Ok(snapshot) => Some((id, snapshot)),
         Err(error) => {
-            tracing::warn!(directory = %path.display(), %error, "snapshot refused");
+            tracing::warn!(directory = %path.display(), %error, "ignoring an invalid snapshot");
             None
         }
     }
@@ -150,16 +150,14 @@ fn load(root: &Path, id: u64) -> Option<(u64, Snapshot)> {
 
 pub(crate) fn load_complete(path: &Path) -> Result<Snapshot, SnapshotError> {
     let manifest_path = path.join(MANIFEST);
-    let encoded = Bytes::from(fs::read(&manifest_path).map_err(SnapshotError::io(&manifest_path))?);
+    let encoded = Bytes::from(fs::read(&manifest_path).at(&manifest_path)?);
     let manifest = Manifest::decode(&encoded)?;
     for file in &manifest.files {
         let file_path = path.join(&file.name);
-        let got = fs::metadata(&file_path).map_err(SnapshotError::io(&file_path))?.len();
+        let got = fs::metadata(&file_path).at(&file_path)?.len();
         if got != file.length {
             return Err(SnapshotError::Length { name: file.name.clone(), got, expected: file.length });
         }
     }
-    let snapshot = Snapshot::temporary(path.to_path_buf(), manifest, encoded);
-    snapshot.set_kept(true);
-    Ok(snapshot)
+    Ok(Snapshot::new(DirectoryGuard::kept(path), manifest, encoded))
 }

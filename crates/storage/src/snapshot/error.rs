@@ -1,37 +1,33 @@
-//! What can go wrong with a snapshot.
+//! Snapshot errors.
 
 use std::io;
-use std::path::{Path, PathBuf};
 
-use crate::damage::{is_database_damage, is_file_damage};
-use crate::disk_full;
-use crate::file_list::FileListError;
-use crate::sealed::SealError;
+use crate::corruption::{is_database_corruption, is_file_corruption};
+use crate::file::sealed::SealError;
+use crate::file::{FileError, disk_full};
 use crate::verify::VerifyError;
+use crate::verify::manifest_framing::ManifestFramingError;
 
-/// Why a snapshot could not be made, received or used.
+/// An error building, receiving or reading a snapshot.
 #[derive(Debug, thiserror::Error)]
 pub enum SnapshotError {
-    /// The file system refused.
-    #[error("{}: {source}", path.display())]
-    Io {
-        /// What it was about.
-        path: PathBuf,
-        /// Why.
-        source: io::Error,
-    },
-    /// RocksDB refused, or found the files damaged.
-    #[error("snapshot database: {0}")]
-    Database(#[from] rocksdb::Error),
-    /// The database was not given to RocksDB.
+    /// A file operation failed.
     #[error(transparent)]
-    FileList(#[from] FileListError),
+    Io(#[from] FileError),
+    /// A RocksDB operation failed or detected corruption.
+    #[error("snapshot database error: {0}")]
+    Database(#[from] rocksdb::Error),
+    /// The RocksDB manifest is malformed, so the database was not opened.
+    #[error(transparent)]
+    ManifestFraming(#[from] ManifestFramingError),
     /// A file failed verification against its embedded checksums.
     #[error(transparent)]
     Verify(#[from] VerifyError),
     /// The snapshot would fill the disk.
     #[error(
-        "the snapshot needs {needed} bytes of free disk space, but {free} are available; free up or add disk space"
+        "the snapshot needs {} MiB of free disk space, but only {} MiB is available; free up or add disk space",
+        needed.div_ceil(1 << 20),
+        *free >> 20
     )]
     NoSpace {
         /// Bytes required, including a reserve for the log.
@@ -39,66 +35,66 @@ pub enum SnapshotError {
         /// Bytes available.
         free: u64,
     },
-    /// The manifest is damaged or of another format.
-    #[error("snapshot manifest: {0}")]
+    /// The manifest is corrupt or has an unsupported format version.
+    #[error("invalid snapshot manifest: {0}")]
     Seal(#[from] SealError),
-    /// The manifest is whole, and does not decode.
-    #[error("snapshot manifest does not decode: {0}")]
+    /// The manifest has a valid checksum but cannot be decoded.
+    #[error("cannot decode the snapshot manifest: {0}")]
     Decode(#[from] prost::DecodeError),
-    /// The manifest names a file that would not be in the snapshot's directory, or names one twice.
-    #[error("snapshot manifest names a file {name:?}, which is no name for one")]
+    /// A file name in the manifest appears more than once or could refer to a path outside the snapshot directory.
+    #[error("snapshot manifest has an invalid or duplicate file name {name:?}")]
     FileName {
-        /// The name.
+        /// The rejected file name.
         name: String,
     },
-    /// A chunk of a file that the manifest does not name.
-    #[error("the snapshot has no file {name:?}")]
+    /// A chunk belongs to a file that the manifest does not list.
+    #[error("file {name:?} is not listed in the snapshot manifest")]
     UnknownFile {
-        /// The name.
+        /// The file name.
         name: String,
     },
-    /// A chunk beyond the length that the manifest says.
-    #[error("bytes {offset} to {end} of {name}, which has only {length}")]
+    /// A chunk extends past the end of its file, according to the length in the manifest.
+    #[error("byte range {offset}..{end} extends past the end of {name} ({length} bytes)")]
     OutOfRange {
-        /// The file.
+        /// The file name.
         name: String,
-        /// Where the chunk begins.
+        /// The start offset of the chunk.
         offset: u64,
-        /// Where it ends.
+        /// The end offset of the chunk, exclusive.
         end: u64,
-        /// The file's length by the manifest.
+        /// The file length according to the manifest.
         length: u64,
     },
-    /// A file is shorter or longer than the manifest says.
-    #[error("{name} has {got} bytes, not {expected}")]
+    /// The length of a file does not match the manifest.
+    #[error("size mismatch in {name}: expected {expected} bytes, got {got}")]
     Length {
-        /// The file.
+        /// The file name.
         name: String,
-        /// Bytes there are.
+        /// The actual length, in bytes.
         got: u64,
-        /// Bytes there should be.
+        /// The length according to the manifest, in bytes.
         expected: u64,
     },
-    /// A file's contents are not those that were sent.
-    #[error("{name} has checksum {got:08x}, not {expected:08x}")]
+    /// The checksum of a file does not match the manifest.
+    #[error("checksum mismatch in {name}: expected {expected:08x}, got {got:08x}")]
     Checksum {
-        /// The file.
+        /// The file name.
         name: String,
-        /// Of the bytes as they are.
+        /// The checksum of the current contents.
         got: u32,
-        /// By the manifest.
+        /// The checksum according to the manifest.
         expected: u32,
     },
 }
 
 impl SnapshotError {
-    /// True if a file of a snapshot of this node is not as it was written.
-    pub fn is_damage(&self) -> bool {
+    /// Returns `true` if a local snapshot file is corrupt or missing.
+    pub fn is_corruption(&self) -> bool {
         match self {
-            SnapshotError::Io { source, .. } => is_file_damage(source),
-            SnapshotError::Database(error) => is_database_damage(error),
+            SnapshotError::Io(FileError { source, .. }) => is_file_corruption(source),
+            SnapshotError::Database(error) => is_database_corruption(error),
             SnapshotError::Verify(error) => error.is_corruption(),
-            SnapshotError::Length { .. } | SnapshotError::Checksum { .. } | SnapshotError::FileList(_) => true,
+            SnapshotError::Length { .. } | SnapshotError::Checksum { .. } | SnapshotError::ManifestFraming(_) => true,
             _ => false,
         }
     }
@@ -107,15 +103,10 @@ impl SnapshotError {
     pub fn is_disk_full(&self) -> bool {
         match self {
             SnapshotError::NoSpace { .. } => true,
-            SnapshotError::Io { source, .. } => disk_full::is_io_error(source),
+            SnapshotError::Io(FileError { source, .. }) => disk_full::is_io_error(source),
             SnapshotError::Database(error) => disk_full::is_database_error(error),
             _ => false,
         }
-    }
-
-    pub(crate) fn io(path: &Path) -> impl FnOnce(io::Error) -> SnapshotError {
-        let path = path.to_path_buf();
-        move |source| SnapshotError::Io { path, source }
     }
 }
 
@@ -123,7 +114,7 @@ impl From<SnapshotError> for io::Error {
     fn from(error: SnapshotError) -> Self {
         let kind = match &error {
             error if error.is_disk_full() => io::ErrorKind::StorageFull,
-            SnapshotError::Io { source, .. } => source.kind(),
+            SnapshotError::Io(FileError { source, .. }) => source.kind(),
             SnapshotError::Database(_) => io::ErrorKind::Other,
             _ => io::ErrorKind::InvalidData,
         };

@@ -5,31 +5,39 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use prost::Message as _;
 
-use super::{MANIFEST, SnapshotError};
-use crate::sealed::Seal;
+use super::error::SnapshotError;
+use crate::file::sealed::Seal;
 use crate::verify::FileSummary;
 
 const SEAL: Seal = Seal { magic: b"DWELLSNP", version: 1 };
 
-/// Longest name of a file, as common file systems allow.
+/// Name of the manifest in a snapshot's directory.
+pub(crate) const MANIFEST: &str = "MANIFEST";
+
+/// The maximum length of a file name on common file systems.
 const NAME_BYTES_MAX: usize = 255;
 
-/// One file of a snapshot.
+/// A file in a snapshot.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct SnapshotFile {
-    /// Its name in the snapshot's directory.
+    /// The file name within the snapshot directory.
     #[prost(string, tag = "1")]
     pub name: String,
-    /// Bytes it has.
+    /// The length of the file, in bytes.
     #[prost(uint64, tag = "2")]
     pub length: u64,
-    /// CRC-32 of its contents.
+    /// The CRC-32 of the file's contents.
     #[prost(fixed32, tag = "3")]
     pub crc32: u32,
 }
 
 impl SnapshotFile {
-    /// Fails unless the file that was read has this length and checksum.
+    /// Returns the name, length and checksum of a manifest file with the contents `encoded`.
+    pub(crate) fn for_manifest(encoded: &[u8]) -> SnapshotFile {
+        SnapshotFile { name: MANIFEST.to_owned(), length: encoded.len() as u64, crc32: crc32fast::hash(encoded) }
+    }
+
+    /// Checks that the length and checksum in `read` match this manifest entry.
     pub(crate) fn compare(&self, read: FileSummary) -> Result<(), SnapshotError> {
         if read.length != self.length {
             return Err(SnapshotError::Length { name: self.name.clone(), got: read.length, expected: self.length });
@@ -41,15 +49,16 @@ impl SnapshotFile {
     }
 }
 
-/// What is in a snapshot's manifest.
+/// The contents of a snapshot manifest.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
-pub(super) struct Manifest {
-    /// The opaque record of what was applied; empty if nothing was.
+pub(crate) struct Manifest {
+    /// The encoded position of the last applied log entry. Empty if no entry was applied.
     #[prost(bytes = "bytes", tag = "1")]
     pub applied: Bytes,
     #[prost(message, repeated, tag = "2")]
     pub files: Vec<SnapshotFile>,
-    /// Whether the files' embedded checksums were verified when this manifest was created. Dwell 0.1.0 did not verify them.
+    /// Whether the files' embedded checksums were verified when this manifest was created. Dwell 0.1.0 did not verify
+    /// them.
     #[prost(bool, tag = "3")]
     pub verified: bool,
 }
@@ -59,8 +68,8 @@ impl Manifest {
         SEAL.close(&self.encode_to_vec())
     }
 
-    /// Decodes a manifest, which may come from another node: every name in it is good for a file in the
-    /// snapshot's directory and nowhere else.
+    /// Decodes a manifest. Because the manifest may come from another node, this rejects file names that could point
+    /// outside the snapshot directory.
     pub fn decode(encoded: &Bytes) -> Result<Manifest, SnapshotError> {
         let manifest = <Manifest as prost::Message>::decode(SEAL.open(encoded)?)?;
         let mut names = BTreeSet::new();
@@ -72,9 +81,9 @@ impl Manifest {
         Ok(manifest)
     }
 
-    /// Panics if this names a file that is not one of the snapshot's directory, or says something else when it is encoded again.
+    /// Asserts that the manifest round-trips and that no file name refers to a path outside the snapshot directory.
     #[cfg(any(test, feature = "fuzz"))]
-    #[allow(clippy::unwrap_used, reason = "who calls this looks for panics")]
+    #[allow(clippy::unwrap_used, reason = "tests and fuzzers detect failures as panics")]
     fn check(&self) {
         let directory = std::path::Path::new("/snapshots/receiving-1");
         for file in &self.files {
@@ -91,7 +100,7 @@ impl Manifest {
     }
 }
 
-/// Decodes a manifest with this body, which anybody may have written, and checks what it says. Panics if that is wrong.
+/// Decodes an untrusted manifest body for fuzzing. Panics if an invalid manifest is accepted.
 #[cfg(feature = "fuzz")]
 pub fn read_hostile(body: &[u8]) {
     if let Ok(manifest) = Manifest::decode(&SEAL.close(body)) {
@@ -99,8 +108,9 @@ pub fn read_hostile(body: &[u8]) {
     }
 }
 
-/// RocksDB's names are letters, digits, hyphens and one dot at most: nothing else is let in.
-pub(super) fn is_file_name(name: &str) -> bool {
+/// Returns whether `name` is a safe name for a snapshot file. Only ASCII letters, digits, hyphens, dots and underscores
+/// are allowed, which covers all names that RocksDB generates.
+pub(crate) fn is_file_name(name: &str) -> bool {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'.' || byte == b'_';
     !name.is_empty()
         && name.len() <= NAME_BYTES_MAX
@@ -113,7 +123,7 @@ pub(super) fn is_file_name(name: &str) -> bool {
 mod tests {
     use std::path::Path;
 
-    use dwell_hostile_bytes::{Bound, cases, decode_within, tampered, unharmed};
+    use dwell_test_support::decoding::{Bound, cases, catch_panic, decode_within, tampered};
     use proptest::prelude::*;
     use proptest::sample::select;
 
@@ -126,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_encoded_decodes() {
+    fn encoding_round_trips() {
         for names in [&[][..], &["CURRENT", "MANIFEST-000005", "000012.sst", "OPTIONS-000007"]] {
             let written = manifest(names);
             assert_eq!(Manifest::decode(&written.encode()).unwrap(), written);
@@ -134,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn names_that_lead_elsewhere_are_refused() {
+    fn unsafe_file_names_are_rejected() {
         let long = "a".repeat(256);
         for name in ["", ".", "..", "../x", "/etc/passwd", "a/b", "a\\b", ".hidden", "MANIFEST", "a\0b", "ä", &long] {
             let decoded = Manifest::decode(&manifest(&["CURRENT", name]).encode());
@@ -143,13 +153,13 @@ mod tests {
     }
 
     #[test]
-    fn a_name_that_comes_twice_is_refused() {
+    fn a_duplicate_file_name_is_rejected() {
         let decoded = Manifest::decode(&manifest(&["CURRENT", "CURRENT"]).encode());
         assert!(matches!(decoded, Err(SnapshotError::FileName { .. })));
     }
 
     #[test]
-    fn bytes_that_are_no_manifest_are_refused() {
+    fn an_invalid_manifest_is_rejected() {
         let sealed = SEAL.close(b"\xff\xff\xff");
         assert!(matches!(Manifest::decode(&sealed), Err(SnapshotError::Decode(_))));
         assert!(matches!(Manifest::decode(&Bytes::from_static(b"junk")), Err(SnapshotError::Seal(_))));
@@ -164,16 +174,16 @@ mod tests {
         #![proptest_config(cases(3000))]
 
         #[test]
-        fn a_tampered_manifest_is_refused_or_names_files_of_its_directory_only(body in tampered(select(bodies()), 0)) {
+        fn a_tampered_manifest_cannot_point_outside_its_directory(body in tampered(select(bodies()), 0)) {
             let sealed = SEAL.close(&body);
-            // The set of the names is beside the files.
+            // The allocation limit is doubled because decoding also builds a set of the file names.
             let bound = Bound::elements(2 * size_of::<SnapshotFile>());
             let Ok(decoded) = decode_within(sealed.len(), bound, || Manifest::decode(&sealed))? else { return Ok(()) };
-            unharmed(|| decoded.check())?;
+            catch_panic(|| decoded.check())?;
         }
 
         #[test]
-        fn a_name_of_any_text_is_refused_or_stays_in_its_directory(name in "([./\\\\a-z0-9_-]|\\PC|\0){0,8}") {
+        fn an_accepted_file_name_is_a_single_path_component(name in "([./\\\\a-z0-9_-]|\\PC|\0){0,8}") {
             if is_file_name(&name) {
                 let normal = Path::new(&name).components().collect::<Vec<_>>();
                 prop_assert!(matches!(normal[..], [std::path::Component::Normal(only)] if only == name.as_str()));

@@ -1,4 +1,4 @@
-//! Taking a snapshot from another node.
+//! Writes and verifies the files of an incoming snapshot transfer.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -8,68 +8,55 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 
-use super::manifest::{Manifest, SnapshotFile};
-use super::{MANIFEST, Snapshot, SnapshotError, space, verify};
-use crate::durable;
+use super::error::SnapshotError;
+use super::handle::{Snapshot, verify};
+use super::manifest::{MANIFEST, Manifest, SnapshotFile};
+use super::space;
+use crate::file::{DirectoryGuard, IoResultExt, durable};
 
-/// Beginning of the names of snapshots that are being received.
+/// The name prefix for directories that hold partially received snapshots.
 pub(super) const RECEIVING_PREFIX: &str = "receiving-";
 
-/// Tells receptions of one process apart; those of earlier processes are removed when the state is opened.
+/// A counter used to give each incoming snapshot a unique directory name. Directories left over from before a restart
+/// are removed when the state store is opened.
 static NEXT: AtomicU64 = AtomicU64::new(1);
 
-/// A snapshot on its way in, file by file, chunk by chunk. Nothing the sender says is believed without the
-/// manifest, and nothing is a snapshot before [`SnapshotReceiver::finish`] has checked it. What was written is
-/// removed when the receiver is dropped unfinished.
+/// The receiving side of a snapshot transfer.
+///
+/// Each chunk's file name and byte range are checked against the manifest. The snapshot is usable only after
+/// [`SnapshotReceiver::finish`] has verified it. Dropping an unfinished receiver removes its files.
 pub struct SnapshotReceiver {
-    reception: Reception,
+    reception: DirectoryGuard,
     manifest: Manifest,
     encoded: Bytes,
-    /// The file that the last chunk was of.
+    /// The file that the last chunk was written to.
     open: Option<(String, File)>,
     received_bytes: u64,
 }
 
-/// Removes a reception's directory, unless a snapshot took it over.
-struct Reception {
-    path: PathBuf,
-    taken_over: bool,
-}
-
-impl Drop for Reception {
-    fn drop(&mut self) {
-        if !self.taken_over
-            && let Err(error) = durable::remove_directory(&self.path)
-        {
-            // The next start removes it.
-            tracing::warn!(directory = %self.path.display(), %error, "unfinished snapshot reception not removed");
-        }
-    }
-}
-
 impl SnapshotReceiver {
-    /// Begins to receive a snapshot with this manifest, in a new directory under `root`, which should be the
-    /// [`snapshot_directory`](crate::state::StateStore::snapshot_directory) of the state it is for.
+    /// Starts receiving the snapshot described by `manifest` into a new directory under `root`, which should be the
+    /// [`snapshot_directory`](crate::state::StateStore::snapshot_directory) of the target state store.
     pub fn new(root: &Path, manifest: Bytes) -> Result<SnapshotReceiver, SnapshotError> {
         let decoded = Manifest::decode(&manifest)?;
-        fs::create_dir_all(root).map_err(SnapshotError::io(root))?;
-        let path = create_directory(root).map_err(SnapshotError::io(root))?;
-        let reception = Reception { path, taken_over: false };
+        fs::create_dir_all(root).at(root)?;
+        let path = create_directory(root).at(root)?;
+        let reception = DirectoryGuard::temporary(path);
         Ok(SnapshotReceiver { reception, manifest: decoded, encoded: manifest, open: None, received_bytes: 0 })
     }
 
-    /// Fails with [`SnapshotError::NoSpace`] if the rest of the snapshot would fill the disk.
+    /// Fails with [`SnapshotError::NoSpace`] if receiving the remaining snapshot data would fill the disk.
     pub fn check_space(&self) -> Result<(), SnapshotError> {
         let length = self.manifest.files.iter().map(|file| file.length).fold(space::RESERVE_BYTES, u64::saturating_add);
         space::check(&self.reception.path, length.saturating_sub(self.received_bytes))
     }
 
-    /// Returns the applied record from the snapshot's manifest.
+    /// Returns the encoded position of the last log entry in the snapshot, according to its manifest.
     pub fn applied(&self) -> &Bytes {
         &self.manifest.applied
     }
 
-    /// Writes a chunk of a file. Chunks may come in any order, and again.
+    /// Writes a chunk of a file. Chunks may arrive in any order and more than once.
     pub fn write(&mut self, file: &str, offset: u64, data: &[u8]) -> Result<(), SnapshotError> {
         let Some(expected) = self.manifest.file(file) else {
             return Err(SnapshotError::UnknownFile { name: file.to_owned() });
@@ -81,16 +68,15 @@ impl SnapshotReceiver {
         let path = self.reception.path.join(file);
         let open = match self.open.take() {
             Some((name, open)) if name == file => open,
-            _ => create(&path).map_err(SnapshotError::io(&path))?,
+            _ => create(&path).at(&path)?,
         };
-        open.write_all_at(data, offset).map_err(SnapshotError::io(&path))?;
+        open.write_all_at(data, offset).at(&path)?;
         self.received_bytes += data.len() as u64;
         self.open = Some((file.to_owned(), open));
         Ok(())
     }
 
-    /// Verifies every file against its embedded checksums and the manifest, and makes it durable.
-    /// It reads everything: for a thread that may block.
+    /// Verifies every file against its embedded checksums and the manifest, and syncs the files. Blocks on disk I/O.
     pub fn finish(mut self) -> Result<Snapshot, SnapshotError> {
         self.open = None;
         let path = &self.reception.path;
@@ -98,9 +84,8 @@ impl SnapshotReceiver {
             check_and_sync(path, file)?;
         }
         let manifest_path = path.join(MANIFEST);
-        durable::replace_file(&manifest_path, &self.encoded).map_err(SnapshotError::io(&manifest_path))?;
-        self.reception.taken_over = true;
-        Ok(Snapshot::temporary(path.clone(), self.manifest, self.encoded))
+        durable::replace_file(&manifest_path, &self.encoded).at(&manifest_path)?;
+        Ok(Snapshot::new(self.reception, self.manifest, self.encoded))
     }
 }
 
@@ -121,8 +106,8 @@ fn create(path: &Path) -> io::Result<File> {
 
 fn check_and_sync(directory: &Path, file: &SnapshotFile) -> Result<(), SnapshotError> {
     let path = directory.join(&file.name);
-    // An empty file came in no chunk at all.
-    let open = create(&path).map_err(SnapshotError::io(&path))?;
+    // No chunks are sent for an empty file, so the file may not have been created yet.
+    let open = create(&path).at(&path)?;
     verify(directory, file)?;
-    open.sync_all().map_err(SnapshotError::io(&path))
+    Ok(open.sync_all().at(&path)?)
 }

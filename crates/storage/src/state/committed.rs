@@ -1,12 +1,12 @@
-//! What was committed: a database, and commits that it does not have yet.
+//! The committed data of a state store: a RocksDB database, plus an in-memory buffer of recent commits.
 //!
-//! The Raft log is what a crash is survived by, so there is no hurry to give RocksDB what was committed. It waits here,
-//! up to a bound, and most of it never gets there: a message that is published and acknowledged meanwhile leaves nothing
-//! to be written, nor to be flushed, compacted and deleted later. (RocksDB's own memtables keep such a pair until they
-//! are flushed, and charge two insertions into a skip list for each row.)
+//! The Raft log provides durability, so commits can stay in the buffer until it reaches its size limit. Most rows never
+//! reach RocksDB: a message that is published and acknowledged while buffered leaves nothing to write, flush, compact
+//! or delete. (RocksDB's memtables would keep both the put and the delete until the next flush, at a cost of two skip
+//! list insertions per row.)
 //!
-//! What has come to the bound is written by another thread than the one that commits, which would be held up for tens of
-//! milliseconds, and is read from here until it is written.
+//! A full buffer is frozen and written by a background thread, because the write would stall the committing thread for
+//! tens of milliseconds. Reads are served from the frozen buffer until the write completes.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -17,33 +17,32 @@ use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard};
 
 use super::database::Database;
 use super::overlay::{Overlay, Pending, layered};
-use super::writer::Held;
+use super::writer::WriteBuffer;
 
-/// The state of a group as of the last commit, shared by the thread that commits with readers and writers of the
-/// database.
+/// The contents of a state store as of its last commit. Shared by the committing thread, readers and database writers.
 pub(crate) struct Committed {
-    /// Held while the database is written to. Taken before `layers`, never after.
+    /// The lock held during database writes. Always acquire it before `layers`.
     writing: Mutex<()>,
     layers: RwLock<Layers>,
-    /// Commits are to be written to the database when they take about this much memory.
+    /// The approximate size at which the commit buffer is written to the database.
     unwritten_bytes_max: usize,
 }
 
-/// One generation of the state.
+/// A RocksDB database and the in-memory commit buffers layered on top of it.
 pub(crate) struct Layers {
     database: Arc<Database>,
-    /// Being written to the database.
-    leaving: Option<Commits>,
-    /// Later than those that are leaving.
+    /// The commits that are being written to the database.
+    frozen: Option<Commits>,
+    /// The buffered commits that are newer than `frozen`.
     unwritten: Overlay,
-    /// The record of the last commit, if there are any in `unwritten`.
+    /// The applied log position of the last commit in `unwritten`, if any.
     applied: Option<Bytes>,
-    /// What all groups of the node have that their databases do not, in bytes, and how much of it is counted for this one.
+    /// The total number of bytes buffered by all Raft groups on the node, including this group's `counted_bytes`.
     node_bytes: Arc<AtomicUsize>,
     counted_bytes: usize,
 }
 
-/// Some commits, and the record of the last of them.
+/// The merged writes of consecutive commits, with the applied log position of the last commit.
 #[derive(Clone)]
 struct Commits {
     writes: Arc<Overlay>,
@@ -56,16 +55,16 @@ impl Committed {
         Committed { writing: Mutex::new(()), layers, unwritten_bytes_max }
     }
 
-    /// The state as it is now, for as long as the guard lives: nothing is committed meanwhile.
+    /// Locks the database and its commit buffers for reading. Commits block until the guard is dropped.
     pub fn read(&self) -> RwLockReadGuard<'_, Layers> {
         self.layers.read()
     }
 
-    /// Takes in all of `writes`, which are empty afterwards. True if [`Committed::write_leaving`] is to be called, by
-    /// whoever may wait for a disk.
+    /// Moves `writes` into the commit buffer. Returns `true` if [`Committed::write_frozen`] should now be called on a
+    /// thread that may block.
     ///
-    /// It waits for the disk itself if that was not done in time, so that what waits in memory stays below three times its
-    /// bound.
+    /// If the background writer falls behind, this call writes to the database itself. This backpressure keeps the
+    /// buffered data below three times the buffer size limit.
     pub(super) fn commit(&self, writes: &mut Overlay, applied: &[u8]) -> Result<bool, rocksdb::Error> {
         let unwritten_bytes = {
             let mut layers = self.layers.write();
@@ -76,8 +75,8 @@ impl Committed {
             if unwritten_bytes < self.unwritten_bytes_max {
                 return Ok(false);
             }
-            if layers.leaving.is_none() {
-                layers.leave();
+            if layers.frozen.is_none() {
+                layers.freeze();
                 return Ok(true);
             }
             unwritten_bytes
@@ -85,24 +84,25 @@ impl Committed {
         if unwritten_bytes < 2 * self.unwritten_bytes_max {
             return Ok(false);
         }
-        self.write_leaving()?;
-        self.layers.write().leave();
+        self.write_frozen()?;
+        self.layers.write().freeze();
         Ok(true)
     }
 
-    /// Gives the database what is leaving, while readers and commits go on.
-    pub(super) fn write_leaving(&self) -> Result<(), rocksdb::Error> {
+    /// Writes the frozen commit buffer to the database without blocking reads or commits.
+    pub(super) fn write_frozen(&self) -> Result<(), rocksdb::Error> {
         self.write(&self.writing.lock())
     }
 
-    /// Gives the database all that was committed before this call, and answers the database. Readers and commits go on.
+    /// Writes all buffered commits to the database and returns the database handle. Does not block reads or new
+    /// commits.
     pub fn write_out(&self) -> Result<Arc<Database>, rocksdb::Error> {
         let writing = self.writing.lock();
         self.write_all(&writing)?;
         Ok(self.read().database.clone())
     }
 
-    /// The same, if this is still the generation with that database: otherwise a snapshot took its place.
+    /// Writes all buffered commits to `database`. Does nothing if a snapshot installation has replaced that database.
     pub fn write_out_to(&self, database: &Arc<Database>) -> Result<(), rocksdb::Error> {
         let writing = self.writing.lock();
         let is_current = Arc::ptr_eq(&self.read().database, database);
@@ -111,42 +111,43 @@ impl Committed {
 
     fn write_all(&self, writing: &MutexGuard<'_, ()>) -> Result<(), rocksdb::Error> {
         self.write(writing)?;
-        // Unless a commit has just let it all leave.
-        self.layers.write().leave();
+        // `freeze` does nothing if a concurrent commit has just frozen the buffer. Either way, the call below writes
+        // the frozen buffer.
+        self.layers.write().freeze();
         self.write(writing)
     }
 
     fn write(&self, _writing: &MutexGuard<'_, ()>) -> Result<(), rocksdb::Error> {
-        let (database, leaving) = {
+        let (database, frozen) = {
             let layers = self.layers.read();
-            (layers.database.clone(), layers.leaving.clone())
+            (layers.database.clone(), layers.frozen.clone())
         };
-        if let Some(Commits { writes, applied }) = leaving {
+        if let Some(Commits { writes, applied }) = frozen {
             database.write(&writes, &applied)?;
-            self.layers.write().forget_leaving();
-            // The last of it goes here, and not under the lock.
+            self.layers.write().clear_frozen();
+            // Free the buffer here, outside the `layers` lock.
             drop(writes);
         }
         Ok(())
     }
 
-    /// Goes over to another database, and forgets what the one before does not have.
+    /// Switches to another database, and discards the commits buffered for the old one.
     pub(super) fn replace(&self, database: Arc<Database>) {
         let _writing = self.writing.lock();
         let layers = Layers::new(database, self.read().node_bytes.clone());
         let replaced = std::mem::replace(&mut *self.layers.write(), layers);
-        // Closing the old database may take a while: not under the lock.
+        // Closing the old database can be slow, so do it outside the `layers` lock.
         drop(replaced);
     }
 }
 
-impl Held for Committed {
+impl WriteBuffer for Committed {
     fn unwritten_bytes(&self) -> usize {
         self.read().unwritten_bytes()
     }
 
     fn write_due(&self) -> Result<(), rocksdb::Error> {
-        self.write_leaving()
+        self.write_frozen()
     }
 
     fn write_everything(&self) -> Result<(), rocksdb::Error> {
@@ -172,18 +173,18 @@ impl Drop for Layers {
 
 impl Layers {
     fn new(database: Arc<Database>, node_bytes: Arc<AtomicUsize>) -> Layers {
-        Layers { database, leaving: None, unwritten: Overlay::new(), applied: None, node_bytes, counted_bytes: 0 }
+        Layers { database, frozen: None, unwritten: Overlay::new(), applied: None, node_bytes, counted_bytes: 0 }
     }
 
-    /// Brings the node's sum up to date.
+    /// Updates the node-wide count of buffered bytes to reflect this Raft group's current buffer size.
     fn count(&mut self) {
         let bytes = self.unwritten_bytes();
         self.node_bytes.fetch_add(bytes.wrapping_sub(self.counted_bytes), Ordering::Relaxed);
         self.counted_bytes = bytes;
     }
 
-    fn forget_leaving(&mut self) {
-        self.leaving = None;
+    fn clear_frozen(&mut self) {
+        self.frozen = None;
         self.count();
     }
 
@@ -191,48 +192,49 @@ impl Layers {
         &self.database
     }
 
-    /// What the database does not have of a row; none if it has the row as it is.
+    /// Returns the buffered write for a row, or `None` if the row is up to date in the database.
     pub(super) fn pending(&self, table: Table, key: &[u8]) -> Option<&Pending> {
-        let leaving = || self.leaving.as_ref()?.writes.get(table, key);
-        self.unwritten.get(table, key).or_else(leaving)
+        let frozen = || self.frozen.as_ref()?.writes.get(table, key);
+        self.unwritten.get(table, key).or_else(frozen)
     }
 
-    /// The same of all rows with `from <= key < to`, in order; `from < to` must hold.
+    /// Returns the buffered writes with `from <= key < to`, in key order. Requires `from < to`.
     pub(super) fn range<'a>(
         &'a self,
         table: Table,
         from: &'a [u8],
         to: &'a [u8],
     ) -> impl Iterator<Item = (&'a RowKey, &'a Pending)> {
-        let leaving = self.leaving.iter().flat_map(move |leaving| leaving.writes.range(table, from, to));
-        layered(self.unwritten.range(table, from, to), leaving)
+        let frozen = self.frozen.iter().flat_map(move |frozen| frozen.writes.range(table, from, to));
+        layered(self.unwritten.range(table, from, to), frozen)
     }
 
-    /// What the database does not have, in bytes of memory, about.
+    /// Returns the approximate memory used by buffered commits, in bytes.
     pub fn unwritten_bytes(&self) -> usize {
-        self.unwritten.bytes() + self.leaving.as_ref().map_or(0, |leaving| leaving.writes.bytes())
+        self.unwritten.bytes() + self.frozen.as_ref().map_or(0, |frozen| frozen.writes.bytes())
     }
 
     pub(super) fn is_writing(&self) -> bool {
-        self.leaving.is_some()
+        self.frozen.is_some()
     }
 
-    /// The record given to the last commit; none before the first one.
+    /// Returns the applied log position stored by the last commit, or `None` before the first commit.
     pub(super) fn applied(&self) -> Result<Option<Bytes>, rocksdb::Error> {
-        match (&self.applied, &self.leaving) {
+        match (&self.applied, &self.frozen) {
             (Some(applied), _) => Ok(Some(applied.clone())),
-            (None, Some(leaving)) => Ok(Some(leaving.applied.clone())),
+            (None, Some(frozen)) => Ok(Some(frozen.applied.clone())),
             (None, None) => self.database.applied(),
         }
     }
 
-    /// Lets what is unwritten leave, unless something is leaving already.
-    fn leave(&mut self) {
-        if self.leaving.is_none()
+    /// Makes the commit buffer read-only, so that it can be written to the database. Does nothing if an earlier buffer
+    /// is still waiting to be written.
+    fn freeze(&mut self) {
+        if self.frozen.is_none()
             && let Some(applied) = self.applied.take()
         {
             let writes = Arc::new(std::mem::replace(&mut self.unwritten, Overlay::new()));
-            self.leaving = Some(Commits { writes, applied });
+            self.frozen = Some(Commits { writes, applied });
         }
     }
 }
@@ -251,7 +253,7 @@ mod tests {
         Committed::new(Arc::new(database), BYTES_MAX, Arc::default())
     }
 
-    /// Commits a row of some bytes, and answers whether what waits is to be written.
+    /// Commits a value of size `bytes`, and returns whether the commit buffer should now be written to the database.
     fn commit_row(committed: &Committed, key: &[u8], bytes: usize) -> bool {
         let mut writes = Overlay::new();
         writes.put(Table::Messages, key, Bytes::from(vec![0; bytes]).into());
@@ -264,7 +266,7 @@ mod tests {
         committed.commit(&mut writes, b"deletion").unwrap()
     }
 
-    fn is_there(committed: &Committed, key: &[u8]) -> bool {
+    fn exists(committed: &Committed, key: &[u8]) -> bool {
         let layers = committed.read();
         match layers.pending(Table::Messages, key) {
             Some(pending) => pending.value.is_some(),
@@ -273,44 +275,44 @@ mod tests {
     }
 
     #[test]
-    fn what_is_leaving_is_seen_until_and_after_it_is_written() {
+    fn frozen_rows_stay_visible() {
         let directory = tempfile::tempdir().unwrap();
         let committed = committed(&directory);
         assert!(commit_row(&committed, KEY, BYTES_MAX));
-        assert!(is_there(&committed, KEY));
+        assert!(exists(&committed, KEY));
         assert_eq!(committed.read().database().applied().unwrap(), None, "not yet written");
         assert!(committed.read().is_writing());
         assert_eq!(committed.read().applied().unwrap().as_deref(), Some(KEY));
-        committed.write_leaving().unwrap();
-        assert!(is_there(&committed, KEY));
+        committed.write_frozen().unwrap();
+        assert!(exists(&committed, KEY));
         assert_eq!(committed.read().database().applied().unwrap().as_deref(), Some(KEY));
         assert_eq!(committed.read().unwritten_bytes(), 0);
         assert!(!committed.read().is_writing());
     }
 
     #[test]
-    fn a_row_that_goes_while_it_is_leaving_is_gone_at_once_and_for_good() {
+    fn deleting_a_frozen_row_is_immediate_and_permanent() {
         let directory = tempfile::tempdir().unwrap();
         let committed = committed(&directory);
         commit_row(&committed, KEY, BYTES_MAX);
         assert!(!commit_deletion(&committed, KEY));
-        assert!(!is_there(&committed, KEY));
+        assert!(!exists(&committed, KEY));
         let keys = |committed: &Committed| committed.read().range(Table::Messages, b"a", b"z").count();
         assert_eq!(keys(&committed), 1, "a key in both layers counts once");
-        committed.write_leaving().unwrap();
-        assert!(!is_there(&committed, KEY));
+        committed.write_frozen().unwrap();
+        assert!(!exists(&committed, KEY));
         let database = committed.write_out().unwrap();
         assert_eq!(database.get(Table::Messages, KEY).unwrap(), None);
         assert_eq!(database.applied().unwrap().as_deref(), Some(&b"deletion"[..]));
     }
 
     #[test]
-    fn nothing_is_lost_that_is_committed_while_all_is_written_out() {
+    fn commits_during_write_out_are_not_lost() {
         let directory = tempfile::tempdir().unwrap();
         let committed = committed(&directory);
         let keys = || (0..2000_u32).map(u32::to_be_bytes);
         std::thread::scope(|scope| {
-            // Nobody writes what is leaving for it: every few commits it does so itself.
+            // There is no background writer, so this thread writes the frozen buffer itself every few commits.
             let committing = scope.spawn(|| keys().for_each(|key| _ = commit_row(&committed, &key, BYTES_MAX / 2)));
             while !committing.is_finished() {
                 let before = committed.read().applied().unwrap();
@@ -322,12 +324,12 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_that_does_not_keep_up_is_waited_for() {
+    fn a_slow_disk_applies_backpressure_to_commits() {
         let directory = tempfile::tempdir().unwrap();
         let committed = committed(&directory);
         assert!(commit_row(&committed, b"1", BYTES_MAX));
-        assert!(!commit_row(&committed, b"2", BYTES_MAX), "nobody has written the first");
-        assert!(commit_row(&committed, b"3", BYTES_MAX), "the first was written here");
+        assert!(!commit_row(&committed, b"2", BYTES_MAX), "the first commit should still be frozen");
+        assert!(commit_row(&committed, b"3", BYTES_MAX), "this commit should write the frozen buffer");
         assert_eq!(committed.read().database().applied().unwrap().as_deref(), Some(&b"1"[..]));
         assert!(committed.read().unwritten_bytes() < 3 * BYTES_MAX);
         let database = committed.write_out().unwrap();

@@ -1,7 +1,6 @@
-//! One generation of a group's state: an open RocksDB.
+//! The RocksDB database that backs a Raft group's state store.
 
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use dwell_machine::Table;
@@ -12,60 +11,45 @@ use rocksdb::{
     WriteBatch, WriteOptions,
 };
 
+use super::column_family::{APPLIED_TAG, Family, tagged, with_tagged};
 use super::error::StateError;
-use super::family::{APPLIED_TAG, Family, tagged, with_tagged};
 use super::options::StateResources;
 use super::overlay::Overlay;
-use crate::damage::DamageSignal;
+use crate::corruption::CorruptionSignal;
+use crate::file::DirectoryGuard;
 use crate::snapshot::SnapshotError;
-use crate::{durable, file_list};
+use crate::verify::manifest_framing;
 
-/// How much is read at a time where everything is read.
+/// The readahead size for full scans.
 const VIEW_READAHEAD_BYTES: usize = 1 << 20;
 
-/// A family is compacted when one of so many of its entries is a deletion.
+/// The threshold for manual compaction. A column family is compacted if at least `1 / ENTRIES_PER_DELETION` of its
+/// entries are tombstones.
 const ENTRIES_PER_DELETION: u64 = 32;
 
-/// An open database. It may be read by many threads while one writes.
+/// An open RocksDB database. It supports one writer and many concurrent readers.
 pub(crate) struct Database {
-    // Fields are dropped in this order: the database is closed before its directory may be removed.
+    // Fields are dropped in declaration order, so the database is closed before its directory can be removed.
     db: DB,
     writes: WriteOptions,
-    directory: DatabaseDirectory,
-    /// Delays [`DamageSignal::released`] until the files are closed.
-    _in_use: DamageSignal,
-}
-
-/// Removes the directory of a database that was replaced, when its last user is gone.
-struct DatabaseDirectory {
-    path: PathBuf,
-    condemned: AtomicBool,
-}
-
-impl Drop for DatabaseDirectory {
-    fn drop(&mut self) {
-        if self.condemned.load(Ordering::Relaxed)
-            && let Err(error) = durable::remove_directory(&self.path)
-        {
-            // The next start removes it.
-            tracing::warn!(directory = %self.path.display(), %error, "replaced database not removed");
-        }
-    }
+    directory: DirectoryGuard,
+    /// A handle that prevents [`CorruptionSignal::released`] from completing until the database files are closed.
+    _in_use: CorruptionSignal,
 }
 
 impl Database {
-    /// Opens a database, or makes it if `create` says so.
+    /// Opens a database. If `create` is set, a missing database is created.
     pub fn open(path: &Path, resources: &StateResources, create: bool) -> Result<Database, StateError> {
-        file_list::check(path)?;
+        manifest_framing::check(path)?;
         let mut options = resources.database_options();
         options.create_if_missing(create);
         let db = DB::open_cf_descriptors(&options, path, descriptors(resources))?;
         Ok(Database::new(db, path, resources))
     }
 
-    /// Opens a snapshot's database, which is not to be changed.
+    /// Opens a snapshot's database in read-only mode.
     pub fn open_read_only(path: &Path, resources: &StateResources) -> Result<Database, SnapshotError> {
-        file_list::check(path)?;
+        manifest_framing::check(path)?;
         let options: Options = resources.database_options();
         let db = DB::open_cf_descriptors_read_only(&options, path, descriptors(resources), false)?;
         Ok(Database::new(db, path, resources))
@@ -73,13 +57,14 @@ impl Database {
 
     fn new(db: DB, path: &Path, resources: &StateResources) -> Database {
         let mut writes = WriteOptions::default();
-        // The Raft log is the write-ahead log.
+        // RocksDB needs no write-ahead log, because the Raft log serves that purpose.
         writes.disable_wal(true);
-        let directory = DatabaseDirectory { path: path.to_path_buf(), condemned: AtomicBool::new(false) };
-        Database { db, writes, directory, _in_use: resources.damage().clone() }
+        let directory = DirectoryGuard::kept(path);
+        Database { db, writes, directory, _in_use: resources.corruption().clone() }
     }
 
-    /// The opaque record of what was applied; none in a database that was never committed to.
+    /// Returns the encoded position of the last applied log entry, or `None` if no commit has been written to the
+    /// database.
     pub fn applied(&self) -> Result<Option<Bytes>, rocksdb::Error> {
         let record = self.db.get_pinned_cf(self.family(Family::Default), [APPLIED_TAG])?;
         Ok(record.map(|record| Bytes::copy_from_slice(&record)))
@@ -91,24 +76,24 @@ impl Database {
         Ok(value.map(|value| Bytes::copy_from_slice(&value)))
     }
 
-    /// A cursor over the rows with `from <= key < to`, at the first of them.
+    /// Returns a cursor over the rows with `from <= key < to`, positioned at the first one.
     pub(super) fn rows(&self, table: Table, from: &[u8], to: &[u8]) -> Rows<'_> {
         let mut options = ReadOptions::default();
-        // The bound keeps the iterator from wading on through the tombstones behind the last row asked for.
+        // The upper bound keeps the iterator from scanning tombstones past the requested range.
         options.set_iterate_upper_bound(tagged(table as u8, to));
         let mut iterator = self.db.raw_iterator_cf_opt(self.family(Family::of(table)), options);
         with_tagged(table as u8, from, |from| iterator.seek(from));
         Rows { iterator }
     }
 
-    /// What is written now, to be read while writing goes on.
+    /// Returns a point-in-time view that is unaffected by later writes.
     pub(super) fn view(&self) -> View<'_> {
         View { database: self, snapshot: self.db.snapshot() }
     }
 
-    /// Writes everything pending and the applied record, all or nothing.
+    /// Atomically writes the changes in `overlay` together with `applied`, the last applied log position.
     pub(super) fn write(&self, overlay: &Overlay, applied: &[u8]) -> Result<(), rocksdb::Error> {
-        // On disk the rows are smaller; a batch that grew would copy them again and again.
+        // Preallocate to avoid repeated copying as the batch grows. Encoded rows are smaller than rows in memory.
         let mut batch = WriteBatch::with_capacity_bytes(overlay.bytes());
         let mut tagged_key = Vec::new();
         for (table, key, pending) in overlay.iter() {
@@ -131,28 +116,29 @@ impl Database {
         self.db.write_opt(batch, &self.writes)
     }
 
-    /// Brings everything written so far to disk; on return it survives a crash.
+    /// Flushes all column families, and blocks until all earlier writes are durable.
     pub fn flush(&self) -> Result<(), rocksdb::Error> {
         let families = Family::ALL.map(|family| self.family(family));
         self.db.flush_cfs_opt(&families, &FlushOptions::default())
     }
 
-    /// Has that done in the background.
+    /// Starts flushing all column families in the background.
     pub fn begin_flush(&self) -> Result<(), rocksdb::Error> {
         let mut options = FlushOptions::default();
         options.set_wait(false);
         self.db.flush_cfs_opt(&Family::ALL.map(|family| self.family(family)), &options)
     }
 
-    /// What a flush would free.
+    /// Returns the size of the active memtables, which a flush would free.
     pub fn memtable_bytes(&self) -> usize {
         let bytes = |family| self.db.property_int_value_cf(self.family(family), CUR_SIZE_ACTIVE_MEM_TABLE).ok()?;
         Family::ALL.into_iter().filter_map(bytes).sum::<u64>() as usize
     }
 
-    /// Gives the room of deleted rows back, where there are enough of them to be worth it. What was written before is
-    /// flushed first: until then, deletions take room and free none. Blocks for as long as it takes to write the keys and
-    /// the small messages again.
+    /// Reclaims the disk space of deleted rows in every column family that has enough tombstones.
+    ///
+    /// Flushes the memtables first, because unflushed deletions cannot free any space. Blocks until the compaction
+    /// completes, which involves rewriting the remaining keys and small messages.
     pub fn compact(&self) -> Result<(), rocksdb::Error> {
         self.flush()?;
         let files = self.db.live_files()?;
@@ -171,10 +157,11 @@ impl Database {
     fn compact_family(&self, family: Family) -> Result<(), rocksdb::Error> {
         let handle = self.family(family);
         let mut options = CompactOptions::default();
-        // Others go on beside it.
+        // Allow other compactions to run concurrently.
         options.set_exclusive_manual_compaction(false);
-        // Blob files of which nothing lives are deleted. Others are left to the background: to copy what lives in them takes
-        // room, and this is for disks that have little.
+        // Disable blob garbage collection during this compaction, because relocating live blobs needs extra space and
+        // the disk is nearly full. Blob files with no live data are still deleted. Files that contain some live data
+        // are left to background compaction.
         let collect_garbage = |collects: &str| match family {
             Family::Messages => self.db.set_options_cf(handle, &[("enable_blob_garbage_collection", collects)]),
             Family::Default | Family::Index => Ok(()),
@@ -184,8 +171,10 @@ impl Database {
         collect_garbage("true")
     }
 
-    /// Flushes, and makes a copy at `path`, which must not exist: hard links to the files that never change, and
-    /// copies of the small rest. It is consistent, and covers everything written before the call.
+    /// Flushes the database and creates a checkpoint at `path`, which must not exist.
+    ///
+    /// Immutable files are hard-linked, and the remaining small files are copied. The checkpoint is consistent and
+    /// includes all writes made before the call.
     pub fn checkpoint(&self, path: &Path) -> Result<(), rocksdb::Error> {
         Checkpoint::new(&self.db)?.create_checkpoint(path)
     }
@@ -194,19 +183,19 @@ impl Database {
         &self.directory.path
     }
 
-    /// Returns the tables and blob files of the current version: neither unfinished nor obsolete ones.
+    /// Returns the SST and blob files that the database currently uses, excluding unfinished and obsolete files.
     pub fn live_files(&self) -> Result<Vec<PathBuf>, rocksdb::Error> {
         let tables = self.db.live_files()?.into_iter().map(|file| file.name.trim_start_matches('/').to_owned());
-        // The binding lists blob files only in this textual description.
+        // The `rocksdb` crate exposes the list of blob files only through this text property.
         let version = self.db.property_value_cf(self.family(Family::Messages), SSTABLES)?.unwrap_or_default();
         let numbers = version.lines().filter_map(|line| line.strip_prefix("blob_file_number: ")?.split(' ').next());
         let blobs = numbers.map(|number| format!("{number:0>6}.blob"));
         Ok(tables.chain(blobs).map(|name| self.directory().join(name)).collect())
     }
 
-    /// Removes the database's directory once nobody uses it any more.
-    pub fn condemn(&self) {
-        self.directory.condemned.store(true, Ordering::Relaxed);
+    /// Marks the database's directory for removal when the database is dropped.
+    pub fn remove_on_drop(&self) {
+        self.directory.set_kept(false);
     }
 
     fn family(&self, family: Family) -> &ColumnFamily {
@@ -221,14 +210,15 @@ fn descriptors(resources: &StateResources) -> Vec<ColumnFamilyDescriptor> {
         .collect()
 }
 
-/// All rows as of one moment.
+/// A point-in-time view of all rows.
 pub(super) struct View<'a> {
     database: &'a Database,
     snapshot: rocksdb::Snapshot<'a>,
 }
 
 impl View<'_> {
-    /// A cursor over all rows of a table, at the first of them. What it reads is not kept in the block cache.
+    /// Returns a cursor positioned at the first row of a table. Reads through the cursor do not populate the block
+    /// cache.
     pub fn rows(&self, table: Table) -> Rows<'_> {
         let mut options = ReadOptions::default();
         options.fill_cache(false);
@@ -247,7 +237,7 @@ pub(super) struct Rows<'a> {
 }
 
 impl Rows<'_> {
-    /// Key and value of the row at the cursor; none behind the last one, or after an error.
+    /// Returns the key and value at the cursor. Returns `None` if the cursor is past the last row or an error occurred.
     pub fn current(&self) -> Option<(&[u8], &[u8])> {
         let (key, value) = self.iterator.item()?;
         Some((key.get(1..)?, value))
@@ -257,7 +247,7 @@ impl Rows<'_> {
         self.iterator.next();
     }
 
-    /// Whether the rows ended for want of more, and not by an error.
+    /// Returns the error that ended the iteration, if any.
     pub fn status(&self) -> Result<(), rocksdb::Error> {
         self.iterator.status()
     }

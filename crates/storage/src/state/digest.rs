@@ -1,55 +1,52 @@
-//! The digest of all rows on disk.
+//! Computes a hash of the entire contents of a state store.
 
 use std::sync::Arc;
 
 use dwell_machine::{DigestBuilder, StateDigest, Table};
 
-use super::StateError;
 use super::committed::Committed;
-use crate::damage::{DamageSignal, DamagedPart};
+use super::error::StateError;
+use crate::corruption::CorruptionSignal;
 
-/// After so many rows it is asked whether the digest is still wanted.
-const ROWS_BETWEEN_QUESTIONS: u64 = 10_000;
+/// The number of rows hashed between cancellation checks.
+const ROWS_PER_CANCEL_CHECK: u64 = 10_000;
 
-/// Makes one digest of all rows. It holds the database open.
+/// A task that hashes the entire contents of a state store. It keeps the database open.
 pub struct Digester {
     committed: Arc<Committed>,
-    damage: DamageSignal,
+    corruption: CorruptionSignal,
 }
 
 impl Digester {
-    pub(super) fn new(committed: Arc<Committed>, damage: DamageSignal) -> Digester {
-        Digester { committed, damage }
+    pub(super) fn new(committed: Arc<Committed>, corruption: CorruptionSignal) -> Digester {
+        Digester { committed, corruption }
     }
 
-    /// Hashes all rows that are committed when this is called, which takes as long as reading them. `begun` is called as
-    /// soon as what is committed from then on is not among them. None if `is_wanted` says no meanwhile.
-    /// Reports any corruption that it finds.
+    /// Hashes all data committed before this call, and reports any corruption found. Blocks on disk I/O.
+    ///
+    /// Calls `begun` as soon as later commits can no longer affect the digest. Polls `is_wanted` periodically, and
+    /// stops with `None` if that callback returns `false`.
     pub fn digest(self, begun: impl FnOnce(), is_wanted: impl Fn() -> bool) -> Result<Option<StateDigest>, StateError> {
         let database = self.committed.write_out()?;
         let view = database.view();
         begun();
         let mut digest = DigestBuilder::default();
-        let mut rows_until_question = ROWS_BETWEEN_QUESTIONS;
+        let mut rows_until_check = ROWS_PER_CANCEL_CHECK;
         for table in Table::ALL {
             let mut rows = view.rows(table);
             while let Some((key, value)) = rows.current() {
                 digest.add(table, key, value);
                 rows.advance();
-                rows_until_question -= 1;
-                if rows_until_question == 0 {
-                    rows_until_question = ROWS_BETWEEN_QUESTIONS;
+                rows_until_check -= 1;
+                if rows_until_check == 0 {
+                    rows_until_check = ROWS_PER_CANCEL_CHECK;
                     if !is_wanted() {
                         return Ok(None);
                     }
                 }
             }
-            // A cursor that failed looks like one at its end.
-            rows.status().map_err(StateError::from).inspect_err(|error| {
-                if error.is_damage() {
-                    self.damage.report(DamagedPart::State, error);
-                }
-            })?;
+            // A read error also ends the iteration, so check that the cursor really reached the end of the table.
+            rows.status().map_err(|error| StateError::reported(error, &self.corruption))?;
         }
         Ok(Some(digest.finish()))
     }

@@ -1,94 +1,105 @@
-//! What can go wrong with the state.
+//! Error types for the state store.
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
-use crate::damage::is_database_damage;
-use crate::disk_full;
-use crate::file_list::FileListError;
-use crate::sealed::SealError;
+use dwell_machine::UnsupportedFormat;
+
+use crate::corruption::{CorruptPart, CorruptionSignal, is_database_corruption};
+use crate::file::sealed::SealError;
+use crate::file::{FileError, disk_full};
 use crate::snapshot::SnapshotError;
+use crate::verify::manifest_framing::ManifestFramingError;
 
-/// A fault of the state's storage. All of them are fatal to the node: what is applied afterwards would not be
-/// what the other nodes have.
+/// An error in the state store. Any such error is fatal, because applying further log entries would make this replica
+/// diverge from the others.
 #[derive(Debug, thiserror::Error)]
 pub enum StateError {
-    /// The file system refused.
-    #[error("{}: {source}", path.display())]
-    Io {
-        /// What it was about.
-        path: PathBuf,
-        /// Why.
-        source: io::Error,
-    },
-    /// RocksDB refused, or found its files damaged.
-    #[error("state database: {0}")]
-    Database(#[from] rocksdb::Error),
-    /// The database was not given to RocksDB.
+    /// A file operation failed.
     #[error(transparent)]
-    FileList(#[from] FileListError),
-    /// The file that names the current database is damaged.
-    #[error("{} is not readable: {source}", path.display())]
+    Io(#[from] FileError),
+    /// A RocksDB operation failed or detected corruption.
+    #[error("state database error: {0}")]
+    Database(#[from] rocksdb::Error),
+    /// The RocksDB manifest is malformed, so the database was not opened.
+    #[error(transparent)]
+    ManifestFraming(#[from] ManifestFramingError),
+    /// The pointer file, which identifies the current database, is corrupt or has an unsupported version.
+    #[error("failed to decode {}: {source}", path.display())]
     Pointer {
-        /// The file.
+        /// The path of the pointer file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The underlying error.
         source: SealError,
     },
-    /// There is a used database, and nothing says that it is the current one. Starting afresh would forget what
-    /// this node has confirmed.
-    #[error("{} holds a used database, but {} is missing", directory.display(), pointer.display())]
+    /// A database has data, but the pointer file that marks it as current is missing. Starting with an empty database
+    /// would lose writes that this node has confirmed.
+    #[error(
+        "{} contains a non-empty database, but the pointer file {} is missing",
+        directory.display(),
+        pointer.display()
+    )]
     PointerMissing {
-        /// The database.
+        /// The database directory.
         directory: PathBuf,
-        /// The file that should name it.
+        /// The path of the missing pointer file.
         pointer: PathBuf,
     },
-    /// The current database's directory is not there.
-    #[error("{} is missing, which should be the current database", directory.display())]
+    /// The directory of the current database is missing.
+    #[error("the current state database {} is missing", directory.display())]
     DatabaseMissing {
-        /// Where it should be.
+        /// The expected path of the database.
         directory: PathBuf,
     },
-    /// A snapshot's data are of another log position than its manifest says.
-    #[error("the snapshot's manifest and its data disagree on what was applied")]
+    /// A snapshot's database and manifest are at different log positions.
+    #[error("inconsistent snapshot: the last applied log entry in the database does not match the manifest")]
     SnapshotMismatch,
+    /// A snapshot has a format that this build cannot interpret.
+    #[error(transparent)]
+    Unsupported(#[from] UnsupportedFormat),
     /// A snapshot could not be used.
     #[error(transparent)]
     Snapshot(#[from] SnapshotError),
 }
 
 impl StateError {
-    /// True if files are not as they were written: not if the disk refuses, or if a newer node wrote them.
-    pub fn is_damage(&self) -> bool {
+    /// Converts a RocksDB error, and notifies `signal` if the error indicates corruption.
+    pub(super) fn reported(error: rocksdb::Error, signal: &CorruptionSignal) -> StateError {
+        let error = StateError::from(error);
+        if error.is_corruption() {
+            signal.report(CorruptPart::State, &error);
+        }
+        error
+    }
+
+    /// Returns `true` if files are corrupt or missing. Returns `false` for I/O failures and for files in a newer
+    /// format.
+    pub fn is_corruption(&self) -> bool {
         match self {
             StateError::Pointer { source, .. } => !matches!(source, SealError::Version { .. }),
-            StateError::PointerMissing { .. } | StateError::DatabaseMissing { .. } | StateError::FileList(_) => true,
+            StateError::PointerMissing { .. } | StateError::DatabaseMissing { .. } | StateError::ManifestFraming(_) => {
+                true
+            }
             StateError::Database(error) => {
-                // RocksDB names the file that leads to all others so when it is missing: a database that is to
-                // be there is never made.
+                // Existing databases are opened without `create_if_missing`, so RocksDB reports a missing `CURRENT`
+                // file as an invalid argument.
                 let is_missing = error.kind() == rocksdb::ErrorKind::InvalidArgument
                     && error.as_ref().contains("create_if_missing is false");
-                is_missing || is_database_damage(error)
+                is_missing || is_database_corruption(error)
             }
-            StateError::Snapshot(error) => error.is_damage(),
-            StateError::Io { .. } | StateError::SnapshotMismatch => false,
+            StateError::Snapshot(error) => error.is_corruption(),
+            StateError::Io { .. } | StateError::SnapshotMismatch | StateError::Unsupported(_) => false,
         }
     }
 
     /// Returns `true` if the operation failed for lack of disk space.
     pub fn is_disk_full(&self) -> bool {
         match self {
-            StateError::Io { source, .. } => disk_full::is_io_error(source),
+            StateError::Io(FileError { source, .. }) => disk_full::is_io_error(source),
             StateError::Database(error) => disk_full::is_database_error(error),
             StateError::Snapshot(error) => error.is_disk_full(),
             _ => false,
         }
-    }
-
-    pub(crate) fn io(path: &Path) -> impl FnOnce(io::Error) -> StateError {
-        let path = path.to_path_buf();
-        move |source| StateError::Io { path, source }
     }
 }
 
@@ -96,7 +107,7 @@ impl From<StateError> for io::Error {
     fn from(error: StateError) -> Self {
         let kind = match &error {
             error if error.is_disk_full() => io::ErrorKind::StorageFull,
-            StateError::Io { source, .. } => source.kind(),
+            StateError::Io(FileError { source, .. }) => source.kind(),
             StateError::Pointer { .. } | StateError::SnapshotMismatch => io::ErrorKind::InvalidData,
             _ => io::ErrorKind::Other,
         };

@@ -1,47 +1,28 @@
-//! Memory of the state's databases, as metrics.
+//! Memory usage metrics for the state databases.
 
-use prometheus::core::{Collector, Desc};
-use prometheus::proto::MetricFamily;
-use prometheus::{IntGauge, Registry};
+use dwell_metrics::RegistryExt;
+use prometheus::Registry;
 
-use super::StateResources;
-use crate::damage::DamageSignal;
-
-/// Asks RocksDB at each scrape.
-struct StateMemoryCollector {
-    resources: StateResources,
-    block_cache_bytes: IntGauge,
-    memtable_bytes: IntGauge,
-}
+use super::options::StateResources;
+use crate::corruption::CorruptionSignal;
 
 impl StateResources {
-    /// Registers `dwell_state_block_cache_bytes` and `dwell_state_memtable_bytes`, which are asked for at each
-    /// scrape.
+    /// Registers `dwell_state_block_cache_bytes` and `dwell_state_memtable_bytes`, which are sampled on every scrape.
     pub fn register_metrics(&self, registry: &Registry) -> Result<(), prometheus::Error> {
-        registry.register(Box::new(StateMemoryCollector {
-            // The registry may outlive the replica, and must not delay its removal.
-            resources: self.reporting_to(DamageSignal::default()),
-            block_cache_bytes: IntGauge::new(
-                "dwell_state_block_cache_bytes",
-                "Bytes in the block cache of the state's databases, memtables included",
-            )?,
-            memtable_bytes: IntGauge::new(
-                "dwell_state_memtable_bytes",
-                "Bytes in the memtables of the state's databases",
-            )?,
-        }))
-    }
-}
-
-impl Collector for StateMemoryCollector {
-    fn desc(&self) -> Vec<&Desc> {
-        [self.block_cache_bytes.desc(), self.memtable_bytes.desc()].concat()
-    }
-
-    fn collect(&self) -> Vec<MetricFamily> {
-        let memory = self.resources.memory();
-        self.block_cache_bytes.set(i64::try_from(memory.block_cache_bytes).unwrap_or(i64::MAX));
-        self.memtable_bytes.set(i64::try_from(memory.memtable_bytes).unwrap_or(i64::MAX));
-        [self.block_cache_bytes.collect(), self.memtable_bytes.collect()].concat()
+        // Use a dummy corruption signal. The metrics registry may outlive the replica, and a clone of the real signal
+        // would delay the replica's removal.
+        let [cache, memtables] = [(); 2].map(|()| self.reporting_to(CorruptionSignal::default()));
+        registry.gauge_fn(
+            "dwell_state_block_cache_bytes",
+            "Bytes in the RocksDB block cache shared by all namespaces on this node, including the memory reserved \
+             for memtables. Limited by the `state_memory_bytes` setting.",
+            move || cache.memory().block_cache_bytes as f64,
+        )?;
+        registry.gauge_fn(
+            "dwell_state_memtable_bytes",
+            "Bytes in the RocksDB memtables of all namespaces on this node. Included in \
+             `dwell_state_block_cache_bytes`, and counted toward the `state_memory_bytes` limit.",
+            move || memtables.memory().memtable_bytes as f64,
+        )
     }
 }

@@ -1,4 +1,4 @@
-//! How RocksDB is set up, and what the databases of a node share.
+//! RocksDB options, and the resources shared by all databases on a node.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -8,34 +8,36 @@ use rocksdb::{
     LruCacheOptions, Options, WriteBufferManager,
 };
 
-use super::family::Family;
+use super::column_family::Family;
 use super::writer::Writer;
-use crate::damage::DamageSignal;
+use crate::corruption::CorruptionSignal;
 
-/// Memtables grow by this. Whole blocks count as memory in use, and RocksDB's 1 MiB would be 3 GiB for a thousand groups that
-/// have written a few rows.
+/// The block size for memtable allocations. Even a nearly empty block counts fully toward memory usage. With RocksDB's
+/// default of 1 MiB, 1,000 nearly empty Raft groups would use 3 GiB.
 const MEMTABLE_BLOCK_BYTES: usize = 32 << 10;
 
-/// Settings of a node's state storage.
+/// Options for a node's state stores.
 #[derive(Debug, Clone)]
 pub struct StateOptions {
-    /// Most memory that memtables, block cache, index and filter blocks take together, over all groups, in
-    /// bytes. Half of it may be memtables.
+    /// The total memory limit for all groups, in bytes. It covers memtables, the block cache, and index and filter
+    /// blocks. Memtables may use up to half of the limit.
     pub memory_bytes: usize,
-    /// Most files that the database of one group keeps open.
+    /// The maximum number of files that one group's database keeps open.
     pub open_files_max: i32,
-    /// Files for the databases of all groups. RocksDB has no limit over several, so a database gets at most its share of these
-    /// among those that are open by then, and keeps it. None gets fewer than 20.
+    /// The budget for open files, shared by all databases.
+    ///
+    /// RocksDB cannot enforce a limit across databases, so each database gets a fixed limit when it is opened. That
+    /// limit is capped at this budget divided by the number of open databases, subject to a minimum of 20.
     pub shared_open_files: i32,
-    /// Most flushes and compactions at a time, over all groups.
+    /// The maximum number of concurrent flushes and compactions across all groups.
     pub background_jobs: i32,
-    /// Messages from this size on go to blob files, where a compaction of their keys leaves them alone.
+    /// The size threshold for storing a message in a blob file. Blobs are not rewritten when their keys are compacted.
     pub blob_bytes_min: u64,
-    /// Whether files are merged in the background. Without, nothing but flushes changes them, at moments that follow
-    /// from what is asked for: for a simulation that is to be repeated.
+    /// Whether compaction is enabled. Deterministic simulations disable it, so that files change only through flushes,
+    /// at reproducible points.
     pub compacts: bool,
-    /// Told of damage that a read or a write meets.
-    pub damage: DamageSignal,
+    /// The signal to notify when a read or write detects corruption.
+    pub corruption: CorruptionSignal,
 }
 
 impl Default for StateOptions {
@@ -47,32 +49,34 @@ impl Default for StateOptions {
             background_jobs: 2,
             blob_bytes_min: 4 << 10,
             compacts: true,
-            damage: DamageSignal::default(),
+            corruption: CorruptionSignal::default(),
         }
     }
 }
 
 impl StateOptions {
-    /// How much of what is committed may wait in memory, for each group, before it is written to its database. The more,
-    /// the longer a message may wait for its consumer without costing a write: 16 MiB hold what is under way with thousands
-    /// of small messages in flight, or hundreds of large ones. Small beside the memtables that it goes to, so that these keep to their bound.
+    /// Returns the size at which a group's commit buffer is written to its database.
+    ///
+    /// A message that is consumed while still buffered is never written to the database, so a larger buffer saves
+    /// writes. 16 MiB holds thousands of small in-flight messages, or hundreds of large ones. The buffer is small
+    /// relative to the memtables, so that writing one buffer does not exceed the memtable limit.
     fn unwritten_bytes_max(&self) -> usize {
         (self.memory_bytes / 16).min(16 << 20)
     }
 }
 
-/// Memory in use by all databases of a node.
+/// The memory used by all databases on a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StateMemory {
-    /// In the block cache: data, index and filter blocks, and what is reserved there for the memtables.
+    /// Bytes in the block cache: data, index and filter blocks, plus the reservation for memtables.
     pub block_cache_bytes: usize,
-    /// In memtables.
+    /// Bytes in memtables.
     pub memtable_bytes: usize,
-    /// In rows that are committed, and that the databases do not have yet.
+    /// Bytes of committed rows that have not been written to the databases yet.
     pub unwritten_bytes: usize,
 }
 
-/// What the databases of all groups of a node share, so that their memory is bounded together.
+/// The resources shared by all databases on a node. Sharing them keeps the databases within a single memory limit.
 #[derive(Clone)]
 pub struct StateResources {
     options: StateOptions,
@@ -83,27 +87,29 @@ pub struct StateResources {
 }
 
 impl StateResources {
-    /// Sets up what is shared.
+    /// Creates the shared block cache, write buffer manager and background writer.
     pub fn new(options: StateOptions) -> Result<StateResources, rocksdb::Error> {
         let mut cache_options = LruCacheOptions::default();
         cache_options.set_capacity(options.memory_bytes);
-        // 16 shards: enough for the threads of a node, and each large enough for the blocks of a big message.
+        // Use 16 shards. This is enough to limit contention between threads, while each shard can still hold the blocks
+        // of a large message.
         cache_options.set_num_shard_bits(4);
         let cache = Cache::new_lru_cache_opts(&cache_options);
-        // Memtables are charged to the cache: the more of them, the fewer blocks, and the sum stays. Writers are
-        // not stalled at the limit (a stall would hold up the apply of every group): it only hastens flushes.
+        // Memtables count against the block cache capacity, so total memory use stays bounded. When the limit is
+        // reached, memtables are flushed early but writes are not stalled. A write stall would block all Raft groups
+        // from applying log entries.
         let write_buffers =
             WriteBufferManager::new_write_buffer_manager_with_cache(options.memory_bytes / 2, false, cache.clone());
         let writer = Writer::new(options.unwritten_bytes_max(), write_buffers.clone());
         Ok(StateResources { options, cache, write_buffers, env: Env::new()?, writer: Arc::new(writer) })
     }
 
-    /// The same, for a state whose damage is to be reported there.
-    pub fn reporting_to(&self, damage: DamageSignal) -> StateResources {
-        StateResources { options: StateOptions { damage, ..self.options.clone() }, ..self.clone() }
+    /// Returns a clone that shares these resources but reports corrupt files to the given signal.
+    pub fn reporting_to(&self, corruption: CorruptionSignal) -> StateResources {
+        StateResources { options: StateOptions { corruption, ..self.options.clone() }, ..self.clone() }
     }
 
-    /// Memory in use now.
+    /// Returns the current memory usage.
     pub fn memory(&self) -> StateMemory {
         StateMemory {
             block_cache_bytes: self.cache.get_usage(),
@@ -117,14 +123,14 @@ impl StateResources {
         self.options.unwritten_bytes_max()
     }
 
-    /// What writes the rows of all groups.
+    /// Returns the background writer shared by all groups.
     pub(super) fn writer(&self) -> &Writer {
         &self.writer
     }
 
-    /// Where damage is reported.
-    pub fn damage(&self) -> &DamageSignal {
-        &self.options.damage
+    /// Returns the signal used to report corruption.
+    pub fn corruption(&self) -> &CorruptionSignal {
+        &self.options.corruption
     }
 
     /// See [`StateOptions::compacts`].
@@ -132,62 +138,66 @@ impl StateResources {
         self.options.compacts
     }
 
-    /// Options of a database.
+    /// Returns the RocksDB options for a database.
     pub(super) fn database_options(&self) -> Options {
         let mut options = Options::default();
         options.set_env(&self.env);
         options.set_write_buffer_manager(&self.write_buffers);
         options.create_missing_column_families(true);
-        // The rows, their indexes and the applied record are in several column families and not in a write-ahead
-        // log, so a flush must take all of them at the same position.
+        // The data, its indexes and the applied log position are spread across several column families. There is no
+        // write-ahead log, so the column families must be flushed atomically to be consistent after a crash.
         options.set_atomic_flush(true);
         options.set_paranoid_checks(true);
         options.set_max_background_jobs(self.options.background_jobs);
         options.set_max_open_files(self.open_files_max());
-        // What follows is paid by every group, idle or not. Otherwise: 15 threads for each family at every start, 64 shards for a
-        // handful of files, 4 MiB of disk for a manifest of some KiB.
+        // Reduce the fixed overhead of each database, because even idle groups incur it. By default, RocksDB starts 15
+        // threads per column family when it opens a database, creates 64 cache shards for a handful of files, and
+        // preallocates 4 MiB for a manifest that only needs a few KiB.
         options.set_max_file_opening_threads(1);
         options.set_table_cache_num_shard_bits(2);
         options.set_manifest_preallocation_size(16 << 10);
-        // The manifest and the write-ahead log, which is not used, have such a buffer each for as long as they are open.
+        // RocksDB keeps a buffer of this size for its manifest, and another for its write-ahead log, even though that
+        // log is unused.
         options.set_writable_file_max_buffer_size(32 << 10);
-        // Only one thread writes a group's state: what makes concurrent writers fast costs a lone one.
+        // Each group's database has a single writer thread, so support for concurrent writes would only add overhead.
         options.set_allow_concurrent_memtable_write(false);
         options.set_enable_write_thread_adaptive_yield(false);
-        // Files are written back as they grow, not in one burst at their end that the log's fsync must wait for.
+        // Sync files incrementally as they are written, because one large sync at the end would delay the Raft log's
+        // fsync.
         options.set_bytes_per_sync(1 << 20);
-        // Obsolete files are deleted in the background, not by the reader that held them last.
+        // Delete obsolete files on a background thread, so that the last reader to release a file does not block on the
+        // deletion.
         options.set_avoid_unnecessary_blocking_io(true);
         options.set_skip_stats_update_on_db_open(true);
         options.set_stats_dump_period_sec(0);
         options.set_stats_persist_period_sec(0);
-        // Into the node's log, and not into an open file for each group.
+        // Send RocksDB's messages to the node's log instead of keeping a log file open for every group.
         options.set_log_level(LogLevel::Warn);
         options.set_info_logger(InfoLogger::new_callback_logger(LogLevel::Warn, log));
         options
     }
 
-    /// Of a database that is opened now.
+    /// Returns the open file limit for the next database to be opened.
     fn open_files_max(&self) -> i32 {
         let databases = i32::try_from(self.writer.members_count() + 1).unwrap_or(i32::MAX);
         self.options.open_files_max.min(self.options.shared_open_files / databases)
     }
 
-    /// Options of a column family.
+    /// Returns the RocksDB options for a column family.
     pub(super) fn family_options(&self, family: Family) -> Options {
         let mut options = Options::default();
-        // A row that is deleted while it is still in a memtable never reaches the disk, so memtables are large.
-        // Several may wait: the write buffer manager bounds the sum.
+        // Use large memtables, because a value that is deleted while still in a memtable never reaches the disk.
+        // Several memtables may be waiting for a flush, but the write buffer manager limits their total size.
         options.set_write_buffer_size(if family == Family::Messages { 64 << 20 } else { 32 << 20 });
         options.set_max_write_buffer_number(4);
         options.set_arena_block_size(MEMTABLE_BLOCK_BYTES);
         options.set_disable_auto_compactions(!self.options.compacts);
         options.set_target_file_size_base(32 << 20);
         options.set_max_bytes_for_level_base(128 << 20);
-        // Cheap enough for two cores, and keys with common beginnings shrink to a third.
+        // LZ4 is fast enough for a two-core node, and shrinks keys with common prefixes to a third of their size.
         options.set_compression_type(DBCompressionType::Lz4);
-        // Consumed rows leave tombstones that every later scan and get must step over. A file in which every
-        // second of 8192 rows in a line is one is compacted soon, and not only when its level is full.
+        // Consumed messages leave tombstones that every later read must skip. If a file has 8,192 consecutive entries
+        // of which at least half are tombstones, compact the file without waiting for its level to fill up.
         options.add_compact_on_deletion_collector_factory(8192, 4096, 0.5);
         if family == Family::Messages {
             self.set_blob_options(&mut options);
@@ -197,36 +207,43 @@ impl StateResources {
     }
 
     fn set_blob_options(&self, options: &mut Options) {
-        // Measured: without blob files a standing message of 1 KiB and more is written again by each level.
+        // Without blob files, compaction rewrites a long-lived message at every level. In measurements, blob files
+        // reduced write amplification for messages of 1 KiB or more.
         options.set_enable_blob_files(true);
         options.set_min_blob_size(self.options.blob_bytes_min);
         options.set_blob_file_size(64 << 20);
         options.set_blob_compression_type(DBCompressionType::Lz4);
-        // Messages die about in the order of their arrival, so the oldest blob files become garbage as a whole.
-        // What lives on in the older half is moved once half of that is garbage.
+        // Messages are deleted roughly in arrival order, so the oldest blob files usually end up with no live data.
+        // When the older half of the files consists of 50% garbage, the remaining live blobs are moved to new files.
         options.set_enable_blob_gc(true);
         options.set_blob_gc_age_cutoff(0.5);
         options.set_blob_gc_force_threshold(0.5);
-        // A message is only read if it was stored, so the last level, nine tenths of the data, needs no filter.
+        // Message lookups are always for keys that exist. The last level, which holds 90% of the data, therefore needs
+        // no Bloom filter.
         options.set_optimize_filters_for_hits(true);
     }
 
     fn block_options(&self, family: Family) -> BlockBasedOptions {
         let mut options = BlockBasedOptions::default();
         options.set_block_cache(&self.cache);
-        // In the cache, so that they count; before data blocks, so that they stay.
+        // Cache index and filter blocks so that they count toward the memory limit. Give them high priority so that
+        // data blocks are evicted first.
         options.set_cache_index_and_filter_blocks(true);
         options.set_cache_index_and_filter_blocks_with_high_priority(true);
         options.set_pin_l0_filter_and_index_blocks_in_cache(true);
-        // In parts of some KiB. Whole, those of one file take megabytes, which would be read for each row once they do not all fit.
+        // Split indexes and filters into partitions of a few KiB. Without partitioning, they are read as single blocks
+        // of several megabytes per file. If those blocks did not fit in the cache, every lookup would have to reread
+        // them.
         options.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
         options.set_pin_top_level_index_and_filter(true);
-        // `crate::verify` parses the files: it depends on these three settings, on the partitioning, and on LZ4.
+        // The file parser in `crate::verify` relies on the next three settings. It also assumes LZ4 compression and
+        // partitioned indexes and filters.
         options.set_format_version(6);
         options.set_checksum_type(ChecksumType::XXH3);
         options.set_index_block_restart_interval(1);
         options.set_block_size(if family == Family::Messages { 16 << 10 } else { 8 << 10 });
-        // Indexes are scanned; a filter would help none of their reads but the rare repeated publish.
+        // The index column family has no Bloom filter, because it is mostly read by range scans. A filter would help
+        // only the rare point lookup for a retried publish.
         if family != Family::Index {
             options.set_bloom_filter(10.0, false);
             options.set_partition_filters(true);
@@ -236,12 +253,13 @@ impl StateResources {
     }
 }
 
-/// One level lower than RocksDB has it: it warns of every write that it slows down, and what fails is reported by who called.
+/// Logs a message from RocksDB at one level below its original severity. The level is lowered because RocksDB warns
+/// about every throttled write, and real failures are already reported by the code that calls RocksDB.
 fn log(level: LogLevel, message: &str) {
     match level {
         LogLevel::Error | LogLevel::Fatal => tracing::warn!("RocksDB: {message}"),
         LogLevel::Warn => tracing::info!("RocksDB: {message}"),
-        // All options, at every start.
+        // Ignore these log levels, because RocksDB uses them to dump all its options whenever a database is opened.
         LogLevel::Debug | LogLevel::Info | LogLevel::Header => {}
     }
 }

@@ -1,35 +1,39 @@
-//! Writes that are not yet in the database: those since the last commit above those that were committed.
+//! In-memory layers of writes on top of the database. Uncommitted writes are layered above buffered commits.
 
 use std::cmp::Ordering;
 
 use dwell_machine::{RowKey, SortedMap, Table, Value};
 
-/// What is to become of one key.
+/// The pending write for one key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Pending {
-    /// Something may be stored under the key below this overlay.
+    /// Whether the key may exist in a layer below this overlay.
     pub in_base: bool,
-    /// The new value; none: the key is gone.
+    /// The new value, or `None` for a deletion.
     pub value: Option<Value>,
-    /// What the value takes in memory, in bytes, about. Noted here, since the value itself is somewhere else in memory, and need
-    /// not be looked at when it goes.
+    /// The approximate memory size of the value, in bytes. Caching the size avoids a pointer dereference when the value
+    /// is removed.
     value_bytes: usize,
 }
 
-/// Writes that what lies below does not have yet, in order of their keys.
+/// A sorted set of writes that have not been applied to the underlying buffer or database.
 ///
-/// In tables that are written once, the database is told of deletions by RocksDB's single delete, which is
-/// only defined for a key that was put exactly once since its last deletion. So a put must never follow a put
-/// here, a deletion must not be swallowed by a later put of the same key, and a row that came and went here must leave
-/// no trace at all. That last rule also is what keeps a message that is soon consumed from ever reaching the database.
+/// Write-once tables use RocksDB's `SingleDelete` operation, whose behavior is undefined unless the key was put exactly
+/// once since its last deletion. For those tables, the overlay maintains three invariants:
+///
+/// - A put never follows another put of the same key.
+/// - A deletion is not lost when the key is put again.
+/// - A row that is both inserted and deleted in the overlay leaves no trace.
+///
+/// The last invariant also keeps quickly consumed messages from ever reaching the database.
 #[derive(Debug)]
 pub(super) struct Overlay {
-    /// By the table's tag.
+    /// The pending writes of each table, indexed by table tag.
     tables: Vec<SortedMap<RowKey, Pending>>,
     bytes: usize,
 }
 
-/// What one pending write takes besides its value, about (bytes).
+/// The approximate memory overhead of a pending write, excluding its value.
 const PENDING_BYTES: usize = size_of::<(RowKey, Pending)>();
 
 impl Overlay {
@@ -37,7 +41,7 @@ impl Overlay {
         Overlay { tables: vec![SortedMap::default(); Table::TAGS_END], bytes: 0 }
     }
 
-    /// What it takes in memory, about.
+    /// Returns the approximate memory usage, in bytes.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
@@ -46,18 +50,18 @@ impl Overlay {
         self.tables[table as usize].get(&RowKey::from(key))
     }
 
-    /// The pending writes of keys with `from <= key < to`.
+    /// Returns the pending writes whose keys are in the range `from..to`.
     pub fn range(&self, table: Table, from: &[u8], to: &[u8]) -> impl Iterator<Item = (&RowKey, &Pending)> {
         self.tables[table as usize].range(RowKey::from(from)..RowKey::from(to))
     }
 
-    /// Sets a value; the key may be below already, unless its table is written once.
+    /// Inserts or overwrites a value. For a write-once table, the key must not exist in a lower layer.
     #[inline]
     pub fn put(&mut self, table: Table, key: &[u8], value: Value) {
         self.set(table, RowKey::from(key), value, !table.is_written_once());
     }
 
-    /// Sets the value of a key that there is not, here or below.
+    /// Inserts a new row. The key must not already exist in this overlay or in a lower layer.
     #[inline]
     pub fn insert(&mut self, table: Table, key: &[u8], value: Value) {
         self.set(table, RowKey::from(key), value, false);
@@ -94,7 +98,7 @@ impl Overlay {
                 self.bytes -= std::mem::take(&mut pending.value_bytes);
                 pending.value = None;
             }
-            // It came and went.
+            // The row exists only in this overlay, so it needs no tombstone.
             Ok(place) => self.bytes -= PENDING_BYTES + rows.remove_at(place).1.value_bytes,
             Err(place) => {
                 self.bytes += PENDING_BYTES;
@@ -103,7 +107,7 @@ impl Overlay {
         }
     }
 
-    /// Takes in the writes of the overlay above, which becomes empty.
+    /// Moves all writes from `above`, a newer overlay, into this one.
     pub fn absorb(&mut self, above: &mut Overlay) {
         for (rows, above) in self.tables.iter_mut().zip(&mut above.tables) {
             for (key, pending) in above.drain() {
@@ -126,7 +130,7 @@ impl Overlay {
         above.bytes = 0;
     }
 
-    /// All pending writes, with their tables.
+    /// Iterates over all pending writes, each with its table.
     pub fn iter(&self) -> impl Iterator<Item = (Table, &RowKey, &Pending)> {
         Table::ALL
             .into_iter()
@@ -139,7 +143,7 @@ impl Overlay {
     }
 }
 
-/// The writes of two overlays in order of their keys; where both have a key, the upper one's.
+/// Merges the writes of two overlays in key order. If both contain a key, `upper` takes precedence.
 pub(super) fn layered<'a>(
     upper: impl Iterator<Item = (&'a RowKey, &'a Pending)>,
     lower: impl Iterator<Item = (&'a RowKey, &'a Pending)>,
@@ -173,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn a_row_written_once_that_came_and_went_leaves_no_trace() {
+    fn a_write_once_row_that_is_put_and_deleted_leaves_no_trace() {
         let mut overlay = Overlay::new();
         overlay.put(Table::Messages, b"k", value("v"));
         overlay.delete(Table::Messages, b"k");
@@ -193,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn a_row_that_was_inserted_and_overwritten_leaves_no_trace_when_it_goes() {
+    fn a_row_that_is_inserted_overwritten_and_deleted_leaves_no_trace() {
         let mut overlay = Overlay::new();
         overlay.insert(Table::Leases, b"k", value("1"));
         overlay.put(Table::Leases, b"k", value("2"));
@@ -202,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn what_goes_in_a_later_commit_than_it_came_in_leaves_no_trace() {
+    fn a_row_deleted_in_a_later_commit_leaves_no_trace() {
         let (mut lower, mut upper) = (Overlay::new(), Overlay::new());
         upper.put(Table::Messages, b"k", value("v"));
         upper.delete(Table::Ready, b"old");
@@ -218,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn of_two_layers_the_upper_one_counts() {
+    fn the_upper_layer_takes_precedence() {
         let (mut lower, mut upper) = (Overlay::new(), Overlay::new());
         for key in [b"a", b"b", b"d"] {
             lower.put(Table::Queues, key, value("lower"));
@@ -238,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn a_row_that_may_be_overwritten_is_always_deleted_below_too() {
+    fn deleting_an_overwritable_row_leaves_a_tombstone() {
         let mut overlay = Overlay::new();
         overlay.put(Table::Queues, b"k", value("1"));
         overlay.put(Table::Queues, b"k", value("2"));
@@ -249,7 +253,7 @@ mod tests {
 
     #[test]
     #[should_panic(expected = "was written twice")]
-    fn writing_a_row_twice_that_is_written_once_is_a_bug() {
+    fn overwriting_a_write_once_row_panics() {
         let mut overlay = Overlay::new();
         overlay.put(Table::Timers, b"k", value(""));
         overlay.put(Table::Timers, b"k", value(""));

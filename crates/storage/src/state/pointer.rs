@@ -1,73 +1,60 @@
-//! The file that says which of the databases in a state directory is the current one.
+//! The pointer file, which identifies the current database in a state directory.
 //!
-//! A snapshot is installed beside the database in use, as the next generation. Replacing this one small file
-//! makes it the current one: before that moment the old state is whole, after it the new one.
+//! Installing a snapshot creates a new database with the next generation number, alongside the current database. The
+//! pointer file is then replaced atomically, so a crash leaves either the complete old database or the complete new one
+//! in use.
 
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
 
-use bytes::Bytes;
-
-use crate::durable;
-use crate::sealed::{Seal, SealError};
-use crate::state::StateError;
+use super::error::StateError;
+use crate::file::sealed::{Seal, SealError};
+use crate::file::{IoResultExt, durable, file_names, read_optional};
 
 const SEAL: Seal = Seal { magic: b"DWELLSTA", version: 1 };
 const FILE: &str = "CURRENT";
 const GENERATION_PREFIX: &str = "db-";
 
-/// Where the pointer of a state directory is.
+/// Returns the path of the pointer file in a state directory.
 pub(super) fn path(directory: &Path) -> PathBuf {
     directory.join(FILE)
 }
 
-/// Where the database of a generation is.
+/// Returns the directory of the database with the given generation number.
 pub(super) fn database_path(directory: &Path, generation: u64) -> PathBuf {
     directory.join(format!("{GENERATION_PREFIX}{generation}"))
 }
 
-/// The current generation; none in a directory that was never used.
+/// Returns the generation number of the current database, or `None` if there is no pointer file.
 pub(super) fn read(directory: &Path) -> Result<Option<u64>, StateError> {
     let path = path(directory);
-    let sealed = match fs::read(&path) {
-        Ok(sealed) => Bytes::from(sealed),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(source) => return Err(StateError::Io { path, source }),
-    };
-    let body = match SEAL.open(&sealed) {
-        Ok(body) => body,
-        Err(source) => return Err(StateError::Pointer { path, source }),
-    };
+    let Some(sealed) = read_optional(&path).at(&path)? else { return Ok(None) };
+    let body = SEAL.open(&sealed).map_err(|source| StateError::Pointer { path: path.clone(), source })?;
     match <[u8; 8]>::try_from(&body[..]) {
         Ok(generation) => Ok(Some(u64::from_be_bytes(generation))),
         Err(_) => Err(StateError::Pointer { path, source: SealError::TooShort { length: sealed.len() } }),
     }
 }
 
-/// Makes a generation the current one, durably.
+/// Durably updates the pointer file to select the database with the given generation number.
 pub(super) fn write(directory: &Path, generation: u64) -> Result<(), StateError> {
     let path = path(directory);
-    durable::replace_file(&path, &SEAL.close(&generation.to_be_bytes())).map_err(StateError::io(&path))
+    Ok(durable::replace_file(&path, &SEAL.close(&generation.to_be_bytes())).at(&path)?)
 }
 
-/// The generations that have a directory, current or not.
+/// Returns the generation numbers of all databases in `directory`.
 pub(super) fn generations(directory: &Path) -> Result<Vec<u64>, StateError> {
-    let mut generations = Vec::new();
-    for entry in fs::read_dir(directory).map_err(StateError::io(directory))? {
-        let name = entry.map_err(StateError::io(directory))?.file_name();
-        let number = name.to_str().and_then(|name| name.strip_prefix(GENERATION_PREFIX));
-        generations.extend(number.and_then(|number| number.parse::<u64>().ok()));
-    }
-    Ok(generations)
+    let names = file_names(directory).at(directory)?;
+    Ok(names.iter().filter_map(|name| name.strip_prefix(GENERATION_PREFIX)?.parse().ok()).collect())
 }
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     #[test]
-    fn the_pointer_is_what_was_written_last() {
+    fn the_pointer_holds_the_last_generation() {
         let directory = tempfile::tempdir().unwrap();
         assert_eq!(read(directory.path()).unwrap(), None);
         for generation in [1, 2, u64::MAX] {
@@ -77,7 +64,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_pointer_is_refused() {
+    fn a_corrupt_pointer_is_refused() {
         let directory = tempfile::tempdir().unwrap();
         write(directory.path(), 7).unwrap();
         let path = path(directory.path());

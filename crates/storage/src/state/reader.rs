@@ -1,36 +1,39 @@
-//! Reads of the committed state by other threads.
+//! Read access to a state store's committed data from any thread.
 
 use std::sync::Arc;
 
 use dwell_machine::{MessageRecord, RowKey, StoreError, StoreRead, Table, Value};
 
 use super::committed::Committed;
-use super::{StateError, scan};
-use crate::damage::{DamageSignal, DamagedPart};
+use super::error::StateError;
+use super::scan;
+use crate::corruption::CorruptionSignal;
 
-/// What an idle group may keep in memtables: a block for each family. Less is not worth the files and syncs of a flush.
-const RESTING_BYTES_MAX: usize = 128 << 10;
+/// The memtables of an idle Raft group are flushed only if they exceed this size, which allows for one memory block per
+/// column family. Flushing less data is not worth the cost of creating and syncing new files.
+const IDLE_BYTES_MAX: usize = 128 << 10;
 
-/// Reads what was committed, from any thread, while the state goes on. Each read sees the newest commit, of the
-/// newest snapshot if one was installed meanwhile.
+/// A handle for reading the committed state from any thread, concurrently with commits. Every read sees the latest
+/// commit, even after a snapshot has been installed.
 ///
-/// It holds the database open: a state directory can only be opened again when its readers are gone.
+/// A reader keeps the database open, so the state directory cannot be reopened until all readers are dropped.
 #[derive(Clone)]
 pub struct StateReader {
     pub(super) committed: Arc<Committed>,
-    pub(super) damage: DamageSignal,
+    pub(super) corruption: CorruptionSignal,
     /// See [`StateOptions::compacts`](super::StateOptions::compacts).
     pub(super) compacts: bool,
 }
 
 impl StateReader {
-    /// The message of a queue, by its sequence; none if it is gone.
+    /// Returns the message with this sequence number in a queue, or `None` if it no longer exists.
     pub fn message(&self, queue: u64, sequence: u64) -> Result<Option<Arc<MessageRecord>>, StoreError> {
         dwell_machine::read_message(self, queue, sequence)
     }
 
-    /// Gives the room of deleted rows back to the disk, which otherwise happens when so much was written that it is due. Blocks,
-    /// while the state goes on. Snapshots may still hold the files.
+    /// Reclaims the disk space of deleted rows without waiting for further writes to trigger a compaction.
+    ///
+    /// Blocks the caller, but not commits. Snapshots may still retain the old files.
     pub fn compact(&self) -> Result<(), StateError> {
         if !self.compacts {
             return Ok(());
@@ -38,24 +41,18 @@ impl StateReader {
         self.reported(self.committed.write_out().and_then(|database| database.compact()))
     }
 
-    /// Frees the memory of a group that has gone idle: what waits goes to the database, and to its files if it is more than a
-    /// little. Blocks, while the state goes on.
-    pub fn rest(&self) -> Result<(), StateError> {
+    /// Frees the memory used by an idle group. Writes the buffered commits to the database, then flushes the memtables
+    /// unless they are small. Blocks the calling thread, but does not block concurrent commits.
+    pub fn release_memory(&self) -> Result<(), StateError> {
         let database = self.reported(self.committed.write_out())?;
-        if database.memtable_bytes() > RESTING_BYTES_MAX {
+        if database.memtable_bytes() > IDLE_BYTES_MAX {
             self.reported(database.flush())?;
         }
         Ok(())
     }
 
     fn reported<T>(&self, result: Result<T, rocksdb::Error>) -> Result<T, StateError> {
-        result.map_err(|error| {
-            let error = StateError::from(error);
-            if error.is_damage() {
-                self.damage.report(DamagedPart::State, &error);
-            }
-            error
-        })
+        result.map_err(|error| StateError::reported(error, &self.corruption))
     }
 }
 
@@ -66,11 +63,12 @@ impl StoreRead for StateReader {
             if let Some(pending) = committed.pending(table, key) {
                 return Ok(pending.value.clone());
             }
-            // The disk is not waited for under the lock. What is written out meanwhile is in this database.
+            // Release the lock before reading from disk. This is safe because any commits written in the meantime go to
+            // the same database.
             committed.database().clone()
         };
         let read = database.get(table, key).map_err(scan::read_error(table));
-        Ok(scan::reported(read, &self.damage)?.map(Value::from))
+        Ok(scan::reported(read, &self.corruption)?.map(Value::from))
     }
 
     fn scan(&self, table: Table, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<(RowKey, Value)>, StoreError> {
@@ -80,6 +78,6 @@ impl StoreRead for StateReader {
         let committed = self.committed.read();
         let unwritten = committed.range(table, from, to);
         let rows = scan::merged(committed.database(), unwritten, table, from, to, limit);
-        scan::reported(rows, &self.damage)
+        scan::reported(rows, &self.corruption)
     }
 }

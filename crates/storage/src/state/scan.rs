@@ -1,4 +1,4 @@
-//! Rows in order, from the database and from what is not yet in it.
+//! Range scans that merge database rows with pending writes.
 
 use std::cmp::Ordering;
 
@@ -7,7 +7,7 @@ use dwell_machine::{RowKey, StoreError, Table, Value};
 
 use super::database::Database;
 use super::overlay::Pending;
-use crate::damage::{DamageSignal, DamagedPart, is_database_damage};
+use crate::corruption::{CorruptPart, CorruptionSignal, is_database_corruption};
 
 /// A table's rows.
 type RowList = Vec<(RowKey, Value)>;
@@ -15,24 +15,25 @@ type RowList = Vec<(RowKey, Value)>;
 pub(super) fn read_error(table: Table) -> impl FnOnce(rocksdb::Error) -> StoreError {
     move |error| {
         let reason = error.to_string();
-        if is_database_damage(&error) {
-            StoreError::Damaged { table, reason }
+        if is_database_corruption(&error) {
+            StoreError::CorruptFiles { table, reason }
         } else {
             StoreError::Read { table, reason }
         }
     }
 }
 
-/// Reports damage that a read met.
-pub(super) fn reported<T>(read: Result<T, StoreError>, damage: &DamageSignal) -> Result<T, StoreError> {
+/// Reports corruption if `read` is a corruption error. Returns `read` unchanged.
+pub(super) fn reported<T>(read: Result<T, StoreError>, corruption: &CorruptionSignal) -> Result<T, StoreError> {
     read.inspect_err(|error| {
-        if matches!(error, StoreError::Damaged { .. }) {
-            damage.report(DamagedPart::State, error);
+        if matches!(error, StoreError::CorruptFiles { .. }) {
+            corruption.report(CorruptPart::State, error);
         }
     })
 }
 
-/// Up to `limit` rows of the database as they will be when what is pending, in order of its keys, is written.
+/// Returns up to `limit` database rows, as they would appear after applying the `pending` writes. `pending` must be
+/// sorted by key.
 pub(super) fn merged<'a>(
     database: &Database,
     pending: impl Iterator<Item = (&'a RowKey, &'a Pending)>,
@@ -45,7 +46,7 @@ pub(super) fn merged<'a>(
     let mut pending = pending.peekable();
     let mut rows = database.rows(table, from, to);
     while found.len() < limit {
-        // Which of the two heads is the smaller key; an equal one is overruled by what is pending.
+        // Take the smaller key next. If the keys are equal, the pending write takes precedence.
         let order = match (pending.peek(), rows.current()) {
             (None, None) => break,
             (Some(_), None) => Ordering::Less,
@@ -61,7 +62,7 @@ pub(super) fn merged<'a>(
             rows.advance();
         }
     }
-    // A cursor that failed looks like one at its end.
+    // The cursor stops both at the end of the range and on a read error, so check for an error.
     rows.status().map_err(read_error(table))?;
     Ok(found)
 }

@@ -1,7 +1,7 @@
-//! Incremental verification of the files of a running state store and of its snapshot.
+//! Scrubbing: incremental checksum verification of an open state store and its snapshot.
 //!
-//! A scrub pins no files but the one it is reading, so compactions and new snapshots keep removing them. A failure therefore
-//! counts only if the file is still in use after the failure.
+//! A scrub holds only one file open at a time, so a compaction or a new snapshot may delete a file before the scrub
+//! reaches it. A verification failure is therefore reported only if the file is still in use.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -11,17 +11,19 @@ use std::sync::Arc;
 
 use super::committed::Committed;
 use super::error::StateError;
-use crate::damage::{DamageSignal, DamagedPart};
-use crate::snapshot::{Catalog, MANIFEST, SnapshotError, SnapshotFile};
+use crate::corruption::{CorruptPart, CorruptionSignal};
+use crate::snapshot::{Catalog, SnapshotError, SnapshotFile};
 use crate::verify::{FileVerifier, VerifyError, VerifyErrorKind};
 
-/// One pass over the files that exist at its first step. It keeps the database open until it is dropped.
+/// One verification pass over a state store's files. The first call to `advance` determines the list of files. The
+/// database stays open until the scrub is dropped.
 pub struct FileScrub {
     committed: Arc<Committed>,
     snapshots: Option<Arc<Catalog>>,
-    /// Declared after the database, so that the database is closed first.
-    damage: DamageSignal,
-    /// `None` before the first step. The last file is verified first.
+    /// The corruption signal. Dropping it indicates that the scrub has closed its files, so this field must be declared
+    /// after the database.
+    corruption: CorruptionSignal,
+    /// The stack of files left to verify, or `None` before the first call to `advance`.
     pending: Option<Vec<PendingFile>>,
     verifier: Option<FileVerifier>,
     total_bytes: u64,
@@ -32,47 +34,53 @@ pub struct FileScrub {
 struct PendingFile {
     path: PathBuf,
     length: u64,
-    /// The manifest entry, for a file of the snapshot.
+    /// The file's entry in the snapshot manifest, if the file belongs to the snapshot.
     listed: Option<SnapshotFile>,
 }
 
-/// A file that is in use and is corrupt or unreadable. The caller decides when to report it.
+/// An error indicating that a file in use is corrupt or unreadable. The caller decides when to report the corruption.
 #[derive(Debug)]
 pub struct ScrubFailure {
-    /// The owner of the file. A file that the snapshot shares with the state counts as state.
-    pub part: DamagedPart,
-    /// The cause; see [`StateError::is_damage`].
+    /// The component that owns the file. A file shared by the snapshot and the database is attributed to the database.
+    pub part: CorruptPart,
+    /// The cause; see [`StateError::is_corruption`].
     pub error: StateError,
 }
 
 impl From<StateError> for ScrubFailure {
     fn from(error: StateError) -> ScrubFailure {
-        ScrubFailure { part: DamagedPart::State, error }
+        ScrubFailure { part: CorruptPart::State, error }
     }
 }
 
 impl FileScrub {
-    pub(super) fn new(committed: Arc<Committed>, snapshots: Option<Arc<Catalog>>, damage: DamageSignal) -> FileScrub {
-        FileScrub { committed, snapshots, damage, pending: None, verifier: None, total_bytes: 0, finished_bytes: 0 }
+    pub(super) fn new(
+        committed: Arc<Committed>,
+        snapshots: Option<Arc<Catalog>>,
+        corruption: CorruptionSignal,
+    ) -> FileScrub {
+        FileScrub { committed, snapshots, corruption, pending: None, verifier: None, total_bytes: 0, finished_bytes: 0 }
     }
 
-    /// Returns the signal on which corruption of these files is to be reported.
-    pub fn damage(&self) -> &DamageSignal {
-        &self.damage
+    /// Returns the signal that is used to report any corruption found by this scrub.
+    pub fn corruption(&self) -> &CorruptionSignal {
+        &self.corruption
     }
 
-    /// Returns `true` when no file is left.
+    /// Returns `true` if no files are left to verify.
     pub fn is_finished(&self) -> bool {
         self.pending.as_ref().is_some_and(Vec::is_empty)
     }
 
-    /// Returns the bytes processed so far, including files that were removed meanwhile, and the bytes of the whole pass.
+    /// Returns the number of bytes processed and the total number of bytes to scrub. Files that were deleted during the
+    /// scrub count as processed.
     pub fn progress(&self) -> (u64, u64) {
         let partial = self.verifier.as_ref().map_or(0, |verifier| verifier.summary().length);
         ((self.finished_bytes + partial).min(self.total_bytes), self.total_bytes)
     }
 
-    /// Verifies up to about `bytes` of the next file, and returns the number of bytes verified. Blocks for the disk.
+    /// Verifies the next chunk of a file and returns its size. `bytes` is an approximate limit on that size. Blocks on
+    /// disk I/O.
     pub fn advance(&mut self, bytes: u64) -> Result<u64, ScrubFailure> {
         let Some(pending) = &mut self.pending else {
             let files = self.list()?;
@@ -88,7 +96,7 @@ impl FileScrub {
             self.finished_bytes += file.length;
         }
         verified.or_else(|error| {
-            let part = if file.listed.is_some() { DamagedPart::Snapshot } else { DamagedPart::State };
+            let part = if file.listed.is_some() { CorruptPart::Snapshot } else { CorruptPart::State };
             if self.is_in_use(&file)? { Err(ScrubFailure { part, error: error.into() }) } else { Ok(0) }
         })
     }
@@ -96,18 +104,14 @@ impl FileScrub {
     fn list(&self) -> Result<Vec<PendingFile>, StateError> {
         let mut candidates: Vec<_> = self.state_files()?.into_iter().map(|path| (path, None)).collect();
         if let Some(snapshot) = self.snapshots.as_deref().and_then(Catalog::current) {
-            let encoded = snapshot.manifest_bytes();
-            let manifest = SnapshotFile {
-                name: MANIFEST.to_owned(),
-                length: encoded.len() as u64,
-                crc32: crc32fast::hash(&encoded),
-            };
+            let manifest = SnapshotFile::for_manifest(&snapshot.manifest_bytes());
             let listed = snapshot.files().iter().cloned().chain([manifest]);
             candidates.extend(listed.map(|file| (snapshot.path(&file), Some(file))));
         }
         let (mut files, mut inodes) = (Vec::new(), BTreeSet::new());
         for (path, listed) in candidates {
-            // Hard links are read once. A missing file stays in the list, and fails when it is opened.
+            // Verify hard-linked files only once. A missing file stays in the list, so that opening it reports the
+            // error.
             let metadata = fs::metadata(&path).ok();
             if metadata.as_ref().is_none_or(|metadata| inodes.insert((metadata.dev(), metadata.ino()))) {
                 files.push(PendingFile { path, length: metadata.map_or(0, |metadata| metadata.len()), listed });
@@ -132,7 +136,8 @@ impl FileScrub {
 }
 
 impl PendingFile {
-    /// Continues with the verifier in `slot`, or opens one. Leaves it there only if more of the file remains to be verified.
+    /// Verifies the next chunk of the file, roughly `bytes` in size. `slot` holds the open verifier between calls, and
+    /// is cleared at the end of the file.
     fn advance(&self, slot: &mut Option<FileVerifier>, bytes: u64) -> Result<u64, SnapshotError> {
         let mut verifier = slot.take().map_or_else(|| self.open(), Ok)?;
         let before = verifier.summary().length;
@@ -156,7 +161,8 @@ impl PendingFile {
     }
 }
 
-/// Returns the manifest named by RocksDB's `CURRENT` file, which RocksDB replaces atomically.
+/// Returns the path of the active RocksDB manifest. The name is read from the `CURRENT` file, which RocksDB replaces
+/// atomically.
 fn current_manifest(directory: &Path) -> Result<PathBuf, VerifyError> {
     let path = directory.join("CURRENT");
     let failed = |kind| VerifyError { path: path.clone(), kind };

@@ -12,13 +12,14 @@ use crc32c::{crc32c, crc32c_append};
 use super::error::{VerifyErrorKind, ensure};
 use super::input::{Input, masked};
 
-/// The header has no checksum, but it is constant: version 1, the column family of messages, no TTL, LZ4. Zeros follow.
+/// The expected start of a blob file header: version 1, the messages column family, no TTL, and LZ4. The remaining
+/// header bytes are zero. The header has no checksum, so it is compared with this constant instead.
 const HEADER_PREFIX: [u8; 14] = [0x37, 0x8f, 0x24, 0, 1, 0, 0, 0, 1, 0, 0, 0, 0, 4];
 const HEADER_BYTES: u64 = 30;
 const RECORD_HEADER_BYTES: u64 = 32;
 const FOOTER_BYTES: u64 = 32;
 
-/// Verifies the header, the next record, or the footer.
+/// Verifies the next part of the file: the header, a record or the footer.
 pub(super) fn verify_next(input: &mut Input) -> Result<(), VerifyErrorKind> {
     let offset = input.offset();
     if offset == 0 {

@@ -1,17 +1,17 @@
-//! Errors of file verification.
+//! Error types for file verification.
 
 use std::io;
 use std::path::PathBuf;
 
-use crate::damage::is_file_damage;
+use crate::corruption::is_file_corruption;
 
-/// A file that failed verification.
+/// The error returned when a file fails verification.
 #[derive(Debug, thiserror::Error)]
 #[error("{}: {kind}", path.display())]
 pub struct VerifyError {
-    /// The file.
+    /// The path of the file.
     pub path: PathBuf,
-    /// The cause.
+    /// The reason that verification failed.
     pub kind: VerifyErrorKind,
 }
 
@@ -26,11 +26,12 @@ pub enum VerifyErrorKind {
     Corrupt {
         /// The kind of block or record.
         part: &'static str,
-        /// Its offset in the file.
+        /// The byte offset of the block or record in the file.
         offset: u64,
     },
-    /// The checksums match, but the layout is unknown. This is not corruption: it would affect every replica alike.
-    #[error("unsupported table layout; use the Dwell version that wrote the file")]
+    /// The checksums match, but the file layout is not supported. This does not count as corruption, because every
+    /// replica would have the same problem.
+    #[error("unsupported table file format; use the Dwell version that wrote the file")]
     Unsupported,
 }
 
@@ -38,14 +39,14 @@ impl VerifyError {
     /// Returns `true` if the file is corrupt, truncated or missing.
     pub fn is_corruption(&self) -> bool {
         match &self.kind {
-            VerifyErrorKind::Io(error) => is_file_damage(error),
+            VerifyErrorKind::Io(error) => is_file_corruption(error),
             VerifyErrorKind::Corrupt { .. } => true,
             VerifyErrorKind::Unsupported => false,
         }
     }
 }
 
-/// Fails with [`VerifyErrorKind::Corrupt`] unless `is_intact`.
+/// Returns a [`VerifyErrorKind::Corrupt`] error if `is_intact` is `false`.
 pub(super) fn ensure(is_intact: bool, part: &'static str, offset: u64) -> Result<(), VerifyErrorKind> {
     if is_intact { Ok(()) } else { Err(VerifyErrorKind::Corrupt { part, offset }) }
 }

@@ -1,4 +1,4 @@
-//! Sequential reads of a file under verification.
+//! A sequential reader for the file being verified.
 
 use std::fs::File;
 use std::io::{self, BufRead as _, BufReader};
@@ -9,7 +9,8 @@ use super::error::{VerifyErrorKind, ensure};
 
 const BUFFER_BYTES: u64 = 256 << 10;
 
-/// A file reader that computes the CRC-32 of the bytes it returns, so a snapshot vouches for exactly the bytes that were verified.
+/// A file reader that computes the CRC-32 of the bytes it returns, so that a snapshot's checksum covers exactly the
+/// bytes that were verified.
 pub(super) struct Input {
     reader: BufReader<File>,
     /// The file's length when it was opened.
@@ -40,7 +41,7 @@ impl Input {
     }
 
     pub fn evict_page_cache(&self) {
-        // Advisory: if it fails, the cached copy is verified.
+        // Evicting the file from the page cache is best effort. If it fails, the cached copy is verified instead.
         #[cfg(target_os = "linux")]
         let _ = rustix::fs::fadvise(self.reader.get_ref(), 0, None, rustix::fs::Advice::DontNeed);
     }
@@ -70,7 +71,7 @@ impl Input {
         Ok(&self.block)
     }
 
-    /// Returns `length` bytes at `offset` without advancing.
+    /// Reads `length` bytes at `offset` without changing the read position.
     pub fn read_at(&self, offset: u64, length: u64) -> Result<Vec<u8>, VerifyErrorKind> {
         ensure(offset.saturating_add(length) <= self.length, "end of file", self.length)?;
         let mut bytes = vec![0; length as usize];

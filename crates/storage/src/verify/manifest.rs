@@ -1,4 +1,5 @@
-//! RocksDB manifests: blocks of 32 KiB with records `u32 CRC | u16 length | u8 type | data`, little-endian.
+//! Verifies RocksDB manifests. A manifest consists of 32 KiB blocks, each of which contains records of the form `u32
+//! CRC | u16 length | u8 type | data`. Integers are little-endian.
 
 use bytes::Buf as _;
 use crc32c::crc32c;
@@ -9,9 +10,10 @@ use super::input::{Input, masked};
 const BLOCK_BYTES: u64 = 32 << 10;
 const HEADER_BYTES: usize = 7;
 
-/// Verifies the next block. The last record of a live manifest may be incomplete.
+/// Verifies the next block of a manifest.
 ///
-/// RocksDB ignores an incomplete last record in any manifest, so a corrupt length can silently roll a database back.
+/// An incomplete last record is an error unless the database is open (`is_live`). This is stricter than RocksDB, which
+/// always ignores such a record. Without this check, a corrupt record length could silently roll back the database.
 pub(super) fn verify_next(input: &mut Input, is_live: bool) -> Result<(), VerifyErrorKind> {
     let length = input.remaining().min(BLOCK_BYTES);
     let (end, is_full) = (input.offset() + length, length == BLOCK_BYTES);

@@ -1,11 +1,12 @@
 //! RocksDB block-based tables (SST files) of format version 6, with XXH3 checksums and partitioned indexes and filters.
 //!
-//! A table is a sequence of blocks followed by a footer. The footer locates the metaindex block, from which all other blocks
-//! are reachable. Integers are little-endian.
+//! A table is a sequence of blocks followed by a footer. The footer locates the metaindex block, from which all other
+//! blocks are reachable. Integers are little-endian.
 //!
 //! ```text
 //! block   contents | u8 compression | u32 checksum
-//! footer  u8 checksum type | u32 magic | u32 checksum | u32 salt | u32 metaindex size | 24 zeros | u32 version | u64 magic
+//! footer  u8 checksum type | u32 magic | u32 checksum | u32 salt | u32 metaindex size | 24 zeros
+//!         | u32 version | u64 magic
 //! ```
 
 use bytes::Buf as _;
@@ -20,12 +21,13 @@ const FOOTER_BYTES: u64 = 53;
 const TRAILER_BYTES: u64 = 5;
 const UNCOMPRESSED: u8 = 0;
 const LZ4: u8 = 4;
-/// Bounds the memory used for a crafted file. Real blocks hold some KiB, or a single row.
+/// The maximum block size. It prevents a malicious file from causing huge allocations. A legitimate block holds a few
+/// KiB of data or a single key-value pair.
 const BLOCK_BYTES_MAX: u64 = 128 << 20;
-/// The high bits of a block's restart count are flags.
+/// The mask that removes the flags from the high bits of a block's restart count.
 const RESTART_COUNT_MASK: u32 = (1 << 28) - 1;
 
-/// The position of a block, including its trailer.
+/// The byte range of a block, including its trailer.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Handle {
     offset: u64,
@@ -34,11 +36,11 @@ struct Handle {
 
 /// The blocks of a table that remain to be verified.
 pub(super) struct Layout {
-    /// A per-file value that is mixed into every checksum, with the block's offset.
+    /// A per-file value that is mixed into every block checksum, together with the block's offset.
     salt: u32,
-    /// In descending order of offset.
+    /// The remaining blocks, in descending order of offset.
     blocks: Vec<Handle>,
-    /// Bytes of the file that no known block covers.
+    /// The number of bytes in the file that do not belong to any known block.
     unassigned_bytes: u64,
 }
 
@@ -66,7 +68,7 @@ impl Layout {
         Ok(layout)
     }
 
-    /// Verifies the next block, or the footer.
+    /// Verifies the next block, or the footer if no blocks remain.
     pub fn verify_next(&mut self, input: &mut Input) -> Result<(), VerifyErrorKind> {
         let offset = input.offset();
         match self.blocks.pop() {
@@ -76,7 +78,8 @@ impl Layout {
         }
     }
 
-    /// Adds a block, and the `depth` levels of blocks that it indexes.
+    /// Adds a block to the list of blocks to verify. For an index block, also adds the blocks that it references, up to
+    /// `depth` levels deep.
     fn add(&mut self, input: &Input, block: Handle, depth: u8) -> Result<(), VerifyErrorKind> {
         if block.length > self.unassigned_bytes.min(BLOCK_BYTES_MAX) {
             return Err(Unsupported);
@@ -102,7 +105,7 @@ impl Layout {
         }
     }
 
-    /// Returns the block without its checksum.
+    /// Verifies a block's checksum, and returns the block with the checksum removed.
     fn verify_block<'a>(&self, block: &'a [u8], offset: u64) -> Result<&'a [u8], VerifyErrorKind> {
         let (covered, expected) = block.split_last_chunk().ok_or(Unsupported)?;
         ensure(checksum(covered, self.salt, offset) == u32::from_le_bytes(*expected), "table block", offset)?;
@@ -110,7 +113,7 @@ impl Layout {
     }
 }
 
-/// Returns the salt and the length of the metaindex block.
+/// Verifies the footer of an SST file. Returns the file's checksum salt and the length of its metaindex block.
 fn verify_footer(footer: &[u8], offset: u64) -> Result<(u32, u64), VerifyErrorKind> {
     let mut fields = &footer[5..];
     let (expected, salt, metaindex_size) = (fields.get_u32_le(), fields.get_u32_le(), fields.get_u32_le());
@@ -120,7 +123,7 @@ fn verify_footer(footer: &[u8], offset: u64) -> Result<(u32, u64), VerifyErrorKi
     Ok((salt, u64::from(metaindex_size) + TRAILER_BYTES))
 }
 
-/// Computes a block checksum. The format mixes the last byte in separately.
+/// Computes a block checksum in the same way as RocksDB, which processes the last byte separately from the rest.
 fn checksum(bytes: &[u8], salt: u32, offset: u64) -> u32 {
     let Some((last, rest)) = bytes.split_last() else { return 0 };
     let hash = XxHash3_64::oneshot(rest) as u32 ^ u32::from(*last).wrapping_mul(0x6b90_83d9);
@@ -132,10 +135,12 @@ fn decompress(mut compressed: &[u8]) -> Option<Vec<u8>> {
     lz4_flex::block::decompress(compressed, length as usize).ok()
 }
 
-/// Parses a block whose values are handles and whose restart interval is 1, so that no entry is delta-encoded.
+/// Parses an index block into keys and block positions. The block's restart interval must be 1, which means that no
+/// entry is delta-encoded.
 ///
-/// An entry is `shared key length (0) | key length | value length (metaindex only) | key | offset | size`, all varints but the key.
-/// The entries are followed by their `u32` offsets and by their `u32` count.
+/// An entry is `shared key length (0) | key length | value length (metaindex only) | key | offset | size`. Every field
+/// except the key is a varint. The block ends with the offset of each entry and the number of entries, all as `u32`
+/// values.
 fn entries(block: &[u8], has_value_lengths: bool) -> Option<Vec<(&[u8], Handle)>> {
     let (body, count) = block.split_last_chunk()?;
     let count = (u32::from_le_bytes(*count) & RESTART_COUNT_MASK) as usize;

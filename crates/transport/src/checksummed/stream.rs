@@ -1,7 +1,7 @@
 //! A byte stream framed as records: `u32 length | u32 !length | u32 CRC-32 | payload`, little-endian.
 //!
-//! The length has its own check, because a reader would otherwise wait for bytes that never come. The CRC covers all payloads
-//! so far, so it also detects lost, repeated and reordered records.
+//! The length is checked separately, because a corrupt length could make the reader wait forever. The CRC covers all
+//! payloads sent so far, so it also detects lost, repeated and reordered records.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -11,26 +11,29 @@ use crc32fast::Hasher;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 const HEADER_BYTES: usize = 12;
-/// Fits the largest HTTP/2 frame between nodes, with its header.
+/// The maximum payload size of a record. It is enough for the largest HTTP/2 frame that nodes send, including the frame
+/// header.
 const PAYLOAD_BYTES_MAX: usize = 257 << 10;
 const BUFFER_BYTES_MIN: usize = 4 << 10;
 const SLICES_MAX: usize = 8;
 
-/// Records a checksum mismatch, and returns the error for the reader.
+/// A callback that records a checksum mismatch and creates the error to return to the reader.
 pub(super) type OnMismatch = Box<dyn Fn() -> io::Error + Send + Sync>;
 
-/// A stream that yields only verified bytes.
+/// A stream that verifies checksums before returning data to the reader.
 pub(super) struct ChecksummedStream<S> {
     inner: S,
     on_mismatch: OnMismatch,
     received_crc: Hasher,
-    /// `buffer[start..verified]` is payload for the reader; `buffer[verified..end]` is not yet verified.
+    /// The read buffer. `buffer[start..verified]` is verified payload that is ready to be read, and
+    /// `buffer[verified..end]` is not yet verified.
     buffer: Vec<u8>,
     start: usize,
     verified: usize,
     end: usize,
     sent_crc: Hasher,
-    /// The part of the last record that `inner` did not accept at once, of which `backlog_sent` bytes have been sent since.
+    /// The bytes that were left over when the last record was only partially written to `inner`. The first
+    /// `backlog_sent` of these bytes have since been sent.
     backlog: Vec<u8>,
     backlog_sent: usize,
 }
@@ -51,7 +54,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> ChecksummedStream<S> {
         }
     }
 
-    /// Verifies the next record if it is complete. Otherwise returns the number of bytes that it occupies, at least.
+    /// Verifies the next record if it has been fully received. Otherwise, returns a lower bound on the record's size in
+    /// bytes.
     fn verify_record(&mut self) -> io::Result<Option<usize>> {
         let unverified = &self.buffer[self.verified..self.end];
         let [length, complement, expected, ..] = *unverified.as_chunks().0 else { return Ok(Some(HEADER_BYTES)) };
@@ -70,13 +74,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin> ChecksummedStream<S> {
         Ok(None)
     }
 
-    /// Reads more of a record of `record_bytes`. Returns the number of bytes read.
+    /// Reads more data for the current record, whose total size is `record_bytes`. Returns the number of bytes read.
     fn poll_fill(&mut self, context: &mut Context<'_>, record_bytes: usize) -> Poll<io::Result<usize>> {
         if self.verified > 0 {
             self.buffer.copy_within(self.verified..self.end, 0);
             (self.start, self.verified, self.end) = (0, 0, self.end - self.verified);
         }
-        // Reading little beyond a known record keeps the move above short.
+        // Limit read-ahead past the current record, because the extra bytes may have to be moved to the front of the
+        // buffer.
         let limit = if record_bytes > HEADER_BYTES { record_bytes + BUFFER_BYTES_MIN } else { self.buffer.len() };
         if self.buffer.len() < limit {
             self.buffer.resize(limit, 0);

@@ -1,4 +1,4 @@
-//! The files: certificate, key and authority, in PEM.
+//! Loads certificates, keys and CAs from PEM files.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -16,41 +16,52 @@ use x509_cert::Certificate;
 use x509_cert::der::Decode;
 use x509_cert::der::oid::db::rfc4519::COMMON_NAME;
 
-use super::Material;
 use crate::CertificateName;
 
-/// What gRPC is negotiated as.
+/// The ALPN protocol ID that gRPC uses.
 const PROTOCOL: &[u8] = b"h2";
 
-/// Where certificates and keys are, in PEM.
+/// The paths of the PEM files that contain certificates and keys.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TlsFiles {
-    /// The own certificate, followed by those between it and its authority, and its private key. To listen one needs both.
+    /// The local certificate chain (leaf first, then intermediates) and its private key. Required for listening.
     pub identity: Option<(PathBuf, PathBuf)>,
-    /// The authorities of the others' certificates. A listener with it wants a certificate of all who come; one without it
-    /// takes everybody. Who dials without it trusts the authorities that the operating system does.
+    /// The CA certificates used to verify peers. If set, a listener requires client certificates. If unset, a listener
+    /// accepts all clients, and a client trusts the operating system's CAs.
     pub authority: Option<PathBuf>,
 }
 
-/// Files that are of no use.
+/// An error from loading TLS files.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
-    /// It is not there, or not readable.
+    /// A file is missing or unreadable.
     #[error("{}: {source}", file.display())]
     Read {
-        /// Which.
+        /// The path of the file.
         file: PathBuf,
-        /// Why.
+        /// The underlying I/O error.
         source: io::Error,
     },
-    /// It does not hold what it should.
+    /// A file has invalid contents.
     #[error("{}: {problem}", file.display())]
     Content {
-        /// Which.
+        /// The path of the file.
         file: PathBuf,
-        /// What is wrong.
+        /// A description of the problem.
         problem: String,
     },
+}
+
+/// The TLS configuration, which is rebuilt whenever the PEM files are reloaded.
+pub(super) struct Material {
+    /// The raw file contents, used to detect changes.
+    pub contents: Vec<Vec<u8>>,
+    /// The server configuration, or `None` if there is no local certificate.
+    pub server: Option<Arc<ServerConfig>>,
+    /// The verifier for client certificates, or `None` if clients do not have to present a certificate.
+    pub clients: Option<Arc<dyn ClientCertVerifier>>,
+    pub client: Arc<ClientConfig>,
+    pub expires_at_unix: Option<i64>,
 }
 
 impl TlsFiles {
@@ -58,7 +69,7 @@ impl TlsFiles {
         self.build(self.read()?)
     }
 
-    /// The contents of all files, in the order of [`Self::paths`].
+    /// Reads all files, in the order of [`Self::paths`].
     pub(super) fn read(&self) -> Result<Vec<Vec<u8>>, TlsError> {
         let read = |file: &Path| std::fs::read(file).map_err(|source| TlsError::Read { file: file.to_owned(), source });
         self.paths().map(read).collect()
@@ -83,19 +94,15 @@ impl TlsFiles {
             (Some(identity), Some(authorities)) => Some(identity.clients(&provider, authorities.clone())?),
             _ => None,
         };
-        let server = match &identity {
-            Some(identity) => Some(identity.server(&provider, clients.clone())?),
-            None => None,
-        };
+        let server = identity.as_ref().map(|identity| identity.server(&provider, clients.clone())).transpose()?;
         let client = client(&provider, identity.as_ref(), authorities)?;
         let expires_at_unix = identity.as_ref().map(|identity| identity.expires_at_unix);
         Ok(Material { contents, server: server.map(Arc::new), clients, client: Arc::new(client), expires_at_unix })
     }
 }
 
-/// Whom a certificate names by the common name of its subject (RFC 5280, section 4.1.2.6). One with several names nobody: which of them
-/// counts would be every reader's own business.
-pub(super) fn named_in(certificate: &CertificateDer<'_>) -> Option<CertificateName> {
+/// Returns the subject's common name (RFC 5280, section 4.1.2.6), or `None` if the subject does not have exactly one.
+pub(super) fn common_name(certificate: &CertificateDer<'_>) -> Option<CertificateName> {
     let certificate = Certificate::from_der(certificate).ok()?;
     let subject = certificate.tbs_certificate().subject();
     if subject.iter().filter(|attribute| attribute.oid == COMMON_NAME).count() != 1 {
@@ -105,13 +112,13 @@ pub(super) fn named_in(certificate: &CertificateDer<'_>) -> Option<CertificateNa
     Some(CertificateName { name, until: certificate.tbs_certificate().validity().not_after.to_system_time() })
 }
 
-/// When a certificate ends.
-pub(super) fn end_of(certificate: &CertificateDer<'_>) -> Option<SystemTime> {
+/// Returns a certificate's expiry time.
+pub(super) fn expiry(certificate: &CertificateDer<'_>) -> Option<SystemTime> {
     Some(Certificate::from_der(certificate).ok()?.tbs_certificate().validity().not_after.to_system_time())
 }
 
-/// True if the certificate is good for one of these hosts, as it would have to be if that were dialled. With no hosts any is.
-pub(super) fn names_any(certificate: Option<&CertificateDer<'_>>, hosts: &[String]) -> bool {
+/// Returns true if the certificate is valid for at least one of `hosts`, or if `hosts` is empty.
+pub(super) fn matches_any_host(certificate: Option<&CertificateDer<'_>>, hosts: &[String]) -> bool {
     let certificate = certificate.and_then(|certificate| ParsedCertificate::try_from(certificate).ok());
     let is_named = |host: &String| {
         let name = ServerName::try_from(host.as_str()).ok();
@@ -120,7 +127,7 @@ pub(super) fn names_any(certificate: Option<&CertificateDer<'_>>, hosts: &[Strin
     hosts.is_empty() || hosts.iter().any(is_named)
 }
 
-/// Who one is.
+/// The local certificate chain and private key.
 struct Identity {
     certificate_file: PathBuf,
     key_file: PathBuf,
@@ -147,7 +154,7 @@ impl Identity {
         })
     }
 
-    /// Who looks at the certificates of those who connect.
+    /// Builds the verifier for client certificates.
     fn clients(
         &self,
         provider: &Arc<CryptoProvider>,
@@ -204,7 +211,7 @@ fn client(
     Ok(config)
 }
 
-/// Those that the operating system trusts; what is not readable among them is left out.
+/// Loads the operating system's trusted CAs, skipping any that are unreadable.
 fn system_authorities() -> Arc<RootCertStore> {
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
@@ -214,17 +221,17 @@ fn system_authorities() -> Arc<RootCertStore> {
 fn authorities(file: &Path, pem: &[u8]) -> Result<Arc<RootCertStore>, TlsError> {
     let mut roots = RootCertStore::empty();
     for certificate in certificates(file, pem)? {
-        roots.add(certificate).map_err(|error| content(file, format!("not an authority's certificate: {error}")))?;
+        roots.add(certificate).map_err(|error| content(file, format!("invalid CA certificate: {error}")))?;
     }
     Ok(Arc::new(roots))
 }
 
-/// At least one.
+/// Parses the certificates in a PEM file. Fails if there are none.
 fn certificates(file: &Path, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
-    let found = found.map_err(|error| content(file, format!("not readable as PEM: {error}")))?;
+    let found = found.map_err(|error| content(file, format!("invalid PEM: {error}")))?;
     if found.is_empty() {
-        return Err(content(file, "there is no certificate in it".to_owned()));
+        return Err(content(file, "the file contains no certificate".to_owned()));
     }
     Ok(found)
 }

@@ -7,7 +7,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use super::*;
 use crate::Tcp;
 
-/// An authority, and the files of what it has signed.
+/// A test CA that issues certificate files.
 struct Authority {
     issuer: Issuer<'static, KeyPair>,
     pem: String,
@@ -22,7 +22,7 @@ impl Authority {
         Authority { issuer: Issuer::new(parameters, key), pem }
     }
 
-    /// Writes `ca.pem`, and `cert.pem` with `key.pem` for this name.
+    /// Writes `ca.pem`, plus a `cert.pem` and `key.pem` issued for `name`.
     fn sign(&self, name: &str, directory: &Path) -> TlsFiles {
         let key = KeyPair::generate().unwrap();
         let certificate = CertificateParams::new([name.to_owned()]).unwrap().signed_by(&key, &self.issuer).unwrap();
@@ -35,7 +35,7 @@ impl Authority {
     }
 }
 
-/// Listens, answers whatever comes with the same, and says where.
+/// Starts an echo server and returns its address.
 async fn echo(transport: &dyn Transport) -> String {
     let port = dwell_local_cluster::free_ports(1).unwrap()[0];
     let address = (std::net::Ipv4Addr::LOCALHOST, port).into();
@@ -57,7 +57,7 @@ async fn ask(transport: &dyn Transport, address: &str) -> io::Result<u8> {
 }
 
 #[tokio::test]
-async fn those_of_one_authority_understand_each_other_and_others_do_not() {
+async fn only_peers_with_the_same_ca_connect() {
     let directory = tempfile::tempdir().unwrap();
     let (ours, others) = (Authority::new(), Authority::new());
     let server = Tls::open(ours.sign("127.0.0.1", &directory.path().join("a"))).unwrap();
@@ -65,20 +65,20 @@ async fn those_of_one_authority_understand_each_other_and_others_do_not() {
     let friend = Tls::open(ours.sign("b", &directory.path().join("b"))).unwrap();
     assert_eq!(ask(&friend, &address).await.unwrap(), b'x');
 
-    // It trusts the server, and is not trusted.
+    // This client trusts the server, but the server does not trust the client.
     let mut files = others.sign("c", &directory.path().join("c"));
     files.authority.clone_from(&server.files.authority);
     assert!(ask(&Tls::open(files).unwrap(), &address).await.is_err());
-    // It has no certificate.
+    // This client has no certificate.
     let nameless = TlsFiles { identity: None, authority: server.files.authority.clone() };
     assert!(ask(&Tls::open(nameless).unwrap(), &address).await.is_err());
-    // It does not trust the server.
+    // This client does not trust the server.
     let stranger = Tls::open(others.sign("d", &directory.path().join("d"))).unwrap();
     assert!(ask(&stranger, &address).await.is_err());
 }
 
 #[tokio::test]
-async fn a_certificate_must_name_the_host_that_is_dialled_or_the_name_that_is_asked_for() {
+async fn a_certificate_must_match_the_dialed_host_or_the_server_name_override() {
     let directory = tempfile::tempdir().unwrap();
     let authority = Authority::new();
     let server = Tls::open(authority.sign("dwell.example", &directory.path().join("a"))).unwrap();
@@ -89,19 +89,19 @@ async fn a_certificate_must_name_the_host_that_is_dialled_or_the_name_that_is_as
 }
 
 #[tokio::test]
-async fn who_listens_may_take_only_those_whose_certificate_names_a_known_host() {
+async fn a_listener_can_require_a_known_host() {
     let directory = tempfile::tempdir().unwrap();
     let authority = Authority::new();
     let known = Arc::new(parking_lot::Mutex::new(vec!["node-1".to_owned(), "node-2".to_owned()]));
     let hosts = known.clone();
     let server = Tls::open(authority.sign("127.0.0.1", &directory.path().join("a"))).unwrap();
-    let address = echo(&server.only_from(Arc::new(move || hosts.lock().clone()))).await;
+    let address = echo(&server.with_known_hosts(Arc::new(move || hosts.lock().clone()))).await;
     let node = Tls::open(authority.sign("node-2", &directory.path().join("b"))).unwrap();
     let client = Tls::open(authority.sign("ada", &directory.path().join("c"))).unwrap();
     assert_eq!(ask(&node, &address).await.unwrap(), b'x');
     assert!(ask(&client, &address).await.is_err());
     known.lock().clear();
-    assert_eq!(ask(&client, &address).await.unwrap(), b'x', "nobody is known yet");
+    assert_eq!(ask(&client, &address).await.unwrap(), b'x', "an empty host list should accept any host");
 }
 
 #[tokio::test]
@@ -117,7 +117,7 @@ async fn new_files_are_used_for_new_connections_and_bad_ones_are_not() {
 
     std::fs::write(directory.path().join("a/cert.pem"), "not a certificate").unwrap();
     let error = server.reload().unwrap_err().to_string();
-    assert!(error.contains("a/cert.pem: there is no certificate in it"), "{error}");
+    assert!(error.contains("a/cert.pem: the file contains no certificate"), "{error}");
     assert!(ask(&of_old, &address).await.is_ok());
 
     new.sign("127.0.0.1", &directory.path().join("a"));
@@ -127,7 +127,7 @@ async fn new_files_are_used_for_new_connections_and_bad_ones_are_not() {
 }
 
 #[tokio::test]
-async fn a_connection_ends_when_its_authority_is_taken_out_and_others_go_on() {
+async fn removing_a_ca_closes_only_its_connections() {
     let directory = tempfile::tempdir().unwrap();
     let (old, new) = (Authority::new(), Authority::new());
     let files = new.sign("127.0.0.1", &directory.path().join("a"));
@@ -140,26 +140,27 @@ async fn a_connection_ends_when_its_authority_is_taken_out_and_others_go_on() {
         let files = authority.sign(name, &directory.path().join(name));
         std::fs::write(files.authority.as_ref().unwrap(), &new.pem).unwrap();
         let mut connection = Tls::open(files).unwrap().connect(address.clone()).await.unwrap();
-        // Who says less is thrown out in any case.
-        connection.write_all(&[0; crate::PREFACE_BYTES]).await.unwrap();
+        // Send as many bytes as an HTTP/2 preface, so that the preface timeout does not close the connection.
+        connection.write_all(&[0; crate::connection::PREFACE_BYTES]).await.unwrap();
         connection.flush().await.unwrap();
-        connection.read_exact(&mut [0; crate::PREFACE_BYTES]).await.unwrap();
+        connection.read_exact(&mut [0; crate::connection::PREFACE_BYTES]).await.unwrap();
         connections.push(connection);
     }
-    let [ends, goes_on] = &mut connections[..] else { panic!("there are two") };
+    let [untrusted, trusted] = &mut connections[..] else { panic!("expected two connections") };
     std::fs::write(&authorities, &new.pem).unwrap();
     assert!(server.reload().unwrap());
-    assert!(tokio::time::timeout(Duration::from_secs(30), ends.read_u8()).await.expect("it ends").is_err());
-    goes_on.write_all(b"x").await.unwrap();
-    goes_on.flush().await.unwrap();
-    assert_eq!(goes_on.read_u8().await.unwrap(), b'x');
+    let read = tokio::time::timeout(Duration::from_secs(30), untrusted.read_u8()).await;
+    assert!(read.expect("the untrusted connection should close").is_err());
+    trusted.write_all(b"x").await.unwrap();
+    trusted.flush().await.unwrap();
+    assert_eq!(trusted.read_u8().await.unwrap(), b'x');
 }
 
 #[tokio::test]
-async fn who_speaks_tls_to_a_plain_port_or_not_to_one_of_tls_is_told_so() {
+async fn a_tls_mismatch_is_reported_in_both_directions() {
     let directory = tempfile::tempdir().unwrap();
     let tls = Tls::open(Authority::new().sign("127.0.0.1", directory.path())).unwrap();
-    // As an HTTP/2 server, it speaks first.
+    // The test server sends its preface first, like a real HTTP/2 server.
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let plain = listener.local_addr().unwrap().to_string();
     tokio::spawn(async move {
@@ -179,7 +180,7 @@ async fn who_speaks_tls_to_a_plain_port_or_not_to_one_of_tls_is_told_so() {
 }
 
 #[tokio::test]
-async fn a_key_of_another_certificate_is_refused_with_both_names() {
+async fn a_mismatched_key_error_names_both_files() {
     let directory = tempfile::tempdir().unwrap();
     let authority = Authority::new();
     let (a, b) = (authority.sign("a", &directory.path().join("a")), authority.sign("b", &directory.path().join("b")));
@@ -189,12 +190,12 @@ async fn a_key_of_another_certificate_is_refused_with_both_names() {
 }
 
 #[test]
-fn the_host_is_what_stands_before_the_port() {
+fn host_of_strips_the_port() {
     assert_eq!(["a.b:1", "[::1]:2", "10.0.0.1:3"].map(host_of), ["a.b", "::1", "10.0.0.1"]);
 }
 
 #[tokio::test]
-async fn who_speaks_does_not_wait_for_those_who_say_nothing_nor_for_another_address_that_does_not_go_on() {
+async fn stalled_handshakes_do_not_block_others() {
     let directory = tempfile::tempdir().unwrap();
     let tls = Tls::open(Authority::new().sign("127.0.0.1", directory.path())).unwrap();
     for (host, said) in [(1, &[][..]), (2, &[accept::HANDSHAKE])] {
@@ -209,34 +210,34 @@ async fn who_speaks_does_not_wait_for_those_who_say_nothing_nor_for_another_addr
         }
         assert_eq!(ask(&tls, &address).await.unwrap(), b'x');
         let first = slow[0].try_read(&mut [0]);
-        assert_eq!(first.unwrap_err().kind(), ErrorKind::WouldBlock, "none of them had to go first");
+        assert_eq!(first.unwrap_err().kind(), ErrorKind::WouldBlock, "the stalled connections should still be open");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn trust_is_lost_when_a_certificate_has_ended_though_no_file_changes() {
+async fn certificate_expiry_is_detected_without_a_reload() {
     let (directory, authority) = (tempfile::tempdir().unwrap(), Authority::new());
     let tls = Tls::open(authority.sign("127.0.0.1", directory.path())).unwrap();
     for (last_year, has_ended) in [(2000, true), (3000, false)] {
         let mut parameters = CertificateParams::default();
         parameters.not_after = rcgen::date_time_ymd(last_year, 12, 31);
         let certificate = parameters.signed_by(&KeyPair::generate().unwrap(), &authority.issuer).unwrap();
-        let lost = trust::lost(vec![certificate.der().clone()], tls.current.subscribe());
-        assert_eq!(tokio::time::timeout(Duration::from_secs(3600), lost).await.is_ok(), has_ended);
+        let until_untrusted = trust::until_untrusted(vec![certificate.der().clone()], tls.acceptor.current.subscribe());
+        assert_eq!(tokio::time::timeout(Duration::from_secs(3600), until_untrusted).await.is_ok(), has_ended);
     }
 }
 
 #[test]
-fn a_certificate_with_two_common_names_names_nobody() {
+fn a_certificate_with_two_common_names_has_no_identity() {
     let named = |second: bool| {
         let mut parameters = CertificateParams::default();
         parameters.distinguished_name.push(rcgen::DnType::CommonName, "ada");
         if second {
-            // The same by its number, which rcgen takes for another.
+            // Add a second common name. Specify it by OID, so that rcgen does not overwrite the first common name.
             parameters.distinguished_name.push(rcgen::DnType::CustomDnType(vec![2, 5, 4, 3]), "bob");
         }
         let certificate = parameters.self_signed(&KeyPair::generate().unwrap()).unwrap();
-        files::named_in(certificate.der()).map(|named| named.name)
+        files::common_name(certificate.der()).map(|named| named.name)
     };
     assert_eq!([named(false), named(true)], [Some("ada".to_owned()), None]);
 }

@@ -1,0 +1,268 @@
+//! Cluster bootstrap: all initial members form the cluster together, and only while none of them has data.
+//!
+//! A node with an empty disk cannot determine whether it is new or has lost its data. If two of three nodes lose their
+//! disks, they still form a majority of the initial members. Under Raft's rules alone, they could elect a leader and
+//! start a new, empty cluster while the third node still holds the old cluster's data. Two rules prevent this. A node
+//! writes the initial membership only after all other initial members have reported that they have no data, and a node
+//! without a log does not vote ([`crate::identity`]).
+//!
+//! # Correctness
+//!
+//! Each process generates a random nonce and announces it as long as its log holds nothing beyond the initial
+//! membership. A bootstrapping node polls all other initial members in rounds, and proceeds when two consecutive rounds
+//! return the same nonces. This proves that at some instant between the two rounds, all of these processes were running
+//! and none had data. If anything had been committed earlier, no initial member still held it.
+//!
+//! A node persists the initial membership before it grants or requests votes. If it is stopped partway through the
+//! bootstrap, it resumes under Raft's normal rules, regardless of the others' progress. If it loses its disk, it
+//! restarts this protocol and finds that the others have data. (If they have none, nothing was committed, and they
+//! bootstrap the cluster again.)
+//!
+//! One limitation remains: if all initial members lose their disks at the same time, they bootstrap a new cluster,
+//! because none of them has any record of the old one.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dwell_proto::peer::AnnounceRequest;
+use futures::future::join_all;
+use openraft::errors::{InitializeError, RaftError};
+use parking_lot::Mutex;
+use tokio::time::Instant;
+use tonic::Code;
+
+use crate::identity::ClusterId;
+use crate::peer::PeerNetwork;
+use crate::peer::announcements::{Announcement, Announcements, fetch_announcement};
+use crate::raft::handle::Raft;
+use crate::runtime::tasks::TaskScope;
+use crate::types::{NodeAddress, NodeId, TypeConfig};
+
+/// The pause between polling rounds.
+const INTERVAL: Duration = Duration::from_millis(50);
+/// The time to wait before logging a warning that the bootstrap is blocked. It is long enough for nodes that start
+/// together to finish bootstrapping.
+const WARNING_DELAY: Duration = Duration::from_secs(2);
+/// The interval between repeated warnings that the bootstrap is blocked.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+
+/// The reason why the bootstrap cannot proceed yet.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum BootstrapBlocker {
+    /// The request was rejected by an initial member that already has data or is not the expected node.
+    #[error("cannot bootstrap a cluster from an empty disk: another initial member rejected the request: {0}")]
+    Refused(String),
+    /// Another initial member already belongs to a cluster. Some Dwell versions report this by responding with their
+    /// cluster ID instead of rejecting the bootstrap request.
+    #[error(
+        "cannot bootstrap a cluster from an empty disk: node {node_id} already has data from cluster \
+         {}", ClusterId(*.cluster_id)
+    )]
+    Formed {
+        /// The node that has data.
+        node_id: NodeId,
+        /// The cluster that the data belongs to.
+        cluster_id: u64,
+    },
+    /// Another initial member has a log but no cluster ID, or cannot report whether it has data.
+    #[error(
+        "cannot bootstrap a cluster from an empty disk: node {0} already has data, or its Dwell version is too old to \
+         support this check"
+    )]
+    HasLog(NodeId),
+    /// Some initial members are unreachable and may have data.
+    #[error(
+        "cannot bootstrap a cluster from an empty disk: all initial members must be reachable, but nodes {0:?} are not \
+         responding"
+    )]
+    Unreachable(Vec<NodeId>),
+}
+
+/// One node's side of the cluster bootstrap protocol.
+#[derive(Clone)]
+pub struct Bootstrap {
+    raft: Raft,
+    network: PeerNetwork,
+    announcements: Announcements,
+    node_id: NodeId,
+    blocker: Arc<Mutex<Option<BootstrapBlocker>>>,
+}
+
+impl Bootstrap {
+    pub(crate) fn new(raft: Raft, network: PeerNetwork, announcements: Announcements) -> Self {
+        Self { node_id: *raft.node_id(), blocker: Arc::default(), raft, network, announcements }
+    }
+
+    /// Returns the reason why the bootstrap is blocked, or `None` if it is not blocked.
+    pub fn blocker(&self) -> Option<BootstrapBlocker> {
+        self.blocker.lock().clone()
+    }
+
+    /// Bootstraps the cluster, unless this node already has a Raft log. Bootstrapping completes immediately if this
+    /// node is the only member. Otherwise, it continues in the background.
+    pub(crate) async fn start(
+        &self,
+        tasks: &TaskScope,
+        members: BTreeMap<NodeId, NodeAddress>,
+    ) -> Result<(), BootstrapError> {
+        let initialized = self.raft.is_initialized().await?;
+        if initialized || members.is_empty() {
+            return Ok(());
+        }
+        if members.keys().any(|node_id| *node_id != self.node_id) {
+            tasks.spawn(self.clone().agree(members));
+            return Ok(());
+        }
+        self.initialize(members).await
+    }
+
+    /// Polls the other initial members until two consecutive rounds confirm that none of them has data. Stops early if
+    /// a leader contacts this node or Raft shuts down.
+    async fn agree(self, members: BTreeMap<NodeId, NodeAddress>) {
+        let mut before = None;
+        let mut blocked: Option<(BootstrapBlocker, Instant)> = None;
+        while self.raft.is_initialized().await.is_ok_and(|initialized| !initialized) {
+            let response = self.poll_peers(&members).await;
+            let now = evaluate(&response);
+            match &now {
+                Ok(numbers) if before.as_ref() == Some(numbers) => {
+                    match self.initialize(members).await {
+                        Ok(()) => {
+                            tracing::info!("cluster bootstrapped: all initial members are reachable and have no data")
+                        }
+                        Err(error) => tracing::error!(%error, "cluster bootstrap failed"),
+                    }
+                    // Record the command format version that each member supports. The first leader needs this
+                    // information before it can write a log entry.
+                    for (node_id, announcement) in
+                        response.into_iter().filter_map(|(id, response)| Some((id, response.ok()?)))
+                    {
+                        self.announcements.record(node_id, announcement);
+                    }
+                    break;
+                }
+                Ok(_) => {}
+                Err(blocker) => warn_if_persistent(&mut blocked, blocker),
+            }
+            *self.blocker.lock() = now.as_ref().err().cloned();
+            before = now.ok();
+            tokio::time::sleep(INTERVAL).await;
+        }
+        *self.blocker.lock() = None;
+    }
+
+    async fn poll_peers(&self, members: &BTreeMap<NodeId, NodeAddress>) -> BTreeMap<NodeId, PollResult> {
+        let others = members.iter().filter(|(node_id, _)| **node_id != self.node_id);
+        let asked =
+            others.map(|(node_id, address)| {
+                let request = AnnounceRequest { route: Some(self.network.route_to(*node_id)), bootstraps: true };
+                let (node_id, address, links) = (*node_id, address.peer.clone(), self.network.links().clone());
+                async move {
+                    (node_id, fetch_announcement(&links, &address, request).await.map(|answer| answer.announcement))
+                }
+            });
+        join_all(asked).await.into_iter().collect()
+    }
+
+    /// Writes the initial membership. Every initial member writes the same member list. This is safe because openraft
+    /// ensures that only one member becomes the leader.
+    async fn initialize(&self, members: BTreeMap<NodeId, NodeAddress>) -> Result<(), BootstrapError> {
+        self.network.identity().bootstraps(true);
+        let initialized = self.raft.initialize(members).await;
+        self.network.identity().bootstraps(initialized.is_ok());
+        match initialized {
+            // `NotAllowed` means that a leader has already contacted this node, so there is nothing left to initialize.
+            Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
+}
+
+type BootstrapError = RaftError<TypeConfig, InitializeError<TypeConfig>>;
+
+/// The result of polling another initial member for its version and state.
+type PollResult = Result<Announcement, tonic::Status>;
+
+/// Periodically logs why the bootstrap is blocked, for as long as the same cause persists.
+fn warn_if_persistent(blocked: &mut Option<(BootstrapBlocker, Instant)>, blocker: &BootstrapBlocker) {
+    match blocked {
+        Some((previous, since)) if previous == blocker => {
+            if since.elapsed() >= WARNING_DELAY {
+                tracing::warn!(%blocker, "cluster bootstrap is blocked");
+                *since += WARNING_INTERVAL;
+            }
+        }
+        _ => *blocked = Some((blocker.clone(), Instant::now())),
+    }
+}
+
+/// Checks that all other initial members have reported that they hold no data. Returns their bootstrap nonces.
+fn evaluate(response: &BTreeMap<NodeId, PollResult>) -> Result<BTreeMap<NodeId, u64>, BootstrapBlocker> {
+    let mut numbers = BTreeMap::new();
+    let mut unreachable = Vec::new();
+    let mut begun = None;
+    for (node_id, response) in response {
+        match response {
+            Ok(Announcement { cluster_id: Some(cluster_id), .. }) => {
+                return Err(BootstrapBlocker::Formed { node_id: *node_id, cluster_id: *cluster_id });
+            }
+            Ok(Announcement { bootstrap: Some(number), .. }) => drop(numbers.insert(*node_id, *number)),
+            Ok(_) => begun = begun.or(Some(*node_id)),
+            Err(status) if status.code() == Code::FailedPrecondition => {
+                return Err(BootstrapBlocker::Refused(status.message().to_owned()));
+            }
+            Err(_) => unreachable.push(*node_id),
+        }
+    }
+    match begun {
+        Some(node_id) => Err(BootstrapBlocker::HasLog(node_id)),
+        None if !unreachable.is_empty() => Err(BootstrapBlocker::Unreachable(unreachable)),
+        None => Ok(numbers),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tonic::Status;
+
+    use super::*;
+
+    fn response(cluster_id: Option<u64>, bootstrap: Option<u64>) -> PollResult {
+        Ok(Announcement { cluster_id, bootstrap, ..Announcement::default() })
+    }
+
+    fn of<const N: usize>(all: [PollResult; N]) -> Result<BTreeMap<NodeId, u64>, BootstrapBlocker> {
+        evaluate(&(2..).zip(all).collect())
+    }
+
+    #[test]
+    fn bootstrap_proceeds_when_no_member_has_data() {
+        assert_eq!(of([response(None, Some(7)), response(None, Some(8))]), Ok([(2, 7), (3, 8)].into()));
+        let unreachable = || Err(Status::unavailable("refused"));
+        assert_eq!(of([response(None, Some(7)), unreachable()]), Err(BootstrapBlocker::Unreachable(vec![3])));
+        assert_eq!(of([unreachable(), unreachable()]), Err(BootstrapBlocker::Unreachable(vec![2, 3])));
+    }
+
+    #[test]
+    fn one_member_with_data_prevents_bootstrap() {
+        let formed = BootstrapBlocker::Formed { node_id: 3, cluster_id: 9 };
+        assert_eq!(of([response(None, Some(7)), response(Some(9), None)]), Err(formed));
+        assert_eq!(of([response(None, None), Err(Status::unavailable("refused"))]), Err(BootstrapBlocker::HasLog(2)));
+        let refused = of([Err(Status::unavailable("late")), Err(Status::failed_precondition("the cluster exists"))]);
+        assert!(refused.unwrap_err().to_string().ends_with("rejected the request: the cluster exists"));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_persistent_blocker_is_logged_periodically() {
+        let mut blocked = None;
+        let blocker = BootstrapBlocker::Unreachable(vec![2]);
+        warn_if_persistent(&mut blocked, &blocker);
+        let begun = blocked.clone();
+        warn_if_persistent(&mut blocked, &blocker);
+        assert_eq!(blocked, begun, "the blocker should not be logged yet");
+        tokio::time::advance(WARNING_DELAY).await;
+        warn_if_persistent(&mut blocked, &blocker);
+        assert_ne!(blocked, begun);
+    }
+}

@@ -1,0 +1,7 @@
+//! Maintenance operations on a node's stored data: backups, digests, disk space reclamation, salvage and scrubbing.
+
+pub mod backup;
+pub mod digest;
+pub mod reclaim;
+pub mod scrub;
+pub mod salvage;

@@ -1,0 +1,37 @@
+//! The peer protocol: Raft over gRPC.
+//!
+//! - [`PeerLinks`] holds the connections, one set per peer address, shared by all groups.
+//! - [`PeerNetwork`] is the sending side for one group.
+//! - [`PeerGroups`] is the receiving side; [`serve`] runs it on a listener.
+//!
+//! The receiving side also watches for broken streams, which can indicate that the leader's process has died. If it
+//! has, the receiver starts an election without waiting for the election timeout.
+
+pub mod announcements;
+pub mod announcer;
+mod backoff;
+mod client;
+pub(crate) mod convert;
+mod divergence;
+mod failover;
+mod groups;
+mod links;
+mod liveness_probe;
+mod log_position;
+pub mod member_health;
+mod metrics;
+mod network;
+mod replication;
+pub(crate) mod report_poller;
+pub mod reports;
+mod server;
+mod service;
+mod snapshot_transfer;
+
+pub use divergence::Divergence;
+pub use groups::{LeaseService, PeerGroups};
+pub use links::{LinkError, MESSAGE_BYTES_MAX, PeerLink, PeerLinks};
+pub(crate) use log_position::fetch_log_position;
+pub use metrics::PeerMetrics;
+pub use network::PeerNetwork;
+pub use server::{CANCELLED_CALLS_MAX, serve};

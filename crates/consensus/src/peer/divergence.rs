@@ -1,0 +1,98 @@
+//! Detects a leader whose log is missing entries that this replica has committed.
+//!
+//! openraft assumes that this cannot happen. However, it can happen if a node with a rolled-back disk helped to elect
+//! the leader, or if the leader belongs to another cluster that has no ID yet. This replica may then hold the last copy
+//! of confirmed messages, so it rejects entries and snapshots from that leader.
+
+use openraft::async_runtime::WatchReceiver;
+use openraft::raft::AppendEntriesRequest;
+use parking_lot::Mutex;
+use tonic::Status;
+
+use crate::raft::handle::Raft;
+use crate::raft::leader_history::LeaderHistory;
+use crate::types::{LogId, NodeId, TypeConfig, Vote};
+
+/// The error returned when a leader lacks entries that are committed on a follower.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "the log has diverged: the leader (node {leader}) is missing committed entry {committed}. A data directory was \
+     rolled back or belongs to another cluster. No files were deleted; see \
+     docs/operations/runbooks.md#dwellreplicadiverged"
+)]
+pub struct Divergence {
+    pub(crate) leader: NodeId,
+    /// The follower's last committed entry.
+    pub(crate) committed: LogId,
+}
+
+impl From<Divergence> for Status {
+    fn from(divergence: Divergence) -> Status {
+        Status::failed_precondition(divergence.to_string())
+    }
+}
+
+/// A check that detects when incoming entries or snapshots conflict with this replica's committed log.
+pub(super) struct HistoryCheck {
+    raft: Raft,
+    found: Mutex<Option<Divergence>>,
+}
+
+impl HistoryCheck {
+    pub(super) fn new(raft: Raft) -> HistoryCheck {
+        HistoryCheck { raft, found: Mutex::default() }
+    }
+
+    /// Returns the most recent conflict with a leader's log. Returns `None` if the replica has since committed more
+    /// entries, which shows that replication has resumed.
+    pub(super) fn divergence(&self) -> Option<Divergence> {
+        let found = *self.found.lock();
+        found.filter(|found| Some(found.committed) == self.local_committed())
+    }
+
+    /// Checks that an append request does not conflict with locally committed entries. Requests normally start after
+    /// the commit index, in which case no log lookup is needed.
+    pub(super) async fn check_append(&self, request: &AppendEntriesRequest<TypeConfig>) -> Result<(), Divergence> {
+        let Some(committed) = self.local_committed() else { return Ok(()) };
+        if request.prev_log_id.is_some_and(|previous| previous == committed || previous.index > committed.index) {
+            return Ok(());
+        }
+        let theirs: Vec<LogId> = request
+            .prev_log_id
+            .into_iter()
+            .chain(request.entries.iter().map(|entry| entry.log_id))
+            .take_while(|log_id| log_id.index <= committed.index)
+            .collect();
+        let differs = self.raft.with_raft_state(move |state| {
+            // If the local entry at this index was purged, compare the incoming entry with the last committed entry
+            // instead. They conflict if the incoming entry has a lower index but comes from a newer leader.
+            theirs
+                .into_iter()
+                .any(|theirs| state.log_ids.get(theirs.index).map_or(theirs > committed, |ours| ours != theirs))
+        });
+        // Ignore the error from a stopped Raft instance, because the append that follows fails anyway.
+        if differs.await.unwrap_or(false) { Err(self.refuse(request.vote, committed).await) } else { Ok(()) }
+    }
+
+    /// Checks that installing a snapshot would not discard locally committed entries. `history` lists the log IDs that
+    /// the snapshot covers.
+    pub(super) async fn check_snapshot(&self, vote: Vote, history: &LeaderHistory) -> Result<(), Divergence> {
+        let Some(committed) = self.local_committed() else { return Ok(()) };
+        let is_compatible = history.is_compatible(committed).unwrap_or_else(|| self.divergence().is_none());
+        if is_compatible { Ok(()) } else { Err(self.refuse(vote, committed).await) }
+    }
+
+    async fn refuse(&self, vote: Vote, committed: LogId) -> Divergence {
+        let divergence = Divergence { leader: vote.leader_id.node_id, committed };
+        // Ignore the divergence if the request came from a deposed leader, whose log may legitimately contain
+        // conflicting uncommitted entries.
+        if self.raft.with_raft_state(move |state| vote >= *state.vote_ref()).await.unwrap_or(false) {
+            *self.found.lock() = Some(divergence);
+        }
+        divergence
+    }
+
+    fn local_committed(&self) -> Option<LogId> {
+        self.raft.data_metrics().borrow_watched().local_committed
+    }
+}

@@ -1,0 +1,291 @@
+//! The leader's side of replication, which pipelines requests over a single stream.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker, ready};
+use std::time::Duration;
+
+use bytes::Bytes;
+use dwell_proto::peer as wire;
+use dwell_proto::peer::append_request::Part;
+use futures::{Stream, StreamExt, stream};
+use openraft::base::BoxStream;
+use openraft::errors::RPCError;
+use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
+use parking_lot::Mutex;
+use tokio::sync::Semaphore;
+use tokio::time::Instant;
+use tonic::{Response, Status, Streaming};
+
+use super::coalesce;
+use crate::peer::client::{PeerClient, invalid_response, unreachable};
+use crate::peer::convert::{append_entries_to_wire, append_result_from_wire};
+use crate::peer::links::PeerLink;
+use crate::types::TypeConfig;
+
+/// The timeout for opening a stream, which includes connecting and waiting for the follower to read the routing header.
+/// An open stream has no timeout, because it can be idle for a long time. Keepalive pings detect a dead peer instead.
+const OPEN_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The maximum number of requests in flight to a follower. It is enough to keep the pipeline full during a network
+/// round trip and an fsync.
+const REQUESTS_IN_FLIGHT_MAX: u32 = 64;
+
+/// The maximum total size of the entries in flight to a follower, in KiB. This bounds the memory that the leader uses
+/// for a slow follower. A follower that keeps up never reaches the limit.
+const KIB_IN_FLIGHT_MAX: u32 = 16 * 1024;
+
+/// How long a request may go unanswered before the stream stops taking new requests from openraft.
+///
+/// When openraft receives a response, it also treats any later empty requests as acknowledged. It then renews the
+/// leader lease based on when those requests were sent. After a process pause, an old response could therefore extend
+/// the lease too far.
+///
+/// This limit keeps the excess well below the election timeout. That is safe, because followers wait for the lease
+/// duration plus an election timeout before they start an election.
+const OVERDUE: Duration = Duration::from_millis(100);
+
+/// The follower's responses, in request order.
+pub(crate) type AppendAnswers<'s> = BoxStream<'s, AppendAnswer>;
+
+type AppendAnswer = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;
+
+/// Sends the requests from `input` and returns the follower's responses in the same order. A request that is coalesced
+/// into a later one gets no response of its own.
+pub(crate) async fn stream_append<'s, S>(
+    client: &'s mut PeerClient,
+    input: S,
+) -> Result<AppendAnswers<'s>, RPCError<TypeConfig>>
+where
+    S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
+{
+    // Back off here. openraft applies its own backoff only when a request is polled, which never happens if the stream
+    // fails to open.
+    client.retry.wait().await;
+    let window = WindowGuard(Arc::new(AppendWindow::new()));
+    let link = client.link()?.clone();
+    let opened = open(&link, client.route(), requests(input, window.0.clone(), link.clone())).await;
+    client.retry.record(opened.is_ok());
+    match opened {
+        Ok(answers) => {
+            Ok(Box::pin(stream::unfold(Some(Answers { answers, window, link, has_answered: false }), next_answer)))
+        }
+        Err(status) => Err(unreachable(&link, &status).into()),
+    }
+}
+
+async fn open(
+    link: &PeerLink,
+    route: wire::Route,
+    entries: impl Stream<Item = Part> + Send + 'static,
+) -> Result<Streaming<wire::AppendResponse>, Status> {
+    let parts = stream::iter([Part::Begin(route)]).chain(entries).chain(stream::iter([Part::End(wire::AppendEnd {})]));
+    let messages = parts.map(|part| wire::AppendRequest { part: Some(part) });
+    match tokio::time::timeout(OPEN_TIMEOUT, link.calls().append(messages)).await {
+        Ok(opened) => opened.map(Response::into_inner),
+        Err(_) => Err(Status::deadline_exceeded("timed out opening the append stream")),
+    }
+}
+
+fn requests<S>(input: S, window: Arc<AppendWindow>, link: PeerLink) -> impl Stream<Item = Part> + Send + 'static
+where
+    S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
+{
+    coalesce::coalesce(unless_overdue(input, window.clone())).filter_map(move |request| {
+        let message = append_entries_to_wire(&request);
+        let (window, link) = (window.clone(), link.clone());
+        async move {
+            let bytes: usize = message.entries.iter().map(Bytes::len).sum();
+            link.append_bytes.inc_by(bytes as u64);
+            // Wait for room in the flow control window. The request is dropped only if the stream has closed.
+            window.enter(bytes).await.then_some(Part::Entries(message))
+        }
+    })
+}
+
+/// Pauses `input` while a response from the follower is overdue. The check runs on every poll, because a response can
+/// become overdue while the stream is waiting for its next item.
+fn unless_overdue<S: Stream + Unpin>(mut input: S, window: Arc<AppendWindow>) -> impl Stream<Item = S::Item> {
+    stream::poll_fn(move |context| {
+        ready!(window.poll_none_overdue(context));
+        input.poll_next_unpin(context)
+    })
+}
+
+struct Answers {
+    answers: Streaming<wire::AppendResponse>,
+    window: WindowGuard,
+    link: PeerLink,
+    /// Whether the most recently answered request still counts against the flow control window.
+    has_answered: bool,
+}
+
+/// A guard that marks the flow control window as abandoned when the response stream is dropped.
+struct WindowGuard(Arc<AppendWindow>);
+
+impl Drop for WindowGuard {
+    /// Wakes the request stream so that it can terminate. A blocked stream may hold a lock that openraft needs in order
+    /// to open the next stream.
+    fn drop(&mut self) {
+        let mut taken = self.0.taken.lock();
+        taken.is_abandoned = true;
+        taken.wake();
+    }
+}
+
+async fn next_answer(state: Option<Answers>) -> Option<(AppendAnswer, Option<Answers>)> {
+    let mut state = state?;
+    // openraft has now processed the previous response, so free that request's capacity in the flow control window.
+    if std::mem::take(&mut state.has_answered) {
+        state.window.0.leave();
+    }
+    match state.answers.message().await {
+        Ok(None) => None,
+        Ok(Some(response)) => {
+            state.link.answered();
+            state.has_answered = true;
+            match append_result_from_wire(response) {
+                Ok(result) => Some((Ok(result), Some(state))),
+                Err(error) => Some((Err(invalid_response(error).into()), None)),
+            }
+        }
+        Err(status) => Some((Err(unreachable(&state.link, &status).into()), None)),
+    }
+}
+
+/// A flow control window that limits in-flight requests by count, size and age.
+struct AppendWindow {
+    capacity: Semaphore,
+    taken: Mutex<InFlight>,
+}
+
+#[derive(Default)]
+struct InFlight {
+    /// The in-flight requests, oldest first. Each element records how much of the send window a request uses and when
+    /// the request was sent.
+    requests: VecDeque<(u32, Instant)>,
+    /// The waker of the sending task, if sending is paused because a response is overdue.
+    waiting: Option<Waker>,
+    /// Whether the response stream was dropped. If so, requests are no longer considered overdue.
+    is_abandoned: bool,
+}
+
+impl InFlight {
+    fn wake(&mut self) {
+        if let Some(waiting) = self.waiting.take() {
+            waiting.wake();
+        }
+    }
+}
+
+impl AppendWindow {
+    fn new() -> Self {
+        Self { capacity: Semaphore::new(KIB_IN_FLIGHT_MAX as usize), taken: Mutex::default() }
+    }
+
+    /// Waits until the flow control window has room for a request of size `bytes`. Returns `false` if the window is
+    /// closed.
+    async fn enter(&self, bytes: usize) -> bool {
+        let cost = cost(bytes);
+        match self.capacity.acquire_many(cost).await {
+            Ok(permit) => {
+                permit.forget();
+                self.taken.lock().requests.push_back((cost, Instant::now()));
+                true
+            }
+            Err(_) => false,
+        }
+    }
+
+    /// Removes the oldest request from the send window. Responses arrive in request order, so the oldest request always
+    /// completes first.
+    fn leave(&self) {
+        let mut taken = self.taken.lock();
+        if let Some((cost, _)) = taken.requests.pop_front() {
+            self.capacity.add_permits(cost as usize);
+            taken.wake();
+        }
+    }
+
+    /// Returns `Poll::Pending` if any request has been waiting for a response for longer than [`OVERDUE`].
+    fn poll_none_overdue(&self, context: &mut Context<'_>) -> Poll<()> {
+        let mut taken = self.taken.lock();
+        if taken.is_abandoned || taken.requests.front().is_none_or(|(_, sent)| sent.elapsed() < OVERDUE) {
+            return Poll::Ready(());
+        }
+        taken.waiting = Some(context.waker().clone());
+        Poll::Pending
+    }
+}
+
+/// Returns how much of the flow control window a request uses, in KiB. Every request has a minimum cost, which limits
+/// the number of requests in flight. The cost never exceeds the window size.
+fn cost(bytes: usize) -> u32 {
+    let kib = u32::try_from(bytes / 1024).unwrap_or(u32::MAX);
+    kib.clamp(KIB_IN_FLIGHT_MAX / REQUESTS_IN_FLIGHT_MAX, KIB_IN_FLIGHT_MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn no_request_is_sent_while_a_response_is_overdue() {
+        let window = Arc::new(AppendWindow::new());
+        let mut requests = unless_overdue(stream::iter(1..), window.clone());
+        for request in 1..=2 {
+            assert_eq!(requests.next().now_or_never(), Some(Some(request)));
+            window.enter(0).await;
+        }
+        tokio::time::advance(OVERDUE).await;
+        let third = tokio::spawn(async move { requests.next().await });
+        for _ in 0..2 {
+            tokio::time::sleep(OVERDUE).await;
+            assert!(!third.is_finished());
+            window.leave();
+        }
+        assert_eq!(third.await.unwrap(), Some(3));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_abandoned_request_stream_is_drained() {
+        let awaited = WindowGuard(Arc::new(AppendWindow::new()));
+        awaited.0.enter(0).await;
+        tokio::time::advance(OVERDUE).await;
+        let ended = tokio::spawn(unless_overdue(stream::iter(0..3), awaited.0.clone()).count());
+        tokio::time::sleep(OVERDUE).await;
+        drop(awaited);
+        assert_eq!(ended.await.unwrap(), 3);
+    }
+
+    #[test]
+    fn small_requests_are_bounded_by_their_count() {
+        let window = AppendWindow::new();
+        for _ in 0..REQUESTS_IN_FLIGHT_MAX {
+            assert_eq!(window.enter(0).now_or_never(), Some(true));
+        }
+        assert_eq!(window.enter(0).now_or_never(), None);
+        window.leave();
+        assert_eq!(window.enter(0).now_or_never(), Some(true));
+    }
+
+    #[test]
+    fn large_requests_are_bounded_by_their_bytes() {
+        let window = AppendWindow::new();
+        for _ in 0..4 {
+            assert_eq!(window.enter(4 * 1024 * 1024).now_or_never(), Some(true));
+        }
+        assert_eq!(window.enter(0).now_or_never(), None);
+    }
+
+    #[test]
+    fn a_request_larger_than_the_window_passes_alone() {
+        let window = AppendWindow::new();
+        assert_eq!(window.enter(usize::MAX).now_or_never(), Some(true));
+        assert_eq!(window.enter(0).now_or_never(), None);
+        window.leave();
+        assert_eq!(window.enter(usize::MAX).now_or_never(), Some(true));
+    }
+}

@@ -1,0 +1,54 @@
+//! The gRPC server for the peer port.
+
+use std::time::Duration;
+
+use dwell_proto::peer::raft_server::RaftServer;
+use dwell_transport::{FRAME_BYTES_MAX, Incoming};
+use tonic::service::Routes;
+use tonic::transport::Server;
+
+use super::groups::PeerGroups;
+use super::links::{MESSAGE_BYTES_MAX, STREAM_WINDOW_BYTES};
+use super::service::PeerService;
+
+/// The interval between server-side keepalive pings. Clients detect dead connections sooner with their own pings, so
+/// the server pings only to free the resources of clients that have disappeared.
+const PING_INTERVAL: Duration = Duration::from_secs(5);
+const PING_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The HTTP/2 flow control window shared by all requests on a connection.
+///
+/// A follower forwards requests from many clients over one connection. With a smaller window, a few clients that stop
+/// reading their responses would block all other clients.
+const CONNECTION_WINDOW_BYTES: u32 = 64 * STREAM_WINDOW_BYTES;
+
+/// The maximum number of requests per connection that may be cancelled before the server accepts them. The server
+/// closes a connection that exceeds this limit.
+///
+/// h2's default of 20 is too low: a client may cancel dozens of requests together, and a peer forwards requests from
+/// many clients. Each cancelled request uses a few hundred bytes until it is accepted.
+pub const CANCELLED_CALLS_MAX: usize = 4096;
+
+/// Runs the gRPC server for the peer protocol. `routes` handles client requests forwarded by peers. Returns after
+/// `shutdown` has resolved and all in-flight requests have completed.
+///
+/// Append streams stay open until the leader closes them, so a node that is shutting down should not wait for this
+/// function to return.
+pub async fn serve(
+    incoming: Incoming,
+    groups: PeerGroups,
+    routes: Routes,
+    shutdown: impl Future<Output = ()>,
+) -> Result<(), tonic::transport::Error> {
+    let service = RaftServer::new(PeerService { groups }).max_decoding_message_size(MESSAGE_BYTES_MAX);
+    Server::builder()
+        .http2_keepalive_interval(Some(PING_INTERVAL))
+        .http2_keepalive_timeout(Some(PING_TIMEOUT))
+        .http2_max_pending_accept_reset_streams(Some(CANCELLED_CALLS_MAX))
+        .initial_stream_window_size(STREAM_WINDOW_BYTES)
+        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+        .max_frame_size(FRAME_BYTES_MAX)
+        .add_routes(routes.add_service(service))
+        .serve_with_incoming_shutdown(incoming, shutdown)
+        .await
+}

@@ -1,0 +1,17 @@
+//! The integration with openraft: configuration, storage adapters, and helpers for observing a running Raft instance.
+
+pub mod codec;
+pub mod error;
+pub mod handle;
+pub(crate) mod leader_history;
+pub mod leader_lease;
+pub mod leadership;
+pub(crate) mod log_retention;
+pub mod log_store;
+pub mod options;
+pub mod progress;
+pub mod reads;
+pub mod recovery_gate;
+pub mod state_machine;
+pub mod status;
+pub mod timers;

@@ -1,0 +1,153 @@
+//! Tracks the leader of a group.
+
+use std::time::Duration;
+
+use openraft::async_runtime::watch::WatchReceiver;
+use openraft::{Instant as _, RaftMetrics};
+use tokio::sync::watch;
+use tokio::time::Instant;
+use tracing::Instrument as _;
+
+use super::handle::Raft;
+use super::timers::{RaftTimers, TimerMode};
+use crate::identity::ClusterIdentity;
+use crate::types::{NodeAddress, NodeId, TypeConfig};
+
+/// The interval at which a leader checks that a majority is still responding.
+const QUORUM_INTERVAL: Duration = Duration::from_millis(100);
+
+/// This node's view of a group's leader.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Leadership {
+    /// The current term.
+    pub term: u64,
+    /// The leader's ID and address, or `None` if there is no leader or it is cut off from the majority.
+    pub leader: Option<(NodeId, NodeAddress)>,
+    /// Whether this node is the leader.
+    pub is_local: bool,
+    /// Whether this node is the leader but has not heard from a majority for several election timeouts. In Raft, such a
+    /// node remains leader until it sees a later term. However, a new leader may already have been elected, so clients
+    /// should try other nodes (Ongaro, *Consensus: bridging theory and practice*, 6.2).
+    pub is_cut_off: bool,
+}
+
+/// Returns a receiver that tracks the group's leadership, based on openraft's metrics.
+///
+/// A node that turns out to belong to another cluster is never reported as the leader, even if Raft has already
+/// accepted it.
+pub(crate) fn watch(raft: &Raft, identity: &ClusterIdentity, timers: RaftTimers) -> watch::Receiver<Leadership> {
+    let mut metrics = raft.server_metrics();
+    let mut foreign = identity.foreign();
+    let own_id = *raft.node_id();
+    let (sender, receiver) = watch::channel(Leadership::default());
+    let (progress, max_wait) = (raft.metrics(), leader_timeout(raft));
+    let mut timer_mode = timers.watch();
+    let following = async move {
+        // The current term and the time at which this node started sending heartbeats. Set only while this node is the
+        // leader.
+        let mut elected = None;
+        loop {
+            let silence = since_quorum_ack(&progress.borrow_watched());
+            let leadership = {
+                let metrics = WatchReceiver::borrow_watched(&metrics);
+                let foreign = foreign.borrow_and_update();
+                let leader = metrics.current_leader.filter(|leader_id| !foreign.contains(leader_id));
+                let leader = leader.and_then(|leader_id| {
+                    let address = metrics.membership_config.get_node(&leader_id)?;
+                    Some((leader_id, address.clone()))
+                });
+                let is_local = metrics.state == openraft::ServerState::Leader && metrics.current_leader == Some(own_id);
+                let term = metrics.vote.leader_id.term;
+                let timers_run = *timer_mode.borrow_and_update() == TimerMode::Running;
+                elected = (is_local && timers_run)
+                    .then(|| elected.filter(|(of, _)| *of == term).unwrap_or_else(|| (term, Instant::now())));
+                // A leader that has lost contact with the majority must stay marked as cut off, even if its heartbeats
+                // are then paused.
+                let was_cut_off = is_local && sender.borrow().is_cut_off && sender.borrow().term == term;
+                let is_cut_off = (was_cut_off || elected.is_some_and(|(_, at)| at.elapsed() >= max_wait))
+                    && silence.is_none_or(|silence| silence >= max_wait);
+                Leadership { term, leader: leader.filter(|_| !is_cut_off), is_local, is_cut_off }
+            };
+            sender.send_if_modified(|current| {
+                let changed = *current != leadership;
+                if changed {
+                    tracing::info!(term = leadership.term, leader = ?leadership.leader, cut_off = leadership.is_cut_off, "leadership changed");
+                    *current = leadership;
+                    timers.mark_changed();
+                }
+                changed
+            });
+            let is_over = tokio::select! {
+                changed = WatchReceiver::changed(&mut metrics) => changed.is_err(),
+                changed = foreign.changed() => changed.is_err(),
+                changed = timer_mode.changed() => changed.is_err(),
+                () = tokio::time::sleep(QUORUM_INTERVAL), if elected.is_some() => false,
+            };
+            if is_over || sender.is_closed() {
+                // Raft does not report the loss of leadership when it stops, so clear the leader here.
+                sender.send_modify(|last| *last = Leadership { term: last.term, ..Leadership::default() });
+                return;
+            }
+        }
+    };
+    tokio::spawn(following.in_current_span());
+    receiver
+}
+
+/// Returns an upper bound on how long a follower waits for its leader before it starts an election.
+pub(crate) fn leader_timeout(raft: &Raft) -> Duration {
+    Duration::from_millis(raft.config().election_timeout_max) * 3
+}
+
+/// Returns the time since a quorum last acknowledged this leader, or `None` if that has not happened yet.
+pub(crate) fn since_quorum_ack(metrics: &RaftMetrics<TypeConfig>) -> Option<Duration> {
+    let mut voters = metrics.membership_config.voter_ids();
+    if voters.next().is_some() && voters.next().is_none() {
+        // A sole voter is its own quorum, and no other node can become the leader.
+        return Some(Duration::ZERO);
+    }
+    metrics.last_quorum_acked.map(|acked| acked.elapsed())
+}
+
+/// A period during which a group's leadership does not change. The group may have no leader during this period.
+///
+/// Operations that start during a tenure are aborted when it ends, even if the same node is reelected. This is
+/// necessary because an election detaches all consumers, and pending replies may never arrive.
+#[derive(Debug, Clone)]
+pub struct Tenure {
+    began: Leadership,
+    leadership: watch::Receiver<Leadership>,
+}
+
+impl Tenure {
+    /// Returns a [`Tenure`] that lasts until the group's next leadership change.
+    pub fn current(leadership: &watch::Receiver<Leadership>) -> Tenure {
+        let leadership = leadership.clone();
+        let began = leadership.borrow().clone();
+        Tenure { began, leadership }
+    }
+
+    /// Returns the group's leadership at the time this [`Tenure`] was created.
+    pub fn leadership(&self) -> &Leadership {
+        &self.began
+    }
+
+    /// Waits until the group's leadership changes or the group stops.
+    pub async fn ended(&mut self) {
+        let began = &self.began;
+        let is_over = |now: &Leadership| {
+            now.term != began.term || now.is_local != began.is_local || now.is_cut_off != began.is_cut_off
+        };
+        // An error means that the group has stopped.
+        let _ = self.leadership.wait_for(is_over).await;
+    }
+
+    /// Waits for a leader to be elected in a later term, and returns that leader's address. Returns `None` if
+    /// `max_wait` elapses first.
+    pub async fn successor(&self, max_wait: Duration) -> Option<NodeAddress> {
+        let mut leadership = self.leadership.clone();
+        let is_later = |now: &Leadership| now.term > self.began.term && now.leader.is_some();
+        let later = tokio::time::timeout(max_wait, leadership.wait_for(is_later)).await.ok()?.ok()?;
+        later.leader.as_ref().map(|(_, address)| address.clone())
+    }
+}

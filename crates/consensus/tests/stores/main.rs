@@ -1,0 +1,9 @@
+//! Tests of the log store, the state machine and the lifecycle of a replica's storage.
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+mod lifecycle;
+mod log_store;
+mod state_machine_replay;
+mod state_machine_startup;
+mod storage_suite;
+mod support;

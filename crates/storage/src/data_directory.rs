@@ -1,0 +1,22 @@
+//! The layout of a node's data directory.
+//!
+//! | name | contents |
+//! |---|---|
+//! | `log`, `votes` | the Raft log of all groups, and separate copies of their votes |
+//! | `groups` | the [replicas] |
+//! | `CLUSTER`, `NODE` | the IDs of the cluster and the node that the data belongs to |
+//! | `WITNESS`, `votes/WITNESS` | the identity of the log, and its last acknowledged batch |
+//! | `CLOCK` | the cluster time known to the previous process; meaningless after a reboot |
+//! | `LOCK` | locked by the process that uses the directory |
+//! | `DAMAGED` | marks the log as corrupt |
+//! | `damaged-N` | a quarantined log, kept until an operator deletes it |
+
+pub mod enrolment;
+mod layout;
+pub mod replicas;
+mod space;
+mod staging;
+
+pub use layout::DataDirectory;
+pub use space::Space;
+pub use staging::{StageError, StagedStores};

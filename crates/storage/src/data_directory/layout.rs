@@ -1,0 +1,251 @@
+//! The layout of a data directory, including its small metadata files.
+
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use bytes::Bytes;
+
+use super::replicas::ReplicaDirectories;
+use crate::corruption::{self, Corruption, CorruptionSignal};
+use crate::file::sealed::Seal;
+use crate::file::{FileError, IoResultExt, durable, file_names, read_optional};
+
+const CLUSTER_SEAL: Seal = Seal { magic: b"DWELLCLU", version: 1 };
+const CLOCK_SEAL: Seal = Seal { magic: b"DWELLCLK", version: 1 };
+const NODE_SEAL: Seal = Seal { magic: b"DWELLNOD", version: 1 };
+const CLUSTER: &str = "CLUSTER";
+const NODE: &str = "NODE";
+const CLOCK: &str = "CLOCK";
+const WITNESS: &str = "WITNESS";
+pub(super) const LOCK: &str = "LOCK";
+/// The marker file that a v0.1.0 node writes while recovering its data from its peers.
+const RECOVERING: &str = "RECOVERING";
+const QUARANTINE_PREFIX: &str = "damaged-";
+const LOG: &str = "log";
+pub(super) const GROUPS: &str = "groups";
+const VOTES: &str = "votes";
+
+/// The directory that holds a node's persistent data.
+#[derive(Debug, Clone)]
+pub struct DataDirectory {
+    pub(super) root: PathBuf,
+}
+
+impl DataDirectory {
+    /// Creates a handle to the data directory at `root`, which need not exist.
+    pub fn new(root: &Path) -> DataDirectory {
+        DataDirectory { root: root.to_path_buf() }
+    }
+
+    /// Returns the Raft log directory.
+    pub fn log(&self) -> PathBuf {
+        self.root.join(LOG)
+    }
+
+    /// Returns the parent directory of all replicas, which has one subdirectory per Raft group.
+    pub fn groups(&self) -> PathBuf {
+        self.root.join(GROUPS)
+    }
+
+    /// Returns the directory for backup copies of the Raft votes, which is separate from the log directory.
+    pub fn votes(&self) -> PathBuf {
+        self.root.join(VOTES)
+    }
+
+    /// Returns the ID of the cluster that the data belongs to, or `None` if the ID file is missing or corrupt. The ID
+    /// is also stored in the replicated state.
+    pub fn cluster_id(&self) -> Result<Option<u64>, FileError> {
+        self.read_id(CLUSTER, &CLUSTER_SEAL)
+    }
+
+    /// Stores the cluster ID durably.
+    pub fn write_cluster_id(&self, id: u64) -> Result<(), FileError> {
+        self.write_id(CLUSTER, &CLUSTER_SEAL, id)
+    }
+
+    /// Returns the ID of the node that the data belongs to, or `None` if the ID file is missing or corrupt.
+    pub fn node_id(&self) -> Result<Option<u64>, FileError> {
+        self.read_id(NODE, &NODE_SEAL)
+    }
+
+    /// Stores the node ID durably.
+    pub fn write_node_id(&self, id: u64) -> Result<(), FileError> {
+        self.write_id(NODE, &NODE_SEAL, id)
+    }
+
+    /// Returns the clock checkpoint saved by the previous process, or `None` if it is missing or unreadable.
+    pub fn clock_checkpoint(&self) -> Option<Bytes> {
+        let sealed = Bytes::from(fs::read(self.root.join(CLOCK)).ok()?);
+        CLOCK_SEAL.open(&sealed).ok()
+    }
+
+    /// Saves a clock checkpoint for use after a process restart. The file is not synced, because the checkpoint is
+    /// invalid after a reboot anyway.
+    pub fn write_clock_checkpoint(&self, checkpoint: &[u8]) -> io::Result<()> {
+        let path = self.root.join(CLOCK);
+        let new = path.with_extension("tmp");
+        fs::write(&new, CLOCK_SEAL.close(checkpoint))?;
+        fs::rename(&new, &path)
+    }
+
+    /// Returns the paths of the two witness files, which record the ID of the Raft log and its last acknowledged write
+    /// batch.
+    pub fn witness(&self) -> [PathBuf; 2] {
+        [self.root.join(WITNESS), self.votes().join(WITNESS)]
+    }
+
+    /// Returns the directories of the replicas.
+    pub fn replicas(&self) -> ReplicaDirectories {
+        ReplicaDirectories::new(self.groups())
+    }
+
+    /// Creates the directory if needed and takes an exclusive lock on it. The lock is held until the returned file is
+    /// dropped.
+    pub fn lock(&self) -> Result<fs::File, FileError> {
+        let lock = || {
+            durable::create_directory(&self.root)?;
+            let file = fs::File::create(self.root.join(LOCK))?;
+            match file.try_lock() {
+                Ok(()) => Ok(file),
+                Err(fs::TryLockError::WouldBlock) => {
+                    Err(io::Error::other("another process is using this data directory; stop it first"))
+                }
+                Err(fs::TryLockError::Error(error)) => Err(error),
+            }
+        };
+        lock().at(&self.root)
+    }
+
+    /// Returns whether the log directory exists and is not empty.
+    pub fn has_log(&self) -> Result<bool, FileError> {
+        Ok(!file_names(&self.log()).at(&self.log())?.is_empty())
+    }
+
+    /// Returns a signal for reporting corruption in the Raft log. When corruption is reported, a marker file is written
+    /// to the data directory.
+    pub fn log_signal(&self) -> CorruptionSignal {
+        let root = self.root.clone();
+        CorruptionSignal::new(None, move |corruption| corruption::write_marker(&root, corruption))
+    }
+
+    /// Returns the stored corruption report for the Raft log, if any. A report written by v0.1.0 may refer to the state
+    /// store instead.
+    pub fn corruption(&self) -> Result<Option<Corruption>, FileError> {
+        corruption::read_marker(&self.root).at(&self.root)
+    }
+
+    /// Reassigns the node-wide corruption report (see [`DataDirectory::corruption`]) to the replica of `group`, so that
+    /// only that replica is treated as corrupt.
+    pub fn confine_corruption(&self, group: u64, corruption: &Corruption) -> Result<(), FileError> {
+        self.replicas().record_corruption(group, corruption).at(&self.groups())?;
+        self.remove(corruption::MARKER)
+    }
+
+    /// Returns whether a v0.1.0 node was stopped while recovering from its peers, leaving an incomplete Raft log.
+    pub fn has_unfinished_recovery(&self) -> Result<bool, FileError> {
+        self.root.join(RECOVERING).try_exists().at(&self.root)
+    }
+
+    /// Durably moves the Raft log to a new `damaged-N` directory, and removes the corruption and recovery marker files.
+    /// The log must be closed. Returns the new location, or `None` if there was no log.
+    pub fn quarantine_log(&self) -> Result<Option<PathBuf>, FileError> {
+        let move_log = || {
+            let target = durable::unused_path(&self.root, QUARANTINE_PREFIX)?;
+            durable::create_directory(&target)?;
+            if let Err(error) = fs::rename(self.log(), target.join(LOG)) {
+                fs::remove_dir(&target)?;
+                return Err(error);
+            }
+            durable::sync_directory(&target)?;
+            durable::sync_directory(&self.root)?;
+            Ok(target)
+        };
+        let target = self.has_log()?.then(move_log).transpose().at(&self.log())?;
+        self.remove(RECOVERING)?;
+        self.remove(corruption::MARKER)?;
+        Ok(target)
+    }
+
+    fn read_id(&self, name: &str, seal: &Seal) -> Result<Option<u64>, FileError> {
+        let path = self.root.join(name);
+        let Some(sealed) = read_optional(&path).at(&path)? else { return Ok(None) };
+        let id = seal.open(&sealed).ok().and_then(|body| <[u8; 8]>::try_from(&body[..]).ok());
+        if id.is_none() {
+            tracing::warn!(file = %path.display(), "ID file is corrupt; treating it as missing");
+        }
+        Ok(id.map(u64::from_be_bytes))
+    }
+
+    fn write_id(&self, name: &str, seal: &Seal, id: u64) -> Result<(), FileError> {
+        let path = self.root.join(name);
+        durable::replace_file(&path, &seal.close(&id.to_be_bytes())).at(&path)
+    }
+
+    /// Returns the directories of all quarantined logs and replicas.
+    pub(super) fn quarantined(&self) -> io::Result<Vec<PathBuf>> {
+        let logs = file_names(&self.root)?.into_iter().filter(|name| name.starts_with(QUARANTINE_PREFIX));
+        Ok(logs.map(|name| self.root.join(name)).chain(self.replicas().quarantined()?).collect())
+    }
+
+    fn remove(&self, name: &str) -> Result<(), FileError> {
+        let path = self.root.join(name);
+        durable::remove_file(&path).at(&path)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::corruption::CorruptPart;
+
+    #[test]
+    fn ids_persist_and_a_corrupt_one_counts_as_missing() {
+        let root = tempfile::tempdir().unwrap();
+        let directory = DataDirectory::new(root.path());
+        assert_eq!((directory.cluster_id().unwrap(), directory.node_id().unwrap()), (None, None));
+        directory.write_node_id(3).unwrap();
+        directory.write_cluster_id(0x0123_4567_89ab_cdef).unwrap();
+        assert_eq!(directory.cluster_id().unwrap(), Some(0x0123_4567_89ab_cdef));
+        let path = root.path().join(CLUSTER);
+        let mut sealed = fs::read(&path).unwrap();
+        sealed[15] ^= 1;
+        fs::write(&path, sealed).unwrap();
+        assert_eq!((directory.cluster_id().unwrap(), directory.node_id().unwrap()), (None, Some(3)));
+    }
+
+    #[test]
+    fn the_clock_checkpoint_survives_a_restart_unless_corrupt() {
+        let root = tempfile::tempdir().unwrap();
+        let directory = DataDirectory::new(root.path());
+        assert_eq!(directory.clock_checkpoint(), None);
+        directory.write_clock_checkpoint(b"one").unwrap();
+        directory.write_clock_checkpoint(b"two").unwrap();
+        assert_eq!(directory.clock_checkpoint().as_deref(), Some(&b"two"[..]));
+        fs::write(root.path().join(CLOCK), b"two").unwrap();
+        assert_eq!(directory.clock_checkpoint(), None);
+    }
+
+    #[test]
+    fn every_quarantined_log_is_kept_and_its_marker_is_cleared() {
+        let root = tempfile::tempdir().unwrap();
+        let directory = DataDirectory::new(root.path());
+        assert_eq!(directory.quarantine_log().unwrap(), None);
+        let targets = ["first", "second"].map(|contents| {
+            fs::create_dir(directory.log()).unwrap();
+            fs::write(directory.log().join("file"), contents).unwrap();
+            directory.log_signal().report(CorruptPart::Log, "a record");
+            assert!(directory.corruption().unwrap().is_some());
+            directory.quarantine_log().unwrap().unwrap()
+        });
+        assert_eq!(targets.map(|target| fs::read_to_string(target.join("log/file")).unwrap()), ["first", "second"]);
+        assert_eq!((directory.has_log().unwrap(), directory.corruption().unwrap()), (false, None));
+    }
+
+    #[test]
+    fn a_locked_directory_cannot_be_locked_again() {
+        let root = tempfile::tempdir().unwrap();
+        let directory = DataDirectory::new(&root.path().join("data"));
+        let _lock = directory.lock().unwrap();
+        assert!(directory.lock().unwrap_err().to_string().contains("another process"));
+    }
+}

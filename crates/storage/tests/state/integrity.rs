@@ -1,0 +1,217 @@
+//! Tests that RocksDB's embedded checksums detect corruption, even if the data was already corrupt when a snapshot was
+//! taken.
+
+use std::fs::{self, File};
+use std::ops::Range;
+use std::os::unix::fs::FileExt as _;
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+use dwell_machine::{Store, Table};
+use dwell_storage::backup::{Backup, BackupDescription};
+use dwell_storage::corruption::{CorruptPart, CorruptionSignal};
+use dwell_storage::snapshot::{Snapshot, SnapshotFile};
+use dwell_storage::state::{FileScrub, ScrubFailure, StateStore};
+use dwell_test_support::stores::{copy_directory, rows};
+use prost::encoding;
+use tempfile::{TempDir, tempdir};
+
+use crate::support::{resources, ship};
+
+fn open(directory: &Path) -> StateStore {
+    StateStore::open(directory, &resources().reporting_to(CorruptionSignal::default())).unwrap()
+}
+
+fn reported(store: &StateStore) -> Option<CorruptPart> {
+    store.resources().corruption().corruption().map(|corruption| corruption.part)
+}
+
+/// Writes data to all column families and flushes it. The first two messages are stored in blob files.
+fn write(store: &mut StateStore, numbers: Range<u64>) {
+    for number in numbers.clone() {
+        let length = if number < numbers.start + 2 { 5000 } else { 400 };
+        for table in [Table::Queues, Table::Messages, Table::Ready] {
+            store.put(table, &number.to_be_bytes(), Bytes::from(vec![number as u8; length]));
+        }
+    }
+    store.commit(b"applied").unwrap();
+    store.flush().unwrap();
+}
+
+fn filled(rows: u64) -> (TempDir, StateStore) {
+    let directory = tempdir().unwrap();
+    let mut store = open(directory.path());
+    write(&mut store, 0..rows);
+    (directory, store)
+}
+
+fn largest(directory: &Path, pattern: &str) -> PathBuf {
+    let entries = fs::read_dir(directory).unwrap().map(Result::unwrap);
+    let matching = entries.filter(|entry| entry.file_name().to_string_lossy().contains(pattern));
+    matching.map(|entry| entry.path()).max_by_key(|path| length(path)).unwrap()
+}
+
+fn length(path: &Path) -> u64 {
+    fs::metadata(path).unwrap().len()
+}
+
+fn flip(path: &Path, offset: u64) {
+    let (file, mut byte) = (File::options().read(true).write(true).open(path).unwrap(), [0]);
+    file.read_exact_at(&mut byte, offset).unwrap();
+    file.write_all_at(&[byte[0] ^ (1 << (offset % 8))], offset).unwrap();
+}
+
+fn finish(mut scrub: FileScrub) -> Result<u64, ScrubFailure> {
+    while !scrub.is_finished() {
+        scrub.advance(1000)?;
+    }
+    let (done, total) = scrub.progress();
+    assert_eq!(done, total);
+    Ok(total)
+}
+
+#[test]
+fn every_byte_of_a_table_or_blob_file_is_verified_even_if_cached_or_shadowed() {
+    let (directory, mut store) = filled(3);
+    let files = [".sst", ".blob"].map(|pattern| largest(&directory.path().join("db-1"), pattern));
+    store.delete(Table::Messages, &0_u64.to_be_bytes());
+    store.commit(b"applied").unwrap();
+    store.flush().unwrap();
+    rows(&store);
+    for path in files {
+        for offset in 0..length(&path) {
+            flip(&path, offset);
+            assert!(store.verify().is_err_and(|error| error.is_corruption()), "{path:?} at {offset}");
+            flip(&path, offset);
+        }
+        store.verify().unwrap();
+    }
+}
+
+#[test]
+fn a_digest_reports_the_corruption_that_it_finds() {
+    let (directory, store) = filled(3);
+    let path = largest(&directory.path().join("db-1"), ".blob");
+    flip(&path, length(&path) / 3);
+    assert!(store.digester().digest(|| (), || true).unwrap_err().is_corruption());
+    assert_eq!(reported(&store), Some(CorruptPart::State));
+}
+
+#[test]
+fn a_truncated_or_missing_file_is_corruption() {
+    for (pattern, step) in [(".sst", 37), (".blob", 1), ("CURRENT", 1)] {
+        let (directory, store) = filled(3);
+        let path = largest(&directory.path().join("db-1"), pattern);
+        for length in (0..length(&path)).rev().step_by(step) {
+            File::options().write(true).open(&path).unwrap().set_len(length).unwrap();
+            assert!(store.verify().is_err_and(|error| error.is_corruption()), "{path:?} at {length}");
+        }
+        fs::remove_file(&path).unwrap();
+        assert!(store.verify().unwrap_err().is_corruption());
+    }
+}
+
+#[test]
+fn a_snapshot_is_not_built_from_a_corrupt_file() {
+    for pattern in [".sst", ".blob", "MANIFEST-"] {
+        let (directory, store) = filled(500);
+        let path = largest(&directory.path().join("db-1"), pattern);
+        flip(&path, length(&path) / 2);
+        assert!(store.snapshot_builder().build().unwrap_err().is_corruption(), "{pattern}");
+        assert_eq!(reported(&store), Some(CorruptPart::State));
+        assert!(store.current_snapshot().is_none());
+    }
+}
+
+#[test]
+fn a_file_of_the_previous_snapshot_is_not_read_again_and_keeps_its_checksum() {
+    let (directory, store) = filled(3);
+    store.snapshot_builder().build().unwrap();
+    flip(&largest(&directory.path().join("db-1"), ".blob"), 80);
+    let snapshot = store.snapshot_builder().build().unwrap();
+    assert!(ship(&snapshot, tempdir().unwrap().path(), |_, _, _| {}).unwrap_err().is_corruption());
+}
+
+fn describe(directory: &Path, name: &str) -> SnapshotFile {
+    let bytes = fs::read(directory.join(name)).unwrap();
+    SnapshotFile { name: name.to_owned(), length: bytes.len() as u64, crc32: crc32fast::hash(&bytes) }
+}
+
+fn write_sealed(path: &Path, magic: &[u8], body: &[u8]) {
+    let sealed = [magic, &1_u32.to_be_bytes(), body].concat();
+    fs::write(path, [&sealed[..], &crc32fast::hash(&sealed).to_be_bytes()].concat()).unwrap();
+}
+
+/// Writes a snapshot manifest as Dwell 0.1.0 did, computing checksums without first verifying the files.
+fn write_unverified_manifest(snapshot: &Snapshot, directory: &Path) {
+    let mut body = Vec::new();
+    encoding::bytes::encode(1, snapshot.applied(), &mut body);
+    for file in snapshot.files() {
+        encoding::message::encode(2, &describe(directory, &file.name), &mut body);
+    }
+    write_sealed(&directory.join("MANIFEST"), b"DWELLSNP", &body);
+}
+
+#[test]
+fn corruption_hidden_by_an_unverified_manifest_is_always_detected() {
+    let (directory, store) = filled(3);
+    let snapshot = store.snapshot_builder().build().unwrap();
+    drop(store);
+    let (files, scratch) = (directory.path().join("snapshots/1"), tempdir().unwrap());
+    flip(&largest(&files, ".blob"), 80);
+    write_unverified_manifest(&snapshot, &files);
+
+    let store = open(directory.path());
+    let snapshot = store.current_snapshot().unwrap();
+    assert!(!snapshot.is_verified());
+    assert!(snapshot.verify().unwrap_err().is_corruption());
+    assert!(ship(&snapshot, scratch.path(), |_, _, _| {}).unwrap_err().is_corruption());
+    assert!(store.snapshot_builder().build().unwrap_err().is_corruption());
+
+    copy_directory(&files, &scratch.path().join("snapshot"));
+    let mut body = Vec::new();
+    encoding::message::encode(1, &BackupDescription::default(), &mut body);
+    encoding::message::encode(2, &describe(&files, "MANIFEST"), &mut body);
+    write_sealed(&scratch.path().join("BACKUP"), b"DWELLBAK", &body);
+    let backup = Backup::open(scratch.path()).unwrap();
+    assert!(backup.verify().unwrap_err().to_string().contains("corrupt blob"));
+    let restored = StateStore::from_snapshot(&scratch.path().join("restored"), backup.snapshot(), resources());
+    assert!(restored.is_err_and(|error| error.is_corruption()));
+}
+
+#[test]
+fn a_scrub_finds_corruption_in_files_that_only_the_snapshot_has() {
+    let (directory, store) = filled(3);
+    store.snapshot_builder().build().unwrap();
+    let files = directory.path().join("snapshots/1");
+    for path in [files.join("MANIFEST"), largest(&files, "MANIFEST-"), largest(&files, "OPTIONS")] {
+        flip(&path, 20);
+        let failure = finish(store.scrub()).unwrap_err();
+        assert!(failure.part == CorruptPart::Snapshot && failure.error.is_corruption(), "{failure:?}");
+        store.verify().unwrap();
+        flip(&path, 20);
+    }
+}
+
+#[test]
+fn a_scrub_ignores_files_that_are_removed_meanwhile() {
+    // Enough rows for several index and filter partitions.
+    const ROWS: u64 = 20_000;
+    let (directory, mut store) = filled(ROWS);
+    store.snapshot_builder().build().unwrap();
+    let started = |store: &StateStore| {
+        let mut scrub = store.scrub();
+        while scrub.advance(1).unwrap() == 0 {}
+        scrub
+    };
+    let (across_compaction, across_installation) = (started(&store), started(&store));
+    (0..ROWS / 2).for_each(|number| store.delete(Table::Messages, &number.to_be_bytes()));
+    store.commit(b"applied").unwrap();
+    store.reader().compact().unwrap();
+    let snapshot = store.snapshot_builder().build().unwrap();
+    assert!(!directory.path().join("snapshots/1").exists(), "a scrub does not pin the snapshot");
+    finish(across_compaction).unwrap();
+    store.install(&snapshot).unwrap();
+    finish(across_installation).unwrap();
+    assert!(finish(store.scrub()).unwrap() < 2 * snapshot.length(), "hard links are read once");
+}

@@ -1,0 +1,14 @@
+//! Tests of the state store, snapshots and backups.
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+mod backup;
+mod digest;
+mod directory;
+mod groups;
+mod idle_cost;
+mod integrity;
+mod kill;
+mod model;
+mod snapshot;
+mod space;
+mod support;

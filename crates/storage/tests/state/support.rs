@@ -1,0 +1,39 @@
+//! Helpers for the state store tests.
+
+use std::path::Path;
+use std::sync::OnceLock;
+
+use dwell_storage::snapshot::{Snapshot, SnapshotError, SnapshotReceiver};
+use dwell_storage::state::{StateOptions, StateResources, StateStore};
+
+/// Returns the storage resources that all tests in this process share. In production, all Raft groups on a node share
+/// them in the same way.
+pub fn resources() -> &'static StateResources {
+    static RESOURCES: OnceLock<StateResources> = OnceLock::new();
+    RESOURCES.get_or_init(|| StateResources::new(StateOptions::default()).unwrap())
+}
+
+pub fn open(directory: &Path) -> StateStore {
+    StateStore::open(directory, resources()).unwrap()
+}
+
+/// Transfers a snapshot in chunks. The `tamper` callback may modify each chunk in transit.
+pub fn ship(
+    snapshot: &Snapshot,
+    root: &Path,
+    mut tamper: impl FnMut(&str, u64, &mut Vec<u8>),
+) -> Result<Snapshot, SnapshotError> {
+    const CHUNK_BYTES: usize = 7001;
+    let mut receiver = SnapshotReceiver::new(root, snapshot.manifest_bytes())?;
+    for file in snapshot.files() {
+        let mut offset = 0;
+        while offset < file.length {
+            let mut chunk = snapshot.read(file, offset, CHUNK_BYTES)?.to_vec();
+            let length = chunk.len() as u64;
+            tamper(&file.name, offset, &mut chunk);
+            receiver.write(&file.name, offset, &chunk)?;
+            offset += length;
+        }
+    }
+    receiver.finish()
+}
