@@ -1,7 +1,7 @@
-//! Values of tables as headers of the API, which are texts with a type, and back.
+//! Conversion between field table values and Dwell's typed headers.
 //!
-//! Two values have the same text and type where RabbitMQ's headers exchanges take them for equal: integers of all widths, floats of both,
-//! and bytes and texts.
+//! If a RabbitMQ headers exchange treats two values as equal, they convert to the same Dwell header. The conversion
+//! therefore ignores integer and float widths, and treats byte arrays as strings.
 
 use std::collections::BTreeMap;
 
@@ -12,18 +12,20 @@ use dwell_client::HeaderType;
 
 use crate::codec::{Entry, Value};
 
-/// A larger list or table, in bytes with its name, is no header of the API: nobody routes by it, and it would be stored twice.
+/// The maximum size, including the name, of an array-valued or table-valued AMQP header that is copied to a Dwell
+/// header. Larger values are not useful for routing, and copying them would store the data twice.
 pub const COMPOUND_BYTES_MAX: usize = 1024;
-/// Reasons of death that RabbitMQ calls otherwise: ours, and its.
+/// The dead-letter reasons that RabbitMQ names differently, as (Dwell, RabbitMQ) pairs.
 const REASONS: [(&str, &str); 2] = [("delivery-limit", "delivery_limit"), ("overflow", "maxlen")];
 
-/// What an entry is as a header. None of a list or a table that is too large.
-pub fn header_of(entry: &Entry) -> Option<(HeaderType, String)> {
+/// Converts a table entry to a header type and value. Returns `None` for an oversized array or table.
+pub fn entry_to_header(entry: &Entry) -> Option<(HeaderType, String)> {
     let is_compound = matches!(entry.value, Value::List(_) | Value::Table(_));
     (!is_compound || entry.bytes() <= COMPOUND_BYTES_MAX).then(|| typed_text(&entry.value))
 }
 
-fn typed_text(value: &Value) -> (HeaderType, String) {
+/// Converts a value of any size to a header type and value.
+pub fn typed_text(value: &Value) -> (HeaderType, String) {
     match value {
         Value::Bool(value) => (HeaderType::Boolean, value.to_string()),
         Value::Integer(value) => (HeaderType::Integer, value.to_string()),
@@ -58,8 +60,9 @@ fn json(value: &Value) -> serde_json::Value {
     }
 }
 
-/// What a header of the API is in a table. Decimals, lists and tables stay texts, as does a text that is not what its type says.
-pub fn value_of(kind: HeaderType, text: &str) -> Value {
+/// Converts a Dwell header to an AMQP field value. Decimals, arrays and tables are returned as strings. If `text`
+/// cannot be parsed as `kind`, it is also returned as a string.
+pub fn to_field_value(kind: HeaderType, text: &str) -> Value {
     let typed = match kind {
         HeaderType::Integer => text.parse().ok().map(Value::Integer),
         HeaderType::Float => text.parse().ok().map(Value::Float),
@@ -72,12 +75,13 @@ pub fn value_of(kind: HeaderType, text: &str) -> Value {
     typed.unwrap_or_else(|| Value::Text(Bytes::copy_from_slice(text.as_bytes())))
 }
 
-/// A reason of death, as RabbitMQ calls it.
-pub fn rabbitmqs_reason(value: &str) -> &str {
+/// Returns RabbitMQ's name for a dead-letter reason.
+pub fn rabbitmq_reason(value: &str) -> &str {
     REASONS.into_iter().find(|(ours, _)| *ours == value).map_or(value, |(_, theirs)| theirs)
 }
 
-/// The other way round: for bindings, which see a dead letter's headers as they are stored.
+/// Converts a RabbitMQ dead-letter reason to its Dwell equivalent. Header bindings need this conversion, because
+/// messages are stored with Dwell's reason names.
 pub fn stored_reason(value: &str) -> &str {
     REASONS.into_iter().find(|(_, theirs)| *theirs == value).map_or(value, |(ours, _)| ours)
 }
@@ -90,11 +94,11 @@ mod tests {
     fn of(value: &Value) -> Option<(HeaderType, String)> {
         let mut table = TableWriter::default();
         table.value("h", value);
-        header_of(&table.finish().entries().next().unwrap())
+        entry_to_header(&table.finish().entries().next().unwrap())
     }
 
     #[test]
-    fn a_single_value_comes_back_as_it_was() {
+    fn scalar_values_round_trip() {
         let values = [
             Value::Bool(true),
             Value::Integer(-5),
@@ -106,13 +110,13 @@ mod tests {
         ];
         for value in values {
             let (kind, text) = of(&value).unwrap();
-            assert_eq!(value_of(kind, &text), value);
+            assert_eq!(to_field_value(kind, &text), value);
         }
-        assert_eq!(value_of(HeaderType::Integer, "five"), Value::Text("five".into()));
+        assert_eq!(to_field_value(HeaderType::Integer, "five"), Value::Text("five".into()));
     }
 
     #[test]
-    fn values_are_equal_by_their_class() {
+    fn header_equality_depends_on_the_type() {
         assert_eq!(of(&Value::Bytes("5".into())), of(&Value::Text("5".into())));
         assert_ne!(of(&Value::Integer(5)), of(&Value::Text("5".into())));
         assert_ne!(of(&Value::Integer(5)), of(&Value::Float(5.0)));

@@ -1,43 +1,38 @@
-//! The AMQP 0-9-1 door: programs that were written for RabbitMQ use Dwell by changing an address.
+//! The AMQP 0-9-1 gateway, which lets RabbitMQ applications use Dwell by changing only the broker address.
 //!
-//! The door is a client of the API, and may stand anywhere: in a node, whose services it reaches without a socket, or by itself as a
-//! gateway. What the client does (it follows the leader, publishes once, keeps leases when a stream breaks) is why a connection goes on
-//! when the leader dies.
+//! The gateway either runs inside a node or connects to the cluster over gRPC (see [`Backend`]). It uses `dwell-client`
+//! to resend publishes and reattach consumers, so AMQP connections survive a leader change.
 //!
-//! From the socket inwards: [`codec`] knows bytes, [`connection`] what is said in which order, without a network; [`session`] has the
-//! [`socket`]; [`channel`] does what is asked; [`arguments`], [`headers`], [`publishing`] and [`delivering`] translate. [`definitions`] reads what RabbitMQ
-//! exports.
+//! The modules, lowest layer first:
+//!
+//! - [`codec`]: frames, methods and field tables.
+//! - `error`, `metrics`: reply codes and Prometheus metrics.
+//! - `auth`: logins and virtual hosts.
+//! - [`connection`]: the protocol state machine, without I/O.
+//! - `headers`, `arguments`, `message`: conversion of header values, `x-` arguments and message content.
+//! - [`definitions`]: RabbitMQ's definitions files.
+//! - `io`: the socket and outgoing buffers.
+//! - `channel`: one task per channel, which executes methods against the broker.
+//! - `session`: one task per connection.
+//! - `listener`: the default listening sockets.
 
-mod account;
-mod arguments;
-mod blocked;
-mod channel;
 pub mod codec;
-mod confirms;
-pub mod connection;
-mod consumers;
-pub mod definitions;
-mod delay_ladder;
-mod delayed_retry;
-mod delivering;
-mod equivalence;
-mod exclusive;
-mod failure;
-mod grace;
-mod headers;
-mod identity;
+mod error;
 mod metrics;
-mod outbox;
-mod publishing;
+mod auth;
+pub mod connection;
+mod headers;
+mod arguments;
+mod message;
+pub mod definitions;
+mod io;
+mod channel;
 mod session;
-mod socket;
-mod transfer;
-mod unsettled;
-mod vhost;
+mod listener;
 
 use std::sync::Arc;
 
-use dwell_flow::DeliveryMemory;
+use dwell_pools::DeliveryMemory;
 use dwell_transport::Incoming;
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
@@ -45,69 +40,107 @@ use prometheus::Registry;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-pub use self::account::Way;
-pub use self::failure::{Code, Failure};
-pub use self::identity::{Identity, NoIdentity};
-pub use self::publishing::imported_message;
-pub use self::vhost::namespace_of;
+pub use self::auth::account::Backend;
+pub use self::auth::vhost::namespace_of;
+pub use self::connection::server_properties::{Identity, ParseIdentityError};
+pub use self::error::{Code, Failure};
+pub use self::listener::{DEFAULT_PORT, listen_on_loopback};
+pub use self::message::inbound::imported_message;
 
-use self::account::Accounts;
+use self::auth::account::Accounts;
+use self::auth::vhost::VhostConnections;
+use self::channel::consumer_budget::ConsumerBudget;
+use self::channel::transaction::TransactionMemory;
 use self::metrics::Metrics;
 use self::session::Shared;
-use self::vhost::Seats;
+use self::session::body_pool::BodyPool;
 
-/// Where the cluster is, and how it is reached.
-pub struct Cluster {
-    /// Of its nodes, or some of them: host:port.
-    pub addresses: Vec<String>,
-    /// The client's options, but for the login.
-    pub way: Way,
+/// The default memory limit for tracking unacknowledged deliveries.
+const UNACKED_BYTES_DEFAULT: usize = 512 << 20;
+
+/// Memory limits for published messages, shared by all connections. Both limits default to 256 MiB.
+#[derive(Debug, Clone, Copy)]
+pub struct PublishLimits {
+    /// The memory limit for the bodies of unconfirmed messages. Publishers block when the limit is reached.
+    pub body_bytes: usize,
+    /// The memory limit for uncommitted transactions. If a publish would exceed the limit, the channel is closed.
+    pub transaction_bytes: usize,
 }
 
-/// How a door treats its clients.
+impl Default for PublishLimits {
+    fn default() -> PublishLimits {
+        PublishLimits { body_bytes: 256 << 20, transaction_bytes: 256 << 20 }
+    }
+}
+
+/// The configuration of an AMQP gateway.
 #[derive(Debug, Clone)]
-pub struct DoorOptions {
-    /// Larger bodies are refused, as the cluster would.
+pub struct GatewayOptions {
+    /// The maximum size of a message body. It should match the cluster's limit.
     pub body_bytes_max: usize,
-    /// What they are told that it is.
+    /// The product name and version reported to clients.
     pub identity: Identity,
-    /// Who has shown a certificate may log in by it. Only where the [`Way`] has the cluster believe that.
-    pub takes_certificates: bool,
-    /// The memory for messages on their way to clients.
+    /// Whether clients may authenticate with a TLS certificate. Requires [`Backend::Node`].
+    pub accepts_certificates: bool,
+    /// Whether the `x-delay` header applies on every exchange, rather than only on delayed exchanges.
+    pub delay_on_any_exchange: bool,
+    /// The memory pool for outgoing deliveries.
     pub memory: DeliveryMemory,
 }
 
-/// Lets clients of AMQP in.
-pub struct Door {
-    options: DoorOptions,
+/// A server that accepts AMQP connections and translates AMQP methods into broker requests.
+pub struct Gateway {
+    options: GatewayOptions,
+    limits: PublishLimits,
+    unacked_bytes_max: usize,
     metrics: Metrics,
     stopping: CancellationToken,
 }
 
-impl Door {
-    /// A door until `stopping` is cancelled. Errors: its metrics are registered already.
+impl Gateway {
+    /// Creates a gateway that runs until `stopping` is cancelled.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the gateway's metrics are already registered in `registry`.
     pub fn new(
-        options: DoorOptions,
+        options: GatewayOptions,
         registry: &Registry,
         stopping: CancellationToken,
-    ) -> Result<Door, prometheus::Error> {
-        Ok(Door { options, metrics: Metrics::register(registry)?, stopping })
+    ) -> Result<Gateway, prometheus::Error> {
+        let (limits, metrics) = (PublishLimits::default(), Metrics::register(registry)?);
+        Ok(Gateway { options, limits, unacked_bytes_max: UNACKED_BYTES_DEFAULT, metrics, stopping })
     }
 
-    /// Serves those who come in. When it is stopping, until all have left.
-    pub fn serve(self, incoming: Incoming, cluster: Cluster) -> BoxFuture<'static, ()> {
-        let Door { options, metrics, stopping } = self;
+    /// Sets the memory limits for published messages.
+    pub fn with_publish_limits(self, limits: PublishLimits) -> Gateway {
+        Gateway { limits, ..self }
+    }
+
+    /// Sets the memory limit for tracking unacknowledged deliveries, which defaults to 512 MiB. Deliveries pause when
+    /// the limit is reached.
+    pub fn with_unacked_bytes_max(self, unacked_bytes_max: usize) -> Gateway {
+        Gateway { unacked_bytes_max, ..self }
+    }
+
+    /// Serves incoming connections until shutdown begins, then waits for the open connections to close.
+    pub fn serve(self, incoming: Incoming, backend: Backend) -> BoxFuture<'static, ()> {
+        let Gateway { options, limits, unacked_bytes_max, metrics, stopping } = self;
         let shared = Shared {
-            accounts: Accounts::new(cluster.addresses, cluster.way),
-            seats: Seats::default(),
+            accounts: Accounts::new(backend),
+            vhost_connections: VhostConnections::default(),
             server_properties: options.identity.server_properties(),
             body_bytes_max: options.body_bytes_max as u64,
-            takes_certificates: options.takes_certificates,
+            accepts_certificates: options.accepts_certificates,
+            delay_on_any_exchange: options.delay_on_any_exchange,
             memory: options.memory,
+            bodies: BodyPool::new(limits.body_bytes),
+            consumer_budget: ConsumerBudget::new(unacked_bytes_max, metrics.unacked_bytes.clone()),
+            transaction_memory: TransactionMemory::new(limits.transaction_bytes, metrics.transaction_bytes.clone()),
             metrics,
             stopping,
         };
-        // Boxed, so that it is compiled here, and not with all who await it.
+        // Box the future so that it is compiled once here instead of in every crate that awaits it.
         Box::pin(serve_all(incoming, Arc::new(shared)))
     }
 }
@@ -125,7 +158,7 @@ async fn serve_all(mut incoming: Incoming, shared: Arc<Shared>) {
             () = shared.stopping.cancelled() => break,
         }
     }
-    // Whoever comes now is refused at once, and goes to another node.
+    // Close the listener so that new clients fail fast and try another node.
     drop(incoming);
     while sessions.join_next().await.is_some() {}
 }

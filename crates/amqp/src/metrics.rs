@@ -1,38 +1,43 @@
-//! What the door counts.
+//! Prometheus metrics for the AMQP gateway.
 
-use prometheus::{IntCounter, IntCounterVec, IntGauge, Opts, Registry};
+use dwell_metrics::RegistryExt as _;
+use prometheus::{IntCounter, IntCounterVec, IntGauge, Registry};
 
-use crate::failure::{Code, Failure};
+use crate::error::Failure;
 
-/// Cheap to clone; the clones count together.
+/// The gateway's metrics. Clones are cheap and share their values.
 #[derive(Debug, Clone)]
 pub struct Metrics {
-    /// Clients that have logged in.
+    /// The number of authenticated connections.
     pub connections: IntGauge,
-    /// Their channels.
+    /// The number of open channels.
     pub channels: IntGauge,
-    /// Messages that they have published.
+    /// The number of messages published by clients.
     pub published: IntCounter,
-    /// Messages that were sent to them.
+    /// The number of messages sent to clients.
     pub delivered: IntCounter,
-    /// Those that were told that they are blocked.
+    /// The number of connections that were sent `connection.blocked` and are still blocked.
     pub blocked: IntGauge,
-    /// Of bodies that were handed on, and whose outcome is not known yet.
+    /// The total body size of the published messages that the cluster has not yet confirmed.
     pub unconfirmed_bytes: IntGauge,
+    /// The memory reserved for the messages of open transactions.
+    pub transaction_bytes: IntGauge,
+    /// The memory reserved for tracking unacknowledged deliveries.
+    pub unacked_bytes: IntGauge,
     closed: IntCounterVec,
     dropped: IntCounterVec,
 }
 
-/// Why a connection is ended without a word.
+/// The reason for dropping a connection without sending `connection.close`.
 #[derive(Debug, Clone, Copy)]
 pub enum Dropped {
-    /// Its client speaks another protocol, or left before it had said which.
+    /// The client sent an unsupported protocol header, or disconnected before sending one.
     Greeting,
-    /// It did not open the connection in time.
+    /// The client did not complete the handshake in time.
     Handshake,
-    /// It has been silent for too long.
+    /// The client sent nothing within the heartbeat timeout.
     Heartbeat,
-    /// It has not read for too long.
+    /// A write timed out because the client stopped reading from the socket.
     Unread,
 }
 
@@ -50,86 +55,86 @@ impl Dropped {
 }
 
 impl Metrics {
-    /// Errors: one of them is there already.
+    /// Creates the metrics and registers them in `registry`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a metric is already registered.
     pub fn register(registry: &Registry) -> Result<Metrics, prometheus::Error> {
-        let gauge = |name, help| {
-            let gauge = IntGauge::new(name, help)?;
-            registry.register(Box::new(gauge.clone()))?;
-            Ok::<_, prometheus::Error>(gauge)
-        };
-        let counter = |name, help| {
-            let counter = IntCounter::new(name, help)?;
-            registry.register(Box::new(counter.clone()))?;
-            Ok::<_, prometheus::Error>(counter)
-        };
-        let closed = IntCounterVec::new(
-            Opts::new(
-                "dwell_amqp_closed_total",
-                "Channels and connections that the AMQP door closed, by the reply code.",
-            ),
-            &["code"],
-        )?;
-        // There from the start, so that a first one is seen as such.
-        for code in [Code::AccessRefused, Code::NotFound, Code::PreconditionFailed, Code::InternalError] {
-            closed.with_label_values(&[&(code as u16).to_string()]);
-        }
-        registry.register(Box::new(closed.clone()))?;
-        let help = "Connections that the AMQP door ended without a word, by what their client failed at.";
-        let dropped = IntCounterVec::new(Opts::new("dwell_amqp_dropped_total", help), &["reason"])?;
-        for reason in Dropped::ALL {
-            dropped.with_label_values(&[reason.label()]);
-        }
-        registry.register(Box::new(dropped.clone()))?;
+        let help = "AMQP channels and connections closed by this node. `code` is the AMQP reply code, such as 403 \
+                    (access refused), 404 (not found), 406 (precondition failed) or 541 (internal error).";
+        let closed = registry.counter_by("dwell_amqp_closed_total", help, "code", &["403", "404", "406", "541"])?;
+        let help = "AMQP connections that this node dropped without sending `connection.close`. `reason` is \
+                    `greeting` (missing or unsupported protocol header), `handshake` (the handshake timed out), \
+                    `heartbeat` (missed heartbeats) or `unread` (the client stopped reading).";
+        let dropped =
+            registry.counter_by("dwell_amqp_dropped_total", help, "reason", &Dropped::ALL.map(Dropped::label))?;
         Ok(Metrics {
-            connections: gauge("dwell_amqp_connections", "Clients of the AMQP door that have logged in.")?,
-            channels: gauge("dwell_amqp_channels", "Open channels of the AMQP door.")?,
-            published: counter("dwell_amqp_published_total", "Messages that clients published by AMQP.")?,
-            delivered: counter("dwell_amqp_delivered_total", "Messages that were sent to clients by AMQP.")?,
-            blocked: gauge(
-                "dwell_amqp_blocked_connections",
-                "Clients of the AMQP door that were told that publishes wait.",
+            connections: registry
+                .gauge("dwell_amqp_connections", "Open, authenticated AMQP connections to this node.")?,
+            channels: registry.gauge("dwell_amqp_channels", "Open AMQP channels on this node.")?,
+            published: registry.counter(
+                "dwell_amqp_published_total",
+                "Messages that AMQP clients published to this node, including rejected and unroutable ones.",
             )?,
-            unconfirmed_bytes: gauge(
+            delivered: registry.counter(
+                "dwell_amqp_delivered_total",
+                "Messages that this node sent to AMQP clients, including redeliveries and `basic.get` responses.",
+            )?,
+            blocked: registry.gauge(
+                "dwell_amqp_blocked_connections",
+                "AMQP connections that were sent `connection.blocked` because the cluster reached a disk or memory \
+                 watermark, and are still blocked.",
+            )?,
+            unconfirmed_bytes: registry.gauge(
                 "dwell_amqp_unconfirmed_bytes",
-                "Bodies published by AMQP that wait for their confirm.",
+                "Bytes of message bodies published over AMQP to this node that the cluster has not confirmed yet.",
+            )?,
+            unacked_bytes: registry.gauge(
+                "dwell_amqp_unacked_bytes",
+                "Bytes of memory reserved on this node for tracking deliveries that AMQP clients have not acknowledged.",
+            )?,
+            transaction_bytes: registry.gauge(
+                "dwell_amqp_transaction_bytes",
+                "Bytes of memory reserved on this node for the messages of open AMQP transactions.",
             )?,
             closed,
             dropped,
         })
     }
 
-    /// A connection is ended for this.
+    /// Counts a dropped connection.
     pub fn dropped(&self, reason: Dropped) {
         self.dropped.with_label_values(&[reason.label()]).inc();
     }
 
-    /// A channel or a connection is closed for this.
+    /// Records that a channel or connection was closed because of `failure`.
     pub fn closed(&self, failure: &Failure) {
         self.closed.with_label_values(&[&(failure.code as u16).to_string()]).inc();
     }
 }
 
-/// A part of what a gauge shows, for as long as it lives.
+/// A guard that adds an amount to a gauge and subtracts it again on drop.
 #[derive(Debug)]
-pub struct Counted {
+pub struct GaugeGuard {
     gauge: IntGauge,
     part: i64,
 }
 
-impl Counted {
-    /// One more.
-    pub fn new(gauge: &IntGauge) -> Counted {
-        let mut counted = Counted::nothing(gauge);
+impl GaugeGuard {
+    /// Creates a guard that adds 1 to `gauge`.
+    pub fn new(gauge: &IntGauge) -> GaugeGuard {
+        let mut counted = GaugeGuard::zero(gauge);
         counted.set(1);
         counted
     }
 
-    /// None so far.
-    pub fn nothing(gauge: &IntGauge) -> Counted {
-        Counted { gauge: gauge.clone(), part: 0 }
+    /// Creates a guard whose contribution to `gauge` starts at zero.
+    pub fn zero(gauge: &IntGauge) -> GaugeGuard {
+        GaugeGuard { gauge: gauge.clone(), part: 0 }
     }
 
-    /// So many from now on.
+    /// Sets this guard's contribution to the gauge.
     pub fn set(&mut self, part: usize) {
         let part = i64::try_from(part).unwrap_or(i64::MAX);
         if part != self.part {
@@ -138,7 +143,7 @@ impl Counted {
     }
 }
 
-impl Drop for Counted {
+impl Drop for GaugeGuard {
     fn drop(&mut self) {
         self.set(0);
     }

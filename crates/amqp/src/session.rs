@@ -1,4 +1,7 @@
-//! One connection of a client, from its greeting to its end.
+//! The task that serves one client connection.
+
+mod blocked;
+pub mod body_pool;
 
 use std::collections::{HashMap, HashSet};
 use std::future::ready;
@@ -9,112 +12,140 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use dwell_client::Error;
-use dwell_flow::DeliveryMemory;
+use dwell_pools::DeliveryMemory;
 use dwell_transport::{CertificateName, Connection as Socket};
+use futures::FutureExt as _;
+use futures::future::join;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::account::{Account, Accounts};
-use crate::blocked;
-use crate::channel::{Channel, Surroundings, Work};
-use crate::codec::{Reply, Table, read_frame};
-use crate::connection::{Command, Connection, Event, Proof};
-use crate::exclusive::ExclusiveQueues;
-use crate::failure::{Code, Failure};
-use crate::metrics::{Counted, Dropped, Metrics};
-use crate::outbox::Outbox;
-use crate::socket::{CHUNKS, Reader, is_greeted, write};
-use crate::vhost::{Seat, Seats};
+use self::body_pool::{BODY_TIMEOUT, Bodies, BodyPool, Owner, SMALL_BODY_BYTES};
+use crate::auth::account::{Account, Accounts};
+use crate::auth::vhost::{VhostConnections, VhostPermit};
+use crate::channel::consumer_budget::ConsumerBudget;
+use crate::channel::exclusive_queues::ExclusiveQueues;
+use crate::channel::transaction::TransactionMemory;
+use crate::channel::{Channel, ChannelContext, ChannelInput};
+use crate::codec::{FrameKind, Reply, Table, read_frame};
+use crate::connection::{Command, Connection, Credentials, Event};
+use crate::error::{Code, Failure};
+use crate::io::outbox::Outbox;
+use crate::io::socket::{CHUNKS, Reader, read_protocol_header, write};
+use crate::metrics::{Dropped, GaugeGuard, Metrics};
 
-/// From the first byte to an open connection.
+/// The timeout for each handshake phase: sending the protocol header, authenticating and opening the connection.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-/// For how long it is waited for a client to hear that its connection is closed: who closes the socket before the client has said
-/// all loses it the reason.
-const CLOSING_TIMEOUT: Duration = Duration::from_secs(3);
-/// For how long channels may take to give back what their client had.
-const LEAVING_TIMEOUT: Duration = Duration::from_secs(10);
-/// Commands that wait for their channel; past them the client is not read.
+/// How long a client may keep writing after either side has sent `connection.close`. If the socket were closed while
+/// the client was still sending, the client might not be able to read the close reason.
+const CLOSING_TIMEOUT: Duration = Duration::from_secs(30);
+/// The closing timeout before login, during shutdown and after a framing error. It also limits the final flush.
+const SHORT_CLOSING_TIMEOUT: Duration = Duration::from_secs(3);
+/// The time allowed for channels to requeue their unacknowledged deliveries when a connection closes.
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(10);
+/// The capacity of each channel's command queue. The gateway stops reading from the socket while any command queue is
+/// full.
 const COMMANDS: usize = 256;
-/// The same of their bodies, of all channels together.
+/// The maximum total size of the message bodies in a connection's command queues, in KiB.
 const WAITING_KIB: usize = 64 * 1024;
-/// For how long a client may read nothing of what a connection has to say.
-const READING_TIMEOUT: Duration = Duration::from_secs(60);
-/// What a client may prove itself with; and one whose certificate is taken.
+/// The write timeout. The connection is dropped if a write blocks for this long because the client is not reading.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
+/// The SASL mechanisms offered to clients that cannot authenticate with a certificate.
 const MECHANISMS: &str = "PLAIN AMQPLAIN";
 const MECHANISMS_WITH_CERTIFICATE: &str = "PLAIN AMQPLAIN EXTERNAL";
 
-/// What all connections have in common.
+/// The state shared by all connections of a gateway.
 pub struct Shared {
-    /// Users that have logged in.
+    /// The accounts of authenticated users.
     pub accounts: Accounts,
-    /// The connections of each namespace.
-    pub seats: Seats,
-    /// What clients are told first.
+    /// The number of open connections per namespace.
+    pub vhost_connections: VhostConnections,
+    /// The server properties sent in `connection.start`.
     pub server_properties: Table,
-    /// Larger bodies are refused.
+    /// The maximum size of a message body.
     pub body_bytes_max: u64,
-    /// Who has shown a certificate may log in by it.
-    pub takes_certificates: bool,
-    /// The memory for messages on their way to clients.
+    /// Whether clients may authenticate with a TLS certificate.
+    pub accepts_certificates: bool,
+    /// Whether the `x-delay` header applies on every exchange, rather than only on delayed exchanges.
+    pub delay_on_any_exchange: bool,
+    /// The memory pool for outgoing deliveries.
     pub memory: DeliveryMemory,
-    /// What is counted.
+    /// The memory pool for the bodies of published messages.
+    pub bodies: BodyPool,
+    /// The memory pool for messages in uncommitted transactions.
+    pub transaction_memory: TransactionMemory,
+    /// The limits that all consumers share.
+    pub consumer_budget: ConsumerBudget,
+    /// The gateway's metrics.
     pub metrics: Metrics,
-    /// Cancelled when the process is to stop.
+    /// The token that is cancelled when shutdown begins.
     pub stopping: CancellationToken,
 }
 
-/// A client that has greeted.
+/// A client connection that has sent a valid protocol header.
 struct Session {
     shared: Arc<Shared>,
     from: Option<SocketAddr>,
-    /// That it may log in by.
+    /// The identity in the client's certificate, if certificate authentication is enabled.
     certificate: Option<CertificateName>,
     connection: Connection,
     events: Vec<Event>,
     socket: mpsc::Sender<Bytes>,
     heartbeat_s: Arc<AtomicU16>,
     login: Option<Login>,
-    channels: HashMap<u16, mpsc::Sender<Work>>,
-    /// Closed by the client, who is to be told when they have ended.
-    leaving: HashSet<u16>,
-    /// Answer their number, and why they are to be closed.
-    working: JoinSet<(u16, Option<Failure>)>,
-    /// What tells the client when it is blocked, once it has published.
-    telling: JoinSet<Option<()>>,
-    last_heard: Instant,
-    /// When it came, or logged in.
+    channels: HashMap<u16, mpsc::Sender<ChannelInput>>,
+    /// The channels for which the server has received `channel.close` but has not yet sent `channel.close-ok`.
+    closing_channels: HashSet<u16>,
+    /// The channel tasks. Each returns its channel number and the failure to report, if any.
+    channel_tasks: JoinSet<(u16, Option<Failure>)>,
+    /// The task that sends `connection.blocked` notifications. It is spawned on the first publish.
+    blocked_notifier: JoinSet<Option<()>>,
+    last_read_at: Instant,
+    /// The start of the current handshake phase. It is reset after authentication.
     opened: Instant,
-    /// When this side closed the connection.
+    /// The time at which the server sent `connection.close`.
     closed_at: Option<Instant>,
-    /// Of the bodies that wait for their channels, in KiB.
-    room: Arc<Semaphore>,
+    /// Whether the client has sent `connection.close` and awaits the reply.
+    is_close_requested: bool,
+    /// Whether a framing error has made the rest of the input unreadable.
+    has_framing_error: bool,
+    /// A semaphore that limits the total size of the message bodies in the command queues. Each permit represents 1
+    /// KiB.
+    capacity: Arc<Semaphore>,
+    bodies: Bodies,
+    /// The channel that is waiting to reserve memory for an incoming message body. Frame parsing pauses until the
+    /// memory is available.
+    needs_memory: Option<u16>,
+    /// The deadline for the next frame of a partially received message body.
+    body_deadline: Instant,
 }
 
 struct Login {
     account: Arc<Account>,
     exclusive: ExclusiveQueues,
-    /// None in `/`.
-    entered: Option<Entered>,
-    _counted: Counted,
+    /// The open virtual host, or `None` for `/`.
+    entered: Option<OpenVhost>,
+    _counted: GaugeGuard,
 }
 
-/// What a connection has of another virtual host.
-struct Entered {
-    /// As the client calls it.
+/// The state of a connection that has opened a virtual host other than `/`.
+struct OpenVhost {
+    /// The virtual host name as the client sent it.
     vhost: String,
-    /// Given up before the client hears that its connection is closed: it may open the next one at once.
-    seat: Option<Seat>,
-    /// That it has logged in to, by which further connections find the one of the namespace.
+    /// The permit that counts this connection toward the virtual host's connection limit. The gateway releases it
+    /// before telling the client that the connection has closed. This lets the client reconnect immediately.
+    permit: Option<VhostPermit>,
+    /// The account created at login, before the virtual host was selected. It is kept alive because later connections
+    /// go through it to find and reuse the user's account for this namespace.
     _first_account: Arc<Account>,
 }
 
-/// Serves a client until one side leaves.
+/// Serves a connection until either side closes it.
 pub async fn serve(mut socket: Socket, shared: Arc<Shared>) {
     let from = socket.remote().address;
-    let certificate = socket.remote().certificate.clone().filter(|_| shared.takes_certificates);
-    let greeting = timeout(HANDSHAKE_TIMEOUT, is_greeted(&mut socket));
+    let certificate = socket.remote().certificate.clone().filter(|_| shared.accepts_certificates);
+    let greeting = timeout(HANDSHAKE_TIMEOUT, read_protocol_header(&mut socket));
     match shared.stopping.run_until_cancelled(greeting).await {
         Some(Ok(true)) => {}
         Some(Ok(false)) => return shared.metrics.dropped(Dropped::Greeting),
@@ -129,6 +160,9 @@ pub async fn serve(mut socket: Socket, shared: Arc<Shared>) {
     let (connection, first) = Connection::new(shared.server_properties.clone(), mechanisms, shared.body_bytes_max);
     let now = Instant::now();
     let mut session = Session {
+        bodies: shared.bodies.connection(),
+        needs_memory: None,
+        body_deadline: now,
         shared,
         from,
         certificate,
@@ -138,68 +172,108 @@ pub async fn serve(mut socket: Socket, shared: Arc<Shared>) {
         heartbeat_s,
         login: None,
         channels: HashMap::new(),
-        leaving: HashSet::new(),
-        working: JoinSet::new(),
-        telling: JoinSet::new(),
-        last_heard: now,
+        closing_channels: HashSet::new(),
+        channel_tasks: JoinSet::new(),
+        blocked_notifier: JoinSet::new(),
+        last_read_at: now,
         opened: now,
         closed_at: None,
-        room: Arc::new(Semaphore::new(WAITING_KIB)),
+        is_close_requested: false,
+        has_framing_error: false,
+        capacity: Arc::new(Semaphore::new(WAITING_KIB)),
     };
-    let (abort, is_told) = (writing.abort_handle(), session.run(Reader::new(reader)).await);
+    let (mut reader, stopping) = (Reader::new(reader), session.shared.stopping.clone());
+    let (abort, should_flush) = (writing.abort_handle(), session.run(&mut reader).await);
     drop(session);
-    // A client that is gone, or does not read, is not waited for.
-    if !is_told || timeout(CLOSING_TIMEOUT, writing).await.is_err() {
-        abort.abort();
+    // Do not keep waiting for a client that has disconnected or stopped reading.
+    if should_flush {
+        let limit = SHORT_CLOSING_TIMEOUT;
+        let _ = Box::pin(join(timeout(limit, writing), reader.drain(limit, &stopping))).await;
     }
+    abort.abort();
 }
 
 impl Session {
-    /// True if the client is to hear what was said last.
+    /// Runs the connection until it closes. Returns true if the pending output should still be flushed.
     ///
-    /// What is seldom done is boxed, here and below: each connection has room for all that is not.
-    async fn run(&mut self, mut reader: Reader) -> bool {
+    /// Futures on cold paths are boxed throughout this module, to keep each connection's task small.
+    async fn run(&mut self, reader: &mut Reader) -> bool {
         let shared = self.shared.clone();
         let mut stopping = std::pin::pin!(shared.stopping.cancelled());
-        let mut silence = std::pin::pin!(sleep_until(self.patience()));
+        let mut idle = std::pin::pin!(sleep_until(self.read_deadline()));
         let mut is_stopping = false;
-        let is_told = loop {
-            if !self.settle_events().await {
+        let should_flush = loop {
+            let paused = (!self.bodies.is_empty()).then(Instant::now);
+            if !self.handle_events().await {
                 break true;
             }
-            // Where it is later than it was, as after each reading, that is found when the timer fires.
-            if self.patience() < silence.deadline() {
-                silence.as_mut().reset(self.patience());
+            // Extend the client's deadline by the time that the server was not reading.
+            self.body_deadline += paused.map_or(Duration::ZERO, |paused| paused.elapsed());
+            if let Some(number) = self.needs_memory.take() {
+                if !Box::pin(self.wait_for_memory(number)).await {
+                    break false;
+                }
+                self.handle_frames(&mut reader.buffer);
+                continue;
+            }
+            // Reset the timer only if the deadline moved earlier. Every read postpones the deadline, and rechecking the
+            // deadline when the timer fires is cheaper than resetting the timer on every read.
+            if self.read_deadline() < idle.deadline() {
+                idle.as_mut().reset(self.read_deadline());
             }
             tokio::select! {
-                Some(Ok((number, failure))) = self.working.join_next() => self.channel_ended(number, failure),
+                Some(Ok((number, failure))) = self.channel_tasks.join_next() => self.channel_ended(number, failure),
                 () = &mut stopping, if !is_stopping => {
                     is_stopping = true;
                     let reason = "broker forced connection closure with reason 'shutdown'";
                     self.fail(0, &Failure::new(Code::ConnectionForced, reason));
                 }
-                () = &mut silence => {
-                    if self.patience() <= Instant::now() {
-                        self.note_silence();
+                () = &mut idle => {
+                    if self.read_deadline() <= Instant::now() {
+                        self.record_timeout();
                         break false;
                     }
-                    silence.as_mut().reset(self.patience());
+                    idle.as_mut().reset(self.read_deadline());
+                }
+                () = async { Box::pin(sleep_until(self.body_deadline)).await }, if !self.bodies.is_empty() => {
+                    let reason = format!("timed out after {BODY_TIMEOUT:?} waiting for the rest of a message body");
+                    self.fail(0, &Failure::new(Code::ResourceError, reason));
                 }
                 is_open = reader.read() => {
                     if !is_open {
                         break false;
                     }
-                    self.last_heard = Instant::now();
-                    self.take_frames(&mut reader.buffer);
+                    self.last_read_at = Instant::now();
+                    self.handle_frames(&mut reader.buffer);
                 }
             }
         };
-        Box::pin(self.end_channels()).await;
-        is_told
+        if self.is_close_requested {
+            // Keep both directions open until the client disconnects, because some clients fail their queued writes as
+            // soon as they read the end of the stream.
+            let limit = self.closing_timeout();
+            Box::pin(join(self.confirm_close(), reader.drain(limit, &shared.stopping))).await;
+        } else {
+            Box::pin(self.end_channels()).await;
+        }
+        should_flush
     }
 
-    fn note_silence(&self) {
-        tracing::debug!(client = ?self.from, "a client of AMQP has been silent for too long");
+    /// Releases the connection's resources and sends `connection.close-ok`.
+    async fn confirm_close(&mut self) {
+        self.end_channels().await;
+        self.login = None;
+        self.heartbeat_s.store(0, Ordering::Relaxed);
+        self.send(0, &Reply::ConnectionClosed).await;
+    }
+
+    fn closing_timeout(&self) -> Duration {
+        let is_short = self.login.is_none() || self.has_framing_error || self.shared.stopping.is_cancelled();
+        if is_short { SHORT_CLOSING_TIMEOUT } else { CLOSING_TIMEOUT }
+    }
+
+    fn record_timeout(&self) {
+        tracing::debug!(client = ?self.from, "timed out waiting for data from an AMQP client");
         if self.closed_at.is_none() {
             self.shared.metrics.dropped(if self.connection.is_open() {
                 Dropped::Heartbeat
@@ -209,30 +283,35 @@ impl Session {
         }
     }
 
-    /// Until when the client is to say something.
-    fn patience(&self) -> Instant {
+    /// Returns the deadline for the client's next frame.
+    fn read_deadline(&self) -> Instant {
         const FOREVER: Duration = Duration::from_secs(365 * 24 * 60 * 60);
         if let Some(closed_at) = self.closed_at {
-            return closed_at + CLOSING_TIMEOUT;
+            return closed_at + self.closing_timeout();
         }
         if !self.connection.is_open() {
             return self.opened + HANDSHAKE_TIMEOUT;
         }
         match self.heartbeat_s.load(Ordering::Relaxed) {
-            0 => self.last_heard + FOREVER,
-            heartbeat_s => self.last_heard + Duration::from_secs(heartbeat_s.into()) * 5 / 2,
+            0 => self.last_read_at + FOREVER,
+            heartbeat_s => self.last_read_at + Duration::from_secs(heartbeat_s.into()) * 5 / 2,
         }
     }
 
-    fn take_frames(&mut self, buffer: &mut BytesMut) {
-        loop {
-            // A client that has not heard yet what was agreed sends no larger frames either.
-            match read_frame(buffer, self.connection.terms().frame_bytes_max as usize) {
-                Ok(Some(frame)) => self.connection.take(frame, &mut self.events),
+    fn handle_frames(&mut self, buffer: &mut BytesMut) {
+        while self.needs_memory.is_none() {
+            match read_frame(buffer, self.connection.incoming_frame_bytes_max()) {
+                Ok(Some(frame)) => {
+                    let (number, kind) = (frame.channel, frame.kind);
+                    self.connection.take(frame, &mut self.events);
+                    self.account_for(number, kind);
+                }
                 Ok(None) => break,
                 Err(error) => {
-                    // What follows is no frame: it is read to its end, and not looked at.
+                    // After a framing error, there is no way to tell where the next frame starts, so discard the
+                    // remaining input.
                     buffer.clear();
+                    self.has_framing_error = true;
                     self.fail(0, &error.into());
                     break;
                 }
@@ -240,57 +319,101 @@ impl Session {
         }
     }
 
-    fn fail(&mut self, number: u16, failure: &Failure) {
-        tracing::debug!(client = ?self.from, channel = number, code = failure.code as u16, reason = failure.reason, "closed");
-        self.shared.metrics.closed(failure);
-        self.connection.fail(number, failure, &mut self.events);
+    /// Updates the memory reservation for a channel's incoming message body after a frame has been received.
+    fn account_for(&mut self, number: u16, kind: FrameKind) {
+        match kind {
+            FrameKind::Header => self.needs_memory = self.reserve(number).now_or_never().is_none().then_some(number),
+            FrameKind::Body if !self.bodies.is_empty() => {
+                self.body_deadline = self.last_read_at + BODY_TIMEOUT;
+                if self.connection.incomplete_body_bytes(number) == 0
+                    && let Some(Event::Execute(_, Command { content: Some(content), .. })) = self.events.last_mut()
+                {
+                    self.bodies.complete(number, &mut content.body);
+                }
+            }
+            _ => {}
+        }
     }
 
-    /// Does what is to be done. False if nothing more is to come.
-    async fn settle_events(&mut self) -> bool {
-        // The first of them may bring others, which come after those that are there.
+    async fn reserve(&mut self, number: u16) {
+        let bytes = self.connection.incomplete_body_bytes(number);
+        let Some(Login { account, .. }) = self.login.as_ref().filter(|_| bytes > SMALL_BODY_BYTES) else { return };
+        let owner = Owner::new((account.client.namespace().to_owned(), account.user.clone()));
+        self.bodies.reserve(owner, number, bytes).await;
+        self.body_deadline = Instant::now() + BODY_TIMEOUT;
+    }
+
+    /// Waits until memory has been reserved for the message body that is arriving on a channel, or until shutdown
+    /// begins. Returns `false` if the client has disconnected.
+    async fn wait_for_memory(&mut self, number: u16) -> bool {
+        self.start_blocked_notifier();
+        let (socket, stopping) = (self.socket.clone(), self.shared.stopping.clone());
+        tokio::select! {
+            _ = stopping.run_until_cancelled(self.reserve(number)) => {}
+            () = socket.closed() => return false,
+        }
+        self.last_read_at = Instant::now();
+        true
+    }
+
+    fn fail(&mut self, number: u16, failure: &Failure) {
+        tracing::debug!(
+            client = ?self.from,
+            channel = number,
+            code = failure.code as u16,
+            reason = failure.reason,
+            "closing an AMQP channel or connection"
+        );
+        self.shared.metrics.closed(failure);
+        self.connection.fail(number, failure, &mut self.events);
+        self.bodies.retain(|channel| self.connection.incomplete_body_bytes(channel) > 0);
+    }
+
+    /// Handles the pending events. Returns false once the connection is closed.
+    async fn handle_events(&mut self) -> bool {
+        // Handling an event can produce more events, which are handled after the current batch.
         while !self.events.is_empty() {
             for event in std::mem::take(&mut self.events) {
-                if !self.settle(event).await {
+                if !self.handle_event(event).await {
                     return false;
                 }
             }
-            // What the client said meanwhile was not heard.
-            self.last_heard = Instant::now();
+            // Restart the heartbeat timeout, because the socket was not read while the events were handled.
+            self.last_read_at = Instant::now();
         }
         true
     }
 
-    async fn settle(&mut self, event: Event) -> bool {
+    async fn handle_event(&mut self, event: Event) -> bool {
         match event {
             Event::Send(number, reply) => {
                 if matches!(reply, Reply::ConnectionOpened) {
                     self.heartbeat_s.store(self.connection.terms().heartbeat_s, Ordering::Relaxed);
                 }
                 if matches!(reply, Reply::CloseConnection(_)) {
-                    // What the client had is others', and its names are free, when it hears of it.
+                    // Requeue unacknowledged deliveries and delete exclusive queues before the client learns that the
+                    // connection is closed.
                     Box::pin(self.end_channels()).await;
                     self.closed_at = Some(Instant::now());
                 }
                 return self.send(number, &reply).await;
             }
-            Event::LogIn(proof) => Box::pin(self.log_in(proof)).await,
-            Event::Enter { vhost, namespace } => Box::pin(self.enter(vhost, &namespace)).await,
-            Event::Renew(secret) => Box::pin(self.renew(&secret)).await,
-            Event::Begin(number) => self.begin(number),
-            Event::Do(number, command) => self.pass_on(number, command).await,
-            Event::Stop(number, failure) => self.tell(number, ready(Work::Stop(failure))).await,
-            Event::End(number) => {
-                self.leaving.insert(number);
-                self.tell(number, ready(Work::End)).await;
+            Event::LogIn(credentials) => Box::pin(self.log_in(credentials)).await,
+            Event::OpenVhost { vhost, namespace } => Box::pin(self.enter(vhost, &namespace)).await,
+            Event::UpdateSecret(secret) => Box::pin(self.renew(&secret)).await,
+            Event::OpenChannel(number) => self.open_channel(number),
+            Event::Execute(number, command) => self.forward(number, command).await,
+            Event::Stop(number, failure) => self.send_to_channel(number, ready(ChannelInput::Stop(failure))).await,
+            Event::CloseChannel(number) => {
+                self.closing_channels.insert(number);
+                self.send_to_channel(number, ready(ChannelInput::Close)).await;
                 self.channels.remove(&number);
             }
-            Event::Leave => {
-                Box::pin(self.end_channels()).await;
-                self.send(0, &Reply::ConnectionClosed).await;
+            Event::CloseConnection => {
+                self.is_close_requested = true;
                 return false;
             }
-            Event::Over => return false,
+            Event::Closed => return false,
         }
         true
     }
@@ -298,60 +421,65 @@ impl Session {
     async fn send(&self, number: u16, reply: &Reply) -> bool {
         let mut outbox = Outbox::new(number, self.connection.terms().frame_bytes_max, self.socket.clone());
         outbox.write(reply);
-        // A client that neither reads nor is heard is gone.
-        let flushed = timeout(READING_TIMEOUT, outbox.flush()).await;
+        // This write needs its own timeout, because heartbeats are not checked while it blocks.
+        let flushed = timeout(WRITE_TIMEOUT, outbox.flush()).await;
         if flushed.is_err() {
             self.shared.metrics.dropped(Dropped::Unread);
         }
         matches!(flushed, Ok(Ok(())))
     }
 
-    /// Hands a command to its channel, once that has room for it.
-    async fn pass_on(&mut self, number: u16, command: Command) {
+    /// Forwards a command to the channel's task, waiting if the task's command queue is full.
+    async fn forward(&mut self, number: u16, command: Command) {
         let bytes = command.content.as_ref().map(|content| content.body.len());
-        if bytes.is_some() && self.telling.is_empty() && self.connection.terms().knows_blocked {
-            self.begin_telling();
+        if bytes.is_some() {
+            self.start_blocked_notifier();
         }
-        let room = self.room(bytes.unwrap_or_default());
-        self.tell(number, async { Work::Do(command, room.await) }).await;
+        let capacity = self.capacity(bytes.unwrap_or_default());
+        self.send_to_channel(number, async { ChannelInput::Execute(command, capacity.await) }).await;
     }
 
-    fn begin_telling(&mut self) {
+    fn start_blocked_notifier(&mut self) {
+        if !self.blocked_notifier.is_empty() || !self.connection.terms().supports_blocked {
+            return;
+        }
         let Some(login) = &self.login else { return };
         let outbox = Outbox::new(0, self.connection.terms().frame_bytes_max, self.socket.clone());
         let gauge = self.shared.metrics.blocked.clone();
-        self.telling.spawn(blocked::tell(login.account.publisher.held_back(), outbox, gauge));
+        self.blocked_notifier.spawn(blocked::notify(login.account.publisher.backpressure(), outbox, gauge));
     }
 
-    /// Waits until a body of so many bytes may wait for its channel.
-    fn room(&self, bytes: usize) -> impl Future<Output = Option<OwnedSemaphorePermit>> + use<> {
+    /// Reserves space in the command queues for a message body of the given size, waiting if necessary.
+    fn capacity(&self, bytes: usize) -> impl Future<Output = Option<OwnedSemaphorePermit>> + use<> {
         let kib = u32::try_from(bytes.div_ceil(1024)).unwrap_or(u32::MAX).min(WAITING_KIB as u32);
-        // Small ones are bounded by their number.
-        let room = (kib > 4).then(|| self.room.clone());
-        async move { room?.acquire_many_owned(kib).await.ok() }
+        // Small bodies need no permit, because the bounded command queue already limits the memory that they use.
+        let capacity = (kib > 4).then(|| self.capacity.clone());
+        async move { capacity?.acquire_many_owned(kib).await.ok() }
     }
 
-    async fn log_in(&mut self, proof: Proof) {
+    async fn log_in(&mut self, credentials: Credentials) {
         let accounts = &self.shared.accounts;
-        let account = match (proof, self.certificate.clone()) {
-            (Proof::Password { user, password }, _) => accounts.log_in(user, password, self.from).await,
-            (Proof::Certificate, Some(certificate)) => accounts.log_in_by_certificate(certificate, self.from).await,
-            (Proof::Certificate, None) => Err(Error::Unauthenticated("there is no certificate".to_owned())),
+        let account = match (credentials, self.certificate.clone()) {
+            (Credentials::Password { user, password }, _) => accounts.log_in(user, password, self.from).await,
+            (Credentials::Certificate, Some(certificate)) => {
+                accounts.log_in_by_certificate(certificate, self.from).await
+            }
+            (Credentials::Certificate, None) => Err(Error::Unauthenticated("no client certificate".to_owned())),
         };
         let answer = match account {
             Ok(account) => {
                 let exclusive = ExclusiveQueues::new(account.client.clone());
-                let _counted = Counted::new(&self.shared.metrics.connections);
+                let _counted = GaugeGuard::new(&self.shared.metrics.connections);
                 self.login = Some(Login { account, exclusive, entered: None, _counted });
                 self.opened = Instant::now();
                 Ok(())
             }
-            // The node writes down who is refused.
+            // Do not log the failed login here, because the node has already logged it.
             Err(Error::Unauthenticated(_) | Error::PermissionDenied(_)) => {
-                Err(Failure::new(Code::AccessRefused, "Login was refused"))
+                Err(Failure::access_refused("Login was refused"))
             }
             Err(error) => {
-                Err(Failure::new(Code::ConnectionForced, format!("nobody can log in at the moment: {error}")))
+                Err(Failure::new(Code::ConnectionForced, format!("authentication is temporarily unavailable: {error}")))
             }
         };
         self.connection.logged_in(answer, &mut self.events);
@@ -360,11 +488,11 @@ impl Session {
     async fn enter(&mut self, vhost: String, namespace: &str) {
         let Some(login) = &mut self.login else { return };
         let account = login.account.within(namespace);
-        let seat = self.shared.seats.enter(&account.client, &account.user, &vhost).await;
-        let answer = seat.inspect_err(|failure| self.shared.metrics.closed(failure)).map(|seat| {
+        let permit = self.shared.vhost_connections.enter(&account.client, &account.user, &vhost).await;
+        let answer = permit.inspect_err(|failure| self.shared.metrics.closed(failure)).map(|permit| {
             login.exclusive = ExclusiveQueues::new(account.client.clone());
             let _first_account = std::mem::replace(&mut login.account, account);
-            login.entered = Some(Entered { vhost, seat: Some(seat), _first_account });
+            login.entered = Some(OpenVhost { vhost, permit: Some(permit), _first_account });
         });
         self.connection.entered(answer, &mut self.events);
     }
@@ -377,31 +505,34 @@ impl Session {
         self.connection.renewed(renewed.map_err(|_| Failure::new(Code::NotAllowed, refused)), &mut self.events);
     }
 
-    fn begin(&mut self, number: u16) {
-        // Nobody opens a channel before.
+    fn open_channel(&mut self, number: u16) {
+        // The state machine never opens a channel before login.
         let Some(login) = &self.login else { return };
-        let around = Surroundings {
+        let context = ChannelContext {
             account: login.account.clone(),
             terms: self.connection.terms().clone(),
+            delay_on_any_exchange: self.shared.delay_on_any_exchange,
             exclusive: login.exclusive.clone(),
             memory: self.shared.memory.clone(),
+            consumer_budget: self.shared.consumer_budget.clone(),
+            transaction_memory: self.shared.transaction_memory.clone(),
             metrics: self.shared.metrics.clone(),
             stopping: self.shared.stopping.clone(),
         };
         let (sender, work) = mpsc::channel(COMMANDS);
-        let outbox = Outbox::new(number, around.terms.frame_bytes_max, self.socket.clone());
-        let counted = Counted::new(&self.shared.metrics.channels);
-        let channel = Box::new(Channel::new(around, outbox));
-        self.working.spawn(async move {
+        let outbox = Outbox::new(number, context.terms.frame_bytes_max, self.socket.clone());
+        let counted = GaugeGuard::new(&self.shared.metrics.channels);
+        let channel = Box::new(Channel::new(context, outbox));
+        self.channel_tasks.spawn(async move {
             let _counted = counted;
             (number, channel.run(work).await)
         });
         self.channels.insert(number, sender);
     }
 
-    /// A channel that has ended says why by itself.
-    /// Waits until a channel has taken its work. While publishes are refused that may be for ever.
-    async fn tell(&mut self, number: u16, work: impl Future<Output = Work>) {
+    /// Sends input to a channel's task. May wait indefinitely while publishing is blocked. Ignores send errors, because
+    /// a channel task that has stopped reports its own failure.
+    async fn send_to_channel(&mut self, number: u16, work: impl Future<Output = ChannelInput>) {
         let Some(channel) = self.channels.get(&number) else { return };
         tokio::select! {
             biased;
@@ -409,16 +540,19 @@ impl Session {
             () = self.socket.closed() => {}
             () = self.shared.stopping.cancelled() => {}
         }
-        // Nothing that comes behind it is to be done, and confirmed under its number.
+        // This input never reached the channel, so discard all later input for the channel too. Otherwise, a later
+        // publish could be confirmed with the sequence number of a dropped publish.
         self.channels.remove(&number);
     }
 
     fn channel_ended(&mut self, number: u16, failure: Option<Failure>) {
-        let is_awaited = self.leaving.remove(&number);
+        self.connection.channel_stopped(number);
+        let is_awaited = self.closing_channels.remove(&number);
         let entered = self.login.as_ref().and_then(|login| login.entered.as_ref());
         let vhost = entered.map_or("/", |entered| &entered.vhost);
         match failure.map(|failure| failure.in_vhost(vhost)) {
-            // The client has closed it before it heard of the failure. It is told all the same: a publish may be lost.
+            // The client sent `channel.close` before the failure was reported. Report the failure anyway, because a
+            // publish may have been lost.
             Some(failure) if is_awaited && !failure.code.closes_connection() => {
                 self.shared.metrics.closed(&failure);
                 let replies = [Reply::CloseChannel(failure.closed()), Reply::ChannelClosed];
@@ -432,19 +566,23 @@ impl Session {
         }
     }
 
-    /// Lets the channels give back what their client had.
+    /// Stops all channels, waits for them to requeue their deliveries, and deletes the connection's exclusive queues.
     async fn end_channels(&mut self) {
         self.channels.clear();
-        self.telling.shutdown().await;
-        let ending = async { while self.working.join_next().await.is_some() {} };
-        if timeout(LEAVING_TIMEOUT, ending).await.is_err() {
-            tracing::warn!(client = ?self.from, "messages of an AMQP client are left to its session timeout");
-            self.working.shutdown().await;
+        self.bodies.retain(|_| false);
+        self.blocked_notifier.shutdown().await;
+        let ending = async { while self.channel_tasks.join_next().await.is_some() {} };
+        if timeout(CLEANUP_TIMEOUT, ending).await.is_err() {
+            tracing::warn!(
+                client = ?self.from,
+                "timed out requeuing an AMQP client's messages; they will be redelivered after the session timeout"
+            );
+            self.channel_tasks.shutdown().await;
         }
         if let Some(login) = &mut self.login {
-            login.entered.iter_mut().for_each(|entered| entered.seat = None);
-            // Those that are left go after their keepers' session timeout.
-            let _ = timeout(LEAVING_TIMEOUT, login.exclusive.delete()).await;
+            login.entered.iter_mut().for_each(|entered| entered.permit = None);
+            // The cluster deletes any remaining queues when their owner's session times out.
+            let _ = timeout(CLEANUP_TIMEOUT, login.exclusive.delete()).await;
         }
     }
 }

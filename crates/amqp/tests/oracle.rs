@@ -1,6 +1,7 @@
-//! Our codec, held against amq-protocol, whose code is generated from the specification: we read what it writes, and it reads what we write.
+//! Differential tests that compare the codec with the `amq-protocol` crate, which is generated from the AMQP
+//! specification.
 
-#![allow(clippy::unwrap_used, reason = "a test")]
+#![allow(clippy::unwrap_used, reason = "tests may panic")]
 
 use amq_protocol::frame::{AMQPContentHeader, AMQPFrame, WriteContext, gen_frame, parse_frame};
 use amq_protocol::protocol::{AMQPClass, BasicProperties, basic, channel, confirm, connection, exchange, queue, tx};
@@ -11,10 +12,10 @@ use dwell_amqp::codec::{
 };
 use proptest::prelude::*;
 
-/// Before the properties in a content header: class, weight, and the size of the body.
+/// The size of the fields that precede the properties in a content header: class, weight and body size.
 const CONTENT_HEAD_BYTES: usize = 12;
 
-/// The payload of a frame that they have written.
+/// Encodes a frame with amq-protocol and returns its payload.
 fn payload(frame: &AMQPFrame) -> Bytes {
     let written = gen_frame(frame)(WriteContext::from(Vec::new())).unwrap().write;
     read_frame(&mut BytesMut::from(&written[..]), usize::MAX).unwrap().unwrap().payload
@@ -35,7 +36,7 @@ fn our_table(table: &FieldTable) -> Table {
     Table::parse(Bytes::from(written).slice(4..)).unwrap()
 }
 
-/// As they have it, and as we are to read it.
+/// Generates an amq-protocol value together with the value that Dwell's decoder should produce for it.
 fn values() -> impl Strategy<Value = (AMQPValue, Value)> {
     let simple = prop_oneof![
         any::<bool>().prop_map(|it| (AMQPValue::Boolean(it), Value::Bool(it))),
@@ -62,14 +63,14 @@ fn values() -> impl Strategy<Value = (AMQPValue, Value)> {
             (AMQPValue::FieldArray(theirs.into()), Value::List(ours))
         });
         let table = inner.prop_map(|(theirs, _)| {
-            let table = table_of(theirs);
+            let table = to_table(theirs);
             (AMQPValue::FieldTable(table.clone()), Value::Table(our_table(&table)))
         });
         prop_oneof![list, table]
     })
 }
 
-fn table_of(value: AMQPValue) -> FieldTable {
+fn to_table(value: AMQPValue) -> FieldTable {
     let mut table = FieldTable::default();
     table.insert("it".into(), value);
     table
@@ -82,7 +83,7 @@ fn properties() -> impl Strategy<Value = BasicProperties> {
             let setters: [&dyn Fn(BasicProperties) -> BasicProperties; 14] = [
                 &|it| it.with_content_type(text("content type")),
                 &|it| it.with_content_encoding(text("content encoding")),
-                &|it| it.with_headers(table_of(value.clone())),
+                &|it| it.with_headers(to_table(value.clone())),
                 &|it| it.with_delivery_mode(octet),
                 &|it| it.with_priority(!octet),
                 &|it| it.with_correlation_id(text("correlation id")),
@@ -102,20 +103,20 @@ fn properties() -> impl Strategy<Value = BasicProperties> {
 
 proptest! {
     #[test]
-    fn values_are_read_as_they_were_meant_and_written_so((theirs, ours) in values()) {
-        prop_assert_eq!(our_table(&table_of(theirs)).get("it"), Some(ours.clone()));
+    fn values_round_trip_through_amq_protocol((theirs, ours) in values()) {
+        prop_assert_eq!(our_table(&to_table(theirs)).get("it"), Some(ours.clone()));
         let mut server = TableWriter::default();
         server.value("it", &ours);
         let mut written = BytesMut::new();
         Reply::Start { server: server.finish(), mechanisms: "PLAIN" }.write(&mut written, 0);
         let AMQPFrame::Method(_, AMQPClass::Connection(connection::AMQPMethod::Start(start))) = &their_frames(&written)[0] else {
-            panic!("it is no connection.start")
+            panic!("expected connection.start")
         };
         prop_assert_eq!(our_table(&start.server_properties).get("it"), Some(ours));
     }
 
     #[test]
-    fn content_comes_out_as_it_went_in(properties in properties(), body in prop::collection::vec(any::<u8>(), 0..10_000)) {
+    fn content_round_trips_through_amq_protocol(properties in properties(), body in prop::collection::vec(any::<u8>(), 0..10_000)) {
         let header = AMQPContentHeader { class_id: 60, body_size: body.len() as u64, properties: properties.clone() };
         let header = AMQPFrame::Header(7, header);
         let ours = Properties::read(payload(&header).slice(CONTENT_HEAD_BYTES..)).unwrap();
@@ -138,15 +139,15 @@ proptest! {
     }
 
     #[test]
-    fn methods_are_read_as_they_were_meant(bits: [bool; 5], number: u64, (value, _) in values()) {
-        for (theirs, ours) in methods(bits, number, &table_of(value)) {
+    fn method_decoding_matches_amq_protocol(bits: [bool; 5], number: u64, (value, _) in values()) {
+        for (theirs, ours) in methods(bits, number, &to_table(value)) {
             let id = MethodId { class: theirs.get_amqp_class_id(), method: theirs.get_amqp_method_id() };
             prop_assert_eq!(Method::read(payload(&AMQPFrame::Method(1, theirs))), Ok((id, ours)));
         }
     }
 
     #[test]
-    fn replies_are_read_as_they_were_meant(bit: bool, number: u64) {
+    fn reply_encoding_matches_amq_protocol(bit: bool, number: u64) {
         for (ours, theirs) in replies(bit, number) {
             let mut written = BytesMut::new();
             ours.write(&mut written, 3);
@@ -155,7 +156,7 @@ proptest! {
     }
 }
 
-/// A method as they have it: `class::Name { fields }`. Fields that are not named have their defaults.
+/// Builds an amq-protocol method from `Class module::Name { fields }`. Omitted fields take their defaults.
 macro_rules! theirs {
     ($class:ident $module:ident :: $name:ident { $($field:ident : $value:expr),* }) => {{
         #[allow(clippy::needless_update, clippy::useless_conversion)]
@@ -164,7 +165,7 @@ macro_rules! theirs {
     }};
 }
 
-/// One of ours, whose fields are converted likewise.
+/// Builds a Dwell `Method` or `Reply`, converting each field with `into`.
 macro_rules! ours {
     ($kind:ident :: $name:ident { $($field:ident : $value:expr),* }) => {{
         #[allow(clippy::useless_conversion)]
@@ -174,7 +175,7 @@ macro_rules! ours {
 }
 
 #[rustfmt::skip]
-#[allow(clippy::too_many_lines, reason = "a table")]
+#[allow(clippy::too_many_lines, reason = "a table of test cases")]
 fn methods([a, b, c, d, e]: [bool; 5], number: u64, arguments: &FieldTable) -> Vec<(AMQPClass, Method)> {
     let (long, short) = ((number >> 16) as u32, number as u16);
     let (their, our) = (|| arguments.clone(), || our_table(arguments));

@@ -1,4 +1,4 @@
-//! What reads the bytes of strangers, for `tests/fuzz`.
+//! Parsers for untrusted input, exported for use by `tests/fuzz`.
 
-pub use crate::access::{TokenSettings, Tokens};
-pub use crate::validate::requests::{Convert, ELEMENT_BYTES, MACHINE_BYTES, Refused, follow, requests};
+pub use crate::auth::{TokenSettings, Tokens};
+pub use crate::broker::validate::requests::{Convert, ELEMENT_BYTES, MACHINE_BYTES, Refused, follow, requests};

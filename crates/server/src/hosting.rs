@@ -1,41 +1,45 @@
-//! What a node does for the namespaces besides `default`. While there are none it does nothing.
+//! Runs and moves replicas, and balances leadership, for all namespaces except `default`.
 //!
-//! - [`host`] starts the replicas that the catalog places on this node, and removes the others.
-//! - [`steward`] looks after those that run: it reports which ones lead, stops their timers, and brings their voters to what the catalog says.
-//! - [`balancer`] hands leaderships to nodes that have fewer.
-//! - [`reconciler`], on the system group's leader, decides what is moved next.
+//! - [`replica_manager`] starts the replicas that the namespace catalog assigns to this node, and removes replicas that
+//!   are no longer assigned.
+//! - [`maintenance`] reports which replicas are leaders, hibernates idle replicas, and updates each Raft group's voters
+//!   to match the catalog.
+//! - [`leader_balancer`] transfers leadership to nodes that lead fewer namespaces.
+//! - [`move_scheduler`] runs on the leader of the system Raft group and chooses the next namespace to move.
 
-mod balancer;
-mod host;
+mod context;
+mod leader_balancer;
+mod replica_manager;
 mod metrics;
-mod reconciler;
-mod steward;
+mod move_scheduler;
+mod maintenance;
 
-use dwell_consensus::reports::Report;
+use dwell_consensus::peer::reports::Report;
 use dwell_machine::Catalog;
 
-pub use self::host::Host;
+pub use self::context::HostingContext;
 pub use self::metrics::HostingMetrics;
+pub use self::replica_manager::ReplicaManager;
 use crate::config::Config;
-use crate::replicas::Replicas;
-use crate::services::Services;
 
-/// Looks after the namespaces for as long as the node runs. `services` are the system group's.
-pub async fn tend(services: Services, replicas: Replicas, metrics: HostingMetrics, config: Config) {
-    let (overview, system) = (&services.overview, &services.group);
+/// Maintains replicas, schedules replica moves and balances leaders. This work runs only while a namespace other than
+/// `default` exists.
+pub async fn maintain(context: HostingContext, config: Config) {
+    let HostingContext { cluster_view, replicas, metrics, .. } = &context;
+    let system = cluster_view.system();
     let is_empty = |catalog: &Catalog| catalog.namespaces().next().is_none();
-    let mut catalogs = overview.catalogs();
+    let mut catalogs = cluster_view.catalogs();
     while catalogs.wait_for(|catalog| !is_empty(catalog)).await.is_ok() {
         tokio::select! {
             biased;
             _ = async { catalogs.wait_for(|catalog| is_empty(catalog)).await.is_ok() } => {}
-            () = system.listen_to_reports() => return,
-            () = steward::run(&services, &replicas, &metrics) => {}
-            () = reconciler::run(overview, &metrics, config.move_bytes_per_second) => {}
-            () = balancer::run(overview, &replicas, &metrics), if config.balance_leaders => {}
+            () = system.poll_reports() => return,
+            () = maintenance::run(&context) => {}
+            () = move_scheduler::run(cluster_view, metrics, config.move_bytes_per_second) => {}
+            () = leader_balancer::run(cluster_view, replicas, metrics), if config.balance_leaders => {}
         }
         system.reports.publish(Report::default());
-        metrics.resting.set(0);
+        metrics.hibernated.set(0);
         metrics.overdue.set(0);
     }
 }

@@ -1,55 +1,50 @@
-//! The node: gRPC front end, forwarding to the leader, deliveries, HTTP for metrics and health.
+//! A Dwell node. [`run`] starts one as a process; [`Node`] embeds one in a test or simulation.
+//!
+//! Each module uses only those listed before it:
+//!
+//! | module | role |
+//! |---|---|
+//! | `config` | defining, loading and validating settings |
+//! | `status` | gRPC statuses that several layers return |
+//! | `lifecycle` | graceful shutdown and pause detection |
+//! | `admission` | per-user limits, connection limits, the memory budget and watermarks |
+//! | `namespaces` | quotas, the cluster view, replica health, restore and scrubbing |
+//! | `telemetry` | metrics and traces |
+//! | `auth` | authentication, permissions and the audit log |
+//! | `broker` | request validation and handlers |
+//! | `router` | local execution and forwarding to the leader |
+//! | `grpc` | the gRPC front end |
+//! | `hosting` | starting, moving and removing namespace replicas |
+//! | `node` | startup, ports and the HTTP endpoints |
+//! | [`offline`] | restore and salvage on a stopped node |
+//! | [`precheck`] | request validation for dry runs |
 
-mod access;
-mod amqp;
-mod api;
-mod asker;
-pub mod backup;
-mod called;
 mod config;
-mod deadline;
-mod doors;
-mod encoded;
-mod fence;
-mod following;
-mod forward;
+mod status;
+mod lifecycle;
+mod admission;
+mod namespaces;
+mod telemetry;
+mod auth;
+mod broker;
+mod router;
+mod grpc;
+mod hosting;
+mod node;
+pub mod offline;
+pub mod precheck;
 #[cfg(feature = "fuzz")]
 pub mod fuzz;
-mod hosting;
-mod http;
-mod hub;
-mod known_hosts;
-mod memory;
-mod metrics;
-mod namespace;
-mod node;
-mod overview;
-mod process;
-mod processors;
-mod recovery;
-mod replicas;
-mod requests_end;
-mod restoring;
-mod revocation;
-pub mod salvage;
-mod scrubber;
-mod services;
-mod standstill;
-mod status;
-mod stop;
-mod stores;
-mod tls;
-mod traces;
-mod under_way;
-mod validate;
-mod watermarks;
-mod within;
 
-/// The edition of the time-zone database that this build brings.
-pub use dwell_machine::build_edition;
+/// Returns the version of the time zone database bundled with this build.
+pub use dwell_machine::build_tzdb_version;
 
-pub use config::{Config, ConfigError, ConfigOverrides, Effective, Member, MemberError, Problem, example};
-pub use http::{ENROLMENT_PATH, ENROLMENT_STARTED};
-pub use memory::MemoryBudget;
-pub use node::{Environment, Node, ServerError, run};
-pub use watermarks::{Figures, Meter};
+pub use admission::memory_budget::MemoryBudget;
+pub use admission::resource_usage::{ResourceMeter, ResourceUsage};
+pub use config::{Config, ConfigError, ConfigOverrides, EffectiveSetting, Member, MemberError, Problem, example};
+pub use node::Node;
+pub use node::environment::Environment;
+pub use node::error::ServerError;
+pub use node::http::{ENROLMENT_PATH, ENROLMENT_STARTED};
+pub use node::preflight::preflight;
+pub use node::run::run;

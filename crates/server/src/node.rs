@@ -1,348 +1,140 @@
-//! A node from start to stop.
+//! Node startup, serving and shutdown.
+
+pub mod environment;
+pub mod stores;
+pub mod error;
+mod tls;
+mod known_hosts;
+mod first_user;
+mod amqp_gateway;
+mod system_group;
+pub mod http;
+pub mod preflight;
+pub mod run;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dwell_client::LocalServices;
-use dwell_consensus::announcements::Announcer;
-use dwell_consensus::catalog_lease::CatalogLease;
-use dwell_consensus::clock::{Clock, ClockMetrics, ClusterClock, SystemClock};
-use dwell_consensus::group::{Group, GroupError, GroupOptions};
-use dwell_consensus::identity::{ClusterIdentity, IdentityError};
-use dwell_consensus::peer::{self, Groups, PeerLinks, PeerMetrics, PeerNetwork};
-use dwell_consensus::reclaim::bound_log;
-use dwell_consensus::salvage::SalvageError;
-use dwell_consensus::types::DEFAULT_GROUP;
-use dwell_machine::COMMAND_FORMAT;
-use dwell_storage::damage::Damage;
-use dwell_storage::log::GroupLogs;
-use dwell_storage::recovery::DataDirectory;
-use dwell_transport::{Checksummed, Incoming, Tcp, Transport};
+use dwell_consensus::cluster::catalog_lease::CatalogLease;
+use dwell_consensus::group::Group;
+use dwell_consensus::maintenance::reclaim::bound_log;
+use dwell_consensus::peer;
+use dwell_transport::{Incoming, Transport};
 use futures::FutureExt as _;
-use futures::future::{BoxFuture, join_all};
-use prometheus::{IntCounter, Registry};
-use tokio::net::TcpListener;
+use futures::future::BoxFuture;
+use prometheus::Registry;
 use tokio::task::JoinSet;
 use tonic::transport::Server;
 use tonic_health::ServingStatus;
-use tower::Layer as _;
 
-use crate::access::{Access, AccessMetrics, Authenticate, FirstUser, KeysError, Tokens};
-use crate::amqp::AmqpDoor;
-use crate::api::{self, report_health};
-use crate::config::{Config, Problem};
-use crate::doors::Doors;
-use crate::fence::Fences;
-use crate::following::Following;
-use crate::forward::{ForwardLayer, Targets, only_passed_on};
-use crate::hosting::{self, Host, HostingMetrics};
-use crate::http;
-use crate::hub::Hub;
-use crate::known_hosts::ClusterHosts;
-use crate::memory;
-use crate::metrics::{self, HubMetrics, PublishMetrics};
-use crate::namespace::Namespace;
-use crate::overview::Overview;
-use crate::process::ProcessCollector;
-use crate::recovery::{self, RecoveryMetrics};
-use crate::replicas::Replicas;
-use crate::restoring::Restorations;
-use crate::scrubber::Scrubber;
-use crate::services::{Backups, Scaler, Services};
-use crate::stop::{Signals, Stopping};
-use crate::stores::{Stores, StoresError, StoresOptions};
-use crate::tls::TlsPorts;
-use crate::traces::{ExportError, Traces};
-use crate::under_way::UnderWay;
-use crate::validate::Limits;
-use crate::watermarks::{Meter, Watermarks, disk_bytes};
+use crate::admission::memory_budget::{self, MemoryBudget};
+use crate::admission::per_user_limits::PerUserLimits;
+use crate::admission::resource_usage::ResourceMeter;
+use crate::admission::watermarks::{WatermarkLimits, Watermarks};
+use crate::auth::{Access, AccessMetrics, TokenSettings, Tokens};
+use crate::broker::backup_limiter::BackupLimiter;
+use crate::broker::replicas::Replicas;
+use crate::broker::resources::Resources;
+use crate::broker::schedule_permissions::SchedulePermissions;
+use crate::broker::validate::Limits;
+use crate::config::Config;
+use crate::grpc::scaler::Scaler;
+use crate::grpc::service::{GrpcService, Port};
+use crate::grpc::standard_services::{self, report_health};
+use crate::hosting::{self, HostingContext, HostingMetrics, ReplicaManager};
+use crate::lifecycle::shutdown::Shutdown;
+use crate::namespaces::cluster_view::ClusterView;
+use crate::namespaces::namespace::Namespace;
+use crate::namespaces::replica_health::ReplicaHealth;
+use crate::namespaces::restore::Restorer;
+use crate::namespaces::scrubber::Scrubber;
+use crate::node::amqp_gateway::AmqpGateway;
+use crate::node::environment::Environment;
+use crate::node::error::ServerError;
+use crate::node::first_user::FirstUser;
+use crate::node::stores::Stores;
+use crate::node::system_group::SystemGroup;
+use crate::router::admit::Router;
+use crate::router::fence::Fences;
+use crate::telemetry::metrics::PublishMetrics;
+use crate::telemetry::traces::Traces;
 
-/// Unread data of one call that a client may send, and of all calls of one connection.
-const STREAM_WINDOW_BYTES: u32 = 2 * 1024 * 1024;
-const CONNECTION_WINDOW_BYTES: u32 = 8 * 1024 * 1024;
-/// Less than [`dwell_transport::FRAME_BYTES_MAX`]: six frames of headers are held for whoever connects, before he has logged in.
+/// The HTTP/2 receive window of a client connection, as a multiple of the per-stream window.
+const WINDOWS_PER_CONNECTION: u32 = 4;
+/// The maximum HTTP/2 frame size for clients. It is lower than [`dwell_transport::FRAME_BYTES_MAX`] because up to six
+/// header frames are buffered for a client before it is authenticated.
 const FRAME_BYTES_MAX: u32 = 64 * 1024;
-/// Calls and streams of one connection at a time.
+/// The maximum number of concurrent calls and streams per connection.
 const STREAMS_PER_CONNECTION_MAX: u32 = 4096;
-/// A client of which nothing is heard for so long is asked whether it is there, by its connection and not by its program:
-/// one that is frozen does not answer.
+/// The idle time after which the server sends an HTTP/2 ping to detect a frozen client. A client that is merely busy
+/// still responds, because its HTTP/2 library handles pings automatically.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
-/// If it does not answer for so long it is gone: what its consumers hold returns after their session timeouts.
+/// How long to wait for a ping response before closing a connection. Messages leased to consumers on that connection
+/// are then requeued when the consumers' sessions time out.
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Why a node did not start, or stopped.
-#[derive(Debug, thiserror::Error)]
-pub enum ServerError {
-    /// An address is taken, or not of this machine.
-    #[error("cannot listen on {address} for {purpose}: {source}")]
-    Listen {
-        /// What was configured.
-        address: SocketAddr,
-        /// Clients, peers or HTTP.
-        purpose: &'static str,
-        /// The operating system's reason.
-        source: std::io::Error,
-    },
-    /// The memory settings do not fit the memory limit.
-    #[error("{0}")]
-    Memory(Problem),
-    /// Certificates or keys are of no use.
-    #[error("TLS: {0}")]
-    Tls(#[from] dwell_transport::TlsError),
-    /// The state did not open.
-    #[error("opening the state in {directory}: {reason}")]
-    State {
-        /// Where it is.
-        directory: String,
-        /// Why.
-        reason: String,
-    },
-    /// The log or the system group's replica is corrupt. The node repairs it when it is restarted.
-    #[error("{0}; restart this node to recover")]
-    Damaged(Damage),
-    /// The data directory cannot be used.
-    #[error(transparent)]
-    Stores(#[from] StoresError),
-    /// The node's disk is not that of its cluster's member.
-    #[error(transparent)]
-    Identity(#[from] IdentityError),
-    /// A node's data cannot become a cluster of their own.
-    #[error(transparent)]
-    Salvage(#[from] SalvageError),
-    /// The keys for tokens are of no use.
-    #[error("keys for tokens: {0}")]
-    Keys(#[from] KeysError),
-    /// The first user's password is not there.
-    #[error("reading the first user's password from {file}: {source}")]
-    InitialPassword {
-        /// The file.
-        file: String,
-        /// Why.
-        source: std::io::Error,
-    },
-    /// The group did not start.
-    #[error(transparent)]
-    Group(#[from] GroupError),
-    /// A metric is registered twice.
-    #[error("registering a metric failed: {0}")]
-    Metrics(#[from] prometheus::Error),
-    /// Traces cannot be exported.
-    #[error("exporting traces: {0}")]
-    Traces(#[from] ExportError),
-    /// A gRPC server failed.
-    #[error("serving gRPC failed: {0}")]
-    Serve(#[from] tonic::transport::Error),
-    /// No signal handler could be installed.
-    #[error("serving failed: {0}")]
-    Io(#[from] std::io::Error),
-    /// The reflection service did not take the descriptors.
-    #[error("the reflection service did not start: {0}")]
-    Reflection(String),
-    /// Storage failed, or Raft found itself in an impossible state. The node takes no more writes.
-    #[error("Raft has stopped: {0}")]
-    Stopped(String),
-}
-
-/// What a node has around it. A simulation brings its own.
-pub struct Environment {
-    /// The node's own clocks.
-    pub clock: Arc<dyn Clock>,
-    /// How clients reach this node.
-    pub client_transport: Arc<dyn Transport>,
-    /// How those do that speak AMQP.
-    pub amqp_transport: Arc<dyn Transport>,
-    /// How peers are reached, and reach this node.
-    pub peer_transport: Arc<dyn Transport>,
-    /// The Raft logs; `None`: on disk, in the data directory.
-    pub logs: Option<Arc<dyn GroupLogs>>,
-    /// See [`dwell_storage::state::StateOptions::compacts`].
-    pub state_compacts: bool,
-}
-
-impl Default for Environment {
-    /// The operating system's.
-    fn default() -> Environment {
-        Environment {
-            clock: Arc::new(SystemClock),
-            client_transport: Arc::new(Tcp::default()),
-            amqp_transport: Arc::new(Tcp::default()),
-            peer_transport: Arc::new(Tcp::default()),
-            logs: None,
-            state_compacts: true,
-        }
-    }
-}
-
-/// A node that takes part in its group, and is ready to serve.
+/// A node that has started Raft and is ready to serve.
 pub struct Node {
     config: Config,
     environment: Environment,
-    registry: Registry,
     stores: Stores,
-    services: Services,
+    resources: Resources,
     scaler: Scaler,
-    host: Host,
-    hosting_metrics: HostingMetrics,
-    amqp: AmqpDoor,
+    host: ReplicaManager,
+    hosting_context: HostingContext,
+    amqp: AmqpGateway,
     fences: Arc<Fences>,
     client_incoming: Incoming,
     peer_incoming: Incoming,
 }
 
-/// Runs a node until SIGTERM or SIGINT, or until its storage fails.
-pub fn run(config: Config) -> BoxFuture<'static, Result<(), ServerError>> {
-    // Boxed, all that it awaits is compiled with this crate, and once. Otherwise each program that awaits it compiles a server of its own,
-    // with the program's optimisation.
-    Box::pin(run_here(config))
-}
-
-async fn run_here(config: Config) -> Result<(), ServerError> {
-    config.check_memory().map_err(ServerError::Memory)?;
-    let signals = Signals::listen()?;
-    let http_listener = TcpListener::bind(config.http_address).await.map_err(|source| ServerError::Listen {
-        address: config.http_address,
-        purpose: "HTTP",
-        source,
-    })?;
-    let data_directory = config.data_dir.clone();
-    let stop_timeout = Duration::from_millis(config.stop_timeout_ms);
-    for warning in config.warnings() {
-        tracing::warn!("{warning}");
-    }
-    let doors = Doors::open(&config)?;
-    let mut tls = TlsPorts::open(&config)?;
-    let hosts = ClusterHosts::new(&config);
-    let known = hosts.clone();
-    let (peer_transport, checksum_failures) =
-        with_checksums(tls.peers(doors.peers.clone(), Arc::new(move || known.all())))?;
-    let environment = Environment {
-        client_transport: tls.clients(doors.clients.clone()),
-        amqp_transport: tls.clients(doors.amqp.clone()),
-        peer_transport,
-        ..Environment::default()
-    };
-    let node = Node::start(config, environment).await?;
-    tls.keep_up(&node.registry)?;
-    let group = node.group().clone();
-    hosts.follow(&group);
-    let stopping = node.services.stopping.clone();
-    let (traces, replicas) = (node.services.traces.clone(), node.host.replicas.clone());
-    node.registry.register(Box::new(ProcessCollector::new()?))?;
-    node.registry.register(Box::new(doors.clone()))?;
-    node.registry.register(Box::new(checksum_failures))?;
-    node.scrub_periodically();
-    metrics::register_build(&node.registry)?;
-    node.keep_watermarks(Meter::of_system(data_directory));
-    let routes = http::router(http::Node {
-        group: group.clone(),
-        registry: node.registry.clone(),
-        queue_times: node.services.hub.queue_times(),
-        lease: node.services.lease.clone(),
-        following: node.services.following.clone(),
-        replicas: replicas.clone(),
-        gate: group.gate.clone(),
-        stopping: stopping.clone(),
-    });
-    let outcome = tokio::select! {
-        served = node.serve() => served,
-        () = http::serve(http_listener, doors.http, routes) => Ok(()),
-        () = stopping.on_signal(signals, || replicas.groups(), stop_timeout) => Ok(()),
-    };
-    tracing::info!("node is stopping");
-    traces.flush().await;
-    join_all(replicas.groups().iter().map(Group::stop)).await;
-    outcome
-}
-
 impl Node {
-    /// Opens the stores, starts Raft, and listens.
+    /// Opens the node's storage, starts Raft, and binds the listening sockets.
     pub fn start(config: Config, environment: Environment) -> BoxFuture<'static, Result<Node, ServerError>> {
-        // Boxed for the same reason as `run`, and so is `serve`.
-        Box::pin(Node::start_here(config, environment))
+        // Box the future (as `serve` does) so that it is compiled only once, in this crate.
+        Box::pin(Node::start_inner(config, environment, Registry::new()))
     }
 
-    async fn start_here(config: Config, environment: Environment) -> Result<Node, ServerError> {
+    async fn start_inner(config: Config, environment: Environment, registry: Registry) -> Result<Node, ServerError> {
         let client_incoming = listen(&environment.client_transport, config.client_address, "clients").await?;
         let peer_incoming = listen(&environment.peer_transport, config.peer_address, "peers").await?;
         let first_user = FirstUser::read(&config)?;
-        let tokens = config.token_settings().map(Tokens::open).transpose()?;
-        let registry = Registry::new();
-        let clock = clock_of(&config, environment.clock.clone(), &registry)?;
-        let hub = Hub::new(clock.clone(), HubMetrics::register(&registry)?);
-        let peer_metrics = PeerMetrics::new(&registry)?;
-        let links = PeerLinks::over(environment.peer_transport.clone(), peer_metrics.clone());
-        let options = StoresOptions {
-            logs: environment.logs.clone(),
-            state_compacts: environment.state_compacts,
-            has_peers: config.join || config.members.len() > 1,
-        };
-        let stores = Stores::open(&config, options, &registry)?;
-        let (storage, recovery) = (stores.replicas.clone(), RecoveryMetrics::register(&registry)?);
-        let identity = identity_of(&config)?;
-        let system = stores.open_system(identity.id(), |fault| recovery.record(fault)).await?;
-        let snapshot_directory = system.state.snapshot_directory().to_owned();
-        let state_damage = system.state.resources().damage().clone();
-        let raft = config.raft_options().on_disk(disk_bytes(&config.data_dir));
-        let announcer = Announcer::new(env!("CARGO_PKG_VERSION"), COMMAND_FORMAT);
-        let announcer = announcer.with_clock(clock.clone()).in_zone(config.zone.clone());
-        let options = GroupOptions {
-            node_id: config.node_id,
-            group_id: DEFAULT_GROUP,
-            logs: storage.logs.clone(),
-            stores: system,
-            network: PeerNetwork::new(links, DEFAULT_GROUP, config.node_id),
-            raft: raft.clone(),
-            clock: clock.clone(),
-            effects: hub.clone(),
-            timer_gate: None,
-            identity: identity.clone(),
-        };
-        let started = Group::start(options, config.first_members(), announcer.clone(), &registry).await;
-        // Damage that is met on the way has been noted, and is the cause of whatever went wrong.
-        if let (Err(_), Some(found)) = (&started, stores.log_damage.damage().or(state_damage.damage())) {
-            return Err(ServerError::Damaged(found));
-        }
-        let group = started?;
-        group.spawn(recovery::complete(group.clone(), storage.clone(), recovery.clone()));
-        let groups = Groups::new(config.node_id, peer_metrics)
-            .over(environment.peer_transport.clone())
-            .reporting(group.reports.clone())
-            .identified(identity, announcer.clone());
-        groups.insert(DEFAULT_GROUP, group.raft.clone(), snapshot_directory, group.gate.clone(), group.rest.clone());
-        let overview = Overview::start(group.clone(), hub.catalog_changed(), config.replace_node_after()).await;
-        let replicas = Replicas::new(overview.clone());
-        hub.follow(group.leadership.clone());
+        let tokens = TokenSettings::new(&config).map(Tokens::open).transpose()?;
+        let SystemGroup { group, groups, dispatcher, clock, announcer, stores, recovery, raft } =
+            SystemGroup::start(&config, &environment, &registry).await?;
+        let storage = stores.replicas.clone();
+        let cluster_view =
+            ClusterView::start(group.clone(), dispatcher.catalog_changed(), config.replace_node_after()).await;
+        let replicas = Replicas::new(cluster_view.clone());
+        dispatcher.follow(group.leadership.clone());
         let limits = Limits { body_bytes_max: config.body_bytes_max };
         let published = PublishMetrics::register(&registry)?;
         let access_metrics = AccessMetrics::register(&registry)?;
         let access = match config.authentication {
-            true => Access::on(tokens, access_metrics, group.clone(), hub.users_changed()).await,
+            true => Access::on(tokens, access_metrics, group.clone(), dispatcher.users_changed()).await,
             false => Access::off(),
         };
-        let lease = start_lease(overview.clone(), access.clone());
+        let lease = start_lease(cluster_view.clone(), access.clone());
         let groups = groups.with_leases(lease.clone());
-        let following = Following::new(groups.clone(), overview.clone(), &registry)?;
+        let replica_health = ReplicaHealth::new(groups.clone(), cluster_view.clone(), &registry)?;
         let monitored = replicas.clone();
-        group.spawn(following.clone().run(lease.clone(), move || monitored.groups()));
-        let watermarks = Watermarks::new(config.watermark_limits(), &registry)?;
-        let budget = config.memory_budget();
-        let under_way = UnderWay::new(budget.request_bytes, budget.response_bytes, &registry)?;
+        group.spawn(replica_health.clone().run(lease.clone(), move || monitored.groups()));
+        let watermarks = Watermarks::new(WatermarkLimits::new(&config), &registry)?;
+        let budget = MemoryBudget::new(&config);
+        let in_flight = PerUserLimits::new(budget.request_bytes, budget.response_bytes, &registry)?;
         let delivery_memory = budget.delivery_memory();
-        memory::register_metrics(budget.limit_bytes, &delivery_memory, &registry)?;
-        let stopping = Stopping::default();
-        let amqp_incoming = match config.amqp_address {
-            Some(address) => Some(listen(&environment.amqp_transport, address, "AMQP").await?),
-            None => None,
-        };
-        let amqp = AmqpDoor::new(&config, amqp_incoming, delivery_memory.clone(), &stopping, &registry)?;
+        memory_budget::register_metrics(budget.limit_bytes, &delivery_memory, &registry)?;
+        let stopping = Shutdown::default();
+        let amqp_incoming = amqp_gateway::listen(&config, &*environment.amqp_transport).await?;
+        let amqp = AmqpGateway::new(&config, amqp_incoming, delivery_memory.clone(), &stopping, &registry)?;
         let traces = Traces::start(&config, &registry)?;
-        let restorations =
-            Restorations::start(overview.clone(), storage.directories.clone(), &storage.resources, &registry)?;
-        let services = Services {
+        let restorer =
+            Restorer::start(cluster_view.clone(), storage.directories.clone(), &storage.resources, &registry)?;
+        let resources = Resources {
             namespace: Namespace::default(),
             group,
-            hub,
+            dispatcher,
             clock,
             limits,
             published,
@@ -350,33 +142,30 @@ impl Node {
             announcer,
             watermarks,
             access,
-            under_way,
+            in_flight,
             delivery_memory,
             traces,
-            overview,
+            cluster_view,
             lease,
-            following,
-            restorations,
+            replica_health,
+            restorer,
+            backups: BackupLimiter::new(&registry)?,
             scrubber: Scrubber::new(config.scrub_bytes_per_second, &registry)?,
         };
-        let here = replicas.clone();
-        let lookup = move |name: &str| here.named(name).map(|it| (it.services.clone(), it.services.group.gate.clone()));
-        let scaler = Scaler::new(services.clone(), services.group.gate.clone(), lookup, &registry)?;
+        let scaler = Scaler::new(&resources, replicas.clone(), &registry)?;
         if let Some(first_user) = first_user {
-            tokio::spawn(first_user.make(services.clone()));
+            tokio::spawn(first_user.create(resources.group.clone()));
         }
-        let fences = Arc::new(Fences::new(services.group.clone(), &registry)?);
-        let host = Host {
-            services: services.clone(),
-            backups: Backups::new(services.clone(), &registry)?,
-            replicas,
-            groups,
-            storage,
-            recovery,
-            raft,
-            request_bytes_max: config.request_bytes_max,
+        resources.group.spawn(SchedulePermissions::new(&resources).enforce(None));
+        let fences = Arc::new(Fences::new(resources.group.clone(), &registry)?);
+        let host = ReplicaManager { resources: resources.clone(), replicas, groups, storage, recovery, raft };
+        let hosting_context = HostingContext {
+            cluster_view: resources.cluster_view.clone(),
+            lease: resources.lease.clone(),
+            stopping: resources.stopping.clone(),
+            replicas: host.replicas.clone(),
+            metrics: HostingMetrics::register(&registry)?,
         };
-        let hosting_metrics = HostingMetrics::register(&registry)?;
         tracing::info!(
             node_id = config.node_id,
             client_address = %config.client_address,
@@ -389,12 +178,11 @@ impl Node {
         Ok(Node {
             config,
             environment,
-            registry,
             stores,
-            services,
+            resources,
             scaler,
             host,
-            hosting_metrics,
+            hosting_context,
             amqp,
             fences,
             client_incoming,
@@ -402,92 +190,83 @@ impl Node {
         })
     }
 
-    /// The system group.
+    /// Returns the system Raft group, which stores the users, the namespace catalog and the `default` namespace.
     pub fn group(&self) -> &Group {
-        &self.services.group
+        &self.resources.group
     }
 
-    /// From now on refuses publishes while memory or disk is short by this meter, and gives back what it can of the disk.
-    pub fn keep_watermarks(&self, meter: Meter) {
-        let Services { watermarks, announcer, group, .. } = self.services.clone();
+    /// Starts monitoring memory and disk usage. The monitor enforces the configured watermarks and reclaims space when
+    /// the disk is nearly full.
+    pub fn monitor_resources(&self, meter: ResourceMeter) {
+        let Resources { watermarks, announcer, group, .. } = self.resources.clone();
         let replicas = self.host.replicas.clone();
         let groups = move || replicas.groups();
-        tokio::spawn(watermarks.clone().keep_room(meter.clone(), self.config.data_dir.clone(), groups));
+        tokio::spawn(watermarks.clone().manage_disk(meter.clone(), self.config.data_dir.clone(), groups));
         tokio::spawn(watermarks.watch(meter, group.node_id, announcer, group.announcements.clone()));
     }
 
-    fn scrub_periodically(&self) {
-        let (interval, replicas) = (Duration::from_millis(self.config.scrub_interval_ms), self.host.replicas.clone());
-        self.group().spawn(self.services.scrubber.clone().run_periodically(interval, move || replicas.groups()));
-    }
-
-    /// Serves clients and peers, until something fails, or the node is told to stop and its clients' calls have ended.
+    /// Serves clients and peers until a fatal error occurs, or until the node shuts down and all client calls have
+    /// finished.
     pub fn serve(self) -> BoxFuture<'static, Result<(), ServerError>> {
-        Box::pin(self.serve_here())
+        Box::pin(self.serve_inner())
     }
 
-    async fn serve_here(self) -> Result<(), ServerError> {
+    async fn serve_inner(self) -> Result<(), ServerError> {
         let Node {
             config,
             environment,
             stores,
-            services,
+            resources,
             scaler,
             host,
-            hosting_metrics,
+            hosting_context,
             amqp,
             fences,
             client_incoming,
             peer_incoming,
-            ..
         } = self;
-        let group = services.group.clone();
-        let stopping = services.stopping.clone();
-        let for_clients = api::for_clients(&services, host.backups.clone(), scaler.clone(), config.request_bytes_max);
-        let (for_clients, reporter) = for_clients.map_err(|error| ServerError::Reflection(error.to_string()))?;
+        let group = resources.group.clone();
+        let stopping = resources.stopping.clone();
+        let (standard_services, reporter) =
+            standard_services::routes(scaler).map_err(|error| ServerError::Reflection(error.to_string()))?;
         report_health(&reporter, ServingStatus::Serving).await;
         let (replicas, groups, log_bytes_max) =
             (host.replicas.clone(), host.groups.clone(), host.raft.snapshot_log_bytes);
-        let targets = Targets { services: Arc::new(services.clone()), replicas: replicas.clone() };
-        let forward = ForwardLayer::new(targets.clone(), environment.peer_transport, fences, &config.memory_budget());
-        group.spawn(hosting::tend(services.clone(), replicas.clone(), hosting_metrics, config.clone()));
+        let router = Router::new(&resources, replicas.clone(), fences, environment.peer_transport, &config);
+        let grpc = GrpcService::new(router.clone(), standard_services, &resources, config.client_address.port());
+        group.spawn(hosting::maintain(hosting_context, config.clone()));
         let system = group.clone();
         group.spawn(async move { bound_log(&system, || replicas.groups(), log_bytes_max).await });
-        // A task of its own, which ends with the node.
+        // The `JoinSet` aborts the replica manager's task when the node stops.
         let mut hosting = JoinSet::new();
         hosting.spawn(host.run());
-        // In this order, so that the leader is told whose a call is that is passed on.
-        let layers = (Authenticate::layer(&services.access, services.lease.holder()), forward);
-        let local_services = LocalServices::new(layers.layer(for_clients.clone().prepare()));
+        let window_bytes = MemoryBudget::new(&config).client_window_bytes;
         let client_server = Server::builder()
-            .initial_stream_window_size(STREAM_WINDOW_BYTES)
-            .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+            .initial_stream_window_size(window_bytes)
+            .initial_connection_window_size(WINDOWS_PER_CONNECTION * window_bytes)
             .max_frame_size(FRAME_BYTES_MAX)
             .max_concurrent_streams(STREAMS_PER_CONNECTION_MAX)
             .http2_max_pending_accept_reset_streams(Some(peer::CANCELLED_CALLS_MAX))
             .http2_keepalive_interval(Some(KEEPALIVE_INTERVAL))
             .http2_keepalive_timeout(Some(KEEPALIVE_TIMEOUT))
-            .layer(layers)
-            .add_routes(for_clients)
+            .add_routes(grpc.clone().routes(Port::Client))
             .serve_with_incoming_shutdown(client_incoming, stopping.drain_token().cancelled_owned());
-        // The clients of AMQP give back what they have before the node ends.
-        let client_servers = futures::future::try_join(client_server, amqp.serve(local_services).map(Ok));
-        // Peers pass their clients' calls on, to be answered here without another hop.
-        let of_system = api::of_system(&services, scaler, config.request_bytes_max);
-        let from_peers = only_passed_on(of_system, config.client_address.port(), targets);
-        let peer_server = peer::serve(peer_incoming, groups, from_peers, std::future::pending());
+        // Wait for the AMQP gateway too, so that the unacknowledged messages of AMQP clients are requeued before the
+        // node exits.
+        let client_servers = futures::future::try_join(client_server, amqp.serve(router).map(Ok));
+        let peer_server = peer::serve(peer_incoming, groups, grpc.routes(Port::Peer), std::future::pending());
         let unhealthy = async {
-            stopping.begun().await;
+            stopping.started().await;
             report_health(&reporter, ServingStatus::NotServing).await;
             std::future::pending().await
         };
         tokio::select! {
-            // First: Raft stops for it too, and says less of it.
+            // Check for corruption first. Corruption also stops Raft, but Raft's error is less informative.
             biased;
-            found = stores.log_damage.reported() => Err(ServerError::Damaged(found)),
-            found = group.damage.reported() => Err(ServerError::Damaged(found)),
+            found = stores.log_corruption.reported() => Err(ServerError::Corrupt(found)),
+            found = group.corruption().reported() => Err(ServerError::Corrupt(found)),
             () = unhealthy => Ok(()),
-            trouble = group.identity.trouble() => Err(ServerError::Identity(trouble)),
+            fatal_error = group.identity.fatal_error() => Err(ServerError::Identity(fatal_error)),
             served = client_servers => served.map(drop).map_err(ServerError::from),
             served = peer_server => served.map_err(ServerError::from),
             failure = group.stopped() => Err(ServerError::Stopped(failure)),
@@ -496,45 +275,18 @@ impl Node {
     }
 }
 
-/// Which cluster the node's data is of. The id that it would give to a new one is drawn here.
-fn identity_of(config: &Config) -> Result<ClusterIdentity, ServerError> {
-    let directory = DataDirectory::new(&config.data_dir);
-    let noted = directory.cluster_id().map_err(StoresError::from)?;
-    let keep = move |id| directory.note_cluster_id(id).map_err(std::io::Error::other);
-    Ok(ClusterIdentity::new(noted, rand::random(), keep))
-}
-
-/// Starts the catalog lease, which covers the node's caches of the namespaces and of the users.
-fn start_lease(overview: Overview, access: Access) -> CatalogLease {
-    let system = overview.system().clone();
+/// Starts renewing the catalog lease, which guarantees that this node's cached namespaces and users are up to date.
+fn start_lease(cluster_view: ClusterView, access: Access) -> CatalogLease {
+    let system = cluster_view.system().clone();
     let reload = move || {
-        let (overview, access) = (overview.clone(), access.clone());
+        let (cluster_view, access) = (cluster_view.clone(), access.clone());
         async move {
-            overview.refresh().await;
+            cluster_view.refresh().await;
             access.refresh().await;
         }
         .boxed()
     };
-    CatalogLease::start(system, Box::new(reload))
-}
-
-/// The clock of a node whose process before this one may have left a note.
-fn clock_of(config: &Config, source: Arc<dyn Clock>, registry: &Registry) -> Result<ClusterClock, ServerError> {
-    let directory = DataDirectory::new(&config.data_dir);
-    let noted = directory.clock_note();
-    let clock = ClusterClock::new(config.node_id, source, ClockMetrics::register(registry)?);
-    Ok(clock.with_notes(noted.as_deref(), move |note| directory.note_clock(note)))
-}
-
-/// Adds checksums to a transport that lacks the integrity protection of TLS. Also returns the counter of mismatches.
-fn with_checksums(transport: Arc<dyn Transport>) -> Result<(Arc<dyn Transport>, IntCounter), prometheus::Error> {
-    let help = "Peer connections closed because data was corrupted in transit.";
-    let failures = IntCounter::new("dwell_peer_checksum_failures_total", help)?;
-    if transport.is_secure() {
-        return Ok((transport, failures));
-    }
-    let counter = failures.clone();
-    Ok((Arc::new(Checksummed::new(transport, move || counter.inc())), failures))
+    system.start_catalog_lease(Box::new(reload))
 }
 
 async fn listen(

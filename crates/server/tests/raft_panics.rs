@@ -1,14 +1,14 @@
-//! A node whose Raft panics ends, so that a supervisor starts it again.
+//! Tests that a node exits when its Raft task panics, so that a supervisor can restart the node.
 
 use std::time::Duration;
 
 use dwell_server::{Config, Environment, Node, ServerError};
 
-/// Nothing that works takes a tenth of it.
+/// The time limit for the node to stop. The node normally needs less than a tenth of this time.
 const DEADLINE: Duration = Duration::from_secs(30);
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_whose_raft_panics_ends_with_the_reason() {
+async fn a_raft_panic_stops_the_node_and_reports_the_reason() {
     let directory = tempfile::tempdir().unwrap();
     let any_port = ([127, 0, 0, 1], 0).into();
     let config = Config {
@@ -16,14 +16,15 @@ async fn a_node_whose_raft_panics_ends_with_the_reason() {
         client_address: any_port,
         peer_address: any_port,
         http_address: any_port,
+        amqp_enabled: false,
         ..Config::default()
     };
     let node = Node::start(config, Environment::default()).await.unwrap();
     let group = node.group().clone();
     let serving = tokio::spawn(node.serve());
-    // What is given to Raft's own task panics there.
-    let _: Result<(), _> = group.raft.with_raft_state(|_| panic!("no data to send")).await;
+    // The closure runs on the Raft task, so that task panics.
+    let _: Result<(), _> = group.raft().with_raft_state(|_| panic!("no data to send")).await;
     let ended = tokio::time::timeout(DEADLINE, serving).await.unwrap().unwrap();
-    let Err(ServerError::Stopped(reason)) = ended else { panic!("it ended with {ended:?}") };
+    let Err(ServerError::Stopped(reason)) = ended else { panic!("unexpected result: {ended:?}") };
     assert!(reason.contains("panicked"), "{reason}");
 }

@@ -1,26 +1,20 @@
-//! What a channel does with exchanges and bindings.
+//! Handlers for the AMQP methods that manage exchanges and bindings.
 
-use std::time::Duration;
+use dwell_client::{Binding, Destination, Error, Exchange, ExchangeKind};
 
-use dwell_client::{Binding, Destination, Error};
-use tokio::time::Instant;
-
-use super::Channel;
-use super::queues::{REPLIES, RESERVED, of_queue, tidy};
-use crate::arguments::{ExchangeFlags, alternate_of, exchange_kind, exchange_settings, predeclared, with_arguments};
+use super::queues::{DIRECT_REPLY_TO, RESERVED_PREFIX, queue_error, strip_newlines};
+use super::state::Channel;
+use crate::arguments::binding::{binding_signature, binding_with_arguments};
+use crate::arguments::equivalence::{self, exchange_signature};
+use crate::arguments::exchange::{ExchangeFlags, alternate_exchange, exchange_kind, exchange_settings, predeclared};
 use crate::codec::Table;
-use crate::equivalence::{self, exchange_words};
-use crate::failure::{Code, Failure};
-
-/// For how long an exchange is taken to be there that was: publishers may send many messages to one that leads nowhere.
-const KNOWN_FOR: Duration = Duration::from_secs(1);
+use crate::error::{Code, Failure};
 
 impl Channel {
-    pub(super) async fn look_for_exchange(&mut self, exchange: String) -> Result<(), Failure> {
-        let exchange = tidy(exchange);
-        check_is_no_default(&exchange)?;
-        self.exchanges.remove(&exchange);
-        self.check_exchange(&exchange).await
+    pub(super) async fn declare_exchange_passive(&mut self, exchange: String) -> Result<(), Failure> {
+        let exchange = strip_newlines(exchange);
+        reject_default_exchange(&exchange)?;
+        self.require_exchange(&exchange).await
     }
 
     pub(super) async fn declare_exchange(
@@ -30,109 +24,133 @@ impl Channel {
         flags: ExchangeFlags,
         arguments: &Table,
     ) -> Result<(), Failure> {
-        let exchange = tidy(exchange);
-        check_is_no_default(&exchange)?;
-        let (settings, words) = (exchange_settings(&exchange, kind, flags, arguments)?, exchange_words(kind, flags));
-        if exchange.starts_with(RESERVED) && self.check_exchange(&exchange).await.is_err() {
+        let exchange = strip_newlines(exchange);
+        reject_default_exchange(&exchange)?;
+        let (settings, signature) =
+            (exchange_settings(&exchange, kind, flags, arguments)?, exchange_signature(kind, flags));
+        if exchange.starts_with(RESERVED_PREFIX) && self.require_exchange(&exchange).await.is_err() {
             let reason = format!("exchange name '{exchange}' contains reserved prefix 'amq.*'");
-            return Err(Failure::new(Code::AccessRefused, reason));
+            return Err(Failure::access_refused(reason));
         }
-        let client = &self.around.account.client;
-        if let Err(error) = client.declare_exchange(&exchange, settings.declared_with(&words)).await {
-            let (kind, alternate) = (exchange_kind(kind, arguments)?, alternate_of(&exchange, arguments)?);
-            let there =
+        let client = &self.context.account.client;
+        if predeclared(&exchange).is_some()
+            && let Some(existing) = client.find_exchange(&exchange).await?
+        {
+            // The standard exchanges are stored without a signature, so the cluster does not compare their flags.
+            let standard = ExchangeFlags { durable: true, auto_delete: false, internal: existing.internal };
+            let existing = Exchange { declared_with: exchange_signature(kind, standard), ..existing };
+            let (kind, alternate) = (existing.kind(), &existing.alternate);
+            if let Some(mismatch) = equivalence::exchange_mismatch(&existing, &signature, kind, alternate) {
+                return Err(mismatch);
+            }
+        }
+        if let Err(error) = client.declare_exchange(&exchange, settings.declared_with(&signature)).await {
+            let (kind, alternate) = (exchange_kind(kind, arguments)?, alternate_exchange(&exchange, arguments)?);
+            let existing =
                 if matches!(error, Error::AlreadyExists(_)) { client.find_exchange(&exchange).await? } else { None };
-            let difference = there.and_then(|there| equivalence::of_exchange(&there, &words, kind, &alternate));
+            let difference =
+                existing.and_then(|existing| equivalence::exchange_mismatch(&existing, &signature, kind, &alternate));
             return Err(difference.unwrap_or_else(|| error.into()));
-        }
-        if !flags.auto_delete {
-            self.exchanges.insert(exchange, Instant::now());
         }
         Ok(())
     }
 
-    /// Errors: `NOT_FOUND`.
+    /// Checks that the exchange of a publish exists. All earlier publishes share the result, so a burst of unroutable
+    /// messages needs only one lookup.
     pub(super) async fn check_exchange(&mut self, exchange: &str) -> Result<(), Failure> {
-        let was_there = self.exchanges.get(exchange).is_some_and(|seen| seen.elapsed() < KNOWN_FOR);
-        if exchange.is_empty() || was_there {
-            return Ok(());
+        if !exchange.is_empty() && !self.exchanges.contains(exchange) {
+            self.require_exchange(exchange).await?;
+            self.exchanges.insert(exchange.to_owned());
         }
-        let client = &self.around.account.client;
-        let found = client.find_exchange(exchange).await?;
-        if found.is_none() {
+        Ok(())
+    }
+
+    /// Checks that an exchange exists, creating it if it is a standard `amq.*` exchange.
+    ///
+    /// # Errors
+    ///
+    /// Returns `NOT_FOUND` if the exchange does not exist.
+    async fn require_exchange(&mut self, exchange: &str) -> Result<(), Failure> {
+        let client = &self.context.account.client;
+        if client.find_exchange(exchange).await?.is_none() {
             let Some(settings) = predeclared(exchange) else {
-                self.exchanges.remove(exchange);
                 return Err(Failure::new(Code::NotFound, format!("no exchange '{exchange}' in vhost '/'")));
             };
             client.declare_exchange(exchange, settings).await?;
         }
-        if found.is_some_and(|found| found.auto_delete) {
-            // It may be gone in a moment, by itself.
-            return Ok(());
-        }
-        self.exchanges.insert(exchange.to_owned(), Instant::now());
         Ok(())
     }
 
-    /// False if that is not found out.
+    /// Returns true if the exchange is internal. Returns false if the lookup fails.
     pub(super) async fn is_internal(&mut self, exchange: &str) -> bool {
-        matches!(self.around.account.client.find_exchange(exchange).await, Ok(Some(found)) if found.internal)
+        matches!(self.context.account.client.find_exchange(exchange).await, Ok(Some(found)) if found.internal)
     }
 
     pub(super) async fn delete_exchange(&mut self, exchange: &str, if_unused: bool) -> Result<(), Failure> {
-        check_is_no_default(exchange)?;
-        if exchange.starts_with(RESERVED) {
+        let exchange = strip_newlines(exchange.to_owned());
+        let exchange = exchange.as_str();
+        reject_default_exchange(exchange)?;
+        if exchange.starts_with(RESERVED_PREFIX) {
             let reason = format!("exchange name '{exchange}' contains reserved prefix 'amq.*'");
-            return Err(Failure::new(Code::AccessRefused, reason));
+            return Err(Failure::access_refused(reason));
         }
         self.exchanges.remove(exchange);
-        match self.around.account.client.delete_exchange(exchange, if_unused).await {
+        match self.context.account.client.delete_exchange(exchange, if_unused).await {
             Ok(()) | Err(Error::NotFound(_)) => Ok(()),
             Err(Error::FailedPrecondition(_)) => {
-                Err(Failure::new(Code::PreconditionFailed, format!("exchange '{exchange}' in vhost '/' in use")))
+                Err(Failure::precondition(format!("exchange '{exchange}' in vhost '/' in use")))
             }
             Err(error) => Err(error.into()),
         }
     }
 
-    /// What leads from an exchange to a queue. Without both names, the queue that was declared last is bound by its own name.
+    /// Builds a binding from an exchange to a queue. If `queue` and `routing_key` are both empty, both default to the
+    /// name of the last declared queue.
     pub(super) async fn queue_binding(
         &mut self,
         queue: String,
         exchange: String,
         routing_key: String,
-        arguments: &Table,
     ) -> Result<Binding, Failure> {
-        let is_bound_by_itself = queue.is_empty() && routing_key.is_empty();
-        let queue = self.named_queue(queue)?;
-        if queue.starts_with(REPLIES) {
-            return Err(Failure::new(
-                Code::AccessRefused,
-                format!("operation not permitted on queue '{queue}' in vhost '/'"),
-            ));
+        let uses_default_key = queue.is_empty() && routing_key.is_empty();
+        let queue = self.resolve_queue_name(queue)?;
+        if queue.starts_with(DIRECT_REPLY_TO) {
+            return Err(Failure::access_refused(format!("operation not permitted on queue '{queue}' in vhost '/'")));
         }
-        self.look_if_there(&queue).await?;
-        let routing_key = if is_bound_by_itself { queue.clone() } else { routing_key };
-        with_arguments(Binding::to_queue(exchange, queue), routing_key, arguments)
+        self.find_queue(&queue).await?;
+        let routing_key = if uses_default_key { queue.clone() } else { routing_key };
+        Ok(Binding::to_queue(exchange, queue).routing_key(routing_key))
     }
 
-    pub(super) async fn bind(&mut self, binding: Binding) -> Result<(), Failure> {
-        check_is_no_default(&binding.exchange)?;
-        self.check_exchange(&binding.exchange).await?;
+    pub(super) async fn bind(&mut self, binding: Binding, arguments: &Table) -> Result<(), Failure> {
+        let plain = normalize(binding, arguments)?;
+        self.require_exchange(&plain.exchange).await?;
+        if let Destination::Exchange(destination) = &plain.destination {
+            self.require_exchange(destination).await?;
+        }
+        let binding = match binding_with_arguments(plain.clone(), plain.routing_key.clone(), arguments) {
+            Ok(binding) => binding,
+            // Only headers exchanges interpret the arguments.
+            Err(invalid) => match self.context.account.client.find_exchange(&plain.exchange).await? {
+                Some(source) if source.kind() == ExchangeKind::Headers => return Err(invalid),
+                _ => plain,
+            },
+        };
         let destination = binding.destination.clone();
-        match (self.around.account.client.bind(binding).await, destination) {
+        match (self.context.account.client.bind(binding).await, destination) {
             (Ok(_), _) => Ok(()),
-            (Err(error), Destination::Queue(queue)) => Err(of_queue(&queue, error)),
+            (Err(error), Destination::Queue(queue)) => Err(queue_error(&queue, error)),
             (Err(error), Destination::Exchange(_)) => Err(error.into()),
         }
     }
 
-    pub(super) async fn unbind(&mut self, binding: Binding) -> Result<(), Failure> {
-        check_is_no_default(&binding.exchange)?;
-        // It may have been bound when headers had no types, too.
+    pub(super) async fn unbind(&mut self, binding: Binding, arguments: &Table) -> Result<(), Failure> {
+        let plain = normalize(binding, arguments)?;
+        let binding = binding_with_arguments(plain.clone(), plain.routing_key.clone(), arguments).unwrap_or(plain);
+        // Older Dwell versions stored bindings without header types, so remove that form of the binding too.
         let untyped = Binding { header_types: Default::default(), ..binding.clone() };
         for binding in (untyped != binding).then_some(untyped).into_iter().chain([binding]) {
-            match self.around.account.client.unbind(binding).await {
+            match self.context.account.client.unbind(binding).await {
                 Ok(_) | Err(Error::NotFound(_)) => {}
                 Err(error) => return Err(error.into()),
             }
@@ -141,9 +159,24 @@ impl Channel {
     }
 }
 
-fn check_is_no_default(exchange: &str) -> Result<(), Failure> {
+/// Strips line breaks from a binding's exchange names, and adds the signature of its arguments. Fails if either end is
+/// the default exchange.
+fn normalize(binding: Binding, arguments: &Table) -> Result<Binding, Failure> {
+    let checked = |exchange: String| {
+        let exchange = strip_newlines(exchange);
+        reject_default_exchange(&exchange).map(|()| exchange)
+    };
+    let exchange = checked(binding.exchange)?;
+    let destination = match binding.destination {
+        Destination::Exchange(exchange) => Destination::Exchange(checked(exchange)?),
+        queue => queue,
+    };
+    Ok(Binding { exchange, destination, declared_with: binding_signature(arguments), ..binding })
+}
+
+fn reject_default_exchange(exchange: &str) -> Result<(), Failure> {
     match exchange {
-        "" => Err(Failure::new(Code::AccessRefused, "operation not permitted on the default exchange")),
+        "" => Err(Failure::access_refused("operation not permitted on the default exchange")),
         _ => Ok(()),
     }
 }

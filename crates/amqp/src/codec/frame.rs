@@ -1,27 +1,28 @@
-//! Frames: a kind, a channel, a length, and a last byte that is always the same.
+//! Frame encoding and decoding.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-use super::{Malformed, Properties};
+use super::properties::Properties;
+use super::reader::Malformed;
 
-/// What stands around a frame's payload.
+/// The combined size of a frame's header and end marker.
 pub const OVERHEAD_BYTES: usize = HEAD_BYTES + 1;
 const HEAD_BYTES: usize = 7;
 const END: u8 = 0xCE;
-/// The class whose methods bring content.
+/// The ID of the `basic` class, whose methods carry content.
 const BASIC: u16 = 60;
 
-/// What a frame brings.
+/// The type of a frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FrameKind {
-    /// A method.
-    Method,
-    /// The properties and the size of a content, after its method.
-    Header,
-    /// A part of its body.
-    Body,
-    /// Nothing but a sign of life.
-    Heartbeat,
+    /// A method and its arguments.
+    Method = 1,
+    /// A content header, which follows its method and holds the message properties and body size.
+    Header = 2,
+    /// A chunk of a message body.
+    Body = 3,
+    /// A heartbeat, which has no payload.
+    Heartbeat = 8,
 }
 
 impl FrameKind {
@@ -34,37 +35,30 @@ impl FrameKind {
             _ => return None,
         })
     }
-
-    fn number(self) -> u8 {
-        match self {
-            FrameKind::Method => 1,
-            FrameKind::Header => 2,
-            FrameKind::Body => 3,
-            FrameKind::Heartbeat => 8,
-        }
-    }
 }
 
-/// One frame.
+/// An AMQP frame with its payload still encoded.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Frame {
-    /// What it brings.
+    /// The frame type.
     pub kind: FrameKind,
-    /// 0: the connection itself.
+    /// The channel number, or 0 for frames that apply to the connection.
     pub channel: u16,
-    /// A slice of what was read.
+    /// The payload, as a slice of the read buffer.
     pub payload: Bytes,
 }
 
-/// Takes the next frame off the front of what was read; `None`: it is not whole yet. What it brings may have `bytes_max` bytes: that is for
-/// the whole frame, but some clients forget what stands around it, and RabbitMQ lets them.
+/// Removes the next frame from `buffer`, or returns `None` if the frame is incomplete.
+///
+/// `bytes_max` applies only to the payload. The AMQP specification applies the limit to the whole frame, but some
+/// clients ignore the framing overhead and RabbitMQ tolerates that.
 pub fn read_frame(buffer: &mut BytesMut, bytes_max: usize) -> Result<Option<Frame>, Malformed> {
     let Some(mut head) = buffer.get(..HEAD_BYTES) else { return Ok(None) };
     let (kind, channel, length) = (head.get_u8(), head.get_u16(), head.get_u32());
-    let kind = FrameKind::of(kind).ok_or(Malformed("a frame is of a type that there is not"))?;
+    let kind = FrameKind::of(kind).ok_or(Malformed("unknown frame type"))?;
     let length = usize::try_from(length).unwrap_or(usize::MAX);
     if length > bytes_max {
-        return Err(Malformed("a frame is larger than was agreed"));
+        return Err(Malformed("frame exceeds the negotiated frame_max"));
     }
     let bytes = length + OVERHEAD_BYTES;
     if buffer.len() < bytes {
@@ -73,16 +67,16 @@ pub fn read_frame(buffer: &mut BytesMut, bytes_max: usize) -> Result<Option<Fram
     }
     let mut frame = buffer.split_to(bytes).freeze();
     if frame.last() != Some(&END) {
-        return Err(Malformed("a frame does not end as frames do"));
+        return Err(Malformed("invalid frame end marker"));
     }
     frame.truncate(bytes - 1);
     frame.advance(HEAD_BYTES);
     Ok(Some(Frame { kind, channel, payload: frame }))
 }
 
-/// Writes a frame whose payload `write` makes.
+/// Writes a frame, calling `write` to encode its payload.
 pub(super) fn write_frame(into: &mut BytesMut, kind: FrameKind, channel: u16, write: impl FnOnce(&mut BytesMut)) {
-    into.put_u8(kind.number());
+    into.put_u8(kind as u8);
     into.put_u16(channel);
     let length_at = into.len();
     into.put_u32(0);
@@ -92,13 +86,13 @@ pub(super) fn write_frame(into: &mut BytesMut, kind: FrameKind, channel: u16, wr
     into.put_u8(END);
 }
 
-/// Writes a sign of life.
+/// Writes a heartbeat frame.
 pub fn write_heartbeat(into: &mut BytesMut) {
     write_frame(into, FrameKind::Heartbeat, 0, |_| {});
 }
 
-/// Writes the frames that follow a method with content: the header, and as many parts of the body as frames of at most
-/// `frame_bytes_max` take. An empty body has none.
+/// Writes a content header, followed by the body in frames of at most `frame_bytes_max` bytes. An empty body produces
+/// no body frames.
 pub fn write_content(into: &mut BytesMut, channel: u16, properties: &Properties, body: &[u8], frame_bytes_max: usize) {
     write_frame(into, FrameKind::Header, channel, |into| {
         into.put_u16(BASIC);
@@ -125,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_is_read_when_it_is_whole_and_what_follows_stays() {
+    fn read_frame_consumes_exactly_one_complete_frame() {
         let mut bytes = written(7, b"abc");
         bytes.extend_from_slice(&written(8, b""));
         for length in 0..11 {
@@ -138,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_frame_is_refused_before_it_is_waited_for() {
+    fn invalid_frames_are_rejected_early() {
         let mut largest = written(1, &[0; BYTES_MAX]);
         assert!(read_frame(&mut largest, BYTES_MAX).unwrap().is_some());
         let mut large = written(1, &[0; BYTES_MAX + 1]);
@@ -153,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn a_body_has_as_many_frames_as_it_needs_and_an_empty_one_has_none() {
+    fn body_is_split_into_the_fewest_frames() {
         let frames = |body: usize| {
             let mut bytes = BytesMut::new();
             write_content(&mut bytes, 1, &Properties::default(), &vec![b'x'; body], BYTES_MAX);

@@ -1,23 +1,24 @@
-//! What a client says.
+//! Decodes the AMQP methods that clients send.
 
 use std::fmt;
 
 use bytes::Bytes;
 
-use super::{Malformed, Reader, Table};
+use super::reader::{Malformed, Reader};
+use super::table::Table;
 
-/// Class and method, by their numbers.
+/// The numeric class and method IDs of an AMQP method.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct MethodId {
-    /// The class; 0: none.
+    /// The class ID, or 0 if no method applies.
     pub class: u16,
-    /// The method; 0: none.
+    /// The method ID within the class, or 0 if no method applies.
     pub method: u16,
 }
 
-/// A method of a client. Fields that the protocol reserves are left out.
+/// A method sent by a client. Reserved fields are omitted.
 #[derive(Debug, Clone, PartialEq)]
-#[allow(missing_docs, reason = "names and meanings are those of the specification")]
+#[allow(missing_docs, reason = "documented in the AMQP specification")]
 pub enum Method {
     StartOk {
         client: Table,
@@ -165,12 +166,12 @@ pub enum Method {
     RollBack,
 }
 
-/// Why a method was not read.
+/// An error from decoding a method frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MethodError {
-    /// There is no such method, or none that a client may send.
+    /// The method does not exist, or clients may not send it.
     Unknown(MethodId),
-    /// Its fields are none.
+    /// The method's fields could not be decoded.
     Malformed(MethodId, Malformed),
 }
 
@@ -188,9 +189,9 @@ impl Method {
         }
     }
 
-    /// True if what was asked for before is to be done first: it may lead messages elsewhere, the answer tells of some, or some may return to
-    /// their queue.
-    pub fn comes_after_all(&self) -> bool {
+    /// Returns true if this method must wait for all earlier commands to complete. That applies to methods that change
+    /// routing, report message counts or may requeue messages.
+    pub fn is_barrier(&self) -> bool {
         matches!(
             self,
             Method::DeclareExchange { .. }
@@ -203,19 +204,21 @@ impl Method {
                 | Method::PurgeQueue { .. }
                 | Method::DeleteQueue { .. }
                 | Method::Get { .. }
+                | Method::Consume { .. }
+                | Method::Recover { .. }
                 | Method::Cancel { .. }
                 | Method::SelectConfirms { .. }
                 | Method::SelectTransactions
         )
     }
 
-    /// True if properties and a body follow.
+    /// Returns true if a content header and body follow the method.
     pub fn has_content(&self) -> bool {
         matches!(self, Method::Publish { .. })
     }
 }
 
-/// The bit of a method's flags at a place.
+/// Returns the flag at bit position `place`.
 fn bit(bits: u8, place: u8) -> bool {
     bits >> place & 1 == 1
 }
@@ -249,7 +252,7 @@ fn fields(id: MethodId, from: &mut Reader) -> Result<Option<Method>, Malformed> 
     }))
 }
 
-/// Methods of exchanges and queues begin with a ticket, which nobody has.
+/// Decodes an `exchange.*` method. These methods start with a reserved field, as do the `queue.*` methods.
 fn exchange(method: u16, from: &mut Reader) -> Result<Option<Method>, Malformed> {
     from.short()?;
     Ok(Some(match method {
@@ -326,7 +329,7 @@ fn basic(method: u16, from: &mut Reader) -> Result<Option<Method>, Malformed> {
         20 => {
             from.short()?;
             let (queue, tag, bits) = (from.short_text()?, from.short_text()?, from.octet()?);
-            // Bit 0 would spare a client what it published itself, which RabbitMQ does not do either.
+            // Ignore bit 0, the `no-local` flag, as RabbitMQ does.
             let (no_ack, exclusive, no_wait) = (bit(bits, 1), bit(bits, 2), bit(bits, 3));
             Method::Consume { queue, tag, no_ack, exclusive, no_wait, arguments: Table::read(from)? }
         }

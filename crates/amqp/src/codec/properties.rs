@@ -1,40 +1,41 @@
-//! What a content carries beside its body: fourteen properties, each of which may be missing.
+//! The fourteen optional properties of a message.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use super::table::put_short_bytes;
-use super::{Malformed, Reader, Table};
+use super::reader::{Malformed, Reader};
+use super::table::{Table, put_short_bytes};
 
-/// The properties of one message. Texts are bytes of any kind: clients compare what they get back with what they sent.
+/// The properties of a message. Strings are kept as raw bytes, because clients expect to receive exactly what was
+/// published.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Properties {
     /// The MIME type of the body.
     pub content_type: Option<Bytes>,
-    /// How the body is encoded.
+    /// The MIME content encoding of the body.
     pub content_encoding: Option<Bytes>,
-    /// The application's headers. An empty table is not the same as none.
+    /// The application's headers. An empty table is distinct from `None`.
     pub headers: Option<Table>,
-    /// 2: to be kept over a restart, which Dwell does in any case.
+    /// The delivery mode, where 2 means persistent. Dwell persists every message regardless.
     pub delivery_mode: Option<u8>,
-    /// Higher first.
+    /// The message priority. Higher priorities are delivered first.
     pub priority: Option<u8>,
-    /// Ties a reply to its request.
+    /// The ID that matches a reply to its request.
     pub correlation_id: Option<Bytes>,
-    /// Where a reply should go.
+    /// The address to send replies to.
     pub reply_to: Option<Bytes>,
-    /// How long the message is of use, in milliseconds, as digits.
+    /// The message TTL in milliseconds, as a decimal string.
     pub expiration: Option<Bytes>,
-    /// The application's own id.
+    /// The application-defined message ID.
     pub message_id: Option<Bytes>,
-    /// Seconds since the Unix epoch.
+    /// The message timestamp, in seconds since the Unix epoch.
     pub timestamp: Option<u64>,
-    /// What kind of message it is, for the application.
+    /// The application-defined message type (the AMQP `type` property).
     pub kind: Option<Bytes>,
-    /// Who published it.
+    /// The user who published the message.
     pub user_id: Option<Bytes>,
-    /// The application that published it.
+    /// The application that published the message.
     pub app_id: Option<Bytes>,
-    /// Once meant for clusters.
+    /// The cluster ID, which AMQP 0-9-1 deprecates.
     pub cluster_id: Option<Bytes>,
 }
 
@@ -52,21 +53,21 @@ const KIND: u16 = 1 << 5;
 const USER_ID: u16 = 1 << 4;
 const APP_ID: u16 = 1 << 3;
 const CLUSTER_ID: u16 = 1 << 2;
-/// Further flags, of which there are none.
+/// The unused bits of the property flags, which must be zero.
 const UNKNOWN: u16 = 0b11;
 
 impl Properties {
-    /// Reads flags and values, and nothing may follow them.
+    /// Decodes the property flags and values. Trailing bytes are an error.
     pub fn read(bytes: Bytes) -> Result<Properties, Malformed> {
         let mut reader = Reader::new(bytes);
         let flags = reader.short()?;
         if flags & UNKNOWN != 0 {
-            return Err(Malformed("a content has properties that there are not"));
+            return Err(Malformed("content header has unknown property flags"));
         }
         let has = |flag: u16| flags & flag != 0;
         let text = |reader: &mut Reader, flag| has(flag).then(|| reader.short_bytes()).transpose();
         let octet = |reader: &mut Reader, flag| has(flag).then(|| reader.octet()).transpose();
-        // Fields are read in the order in which they stand here.
+        // Keep these fields in wire order, because each initializer reads the next value from the input.
         let properties = Properties {
             content_type: text(&mut reader, CONTENT_TYPE)?,
             content_encoding: text(&mut reader, CONTENT_ENCODING)?,
@@ -84,12 +85,12 @@ impl Properties {
             cluster_id: text(&mut reader, CLUSTER_ID)?,
         };
         if !reader.is_empty() {
-            return Err(Malformed("something follows the properties of a content"));
+            return Err(Malformed("content header has trailing bytes after its properties"));
         }
         Ok(properties)
     }
 
-    /// Writes flags and values: those that were read become the same bytes.
+    /// Encodes the property flags and values. Decoding and then encoding reproduces the original bytes exactly.
     pub fn write(&self, into: &mut BytesMut) {
         let flags_at = into.len();
         into.put_u16(0);
@@ -142,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn properties_come_back_as_the_same_bytes() {
+    fn properties_round_trip() {
         let text = |text: &'static str| Some(Bytes::from_static(text.as_bytes()));
         let mut headers = TableWriter::default();
         headers.text("h", "v");
@@ -171,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_too_much_or_too_little_is_refused() {
+    fn trailing_or_missing_bytes_are_rejected() {
         let bytes = written(&Properties { priority: Some(9), ..Properties::default() });
         assert!(Properties::read(bytes.slice(..2)).is_err());
         let mut longer = BytesMut::from(&bytes[..]);

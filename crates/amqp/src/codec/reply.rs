@@ -1,36 +1,25 @@
-//! What a server says.
+//! Encodes the AMQP methods that the server sends.
 
 use bytes::{BufMut, BytesMut};
 
-use super::frame::write_frame;
-use super::table::{put_long_bytes, put_short_bytes};
-use super::{FrameKind, MethodId, Table};
+use super::frame::{FrameKind, write_frame};
+use super::method::MethodId;
+use super::table::{Table, put_long_bytes, put_short_bytes};
 
-/// A method of the server. Those with content are followed by it.
+/// A method sent by the server. `Cancel` is a server-initiated `basic.cancel`, and `Cancelled` is `basic.cancel-ok`.
 #[derive(Debug, Clone, PartialEq)]
-#[allow(missing_docs, reason = "names and meanings are those of the specification")]
+#[allow(missing_docs, reason = "documented in the AMQP specification")]
 pub enum Reply {
-    Start {
-        server: Table,
-        mechanisms: &'static str,
-    },
-    Tune {
-        channel_max: u16,
-        frame_max: u32,
-        heartbeat_s: u16,
-    },
+    Start { server: Table, mechanisms: &'static str },
+    Tune { channel_max: u16, frame_max: u32, heartbeat_s: u16 },
     ConnectionOpened,
     CloseConnection(Closed),
     ConnectionClosed,
-    Blocked {
-        reason: String,
-    },
+    Blocked { reason: String },
     Unblocked,
     SecretUpdated,
     ChannelOpened,
-    FlowSet {
-        active: bool,
-    },
+    FlowSet { active: bool },
     CloseChannel(Closed),
     ChannelClosed,
     AccessGranted,
@@ -38,81 +27,50 @@ pub enum Reply {
     ExchangeDeleted,
     ExchangeBound,
     ExchangeUnbound,
-    QueueDeclared {
-        queue: String,
-        messages: u32,
-        consumers: u32,
-    },
+    QueueDeclared { queue: String, messages: u32, consumers: u32 },
     QueueBound,
     QueueUnbound,
-    QueuePurged {
-        messages: u32,
-    },
-    QueueDeleted {
-        messages: u32,
-    },
+    QueuePurged { messages: u32 },
+    QueueDeleted { messages: u32 },
     QosSet,
-    Consuming {
-        tag: String,
-    },
-    Cancelled {
-        tag: String,
-    },
-    /// The server ends a consumer by itself.
-    Cancel {
-        tag: String,
-    },
-    Returned {
-        code: u16,
-        text: &'static str,
-        exchange: String,
-        routing_key: String,
-    },
-    Deliver {
-        consumer: String,
-        delivered: Delivered,
-    },
-    Got {
-        delivered: Delivered,
-        messages: u32,
-    },
+    Consuming { tag: String },
+    Cancelled { tag: String },
+    Cancel { tag: String },
+    Returned { code: u16, text: &'static str, exchange: String, routing_key: String },
+    Deliver { consumer: String, delivered: Delivered },
+    Got { delivered: Delivered, messages: u32 },
     GotNothing,
     Recovered,
-    Ack {
-        tag: u64,
-        multiple: bool,
-    },
-    Nack {
-        tag: u64,
-        multiple: bool,
-    },
+    Ack { tag: u64, multiple: bool },
+    Nack { tag: u64, multiple: bool },
     ConfirmsSelected,
     TransactionsSelected,
     Committed,
     RolledBack,
 }
 
-/// Why the server closes a channel, or the connection.
+/// The fields of a `channel.close` or `connection.close` sent by the server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Closed {
     /// The reply code.
     pub code: u16,
-    /// For people. What is longer than 255 bytes is cut.
+    /// The human-readable reply text, truncated to 255 bytes on the wire.
     pub text: String,
-    /// The method that was the cause; 0.0: none.
+    /// The method that caused the channel or connection to close. The class ID and method ID are 0 if no method was
+    /// responsible.
     pub cause: MethodId,
 }
 
-/// What a client is told of a message that it gets.
+/// The fields shared by `basic.deliver` and `basic.get-ok`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Delivered {
-    /// Its number in the channel.
+    /// The delivery tag, which is unique within the channel.
     pub tag: u64,
-    /// Somebody may have had it before.
+    /// Whether the message may have been delivered before.
     pub redelivered: bool,
-    /// The exchange that it came by; empty: the default one.
+    /// The exchange that the message was published to. Empty for the default exchange.
     pub exchange: String,
-    /// The key that it came with.
+    /// The routing key that the message was published with.
     pub routing_key: String,
 }
 
@@ -182,13 +140,13 @@ impl Reply {
                 into.put_u32(*frame_max);
                 into.put_u16(*heartbeat_s);
             }
-            // A field that is reserved.
+            // These methods have a single reserved field.
             Reply::ConnectionOpened | Reply::GotNothing => put_short_bytes(into, b""),
             Reply::ChannelOpened => put_long_bytes(into, b""),
             Reply::AccessGranted => into.put_u16(1),
             Reply::CloseConnection(closed) | Reply::CloseChannel(closed) => {
                 into.put_u16(closed.code);
-                put_short_bytes(into, closed.text.as_bytes());
+                put_short_bytes(into, &closed.text.as_bytes()[..closed.text.floor_char_boundary(255)]);
                 into.put_u16(closed.cause.class);
                 into.put_u16(closed.cause.method);
             }
@@ -203,7 +161,7 @@ impl Reply {
             Reply::Consuming { tag } | Reply::Cancelled { tag } => put_short_bytes(into, tag.as_bytes()),
             Reply::Cancel { tag } => {
                 put_short_bytes(into, tag.as_bytes());
-                // No answer is waited for.
+                // Set `no-wait`, because the server expects no reply.
                 into.put_u8(1);
             }
             Reply::Returned { code, text, exchange, routing_key } => {

@@ -1,53 +1,54 @@
-//! Field tables: names and values of many types, in an order.
+//! Field tables: ordered lists of names and typed values.
 //!
-//! A table stays as it came. It is looked through once, so that it can be trusted, and read when somebody asks: most are only
-//! passed on.
+//! A table is stored in its wire encoding. It is validated once on receipt and decoded on demand, because most tables
+//! are only forwarded.
 
 use std::fmt;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use super::{Malformed, Reader};
+use super::reader::{Malformed, Reader};
 
-/// How deep tables and lists may stand in each other. Reading them takes as much of the stack.
+/// The maximum nesting depth of tables and arrays. The limit bounds the decoder's stack usage.
 const DEPTH_MAX: usize = 32;
 
-/// Names and values, as they came.
+/// A validated field table in its wire encoding.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Table(Bytes);
 
-/// A name and a value of a table.
+/// A name-value pair in a field table.
 #[derive(Debug, Clone)]
 pub struct Entry {
-    /// At most 255 bytes.
+    /// The field name, up to 255 bytes long.
     pub name: Bytes,
-    /// Its value.
+    /// The decoded field value.
     pub value: Value,
     raw: Bytes,
 }
 
-/// A value. Integers of all widths are one type, as RabbitMQ compares them.
+/// A value in an AMQP field table. Integers of all widths share one variant, because RabbitMQ ignores the width when
+/// comparing integers.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Value {
-    /// `t`.
+    /// A boolean (type tag `t`).
     Bool(bool),
-    /// `b`, `B`, `s`, `u`, `I`, `i`, `l` and `L`.
+    /// An integer (type tags `b`, `B`, `s`, `u`, `I`, `i`, `l` and `L`).
     Integer(i64),
-    /// `f` and `d`.
+    /// A floating-point number (type tags `f` and `d`).
     Float(f64),
-    /// `D`: the digits without the point, and how many of them stand behind it.
+    /// A decimal number (type tag `D`), represented by an unscaled value and the number of decimal places.
     Decimal(i32, u8),
-    /// `S`: most often UTF-8.
+    /// A long string, usually UTF-8 (type tag `S`).
     Text(Bytes),
-    /// `x`.
+    /// A byte array (type tag `x`).
     Bytes(Bytes),
-    /// `T`: seconds since the Unix epoch.
+    /// A timestamp in seconds since the Unix epoch (type tag `T`).
     Timestamp(u64),
-    /// `F`.
+    /// A nested table (type tag `F`).
     Table(Table),
-    /// `A`.
+    /// An array (type tag `A`).
     List(Vec<Value>),
-    /// `V`.
+    /// A void value (type tag `V`).
     Nothing,
 }
 
@@ -56,7 +57,7 @@ impl Table {
         Table::read_at(reader, 0)
     }
 
-    /// A table body without its length, as AMQPLAIN sends it.
+    /// Parses a table that has no length prefix, as in an AMQPLAIN response.
     pub fn parse(bytes: Bytes) -> Result<Table, Malformed> {
         let mut entries = Reader::new(bytes.clone());
         check_entries(&mut entries, 0)?;
@@ -69,19 +70,24 @@ impl Table {
         Ok(Table(bytes))
     }
 
-    /// True if it has no entries.
+    /// Returns true if the table has no entries.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// In their order.
+    /// Returns the encoded size of the entries.
+    pub fn bytes(&self) -> usize {
+        self.0.len()
+    }
+
+    /// Iterates over the entries in wire order.
     pub fn entries(&self) -> impl Iterator<Item = Entry> + use<> {
         let mut reader = Reader::new(self.0.clone());
-        // It was looked through when it came: nothing is malformed.
+        // The table is already validated, so an error can only mean the end of the input.
         std::iter::from_fn(move || Entry::read(&mut reader, 0).ok())
     }
 
-    /// The first value of this name.
+    /// Returns the value of the first entry with this name.
     pub fn get(&self, name: &str) -> Option<Value> {
         self.entries().find(|entry| entry.name == name).map(|entry| entry.value)
     }
@@ -99,7 +105,7 @@ fn check_entries(entries: &mut Reader, depth: usize) -> Result<(), Malformed> {
 }
 
 impl Entry {
-    /// What it takes in its table, in bytes.
+    /// Returns the encoded size of the entry in bytes.
     pub fn bytes(&self) -> usize {
         self.raw.len()
     }
@@ -116,7 +122,7 @@ impl Entry {
 impl Value {
     fn read(reader: &mut Reader, depth: usize) -> Result<Value, Malformed> {
         if depth == DEPTH_MAX {
-            return Err(Malformed("tables stand too deep in each other"));
+            return Err(Malformed("field tables and arrays are nested too deeply"));
         }
         Ok(match reader.octet()? {
             b't' => Value::Bool(reader.octet()? != 0),
@@ -146,11 +152,11 @@ impl Value {
                 Value::List(list)
             }
             b'V' => Value::Nothing,
-            _ => return Err(Malformed("a table has a value of a type that there is not")),
+            _ => return Err(Malformed("field table contains a value of unknown type")),
         })
     }
 
-    /// A text of UTF-8. None of anything else.
+    /// Returns the value if it is a valid UTF-8 string.
     pub fn as_text(&self) -> Option<String> {
         let Value::Text(text) = self else { return None };
         Some(std::str::from_utf8(text).ok()?.to_owned())
@@ -178,7 +184,7 @@ impl Value {
         }
     }
 
-    /// Its type, by the name that RabbitMQ's messages give it.
+    /// Returns the name that RabbitMQ's error messages use for the value's type.
     pub fn type_name(&self) -> &'static str {
         match self {
             Value::Bool(_) => "bool",
@@ -201,55 +207,50 @@ impl fmt::Debug for Table {
     }
 }
 
-/// Makes a table.
+/// A builder for a field table.
 #[derive(Debug, Default)]
 pub struct TableWriter(BytesMut);
 
 impl TableWriter {
-    /// An entry of another table, as it came.
+    /// Appends an entry from another table, preserving its encoding.
     pub fn entry(&mut self, entry: &Entry) {
         self.0.put_slice(&entry.raw);
     }
 
-    /// A value of any type. Integers have 64 bits, `l`, and so have floats, `d`.
+    /// Appends a value of any type. Integers and floats are encoded with 64 bits (type tags `l` and `d`).
     pub fn value(&mut self, name: &str, value: &Value) {
         put_short_bytes(&mut self.0, name.as_bytes());
         value.write(&mut self.0);
     }
 
-    /// A text.
+    /// Appends a string.
     pub fn text(&mut self, name: &str, value: &str) {
         put_short_bytes(&mut self.0, name.as_bytes());
         put_sized(&mut self.0, b'S', value.as_bytes());
     }
 
-    /// A truth value.
+    /// Appends a boolean.
     pub fn flag(&mut self, name: &str, value: bool) {
         self.value(name, &Value::Bool(value));
     }
 
-    /// An integer.
+    /// Appends a 64-bit integer.
     pub fn integer(&mut self, name: &str, value: i64) {
         self.value(name, &Value::Integer(value));
     }
 
-    /// A table.
+    /// Appends a nested table.
     pub fn table(&mut self, name: &str, table: TableWriter) {
         self.value(name, &Value::Table(table.finish()));
     }
 
-    /// A list of tables.
-    pub fn tables(&mut self, name: &str, tables: impl IntoIterator<Item = TableWriter>) {
-        self.value(name, &Value::List(tables.into_iter().map(|table| Value::Table(table.finish())).collect()));
-    }
-
-    /// A list of texts.
+    /// Appends an array of strings.
     pub fn texts<'a>(&mut self, name: &str, texts: impl IntoIterator<Item = &'a str>) {
         let texts = texts.into_iter().map(|text| Value::Text(Bytes::copy_from_slice(text.as_bytes())));
         self.value(name, &Value::List(texts.collect()));
     }
 
-    /// What was written.
+    /// Returns the finished table.
     pub fn finish(self) -> Table {
         Table(self.0.freeze())
     }
@@ -265,7 +266,7 @@ fn put_sized(into: &mut BytesMut, tag: u8, bytes: &[u8]) {
     put_long_bytes(into, bytes);
 }
 
-/// What is longer than 255 bytes is cut.
+/// Writes a short string, truncating it to 255 bytes.
 pub(super) fn put_short_bytes(into: &mut BytesMut, bytes: &[u8]) {
     let bytes = bytes.get(..u8::MAX.into()).unwrap_or(bytes);
     into.put_u8(bytes.len() as u8);
@@ -273,7 +274,7 @@ pub(super) fn put_short_bytes(into: &mut BytesMut, bytes: &[u8]) {
 }
 
 pub(super) fn put_long_bytes(into: &mut BytesMut, bytes: &[u8]) {
-    // Nothing that long is ever held.
+    // The length always fits in a `u32`, because the gateway never holds a value as large as 4 GiB.
     into.put_u32(u32::try_from(bytes.len()).unwrap_or(u32::MAX));
     into.put_slice(bytes);
 }
@@ -283,7 +284,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_is_read_in_its_order() {
+    fn tables_round_trip_in_order() {
         let mut inner = TableWriter::default();
         inner.flag("yes", true);
         let mut writer = TableWriter::default();
@@ -322,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn tables_that_stand_too_deep_in_each_other_are_refused() {
+    fn deeply_nested_tables_are_rejected() {
         let nested = |depth: usize| {
             let wrap = |inner: TableWriter, _| {
                 let mut outer = TableWriter::default();

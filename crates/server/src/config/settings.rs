@@ -1,401 +1,283 @@
-//! The settings, one by one: what each is, and why it is as it is. The annotated example and the table in
-//! `docs/operations.md` are made from this; a setting without an entry fails a test.
+//! Defines all settings in one table, which is used to generate [`Config`] (including its defaults and limits), the
+//! example file and the documentation.
 
-use std::fmt::Write as _;
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::ops::RangeInclusive;
+use std::path::PathBuf;
+use std::time::Duration;
 
-use figment::value::{Dict, Num, Value};
+use dwell_consensus::raft::options::RaftOptions;
+use dwell_consensus::types::{NodeAddress, NodeId};
+use dwell_transport::TlsFiles;
+use serde::{Deserialize, Serialize};
 
-use super::Config;
+use super::member::Member;
 
-/// What there is to be said of a setting.
+pub(super) const MIB: u64 = 1 << 20;
+pub(super) const GIB: u64 = 1 << 30;
+pub(super) const TIB: u64 = 1 << 40;
+pub(super) const HOUR_MS: u64 = 60 * 60 * 1000;
+
+/// The description of a setting.
 pub(super) struct Setting {
-    /// Its key in the file. As a variable it is in capitals, after `DWELL_`.
+    /// The key in the configuration file. The matching environment variable is the key in upper case, prefixed with
+    /// `DWELL_`.
     pub key: &'static str,
-    /// What it is, and why, in sentences.
     pub about: &'static str,
-    /// What a number may be.
+    /// The valid range, if the setting is numeric.
     pub limits: Option<RangeInclusive<u64>>,
-    /// What it looks like, if its default is nothing.
-    pub example: &'static str,
+    /// An example value, for a setting that is unset by default.
+    pub example: Option<&'static str>,
 }
 
-const fn text(key: &'static str, about: &'static str) -> Setting {
-    Setting { key, about, limits: None, example: "" }
-}
-
-const fn file(key: &'static str, example: &'static str, about: &'static str) -> Setting {
-    Setting { key, about, limits: None, example }
-}
-
-const fn number(key: &'static str, limits: RangeInclusive<u64>, about: &'static str) -> Setting {
-    Setting { key, about, limits: Some(limits), example: "" }
-}
-
-const MIB: u64 = 1 << 20;
-const GIB: u64 = 1 << 30;
-const TIB: u64 = 1 << 40;
-const HOUR_MS: u64 = 60 * 60 * 1000;
-
-/// All of them, in the order in which they are shown.
-pub(super) const SETTINGS: &[Setting] = &[
-    number(
-        "node_id",
-        1..=i64::MAX as u64,
-        "This node's number, unique in the cluster for ever: never give a removed node's to another, which would be taken for it, votes included.",
-    ),
-    text(
-        "data_dir",
-        "Log, state and snapshots. Never wipe it silently: a node that forgets its vote can lose confirmed messages.",
-    ),
-    text("client_address", "Where to listen for clients (gRPC). Loopback until you say otherwise."),
-    file(
-        "amqp_address",
-        r#""127.0.0.1:5672""#,
-        "Where to listen for clients that speak AMQP 0-9-1, as RabbitMQ's do: amqp.md. With TLS if clients have it. None: nowhere.",
-    ),
-    text(
-        "amqp_identity",
-        "The product and the version that those clients are told. Celery lets tasks with an ETA hold up no others only with a RabbitMQ before 4.",
-    ),
-    text(
-        "amqp_login_by_certificate",
-        "Offer those clients the mechanism EXTERNAL: the common name of a client's certificate is its user. Some then choose it though they have a password. Needs `client_tls_ca_file`.",
-    ),
-    text("peer_address", "Where to listen for the other nodes (gRPC)."),
-    text("http_address", "Where to serve metrics and health (HTTP, without TLS)."),
-    file(
-        "members",
-        r#"[{ node_id = 1, peer_address = "10.0.0.1:7601", client_address = "10.0.0.1:7600" }]"#,
-        "The first membership, the same on every node; `--member ID=PEER,CLIENT`, repeated. None: a cluster of this node alone. Only read by a node without data: later the log says who belongs.",
-    ),
-    text(
-        "join",
-        "Start without members and wait for `dwell cluster add`; `--join`. `members` must be empty then. Ignored by a node that belongs to a cluster already.",
-    ),
-    text(
-        "zone",
-        "Where this node stands, such as its rack. The replicas of a namespace are spread over zones: namespaces.md.",
-    ),
-    number(
-        "replace_node_after_ms",
-        0..=30 * 24 * HOUR_MS,
-        "How long a node may be silent before its replicas of namespaces are made anew on others. Longer than a restart takes. 0: never.",
-    ),
-    number("move_bytes_per_second", 1 << 17..=1 << 40, "How fast a namespace is copied to another node at most."),
-    number(
-        "scrub_interval_ms",
-        0..=30 * 24 * HOUR_MS,
-        "How often the scrubber verifies the checksums of all replicas on the node. The first pass starts within a minute of startup. 0: only on request.",
-    ),
-    number("scrub_bytes_per_second", 1 << 17..=1 << 40, "Rate limit for all scrubs on the node together."),
-    text(
-        "balance_leaders",
-        "Hand leaderships of namespaces to nodes that have fewer. Off, they stay where elections or operators put them.",
-    ),
-    file(
-        "client_tls_certificate_file",
-        r#""/etc/dwell/tls/tls.crt""#,
-        "TLS for clients: the certificate with those between it and its authority, in PEM. See security.md.",
-    ),
-    file("client_tls_key_file", r#""/etc/dwell/tls/tls.key""#, "The private key of that certificate, in PEM."),
-    file(
-        "client_tls_ca_file",
-        r#""/etc/dwell/tls/clients-ca.crt""#,
-        "The authorities of clients' certificates, in PEM: with it, clients must have one.",
-    ),
-    file(
-        "peer_tls_certificate_file",
-        r#""/etc/dwell/tls/tls.crt""#,
-        "Mutual TLS between nodes: this node's certificate, in PEM. All three or none.",
-    ),
-    file("peer_tls_key_file", r#""/etc/dwell/tls/tls.key""#, "The private key of that certificate, in PEM."),
-    file("peer_tls_ca_file", r#""/etc/dwell/tls/ca.crt""#, "The authorities of the nodes' certificates, in PEM."),
-    text(
-        "authentication",
-        "Take calls only from users that prove who they are, and let each do what it may: security.md. The same on every node.",
-    ),
-    text("initial_user", "The first user, an administrator who may do everything; made when there are no users yet."),
-    file(
-        "initial_password_file",
-        "/etc/dwell/admin-password",
-        "A file with the first user's password, 8 to 1024 bytes, in its first line. Without it, and without users, nobody can log in.",
-    ),
-    file(
-        "jwks_file",
-        "/etc/dwell/jwks.json",
-        "Tokens (JWT) prove users, too: the issuer's public keys, a JWKS, read again when it changes. With it the two below.",
-    ),
-    text("jwt_issuer", "What a token's `iss` must be."),
-    text("jwt_audience", "What a token's `aud` must be, or contain: so that tokens for others are of no use here."),
-    text(
-        "allow_insecure",
-        "Listen beyond loopback without TLS, or without `authentication`, in a network where everybody is trusted; `--allow-insecure`. Otherwise a node with such an address does not start.",
-    ),
-    number(
-        "body_bytes_max",
-        1..=47 * MIB,
-        "Largest body of a message. A message is in memory as a whole, on every node, and holds up the log while it is written.",
-    ),
-    number(
-        "request_bytes_max",
-        2..=48 * MIB,
-        "Largest request; more than `body_bytes_max`. It becomes one log entry, and nodes take entries of up to 64 MiB from each other.",
-    ),
-    number(
-        "memory_limit_bytes",
-        0..=16 * TIB,
-        "The memory that the node may use. Caches and buffers are sized from it, and the node does not start if they do not fit: the defaults need 320 MiB. 0: the cgroup limit (v1 or v2), or the physical memory.",
-    ),
-    number(
-        "state_memory_bytes",
-        0..=TIB,
-        "RocksDB's memtables and block cache together. The more, the longer consumed messages stay out of the disk's way. At least 8 MiB. 0: an eighth of the memory limit, at most 256 MiB.",
-    ),
-    number(
-        "snapshot_log_entries",
-        10..=1_000_000_000,
-        "Log entries between two snapshots. An entry is a batch of commands. Fewer: a node that comes back replays less; more: fewer flushes.",
-    ),
-    number(
-        "snapshot_log_bytes",
-        MIB..=TIB,
-        "Size of the log at which a snapshot is made all the same: what the log may take of the disk, about, but no more than a quarter of it.",
-    ),
-    number(
-        "snapshot_log_entries_kept",
-        0..=1_000_000_000,
-        "Entries kept behind a snapshot, so that followers that were away for a short time need no snapshot.",
-    ),
-    number(
-        "heartbeat_interval_ms",
-        10..=HOUR_MS,
-        "How often a leader without traffic says that it lives. Some may be late before anybody is suspicious.",
-    ),
-    number(
-        "election_timeout_ms_min",
-        20..=HOUR_MS,
-        "Shortest silence before an election, after the lease of the largest. At least ten times an fsync, and several round trips between the nodes: raise it over distances.",
-    ),
-    number(
-        "election_timeout_ms_max",
-        30..=HOUR_MS,
-        "Longest such silence: nodes draw between the two, so that one comes first.",
-    ),
-    number(
-        "stop_timeout_ms",
-        0..=HOUR_MS,
-        "How long a node that is told to stop lets calls under way go on, handing over included. Keep it below what the supervisor grants before it kills: Kubernetes grants 30 s, systemd 90 s.",
-    ),
-    number(
-        "memory_watermark_bytes",
-        0..=16 * TIB,
-        "Resident bytes of the process above which publishes are refused. 0: three quarters of the memory limit. Above `state_memory_bytes` and some 200 MiB, else it is always reached.",
-    ),
-    number(
-        "disk_free_watermark_bytes",
-        0..=1024 * TIB,
-        "Bytes that must be free where `data_dir` is; below, publishes are refused. 0: never. A node that snapshots a large state wants as much as that is.",
-    ),
-    number(
-        "publishes_in_flight_max",
-        0..=100_000_000,
-        "Publish calls that may wait to be committed, half of them of one user; more are refused. 0: any.",
-    ),
-    number(
-        "publish_bytes_in_flight_max",
-        0..=TIB,
-        "Bytes of their bodies and headers, and 512 for each message, likewise; beyond, more are refused. 0: an eighth of the memory limit, at most 384 MiB.",
-    ),
-    number(
-        "connections_max",
-        10..=1_000_000,
-        "Connections of clients at a time. No address may have more than are left: one that is alone gets half of them. Less if the process may have few files open: a quarter of those.",
-    ),
-    file(
-        "otlp_endpoint",
-        r#""http://127.0.0.1:4317""#,
-        "The OpenTelemetry collector that traces of messages are exported to, by OTLP over gRPC: `http://HOST:PORT` or `https://HOST:PORT`. None, or empty: none are made. See \"Traces\" in operations.md.",
-    ),
-];
-
-/// The setting of this key.
-pub(super) fn find(key: &str) -> Option<&'static Setting> {
-    SETTINGS.iter().find(|setting| setting.key == key)
-}
-
-/// The setting whose key somebody may have meant.
-pub(super) fn closest(key: &str) -> Option<&'static str> {
-    let distance = |setting: &Setting| strsim::damerau_levenshtein(setting.key, key);
-    let closest = SETTINGS.iter().min_by_key(|setting| distance(setting))?;
-    // A short key is not to be taken for any other short one.
-    (distance(closest) <= 1 + key.len() / 6).then_some(closest.key)
-}
-
-/// All values by their keys.
-pub(super) fn values(config: &Config) -> Dict {
-    match Value::serialize(config) {
-        Ok(Value::Dict(_, values)) => values,
-        _ => Dict::new(),
-    }
-}
-
-/// As in a TOML file; none for nothing.
-pub(super) fn to_toml(value: &Value) -> Option<String> {
-    match value {
-        Value::String(_, text) => Some(format!("{text:?}")),
-        Value::Bool(_, is) => Some(is.to_string()),
-        Value::Num(_, Num::F32(number)) => Some(number.to_string()),
-        Value::Num(_, Num::F64(number)) => Some(number.to_string()),
-        Value::Num(_, number) => {
-            let unsigned = number.to_u128().map(|number| number.to_string());
-            unsigned.or_else(|| number.to_i128().map(|number| number.to_string()))
+/// Defines `Config`, its `Default` and `SETTINGS` from entries of the form `key: Type = default, limits = range;`.
+macro_rules! settings {
+    ($(
+        $(#[doc = $doc:literal])+ $(#[serde($serde:meta)])?
+        $key:ident: $type:ty = $default:expr $(, $option:ident = $value:expr)?;
+    )+) => {
+        /// The configuration of a node.
+        #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+        #[serde(deny_unknown_fields)]
+        pub struct Config {
+            $($(#[doc = $doc])+ $(#[serde($serde)])? pub $key: $type,)+
         }
-        Value::Array(_, items) if items.is_empty() => None,
-        Value::Array(_, items) => {
-            Some(format!("[{}]", items.iter().filter_map(to_toml).collect::<Vec<_>>().join(", ")))
-        }
-        Value::Dict(_, fields) => {
-            let fields = fields.iter().filter_map(|(key, value)| Some(format!("{key} = {}", to_toml(value)?)));
-            Some(format!("{{ {} }}", fields.collect::<Vec<_>>().join(", ")))
-        }
-        Value::Char(..) | Value::Empty(..) => None,
-    }
-}
 
-/// A configuration file in which everything is explained, and nothing is set.
-pub fn example() -> String {
-    let defaults = values(&Config::default());
-    let mut text = "# Settings of `dwell server`. What is commented out is the default, or an example where there is none.\n\
-                    # A key is also a variable: DWELL_NODE_ID for node_id. Variables win over this file, and flags over both.\n"
-        .to_owned();
-    for setting in SETTINGS {
-        let default = defaults.get(setting.key).and_then(to_toml);
-        let note = if default.is_none() { " Default: none." } else { "" };
-        text.push('\n');
-        for line in wrapped(&format!("{}{note}{}", setting.about, limits(setting))) {
-            let _ = writeln!(text, "# {line}");
-        }
-        let _ = writeln!(text, "#{} = {}", setting.key, default.unwrap_or_else(|| setting.example.to_owned()));
-    }
-    text
-}
-
-/// The table of `docs/operations.md`.
-#[cfg(test)]
-fn table() -> String {
-    let defaults = values(&Config::default());
-    let mut text = "| key | default | what and why |\n|---|---|---|\n".to_owned();
-    for setting in SETTINGS {
-        let default = defaults
-            .get(setting.key)
-            .and_then(to_toml)
-            .map_or_else(|| "none".to_owned(), |value| human(setting, &value));
-        let _ = writeln!(text, "| `{}` | {default} | {}{} |", setting.key, setting.about, limits(setting));
-    }
-    text
-}
-
-#[cfg(test)]
-fn human(setting: &Setting, value: &str) -> String {
-    match value.parse::<u64>() {
-        Ok(bytes) if setting.key.contains("bytes") && bytes > 0 && bytes.is_multiple_of(GIB) => {
-            format!("{} GiB", bytes / GIB)
-        }
-        Ok(bytes) if setting.key.contains("bytes") && bytes > 0 && bytes.is_multiple_of(MIB) => {
-            format!("{} MiB", bytes / MIB)
-        }
-        _ => format!("`{}`", value.trim_matches('"')),
-    }
-}
-
-fn limits(setting: &Setting) -> String {
-    match &setting.limits {
-        Some(limits) if *limits.end() < i64::MAX as u64 => {
-            format!(" {} to {}.", limits.start(), size(setting, *limits.end()))
-        }
-        Some(limits) => format!(" From {}.", limits.start()),
-        None => String::new(),
-    }
-}
-
-fn size(setting: &Setting, number: u64) -> String {
-    let units = [(TIB, "TiB"), (GIB, "GiB"), (MIB, "MiB")];
-    let unit = units.into_iter().find(|(unit, _)| setting.key.contains("bytes") && number.is_multiple_of(*unit));
-    unit.map_or_else(|| number.to_string(), |(unit, name)| format!("{} {name}", number / unit))
-}
-
-/// Lines of about a hundred characters.
-fn wrapped(text: &str) -> Vec<String> {
-    let mut lines = vec![String::new()];
-    for word in text.split_whitespace() {
-        let line = lines.last_mut();
-        match line {
-            Some(line) if line.is_empty() => line.push_str(word),
-            Some(line) if line.len() + word.len() < 110 => {
-                line.push(' ');
-                line.push_str(word);
+        impl Default for Config {
+            fn default() -> Config {
+                Config { $($key: $default,)+ }
             }
-            _ => lines.push(word.to_owned()),
         }
-    }
-    lines
+
+        /// All settings, in the order in which they are documented.
+        pub(super) const SETTINGS: &[Setting] = &[$(Setting {
+            $($option: Some($value),)?
+            ..Setting { key: stringify!($key), about: concat!($($doc),+).trim_ascii(), limits: None, example: None }
+        },)+];
+    };
 }
 
-#[cfg(test)]
-mod tests {
-    use std::path::{Path, PathBuf};
+settings! {
+    /// The ID of this node, which must be unique for the lifetime of the cluster. Never reuse the ID of a removed node,
+    /// because the cluster would attribute the old node's identity and Raft votes to the new node.
+    node_id: NodeId = 1, limits = 1..=i64::MAX as u64;
+    /// The directory for the Raft log, the state store and snapshots. Do not wipe it while the node is a cluster
+    /// member. The node would forget how it voted in Raft elections, which can lead to the loss of confirmed messages.
+    data_dir: PathBuf = PathBuf::from("./dwell-data");
+    /// The address to listen on for gRPC clients. The default accepts only local connections.
+    client_address: SocketAddr = ([127, 0, 0, 1], 7600).into();
+    /// Whether to accept AMQP 0-9-1 (RabbitMQ) clients. See docs/reference/amqp.md.
+    amqp_enabled: bool = true;
+    /// The address to listen on for AMQP clients. If unset, the node listens on port 5672 of the IPv4 and IPv6 loopback
+    /// addresses, or logs a warning and runs without AMQP if that port is in use. This port uses the same TLS settings
+    /// as `client_address`.
+    amqp_address: Option<SocketAddr> = None, example = r#""127.0.0.1:5672""#;
+    /// The product name and version reported to AMQP clients. If you use Celery, set this to a RabbitMQ version older
+    /// than 4. Otherwise, Celery tasks with an ETA can block other tasks.
+    amqp_identity: String = dwell_amqp::Identity::DEFAULT.to_owned();
+    /// Whether to offer the EXTERNAL authentication mechanism to AMQP clients. With this mechanism, the user name is
+    /// the common name in the client certificate. Some clients prefer EXTERNAL even when they are configured with a
+    /// password. Requires `client_tls_ca_file`.
+    amqp_certificate_auth: bool = false;
+    /// Whether the `x-delay` header delays AMQP messages on every exchange. By default, it applies only on
+    /// `x-delayed-message` exchanges, as in RabbitMQ. Use the same value on every node.
+    amqp_delay_on_any_exchange: bool = false;
+    /// The address to listen on for gRPC connections from other nodes.
+    peer_address: SocketAddr = ([127, 0, 0, 1], 7601).into();
+    /// The address on which to serve metrics and health checks over HTTP. This port does not use TLS.
+    http_address: SocketAddr = ([127, 0, 0, 1], 7602).into();
+    /// The initial members that bootstrap the cluster. The list must be the same on every node. If it is empty, the
+    /// node forms a single-node cluster. Once a node has data, its membership comes from the Raft log instead. On the
+    /// command line, repeat `--member ID=PEER_ADDRESS,CLIENT_ADDRESS` for each member.
+    members: Vec<Member> = Vec::new(),
+        example = r#"[{ node_id = 1, peer_address = "10.0.0.1:7601", client_address = "10.0.0.1:7600" }]"#;
+    /// Whether to wait to be added to an existing cluster with `dwell cluster add`, instead of bootstrapping a new one.
+    /// Requires `members` to be empty. Ignored once the node belongs to a cluster.
+    join: bool = false;
+    /// The failure domain of this node, such as its rack. The replicas of a namespace are spread across zones. See
+    /// docs/concepts/namespaces.md.
+    #[serde(deserialize_with = "text_or_number")]
+    zone: String = String::new();
+    /// How long a node may be unreachable before its namespace replicas are recreated on other nodes. Allow enough time
+    /// for a node to restart. A value of 0 disables automatic replacement.
+    replace_node_after_ms: u64 = 600_000, limits = 0..=30 * 24 * HOUR_MS;
+    /// The rate limit for copying a namespace to another node.
+    move_bytes_per_second: u64 = RaftOptions::default().move_bytes_per_second, limits = 1 << 17..=1 << 40;
+    /// The interval at which the scrubber verifies the checksums of all replicas on the node. The first pass starts
+    /// within a minute of startup. If 0, replicas are scrubbed only on request.
+    scrub_interval_ms: u64 = 86_400_000, limits = 0..=30 * 24 * HOUR_MS;
+    /// The maximum rate at which the node reads data to verify checksums, shared by all running scrubs.
+    scrub_bytes_per_second: u64 = 16 << 20, limits = 1 << 17..=1 << 40;
+    /// Whether to balance namespace leaders across the nodes by transferring leadership automatically. If disabled,
+    /// leadership changes only through an election or at an operator's request.
+    balance_leaders: bool = true;
+    /// The PEM file with the TLS certificate presented to clients, followed by any intermediate certificates. Setting
+    /// it enables TLS for clients and requires `client_tls_key_file`. See docs/operations/tls.md.
+    client_tls_certificate_file: Option<PathBuf> = None, example = r#""/etc/dwell/tls/tls.crt""#;
+    /// The PEM file with the private key for `client_tls_certificate_file`.
+    client_tls_key_file: Option<PathBuf> = None, example = r#""/etc/dwell/tls/tls.key""#;
+    /// The PEM file with the CA certificates that client certificates are verified against. If set, every client must
+    /// present a certificate (mutual TLS).
+    client_tls_ca_file: Option<PathBuf> = None, example = r#""/etc/dwell/tls/clients-ca.crt""#;
+    /// The PEM file with this node's certificate for mutual TLS between nodes. Requires `peer_tls_key_file` and
+    /// `peer_tls_ca_file`.
+    peer_tls_certificate_file: Option<PathBuf> = None, example = r#""/etc/dwell/tls/tls.crt""#;
+    /// The PEM file with the private key for `peer_tls_certificate_file`.
+    peer_tls_key_file: Option<PathBuf> = None, example = r#""/etc/dwell/tls/tls.key""#;
+    /// The PEM file with the CA certificates used to verify other nodes.
+    peer_tls_ca_file: Option<PathBuf> = None, example = r#""/etc/dwell/tls/ca.crt""#;
+    /// Whether to authenticate clients and enforce their permissions. Must be the same on every node. See
+    /// docs/operations/users.md.
+    authentication: bool = false;
+    /// The name of the initial administrator, who has all permissions. This user is created only if the cluster has no
+    /// users and `initial_password_file` is set.
+    initial_user: String = "admin".to_owned();
+    /// A file whose first line is the password for `initial_user` (8 to 1024 bytes). If no file is configured and the
+    /// cluster has no users, no client can log in. Requires `authentication`.
+    initial_password_file: Option<PathBuf> = None, example = r#""/etc/dwell/admin-password""#;
+    /// A JWKS file that contains the token issuer's public keys. Setting this enables JWT authentication. The file is
+    /// reloaded when it changes. Requires `authentication`, `jwt_issuer` and `jwt_audience`.
+    jwks_file: Option<PathBuf> = None, example = r#""/etc/dwell/jwks.json""#;
+    /// The required value of a token's `iss` claim.
+    jwt_issuer: String = String::new();
+    /// The expected token audience. A token's `aud` claim must equal or contain this value, so that tokens issued for
+    /// other services are rejected.
+    jwt_audience: String = String::new();
+    /// Whether to allow listening on non-loopback addresses without TLS or without `authentication`. By default, a node
+    /// with such a configuration refuses to start. Enable this only on a trusted network.
+    allow_insecure: bool = false;
+    /// The maximum size of a message body. Large messages delay other log writes, and every node must load the entire
+    /// message into memory.
+    body_bytes_max: usize = 16 * 1024 * 1024, limits = 1..=47 * MIB;
+    /// The maximum size of a request. Must be greater than `body_bytes_max`. Each request is stored as a single log
+    /// entry, and nodes cannot replicate entries larger than 64 MiB.
+    request_bytes_max: usize = 32 * 1024 * 1024, limits = 2..=48 * MIB;
+    /// The amount of memory that the node may use. Caches and buffers are sized from this limit, and the node refuses
+    /// to start if they do not fit. The default settings need 375 MiB. If 0, the node uses the cgroup limit (v1 or v2),
+    /// falling back to the size of physical memory.
+    memory_limit_bytes: u64 = 0, limits = 0..=16 * TIB;
+    /// The combined size of the RocksDB memtables and block cache. A larger value keeps messages in memory for longer,
+    /// so more of them are consumed before RocksDB flushes them to disk. Must be 0 or at least 8 MiB. If 0, the node
+    /// uses one eighth of the memory limit, up to 256 MiB.
+    state_memory_bytes: usize = 0, limits = 0..=TIB;
+    /// The number of log entries between snapshots. Each entry is a batch of commands. A lower value shortens log
+    /// replay after a restart, and a higher value causes fewer flushes.
+    snapshot_log_entries: u64 = RaftOptions::default().snapshot_log_entries, limits = 10..=1_000_000_000;
+    /// The log size that triggers a snapshot regardless of `snapshot_log_entries`. This is roughly the disk space that
+    /// the log may use. The value is capped at a quarter of the disk's size.
+    snapshot_log_bytes: u64 = RaftOptions::default().snapshot_log_bytes, limits = MIB..=TIB;
+    /// The number of log entries to retain when the log is compacted after a snapshot. After a short outage, a follower
+    /// can catch up from these entries instead of receiving a snapshot.
+    snapshot_log_entries_kept: u64 = RaftOptions::default().snapshot_log_entries_kept, limits = 0..=1_000_000_000;
+    /// The interval at which an idle leader sends heartbeats. Keep it well below `election_timeout_ms_min`, so that a
+    /// few late heartbeats do not trigger an election.
+    heartbeat_interval_ms: u64 = RaftOptions::default().heartbeat_interval.as_millis() as u64, limits = 10..=HOUR_MS;
+    /// The minimum election timeout. Before starting an election, a follower that has lost contact with its leader
+    /// waits for the leader lease to expire (`election_timeout_ms_max`) and then for its own election timeout. Set this
+    /// to at least ten times the fsync latency, plus several network round trips. Increase it if the nodes are far
+    /// apart.
+    election_timeout_ms_min: u64 = RaftOptions::default().election_timeout_min.as_millis() as u64,
+        limits = 20..=HOUR_MS;
+    /// The maximum election timeout, which is also the duration of the leader lease. Each node picks a random timeout
+    /// between the minimum and the maximum to avoid split votes.
+    election_timeout_ms_max: u64 = RaftOptions::default().election_timeout_max.as_millis() as u64,
+        limits = 30..=HOUR_MS;
+    /// The time allowed for a graceful shutdown, during which the node transfers leadership and completes in-flight
+    /// requests. Keep it below the grace period of the process supervisor, which defaults to 30 s in Kubernetes and 90
+    /// s in systemd.
+    shutdown_timeout_ms: u64 = 10_000, limits = 0..=HOUR_MS;
+    /// The resident memory size above which the node rejects publishes. It should exceed `state_memory_bytes` by about
+    /// 200 MiB or more; otherwise, memory usage will always be above this threshold. If 0, the threshold is three
+    /// quarters of the memory limit.
+    memory_watermark_bytes: u64 = 0, limits = 0..=16 * TIB;
+    /// The minimum free space on the file system that holds `data_dir`. Below this value, the node rejects publishes.
+    /// If the state store is large, set this to about the size of the store to leave room for snapshots. 0 disables the
+    /// check.
+    // The default leaves room for four log segments and a snapshot of a small state store.
+    disk_free_watermark_bytes: u64 = 512 * 1024 * 1024, limits = 0..=1024 * TIB;
+    /// The maximum number of publish requests waiting to be committed. One user can use at most half of this limit.
+    /// Further requests are rejected. 0 means no limit.
+    publishes_in_flight_max: u64 = 20_000, limits = 0..=100_000_000;
+    /// The maximum total size of the publish requests waiting to be committed, including bodies, headers and 512 bytes
+    /// of overhead per message. A single user can use at most half of this amount. Requests that would exceed either
+    /// limit are rejected. If 0, the maximum is one eighth of the node's memory limit, up to 384 MiB.
+    publish_bytes_in_flight_max: u64 = 0, limits = 0..=TIB;
+    /// The maximum number of concurrent client connections. This limit is capped at a quarter of the process's open
+    /// file limit. A single IP address can use at most half of the capacity left over by other addresses.
+    connections_max: usize = 10_000, limits = 10..=1_000_000;
+    /// The address of the OpenTelemetry collector, as `http://HOST:PORT` or `https://HOST:PORT`. Message traces are
+    /// exported with OTLP over gRPC. If unset or empty, tracing is disabled. See docs/operations/monitoring.md.
+    otlp_endpoint: Option<String> = None, example = r#""http://127.0.0.1:4317""#;
+}
 
-    use super::*;
+/// Deserializes a string, but also accepts a number and converts it to a string. This is needed because an environment
+/// variable that contains only digits is parsed as a number.
+fn text_or_number<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
+    #[derive(Deserialize)]
+    #[serde(untagged, expecting = "a name")]
+    enum Name {
+        Text(String),
+        Number(u64),
+    }
+    Ok(match Name::deserialize(deserializer)? {
+        Name::Text(name) => name,
+        Name::Number(number) => number.to_string(),
+    })
+}
 
-    #[test]
-    fn every_setting_is_explained_and_nothing_else_is() {
-        let mut keys: Vec<&str> = SETTINGS.iter().map(|setting| setting.key).collect();
-        keys.sort_unstable();
-        let values = values(&Config::default());
-        assert_eq!(keys, values.keys().collect::<Vec<_>>());
-        for setting in SETTINGS {
-            let value = &values[setting.key];
-            assert_eq!(value.to_u128().is_some(), setting.limits.is_some(), "{}: numbers have limits", setting.key);
-            assert!(to_toml(value).is_some() || !setting.example.is_empty(), "{}: none, and no example", setting.key);
-            assert!(setting.about.ends_with('.'), "{}", setting.key);
+impl Config {
+    /// Returns the TLS files for the client port, if TLS is enabled.
+    pub(crate) fn client_tls(&self) -> Option<TlsFiles> {
+        tls_files(&self.client_tls_certificate_file, &self.client_tls_key_file, &self.client_tls_ca_file)
+    }
+
+    /// Returns the TLS files of the peer port, if TLS is enabled.
+    pub(crate) fn peer_tls(&self) -> Option<TlsFiles> {
+        tls_files(&self.peer_tls_certificate_file, &self.peer_tls_key_file, &self.peer_tls_ca_file)
+    }
+
+    /// Returns the cluster's initial members. The list defaults to just this node, and is empty if `join` is set.
+    pub fn first_members(&self) -> BTreeMap<NodeId, NodeAddress> {
+        if self.join {
+            return BTreeMap::new();
+        }
+        if self.members.is_empty() {
+            let address = NodeAddress { peer: self.peer_address.to_string(), client: self.client_address.to_string() };
+            return BTreeMap::from([(self.node_id, address)]);
+        }
+        let address =
+            |member: &Member| NodeAddress { peer: member.peer_address.clone(), client: member.client_address.clone() };
+        self.members.iter().map(|member| (member.node_id, address(member))).collect()
+    }
+
+    /// Returns how long a node may be unreachable before it is replaced, or `None` if replacement is disabled.
+    pub(crate) fn replace_node_after(&self) -> Option<Duration> {
+        Some(Duration::from_millis(self.replace_node_after_ms)).filter(|after| !after.is_zero())
+    }
+
+    /// Returns the address of the trace collector, if tracing is enabled.
+    pub(crate) fn otlp_endpoint(&self) -> Option<&str> {
+        self.otlp_endpoint.as_deref().filter(|endpoint| !endpoint.is_empty())
+    }
+
+    /// Returns the Raft options derived from this configuration.
+    pub fn raft_options(&self) -> RaftOptions {
+        RaftOptions {
+            heartbeat_interval: Duration::from_millis(self.heartbeat_interval_ms),
+            election_timeout_min: Duration::from_millis(self.election_timeout_ms_min),
+            election_timeout_max: Duration::from_millis(self.election_timeout_ms_max),
+            snapshot_log_entries: self.snapshot_log_entries,
+            snapshot_log_bytes: self.snapshot_log_bytes,
+            snapshot_log_entries_kept: self.snapshot_log_entries_kept,
+            move_bytes_per_second: self.move_bytes_per_second,
+            ..RaftOptions::default()
         }
     }
+}
 
-    fn docs(name: &str) -> PathBuf {
-        Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs").join(name)
-    }
-
-    /// With `UPDATE_DOCS=1` in the environment it is written instead.
-    fn compare(name: &str, whole: impl FnOnce(&str) -> String) {
-        let path = docs(name);
-        let there = std::fs::read_to_string(&path).unwrap_or_default();
-        let wanted = whole(&there);
-        if std::env::var_os("UPDATE_DOCS").is_some() {
-            std::fs::write(&path, wanted).unwrap();
-        } else {
-            assert!(there == wanted, "{} is not what the settings say: UPDATE_DOCS=1 cargo test", path.display());
-        }
-    }
-
-    #[test]
-    fn the_example_and_the_table_in_the_documentation_are_those_of_the_settings() {
-        compare("dwell.example.toml", |_| example());
-        compare("operations.md", |there| {
-            let (begin, end) = ("<!-- settings -->\n", "<!-- end of settings -->\n");
-            let (before, rest) = there.split_once(begin).unwrap();
-            let (_, after) = rest.split_once(end).unwrap();
-            format!("{before}{begin}\n{}\n{end}{after}", table())
-        });
-    }
-
-    #[test]
-    fn a_slip_is_told_from_another_word() {
-        assert_eq!(closest("nod_id"), Some("node_id"));
-        assert_eq!(closest("election_timeout_min_ms"), Some("election_timeout_ms_min"));
-        assert_eq!(closest("snapshot_log_entrys"), Some("snapshot_log_entries"));
-        for other in ["port", "server", "service_host", "port_7600_tcp_addr", "binary", "tls_ca"] {
-            assert_eq!(closest(other), None, "{other}");
-        }
-    }
+/// Returns the TLS files configured for a port, or `None` if the certificate or the key is not set.
+fn tls_files(certificate: &Option<PathBuf>, key: &Option<PathBuf>, authority: &Option<PathBuf>) -> Option<TlsFiles> {
+    let identity = certificate.clone().zip(key.clone())?;
+    Some(TlsFiles { identity: Some(identity), authority: authority.clone() })
 }

@@ -1,42 +1,41 @@
-//! Metrics of placing and moving.
+//! Metrics for namespace placement and moves.
 
+use dwell_metrics::RegistryExt as _;
 use dwell_placement::Reason;
-use prometheus::{IntCounter, IntCounterVec, IntGauge, Opts, Registry};
+use prometheus::{IntCounter, IntCounterVec, IntGauge, Registry};
 
-/// Cheap to clone.
+/// Metrics for replica moves, leader balancing and the hibernation of idle Raft groups. Cheap to clone.
 #[derive(Clone)]
 pub struct HostingMetrics {
     pub(super) moves: IntCounterVec,
     pub(super) overdue: IntGauge,
     pub(super) leaderless: IntGauge,
     pub(super) handovers: IntCounter,
-    pub(super) resting: IntGauge,
+    pub(super) hibernated: IntGauge,
 }
 
 impl HostingMetrics {
-    /// Errors: they are registered already.
+    /// Creates the metrics and adds them to `registry`.
+    ///
+    /// # Errors
+    /// Fails if the metrics are already registered.
     pub fn register(registry: &Registry) -> Result<HostingMetrics, prometheus::Error> {
-        let help = "Moves of namespaces that this node has begun as the cluster's leader, by their reason.";
-        let moves = IntCounterVec::new(Opts::new("dwell_moves_total", help), &["reason"])?;
-        for reason in Reason::ALL {
-            // So that the first of them is seen to be one more.
-            moves.with_label_values(&[reason.name()]);
-        }
-        let help = "Moves of namespaces that have taken far longer than they should, as the cluster's leader sees it.";
-        let overdue = IntGauge::new("dwell_moves_overdue", help)?;
-        let help = "Namespaces that no node leads, as the cluster's leader sees it.";
-        let leaderless = IntGauge::new("dwell_cluster_leaderless", help)?;
-        let help = "Leaderships of namespaces that this node has handed to one that had fewer.";
-        let handovers = IntCounter::new("dwell_handovers_total", help)?;
-        let resting = IntGauge::new(
-            "dwell_replicas_resting",
-            "Replicas of namespaces that have a leader, all that it has, and nothing to do.",
+        let help = "Namespace moves that this node started as the cluster leader, by reason: `gone` (a node was \
+                    lost), `too_few_replicas`, `too_many_replicas`, `draining`, or rebalancing by `zones`, replica \
+                    `count` or `bytes`.";
+        let moves = registry.counter_by("dwell_moves_total", help, "reason", &Reason::ALL.map(Reason::name))?;
+        let help = "Namespace moves that have been running for more than 5 minutes plus twice the expected copy \
+                    time. Reported by the cluster leader.";
+        let overdue = registry.gauge("dwell_moves_overdue", help)?;
+        let help = "Namespaces without a leader, including those whose nodes are all down. Reported by the cluster \
+                    leader.";
+        let leaderless = registry.gauge("dwell_cluster_leaderless", help)?;
+        let help = "Leadership transfers from this node to a node that led fewer namespaces.";
+        let handovers = registry.counter("dwell_leader_transfers_total", help)?;
+        let hibernated = registry.gauge(
+            "dwell_replicas_hibernated",
+            "Namespace replicas on this node that are hibernated because they are idle and up to date.",
         )?;
-        registry.register(Box::new(moves.clone()))?;
-        registry.register(Box::new(overdue.clone()))?;
-        registry.register(Box::new(leaderless.clone()))?;
-        registry.register(Box::new(handovers.clone()))?;
-        registry.register(Box::new(resting.clone()))?;
-        Ok(HostingMetrics { moves, overdue, leaderless, handovers, resting })
+        Ok(HostingMetrics { moves, overdue, leaderless, handovers, hibernated })
     }
 }

@@ -1,4 +1,4 @@
-//! Who may do what: every call, as everybody.
+//! Tests the authorization of every RPC for every kind of user.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -19,7 +19,7 @@ use crate::cluster::{Cluster, channel_from, follower, message, start};
 
 const DEADLINE: Duration = Duration::from_secs(30);
 
-/// Sends and receives messages of any type.
+/// A codec that passes encoded messages through unchanged, so that one client can call any RPC.
 #[derive(Debug, Clone, Default)]
 struct Raw;
 
@@ -65,14 +65,14 @@ fn password_of(user: &str) -> String {
     format!("password of {user}")
 }
 
-/// Calls one node.
+/// A client that calls one node with a fixed set of credentials.
 #[derive(Clone)]
 struct Caller {
-    /// Where it calls from: whoever guesses is slowed down there.
+    /// The source address. Failed logins are rate limited per address.
     source: IpAddr,
     address: SocketAddr,
     authorization: Option<String>,
-    /// As a client may put into its metadata that would be another.
+    /// A user to impersonate by forging the caller metadata.
     pretends: Option<&'static str>,
 }
 
@@ -97,7 +97,7 @@ impl Caller {
         request
     }
 
-    /// Sends one message, after which the requests go on without end, so that a stream stands.
+    /// Starts an RPC and sends one message. For streaming RPCs, the request stream then stays open.
     async fn open(&self, method: &str, message: Vec<u8>) -> Result<Streaming<Bytes>, Status> {
         use futures::StreamExt as _;
         let mut grpc = tonic::client::Grpc::new(channel_from(self.source, self.address));
@@ -109,12 +109,12 @@ impl Caller {
         Ok(grpc.streaming(self.request(messages), path, Raw).await?.into_inner())
     }
 
-    /// The first answer.
+    /// Calls `method` and returns the first response.
     async fn call(&self, method: &str, message: Vec<u8>) -> Result<Bytes, Status> {
         let answer = async { self.open(method, message).await?.message().await };
         let answer = tokio::time::timeout(DEADLINE, answer)
             .await
-            .unwrap_or_else(|_| panic!("{method} hangs"))?
+            .unwrap_or_else(|_| panic!("{method} timed out"))?
             .unwrap_or_default();
         match refusal_within(method, &answer) {
             Some(failure) => Err(Status::new(failure.code.into(), failure.message)),
@@ -122,14 +122,14 @@ impl Caller {
         }
     }
 
-    /// Why the call is refused for the caller's sake; `None`: it is not.
+    /// Returns the status code if the call fails authentication or authorization, and `None` otherwise.
     async fn refusal(&self, method: &str, message: Vec<u8>) -> Option<Code> {
         let code = self.call(method, message).await.err().map(|status| status.code());
         code.filter(|code| matches!(code, Code::Unauthenticated | Code::PermissionDenied))
     }
 }
 
-/// A request of a stream that is refused by itself: the stream goes on.
+/// Extracts the error from a streaming response that rejects one request but leaves the stream open.
 fn refusal_within(method: &str, answer: &Bytes) -> Option<v1::Failure> {
     let answer = answer.clone();
     match method.rsplit('/').next()? {
@@ -170,11 +170,11 @@ async fn add_user_with(root: &Caller, user: &str, administrator: bool, permissio
         password: password_of(user),
         administrator,
         permission: Some(permission),
-        proofs: None,
+        auth_methods: None,
         ..Default::default()
     };
     root.call("/dwell.v1.Users/AddUser", request.encode_to_vec()).await.unwrap();
-    // This node follows the leader, and has the user a moment later.
+    // This node is a follower, so it learns about the new user shortly after the leader does.
     let caller = Caller::new(root.address, user);
     let status = || caller.refusal("/dwell.v1.Cluster/GetClusterStatus", Vec::new());
     tokio::time::timeout(DEADLINE, async {
@@ -186,8 +186,9 @@ async fn add_user_with(root: &Caller, user: &str, administrator: bool, permissio
     .unwrap();
 }
 
-/// Every call, with a request, and what it takes: `r`ead, `w`rite, `c`onfigure, `m`ove messages, `a`dministrator; nothing: to be a
-/// user.
+/// Lists every RPC with a sample request and its required permissions. Each permission is a letter: `r` (read), `w`
+/// (write), `c` (configure), `m` (recall) or `a` (administrator). An empty string means that any authenticated user may
+/// call the RPC.
 fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
     let q = || "q".to_owned();
     let settings = v1::QueueSettings {
@@ -198,7 +199,7 @@ fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
     let publish = v1::PublishRequest { messages: vec![message("q", "body")], ..Default::default() };
     let attach = v1::Attach { queue: q(), credit: 1, ..Default::default() };
     let consume =
-        v1::ConsumeRequest { request: Some(v1::consume_request::Request::Attach(attach)), consumer: 1, begun: None };
+        v1::ConsumeRequest { request: Some(v1::consume_request::Request::Attach(attach)), consumer: 1, started: None };
     let acks = vec![v1::QueueLeases { queue: q(), leases: Vec::new() }];
     let transact = v1::TransactRequest { acks, messages: vec![message("q", "body")], ..Default::default() };
     let binding = v1::Binding {
@@ -209,7 +210,7 @@ fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
     let target = Some(v1::Target { queue: q(), ..Default::default() });
     let selection = Some(v1::Selection { queue: q(), ..Default::default() });
     let definition = Some(v1::ScheduleDefinition { message: Some(message("q", "body")), ..Default::default() });
-    let of_queue = v1::ReceiveRequest { queue: q(), messages_max: 1, ..Default::default() };
+    let receive = v1::ReceiveRequest { queue: q(), messages_max: 1, ..Default::default() };
     let schedule = v1::PauseScheduleRequest { schedule: "s".into(), ..Default::default() }.encode_to_vec();
     let exchange = v1::DeclareExchangeRequest { exchange: "x".into(), ..Default::default() };
     let scaler_metadata = [("queue".to_owned(), "q".to_owned())].into();
@@ -223,7 +224,7 @@ fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
             "w",
         ),
         ("Messages/Consume", consume.encode_to_vec(), "r"),
-        ("Messages/Receive", of_queue.encode_to_vec(), "r"),
+        ("Messages/Receive", receive.encode_to_vec(), "r"),
         ("Messages/Ack", v1::AckRequest { queue: q(), ..Default::default() }.encode_to_vec(), "r"),
         ("Messages/Nack", v1::NackRequest { queue: q(), ..Default::default() }.encode_to_vec(), "r"),
         ("Messages/Extend", v1::ExtendRequest { queue: q(), ..Default::default() }.encode_to_vec(), "r"),
@@ -246,7 +247,8 @@ fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
         ("Exchanges/DeclareExchange", exchange.encode_to_vec(), "c"),
         (
             "Exchanges/DeclareExchange",
-            v1::DeclareExchangeRequest { alternate: "y".into(), ..exchange }.encode_to_vec(),
+            v1::DeclareExchangeRequest { alternate: "y".into(), kind: v1::ExchangeKind::Direct.into(), ..exchange }
+                .encode_to_vec(),
             "cw",
         ),
         ("Exchanges/ListExchanges", list(), ""),
@@ -320,15 +322,16 @@ fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
         ("Schedules/PreviewSchedule", list(), ""),
         ("Queues/DeleteQueue", v1::DeleteQueueRequest { queue: q(), ..Default::default() }.encode_to_vec(), "c"),
         ("Cluster/GetClusterStatus", list(), ""),
-        // Of an entry that has passed: the next one may never come.
+        // Request the digest at a log index that has already been applied. An idle cluster may never write another
+        // entry, so waiting for a later index could hang.
         ("Cluster/GetStateDigest", v1::GetStateDigestRequest { at_index: Some(1) }.encode_to_vec(), "a"),
         ("Cluster/Scrub", list(), "a"),
-        ("Cluster/MakeSnapshot", list(), "a"),
+        ("Cluster/CreateSnapshot", list(), "a"),
         ("Backups/CreateBackup", list(), "a"),
         ("Backups/GetBackupIndex", list(), "a"),
-        ("Zones/GetZones", list(), ""),
-        ("Zones/LoadZones", list(), "a"),
-        // Without a node they change nothing.
+        ("TimeZones/GetTimeZones", list(), ""),
+        ("TimeZones/LoadTimeZones", list(), "a"),
+        // These requests have no valid node ID, so they change nothing.
         ("Membership/AddMember", list(), "a"),
         ("Membership/RemoveMember", list(), "a"),
         (
@@ -352,12 +355,16 @@ fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
         ("Namespaces/ListNamespaces", list(), ""),
         ("Namespaces/DrainNode", list(), "a"),
         ("Namespaces/GetPlacement", list(), "a"),
-        ("Time/SetMachineTime", list(), "a"),
+        ("Policies/SetPolicy", list(), "a"),
+        ("Policies/DeletePolicy", list(), "a"),
+        ("Policies/ListPolicies", list(), ""),
+        ("Policies/SetDefaultQueueType", list(), "a"),
+        ("Time/SetClusterTime", list(), "a"),
         ("Users/AddUser", list(), "a"),
         ("Users/RemoveUser", list(), "a"),
         ("Users/SetPassword", list(), "a"),
         ("Users/SetPermission", list(), "a"),
-        ("Users/SetProofs", list(), "a"),
+        ("Users/SetAuthMethods", list(), "a"),
         ("Users/ListUsers", list(), "a"),
     ]
 }
@@ -367,10 +374,10 @@ fn path(call: &str) -> String {
 }
 
 #[test]
-fn the_table_names_every_call_there_is() {
+fn the_permission_table_covers_every_rpc() {
     let files = prost_types::FileDescriptorSet::decode(dwell_proto::FILE_DESCRIPTOR_SET).unwrap();
-    let of_clients = files.file.iter().filter(|file| ["dwell.v1", "externalscaler"].contains(&file.package()));
-    let calls: BTreeSet<String> = of_clients
+    let public_files = files.file.iter().filter(|file| ["dwell.v1", "externalscaler"].contains(&file.package()));
+    let calls: BTreeSet<String> = public_files
         .flat_map(|file| file.service.iter().map(|service| (file.package(), service)))
         .flat_map(|(package, service)| {
             service.method.iter().map(move |method| format!("/{package}.{}/{}", service.name(), method.name()))
@@ -381,7 +388,7 @@ fn the_table_names_every_call_there_is() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn everybody_may_do_what_the_table_says_and_nothing_else() {
+async fn permissions_match_the_table() {
     let directory = tempfile::tempdir().unwrap();
     let (_cluster, address) = nodes(directory.path()).await;
     let root = Caller::new(address, "root");
@@ -395,7 +402,7 @@ async fn everybody_may_do_what_the_table_says_and_nothing_else() {
     add_user_with(&root, "mover", false, v1::Permission { recall: Some(anywhere()), ..Default::default() }).await;
     let users = [
         ("reader", "r"),
-        // As before there was a permission to move messages.
+        // For backward compatibility, the recall permission defaults to the write permission.
         ("writer", "wm"),
         ("publisher", "w"),
         ("mover", "m"),
@@ -417,17 +424,17 @@ async fn everybody_may_do_what_the_table_says_and_nothing_else() {
             assert_eq!(refusal, Some(Code::Unauthenticated), "{call} as {who}");
         }
         for (user, has) in users {
-            // Whatever he says in the metadata, he is who he proved to be.
+            // Forged caller metadata must not override the authenticated identity.
             let caller = Caller { pretends: Some("root"), ..Caller::new(address, user) };
             let expected = (!needed.chars().all(|need| has.contains(need))).then_some(Code::PermissionDenied);
             assert_eq!(caller.refusal(&method, request.clone()).await, expected, "{call} as {user}");
         }
     }
-    assert_eq!(nobody.refusal("/grpc.health.v1.Health/Check", Vec::new()).await, None, "health is for everybody");
+    assert_eq!(nobody.refusal("/grpc.health.v1.Health/Check", Vec::new()).await, None, "health checks are public");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_pattern_permits_what_it_matches() {
+async fn permissions_apply_only_to_matching_names() {
     let directory = tempfile::tempdir().unwrap();
     let (_cluster, address) = nodes(directory.path()).await;
     let root = Caller::new(address, "root");
@@ -449,7 +456,7 @@ async fn a_pattern_permits_what_it_matches() {
     let error = team.call("/dwell.v1.Queues/DeclareQueue", declare("others")).await.unwrap_err();
     assert_eq!(error.message(), "user `team` lacks the permission to configure `others`");
 
-    // One message of many that may not be published keeps all of them from it, in a stream too.
+    // A single unauthorized message causes the whole request to be rejected. The same applies to streaming requests.
     let messages = vec![message("team-a", "x"), message("other", "x")];
     let both = v1::PublishRequest { messages, ..Default::default() };
     assert!(team.refusal("/dwell.v1.Messages/Publish", both.encode_to_vec()).await.is_some());
@@ -458,20 +465,20 @@ async fn a_pattern_permits_what_it_matches() {
     let answer = stream.message().await.unwrap().unwrap();
     let refusal = refusal_within("/dwell.v1.Messages/PublishStream", &answer).unwrap();
     assert_eq!(refusal.message, "user `team` lacks the permission to write to `other`");
-    let goes_on = tokio::time::timeout(Duration::from_millis(200), stream.message()).await;
-    assert!(goes_on.is_err(), "one refused request does not end the others' stream");
+    let next = tokio::time::timeout(Duration::from_millis(200), stream.message()).await;
+    assert!(next.is_err(), "a rejected request must not end the stream");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_user_proves_who_it_is_only_in_the_ways_that_it_may() {
+async fn a_user_authenticates_only_with_allowed_methods() {
     let directory = tempfile::tempdir().unwrap();
     let (_cluster, address) = nodes(directory.path()).await;
     let root = Caller::new(address, "root");
     add_user(&root, "ada", false, [""; 3]).await;
     let ada = Caller::new(address, "ada");
-    let set = |proofs: v1::Proofs| {
-        let request = v1::SetProofsRequest { user: "ada".into(), proofs: Some(proofs) };
-        root.call("/dwell.v1.Users/SetProofs", request.encode_to_vec())
+    let set = |auth_methods: v1::AuthMethods| {
+        let request = v1::SetAuthMethodsRequest { user: "ada".into(), auth_methods: Some(auth_methods) };
+        root.call("/dwell.v1.Users/SetAuthMethods", request.encode_to_vec())
     };
     let status = || ada.refusal("/dwell.v1.Cluster/GetClusterStatus", Vec::new());
     let becomes = async |expected: Option<Code>| {
@@ -482,15 +489,22 @@ async fn a_user_proves_who_it_is_only_in_the_ways_that_it_may() {
         };
         tokio::time::timeout(DEADLINE, wait).await.unwrap();
     };
-    assert_eq!(set(v1::Proofs::default()).await.unwrap_err().code(), Code::InvalidArgument);
-    set(v1::Proofs { token: true, certificate: true, ..Default::default() }).await.unwrap();
+    assert_eq!(set(v1::AuthMethods::default()).await.unwrap_err().code(), Code::InvalidArgument);
+    set(v1::AuthMethods { token: true, certificate: true, ..Default::default() }).await.unwrap();
     becomes(Some(Code::Unauthenticated)).await;
-    set(v1::Proofs { password: true, ..Default::default() }).await.unwrap();
+    set(v1::AuthMethods { password: true, ..Default::default() }).await.unwrap();
     becomes(None).await;
+
+    // The RPC name used by v0.1.0 must reach the same handler and require the same permissions.
+    let auth_methods = Some(v1::AuthMethods { token: true, ..Default::default() });
+    let request = v1::SetAuthMethodsRequest { user: "ada".into(), auth_methods }.encode_to_vec();
+    assert_eq!(ada.refusal("/dwell.v1.Users/SetProofs", request.clone()).await, Some(Code::PermissionDenied));
+    root.call("/dwell.v1.Users/SetProofs", request).await.unwrap();
+    becomes(Some(Code::Unauthenticated)).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn open_streams_end_with_their_user() {
+async fn open_streams_end_when_their_user_is_changed_or_removed() {
     let directory = tempfile::tempdir().unwrap();
     let (_cluster, address) = nodes(directory.path()).await;
     let root = Caller::new(address, "root");
@@ -501,7 +515,7 @@ async fn open_streams_end_with_their_user() {
     let consume = table().into_iter().find(|(call, ..)| *call == "Messages/Consume").unwrap().1;
     let attach = || async {
         let mut stream = ada.open("/dwell.v1.Messages/Consume", consume.clone()).await.unwrap();
-        assert!(stream.message().await.unwrap().is_some(), "attached");
+        assert!(stream.message().await.unwrap().is_some(), "the consumer should attach");
         stream
     };
     let end_of = |mut stream: Streaming<Bytes>| async move {
@@ -509,14 +523,14 @@ async fn open_streams_end_with_their_user() {
             while stream.message().await?.is_some() {}
             Err::<(), _>(Status::new(Code::Ok, "ended"))
         };
-        tokio::time::timeout(DEADLINE, end).await.expect("it ends").unwrap_err().code()
+        tokio::time::timeout(DEADLINE, end).await.expect("the stream should end").unwrap_err().code()
     };
 
     let stream = attach().await;
     let permission = Some(v1::Permission { read: "q".into(), ..Default::default() });
     let narrow = v1::SetPermissionRequest { user: "ada".into(), permission, ..Default::default() };
     root.call("/dwell.v1.Users/SetPermission", narrow.encode_to_vec()).await.unwrap();
-    assert_eq!(end_of(stream).await, Code::Unavailable, "to be opened anew");
+    assert_eq!(end_of(stream).await, Code::Unavailable, "the client should be able to reopen the stream");
 
     let stream = attach().await;
     let password = v1::SetPasswordRequest { user: "ada".into(), password: "another password".into() };
@@ -526,14 +540,14 @@ async fn open_streams_end_with_their_user() {
 
     let ada = Caller { authorization: Some(basic("ada", "another password")), ..ada };
     let mut stream = ada.open("/dwell.v1.Messages/Consume", consume.clone()).await.unwrap();
-    assert!(stream.message().await.unwrap().is_some(), "attached");
+    assert!(stream.message().await.unwrap().is_some(), "the consumer should attach");
     let remove = v1::RemoveUserRequest { user: "ada".into() };
     root.call("/dwell.v1.Users/RemoveUser", remove.encode_to_vec()).await.unwrap();
     assert_eq!(end_of(stream).await, Code::Unauthenticated);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn users_are_listed_without_their_passwords_and_the_last_administrator_stays() {
+async fn users_are_listed_without_passwords_and_the_last_administrator_cannot_be_removed() {
     let directory = tempfile::tempdir().unwrap();
     let (_cluster, address) = nodes(directory.path()).await;
     let root = Caller::new(address, "root");

@@ -1,4 +1,4 @@
-//! Three nodes in this process.
+//! An in-process cluster of three nodes, and client helpers.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -15,46 +15,46 @@ use dwell_server::{Config, Member};
 use tokio::runtime::{Builder, Runtime};
 use tonic::transport::{Channel, Endpoint};
 
-const START_TIMEOUT: Duration = Duration::from_secs(30);
+pub const START_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Runs as long as it is kept.
+/// A running cluster. Dropping it stops the nodes.
 pub struct Cluster {
-    /// Of the nodes; none only while this is dropped.
+    /// The runtime that the nodes run on. `None` only during `drop`.
     runtime: Option<Runtime>,
-    /// Removed when the nodes have closed what is in it: a database that cannot flush at its end keeps those of other tests
-    /// from doing so for seconds.
+    /// The data directory. It must outlive the nodes so that their databases can flush at shutdown. A failed flush
+    /// blocks the flushes of other tests for several seconds.
     _directory: tempfile::TempDir,
 }
 
 impl Drop for Cluster {
     fn drop(&mut self) {
         if let Some(runtime) = self.runtime.take() {
-            // Not on this thread, which may be one that runs tasks.
+            // Shut down the runtime on a separate thread, because blocking is not allowed in an async context.
             let ended = std::thread::spawn(move || runtime.shutdown_timeout(START_TIMEOUT)).join();
             assert!(ended.is_ok() || std::thread::panicking());
         }
     }
 }
 
-/// The services, as a node that does not lead answers them.
+/// The gRPC service clients for one node, usually a follower.
 pub struct Client {
     pub messages: MessagesClient<Channel>,
     pub queues: QueuesClient<Channel>,
     pub exchanges: ExchangesClient<Channel>,
     pub inventory: InventoryClient<Channel>,
     pub schedules: SchedulesClient<Channel>,
-    /// For services of others.
+    /// The underlying gRPC channel, for creating clients of other services.
     pub channel: Channel,
 }
 
-/// Starts a cluster, and connects to one of its followers: every call is forwarded.
+/// Starts a cluster and connects to a follower, so that requests are forwarded to the leader.
 pub async fn client_of_a_follower() -> (Cluster, Client) {
     let (cluster, addresses) = start(|config| config);
     let client = connect(follower(&addresses, None).await);
     (cluster, client)
 }
 
-/// Starts a cluster of nodes that are configured like this. Answers where clients reach them.
+/// Starts a cluster, applying `configure` to each node's configuration. Returns the cluster and its client addresses.
 pub fn start(configure: impl Fn(Config) -> Config) -> (Cluster, Vec<SocketAddr>) {
     let directory = tempfile::tempdir().unwrap();
     let addresses: Vec<[SocketAddr; 3]> = (0..3).map(|_| free_addresses()).collect();
@@ -74,9 +74,10 @@ pub fn start(configure: impl Fn(Config) -> Config) -> (Cluster, Vec<SocketAddr>)
             http_address: *http,
             members: members.clone(),
             state_memory_bytes: 32 << 20,
-            // On a busy machine nodes are silent for longer than usual, and elections are nobody's subject here.
+            // Long timeouts prevent spurious elections on a busy machine. These tests do not cover elections.
             election_timeout_ms_min: 10_000,
             election_timeout_ms_max: 11_000,
+            amqp_enabled: false,
             ..Config::default()
         };
         let config = configure(config);
@@ -91,13 +92,13 @@ fn free_addresses() -> [SocketAddr; 3] {
     ports.map(|port| (Ipv4Addr::LOCALHOST, port).into())
 }
 
-/// The address of a node that does not lead, once all know the same leader.
+/// Waits until all nodes agree on the leader, and returns the address of a follower.
 pub async fn follower(addresses: &[SocketAddr], authorization: Option<&str>) -> SocketAddr {
     let leader = leader(addresses, authorization).await;
     *addresses.iter().cycle().skip_while(|address| **address != leader).nth(1).unwrap()
 }
 
-/// The address of the leader, once all know the same one.
+/// Waits until all nodes agree on the leader, and returns its address.
 pub async fn leader(addresses: &[SocketAddr], authorization: Option<&str>) -> SocketAddr {
     let deadline = Instant::now() + START_TIMEOUT;
     while Instant::now() < deadline {
@@ -122,7 +123,7 @@ pub fn channel(address: SocketAddr) -> Channel {
     channel_from(Ipv4Addr::LOCALHOST.into(), address)
 }
 
-/// As a client connects that has this address.
+/// Returns a channel that connects to `address` from the local address `source`.
 pub fn channel_from(source: IpAddr, address: SocketAddr) -> Channel {
     Endpoint::from_shared(format!("http://{address}")).unwrap().local_address(Some(source)).connect_lazy()
 }
@@ -141,7 +142,8 @@ pub fn connect(address: SocketAddr) -> Client {
 }
 
 impl Client {
-    /// Waits until all members are known to remember how messages ended, which takes a moment after the start.
+    /// Waits until the cluster starts recording message outcomes. This feature requires the newest command format,
+    /// which the cluster enables shortly after startup.
     pub async fn remembers_outcomes(&mut self, queue: &str) {
         let deadline = Instant::now() + START_TIMEOUT;
         while Instant::now() < deadline {
@@ -151,12 +153,12 @@ impl Client {
             let target = Some(v1::Target { queue: queue.into(), by, revoke: false, after: 0 });
             let recall = v1::RecallRequest { target, ..Default::default() };
             let answer = self.inventory.recall(recall).await.unwrap().into_inner();
-            if answer.revised[1].outcome() == v1::RevisionOutcome::Recalled {
+            if answer.mutated[1].outcome() == v1::MutationOutcome::Recalled {
                 return;
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
-        panic!("the cluster does not take to the newest format");
+        panic!("the cluster did not adopt the newest command format");
     }
 
     pub async fn declare(&mut self, queue: &str, settings: v1::QueueSettings) {
@@ -172,7 +174,7 @@ impl Client {
         Ok(self.messages.publish(request).await?.into_inner().results)
     }
 
-    /// All that is ready, up to so many.
+    /// Receives up to `messages_max` messages. Waits if none are ready.
     pub async fn receive(&mut self, queue: &str, messages_max: u32) -> Vec<v1::Delivery> {
         let request = v1::ReceiveRequest { queue: queue.into(), messages_max, wait_ms: 25_000, ..Default::default() };
         self.messages.receive(request).await.unwrap().into_inner().deliveries
@@ -184,7 +186,7 @@ impl Client {
     }
 }
 
-/// A message for a queue.
+/// Returns a message addressed to `queue`.
 pub fn message(queue: &str, body: impl Into<bytes::Bytes>) -> v1::PublishMessage {
     v1::PublishMessage {
         routing_key: queue.into(),

@@ -1,4 +1,4 @@
-//! Exchanges, bindings, and what is published through them.
+//! Tests exchanges, bindings and routing.
 
 use dwell_proto::v1;
 use dwell_proto::v1::binding::Destination;
@@ -29,7 +29,7 @@ fn logged(routing_key: &str, mandatory: bool) -> v1::PublishMessage {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_message_goes_where_its_exchange_is_bound_to() {
+async fn an_exchange_routes_messages_to_its_bound_queues() {
     let (_cluster, mut client) = client_of_a_follower().await;
     for queue in ["all", "errors"] {
         client.declare(queue, v1::QueueSettings::default()).await;
@@ -49,8 +49,8 @@ async fn a_message_goes_where_its_exchange_is_bound_to() {
     let results = client.publish(vec![logged("app.error", false), logged("app.info", true)]).await.unwrap();
     assert_eq!(results[0].outcome(), v1::PublishOutcome::Stored);
     assert_eq!(results[0].handle.as_ref().unwrap().queue, "all");
-    assert_eq!(results[0].further[0].handle.as_ref().unwrap().queue, "errors");
-    assert_eq!(results[1].further, []);
+    assert_eq!(results[0].additional[0].handle.as_ref().unwrap().queue, "errors");
+    assert_eq!(results[1].additional, []);
     let deliveries = client.receive("errors", 10).await;
     assert_eq!(deliveries.len(), 1);
     assert_eq!((&*deliveries[0].exchange, &*deliveries[0].routing_key), ("logs", "app.error"));
@@ -66,19 +66,20 @@ async fn a_message_goes_where_its_exchange_is_bound_to() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_exchange_that_loses_what_it_gets_is_told_so_until_it_leads_somewhere() {
+async fn an_exchange_without_a_destination_is_reported() {
     let (_cluster, mut client) = client_of_a_follower().await;
     let logs = v1::DeclareExchangeRequest { alternate: "rest".into(), ..topic("logs") };
     let declared = client.exchanges.declare_exchange(logs).await.unwrap().into_inner();
-    let unbound = "no queue is bound to it: what is published to it before one is goes nowhere";
-    let no_alternate = "exchange `rest` does not exist: what this exchange has no queue for before it does is lost";
+    let unbound = "messages published to this exchange will be lost until a queue is bound to it";
+    let no_alternate = "messages sent to the alternate exchange will be lost because exchange `rest` does not exist";
     assert_eq!(declared.warnings, [unbound, no_alternate]);
 
     client.exchanges.declare_exchange(topic("rest")).await.unwrap();
     let destination = Some(Destination::ToExchange("rest".into()));
-    let passed_on = bind(v1::Binding { destination, ..to_queue("", "#") });
-    let bound = client.exchanges.bind(passed_on).await.unwrap().into_inner();
-    let expected = "exchange `rest` finds no queue: what this binding passes on before it does goes nowhere";
+    let routed = bind(v1::Binding { destination, ..to_queue("", "#") });
+    let bound = client.exchanges.bind(routed).await.unwrap().into_inner();
+    let expected =
+        "messages routed through this binding will be lost because exchange `rest` has no matching route to a queue";
     assert_eq!(bound.warnings, [expected]);
 
     client.declare("all", v1::QueueSettings::default()).await;

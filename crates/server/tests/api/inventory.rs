@@ -1,4 +1,4 @@
-//! Revising, seeing, forecasting.
+//! Tests of the RPCs that modify, browse and forecast stored messages.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -15,8 +15,8 @@ fn named(sequences: Vec<u64>) -> Option<v1::Target> {
     Some(v1::Target { queue: "q".into(), by, revoke: false, after: 0 })
 }
 
-fn outcomes(response: &v1::ReviseResponse) -> Vec<v1::RevisionOutcome> {
-    response.revised.iter().map(v1::Revised::outcome).collect()
+fn outcomes(response: &v1::MutationResponse) -> Vec<v1::MutationOutcome> {
+    response.mutated.iter().map(v1::MutationResult::outcome).collect()
 }
 
 fn sequence_of(result: &v1::PublishResult) -> u64 {
@@ -31,14 +31,14 @@ fn of_customer(number: &str) -> v1::Filter {
     v1::Filter { headers: [("customer".to_owned(), number.to_owned())].into(), ..Default::default() }
 }
 
-/// Some hours from now, for a customer, with an id of its own.
+/// Returns a message that is due in `hours` and has a `customer` header and a message ID.
 fn reminder(hours: i64, customer: &str, message_id: &str) -> v1::PublishMessage {
     let headers = of_customer(customer).headers;
     let content = v1::Message { headers, message_id: message_id.into(), body: "remember".into(), ..Default::default() };
     v1::PublishMessage { message: Some(content), ..delayed("q", hours * HOUR_MS) }
 }
 
-async fn progress_of(stream: tonic::Streaming<v1::ReviseProgress>) -> Vec<v1::ReviseProgress> {
+async fn progress_of(stream: tonic::Streaming<v1::MutationProgress>) -> Vec<v1::MutationProgress> {
     let mut stream = stream;
     let mut progress = Vec::new();
     while let Some(step) = stream.message().await.unwrap() {
@@ -48,7 +48,7 @@ async fn progress_of(stream: tonic::Streaming<v1::ReviseProgress>) -> Vec<v1::Re
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn named_messages_are_recalled_rescheduled_and_expired_with_true_answers() {
+async fn recall_reschedule_and_expire_report_the_outcome_of_each_message() {
     let (_cluster, mut client) = client_of_a_follower().await;
     client.declare("q", v1::QueueSettings::default()).await;
     client.remembers_outcomes("q").await;
@@ -59,7 +59,7 @@ async fn named_messages_are_recalled_rescheduled_and_expired_with_true_answers()
     let target = named(vec![sequences[0], sequences[1], u64::MAX]);
     let recall = v1::RecallRequest { target, ..Default::default() };
     let answers = client.inventory.recall(recall.clone()).await.unwrap().into_inner();
-    use v1::RevisionOutcome::{Done, Leased, Recalled, Unknown};
+    use v1::MutationOutcome::{Done, Leased, Recalled, Unknown};
     assert_eq!(outcomes(&answers), [Leased, Done, Unknown]);
     let answers = client.inventory.recall(recall).await.unwrap().into_inner();
     assert_eq!(outcomes(&answers), [Leased, Recalled, Unknown]);
@@ -78,7 +78,7 @@ async fn named_messages_are_recalled_rescheduled_and_expired_with_true_answers()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn messages_are_revised_by_their_application_id() {
+async fn messages_can_be_recalled_by_message_id() {
     let (_cluster, mut client) = client_of_a_follower().await;
     client.declare("q", v1::QueueSettings::default()).await;
     let with_id = |id: &str| {
@@ -89,7 +89,7 @@ async fn messages_are_revised_by_their_application_id() {
     let target = v1::Target { queue: "q".into(), by: Some(By::MessageId("a".into())), revoke: false, after: 0 };
     let recall = v1::RecallRequest { target: Some(target), ..Default::default() };
     let answers = client.inventory.recall(recall).await.unwrap().into_inner();
-    assert_eq!((outcomes(&answers), answers.has_more), (vec![v1::RevisionOutcome::Done; 2], false));
+    assert_eq!((outcomes(&answers), answers.has_more), (vec![v1::MutationOutcome::Done; 2], false));
     assert_eq!(client.describe("q").await.counts.unwrap().scheduled, 1);
 }
 
@@ -102,7 +102,7 @@ fn number(sequence: u64) -> Option<v1::ProducerSequence> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_numbered_recall_that_is_repeated_gets_the_first_answer_and_others_are_told_what_became_of_the_message() {
+async fn a_recall_with_a_producer_sequence_is_idempotent() {
     let (_cluster, mut client) = client_of_a_follower().await;
     client.declare("q", v1::QueueSettings::default()).await;
     client.remembers_outcomes("q").await;
@@ -110,7 +110,7 @@ async fn a_numbered_recall_that_is_repeated_gets_the_first_answer_and_others_are
     let timer = v1::PublishMessage { message: Some(content), dedupe_id: "a".into(), ..delayed("q", HOUR_MS) };
     client.publish(vec![timer.clone()]).await.unwrap();
     let recall = |id, producer| v1::RecallRequest { target: by_id(id), producer, ..Default::default() };
-    use v1::RevisionOutcome::{Done, Recalled, Unknown};
+    use v1::MutationOutcome::{Done, Recalled, Unknown};
     for is_repeated in [false, true] {
         let answer = client.inventory.recall(recall("a", number(1))).await.unwrap().into_inner();
         assert_eq!((outcomes(&answer), answer.duplicate), (vec![Done], is_repeated));
@@ -119,12 +119,12 @@ async fn a_numbered_recall_that_is_repeated_gets_the_first_answer_and_others_are
     assert_eq!(refused.code(), Code::FailedPrecondition, "{}", refused.message());
     let answer = client.inventory.recall(recall("a", number(2))).await.unwrap().into_inner();
     assert_eq!((outcomes(&answer), answer.duplicate), (vec![Recalled], false));
-    assert!(answer.revised[0].handle.is_some());
-    // There is always an entry.
+    assert!(answer.mutated[0].handle.is_some());
+    // The response has an entry even if no message matches.
     let answer = client.inventory.recall(recall("b", None)).await.unwrap().into_inner();
-    assert_eq!((outcomes(&answer), &answer.revised[0].handle), (vec![Unknown], &None));
+    assert_eq!((outcomes(&answer), &answer.mutated[0].handle), (vec![Unknown], &None));
 
-    // A recall forgets the dedupe id.
+    // A recall releases the dedupe ID for reuse.
     let again = client.publish(vec![timer]).await.unwrap();
     assert_eq!(again[0].outcome(), v1::PublishOutcome::Stored);
     assert_eq!(client.describe("q").await.counts.unwrap().scheduled, 1);
@@ -142,7 +142,7 @@ async fn publish_many(client: &mut Client, count: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn matching_messages_are_revised_in_steps_with_the_progress_so_far() {
+async fn bulk_mutations_run_in_steps_and_report_progress() {
     let (_cluster, mut client) = client_of_a_follower().await;
     client.declare("q", v1::QueueSettings::default()).await;
     publish_many(&mut client, 5000).await;
@@ -153,15 +153,15 @@ async fn matching_messages_are_revised_in_steps_with_the_progress_so_far() {
     let stream = client.inventory.reschedule_matching(reschedule).await.unwrap().into_inner();
     let progress = progress_of(stream).await;
     let last = progress.last().unwrap();
-    assert_eq!((last.revised, last.done), (5000, true), "{progress:?}");
+    assert_eq!((last.mutated, last.done), (5000, true), "{progress:?}");
 
     let recall = v1::RecallMatchingRequest { selection, ..Default::default() };
     let stream = client.inventory.recall_matching(recall).await.unwrap().into_inner();
     let progress = progress_of(stream).await;
-    assert!(progress.len() >= 3 && progress.is_sorted_by_key(|step| step.revised), "{progress:?}");
+    assert!(progress.len() >= 3 && progress.is_sorted_by_key(|step| step.mutated), "{progress:?}");
     let (last, before) = progress.split_last().unwrap();
     assert!(before.iter().all(|step| !step.done) && last.done);
-    assert_eq!((last.revised, last.leased), (5000, 0));
+    assert_eq!((last.mutated, last.leased), (5000, 0));
     assert_eq!(client.describe("q").await.counts.unwrap(), v1::QueueCounts::default());
 
     let selection = all_of("nowhere");
@@ -171,7 +171,7 @@ async fn matching_messages_are_revised_in_steps_with_the_progress_so_far() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_rescheduling_tells_of_the_messages_that_had_the_new_time_before_and_so_do_its_repetitions() {
+async fn rescheduling_reports_unchanged_messages() {
     let (_cluster, mut client) = client_of_a_follower().await;
     client.declare("q", v1::QueueSettings::default()).await;
     let begin_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as i64 + HOUR_MS;
@@ -185,24 +185,24 @@ async fn a_rescheduling_tells_of_the_messages_that_had_the_new_time_before_and_s
         let request = v1::RescheduleMatchingRequest { selection, time, ..Default::default() };
         let stream = client.inventory.reschedule_matching(request).await.unwrap().into_inner();
         let last = *progress_of(stream).await.last().unwrap();
-        (last.revised, last.unchanged, last.matched)
+        (last.mutated, last.unchanged, last.matched)
     };
     use v1::new_time::Visible::{DelayMs, DeliverAtMs};
     let time = DeliverAtMs(begin_ms + 7000);
-    assert_eq!(reschedule(&mut client, time).await, (399, 1, 399), "one is due then anyway");
-    assert_eq!(reschedule(&mut client, time).await, (0, 400, 0), "as after an answer that was lost");
+    assert_eq!(reschedule(&mut client, time).await, (399, 1, 399), "one message already has that due time");
+    assert_eq!(reschedule(&mut client, time).await, (0, 400, 0), "a retry should change nothing");
     assert_eq!(reschedule(&mut client, DelayMs(0)).await, (400, 0, 400));
     assert_eq!(reschedule(&mut client, DelayMs(0)).await, (0, 400, 0));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_filter_that_was_forgotten_empties_no_queue() {
+async fn a_missing_filter_does_not_empty_the_queue() {
     let (_cluster, mut client) = client_of_a_follower().await;
     client.declare("q", v1::QueueSettings::default()).await;
     client.publish(vec![reminder(1, "4", "a"), reminder(2, "5", "b"), message("q", "now")]).await.unwrap();
     let before = client.describe("q").await;
     let time = Some(v1::NewTime { visible: Some(v1::new_time::Visible::DelayMs(0)) });
-    // An empty dictionary of headers is no condition, and is sent as nothing.
+    // An empty header map does not count as a filter condition, because protobuf encodes it like an absent map.
     for filter in [None, Some(v1::Filter::default()), Some(v1::Filter { states: vec![1, 2, 3], ..Default::default() })]
     {
         let selection = Some(v1::Selection { queue: "q".into(), filter, revoke: true, all: false });
@@ -215,11 +215,11 @@ async fn a_filter_that_was_forgotten_empties_no_queue() {
             client.inventory.expire_matching(expire).await.unwrap_err(),
         ] {
             assert_eq!(refused.code(), Code::InvalidArgument);
-            let says = |word: &str| refused.message().contains(word);
-            assert!(says("`selection.filter`") && says("`all`"), "{}", refused.message());
+            let mentions = |word: &str| refused.message().contains(word);
+            assert!(mentions("`selection.filter`") && mentions("`all`"), "{}", refused.message());
         }
     }
-    // And one that says both is not understood either way.
+    // A selection with both `all` and a filter is ambiguous, so it is rejected too.
     let both = v1::Selection { filter: Some(of_customer("4")), ..all_of("q").unwrap() };
     let recall = v1::RecallMatchingRequest { selection: Some(both), ..Default::default() };
     let refused = client.inventory.recall_matching(recall).await.unwrap_err();
@@ -230,7 +230,7 @@ async fn a_filter_that_was_forgotten_empties_no_queue() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_dry_run_counts_what_the_revision_will_do_and_does_nothing() {
+async fn a_dry_run_counts_matches_without_changing_them() {
     let (_cluster, mut client) = client_of_a_follower().await;
     client.declare("q", v1::QueueSettings::default()).await;
     publish_many(&mut client, 3000).await;
@@ -245,14 +245,14 @@ async fn a_dry_run_counts_what_the_revision_will_do_and_does_nothing() {
     let counted = progress_of(stream).await;
     assert!(counted.len() >= 2 && counted.is_sorted_by_key(|step| step.examined), "{counted:?}");
     let counted = *counted.last().unwrap();
-    let expected = v1::ReviseProgress { examined: 3004, leased: 1, done: true, matched: 3, ..Default::default() };
+    let expected = v1::MutationProgress { examined: 3004, leased: 1, done: true, matched: 3, ..Default::default() };
     assert_eq!(counted, expected);
     let after = client.describe("q").await;
     assert_eq!((after.counts, after.totals), (before.counts, before.totals));
 
     let recall = v1::RecallMatchingRequest { selection, ..Default::default() };
     let stream = client.inventory.recall_matching(recall).await.unwrap().into_inner();
-    assert_eq!(*progress_of(stream).await.last().unwrap(), v1::ReviseProgress { revised: 2, ..expected });
+    assert_eq!(*progress_of(stream).await.last().unwrap(), v1::MutationProgress { mutated: 2, ..expected });
 
     let count_only = all_of("nowhere");
     let count = v1::ExpireMatchingRequest { count_only, ..Default::default() };
@@ -261,7 +261,7 @@ async fn a_dry_run_counts_what_the_revision_will_do_and_does_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn dead_letters_are_redriven_to_where_they_died_or_elsewhere() {
+async fn dead_letters_are_redriven_to_their_source_or_to_another_queue() {
     let (_cluster, mut client) = client_of_a_follower().await;
     let to = v1::DeadLetter { exchange: String::new(), routing_key: Some("dead".into()) };
     for queue in ["dead", "spare"] {
@@ -276,19 +276,20 @@ async fn dead_letters_are_redriven_to_where_they_died_or_elsewhere() {
     let count = v1::RedriveMatchingRequest { count_only: all_of("dead"), ..Default::default() };
     let stream = client.inventory.redrive_matching(count).await.unwrap().into_inner();
     let counted = *progress_of(stream).await.last().unwrap();
-    let expected = v1::ReviseProgress { examined: 3, matched: 3, without_origin: 1, done: true, ..Default::default() };
+    let expected =
+        v1::MutationProgress { examined: 3, matched: 3, without_origin: 1, done: true, ..Default::default() };
     assert_eq!(counted, expected);
 
     let back = v1::RedriveMatchingRequest { selection: all_of("dead"), ..Default::default() };
     let stream = client.inventory.redrive_matching(back.clone()).await.unwrap().into_inner();
-    assert_eq!(*progress_of(stream).await.last().unwrap(), v1::ReviseProgress { revised: 2, ..expected });
+    assert_eq!(*progress_of(stream).await.last().unwrap(), v1::MutationProgress { mutated: 2, ..expected });
     let again = client.receive("q", 3).await;
     assert_eq!(bodies_of(&again), [b"a", b"b"]);
     assert_eq!((again[0].delivery_count, &*again[0].deaths[0].queue), (0, "q"));
 
     let elsewhere = v1::RedriveMatchingRequest { to_queue: "spare".into(), ..back };
     let stream = client.inventory.redrive_matching(elsewhere.clone()).await.unwrap().into_inner();
-    assert_eq!(progress_of(stream).await.last().unwrap().revised, 1);
+    assert_eq!(progress_of(stream).await.last().unwrap().mutated, 1);
     assert_eq!(bodies_of(&client.receive("spare", 3).await), [b"by hand"]);
     let nowhere = v1::RedriveMatchingRequest { to_queue: "nowhere".into(), ..elsewhere };
     let mut stream = client.inventory.redrive_matching(nowhere).await.unwrap().into_inner();
@@ -296,9 +297,9 @@ async fn dead_letters_are_redriven_to_where_they_died_or_elsewhere() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_revision_ends_when_its_client_is_gone() {
+async fn a_bulk_mutation_stops_when_its_client_disconnects() {
     let (_cluster, mut client) = client_of_a_follower().await;
-    // All steps may be done before the node hears of the end, on a machine that stands still; but not each time.
+    // On a slow host, the recall can finish before the node detects the disconnect, so try several times.
     for _ in 0..5 {
         client.declare("q", v1::QueueSettings::default()).await;
         publish_many(&mut client, 50_000).await;
@@ -306,7 +307,8 @@ async fn a_revision_ends_when_its_client_is_gone() {
         let mut stream = client.inventory.recall_matching(recall).await.unwrap().into_inner();
         stream.message().await.unwrap().unwrap();
         drop(stream);
-        // It has 25 steps, and would take one for each of these.
+        // If the bulk recall is still running, these publishes give it time to finish. It needs 25 batches, and one
+        // batch runs per publish.
         for _ in 0..100 {
             client.publish(vec![message("q", "in between")]).await.unwrap();
         }
@@ -314,11 +316,11 @@ async fn a_revision_ends_when_its_client_is_gone() {
             return;
         }
     }
-    panic!("all were recalled, though the client left after the first step");
+    panic!("all messages were recalled although the client disconnected after the first step");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn messages_are_seen_without_being_leased() {
+async fn get_and_browse_do_not_lease_messages() {
     let (_cluster, mut client) = client_of_a_follower().await;
     client.declare("q", v1::QueueSettings::default()).await;
     let results = client.publish(vec![delayed("q", HOUR_MS), delayed("q", 2 * HOUR_MS), message("q", "now")]).await;
@@ -351,7 +353,7 @@ async fn messages_are_seen_without_being_leased() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn messages_are_looked_for_by_filter_and_by_their_own_id() {
+async fn messages_are_found_by_filter_and_by_message_id() {
     let (_cluster, mut client) = client_of_a_follower().await;
     client.declare("q", v1::QueueSettings::default()).await;
     publish_many(&mut client, 5000).await;
@@ -382,18 +384,18 @@ async fn messages_are_looked_for_by_filter_and_by_their_own_id() {
         ..Default::default()
     };
     let got = client.inventory.get_message(get("a", 0)).await.unwrap().into_inner();
-    assert_eq!((got.further.len(), got.has_more), (1, false));
-    let bodies = [got.message.as_ref().unwrap(), &got.further[0]].map(|stored| stored.message.clone().unwrap().body);
+    assert_eq!((got.additional.len(), got.has_more), (1, false));
+    let bodies = [got.message.as_ref().unwrap(), &got.additional[0]].map(|stored| stored.message.clone().unwrap().body);
     assert_eq!(bodies, ["remember", "remember"]);
     let second = client.inventory.get_message(get("a", 5001)).await.unwrap().into_inner();
-    assert_eq!((second.message.as_ref(), second.further.len()), (Some(&got.further[0]), 0));
+    assert_eq!((second.message.as_ref(), second.additional.len()), (Some(&got.additional[0]), 0));
     let gone = client.inventory.get_message(get("nobody", 0)).await.unwrap_err();
     assert_eq!(gone.code(), Code::NotFound);
     assert!(gone.message().contains("`nobody`"), "{}", gone.message());
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_forecast_says_what_falls_due_when() {
+async fn a_forecast_counts_messages_by_due_time() {
     let (_cluster, mut client) = client_of_a_follower().await;
     client.declare("q", v1::QueueSettings::default()).await;
     client.publish(vec![delayed("q", HOUR_MS), delayed("q", 3 * HOUR_MS), message("q", "now")]).await.unwrap();

@@ -1,16 +1,17 @@
-//! The client API, as a client of a follower sees it: each call goes through validation, forwarding, the machine and
-//! back.
+//! Tests of the client API. Clients connect to a follower, so that calls exercise validation, forwarding and the state
+//! machine.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 mod access;
 mod cluster;
-mod consuming;
+mod consume;
 mod exchanges;
 mod inventory;
 mod messages;
+mod policies;
 mod queues;
 mod scaler;
 mod schedules;
-mod shares;
+mod per_user_limits;
 mod time;
-mod zones;
+mod time_zones;

@@ -1,4 +1,4 @@
-//! Transactions, dead letters, duplicates.
+//! Tests transactions, dead letters and deduplication.
 
 use dwell_proto::v1;
 use tonic::Code;
@@ -39,7 +39,10 @@ async fn a_rejected_message_arrives_as_a_dead_letter_with_its_history() {
     assert_eq!(client.messages.nack(nack.clone()).await.unwrap().into_inner().lost, []);
     let contradiction = v1::NackRequest { delay_ms: Some(1), ..nack };
     let refused = client.messages.nack(contradiction).await.unwrap_err();
-    assert_eq!((refused.code(), refused.message()), (Code::InvalidArgument, "`delay_ms` must be unset with `reject`"));
+    assert_eq!(
+        (refused.code(), refused.message()),
+        (Code::InvalidArgument, "`delay_ms` cannot be combined with `reject`")
+    );
 
     let letters = client.receive("dead", 1).await;
     assert_eq!(bodies_of(&letters), [b"poison"]);
@@ -61,7 +64,7 @@ async fn publish_as(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn another_request_under_a_known_number_is_refused_and_the_next_number_is_told() {
+async fn a_reused_producer_sequence_is_rejected_and_the_next_one_can_be_queried() {
     let (_cluster, mut client) = client_of_a_follower().await;
     client.declare("q", v1::QueueSettings::default()).await;
     client.remembers_outcomes("q").await;
@@ -74,12 +77,12 @@ async fn another_request_under_a_known_number_is_refused_and_the_next_number_is_
 
     let first = publish_as(&mut client, 1, "first").await.unwrap();
     let again = publish_as(&mut client, 1, "first").await.unwrap();
-    assert_eq!((again.outcome(), again.duplicate), (v1::PublishOutcome::Stored, true), "the same request");
+    assert_eq!((again.outcome(), again.duplicate), (v1::PublishOutcome::Stored, true), "a retry is a duplicate");
     assert_eq!(first.handle, again.handle);
-    // The service starts again, with a count that begins anew.
+    // Simulate a producer that restarts and resets its sequence number.
     let refused = publish_as(&mut client, 1, "second").await.unwrap_err();
     assert_eq!(refused.code(), Code::FailedPrecondition);
-    let named = refused.message().starts_with("sequence 1 of producer `billing` was used for another request");
+    let named = refused.message().starts_with("producer `billing` already used sequence number 1 for another request");
     assert!(named, "{}", refused.message());
     let known = next(&mut client).await;
     assert_eq!((known.next_sequence, known.oldest_sequence), (2, 1));
@@ -88,7 +91,7 @@ async fn another_request_under_a_known_number_is_refused_and_the_next_number_is_
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_known_dedupe_id_is_answered_with_the_first_handle() {
+async fn a_repeated_dedupe_id_returns_the_original_handle() {
     let (_cluster, mut client) = client_of_a_follower().await;
     client.declare("q", v1::QueueSettings::default()).await;
     let once = v1::PublishMessage { dedupe_id: "order-1".into(), ..message("q", "once") };
@@ -96,20 +99,24 @@ async fn a_known_dedupe_id_is_answered_with_the_first_handle() {
     let again = client.publish(vec![once]).await.unwrap();
     assert_eq!((first[0].duplicate, again[0].duplicate), (false, true));
     assert_eq!(first[0].handle, again[0].handle);
-    assert_eq!((again[0].outcome(), again[0].first_state()), (v1::PublishOutcome::Duplicate, v1::FirstState::Ready));
+    assert_eq!(
+        (again[0].outcome(), again[0].original_state()),
+        (v1::PublishOutcome::Duplicate, v1::OriginalState::Ready)
+    );
     assert_eq!(client.describe("q").await.counts.unwrap().ready, 1);
 
-    // Acknowledged or not: the window is open. Where the first one stands is told.
+    // Deduplication still applies after the original message is acknowledged. Each duplicate publish reports the state
+    // of the original.
     let held = client.receive("q", 1).await;
     let once = || vec![v1::PublishMessage { dedupe_id: "order-1".into(), ..message("q", "once") }];
-    assert_eq!(client.publish(once()).await.unwrap()[0].first_state(), v1::FirstState::Leased);
+    assert_eq!(client.publish(once()).await.unwrap()[0].original_state(), v1::OriginalState::Leased);
     let ack = v1::AckRequest { queue: "q".into(), leases: vec![lease_of(&held[0])], ..Default::default() };
     client.messages.ack(ack).await.unwrap();
-    assert_eq!(client.publish(once()).await.unwrap()[0].first_state(), v1::FirstState::Gone);
+    assert_eq!(client.publish(once()).await.unwrap()[0].original_state(), v1::OriginalState::Gone);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_answer_is_no_larger_than_clients_take_whatever_the_headers() {
+async fn responses_with_large_headers_stay_within_the_client_size_limit() {
     const MESSAGES: usize = 100;
     let (_cluster, mut client) = client_of_a_follower().await;
     client.declare("q", v1::QueueSettings::default()).await;
@@ -121,10 +128,20 @@ async fn an_answer_is_no_larger_than_clients_take_whatever_the_headers() {
     }
     let mut received = 0;
     while received < MESSAGES {
-        // An answer above 4 MiB fails here, with all its messages leased.
+        // If the response exceeded 4 MiB, this call would fail and all the messages in the response would stay leased.
         let deliveries = client.receive("q", MESSAGES as u32).await;
         assert!(!deliveries.is_empty());
         received += deliveries.len();
     }
     assert_eq!(received, MESSAGES);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_followers_connections_survive_many_receive_calls() {
+    let (_cluster, mut client) = client_of_a_follower().await;
+    client.declare("q", v1::QueueSettings::default()).await;
+    for _ in 0..1000 {
+        let request = v1::ReceiveRequest { queue: "q".into(), messages_max: 1, ..Default::default() };
+        client.messages.receive(request).await.unwrap();
+    }
 }

@@ -1,9 +1,9 @@
-//! Settings of queues.
+//! Tests queue settings.
 
 use dwell_proto::v1;
 use tonic::Code;
 
-use crate::cluster::{bodies_of, client_of_a_follower, delayed, message};
+use crate::cluster::{Client, bodies_of, client_of_a_follower, delayed, lease_of, message};
 
 fn update(settings: v1::QueueSettings, fields: &[&str]) -> v1::UpdateQueueRequest {
     let fields = fields.iter().map(|field| (*field).to_owned()).collect();
@@ -11,7 +11,7 @@ fn update(settings: v1::QueueSettings, fields: &[&str]) -> v1::UpdateQueueReques
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_update_changes_the_settings_that_it_names() {
+async fn an_update_changes_only_the_listed_settings() {
     let (_cluster, mut client) = client_of_a_follower().await;
     let none = v1::QueueSettings::default;
     client.declare("q", v1::QueueSettings { delivery_limit: 3, ..none() }).await;
@@ -28,13 +28,13 @@ async fn an_update_changes_the_settings_that_it_names() {
     let nowhere = v1::UpdateQueueRequest { queue: "nowhere".into(), ..update(none(), &["paused"]) };
     assert_eq!(client.queues.update_queue(nowhere).await.unwrap_err().code(), Code::NotFound);
 
-    // What is shown is what it was declared with, so it can be declared again.
+    // Redeclaring the queue with the settings that `describe` returned must succeed.
     let redeclare = v1::DeclareQueueRequest { queue: "q".into(), settings: Some(shown), ..Default::default() };
     assert!(!client.queues.declare_queue(redeclare).await.unwrap().into_inner().created);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_queue_whose_dead_letters_go_nowhere_is_told_so_until_they_arrive() {
+async fn a_missing_dead_letter_target_is_reported_until_it_exists() {
     let (_cluster, mut client) = client_of_a_follower().await;
     let to = |queue: &str| v1::QueueSettings {
         dead_letter: Some(v1::DeadLetter { exchange: String::new(), routing_key: Some(queue.into()) }),
@@ -42,7 +42,8 @@ async fn a_queue_whose_dead_letters_go_nowhere_is_told_so_until_they_arrive() {
     };
     let declare = v1::DeclareQueueRequest { queue: "q".into(), settings: Some(to("typo")), ..Default::default() };
     let declared = client.queues.declare_queue(declare).await.unwrap().into_inner();
-    let expected = |queue| [format!("queue `{queue}` does not exist: dead letters before it does are lost")];
+    let expected =
+        |queue| [format!("dead letters will be retained in this queue because queue `{queue}` does not exist")];
     assert_eq!((declared.created, &declared.warnings[..]), (true, &expected("typo")[..]));
     assert_eq!(client.describe("q").await.problems, expected("typo"));
 
@@ -54,8 +55,55 @@ async fn a_queue_whose_dead_letters_go_nowhere_is_told_so_until_they_arrive() {
     assert_eq!(client.describe("q").await.problems, Vec::<String>::new());
 }
 
+/// Declares the queue `q` with the dead-letter queue `dead`, which does not exist.
+async fn declare_with_missing_target(client: &mut Client) {
+    let dead_letter = Some(v1::DeadLetter { exchange: String::new(), routing_key: Some("dead".into()) });
+    client.declare("q", v1::QueueSettings { dead_letter, ..Default::default() }).await;
+}
+
+async fn publish_and_reject(client: &mut Client) {
+    client.publish(vec![message("q", "poison")]).await.unwrap();
+    let leases = client.receive("q", 1).await.iter().map(lease_of).collect();
+    let nack = v1::NackRequest { queue: "q".into(), leases, reject: true, ..Default::default() };
+    client.messages.nack(nack).await.unwrap();
+}
+
 #[tokio::test(flavor = "multi_thread")]
-async fn a_full_queue_rejects_and_counts_what_it_refused() {
+async fn an_unroutable_dead_letter_is_retained_until_its_target_exists() {
+    let (_cluster, mut client) = client_of_a_follower().await;
+    declare_with_missing_target(&mut client).await;
+    publish_and_reject(&mut client).await;
+    let counts = client.describe("q").await.counts.unwrap();
+    assert_eq!((counts.ready, counts.leased, counts.retained), (0, 0, 1));
+    let state = v1::MessageState::Retained.into();
+    let browse = v1::BrowseMessagesRequest { queue: "q".into(), state, ..Default::default() };
+    let page = client.inventory.browse_messages(browse).await.unwrap().into_inner();
+    assert_eq!(page.messages.iter().map(|stored| stored.state).collect::<Vec<_>>(), [state]);
+
+    client.declare("dead", v1::QueueSettings::default()).await;
+    let letters = client.receive("dead", 1).await;
+    assert_eq!(bodies_of(&letters), [b"poison"]);
+    assert_eq!((letters[0].deaths[0].reason(), letters[0].deaths[0].count), (v1::DeathReason::Rejected, 1));
+    let queue = client.describe("q").await;
+    let totals = queue.totals.unwrap();
+    assert_eq!((queue.counts.unwrap().retained, totals.dead_lettered, totals.dead_letters_lost), (0, 1, 0));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_at_most_once_strategy_drops_an_unroutable_dead_letter() {
+    let (_cluster, mut client) = client_of_a_follower().await;
+    declare_with_missing_target(&mut client).await;
+    let dead_letter_strategy = v1::DeadLetterStrategy::AtMostOnce.into();
+    let request = update(v1::QueueSettings { dead_letter_strategy, ..Default::default() }, &["dead_letter_strategy"]);
+    let updated = client.queues.update_queue(request).await.unwrap().into_inner();
+    assert_eq!(updated.warnings, ["dead letters will be lost because queue `dead` does not exist"]);
+    publish_and_reject(&mut client).await;
+    let queue = client.describe("q").await;
+    assert_eq!((queue.counts.unwrap().retained, queue.totals.unwrap().dead_letters_lost), (0, 1));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_full_queue_rejects_messages_and_counts_them() {
     let (_cluster, mut client) = client_of_a_follower().await;
     client.declare("q", v1::QueueSettings { messages_max: 1, ..Default::default() }).await;
     let results = client.publish(vec![message("q", "in"), message("q", "out")]).await.unwrap();
@@ -66,7 +114,7 @@ async fn a_full_queue_rejects_and_counts_what_it_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_delay_of_0_overrules_the_queues_default_delay() {
+async fn a_delay_of_0_overrides_the_queues_default_delay() {
     let (_cluster, mut client) = client_of_a_follower().await;
     client.declare("q", v1::QueueSettings { default_delay_ms: 3_600_000, ..Default::default() }).await;
     client.publish(vec![message("q", "later"), delayed("q", 0)]).await.unwrap();

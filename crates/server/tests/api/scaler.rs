@@ -1,4 +1,4 @@
-//! KEDA's questions, answered by a node that does not lead.
+//! Tests the KEDA external scaler API on a follower.
 
 use std::time::{Duration, Instant};
 
@@ -21,7 +21,8 @@ use crate::cluster::{channel_from, client_of_a_follower, connect, delayed, follo
 const HOUR_MS: i64 = 60 * 60 * 1000;
 const METRIC: &str = "dwell-messages";
 const SERVICE: &str = "externalscaler.ExternalScaler";
-/// A follower is a moment behind, and a stream looks every second.
+/// How long to wait for a change to become visible. Changes are not visible immediately, because followers lag slightly
+/// and streams poll once per second.
 const FOLLOW_TIMEOUT: Duration = Duration::from_secs(60);
 
 fn object(metadata: &[(&str, &str)]) -> ScaledObjectRef {
@@ -43,7 +44,7 @@ async fn is_active(scaler: &mut ExternalScalerClient<Channel>, metadata: &[(&str
     scaler.is_active(object(metadata)).await.unwrap().into_inner().result
 }
 
-/// Asks until the follower has applied what the leader has confirmed.
+/// Polls until the metric equals `expected`, which gives the follower time to catch up with the leader.
 async fn until_messages(scaler: &mut ExternalScalerClient<Channel>, metadata: &[(&str, &str)], expected: i64) {
     let started = Instant::now();
     loop {
@@ -51,18 +52,18 @@ async fn until_messages(scaler: &mut ExternalScalerClient<Channel>, metadata: &[
         if found.as_ref().is_ok_and(|found| *found == expected) {
             return;
         }
-        assert!(started.elapsed() < FOLLOW_TIMEOUT, "{metadata:?}: {found:?}, not {expected}");
+        assert!(started.elapsed() < FOLLOW_TIMEOUT, "{metadata:?}: expected {expected}, got {found:?}");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
 
 async fn change(stream: &mut Streaming<IsActiveResponse>) -> bool {
     let next = tokio::time::timeout(FOLLOW_TIMEOUT, stream.message()).await;
-    next.expect("nothing was told").unwrap().expect("the stream ended").result
+    next.expect("the stream reported no change").unwrap().expect("the stream ended").result
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_metric_is_what_is_ready_and_leased_and_due_within_the_lead_time_over_all_queues() {
+async fn the_metric_sums_ready_leased_and_upcoming_messages_across_queues() {
     let (_cluster, mut client) = client_of_a_follower().await;
     let mut scaler = ExternalScalerClient::new(client.channel.clone());
     client.declare("q", v1::QueueSettings::default()).await;
@@ -71,7 +72,7 @@ async fn the_metric_is_what_is_ready_and_leased_and_due_within_the_lead_time_ove
     client.publish(plan).await.unwrap();
     assert_eq!(client.receive("q", 1).await.len(), 1);
 
-    // The lease is the last that was applied.
+    // The last write leased a message. Once the follower's metric reflects that lease, the follower has caught up.
     until_messages(&mut scaler, &[("queue", "q"), ("countLeased", "false")], 2).await;
     for (metadata, expected) in [
         (vec![("queue", "q")], 3),
@@ -89,7 +90,7 @@ async fn the_metric_is_what_is_ready_and_leased_and_due_within_the_lead_time_ove
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_schedules_will_publish_within_the_lead_time_counts() {
+async fn the_metric_includes_schedule_firings_within_the_lead_time() {
     let (_cluster, mut client) = client_of_a_follower().await;
     let mut scaler = ExternalScalerClient::new(client.channel.clone());
     client.declare("q", v1::QueueSettings::default()).await;
@@ -112,7 +113,7 @@ async fn what_schedules_will_publish_within_the_lead_time_counts() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_replica_is_needed_for_more_than_the_activation_and_for_what_is_leased() {
+async fn the_scaler_is_active_above_the_threshold_or_while_messages_are_leased() {
     let (_cluster, mut client) = client_of_a_follower().await;
     let mut scaler = ExternalScalerClient::new(client.channel.clone());
     client.declare("q", v1::QueueSettings::default()).await;
@@ -126,12 +127,12 @@ async fn a_replica_is_needed_for_more_than_the_activation_and_for_what_is_leased
 
     assert_eq!(client.receive("q", 2).await.len(), 2);
     until_messages(&mut scaler, &[("queue", "q"), ("countLeased", "false")], 0).await;
-    assert!(is_active(&mut scaler, &[("queue", "q"), two]).await, "who has a message is not taken away");
+    assert!(is_active(&mut scaler, &[("queue", "q"), two]).await, "leased messages keep the scaler active");
     assert!(!is_active(&mut scaler, &[("queue", "q"), ("countLeased", "false")]).await);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stream_tells_at_once_and_then_each_change() {
+async fn a_stream_reports_the_initial_state_and_each_change() {
     let (_cluster, mut client) = client_of_a_follower().await;
     let mut scaler = ExternalScalerClient::new(client.channel.clone());
     client.declare("q", v1::QueueSettings::default()).await;
@@ -151,7 +152,7 @@ async fn a_stream_tells_at_once_and_then_each_change() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn streams_of_one_watch_100_queues_of_a_node_and_leave_room_for_others_and_when_they_end() {
+async fn scaler_watches_are_limited_per_user() {
     let (_cluster, addresses) = start(|config| config);
     let address = follower(&addresses, None).await;
     let mut client = connect(address);
@@ -171,7 +172,7 @@ async fn streams_of_one_watch_100_queues_of_a_node_and_leave_room_for_others_and
     }
     let refused = scaler.stream_is_active(object(&[("queue", "q0")])).await.unwrap_err();
     assert_eq!(refused.code(), Code::ResourceExhausted, "{refused}");
-    assert!(!is_active(&mut scaler, &[("queue", "q0")]).await, "who asks is answered all the same");
+    assert!(!is_active(&mut scaler, &[("queue", "q0")]).await, "the limit does not apply to unary calls");
     let mut other = ExternalScalerClient::new(channel_from([127, 0, 0, 2].into(), address));
     assert!(!change(&mut other.stream_is_active(watched.clone()).await.unwrap().into_inner()).await);
 
@@ -184,14 +185,14 @@ async fn streams_of_one_watch_100_queues_of_a_node_and_leave_room_for_others_and
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_cannot_be_answered_is_refused_by_its_name() {
+async fn invalid_scaler_requests_name_the_field() {
     let (_cluster, client) = client_of_a_follower().await;
     let mut scaler = ExternalScalerClient::new(client.channel.clone());
     for (metadata, field) in [
         (vec![], "`scalerMetadata.queue` must be set"),
         (vec![("queue", "q"), ("leadTime", "soon")], "`scalerMetadata.leadTime` must be a duration"),
         (vec![("queue", "q"), ("messagesPerReplica", "0")], "`scalerMetadata.messagesPerReplica` must be"),
-        (vec![("queue", "q"), ("leadtime", "5m")], "`scalerMetadata.leadtime` is none of the keys"),
+        (vec![("queue", "q"), ("leadtime", "5m")], "`scalerMetadata.leadtime` is not one of queue, leadTime"),
     ] {
         let refusals = [
             scaler.is_active(object(&metadata)).await.unwrap_err(),
@@ -220,7 +221,7 @@ async fn what_cannot_be_answered_is_refused_by_its_name() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn health_and_reflection_know_the_scaler() {
+async fn health_and_reflection_include_the_scaler() {
     let (_cluster, client) = client_of_a_follower().await;
     let check = HealthCheckRequest { service: SERVICE.into() };
     let health = HealthClient::new(client.channel.clone()).check(check).await.unwrap().into_inner();
@@ -234,7 +235,7 @@ async fn health_and_reflection_know_the_scaler() {
     let answer = answers.into_inner().message().await.unwrap().unwrap().message_response;
     assert!(matches!(answer, Some(MessageResponse::FileDescriptorResponse(_))), "{answer:?}");
 
-    // As Python's and many a tool's reflection asks.
+    // Python and many tools still use the v1alpha reflection service.
     let request = v1alpha::ServerReflectionRequest {
         host: String::new(),
         message_request: Some(v1alpha::server_reflection_request::MessageRequest::FileContainingSymbol(SERVICE.into())),

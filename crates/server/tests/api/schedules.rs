@@ -1,4 +1,4 @@
-//! Schedules.
+//! Tests the API for recurring schedules.
 
 use dwell_proto::v1;
 use dwell_proto::v1::schedule_definition::Recurrence;
@@ -27,7 +27,7 @@ async fn describe(client: &mut Client, next_max: u32) -> v1::DescribeScheduleRes
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_schedule_fires_and_remembers_it() {
+async fn a_schedule_fires_and_records_its_history() {
     let (_cluster, mut client) = client_of_a_follower().await;
     client.declare("q", v1::QueueSettings::default()).await;
     assert!(client.schedules.declare_schedule(declare(every(200), false)).await.unwrap().into_inner().created);
@@ -45,7 +45,7 @@ async fn a_schedule_fires_and_remembers_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_trigger_is_refused_where_a_publish_is() {
+async fn a_trigger_is_rejected_when_publishing_is_blocked() {
     let (_cluster, addresses) = start(|config| dwell_server::Config { disk_free_watermark_bytes: 1 << 50, ..config });
     let mut client = connect(follower(&addresses, None).await);
     client.declare("q", v1::QueueSettings::default()).await;
@@ -61,7 +61,8 @@ async fn a_schedule_is_declared_again_paused_triggered_resumed_and_deleted() {
     let (_cluster, mut client) = client_of_a_follower().await;
     client.declare("q", v1::QueueSettings::default()).await;
     client.schedules.declare_schedule(declare(every(3_600_000), false)).await.unwrap();
-    // Its anchor was made by the server: declared again, it is the same all the same.
+    // Redeclaring the schedule without an anchor time must be idempotent, even though the server assigned an anchor to
+    // the original.
     let again = client.schedules.declare_schedule(declare(every(3_600_000), false)).await.unwrap();
     assert!(!again.into_inner().created);
     let differs = client.schedules.declare_schedule(declare(every(60_000), false)).await.unwrap_err();
@@ -91,7 +92,7 @@ async fn a_schedule_is_declared_again_paused_triggered_resumed_and_deleted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_preview_shows_due_times_or_says_what_is_wrong() {
+async fn a_preview_returns_due_times_or_an_error() {
     let (_cluster, mut client) = client_of_a_follower().await;
     let preview = |definition, next_max| v1::PreviewScheduleRequest { definition: Some(definition), next_max };
     let due = client.schedules.preview_schedule(preview(cron("0 9 * * *", "Europe/Vienna"), 3)).await.unwrap();
@@ -102,11 +103,8 @@ async fn a_preview_shows_due_times_or_says_what_is_wrong() {
     assert_eq!(due.next_due.iter().map(|due| due.at_ms).collect::<Vec<_>>(), due.next_due_ms);
     assert!(due.next_due.iter().all(|due| due.utc_offset_s == 5 * 3600 + 1800), "{due:?}");
     for (wrong, field) in [
-        (
-            cron("61 * * * *", ""),
-            "`definition.cron.expression` is not understood: minute: `61` is beyond 59: write 0 to 59",
-        ),
-        (cron("0 9 * MON *", ""), "`definition.cron.expression` is not understood: month: `MON` is a day of week"),
+        (cron("61 * * * *", ""), "`definition.cron.expression` is invalid: minute: `61` is out of range: use 0 to 59"),
+        (cron("0 9 * MON *", ""), "`definition.cron.expression` is invalid: month: `MON` names a day of the week"),
         (cron("0 9 * * *", "Europe/Nowhere"), "`definition.cron`"),
         (every(99), "`definition.interval.every_ms`"),
     ] {
@@ -117,13 +115,13 @@ async fn a_preview_shows_due_times_or_says_what_is_wrong() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_schedule_that_does_nothing_is_told_so_when_it_is_declared() {
+async fn declaring_an_ineffective_schedule_warns() {
     let (_cluster, mut client) = client_of_a_follower().await;
     let warnings = async |client: &mut Client, definition| {
         let declared = client.schedules.declare_schedule(declare(definition, true)).await.unwrap();
         declared.into_inner().warnings
     };
-    let expected = "queue `q` does not exist: what fires before it does goes nowhere";
+    let expected = "messages from this schedule will be lost because queue `q` does not exist";
     assert_eq!(warnings(&mut client, every(3_600_000)).await, [expected]);
     assert_eq!(describe(&mut client, 0).await.schedule.unwrap().problems, [expected]);
     let list = client.schedules.list_schedules(v1::ListSchedulesRequest::default()).await.unwrap().into_inner();
@@ -134,21 +132,21 @@ async fn a_schedule_that_does_nothing_is_told_so_when_it_is_declared() {
     let past = v1::Dates { at_ms: vec![1_767_225_600_000] };
     let past = v1::ScheduleDefinition { recurrence: Some(Recurrence::Dates(past)), ..every(1000) };
     let never = warnings(&mut client, past).await;
-    assert!(matches!(&never[..], [warning] if warning.starts_with("it is never due")), "{never:?}");
+    assert!(matches!(&never[..], [warning] if warning.starts_with("the schedule will never fire")), "{never:?}");
 
     let through = v1::PublishMessage { exchange: "e".into(), ..message("k", "tick") };
     let through = v1::ScheduleDefinition { message: Some(through), ..every(3_600_000) };
-    let expected = "exchange `e` does not exist: what fires before it does goes nowhere";
+    let expected = "messages from this schedule will be lost because exchange `e` does not exist";
     assert_eq!(warnings(&mut client, through.clone()).await, [expected]);
     let kind = v1::ExchangeKind::Direct.into();
     let exchange = v1::DeclareExchangeRequest { exchange: "e".into(), kind, ..Default::default() };
     client.exchanges.declare_exchange(exchange).await.unwrap();
-    let expected = "exchange `e` finds no queue: what fires before it does goes nowhere";
+    let expected = "messages from this schedule will be lost because exchange `e` has no matching route to a queue";
     assert_eq!(warnings(&mut client, through).await, [expected]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_became_of_a_firing_is_told() {
+async fn the_outcome_of_a_firing_is_reported() {
     let (_cluster, mut client) = client_of_a_follower().await;
     client.declare("q", v1::QueueSettings { dedupe_window_ms: 60_000, ..Default::default() }).await;
     let once = v1::PublishMessage { dedupe_id: "one".into(), ..message("q", "tick") };
@@ -167,12 +165,12 @@ async fn what_became_of_a_firing_is_told() {
     assert_eq!(
         history,
         [v1::FiringOutcome::Stored, v1::FiringOutcome::Duplicate, v1::FiringOutcome::Unroutable],
-        "the history has the same"
+        "the history should record the same outcomes"
     );
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_schedule_is_shown_in_canonical_form_and_is_the_same_in_other_words() {
+async fn cron_expressions_are_canonicalized_and_equivalent_ones_compare_equal() {
     let (_cluster, mut client) = client_of_a_follower().await;
     client.declare("q", v1::QueueSettings::default()).await;
     client.schedules.declare_schedule(declare(cron("0 22-2 * * fri-mon", ""), false)).await.unwrap();

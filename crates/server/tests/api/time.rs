@@ -1,11 +1,11 @@
-//! Setting machine time.
+//! Tests the API for setting cluster time.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use dwell_proto::v1;
 use dwell_proto::v1::cluster_client::ClusterClient;
-use dwell_proto::v1::set_machine_time_request::Target;
+use dwell_proto::v1::set_cluster_time_request::Target;
 use dwell_proto::v1::time_client::TimeClient;
 use tonic::{Code, Status};
 
@@ -13,7 +13,7 @@ use crate::cluster::{Client, client_of_a_follower, delayed, lease_of, message};
 
 const HOUR_MS: i64 = 3_600_000;
 
-/// What the node that answers says of time.
+/// Returns the clock status of the node that `client` is connected to.
 async fn status(client: &Client) -> v1::ClockStatus {
     let mut cluster = ClusterClient::new(client.channel.clone());
     let status = cluster.get_cluster_status(v1::GetClusterStatusRequest {}).await;
@@ -24,46 +24,46 @@ async fn set(
     client: &Client,
     target: Option<Target>,
     seen: &v1::ClockStatus,
-) -> Result<v1::SetMachineTimeResponse, Status> {
-    let request = v1::SetMachineTimeRequest {
+) -> Result<v1::SetClusterTimeResponse, Status> {
+    let request = v1::SetClusterTimeRequest {
         target,
-        expected_machine_time_ms: seen.machine_time_us() / 1000,
-        expected_settings: seen.settings,
+        expected_cluster_time_ms: seen.cluster_time_us() / 1000,
+        expected_epoch: seen.epoch,
     };
-    let set = TimeClient::new(client.channel.clone()).set_machine_time(request).await;
+    let set = TimeClient::new(client.channel.clone()).set_cluster_time(request).await;
     Ok(set?.into_inner())
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_whose_machine_time_is_ahead_is_cured_by_setting_it_back() {
+async fn cluster_time_that_is_ahead_can_be_set_back() {
     let (_cluster, mut client) = client_of_a_follower().await;
     client.declare("q", v1::QueueSettings::default()).await;
     let seen = status(&client).await;
-    assert_eq!(seen.settings, 0);
+    assert_eq!(seen.epoch, 0);
     assert!(seen.error_us().abs() < 1000 * HOUR_MS / 2, "{seen:?}");
 
-    let now_ms = seen.machine_time_us() / 1000;
-    let ahead = Some(Target::MachineTimeMs(now_ms + HOUR_MS));
+    let now_ms = seen.cluster_time_us() / 1000;
+    let ahead = Some(Target::ClusterTimeMs(now_ms + HOUR_MS));
     let done = set(&client, ahead, &seen).await.unwrap();
     assert_eq!(done.after_ms, now_ms + HOUR_MS);
     let repeated = set(&client, ahead, &seen).await.unwrap_err();
     assert_eq!(repeated.code(), Code::FailedPrecondition);
-    assert!(repeated.message().contains("was set since you looked"), "{repeated:?}");
+    assert!(repeated.message().contains("was changed concurrently"), "{repeated:?}");
 
     client.publish(vec![delayed("q", HOUR_MS / 6)]).await.unwrap();
     let agreed = Some(Target::Agreed(v1::AgreedTime {}));
-    let elsewhere = v1::ClockStatus { settings: 1, ..seen };
+    let elsewhere = v1::ClockStatus { epoch: 1, ..seen };
     assert_eq!(set(&client, agreed, &elsewhere).await.unwrap_err().code(), Code::FailedPrecondition);
-    let seen = v1::ClockStatus { machine_time_us: Some(done.after_ms * 1000), ..elsewhere };
-    // It is refused for as long as the setting before it is worked off.
-    let cured = loop {
+    let seen = v1::ClockStatus { cluster_time_us: Some(done.after_ms * 1000), ..elsewhere };
+    // Retry on `Aborted`, which means that the previous time change is still being processed.
+    let corrected = loop {
         match set(&client, agreed, &seen).await {
             Err(status) if status.code() == Code::Aborted => tokio::task::yield_now().await,
             done => break done.unwrap(),
         }
     };
-    assert!(cured.after_ms < cured.before_ms - HOUR_MS / 2, "{cured:?}");
-    // The first one keeps its due time, which is in more than an hour now.
+    assert!(corrected.after_ms < corrected.before_ms - HOUR_MS / 2, "{corrected:?}");
+    // Setting cluster time back does not change the first message's due time, which is now more than an hour away.
     let results = client.publish(vec![delayed("q", 100)]).await.unwrap();
     let received = client.receive("q", 2).await;
     let sequences: Vec<u64> = received.iter().map(|delivery| lease_of(delivery).sequence).collect();
@@ -71,10 +71,10 @@ async fn a_cluster_whose_machine_time_is_ahead_is_cured_by_setting_it_back() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_time_that_is_none_is_refused_by_its_field() {
+async fn an_invalid_time_is_rejected() {
     let (_cluster, client) = client_of_a_follower().await;
     let seen = status(&client).await;
-    for (target, field) in [(None, "target"), (Some(Target::MachineTimeMs(0)), "machine_time_ms")] {
+    for (target, field) in [(None, "target"), (Some(Target::ClusterTimeMs(0)), "cluster_time_ms")] {
         let refused = set(&client, target, &seen).await.unwrap_err();
         assert_eq!(refused.code(), Code::InvalidArgument);
         assert!(refused.message().contains(field), "{refused:?}");
@@ -82,13 +82,13 @@ async fn a_time_that_is_none_is_refused_by_its_field() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn schedules_that_are_due_together_stand_in_line_and_the_leader_fires_each_once() {
+async fn simultaneous_schedules_each_fire_once() {
     const SCHEDULES: u64 = 300;
     let (_cluster, mut client) = client_of_a_follower().await;
     client.declare("q", v1::QueueSettings::default()).await;
     client.remembers_outcomes("q").await;
     let seen = status(&client).await;
-    let due_ms = seen.machine_time_us() / 1000 + HOUR_MS;
+    let due_ms = seen.cluster_time_us() / 1000 + HOUR_MS;
     let recurrence = Some(v1::schedule_definition::Recurrence::Dates(v1::Dates { at_ms: vec![due_ms] }));
     let definition = v1::ScheduleDefinition { recurrence, message: Some(message("q", "")), ..Default::default() };
     let declare = |number: u64| {
@@ -97,7 +97,7 @@ async fn schedules_that_are_due_together_stand_in_line_and_the_leader_fires_each
         async move { schedules.declare_schedule(request).await.unwrap() }
     };
     futures::future::join_all((0..SCHEDULES).map(declare)).await;
-    set(&client, Some(Target::MachineTimeMs(due_ms)), &seen).await.unwrap();
+    set(&client, Some(Target::ClusterTimeMs(due_ms)), &seen).await.unwrap();
     let mut fired = BTreeSet::new();
     let all = async {
         while fired.len() < SCHEDULES as usize {
@@ -106,5 +106,5 @@ async fn schedules_that_are_due_together_stand_in_line_and_the_leader_fires_each
             }
         }
     };
-    tokio::time::timeout(Duration::from_secs(25), all).await.expect("all fire");
+    tokio::time::timeout(Duration::from_secs(25), all).await.expect("every schedule should fire");
 }

@@ -1,0 +1,27 @@
+//! Consumer arguments: `x-priority` and `x-consumer-timeout`.
+
+use std::time::Duration;
+
+use super::reader::Arguments;
+use crate::codec::Table;
+use crate::error::Failure;
+
+/// The arguments of `basic.consume`.
+#[derive(Debug, Clone, Copy)]
+pub struct ConsumerArguments {
+    /// The consumer's priority, which defaults to 0.
+    pub priority: i32,
+    /// The time within which the consumer must acknowledge each delivery.
+    pub timeout: Option<Duration>,
+}
+
+/// Reads the arguments of `basic.consume`.
+pub fn consumer_arguments(arguments: &Table) -> Result<ConsumerArguments, Failure> {
+    let arguments = Arguments { subject: "the consumer".to_owned(), table: arguments };
+    let priority = arguments.integer("x-priority", i32::MIN.into(), i32::MAX.into())?;
+    Ok(ConsumerArguments {
+        priority: priority.and_then(|priority| i32::try_from(priority).ok()).unwrap_or_default(),
+        // RabbitMQ 3.13 accepts any value here, so an invalid one must not fail the consumer.
+        timeout: arguments.time("x-consumer-timeout", 1).ok().flatten(),
+    })
+}

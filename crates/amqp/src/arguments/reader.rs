@@ -1,0 +1,89 @@
+//! Typed access to an argument table, with the error messages that RabbitMQ uses.
+
+use std::time::Duration;
+
+use crate::codec::{Table, Value};
+use crate::error::Failure;
+
+/// The maximum duration in milliseconds (ten years, ignoring leap days).
+pub const DURATION_MS_MAX: i64 = 315_360_000_000;
+
+/// The time that a message with a TTL of 0 waits for a subscribed consumer to make room for it.
+pub const ZERO_TTL: Duration = Duration::from_millis(100);
+
+/// Returns the string argument `name`, or `None` if it is missing or has another type.
+pub fn text_argument(arguments: &Table, name: &str) -> Option<String> {
+    value_to_text(arguments.get(name))
+}
+
+/// The argument table of one declaration.
+pub struct Arguments<'a> {
+    /// A description of the object being declared, for use in error messages.
+    pub subject: String,
+    pub table: &'a Table,
+}
+
+impl Arguments<'_> {
+    pub fn text(&self, name: &str) -> Result<Option<String>, Failure> {
+        match self.table.get(name) {
+            None => Ok(None),
+            value @ Some(Value::Text(_)) => Ok(value_to_text(value)),
+            Some(other) => Err(self.type_error(name, "longstr", &other)),
+        }
+    }
+
+    /// Reads a string argument that must be one of `choices`, and returns the corresponding value.
+    pub fn choice<T: Copy>(&self, name: &str, choices: &[(&str, T)]) -> Result<Option<T>, Failure> {
+        let Some(text) = self.text(name)? else { return Ok(None) };
+        let chosen = choices.iter().find(|(choice, _)| *choice == text);
+        chosen.map(|(_, value)| Some(*value)).ok_or_else(|| {
+            let valid = choices.iter().map(|(choice, _)| *choice).collect::<Vec<_>>().join(", ");
+            Failure::precondition(format!(
+                "invalid arg '{name}' for {}: must be one of {valid} (got '{text}')",
+                self.subject
+            ))
+        })
+    }
+
+    pub fn flag(&self, name: &str) -> Result<bool, Failure> {
+        match self.table.get(name) {
+            None => Ok(false),
+            Some(Value::Bool(value)) => Ok(value),
+            Some(other) => Err(self.type_error(name, "bool", &other)),
+        }
+    }
+
+    pub fn integer(&self, name: &str, min: i64, max: i64) -> Result<Option<i64>, Failure> {
+        match self.table.get(name) {
+            None => Ok(None),
+            Some(Value::Integer(value)) if (min..=max).contains(&value) => Ok(Some(value)),
+            Some(Value::Integer(value)) => {
+                let reason =
+                    format!("invalid arg '{name}' for {}: must be between {min} and {max} (got {value})", self.subject);
+                Err(Failure::precondition(reason))
+            }
+            Some(other) => Err(self.type_error(name, "integer", &other)),
+        }
+    }
+
+    /// Reads a duration argument, given in milliseconds.
+    pub fn time(&self, name: &str, min_ms: i64) -> Result<Option<Duration>, Failure> {
+        let time_ms = self.integer(name, min_ms, DURATION_MS_MAX)?;
+        Ok(time_ms.map(|time_ms| Duration::from_millis(time_ms.cast_unsigned())))
+    }
+
+    fn type_error(&self, name: &str, expected: &str, got: &Value) -> Failure {
+        Failure::precondition(format!(
+            "invalid arg '{name}' for {}: \"expected {expected}, got {}\"",
+            self.subject,
+            got.type_name()
+        ))
+    }
+}
+
+fn value_to_text(value: Option<Value>) -> Option<String> {
+    match value? {
+        Value::Text(text) => Some(String::from_utf8_lossy(&text).into_owned()),
+        _ => None,
+    }
+}

@@ -1,0 +1,274 @@
+//! Handlers for `basic.consume`, `basic.get`, `basic.qos` and acknowledgements.
+
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+
+use dwell_client::{ConsumeOptions, Delivery, Error, Queue};
+
+use super::consumers::{ConsumerEvent, CreditWindow, UNLIMITED, limit};
+use super::queues::{DIRECT_REPLY_TO, queue_error, random_name};
+use super::settlements::Settlement;
+use super::source_queue::SourceQueue;
+use super::state::{BATCH_MAX, Channel};
+use super::unacked::UnackedDelivery;
+use crate::arguments::consumer::ConsumerArguments;
+use crate::arguments::delayed_retry::RequeueCause;
+use crate::codec::Reply;
+use crate::error::{Code, Failure};
+use crate::io::transfer::DeliveryMethod;
+
+/// The consumer session timeout. If a gateway crashes, its unacknowledged messages are redelivered after this timeout.
+///
+/// The timeout is long enough for a healthy gateway to reconnect to a new leader, but short enough to keep the
+/// redelivery delay under five seconds, even if there is an election.
+const SESSION_TIMEOUT: Duration = Duration::from_secs(3);
+
+impl Channel {
+    pub(super) async fn set_prefetch(&mut self, bytes: u32, count: u16, global: bool) -> Result<(), Failure> {
+        if bytes > 0 {
+            return Err(Failure::new(Code::NotImplemented, format!("prefetch_size!=0 ({bytes})")));
+        }
+        if global {
+            self.limit = limit(count);
+        } else {
+            // In RabbitMQ, setting the per-consumer limit also removes the channel's limit.
+            (self.prefetch, self.limit) = (count, UNLIMITED);
+        }
+        self.update_credit().await;
+        Ok(())
+    }
+
+    pub(super) async fn consume(
+        &mut self,
+        queue: String,
+        tag: String,
+        no_ack: bool,
+        exclusive: bool,
+        arguments: ConsumerArguments,
+    ) -> Result<Reply, Failure> {
+        let tag = if tag.is_empty() { format!("amq.ctag-{}", random_name()) } else { tag };
+        if self.consumers.has(&tag) {
+            return Err(Failure::new(Code::NotAllowed, format!("attempt to reuse consumer tag '{tag}'")));
+        }
+        let (queue, exclusive_owner_id) = if queue == DIRECT_REPLY_TO {
+            (Queue { name: self.open_replies(&tag, no_ack).await?, ..Queue::default() }, None)
+        } else {
+            let queue = self.consumable_queue(queue).await?;
+            if exclusive && queue.settings.as_ref().is_some_and(|settings| settings.single_active_consumer) {
+                return Err(in_exclusive_use(&queue.name));
+            }
+            let exclusive_owner_id = self.context.exclusive.exclusive_owner_id(&queue).await;
+            (queue, exclusive_owner_id)
+        };
+        let source = Arc::new(SourceQueue::new(&queue, arguments.timeout));
+        let (queue, window) = (queue.name, self.credit_window(&source, no_ack));
+        let options = ConsumeOptions::default()
+            .credit(window.credit())
+            // Cap the consumer's flow-control credit at its prefetch count, because all consumers on a stream share a
+            // fixed credit budget.
+            .credit_max(window.credit_max(no_ack))
+            .session_timeout(SESSION_TIMEOUT)
+            .exclusive_owner_id(exclusive_owner_id)
+            .memory(self.context.flow())
+            .exclusive(exclusive)
+            .priority(arguments.priority);
+        let consumer = match self.context.account.client.consume(&queue, options).await {
+            Ok(consumer) => consumer,
+            Err(Error::FailedPrecondition(_)) => return Err(in_exclusive_use(&queue)),
+            Err(error) => return Err(queue_error(&queue, error)),
+        };
+        self.consumers.add(tag.clone(), source, no_ack, window, consumer);
+        Ok(Reply::Consuming { tag })
+    }
+
+    /// Creates the flow control state of a new consumer. A consumer with automatic acknowledgement does not count
+    /// toward any prefetch limit, but it waits while other consumers have used up the channel's limit.
+    fn credit_window(&self, source: &SourceQueue, no_ack: bool) -> CreditWindow {
+        let (prefetch, channel_limit) =
+            if no_ack { (UNLIMITED, UNLIMITED) } else { (limit(self.prefetch), self.limit) };
+        let (budget, account) = (&self.context.consumer_budget, &self.context.account);
+        let burst = source
+            .drops_backlog
+            .then(|| budget.burst_credit(account.client.namespace(), &account.user, prefetch))
+            .flatten();
+        let is_paused = self.is_prefetch_full() || !no_ack && self.unacked_memory.is_exhausted();
+        CreditWindow::new(prefetch, if is_paused { 0 } else { channel_limit }, burst)
+    }
+
+    /// Looks up a queue that this connection may consume from.
+    async fn consumable_queue(&mut self, queue: String) -> Result<Queue, Failure> {
+        self.require_queue(self.resolve_consumable_name(queue)?).await
+    }
+
+    /// Creates this channel's direct reply-to queue. Any client on any node can publish to the queue.
+    async fn open_replies(&mut self, tag: &str, no_ack: bool) -> Result<String, Failure> {
+        if !no_ack {
+            return Err(Failure::precondition("reply consumer cannot acknowledge"));
+        }
+        if self.replies.is_some() {
+            return Err(Failure::precondition("reply consumer already set"));
+        }
+        let queue = self.declare_replies().await?;
+        self.replies = Some((tag.to_owned(), queue.clone()));
+        Ok(queue)
+    }
+
+    pub(super) async fn get(&mut self, queue: String, no_ack: bool) -> Result<(), Failure> {
+        self.finish_transfer().await?;
+        self.update_credit().await;
+        if !no_ack && self.unacked_memory.is_exhausted() {
+            return Err(Failure::precondition(format!(
+                "no memory for more than {} unacknowledged deliveries; acknowledge sooner, or raise the memory limit",
+                self.unacked.count()
+            )));
+        }
+        let queue = self.consumable_queue(queue).await?;
+        let source = Arc::new(SourceQueue::new(&queue, None));
+        let Queue { name: queue, counts, .. } = queue;
+        let received = match self.context.account.client.receive(&queue, 1, Duration::ZERO).await {
+            Err(Error::FailedPrecondition(reason)) => return Err(Failure::new(Code::ResourceLocked, reason)),
+            received => received.map_err(|error| queue_error(&queue, error))?,
+        };
+        let Some(delivery) = received.into_iter().next() else {
+            self.outbox.write(&Reply::GotNothing);
+            return Ok(());
+        };
+        let messages = u32::try_from(counts.unwrap_or_default().ready.saturating_sub(1)).unwrap_or(u32::MAX);
+        self.has_get_deliveries |= !no_ack;
+        self.send(delivery, source, DeliveryMethod::Get(messages), None, no_ack);
+        Ok(())
+    }
+
+    /// Handles `first`, and then any other consumer events that are ready. Fails if the login has expired or the
+    /// cluster stays unavailable for too long.
+    pub(super) async fn handle_consumer_events(&mut self, first: ConsumerEvent) -> Result<(), Failure> {
+        let (mut next, mut taken) = (Some(first), 0);
+        while let Some(event) = next {
+            match event {
+                ConsumerEvent::Delivery(number, delivery) => {
+                    if self.is_prefetch_full() && !self.consumers.is_no_ack(number) {
+                        // Pause deliveries before requeuing. Otherwise, the cluster would immediately
+                        // redeliver the message to the same consumer.
+                        self.consumers.pause().await;
+                        self.settlements.requeue_unsent(delivery);
+                    } else {
+                        self.deliver(number, delivery);
+                    }
+                }
+                ConsumerEvent::AfterCancel(delivery) => self.settlements.requeue_unsent(delivery),
+                ConsumerEvent::Ended(None) => {}
+                ConsumerEvent::Ended(Some((_, error @ Error::Unauthenticated(_)))) => return Err(error.into()),
+                ConsumerEvent::Ended(Some((_, error))) if error.is_namespace_not_found() => return Err(error.into()),
+                // Close the connection instead of cancelling the consumer. Clients reconnect automatically, but they
+                // rarely restart a cancelled consumer.
+                ConsumerEvent::Ended(Some((_, error @ (Error::Unavailable { .. } | Error::Timeout { .. })))) => {
+                    return Err(Failure::new(Code::ConnectionForced, error.to_string()));
+                }
+                ConsumerEvent::Ended(Some((tag, error))) => {
+                    self.replies.take_if(|(consumer, _)| *consumer == tag);
+                    tracing::debug!(%error, tag, "AMQP consumer ended");
+                    if self.context.terms.supports_cancel_notify {
+                        self.outbox.write(&Reply::Cancel { tag });
+                    }
+                }
+            }
+            taken += 1;
+            next = match taken < BATCH_MAX && !self.outbox.is_full() {
+                true => poll_fn(|context| Poll::Ready(ready(self.consumers.poll_next(context)))).await,
+                false => None,
+            };
+        }
+        self.update_credit().await;
+        Ok(())
+    }
+
+    /// Handles `basic.cancel`. As in RabbitMQ, deliveries that are already in flight reach the client before
+    /// `basic.cancel-ok`.
+    pub(super) async fn cancel(&mut self, tag: &str) -> Result<(), Failure> {
+        let Some(number) = self.consumers.stop(tag).await else { return Ok(()) };
+        self.flush_consumer(number).await?;
+        let held = self.unacked.iter().find(|held| held.consumer == Some(number)).map(|held| &held.delivery);
+        if let Some(delivery) = held {
+            // This lease extension serves only as a barrier. Once it completes, the cluster has applied the
+            // cancellation and will not lease any more messages to the consumer.
+            let _ = delivery.extend(Duration::ZERO).await;
+        }
+        self.flush_consumer(number).await?;
+        if let Some(consumer) = self.consumers.leave(number) {
+            self.settlements.close(consumer);
+        }
+        self.settlements.finish().await;
+        Ok(())
+    }
+
+    /// Sends one consumer's pending deliveries to the client.
+    async fn flush_consumer(&mut self, number: u64) -> Result<(), Failure> {
+        loop {
+            self.finish_transfer().await?;
+            let arrived = poll_fn(|context| Poll::Ready(ready(self.consumers.poll_one(number, context)))).await;
+            let Some(event) = arrived else { return Ok(()) };
+            self.handle_consumer_events(event).await?;
+        }
+    }
+
+    pub(super) async fn update_credit(&mut self) {
+        let uncommitted = self.transaction.as_ref().map_or(0, |transaction| transaction.settled.len());
+        self.unacked_memory.resize(self.unacked.count() + uncommitted);
+        self.consumers.update_credit(self.limit, self.is_prefetch_full(), self.unacked_memory.is_exhausted()).await;
+    }
+
+    fn deliver(&mut self, number: u64, delivery: Delivery) {
+        let bytes = delivery.message.body.len() + delivery.omitted_bytes as usize;
+        let Some((consumer, source)) = self.consumers.send(number, bytes) else { return };
+        self.send(delivery, source, DeliveryMethod::Deliver(consumer), Some(number), self.consumers.is_no_ack(number));
+    }
+
+    /// Acks, requeues or rejects the deliveries selected by `tag` and `multiple`. In a transaction, the operation is
+    /// deferred until the commit.
+    pub(super) async fn settle(&mut self, tag: u64, multiple: bool, settlement: Settlement) -> Result<(), Failure> {
+        // The client can ack or nack a message before this task notices that the transfer has completed. In that case,
+        // finish the transfer first. Tag 0 refers to all deliveries.
+        if self.sending.as_ref().is_some_and(|sending| tag == sending.held.tag || tag == 0) {
+            Box::pin(self.finish_transfer()).await?;
+        }
+        let settled = self.unacked.take(tag, multiple)?;
+        match &mut self.transaction {
+            Some(transaction) => transaction.settle(settled, settlement),
+            None => self.settle_deliveries(settled, settlement),
+        }
+        // Lower the credit before the cluster sees the acks, or it would replace all these deliveries at once.
+        if multiple {
+            self.update_credit().await;
+        }
+        Ok(())
+    }
+
+    /// Handles `basic.recover`, which requeues all unacknowledged deliveries. It is not part of a transaction.
+    pub(super) async fn recover(&mut self) -> Result<(), Failure> {
+        self.finish_transfer().await?;
+        let unacked = self.unacked.take_all();
+        self.settle_deliveries(unacked, Settlement::Retry(RequeueCause::Nack));
+        self.update_credit().await;
+        self.settlements.finish().await;
+        Ok(())
+    }
+
+    pub(super) fn settle_deliveries(&mut self, settled: Vec<UnackedDelivery>, settlement: Settlement) {
+        let done_with: Vec<_> = settled.iter().filter_map(|held| self.consumers.settled(held.consumer?)).collect();
+        self.settlements.settle(settled, settlement);
+        done_with.into_iter().for_each(|consumer| self.settlements.close(consumer));
+    }
+}
+
+fn in_exclusive_use(queue: &str) -> Failure {
+    Failure::access_refused(format!("queue '{queue}' in vhost '/' in exclusive use"))
+}
+
+fn ready<T>(polled: Poll<T>) -> Option<T> {
+    match polled {
+        Poll::Ready(ready) => Some(ready),
+        Poll::Pending => None,
+    }
+}

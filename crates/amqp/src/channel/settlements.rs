@@ -1,0 +1,149 @@
+//! Sends a channel's acks, nacks and rejects to the cluster.
+
+use std::time::Duration;
+
+use dwell_client::{Consumer, Delivery, Error};
+use futures::future::{BoxFuture, join_all};
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt as _, StreamExt as _};
+
+use super::unacked::UnackedDelivery;
+use crate::arguments::delayed_retry::RequeueCause;
+
+#[allow(clippy::vec_box, reason = "unboxing the deliveries of a large multiple-ack would double their memory")]
+type Deliveries = Vec<Box<Delivery>>;
+
+/// The outcome of a delivery: acknowledged, requeued or rejected.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Settlement {
+    /// Acknowledges the message.
+    Ack,
+    /// Requeues a message that the client never received, without counting a delivery attempt.
+    Requeue,
+    /// Requeues the message and counts a delivery attempt.
+    Retry(RequeueCause),
+    /// Rejects the message without requeuing it.
+    Reject,
+}
+
+impl Settlement {
+    /// Acks, requeues or rejects `deliveries` as a batch. If `retry_delay` is `None`, the queue decides when and where
+    /// to requeue retried messages.
+    async fn send(self, deliveries: Deliveries, retry_delay: Option<Duration>) {
+        let settled = match self {
+            Settlement::Ack => Delivery::ack_all(&deliveries).await,
+            Settlement::Requeue => Delivery::requeue_all(&deliveries, None).await,
+            Settlement::Retry(_) => Delivery::nack_all(&deliveries, retry_delay).await,
+            Settlement::Reject => Delivery::reject_all(&deliveries).await,
+        };
+        match settled {
+            // Ignore a lost lease, because AMQP has no way to report it. The message is redelivered to another
+            // consumer.
+            Ok(()) | Err(Error::LeaseLost | Error::NotFound(_)) => {}
+            Err(error) => tracing::debug!(%error, settlement = ?self, "failed to settle AMQP deliveries"),
+        }
+    }
+}
+
+/// A channel's pending requests to ack, requeue or reject deliveries and to close consumers. Requests are sent in
+/// submission order.
+#[derive(Debug, Default)]
+pub struct Settlements {
+    /// The deliveries whose acks are waiting to be sent to the cluster in one batch. Batching helps because most
+    /// clients acknowledge one message at a time.
+    acked: Deliveries,
+    in_flight: FuturesUnordered<BoxFuture<'static, ()>>,
+    /// The consumers that are waiting to be closed after the current close operation (`closed`) finishes.
+    closing: Vec<Consumer>,
+    /// The pending operation that closes a batch of consumers. It first waits for earlier acks, nacks and rejects to
+    /// complete.
+    closed: FuturesUnordered<BoxFuture<'static, ()>>,
+}
+
+impl Settlements {
+    /// Queues an ack, nack or reject for `deliveries`. Acks are buffered until [`Settlements::send_acks`] is called.
+    pub fn settle(&mut self, deliveries: impl IntoIterator<Item = UnackedDelivery>, settlement: Settlement) {
+        if settlement == Settlement::Ack {
+            return self.acked.extend(deliveries.into_iter().map(|held| held.delivery));
+        }
+        let (mut in_place, mut others) = (Vec::new(), Vec::new());
+        for held in deliveries {
+            match settlement {
+                Settlement::Retry(cause) if held.source.retry.restores_position(cause) => in_place.push(held.delivery),
+                _ => others.push(held.delivery),
+            }
+        }
+        self.submit(in_place, settlement, Some(Duration::ZERO));
+        self.submit(others, settlement, None);
+    }
+
+    /// Requeues a delivery that was not sent to the client.
+    pub fn requeue_unsent(&mut self, delivery: Delivery) {
+        self.submit(vec![Box::new(delivery)], Settlement::Requeue, None);
+    }
+
+    fn submit(&mut self, deliveries: Deliveries, settlement: Settlement, retry_delay: Option<Duration>) {
+        if !deliveries.is_empty() {
+            self.send_acks();
+            self.in_flight.push(settlement.send(deliveries, retry_delay).boxed());
+        }
+    }
+
+    /// Submits the buffered acks as one batch.
+    pub fn send_acks(&mut self) {
+        if !self.acked.is_empty() {
+            self.in_flight.push(Settlement::Ack.send(std::mem::take(&mut self.acked), None).boxed());
+        }
+    }
+
+    /// Closes a consumer once all earlier acks, nacks and rejects have completed. The consumer's unacknowledged
+    /// messages are requeued.
+    pub fn close(&mut self, consumer: Consumer) {
+        self.send_acks();
+        self.closing.push(consumer);
+    }
+
+    /// Drives the pending operations until one completes. Returns `None` if there are none. Cancel safe.
+    pub async fn next(&mut self) -> Option<()> {
+        if !self.closing.is_empty() && self.closed.is_empty() {
+            let (before, closing) = (std::mem::take(&mut self.in_flight), std::mem::take(&mut self.closing));
+            self.closed.push(Box::pin(async move {
+                before.collect::<()>().await;
+                join_all(closing.into_iter().map(close)).await;
+            }));
+        }
+        tokio::select! {
+            Some(()) = self.in_flight.next() => Some(()),
+            Some(()) = self.closed.next() => Some(()),
+            else => None,
+        }
+    }
+
+    /// Waits for all pending requests to complete, including acks, nacks, rejects and consumer close requests.
+    pub async fn finish(&mut self) {
+        self.send_acks();
+        while let Some(()) = self.next().await {}
+    }
+
+    /// Awaits the future `other` while continuing to poll pending acks, nacks and rejects. This avoids a deadlock if
+    /// `other` needs capacity that those requests hold.
+    pub async fn drive_while<T>(&mut self, other: impl Future<Output = T>) -> T {
+        let meanwhile = async {
+            self.finish().await;
+            std::future::pending().await
+        };
+        tokio::select! {
+            biased;
+            done = other => done,
+            never = meanwhile => never,
+        }
+    }
+}
+
+async fn close(consumer: Consumer) {
+    if let Err(error) = consumer.close().await
+        && !matches!(error, Error::NotFound(_))
+    {
+        tracing::debug!(%error, "failed to close an AMQP consumer; cleanup is left to its session timeout");
+    }
+}

@@ -1,0 +1,61 @@
+//! The properties of a queue that affect how its messages are delivered and requeued.
+
+use std::time::Duration;
+
+use dwell_client::{Client, Delivery, Error, Queue, QueueType};
+
+use crate::arguments::delayed_retry::DelayedRetry;
+use crate::arguments::equivalence::signature_value;
+
+/// The longest TTL with which a message is likely to expire while its consumer waits for credit.
+const SHORT_TTL_MS: i64 = 1000;
+
+/// The queue that a delivery came from, as of the `basic.consume` or `basic.get` that requested the delivery.
+#[derive(Debug)]
+pub struct SourceQueue {
+    pub name: String,
+    /// The creation time, which distinguishes the queue from a later one with the same name.
+    pub created_at_ms: i64,
+    pub retry: DelayedRetry,
+    /// The time after which an unacknowledged delivery closes the channel.
+    pub timeout: Option<Duration>,
+    /// Whether the queue may drop or reject messages that it cannot deliver immediately.
+    pub drops_backlog: bool,
+    is_classic: bool,
+}
+
+impl SourceQueue {
+    /// Extracts the properties of `queue`. If both the queue and the consumer have a timeout, the shorter one applies.
+    pub fn new(queue: &Queue, consumer_timeout: Option<Duration>) -> SourceQueue {
+        let settings = queue.settings.clone().unwrap_or_default();
+        let queue_timeout = (settings.amqp.is_some() && settings.work_timeout_ms > 0)
+            .then(|| Duration::from_millis(settings.work_timeout_ms.unsigned_abs()));
+        SourceQueue {
+            name: queue.name.clone(),
+            created_at_ms: queue.created_at_ms,
+            retry: DelayedRetry::of(queue),
+            timeout: queue_timeout.into_iter().chain(consumer_timeout).min(),
+            drops_backlog: settings.messages_max > 0
+                || settings.ready_bytes_max > 0
+                || (1..=SHORT_TTL_MS).contains(&settings.message_ttl_ms),
+            is_classic: match &settings.amqp {
+                Some(amqp) => amqp.queue_type() != QueueType::Quorum,
+                None => signature_value(&queue.declared_with, "x-queue-type") == Some("classic"),
+            },
+        }
+    }
+
+    /// Returns the `x-delivery-count` header of a delivery. Classic queues and first deliveries have none.
+    pub fn delivery_count(&self, delivery: &Delivery) -> Option<u32> {
+        (!self.is_classic && delivery.delivery_count > 0).then_some(delivery.delivery_count)
+    }
+
+    /// Returns true if the queue has been deleted, even if its name has been reused.
+    pub async fn is_deleted(&self, client: &Client) -> Result<bool, Error> {
+        match client.describe_queue(self.name.as_str()).await {
+            Ok(queue) => Ok(queue.created_at_ms != self.created_at_ms),
+            Err(error @ Error::NotFound(_)) if !error.is_namespace_not_found() => Ok(true),
+            Err(error) => Err(error),
+        }
+    }
+}

@@ -1,0 +1,140 @@
+//! The state of a channel.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use dwell_pools::{DeliveryMemory, Flow};
+use tokio_util::sync::CancellationToken;
+
+use super::confirms::{Confirms, PendingPublishes};
+use super::consumer_budget::{ConsumerBudget, UnackedMemory};
+use super::consumers::{Consumers, UNLIMITED};
+use super::exclusive_queues::ExclusiveQueues;
+use super::settlements::Settlements;
+use super::transaction::{Transaction, TransactionMemory};
+use super::unacked::{Unacked, UnackedDelivery};
+use crate::auth::account::Account;
+use crate::codec::Reply;
+use crate::connection::Negotiated;
+use crate::error::Failure;
+use crate::io::outbox::{Disconnected, Outbox};
+use crate::metrics::{GaugeGuard, Metrics};
+
+/// The maximum number of commands or consumer events to handle before flushing the output.
+pub(super) const BATCH_MAX: usize = 256;
+
+/// The connection state that a channel uses.
+#[derive(Debug, Clone)]
+pub struct ChannelContext {
+    /// The authenticated user's account.
+    pub account: Arc<Account>,
+    /// The negotiated limits and client capabilities.
+    pub terms: Negotiated,
+    /// Whether the `x-delay` header applies on every exchange, rather than only on delayed exchanges.
+    pub delay_on_any_exchange: bool,
+    /// The connection's exclusive queues.
+    pub exclusive: ExclusiveQueues,
+    /// The memory pool for outgoing deliveries.
+    pub memory: DeliveryMemory,
+    /// The memory pool for messages in uncommitted transactions.
+    pub transaction_memory: TransactionMemory,
+    /// The limits that all consumers share.
+    pub consumer_budget: ConsumerBudget,
+    /// The gateway's metrics.
+    pub metrics: Metrics,
+    /// The token that is cancelled when shutdown begins.
+    pub stopping: CancellationToken,
+}
+
+impl ChannelContext {
+    /// Creates a handle for reserving delivery memory. Its reservations count toward this user's memory quota.
+    pub(super) fn flow(&self) -> Flow {
+        self.memory.flow((self.account.client.namespace(), &self.account.user))
+    }
+}
+
+/// The state of an open AMQP channel.
+#[derive(Debug)]
+pub struct Channel {
+    pub(super) context: ChannelContext,
+    pub(super) outbox: Outbox,
+    pub(super) flow: Flow,
+    /// The delivery that a background task is currently sending to the client, if any.
+    pub(super) sending: Option<Box<Sending>>,
+    /// The name of the last queue declared on this channel. It is the default when an AMQP method specifies an empty
+    /// queue name.
+    pub(super) last_queue: String,
+    /// The exchanges that were found to exist since the latest publish, or since the open transaction's first publish.
+    pub(super) exchanges: HashSet<String>,
+    pub(super) consumers: Consumers,
+    pub(super) unacked: Unacked,
+    pub(super) unacked_memory: UnackedMemory,
+    /// The prefetch count for new consumers, or 0 for unlimited.
+    pub(super) prefetch: u16,
+    /// The prefetch limit shared by all consumers on the channel.
+    pub(super) limit: u32,
+    pub(super) publications: PendingPublishes,
+    /// The total body size of all unconfirmed publishes. It is exported as a metric through `counted_bytes`.
+    pub(super) unconfirmed_bytes: usize,
+    pub(super) counted_bytes: GaugeGuard,
+    pub(super) confirms: Option<Confirms>,
+    pub(super) transaction: Option<Transaction>,
+    /// The tag and queue name of the direct reply-to consumer.
+    pub(super) replies: Option<(String, String)>,
+    pub(super) settlements: Settlements,
+    /// Whether the client has received `basic.get` deliveries, whose leases need periodic extension.
+    pub(super) has_get_deliveries: bool,
+}
+
+/// A delivery that the client cannot acknowledge yet, because it is still being sent.
+#[derive(Debug)]
+pub(super) struct Sending {
+    pub(super) held: UnackedDelivery,
+    pub(super) no_ack: bool,
+}
+
+/// The reason for closing a channel.
+pub(super) enum CloseReason {
+    /// An error occurred, which the connection reports to the client.
+    Failed(Failure),
+    /// The client sent `channel.close`.
+    ByClient,
+    /// The connection was lost.
+    Lost,
+}
+
+impl From<Disconnected> for CloseReason {
+    fn from(_: Disconnected) -> CloseReason {
+        CloseReason::Lost
+    }
+}
+
+impl Channel {
+    /// Creates a channel and writes `channel.open-ok` to its output buffer.
+    pub fn new(context: ChannelContext, mut outbox: Outbox) -> Channel {
+        outbox.write(&Reply::ChannelOpened);
+        Channel {
+            counted_bytes: GaugeGuard::zero(&context.metrics.unconfirmed_bytes),
+            unconfirmed_bytes: 0,
+            flow: context.flow(),
+            unacked_memory: context
+                .consumer_budget
+                .unacked_memory(context.account.client.namespace(), &context.account.user),
+            sending: None,
+            context,
+            outbox,
+            last_queue: String::new(),
+            exchanges: HashSet::new(),
+            consumers: Consumers::default(),
+            unacked: Unacked::default(),
+            prefetch: 0,
+            limit: UNLIMITED,
+            publications: PendingPublishes::default(),
+            confirms: None,
+            transaction: None,
+            replies: None,
+            settlements: Settlements::default(),
+            has_get_deliveries: false,
+        }
+    }
+}

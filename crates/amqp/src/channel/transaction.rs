@@ -1,0 +1,146 @@
+//! Buffers the operations of an open transaction, within a memory limit that all channels share, and commits them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dwell_client::{Client, Error, PublishMessage, Published};
+use dwell_pools::{Share, Shares};
+use prometheus::IntGauge;
+
+use super::confirms::PublishInfo;
+use super::settlements::Settlement;
+use super::unacked::UnackedDelivery;
+use crate::auth::account::Account;
+use crate::connection::Content;
+use crate::error::Failure;
+use crate::metrics::GaugeGuard;
+
+const MESSAGES_MAX: usize = 1000;
+const BODY_BYTES_MAX: usize = 30 << 20;
+/// The API's limit on the acks of one transaction.
+const ACKS_MAX: usize = 10_000;
+/// The API's limit on the queues that those acks belong to.
+const ACK_QUEUES_MAX: usize = 100;
+/// The approximate memory overhead of a buffered message, excluding its body and headers.
+const MESSAGE_OVERHEAD_BYTES: usize = 1024;
+
+/// The memory pool for messages in uncommitted transactions. Clones refer to the same pool.
+#[derive(Debug, Clone)]
+pub struct TransactionMemory {
+    /// The per-user memory quotas, keyed by namespace and user name.
+    shares: Shares<(String, String)>,
+    used_bytes: IntGauge,
+}
+
+/// A memory reservation for one message, released on drop.
+#[derive(Debug)]
+pub(super) struct Reservation {
+    _share: Share<(String, String)>,
+    _metric: GaugeGuard,
+}
+
+/// The operations to execute when the client commits.
+#[derive(Debug, Default)]
+pub(super) struct Transaction {
+    pub publications: Vec<(PublishInfo, PublishMessage)>,
+    pub settled: Vec<(UnackedDelivery, Settlement)>,
+    /// The number of entries in `settled`, excluding `basic.get` deliveries.
+    pub consumer_deliveries: usize,
+    pub reservations: Vec<Reservation>,
+    body_bytes: usize,
+}
+
+impl TransactionMemory {
+    /// Creates a pool with a capacity of `bytes`. The `used_bytes` gauge reports its usage.
+    pub fn new(bytes: usize, used_bytes: IntGauge) -> TransactionMemory {
+        TransactionMemory { shares: Shares::new(bytes), used_bytes }
+    }
+}
+
+impl Transaction {
+    /// Defers an ack, nack or reject until the commit.
+    pub fn settle(&mut self, deliveries: Vec<UnackedDelivery>, settlement: Settlement) {
+        self.consumer_deliveries += deliveries.iter().filter(|held| held.consumer.is_some()).count();
+        self.settled.extend(deliveries.into_iter().map(|held| (held, settlement)));
+    }
+
+    /// Reserves memory for one more message, or fails if none is available. This method does not wait, because only a
+    /// later commit could free memory.
+    pub fn reserve(&mut self, memory: &TransactionMemory, account: &Account, content: &Content) -> Result<(), Failure> {
+        self.body_bytes += content.body.len();
+        if self.publications.len() == MESSAGES_MAX || self.body_bytes > BODY_BYTES_MAX {
+            return Err(Failure::precondition(format!(
+                "a transaction is limited to {MESSAGES_MAX} messages and {} MiB of message bodies; commit more often",
+                BODY_BYTES_MAX >> 20
+            )));
+        }
+        let header_bytes = content.properties.headers.as_ref().map_or(0, |headers| headers.bytes());
+        let bytes = content.body.len() + header_bytes + MESSAGE_OVERHEAD_BYTES;
+        let Some(_share) = memory.shares.take((account.client.namespace().to_owned(), account.user.clone()), bytes)
+        else {
+            return Err(Failure::precondition(format!(
+                "transaction buffer full: cannot reserve {bytes} bytes within this user's share of the buffer ({} MiB \
+                 for all users); commit more often, or raise the node's memory limit",
+                memory.shares.capacity() >> 20
+            )));
+        };
+        let mut metric = GaugeGuard::zero(&memory.used_bytes);
+        metric.set(bytes);
+        self.reservations.push(Reservation { _share, _metric: metric });
+        Ok(())
+    }
+}
+
+/// Separates the acks that fit into one atomic request from the remaining acks, nacks and rejects. The latter are
+/// returned in order, as batches of the same kind.
+pub(super) fn split_atomic_acks(
+    settled: Vec<(UnackedDelivery, Settlement)>,
+) -> (Vec<UnackedDelivery>, Vec<(Vec<UnackedDelivery>, Settlement)>) {
+    let (mut acks, mut queues) = (Vec::new(), BTreeSet::new());
+    let mut batches: Vec<(Vec<UnackedDelivery>, Settlement)> = Vec::new();
+    for (held, settlement) in settled {
+        let fits = acks.len() < ACKS_MAX && (queues.len() < ACK_QUEUES_MAX || queues.contains(&held.source.name));
+        if settlement == Settlement::Ack && fits {
+            queues.insert(held.source.name.clone());
+            acks.push(held);
+            continue;
+        }
+        match batches.last_mut() {
+            Some((batch, kind)) if *kind == settlement => batch.push(held),
+            _ => batches.push((vec![held], settlement)),
+        }
+    }
+    (acks, batches)
+}
+
+/// Publishes `messages` and acknowledges `acks` atomically. Acks for deleted queues are skipped, as in RabbitMQ. Any
+/// other lost lease fails the commit, because another consumer may be processing the message.
+pub(super) async fn commit_atomically(
+    client: &Client,
+    messages: &[PublishMessage],
+    acks: &[UnackedDelivery],
+) -> Result<Vec<Published>, Error> {
+    let mut acks: Vec<&UnackedDelivery> = acks.iter().collect();
+    while !messages.is_empty() || !acks.is_empty() {
+        let request = acks.iter().fold(dwell_client::Transaction::new(), |request, held| request.ack(&held.delivery));
+        let request = messages.iter().cloned().fold(request, dwell_client::Transaction::publish);
+        let error = match client.transact(request).await {
+            Err(error @ (Error::NotFound(_) | Error::FailedPrecondition(_))) => error,
+            result => return result,
+        };
+        let before = acks.len();
+        let sources: BTreeMap<_, _> = acks.iter().map(|held| (queue_key(held), held.source.clone())).collect();
+        for (key, source) in sources {
+            if source.is_deleted(client).await? {
+                acks.retain(|held| queue_key(held) != key);
+            }
+        }
+        if acks.len() == before {
+            return Err(error);
+        }
+    }
+    Ok(Vec::new())
+}
+
+fn queue_key(held: &UnackedDelivery) -> (String, i64) {
+    (held.source.name.clone(), held.source.created_at_ms)
+}

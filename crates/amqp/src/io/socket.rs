@@ -1,0 +1,118 @@
+//! Socket reads and writes, with small buffers for idle connections.
+
+use std::io;
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU16, Ordering};
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use dwell_transport::Connection as Socket;
+use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+
+use super::shutdown::with_grace_period;
+use crate::codec::{PROTOCOL_HEADER, write_heartbeat};
+
+/// The capacity of a socket's write queue, in chunks.
+pub const CHUNKS: usize = 8;
+/// The initial size of a socket read.
+const BUFFER_BYTES_MIN: usize = 1024;
+/// The maximum size of a single socket read or coalesced write. On a busy connection, the read size increases up to
+/// this limit.
+const BUFFER_BYTES_MAX: usize = 64 * 1024;
+
+/// Reads the protocol header and returns true if the client speaks AMQP 0-9-1. Otherwise, replies with the supported
+/// protocol header and returns false.
+pub async fn read_protocol_header(socket: &mut Socket) -> bool {
+    let mut greeting = [0; PROTOCOL_HEADER.len()];
+    if socket.read_exact(&mut greeting).await.is_err() {
+        return false;
+    }
+    // Also accept the AMQP 0-9 protocol header, because that version is compatible.
+    let is_known = greeting == PROTOCOL_HEADER || greeting == *b"AMQP\x01\x01\x00\x09";
+    if !is_known {
+        let _ = socket.write_all(&PROTOCOL_HEADER).await;
+        let _ = socket.shutdown().await;
+    }
+    is_known
+}
+
+/// The buffered read half of a client socket.
+pub struct Reader {
+    socket: ReadHalf<Socket>,
+    /// The bytes that have been read but not yet parsed.
+    pub buffer: BytesMut,
+    read_bytes: usize,
+}
+
+impl Reader {
+    /// Creates a reader with an empty buffer.
+    pub fn new(socket: ReadHalf<Socket>) -> Reader {
+        Reader { socket, buffer: BytesMut::new(), read_bytes: BUFFER_BYTES_MIN }
+    }
+
+    /// Discards input until the client disconnects, `limit` elapses or the shutdown grace period ends. Closing a socket
+    /// with unread input resets the connection, which fails the client's writes and can destroy its unread replies.
+    pub async fn drain(&mut self, limit: Duration, stopping: &CancellationToken) {
+        let draining = pin!(timeout(limit, async {
+            while self.read().await {
+                self.buffer.clear();
+            }
+        }));
+        let _ = with_grace_period(stopping, draining).await;
+    }
+
+    /// Reads more data into the buffer. Returns false at the end of the stream or on an error. Cancel safe.
+    pub async fn read(&mut self) -> bool {
+        if self.buffer.capacity() - self.buffer.len() < self.read_bytes / 4 {
+            self.buffer.reserve(self.read_bytes);
+        }
+        let Ok(bytes @ 1..) = self.socket.read_buf(&mut self.buffer).await else { return false };
+        if bytes >= self.read_bytes / 2 {
+            self.read_bytes = BUFFER_BYTES_MAX.min(2 * self.read_bytes);
+        }
+        true
+    }
+}
+
+/// Writes `chunks` to the socket, and sends heartbeats while the connection is idle. During shutdown, a write times out
+/// if the client is not reading.
+pub async fn write(
+    mut socket: WriteHalf<Socket>,
+    mut chunks: mpsc::Receiver<Bytes>,
+    heartbeat_s: Arc<AtomicU16>,
+    stopping: CancellationToken,
+) -> io::Result<()> {
+    let mut batch = Vec::with_capacity(CHUNKS);
+    loop {
+        let idle = match heartbeat_s.load(Ordering::Relaxed) {
+            0 => Duration::MAX,
+            heartbeat_s => Duration::from_secs(heartbeat_s.into()) / 2,
+        };
+        match timeout(idle, chunks.recv_many(&mut batch, CHUNKS)).await {
+            Ok(0) => return socket.shutdown().await,
+            Ok(_) => {}
+            Err(_) => {
+                let mut heartbeat = BytesMut::new();
+                write_heartbeat(&mut heartbeat);
+                batch.push(heartbeat.freeze());
+            }
+        }
+        // Merge small chunks, because copying them is cheaper than making one system call per chunk.
+        if batch.len() > 1 && batch.iter().map(Bytes::len).sum::<usize>() <= BUFFER_BYTES_MAX {
+            let whole = batch.concat().into();
+            batch.clear();
+            batch.push(whole);
+        }
+        let writing = pin!(async {
+            for chunk in batch.drain(..) {
+                socket.write_all(&chunk).await?;
+            }
+            socket.flush().await
+        });
+        with_grace_period(&stopping, writing).await.ok_or(io::ErrorKind::TimedOut)??;
+    }
+}

@@ -1,0 +1,140 @@
+//! Transfers: deliveries that bypass the output buffer because the message is large or memory is low.
+//!
+//! While a transfer is pending, the gateway holds the message's lease but not its content. The content is fetched when
+//! memory becomes available and the client is ready to receive it.
+
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use dwell_client::{Client, Consistency, Delivery, Error, Handle, StoredMessage};
+use dwell_pools::{ALLOWANCE_BYTES, Payload};
+
+use crate::codec::{Delivered, OVERHEAD_BYTES, Reply, write_content};
+use crate::message::outbound;
+
+/// The typical size of the method and header frames of a delivery.
+const FRAMING_BYTES: usize = 256;
+/// The timeout for fetching a message from the nearest replica. After the timeout, the message is fetched from the
+/// leader.
+const REPLICA_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The AMQP method that is sent before the content of a delivered message.
+#[derive(Debug, Clone)]
+pub enum DeliveryMethod {
+    /// `basic.deliver`, with the consumer tag.
+    Deliver(String),
+    /// `basic.get-ok`, with the number of messages left in the queue.
+    Get(u32),
+}
+
+impl DeliveryMethod {
+    /// Builds the `basic.deliver` or `basic.get-ok` method for a delivery.
+    pub fn reply(self, delivered: Delivered) -> Reply {
+        match self {
+            DeliveryMethod::Deliver(consumer) => Reply::Deliver { consumer, delivered },
+            DeliveryMethod::Get(messages) => Reply::Got { delivered, messages },
+        }
+    }
+}
+
+/// Estimates the encoded size of a delivery, in bytes.
+pub fn size_of(delivery: &Delivery) -> usize {
+    delivery.message_bytes() + FRAMING_BYTES
+}
+
+/// The frames of one delivery.
+pub struct Frames {
+    client: Client,
+    handle: Handle,
+    announcement: DeliveryMethod,
+    delivered: Delivered,
+    /// The `x-delivery-count` header, if any.
+    delivery_count: Option<u32>,
+    ready_at_ms: i64,
+    /// The message, if it is small enough to keep in memory until it is sent.
+    kept: Option<StoredMessage>,
+    channel: u16,
+    frame_bytes_max: usize,
+}
+
+impl Frames {
+    /// Prepares `delivery` to be sent on `channel`. The frames are encoded later.
+    pub fn new(
+        client: Client,
+        delivery: &Delivery,
+        delivery_count: Option<u32>,
+        announcement: DeliveryMethod,
+        tag: u64,
+        (channel, frame_bytes_max): (u16, usize),
+    ) -> Frames {
+        let kept = (delivery.omitted_bytes == 0 && size_of(delivery) <= ALLOWANCE_BYTES).then(|| StoredMessage {
+            message: Some(delivery.message.clone()),
+            exchange: delivery.exchange.clone(),
+            routing_key: delivery.routing_key.clone(),
+            deaths: delivery.deaths.clone(),
+            published_at_ms: delivery.published_at_ms,
+            ..StoredMessage::default()
+        });
+        Frames {
+            client,
+            handle: delivery.handle.clone(),
+            announcement,
+            delivered: outbound::delivered(delivery, tag),
+            delivery_count,
+            ready_at_ms: delivery.ready_at_ms,
+            kept,
+            channel,
+            frame_bytes_max: frame_bytes_max.min(ALLOWANCE_BYTES),
+        }
+    }
+
+    async fn fetch(&mut self) -> Result<StoredMessage, Error> {
+        if let Some(kept) = self.kept.take() {
+            return Ok(kept);
+        }
+        // A stale read from any replica is safe, because the content of a message never changes.
+        let replica = self.client.with_consistency(Consistency::Stale);
+        match tokio::time::timeout(REPLICA_TIMEOUT, replica.get_message(&self.handle)).await {
+            Ok(Ok(stored)) => Ok(stored),
+            _ => self.client.get_message(&self.handle).await,
+        }
+    }
+}
+
+impl Payload for Frames {
+    type Error = Error;
+
+    async fn load(&mut self) -> Result<Option<Bytes>, Error> {
+        let stored = match self.fetch().await {
+            Err(Error::NotFound(_)) => return Ok(None),
+            stored => stored?,
+        };
+        let StoredMessage { message, exchange, routing_key, deaths, published_at_ms, .. } = stored;
+        let message = message.unwrap_or_default();
+        let history = outbound::History {
+            deaths: &deaths,
+            delivery_count: self.delivery_count,
+            delayed_ms: self.ready_at_ms - published_at_ms,
+        };
+        let properties = outbound::properties_with(&message, history);
+        let mut frames = BytesMut::new();
+        let delivered = Delivered { exchange, routing_key, ..self.delivered };
+        self.announcement.clone().reply(delivered).write(&mut frames, self.channel);
+        write_content(&mut frames, self.channel, &properties, &message.body, self.frame_bytes_max);
+        Ok(Some(frames.freeze()))
+    }
+
+    /// Returns the length of the next chunk to write. A chunk must end at a frame boundary, because heartbeats and
+    /// frames from other channels may be sent between chunks.
+    fn chunk_len(rest: &[u8]) -> usize {
+        let mut length = 0;
+        while let Some(&[_kind, _, _, size @ ..]) = rest[length..].first_chunk::<7>() {
+            let end = length + u32::from_be_bytes(size) as usize + OVERHEAD_BYTES;
+            if length > 0 && end > ALLOWANCE_BYTES {
+                break;
+            }
+            length = end;
+        }
+        length
+    }
+}

@@ -1,0 +1,273 @@
+//! Conversion of published AMQP content to Dwell messages, including `CC` and `BCC`.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use dwell_client::{HeaderType, Message, PublishMessage};
+
+use super::delay::{Delay, X_DELAY, delay_ms};
+use crate::arguments::reader::{DURATION_MS_MAX, ZERO_TTL};
+use crate::codec::{Properties, Table, TableWriter, Value};
+use crate::connection::Content;
+use crate::error::{Code, Failure};
+use crate::headers::entry_to_header;
+
+/// The Dwell API's limits on the number and total size of headers. Headers beyond these limits are preserved in the raw
+/// AMQP properties, but are not copied to Dwell headers.
+const HEADERS_MAX: usize = 256;
+const HEADERS_BYTES_MAX: usize = 64 * 1024;
+/// The maximum length of a queue or exchange name.
+const NAME_BYTES_MAX: usize = 255;
+
+/// Converts AMQP content published by `user` to a Dwell message.
+///
+/// The AMQP properties are stored verbatim. Properties that have a Dwell equivalent are also copied to the message's
+/// native fields, so that they can be used to route, find and recall the message.
+///
+/// # Errors
+///
+/// Returns `PRECONDITION_FAILED` with the name of the invalid property.
+pub fn message(
+    exchange: &str,
+    routing_key: &str,
+    additional_keys: Vec<String>,
+    content: Content,
+    user: &str,
+    delay_on_any_exchange: bool,
+) -> Result<PublishMessage, Failure> {
+    let properties = &content.properties;
+    if properties.user_id.as_ref().is_some_and(|claimed| claimed != user) {
+        let claimed = String::from_utf8_lossy(properties.user_id.as_deref().unwrap_or_default()).into_owned();
+        let reason = format!("user_id property set to '{claimed}' but authenticated user was '{user}'");
+        return Err(Failure::precondition(reason));
+    }
+    let delay = match &properties.headers {
+        Some(headers) => Delay::requested_by(headers, delay_on_any_exchange)?,
+        None => None,
+    };
+    let publication = publication(routing_key, content, delay)?.exchange(exchange).independent();
+    Ok(publication.additional_routing_keys(additional_keys))
+}
+
+/// Extracts the additional routing keys from the `CC` and `BCC` headers. Also returns the content without its `BCC`
+/// header.
+pub fn additional_keys(mut content: Content) -> Result<(Vec<String>, Content), Failure> {
+    let Some(headers) = &content.properties.headers else { return Ok((Vec::new(), content)) };
+    let named = [CC, BCC].map(|name| (name, headers.get(name)));
+    let mut keys = Vec::new();
+    for (name, value) in &named {
+        match value {
+            None => {}
+            Some(Value::List(items)) => keys.extend(texts(items)),
+            Some(other) => {
+                let reason =
+                    format!("invalid message: {{unacceptable_type_in_header,\"{name}\",{}}}", other.type_name());
+                return Err(Failure::precondition(reason));
+            }
+        }
+    }
+    if let [_, (_, Some(_))] = named {
+        let mut shown = TableWriter::default();
+        headers.entries().filter(|entry| entry.name != BCC).for_each(|entry| shown.entry(&entry));
+        content.properties.headers = Some(shown.finish());
+    }
+    Ok((keys, content))
+}
+
+/// Iterates over the strings in an array. Other items are silently skipped, as in RabbitMQ.
+pub fn texts(items: &[Value]) -> impl Iterator<Item = String> {
+    items.iter().filter_map(Value::as_text)
+}
+
+/// The header that holds additional routing keys. Unlike `BCC`, it is visible to consumers.
+pub const CC: &str = "CC";
+const BCC: &str = "BCC";
+
+/// Converts a message imported from another broker. The original exchange and routing key are preserved, but the
+/// message is published directly to `queue`, because it has already been routed and delayed.
+///
+/// # Errors
+///
+/// Fails if the encoded `properties` are invalid.
+pub fn imported_message(
+    queue: &str,
+    (exchange, routing_key): (&str, &str),
+    properties: Bytes,
+    body: Bytes,
+) -> Result<PublishMessage, Failure> {
+    let malformed = |_| Failure::new(Code::SyntaxError, "the message's properties are malformed");
+    let content = Content { properties: Properties::read(properties).map_err(malformed)?, body };
+    if exchange.is_empty() {
+        return publication(queue, content, None);
+    }
+    Ok(publication(routing_key, content, None)?.exchange(exchange).target_queue(queue))
+}
+
+fn publication(routing_key: &str, content: Content, delay: Option<Delay>) -> Result<PublishMessage, Failure> {
+    let Content { properties, body } = content;
+    let (headers, header_types) =
+        properties.headers.as_ref().map(|headers| native_headers(headers, delay)).unwrap_or_default();
+    let ttl = properties.expiration.as_deref().map(expiration).transpose()?;
+    let mut written = BytesMut::new();
+    properties.write(&mut written);
+    let message = Message {
+        body,
+        headers,
+        header_types,
+        content_type: text(&properties.content_type),
+        correlation_id: text(&properties.correlation_id),
+        reply_to: text(&properties.reply_to),
+        message_id: text(&properties.message_id),
+        priority: properties.priority.unwrap_or_default().into(),
+        properties: written.freeze(),
+    };
+    let publication = PublishMessage::from_proto(message, routing_key);
+    let publication = match delay {
+        Some(delay) => delay.apply_to(publication),
+        None => publication,
+    };
+    Ok(match ttl {
+        Some(Duration::ZERO) => publication.zero_ttl(ZERO_TTL),
+        Some(ttl) => publication.ttl(ttl),
+        None => publication,
+    })
+}
+
+/// Converts a property to a string. Returns an empty string if the property is missing or is not valid UTF-8.
+fn text(bytes: &Option<Bytes>) -> String {
+    bytes.as_deref().and_then(|bytes| std::str::from_utf8(bytes).ok()).unwrap_or_default().to_owned()
+}
+
+/// Converts AMQP headers to two maps: the header values, and the types of the non-text headers. If a name occurs more
+/// than once, the first value is used.
+fn native_headers(headers: &Table, delay: Option<Delay>) -> (BTreeMap<String, String>, BTreeMap<String, i32>) {
+    let (mut texts, mut types, mut bytes) = (BTreeMap::new(), BTreeMap::new(), 0);
+    // Delayed exchanges read this header, so it must never be omitted for lack of space. It is negated if the message
+    // gets this delay regardless of its route, which prevents a second delay.
+    if let Some(delay_ms) = delay_ms(headers, X_DELAY) {
+        let is_pending = delay != Some(Delay::After(delay_ms));
+        let text = if is_pending { delay_ms } else { -delay_ms }.to_string();
+        bytes += X_DELAY.len() + text.len();
+        texts.insert(X_DELAY.to_owned(), text);
+        if !matches!(headers.get(X_DELAY), Some(Value::Text(_))) {
+            types.insert(X_DELAY.to_owned(), HeaderType::Integer.into());
+        }
+    }
+    for entry in headers.entries().take(HEADERS_MAX - texts.len()) {
+        let Some(name) = std::str::from_utf8(&entry.name).ok().filter(|name| !name.is_empty()) else { continue };
+        let Some((kind, text)) = entry_to_header(&entry) else { continue };
+        if bytes + name.len() + text.len() > HEADERS_BYTES_MAX || texts.contains_key(name) {
+            continue;
+        }
+        bytes += name.len() + text.len();
+        texts.insert(name.to_owned(), text);
+        if kind != HeaderType::Text {
+            types.insert(name.to_owned(), kind.into());
+        }
+    }
+    (texts, types)
+}
+
+/// Parses the `expiration` property, a decimal number of milliseconds.
+fn expiration(text: &[u8]) -> Result<Duration, Failure> {
+    let text = String::from_utf8_lossy(text);
+    let digits = text.strip_prefix('+').unwrap_or(&text);
+    let is_number = !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit());
+    match digits.parse::<u64>() {
+        Ok(ms) if is_number && ms <= DURATION_MS_MAX.cast_unsigned() => Ok(Duration::from_millis(ms)),
+        _ => {
+            let reason = format!(
+                "invalid expiration '{text}': must be a whole number of milliseconds between 0 and \
+                 {DURATION_MS_MAX} (10 years)"
+            );
+            Err(Failure::precondition(reason))
+        }
+    }
+}
+
+/// Returns true if `name` is a valid queue or exchange name.
+pub fn is_valid_name(name: &str) -> bool {
+    !name.is_empty() && name.len() <= NAME_BYTES_MAX && !name.chars().any(char::is_control)
+}
+
+/// Returns `content` with its `reply_to` property replaced.
+pub fn with_reply_to(content: Content, reply_to: String) -> Content {
+    let properties = Properties { reply_to: Some(reply_to.into()), ..content.properties };
+    Content { properties, ..content }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::codec::TableWriter;
+
+    fn of(properties: Properties) -> Result<PublishMessage, String> {
+        let content = Content { properties, body: "body".into() };
+        message("x", "k", Vec::new(), content, "ada", false).map_err(|failure| failure.reason)
+    }
+
+    fn headers(write: impl FnOnce(&mut TableWriter)) -> Properties {
+        let mut table = TableWriter::default();
+        write(&mut table);
+        Properties { headers: Some(table.finish()), ..Properties::default() }
+    }
+
+    #[test]
+    fn properties_map_to_native_fields() {
+        let properties = Properties {
+            message_id: Some("m".into()),
+            priority: Some(3),
+            ..headers(|table| {
+                table.text("kind", "order");
+                table.integer("size", 5);
+                table.texts("list", ["a"]);
+            })
+        };
+        let mut written = BytesMut::new();
+        properties.write(&mut written);
+        let message = of(properties).unwrap();
+        let carried = message.message();
+        assert_eq!((&*carried.message_id, carried.priority), ("m", 3));
+        assert_eq!(
+            carried.headers,
+            [("kind", "order"), ("list", r#"["a"]"#), ("size", "5")]
+                .map(|(name, value)| (name.into(), value.into()))
+                .into()
+        );
+        let types = [("list", HeaderType::List), ("size", HeaderType::Integer)];
+        assert_eq!(carried.header_types, types.map(|(name, kind)| (name.into(), kind.into())).into());
+        assert_eq!(carried.properties, written.freeze());
+    }
+
+    #[test]
+    fn expiration_must_be_a_decimal_integer() {
+        let ms = |text: &str| expiration(text.as_bytes()).ok().map(|ttl| ttl.as_millis());
+        assert_eq!(["0", "1", "+5", "007", "315360000000"].map(ms), [0, 1, 5, 7, 315_360_000_000].map(Some));
+        assert!(
+            ["", "abc", "-1", "3000.5", " 5", "5 ", "1e3", "315360000001"].into_iter().all(|text| ms(text).is_none())
+        );
+    }
+
+    #[test]
+    fn cc_and_bcc_are_string_lists_and_bcc_is_removed() {
+        let of = |properties| additional_keys(Content { properties, body: Bytes::new() });
+        let (keys, content) = of(headers(|table| {
+            table.texts("CC", ["a", "b"]);
+            table.texts("BCC", ["c"]);
+            table.text("kind", "order");
+        }))
+        .unwrap();
+        let names: Vec<Bytes> = content.properties.headers.unwrap().entries().map(|entry| entry.name).collect();
+        assert_eq!((keys, names), (["a", "b", "c"].map(str::to_owned).into(), vec![Bytes::from("CC"), "kind".into()]));
+        assert_eq!(of(headers(|table| table.texts("cc", ["a"]))).unwrap().0, Vec::<String>::new());
+        let refused = of(headers(|table| table.text("CC", "a"))).unwrap_err();
+        assert_eq!(refused.reason, "invalid message: {unacceptable_type_in_header,\"CC\",longstr}");
+    }
+
+    #[test]
+    fn user_id_must_match_the_login() {
+        let by = |user: &'static str| of(Properties { user_id: Some(user.into()), ..Properties::default() });
+        assert!(by("ada").is_ok() && by("bob").unwrap_err().contains("'bob'") && by("").is_err());
+    }
+}

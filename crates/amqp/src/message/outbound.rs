@@ -1,0 +1,195 @@
+//! Conversion of Dwell deliveries to AMQP content.
+
+use bytes::Bytes;
+use dwell_client::{Death, Delivery, HeaderType, Message};
+
+use super::deaths;
+use super::delay::{DELAY, X_DELAY, delay_ms};
+use crate::codec::{Delivered, Properties, TableWriter};
+use crate::headers::to_field_value;
+
+/// Returns the `basic.deliver` or `basic.get-ok` fields for `delivery`, using `tag` as the delivery tag.
+pub fn delivered(delivery: &Delivery, tag: u64) -> Delivered {
+    Delivered {
+        tag,
+        redelivered: delivery.delivery_count > 0 || delivery.requeued_count > 0,
+        exchange: delivery.exchange.clone(),
+        routing_key: delivery.routing_key.clone(),
+    }
+}
+
+/// Returns the properties to send with a delivery: the published properties, plus headers that describe the message's
+/// history. `delivery_count` is the value of `x-delivery-count`, if the header is to be set.
+pub fn properties(delivery: &Delivery, delivery_count: Option<u32>) -> Properties {
+    let history = History {
+        deaths: &delivery.deaths,
+        delivery_count,
+        delayed_ms: delivery.ready_at_ms - delivery.published_at_ms,
+    };
+    properties_with(&delivery.message, history)
+}
+
+/// Returns the AMQP properties of `message`, with added headers that describe `history`.
+pub fn properties_with(message: &Message, history: History<'_>) -> Properties {
+    with_history(published_properties(message), message, history)
+}
+
+/// Information about a message's earlier deliveries, its delay and any dead-lettering. Consumers receive it as message
+/// headers.
+pub struct History<'a> {
+    /// The dead-letter history, newest first.
+    pub deaths: &'a [Death],
+    /// The value of the `x-delivery-count` header, if any.
+    pub delivery_count: Option<u32>,
+    /// The time between publishing the message and its becoming ready.
+    pub delayed_ms: i64,
+}
+
+/// Returns the original AMQP properties if the message was published over AMQP. Otherwise, builds the properties from
+/// the message's native fields.
+fn published_properties(message: &Message) -> Properties {
+    if !message.properties.is_empty()
+        && let Ok(properties) = Properties::read(message.properties.clone())
+    {
+        return properties;
+    }
+    let text = |text: &str| (!text.is_empty()).then(|| Bytes::copy_from_slice(text.as_bytes()));
+    let headers = (!message.headers.is_empty()).then(|| {
+        let mut table = TableWriter::default();
+        for (name, text) in &message.headers {
+            let kind = message.header_types.get(name).and_then(|kind| HeaderType::try_from(*kind).ok());
+            table.value(name, &to_field_value(kind.unwrap_or_default(), text));
+        }
+        table.finish()
+    });
+    Properties {
+        content_type: text(&message.content_type),
+        headers,
+        delivery_mode: Some(2),
+        priority: u8::try_from(message.priority).ok(),
+        correlation_id: text(&message.correlation_id),
+        reply_to: text(&message.reply_to),
+        message_id: text(&message.message_id),
+        ..Properties::default()
+    }
+}
+
+fn with_history(properties: Properties, message: &Message, history: History<'_>) -> Properties {
+    if properties.headers.is_none() && history.deaths.is_empty() && history.delivery_count.is_none() {
+        return properties;
+    }
+    let (headers, mut added) = (properties.headers.clone().unwrap_or_default(), TableWriter::default());
+    // An elapsed delay is negated, so that a consumer can republish the headers without delaying the message again.
+    // The stored copy of `x-delay` shows whether it has elapsed, unless Dwell 0.1.0 released the message.
+    let has_elapsed = |delay_ms: &i64| {
+        message.headers.get(X_DELAY).is_some_and(|stored| stored.starts_with('-'))
+            || history.delayed_ms >= *delay_ms && history.delivery_count.is_none_or(|count| count == 0)
+    };
+    if let Some(delay_ms) = delay_ms(&headers, X_DELAY).filter(has_elapsed) {
+        added.integer(X_DELAY, -delay_ms);
+    }
+    if let Some(delay_ms) = delay_ms(&headers, DELAY) {
+        added.integer(DELAY, -delay_ms);
+    }
+    if let Some(count) = history.delivery_count {
+        added.integer("x-delivery-count", count.into());
+    }
+    if !history.deaths.is_empty() {
+        deaths::write(&mut added, history.deaths, message, &properties);
+    }
+    let added: Vec<_> = added.finish().entries().collect();
+    if added.is_empty() {
+        return properties;
+    }
+    let mut table = TableWriter::default();
+    let kept = headers.entries().filter(|entry| added.iter().all(|new| new.name != entry.name));
+    kept.for_each(|entry| table.entry(&entry));
+    added.iter().for_each(|entry| table.entry(entry));
+    let expiration = properties.expiration.filter(|_| history.deaths.is_empty());
+    Properties { headers: Some(table.finish()), expiration, ..properties }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::BytesMut;
+    use dwell_client::DeathReason;
+
+    use super::*;
+    use crate::codec::Value;
+    use crate::message::inbound::CC;
+
+    const UNTOUCHED: History<'static> = History { deaths: &[], delivery_count: None, delayed_ms: 0 };
+
+    fn carried(properties: &Properties) -> Message {
+        let mut bytes = BytesMut::new();
+        properties.write(&mut bytes);
+        Message { properties: bytes.freeze(), ..Message::default() }
+    }
+
+    fn with_headers(write: impl FnOnce(&mut TableWriter)) -> Properties {
+        let mut table = TableWriter::default();
+        write(&mut table);
+        Properties { headers: Some(table.finish()), expiration: Some("700".into()), ..Properties::default() }
+    }
+
+    #[test]
+    fn published_properties_are_preserved() {
+        let sent = with_headers(|table| table.integer("a", 1));
+        let message = carried(&sent);
+        assert_eq!(with_history(published_properties(&message), &message, UNTOUCHED), sent);
+    }
+
+    #[test]
+    fn untyped_api_headers_become_strings() {
+        let headers = [("kind".to_owned(), "order".to_owned())].into();
+        let message = Message { headers, message_id: "m".into(), priority: 7, ..Message::default() };
+        let properties = published_properties(&message);
+        assert_eq!((properties.message_id.as_deref(), properties.priority), (Some(&b"m"[..]), Some(7)));
+        assert_eq!(properties.headers.unwrap().get("kind"), Some(Value::Text("order".into())));
+        assert_eq!(published_properties(&Message::default()).headers, None);
+    }
+
+    #[test]
+    fn dead_letters_carry_rabbitmq_death_headers() {
+        let death = Death {
+            queue: "parked".into(),
+            reason: DeathReason::Expired.into(),
+            routing_key: "parked".into(),
+            count: 2,
+            had_additional_keys: true,
+            first_at_ms: 5_900,
+            ..Death::default()
+        };
+        let mut message = carried(&with_headers(|table| {
+            table.text("x-death", "forged");
+            table.text("kept", "yes");
+            table.texts(CC, ["copies"]);
+        }));
+        message.headers.insert("x-first-death-queue".into(), "parked".into());
+        message.headers.insert("x-first-death-reason".into(), "expired".into());
+        message.headers.insert("x-last-death-reason".into(), "overflow".into());
+        let history = History { deaths: &[death], ..UNTOUCHED };
+        let properties = with_history(published_properties(&message), &message, history);
+        let headers = properties.headers.unwrap();
+        assert_eq!(properties.expiration, None);
+        assert_eq!(headers.get("kept"), Some(Value::Text("yes".into())));
+        assert_eq!(headers.get("x-first-death-queue"), Some(Value::Text("parked".into())));
+        assert_eq!(headers.get("x-last-death-reason"), Some(Value::Text("maxlen".into())));
+        let Some(Value::List(deaths)) = headers.get("x-death") else { panic!("{headers:?}") };
+        let [Value::Table(death)] = &deaths[..] else { panic!("{deaths:?}") };
+        assert_eq!(death.get("original-expiration"), Some(Value::Text("700".into())));
+        let keys = ["parked", "copies"].map(|key| Value::Text(key.into()));
+        assert_eq!(death.get("routing-keys"), Some(Value::List(keys.into())));
+        assert_eq!((death.get("count"), death.get("time")), (Some(Value::Integer(2)), Some(Value::Timestamp(5))));
+    }
+
+    #[test]
+    fn x_delay_is_negated_once_it_has_elapsed() {
+        for (stored, delayed_ms, expected) in [("500", 0, 500), ("-500", 0, -500), ("500", 500, -500)] {
+            let mut message = carried(&with_headers(|table| table.integer(X_DELAY, 500)));
+            message.headers.insert(X_DELAY.into(), stored.into());
+            let properties = properties_with(&message, History { delayed_ms, ..UNTOUCHED });
+            assert_eq!(properties.headers.unwrap().get(X_DELAY), Some(Value::Integer(expected)));
+        }
+    }
+}

@@ -1,0 +1,277 @@
+//! Authentication and authorization.
+//!
+//! - A [`Login`] authenticates a call on the node that the client connected to. The login is revoked when the user's
+//!   account is modified.
+//! - A [`Caller`] checks each request against the table in [`requirements`], on the node that executes the request.
+//! - [`UserDirectory`] caches this node's copy of the users.
+//! - [`Patterns`] caches the compiled permission patterns.
+
+mod audit;
+mod caller;
+mod directory;
+mod login;
+mod metrics;
+mod requirements;
+mod password;
+mod patterns;
+mod login_throttle;
+mod permissions;
+mod token;
+mod hashing_limiter;
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::{Arc, Weak};
+use std::time::{Duration, SystemTime};
+
+use dwell_consensus::group::Group;
+use dwell_proto::DEFAULT_NAMESPACE;
+use dwell_transport::{CertificateName, Remote};
+use http::HeaderMap;
+use http::header::AUTHORIZATION;
+use tokio::sync::{Notify, watch};
+use tonic::Status;
+
+pub use self::caller::Caller;
+pub use self::hashing_limiter::PasswordError;
+pub use self::login::Login;
+pub use self::metrics::AccessMetrics;
+pub use self::password::{RabbitMqHash, Secret, hash};
+pub use self::patterns::compile;
+pub use self::requirements::Requirement;
+pub use self::token::{KeysError, TokenSettings, Tokens};
+
+use self::audit::Audit;
+use self::directory::{User, UserDirectory};
+use self::login_throttle::LoginThrottle;
+use self::password::{Credentials, Passwords};
+use self::patterns::Patterns;
+use self::permissions::Permissions;
+use self::requirements::shown;
+use self::token::KeyInUse;
+use crate::admission::principal::{Principal, address_of};
+
+/// How often to check the JWKS file for changes.
+const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
+/// The timeout for catching up with the Raft log when this node needs an up-to-date list of users.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A handle that enforces access control for one namespace. Cheap to clone.
+#[derive(Clone)]
+pub struct Access {
+    /// The namespace whose permissions apply.
+    namespace: Arc<str>,
+    /// The authentication state, or `None` if authentication is disabled and every request is allowed.
+    guard: Option<Arc<Guard>>,
+}
+
+/// The state needed to authenticate and authorize users.
+struct Guard {
+    directory: UserDirectory,
+    patterns: Patterns,
+    passwords: Passwords,
+    login_throttle: LoginThrottle,
+    audit: Audit,
+    /// The token verifier, or `None` if tokens are not accepted.
+    tokens: Option<Tokens>,
+    metrics: AccessMetrics,
+    /// The system Raft group, which stores the user accounts.
+    group: Group,
+}
+
+/// The authenticated identity of a caller.
+struct Identified {
+    user: Arc<User>,
+    /// The expiry time of the token or certificate, if one was used.
+    until: Option<SystemTime>,
+    /// The key that verified the token, if one was used.
+    key: Option<KeyInUse>,
+}
+
+impl Access {
+    /// Creates an `Access` that has authentication disabled and allows every request.
+    pub fn off() -> Access {
+        Access { namespace: DEFAULT_NAMESPACE.into(), guard: None }
+    }
+
+    /// Creates an instance with authentication enabled. The caller must send a notification on `changed` whenever a
+    /// user may have been added, modified or removed.
+    pub async fn on(tokens: Option<Tokens>, metrics: AccessMetrics, group: Group, changed: Arc<Notify>) -> Access {
+        let (directory, passwords) = (UserDirectory::default(), Passwords::new(metrics.verified.clone()));
+        let (patterns, login_throttle, audit) = Default::default();
+        let guard = Arc::new(Guard { directory, patterns, passwords, login_throttle, audit, tokens, metrics, group });
+        guard.directory.refresh(&guard.group).await;
+        tokio::spawn(follow(Arc::downgrade(&guard), changed));
+        if guard.tokens.is_some() {
+            tokio::spawn(reload_keys(Arc::downgrade(&guard)));
+        }
+        Access { guard: Some(guard), ..Access::off() }
+    }
+
+    /// Returns whether calls are authenticated.
+    pub fn is_on(&self) -> bool {
+        self.guard.is_some()
+    }
+
+    /// Returns a handle that checks permissions in `namespace`. Both handles share the same users.
+    pub fn within(&self, namespace: &str) -> Access {
+        Access { namespace: namespace.into(), guard: self.guard.clone() }
+    }
+
+    /// Returns whether `user` exists and meets a requirement. Always true if authentication is disabled.
+    pub fn allows(&self, user: &str, need: &Requirement<'_>) -> bool {
+        let Some(guard) = &self.guard else { return true };
+        let Some(user) = guard.directory.find(user) else { return false };
+        Permissions::new(&user.record, &self.namespace, &guard.patterns).allow(need)
+    }
+
+    /// Returns the non-empty write patterns in this namespace by user name, or `None` if authentication is disabled.
+    pub fn write_patterns(&self) -> Option<BTreeMap<String, String>> {
+        let guard = self.guard.as_ref()?;
+        let users = guard.directory.all();
+        let patterns = users.iter().filter_map(|(name, user)| {
+            let pattern = Permissions::new(&user.record, &self.namespace, &guard.patterns).write_pattern()?;
+            Some((name.clone(), pattern.to_owned()))
+        });
+        Some(patterns.collect())
+    }
+
+    /// Subscribes to changes in this node's user cache. Returns `None` if authentication is disabled.
+    pub fn changes(&self) -> Option<watch::Receiver<()>> {
+        self.guard.as_ref().map(|guard| guard.directory.changes())
+    }
+
+    /// Refreshes the user cache and returns whether it is up to date. This requires that the node is in contact with
+    /// the system Raft group's leader and has applied all entries that the leader has committed.
+    pub async fn catch_up(&self) -> bool {
+        let Some(guard) = &self.guard else { return true };
+        let has_leader_contact = guard.group.health().has_leader_contact().await;
+        let known = guard.group.status().committed_index;
+        let applied =
+            guard.group.raft().wait(Some(CATCH_UP_TIMEOUT)).applied_index_at_least(Some(known), "users").await;
+        guard.directory.refresh(&guard.group).await;
+        has_leader_contact && applied.is_ok() && !guard.directory.is_empty()
+    }
+
+    /// Refreshes the user cache immediately, so that a caller that just changed a user sees the change.
+    pub async fn refresh(&self) {
+        if let Some(guard) = &self.guard {
+            guard.directory.refresh(&guard.group).await;
+        }
+    }
+}
+
+/// Refreshes the user cache whenever the users may have changed.
+async fn follow(guard: Weak<Guard>, changed: Arc<Notify>) {
+    loop {
+        changed.notified().await;
+        let Some(guard) = guard.upgrade() else { return };
+        guard.directory.refresh(&guard.group).await;
+    }
+}
+
+/// Reloads the JWKS file periodically. A recurring error is logged only once.
+async fn reload_keys(guard: Weak<Guard>) {
+    let mut last_problem = None;
+    loop {
+        tokio::time::sleep(RELOAD_INTERVAL).await;
+        let Some(guard) = guard.upgrade() else { return };
+        let Some(tokens) = &guard.tokens else { return };
+        let problem = match tokens.reload() {
+            Ok(false) => None,
+            Ok(true) => {
+                tracing::info!("reloaded the JWKS file");
+                guard.metrics.key_reloads.with_label_values(&["done"]).inc();
+                None
+            }
+            Err(error) => Some(error.to_string()),
+        };
+        if let Some(error) = problem.as_ref().filter(|_| problem != last_problem) {
+            tracing::error!(error, "failed to reload the JWKS file; the previous keys remain in use");
+            guard.metrics.key_reloads.with_label_values(&["failed"]).inc();
+        }
+        last_problem = problem;
+    }
+}
+
+impl Guard {
+    /// Authenticates a call, and records the outcome in the metrics and the login throttle.
+    async fn authenticate(&self, headers: &HeaderMap, remote: &Remote) -> Result<Identified, Status> {
+        let address = address_of(Some(remote));
+        let outcome = self.identify(headers, remote, address).await;
+        let label = match &outcome {
+            Ok(_) => "accepted",
+            Err(status) if status.code() == tonic::Code::Unauthenticated => {
+                let name = match headers.get(AUTHORIZATION).and_then(Credentials::parse) {
+                    Some(Credentials::Password { user, .. }) => user,
+                    Some(Credentials::Token(_)) | None => String::new(),
+                };
+                self.login_throttle.record(address, shown(&name), self.directory.find(&name).is_some());
+                "refused"
+            }
+            Err(_) => "not_decided",
+        };
+        self.metrics.authentications.with_label_values(&[label]).inc();
+        outcome
+    }
+
+    /// Verifies a call's credentials. The `authorization` header takes precedence over the client certificate, because
+    /// the certificate may belong to a proxy.
+    async fn identify(&self, headers: &HeaderMap, remote: &Remote, address: IpAddr) -> Result<Identified, Status> {
+        if self.directory.is_empty() {
+            return Err(crate::status::unavailable("this node has not loaded any users yet"));
+        }
+        let by_name = |name: &str| self.directory.find(name);
+        match (headers.get(AUTHORIZATION).map(Credentials::parse), &remote.certificate) {
+            (Some(Some(Credentials::Password { user, password })), _) => {
+                self.by_password(&user, password, address).await
+            }
+            (Some(Some(Credentials::Token(token))), _) => self.by_token(&token),
+            (Some(None), _) => {
+                Err(unauthenticated("the `authorization` header must contain `Basic` or `Bearer` credentials"))
+            }
+            (None, Some(CertificateName { name, until })) => match by_name(name) {
+                Some(_) if *until < SystemTime::now() => {
+                    Err(unauthenticated("the client certificate has expired; reconnect with a valid one"))
+                }
+                Some(user) if !user.allows_method(|auth_methods| auth_methods.certificate) => {
+                    Err(unauthenticated(format!("user `{name}` is not allowed to authenticate with a certificate")))
+                }
+                Some(user) => Ok(Identified { user, until: Some(*until), key: None }),
+                None => Err(unauthenticated(format!("user `{name}` (the certificate's common name) does not exist"))),
+            },
+            (None, None) => Err(unauthenticated(
+                "authentication required: provide a user name and password, a token, or a client certificate",
+            )),
+        }
+    }
+
+    async fn by_password(&self, name: &str, password: String, address: IpAddr) -> Result<Identified, Status> {
+        let user = self.directory.find(name);
+        let pause = self.login_throttle.pause(address, shown(name));
+        let verified = self.passwords.verify(user.as_deref(), password, Principal::Address(address), pause).await;
+        let user = user
+            .filter(|user| matches!(verified, Ok(true)) && user.allows_method(|auth_methods| auth_methods.password));
+        verified.map_err(|error| Status::new(error.code(), error.to_string()))?;
+        let user = user.ok_or_else(|| unauthenticated("invalid user name or password"))?;
+        self.login_throttle.reset(address, shown(name));
+        Ok(Identified { user, until: None, key: None })
+    }
+
+    fn by_token(&self, token: &str) -> Result<Identified, Status> {
+        let tokens =
+            self.tokens.as_ref().ok_or_else(|| unauthenticated("token authentication is not enabled on this node"))?;
+        let proven = tokens.verify(token).map_err(|error| unauthenticated(error.to_string()))?;
+        let user = self.directory.find(&proven.user);
+        let user = user
+            .ok_or_else(|| unauthenticated(format!("user `{}` (the token's subject) does not exist", proven.user)))?;
+        if !user.allows_method(|auth_methods| auth_methods.token) {
+            return Err(unauthenticated(format!("user `{}` is not allowed to authenticate with a token", proven.user)));
+        }
+        Ok(Identified { user, until: Some(proven.expires_at), key: Some(proven.key) })
+    }
+}
+
+fn unauthenticated(problem: impl Into<String>) -> Status {
+    Status::unauthenticated(problem)
+}

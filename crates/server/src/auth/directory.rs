@@ -1,0 +1,115 @@
+//! A local cache of the replicated user records.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use dwell_consensus::group::{Consistency, Group};
+use dwell_machine::limits::USERS_MAX;
+use dwell_machine::{AuthMethods, UserRecord};
+use tokio::sync::{Mutex, watch};
+
+/// A cached user.
+#[derive(Debug)]
+pub struct User {
+    pub record: UserRecord,
+}
+
+impl User {
+    /// Returns whether the user may log in with a given authentication method. `way` must return the field of
+    /// `AuthMethods` that corresponds to that method.
+    pub fn allows_method(&self, way: impl Fn(&AuthMethods) -> bool) -> bool {
+        self.record.auth_methods.as_ref().is_none_or(way)
+    }
+}
+
+type Users = BTreeMap<String, Arc<User>>;
+
+/// This node's cache of the users.
+#[derive(Default)]
+pub struct UserDirectory {
+    users: watch::Sender<Arc<Users>>,
+    changes: watch::Sender<()>,
+    /// A lock that allows only one refresh at a time, so that older data cannot overwrite newer data.
+    refreshing: Mutex<()>,
+}
+
+impl UserDirectory {
+    /// Reloads the users from the local state machine.
+    pub async fn refresh(&self, group: &Group) {
+        let _refreshing = self.refreshing.lock().await;
+        let records = match group.read(Consistency::Stale, |machine| machine.users(None, USERS_MAX)).await {
+            Ok(records) => records,
+            Err(error) => return tracing::warn!(%error, "failed to load user accounts"),
+        };
+        let known = self.users.borrow().clone();
+        let users: Users = records
+            .into_iter()
+            .map(|record| match known.get(&record.name) {
+                Some(user) if user.record == record => (record.name, user.clone()),
+                _ => (record.name.clone(), Arc::new(User { record })),
+            })
+            .collect();
+        let is_same = users.len() == known.len() && users.values().zip(known.values()).all(|(a, b)| Arc::ptr_eq(a, b));
+        if !is_same {
+            self.users.send_replace(Arc::new(users));
+            self.changes.send_replace(());
+        }
+    }
+
+    /// Subscribes to changes to the user cache.
+    pub fn changes(&self) -> watch::Receiver<()> {
+        self.changes.subscribe()
+    }
+
+    /// Looks up a user by name.
+    pub fn find(&self, name: &str) -> Option<Arc<User>> {
+        self.users.borrow().get(name).cloned()
+    }
+
+    /// Returns all users, by name.
+    pub fn all(&self) -> Arc<Users> {
+        self.users.borrow().clone()
+    }
+
+    /// Returns whether the cache contains no users.
+    pub fn is_empty(&self) -> bool {
+        self.users.borrow().is_empty()
+    }
+
+    /// Returns how the user's account has changed since `user` was fetched, or `None` if it has not changed.
+    pub fn change_of(&self, user: &Arc<User>) -> Option<Revocation> {
+        match self.users.borrow().get(&user.record.name) {
+            // Compare pointers first, because comparing records with many permissions is slow.
+            Some(now) if Arc::ptr_eq(now, user) || now.record == user.record => None,
+            Some(now) if is_same_login(&now.record, &user.record) => Some(Revocation::Permission),
+            _ => Some(Revocation::Login),
+        }
+    }
+
+    /// Waits until the user is modified or removed. `user` is the record to compare against.
+    pub async fn changed(&self, user: &Arc<User>) -> Revocation {
+        let mut changes = self.changes();
+        loop {
+            if let Some(changed) = self.change_of(user) {
+                return changed;
+            }
+            // Cannot fail: `self` owns the sender.
+            let _ = changes.changed().await;
+        }
+    }
+}
+
+fn is_same_login(one: &UserRecord, other: &UserRecord) -> bool {
+    one.created_at_ms == other.created_at_ms && one.passwords == other.passwords
+}
+
+/// The reason why a login is no longer valid.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Revocation {
+    /// The user's permissions changed.
+    Permission,
+    /// The user was removed, or the password changed.
+    Login,
+    /// The user is unchanged, but the token or certificate is no longer valid.
+    Expired,
+}

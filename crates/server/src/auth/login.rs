@@ -1,0 +1,120 @@
+//! Authenticates calls, and detects when a login is no longer valid.
+
+use std::sync::{Arc, Once};
+use std::time::SystemTime;
+
+use dwell_consensus::cluster::catalog_lease::{LeaseGuard, LeaseHolder, NoLease};
+use dwell_proto::metadata;
+use dwell_transport::Remote;
+use futures::future::OptionFuture;
+use http::header::AUTHORIZATION;
+use http::{HeaderValue, Request};
+use tonic::Status;
+
+use super::directory::Revocation;
+use super::token::KeyInUse;
+use super::{Access, Guard, Identified};
+use crate::admission::principal::set_address_header;
+use crate::status::unavailable;
+
+/// Replaces a call's credentials with the user name and client address, so that passwords are never forwarded.
+fn set_caller_header(request: &mut Request<()>, user: &str) -> Result<(), Status> {
+    request.headers_mut().remove(AUTHORIZATION);
+    let user = HeaderValue::from_str(user)
+        .map_err(|_| Status::unauthenticated("the user name is not a valid header value"))?;
+    request.headers_mut().insert(metadata::CALLER, user);
+    set_address_header(request);
+    Ok(())
+}
+
+fn no_lease(error: NoLease) -> Status {
+    unavailable(error.to_string())
+}
+
+fn status_of(changed: Revocation) -> Status {
+    match changed {
+        Revocation::Login => Status::unauthenticated("credentials revoked: user removed or password changed"),
+        // Return UNAVAILABLE to make the client retry. The retry is rejected unless the client has renewed its token.
+        Revocation::Expired => unavailable("the token or certificate is no longer valid; retry with a new one"),
+        // Let the client retry. If the user has lost a required permission, the retry fails with a permission error.
+        Revocation::Permission => unavailable("the user's permissions have changed; retry the call"),
+    }
+}
+
+/// Waits until the user account is modified, the credential expires, or the token's signing key is removed.
+async fn end_of(
+    changed: impl Future<Output = Revocation>,
+    until: Option<SystemTime>,
+    key: Option<KeyInUse>,
+) -> Revocation {
+    let left = until.map(|until| until.duration_since(SystemTime::now()).unwrap_or_default());
+    tokio::select! {
+        changed = changed => changed,
+        Some(()) = OptionFuture::from(left.map(tokio::time::sleep)) => Revocation::Expired,
+        Some(()) = OptionFuture::from(key.map(KeyInUse::removed)) => Revocation::Expired,
+    }
+}
+
+/// The authentication state of one RPC. The login is revoked if the user is modified or the credential expires. It is
+/// also revoked if this node's catalog lease expires, because the user cache may then be stale.
+pub struct Login {
+    guard: Arc<Guard>,
+    identified: Identified,
+    /// The catalog lease, which guarantees that this node's user list is up to date. `None` for diagnostic calls, which
+    /// need no lease.
+    lease: Option<LeaseGuard>,
+    counted: Once,
+}
+
+impl Login {
+    /// Authenticates a call, and replaces its credentials with the user's name. Returns `None` if authentication is off.
+    pub async fn verify(
+        access: &Access,
+        lease: Option<&LeaseHolder>,
+        request: &mut Request<()>,
+    ) -> Result<Option<Login>, Status> {
+        let Some(guard) = access.guard.clone() else { return Ok(None) };
+        let lease = OptionFuture::from(lease.map(LeaseHolder::acquire)).await.transpose().map_err(no_lease)?;
+        let remote = request.extensions().get::<Remote>().cloned().unwrap_or_default();
+        let identified = guard.authenticate(request.headers(), &remote).await?;
+        set_caller_header(request, &identified.user.record.name)?;
+        Ok(Some(Login { guard, identified, lease, counted: Once::new() }))
+    }
+
+    fn end(&self, changed: Revocation) -> Status {
+        self.counted.call_once(|| self.guard.metrics.ended.inc());
+        status_of(changed)
+    }
+
+    /// Returns an error if the login has been revoked.
+    pub fn check(&self) -> Result<(), Status> {
+        self.lease.as_ref().map(LeaseGuard::check).transpose().map_err(no_lease)?;
+        let Identified { user, until, key } = &self.identified;
+        let has_expired =
+            until.is_some_and(|until| until <= SystemTime::now()) || key.as_ref().is_some_and(KeyInUse::is_removed);
+        let changed = self.guard.directory.change_of(user).or(has_expired.then_some(Revocation::Expired));
+        changed.map_or(Ok(()), |changed| Err(self.end(changed)))
+    }
+
+    /// Waits until the login is revoked.
+    pub async fn revoked(&self) -> Status {
+        let Identified { user, until, key } = &self.identified;
+        tokio::select! {
+            biased;
+            changed = end_of(self.guard.directory.changed(user), *until, key.clone()) => self.end(changed),
+            Some(lapsed) = OptionFuture::from(self.lease.as_ref().map(LeaseGuard::lapsed)) => no_lease(lapsed),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_call_ends_when_its_token_expires() {
+        let past = SystemTime::now().checked_sub(std::time::Duration::from_secs(1));
+        assert_eq!(end_of(std::future::pending(), past, None).await, Revocation::Expired);
+        assert_eq!(end_of(std::future::ready(Revocation::Login), None, None).await, Revocation::Login);
+    }
+}

@@ -1,0 +1,58 @@
+//! Authentication and authorization metrics.
+
+use dwell_metrics::RegistryExt as _;
+use prometheus::{IntCounter, IntCounterVec, IntGauge, Registry};
+
+use super::hashing_limiter;
+
+/// The authentication and authorization metrics. Cheap to clone.
+#[derive(Clone)]
+pub struct AccessMetrics {
+    /// Authentication attempts, by outcome.
+    pub authentications: IntCounterVec,
+    /// Reloads of the JWKS file, by outcome.
+    pub key_reloads: IntCounterVec,
+    /// Requests denied because of a missing permission.
+    pub denied: IntCounter,
+    /// Calls terminated because their login was revoked.
+    pub ended: IntCounter,
+    /// The number of cached password verifications.
+    pub verified: IntGauge,
+}
+
+impl AccessMetrics {
+    /// Creates and registers the metrics.
+    pub fn register(registry: &Registry) -> Result<AccessMetrics, prometheus::Error> {
+        let help = "Calls waiting for a password to be hashed, which takes about 20 ms each. At most 256 calls can \
+            wait; further calls are rejected.";
+        registry.gauge_fn("dwell_password_verifications_waiting", help, || hashing_limiter::waiting() as f64)?;
+        Ok(AccessMetrics {
+            authentications: registry.counter_by(
+                "dwell_authentications_total",
+                "Authentication attempts by this node's clients, by outcome: `accepted`, `refused` or `not_decided` \
+                 (too many passwords to verify, or no users loaded yet). Counted only if `authentication` is enabled.",
+                "outcome",
+                &["accepted", "refused", "not_decided"],
+            )?,
+            key_reloads: registry.counter_by(
+                "dwell_token_key_reloads_total",
+                "Reloads of a changed JWKS file, by outcome: `done` or `failed` (the previous keys remain in use).",
+                "outcome",
+                &["done", "failed"],
+            )?,
+            denied: registry.counter(
+                "dwell_permission_denied_total",
+                "Requests denied because the user lacks a permission, counted on the node that handled the request.",
+            )?,
+            ended: registry.counter(
+                "dwell_revoked_calls_total",
+                "Calls and streams terminated because their user was removed or changed, or because their token or \
+                 certificate was no longer valid.",
+            )?,
+            verified: registry.gauge(
+                "dwell_verified_logins",
+                "Recently verified logins, cached so that their passwords are not hashed again. At most 10,000.",
+            )?,
+        })
+    }
+}

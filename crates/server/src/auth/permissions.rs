@@ -1,0 +1,141 @@
+//! Evaluates a user's permissions in one namespace.
+
+use std::cell::OnceCell;
+
+use dwell_broker::reserved_names::is_reply_queue_of;
+use dwell_machine::{DEFAULT_EXCHANGE_ALIAS, Permission, UserRecord};
+use dwell_proto::DEFAULT_NAMESPACE;
+
+use super::patterns::{Pattern, Patterns};
+use super::requirements::Requirement;
+
+/// A user's permissions in one namespace. Compiled patterns are cached for the duration of a request.
+pub struct Permissions<'a> {
+    user: &'a str,
+    is_administrator: bool,
+    is_in_default: bool,
+    /// The permission granted to the user in this namespace, if any.
+    permission: Option<&'a Permission>,
+    patterns: &'a Patterns,
+    configure: OnceCell<Pattern>,
+    write: OnceCell<Pattern>,
+    read: OnceCell<Pattern>,
+    recall: OnceCell<Pattern>,
+}
+
+impl<'a> Permissions<'a> {
+    /// Looks up the permissions of `user` in `namespace`.
+    pub fn new(user: &'a UserRecord, namespace: &str, patterns: &'a Patterns) -> Permissions<'a> {
+        let is_in_default = namespace == DEFAULT_NAMESPACE;
+        let permission = if is_in_default { Some(&user.permission) } else { user.namespaces.get(namespace) };
+        let (configure, write, read, recall) = Default::default();
+        Permissions {
+            user: &user.name,
+            is_administrator: user.administrator,
+            is_in_default,
+            permission,
+            patterns,
+            configure,
+            write,
+            read,
+            recall,
+        }
+    }
+
+    /// Returns the user's write pattern, or `None` if the user may not write to anything.
+    pub fn write_pattern(&self) -> Option<&'a str> {
+        self.permission.map(|given| given.write.as_str()).filter(|pattern| !pattern.is_empty())
+    }
+
+    /// Returns whether the user has the required permission.
+    pub fn allow(&self, need: &Requirement<'_>) -> bool {
+        let (compiled, text, name) = match (need, self.permission) {
+            (Requirement::User, _) => return true,
+            (Requirement::Administrator(_), _) => return self.is_administrator,
+            (Requirement::Admitted, given) => {
+                return self.is_in_default || self.is_administrator || given.is_some_and(is_any);
+            }
+            (_, None) => return false,
+            (Requirement::AnyPermission, Some(given)) => return is_any(given),
+            (Requirement::Enqueue(name), _) => {
+                return self.allow(&Requirement::Write(name))
+                    || self.allow(&Requirement::Write(DEFAULT_EXCHANGE_ALIAS));
+            }
+            (Requirement::Purge(name), _) => {
+                return self.allow(&Requirement::Read(name)) || self.allow(&Requirement::Recall(name));
+            }
+            // A reply queue is private to its user, regardless of patterns.
+            (Requirement::DeclareReplyQueue(name) | Requirement::Read(name), Some(given))
+                if is_reply_queue_of(self.user, name) == Some(true) =>
+            {
+                return is_any(given);
+            }
+            (Requirement::Configure(name) | Requirement::Read(name) | Requirement::Recall(name), _)
+                if !self.is_administrator && is_reply_queue_of(self.user, name) == Some(false) =>
+            {
+                return false;
+            }
+            (Requirement::DeclareReplyQueue(name), _) => return self.allow(&Requirement::Configure(name)),
+            (Requirement::Configure(name), Some(given)) => (&self.configure, &given.configure, name),
+            (Requirement::Write(name), Some(given)) => (&self.write, &given.write, name),
+            (Requirement::Read(name), Some(given)) => (&self.read, &given.read, name),
+            (Requirement::Recall(name), Some(given)) => {
+                (&self.recall, given.recall.as_ref().unwrap_or(&given.write), name)
+            }
+        };
+        compiled.get_or_init(|| self.patterns.get(text)).as_ref().is_some_and(|pattern| pattern.is_match(name))
+    }
+}
+
+fn is_any(Permission { configure, write, read, recall }: &Permission) -> bool {
+    [configure, write, read].into_iter().chain(recall).any(|pattern| !pattern.is_empty())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn may(user: &UserRecord, namespace: &str, need: Requirement<'_>) -> bool {
+        Permissions::new(user, namespace, &Patterns::default()).allow(&need)
+    }
+
+    fn writing(pattern: &str) -> Permission {
+        Permission { write: pattern.into(), ..Permission::default() }
+    }
+
+    #[test]
+    fn the_administrator_role_grants_no_queue_permissions() {
+        let user = UserRecord { administrator: true, permission: writing("w"), ..UserRecord::default() };
+        let may = |need| may(&user, "default", need);
+        assert!(may(Requirement::Administrator("")) && may(Requirement::User) && may(Requirement::Write("w")));
+        assert!(!may(Requirement::Write("v")) && !may(Requirement::Read("w")) && !may(Requirement::Configure("w")));
+    }
+
+    #[test]
+    fn recall_permission_defaults_to_write_permission() {
+        let mut user = UserRecord { permission: writing("w"), ..UserRecord::default() };
+        assert!(may(&user, "default", Requirement::Recall("w")));
+        user.permission.recall = Some("r".into());
+        assert!(may(&user, "default", Requirement::Recall("r")) && !may(&user, "default", Requirement::Recall("w")));
+    }
+
+    #[test]
+    fn namespace_access_requires_a_permission_in_it() {
+        let namespaces = [("shop".to_owned(), writing("orders")), ("mail".to_owned(), writing(""))].into();
+        let mut user = UserRecord { namespaces, ..UserRecord::default() };
+        let admitted =
+            ["default", "shop", "mail", "bank"].map(|namespace| may(&user, namespace, Requirement::Admitted));
+        assert_eq!(admitted, [true, true, false, false]);
+        user.administrator = true;
+        assert!(may(&user, "bank", Requirement::Admitted));
+    }
+
+    #[test]
+    fn permissions_are_per_namespace_but_the_administrator_role_is_global() {
+        let namespaces = [("shop".to_owned(), writing("orders"))].into();
+        let user = UserRecord { administrator: true, permission: writing("w"), namespaces, ..UserRecord::default() };
+        let writes = |namespace| ["w", "orders"].map(|name| may(&user, namespace, Requirement::Write(name)));
+        assert_eq!(["default", "shop", "bank"].map(writes), [[true, false], [false, true], [false, false]]);
+        assert!(may(&user, "bank", Requirement::User) && may(&user, "bank", Requirement::Administrator("")));
+    }
+}

@@ -1,0 +1,323 @@
+//! The permissions required by each request type. Request types that are not listed here are denied.
+
+use std::any::{Any, TypeId};
+use std::collections::HashMap;
+use std::fmt;
+use std::sync::LazyLock;
+
+use dwell_broker::reserved_names::{REPLY_QUEUE_PREFIX, is_standard_declaration};
+use dwell_machine::DEFAULT_EXCHANGE_ALIAS;
+use dwell_machine::limits::NAME_BYTES_MAX;
+use dwell_proto::v1::binding::Destination;
+use dwell_proto::{externalscaler, v1};
+
+use self::Requirement::{
+    Administrator, Admitted, AnyPermission, Configure, DeclareReplyQueue, Enqueue, Purge, Read, Recall, User, Write,
+};
+use crate::status::truncate;
+
+/// The longest idle TTL of a reply queue that is declared without configure permission.
+const REPLY_QUEUE_IDLE_MS_MAX: i64 = 10 * 60 * 1000;
+
+/// A role or permission that is needed to make a request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Requirement<'a> {
+    /// Any authenticated user is allowed.
+    User,
+    /// Requires at least one permission in the namespace, or the administrator role. Every user meets this requirement
+    /// in the `default` namespace.
+    Admitted,
+    /// Requires at least one permission in the namespace, even in `default`.
+    AnyPermission,
+    /// The administrator role. The string names the target of the request in the audit log.
+    Administrator(&'a str),
+    /// Permission to configure a queue, an exchange or a schedule.
+    Configure(&'a str),
+    /// Permission to write to a queue, an exchange or a schedule.
+    Write(&'a str),
+    /// Permission to read from a queue, an exchange or a schedule.
+    Read(&'a str),
+    /// Permission to recall and move a queue's messages, including messages that other users published.
+    Recall(&'a str),
+    /// Write permission on a queue or on the default exchange.
+    Enqueue(&'a str),
+    /// Read or recall permission on a queue. A reader could also empty the queue by consuming from it.
+    Purge(&'a str),
+    /// Ownership of a direct reply-to queue, or permission to configure it.
+    DeclareReplyQueue(&'a str),
+}
+
+impl<'a> Requirement<'a> {
+    /// Returns the permission needed to publish to `exchange` with `routing_key`.
+    pub fn to_publish(exchange: &'a str, routing_key: &'a str) -> Requirement<'a> {
+        if exchange.is_empty() { Enqueue(routing_key) } else { Write(exchange) }
+    }
+}
+
+impl fmt::Display for Requirement<'_> {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Requirement::User => write!(formatter, "a login"),
+            Requirement::Admitted | Requirement::AnyPermission => write!(formatter, "any permission"),
+            Requirement::Administrator(_) => write!(formatter, "the administrator role"),
+            Requirement::Configure(name) | Requirement::DeclareReplyQueue(name) => {
+                write!(formatter, "the permission to configure `{}`", shown(name))
+            }
+            Requirement::Write(name) | Requirement::Enqueue(name) => {
+                write!(formatter, "the permission to write to `{}`", shown(name))
+            }
+            Requirement::Read(name) => write!(formatter, "the permission to read from `{}`", shown(name)),
+            Requirement::Purge(name) => write!(formatter, "the permission to read or recall from `{}`", shown(name)),
+            Requirement::Recall(name) => write!(formatter, "the permission to recall from `{}`", shown(name)),
+        }
+    }
+}
+
+/// Truncates a name to the maximum valid length. Authorization runs before validation, so the name may be megabytes
+/// long.
+pub fn shown(name: &str) -> &str {
+    truncate(name, NAME_BYTES_MAX)
+}
+
+type Requirements<'a> = Vec<Requirement<'a>>;
+type Row = Box<dyn for<'a> Fn(&'a dyn Any) -> Option<Requirements<'a>> + Send + Sync>;
+
+/// Returns the authorization requirements for a request, or `None` if its type is not listed in `TABLE`.
+pub fn requirements_for(request: &dyn Any) -> Option<Requirements<'_>> {
+    TABLE.get(&request.type_id())?(request)
+}
+
+fn row<R: 'static>(needs: for<'a> fn(&'a R) -> Requirements<'a>) -> (TypeId, Row) {
+    (TypeId::of::<R>(), Box::new(move |request| request.downcast_ref::<R>().map(needs)))
+}
+
+static TABLE: LazyLock<HashMap<TypeId, Row>> = LazyLock::new(|| {
+    HashMap::from([
+        // Message operations.
+        row::<v1::PublishRequest>(|it| targets(&it.messages)),
+        row::<v1::PublishStreamRequest>(|it| it.publish.as_ref().map_or(vec![User], |it| targets(&it.messages))),
+        // Only the attach request needs authorization, because a consumer's later requests affect only the same queue.
+        // Attaching as the exclusive owner requires the configure permission, because an exclusive queue is deleted
+        // along with its owner.
+        row::<v1::Attach>(|it| vec![if it.exclusive_owner { Configure(&it.queue) } else { Read(&it.queue) }]),
+        row::<v1::ReceiveRequest>(|it| vec![Read(&it.queue)]),
+        row::<v1::AckRequest>(|it| vec![Read(&it.queue)]),
+        row::<v1::NackRequest>(|it| vec![Read(&it.queue)]),
+        row::<v1::ExtendRequest>(|it| vec![Read(&it.queue)]),
+        row::<v1::TransactRequest>(|it| {
+            it.acks.iter().map(|it| Read(&it.queue)).chain(targets(&it.messages)).collect()
+        }),
+        // Any user may read a producer's sequence numbers, which reveal nothing about the messages or their
+        // destinations.
+        row::<v1::GetProducerRequest>(|_| vec![User]),
+        row::<v1::GetQueueCountsRequest>(|it| vec![Read(&it.queue)]),
+        // Queues. Creating a queue also requires write permission on its dead-letter target. The handler checks that,
+        // because redeclaring an existing queue does not require it.
+        row::<v1::DeclareQueueRequest>(declared),
+        row::<v1::UpdateQueueRequest>(updated),
+        row::<v1::DeleteQueueRequest>(|it| vec![Configure(&it.queue)]),
+        row::<v1::ListQueuesRequest>(|_| vec![Admitted]),
+        row::<v1::DescribeQueueRequest>(|it| vec![if it.renew { AnyPermission } else { Read(&it.queue) }]),
+        // Exchange requests. A binding requires read permission on its source and write permission on its destination.
+        row::<v1::DeclareExchangeRequest>(|it| {
+            // Standard exchanges are created on first use, by any user. The handler checks the alternate exchange.
+            vec![if is_standard_declaration(it) { Admitted } else { Configure(&it.exchange) }]
+        }),
+        row::<v1::DeleteExchangeRequest>(|it| vec![Configure(&it.exchange)]),
+        row::<v1::ListExchangesRequest>(|_| vec![Admitted]),
+        row::<v1::BindRequest>(|it| binding(it.binding.as_ref())),
+        row::<v1::UnbindRequest>(|it| binding(it.binding.as_ref())),
+        row::<v1::ListBindingsRequest>(|_| vec![Admitted]),
+        // Only administrators may change policies, because a policy can redirect or delete any queue's messages.
+        row::<v1::SetPolicyRequest>(|it| vec![Administrator(it.policy.as_ref().map_or("", |it| it.name.as_str()))]),
+        row::<v1::DeletePolicyRequest>(|it| vec![Administrator(&it.policy)]),
+        row::<v1::SetDefaultQueueTypeRequest>(|_| vec![Administrator("default queue type")]),
+        row::<v1::ListPoliciesRequest>(|_| vec![Admitted]),
+        // Operations on stored messages. The recall permission also covers messages published by other users.
+        row::<v1::RecallRequest>(|it| recalled(it.target.as_ref())),
+        row::<v1::RescheduleRequest>(|it| recalled(it.target.as_ref())),
+        row::<v1::ExpireNowRequest>(|it| recalled(it.target.as_ref())),
+        row::<v1::RecallMatchingRequest>(|it| match (&it.selection, &it.count_only) {
+            (Some(selection), None) if is_purge(selection) => vec![Purge(&selection.queue)],
+            _ => selected(&it.selection, &it.count_only),
+        }),
+        row::<v1::RescheduleMatchingRequest>(|it| selected(&it.selection, &it.count_only)),
+        row::<v1::ExpireMatchingRequest>(|it| selected(&it.selection, &it.count_only)),
+        // Moving dead letters back to their original queues requires only the recall permission. Moving them to any
+        // other queue also requires read permission on the source. Otherwise, users could gain access to messages by
+        // moving them to a queue that they can read.
+        row::<v1::RedriveMatchingRequest>(|it| {
+            let mut needs = selected(&it.selection, &it.count_only);
+            if !it.to_queue.is_empty() {
+                needs.extend(it.selection.iter().chain(&it.count_only).map(|selection| Read(&selection.queue)));
+                needs.push(Write(&it.to_queue));
+            }
+            needs
+        }),
+        row::<v1::GetMessageRequest>(|it| vec![Read(&it.queue)]),
+        row::<v1::BrowseMessagesRequest>(|it| vec![Read(&it.queue)]),
+        row::<v1::ForecastRequest>(|it| vec![Read(&it.queue)]),
+        // Schedules. A schedule publishes messages, so declaring one also requires permission to publish.
+        row::<v1::DeclareScheduleRequest>(|it| {
+            let message = it.definition.as_ref().and_then(|it| it.message.as_ref());
+            std::iter::once(Configure(&it.schedule)).chain(message.into_iter().flat_map(targets_of)).collect()
+        }),
+        row::<v1::DeleteScheduleRequest>(|it| vec![Configure(&it.schedule)]),
+        row::<v1::PauseScheduleRequest>(|it| vec![Configure(&it.schedule)]),
+        row::<v1::ResumeScheduleRequest>(|it| vec![Configure(&it.schedule)]),
+        row::<v1::TriggerScheduleRequest>(|it| vec![Write(&it.schedule)]),
+        row::<v1::DescribeScheduleRequest>(|it| vec![Read(&it.schedule)]),
+        // Only administrators may list schedules, because the list reveals the message that each schedule publishes.
+        row::<v1::ListSchedulesRequest>(|_| vec![Administrator("")]),
+        row::<v1::PreviewScheduleRequest>(|_| vec![User]),
+        // Cluster operations. Any user may read the cluster status, because clients need it to find the leader.
+        // Computing a state digest is restricted, because it reads all of a replica's data.
+        row::<v1::GetClusterStatusRequest>(|_| vec![User]),
+        row::<v1::GetStateDigestRequest>(|_| vec![Administrator("")]),
+        row::<v1::ScrubRequest>(|_| vec![Administrator("")]),
+        row::<v1::CreateSnapshotRequest>(|_| vec![Administrator("")]),
+        // Only administrators may take backups, because a backup contains all data, including password hashes.
+        row::<v1::GetBackupIndexRequest>(|_| vec![Administrator("")]),
+        row::<v1::CreateBackupRequest>(|_| vec![Administrator("")]),
+        row::<v1::GetTimeZonesRequest>(|_| vec![User]),
+        row::<v1::LoadTimeZonesRequest>(|it| vec![Administrator(&it.tzdb_version)]),
+        row::<v1::AddMemberRequest>(|it| vec![Administrator(&it.peer_address)]),
+        row::<v1::RemoveMemberRequest>(|_| vec![Administrator("")]),
+        row::<v1::TransferLeaderRequest>(|_| vec![Administrator("")]),
+        row::<v1::SetClusterTimeRequest>(|_| vec![Administrator("cluster time")]),
+        // Namespace operations. Any user may see the names and statistics of namespaces.
+        row::<v1::CreateNamespaceRequest>(|it| vec![Administrator(&it.name)]),
+        row::<v1::RestoreNamespaceRequest>(restored),
+        row::<v1::UpdateNamespaceRequest>(|it| vec![Administrator(&it.name)]),
+        row::<v1::DeleteNamespaceRequest>(|it| vec![Administrator(&it.name)]),
+        row::<v1::DescribeNamespaceRequest>(|_| vec![User]),
+        row::<v1::ListNamespacesRequest>(|_| vec![User]),
+        row::<v1::DrainNodeRequest>(|_| vec![Administrator("")]),
+        row::<v1::GetPlacementRequest>(|_| vec![Administrator("")]),
+        // Autoscalers need read permission on the queues that they monitor.
+        row::<externalscaler::ScaledObjectRef>(scaled),
+        row::<externalscaler::GetMetricsRequest>(|it| it.scaled_object_ref.as_ref().map_or(vec![User], scaled)),
+        // User management.
+        row::<v1::AddUserRequest>(|it| vec![Administrator(&it.user)]),
+        row::<v1::RemoveUserRequest>(|it| vec![Administrator(&it.user)]),
+        row::<v1::SetPasswordRequest>(|it| vec![Administrator(&it.user)]),
+        row::<v1::SetPermissionRequest>(|it| vec![Administrator(&it.user)]),
+        row::<v1::SetAuthMethodsRequest>(|it| vec![Administrator(&it.user)]),
+        row::<v1::ListUsersRequest>(|_| vec![Administrator("")]),
+    ])
+});
+
+/// Returns the write permissions needed to publish a message. With the default exchange, each routing key names a
+/// queue, and the user needs permission on all of those queues or on the default exchange.
+fn targets_of(message: &v1::PublishMessage) -> impl Iterator<Item = Requirement<'_>> {
+    let is_named = message.exchange.is_empty();
+    let additional = message.additional_routing_keys.iter().filter(move |_| is_named);
+    let queue = Some(&message.queue).filter(|queue| !queue.is_empty());
+    std::iter::once(Requirement::to_publish(&message.exchange, &message.routing_key))
+        .chain(additional.map(|name| Enqueue(name)))
+        .chain(queue.map(|name| Write(name)))
+}
+
+fn targets(messages: &[v1::PublishMessage]) -> Requirements<'_> {
+    messages.iter().flat_map(targets_of).collect()
+}
+
+fn declared(request: &v1::DeclareQueueRequest) -> Requirements<'_> {
+    // Without these conditions, a user who lacks configure permission could create permanent queues.
+    let is_temporary = |settings: &v1::QueueSettings| {
+        let expires = settings.idle_discards && (1..=REPLY_QUEUE_IDLE_MS_MAX).contains(&settings.idle_ttl_ms);
+        expires && settings.auto_delete && settings.dead_letter.is_none()
+    };
+    let is_for_replies =
+        request.queue.starts_with(REPLY_QUEUE_PREFIX) && request.settings.as_ref().is_some_and(is_temporary);
+    vec![if is_for_replies { DeclareReplyQueue(&request.queue) } else { Configure(&request.queue) }]
+}
+
+fn updated(request: &v1::UpdateQueueRequest) -> Requirements<'_> {
+    let dead_letter = request.settings.as_ref().and_then(|settings| settings.dead_letter.as_ref());
+    let to = dead_letter.map(|to| match (to.exchange.as_str(), to.routing_key.as_deref().unwrap_or_default()) {
+        // Each message's key selects a queue, subject to the permissions of the queue's owner. The caller must be
+        // allowed to write to every queue, because the owner may be more privileged.
+        ("", "") => Write(DEFAULT_EXCHANGE_ALIAS),
+        (exchange, routing_key) => Requirement::to_publish(exchange, routing_key),
+    });
+    std::iter::once(Configure(&request.queue)).chain(to).collect()
+}
+
+/// Returns whether `selection` selects exactly the ready messages, as AMQP's `queue.purge` does.
+fn is_purge(selection: &v1::Selection) -> bool {
+    let ready = v1::Filter { states: vec![v1::MessageState::Ready.into()], ..Default::default() };
+    selection.filter == Some(ready) && !selection.revoke && !selection.all
+}
+
+fn binding(binding: Option<&v1::Binding>) -> Requirements<'_> {
+    let Some(binding) = binding else { return vec![User] };
+    let destination = match &binding.destination {
+        Some(Destination::Queue(name) | Destination::ToExchange(name)) => Some(Write(name)),
+        None => None,
+    };
+    std::iter::once(Read(&binding.exchange)).chain(destination).collect()
+}
+
+fn restored(request: &v1::RestoreNamespaceRequest) -> Requirements<'_> {
+    match &request.part {
+        Some(v1::restore_namespace_request::Part::Begin(v1::RestoreBegin { namespace: Some(namespace), .. })) => {
+            vec![Administrator(&namespace.name)]
+        }
+        _ => vec![Administrator("")],
+    }
+}
+
+fn scaled(object: &externalscaler::ScaledObjectRef) -> Requirements<'_> {
+    // KEDA uses the key `queueFromEnv` when the queue names come from an environment variable of the workers.
+    let given = ["queue", "queueFromEnv"].into_iter().filter_map(|key| object.scaler_metadata.get(key));
+    let needs: Requirements<'_> = given.flat_map(|queues| queues.split(',')).map(|queue| Read(queue.trim())).collect();
+    if needs.is_empty() { vec![User] } else { needs }
+}
+
+fn recalled(target: Option<&v1::Target>) -> Requirements<'_> {
+    target.map_or(vec![User], |target| vec![Recall(&target.queue)])
+}
+
+/// Returns the permissions needed to modify the messages that match a filter. A dry run needs the same permissions,
+/// because it reveals as much information as a real run.
+fn selected<'a>(selection: &'a Option<v1::Selection>, count_only: &'a Option<v1::Selection>) -> Requirements<'a> {
+    let needs: Requirements<'a> =
+        selection.iter().chain(count_only).map(|selection| Recall(&selection.queue)).collect();
+    if needs.is_empty() { vec![User] } else { needs }
+}
+
+#[cfg(test)]
+mod tests {
+    use dwell_proto::externalscaler::ScaledObjectRef;
+
+    use super::*;
+
+    #[test]
+    fn a_scaler_needs_to_read_every_queue_however_it_is_named() {
+        let of = |given: &[(&str, &str)]| {
+            let scaler_metadata = given.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
+            let object = ScaledObjectRef { scaler_metadata, ..ScaledObjectRef::default() };
+            requirements_for(&object).unwrap().iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")
+        };
+        assert_eq!(of(&[("queue", "a, b c")]), "the permission to read from `a`; the permission to read from `b c`");
+        assert_eq!(of(&[("queueFromEnv", "a")]), "the permission to read from `a`");
+        assert_eq!(of(&[("leadTime", "1m")]), "a login");
+    }
+
+    #[test]
+    fn recall_and_dead_lettering_require_their_own_permissions() {
+        let dead_letter = Some(v1::DeadLetter { exchange: "x".into(), routing_key: None });
+        let settings = Some(v1::QueueSettings { dead_letter, ..Default::default() });
+        let update = v1::UpdateQueueRequest { queue: "q".into(), settings, ..Default::default() };
+        assert_eq!(requirements_for(&update).unwrap(), [Configure("q"), Write("x")]);
+        let target = Some(v1::Target { queue: "q".into(), ..Default::default() });
+        assert_eq!(requirements_for(&v1::RecallRequest { target, ..Default::default() }).unwrap(), [Recall("q")]);
+        let selection = Some(v1::Selection { queue: "dead".into(), ..Default::default() });
+        let redrive = v1::RedriveMatchingRequest { selection, ..Default::default() };
+        assert_eq!(requirements_for(&redrive).unwrap(), [Recall("dead")]);
+        let elsewhere = v1::RedriveMatchingRequest { to_queue: "q".into(), ..redrive };
+        assert_eq!(requirements_for(&elsewhere).unwrap(), [Recall("dead"), Read("dead"), Write("q")]);
+        assert_eq!(requirements_for(&String::new()), None, "unknown request types are denied");
+    }
+}

@@ -1,0 +1,20 @@
+//! The local broker, which authorizes and validates requests, proposes them to Raft, and delivers messages. The entry
+//! point is [`local`].
+
+pub mod backup_limiter;
+pub mod context;
+pub mod convert;
+pub mod error;
+pub mod executor;
+pub mod handlers;
+pub mod dispatcher;
+pub mod local;
+pub mod output;
+pub mod page;
+pub mod quotas;
+pub mod redeclaration;
+pub mod replicas;
+pub mod resources;
+pub mod schedule_permissions;
+pub mod validate;
+pub mod write_grants;

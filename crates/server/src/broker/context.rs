@@ -1,0 +1,84 @@
+//! The per-call context that is passed to request handlers.
+
+use std::any::Any;
+use std::sync::Arc;
+
+use dwell_consensus::group::Consistency;
+use dwell_consensus::raft::leadership::Leadership;
+use dwell_consensus::types::NodeId;
+use dwell_machine::{Command, NamespaceRecord};
+use dwell_proto::metadata;
+use tokio::time::Instant;
+use tonic::Status;
+use tonic::metadata::MetadataMap;
+
+use super::validate;
+use crate::admission::principal::Principal;
+use crate::auth::Caller;
+use crate::broker::error::RequestError;
+use crate::broker::output::Encoding;
+
+/// The context of a call: the caller's identity and the request options.
+#[derive(Clone)]
+pub struct CallContext {
+    /// The user whose permissions apply.
+    pub caller: Caller,
+    /// The user or source address whose resource limits apply.
+    pub principal: Principal,
+    /// The call's metadata, without credentials.
+    pub metadata: MetadataMap,
+    /// The encoding in which deliveries are passed to the protocol front end (gRPC or AMQP).
+    pub encoding: Encoding,
+    /// The client's deadline.
+    pub deadline: Option<Instant>,
+    /// Set if the requested namespace has no running replica on this node. In that case, the system Raft group handles
+    /// the call.
+    pub absent_replica: Option<AbsentReplica>,
+}
+
+/// Information about a namespace that has no running replica on this node.
+#[derive(Clone)]
+pub struct AbsentReplica {
+    /// The namespace's entry in the cluster's catalog of namespaces.
+    pub record: Arc<NamespaceRecord>,
+    /// The namespace's leader, as reported by other nodes.
+    pub leadership: Leadership,
+}
+
+impl CallContext {
+    /// Checks that the user is allowed to make a request, and that the `namespace` field matches the namespace to which
+    /// the request was routed.
+    pub fn authorize(&self, request: &dyn Any) -> Result<(), Status> {
+        validate::namespace_field(request, self.caller.namespace()).map_err(RequestError::from)?;
+        self.caller.authorize(request)
+    }
+
+    /// Returns the read consistency level that the client requested.
+    pub fn consistency(&self) -> Consistency {
+        match self.metadata.get(metadata::CONSISTENCY) {
+            Some(value) if value == metadata::CONSISTENCY_STALE => Consistency::Stale,
+            _ => Consistency::Linearizable,
+        }
+    }
+
+    /// Returns the namespace name from the call's metadata, without validating it. Only cluster-wide operations need
+    /// this method.
+    pub fn named_namespace(&self) -> Option<String> {
+        let name = self.metadata.get(metadata::NAMESPACE).filter(|name| !name.is_empty())?;
+        Some(String::from_utf8_lossy(name.as_bytes()).into_owned())
+    }
+
+    /// Returns the node that forwarded the call.
+    pub fn forwarded_by(&self) -> Option<NodeId> {
+        self.metadata.get(metadata::FORWARDED_BY)?.to_str().ok()?.parse().ok()
+    }
+}
+
+/// Tags a command with the calling user. IDs in the command are then scoped to that user, and the command counts
+/// against that user's quotas.
+pub fn scoped_to(principal: &Principal, command: Command) -> Command {
+    match principal {
+        Principal::User(user) => command.scoped_to_user(user),
+        _ => command,
+    }
+}

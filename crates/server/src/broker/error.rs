@@ -1,0 +1,428 @@
+//! Request errors and their gRPC status codes.
+
+use std::time::Duration;
+
+use dwell_consensus::cluster::catalog_lease::{BarrierError, NoLease};
+use dwell_consensus::group::ReadError;
+use dwell_consensus::leader::error::MembershipError;
+use dwell_consensus::maintenance::backup::BackupError;
+use dwell_consensus::proposer::ProposeError;
+use dwell_consensus::raft::error::DigestError;
+use dwell_consensus::raft::leadership::Tenure;
+use dwell_consensus::replica::snapshots::SnapshotError;
+use dwell_machine::limits::NAME_BYTES_MAX;
+use dwell_machine::{Refusal, StoreError};
+use dwell_placement::PlacementError;
+use dwell_proto::{metadata, v1};
+use tonic::{Code, Status};
+
+use crate::admission::watermarks::Exhausted;
+use crate::auth::PasswordError;
+use crate::lifecycle::shutdown::Shutdown;
+use crate::namespaces::namespace::{Quota, QuotaReached};
+use crate::namespaces::restore::NamespaceRestoreError;
+use crate::status::{RETRY_AFTER_MS, exhausted_with_hint, retryable, truncate, unavailable};
+
+/// The retry delay suggested to clients while memory or disk space is low.
+const RETRY_EXHAUSTED_MS: &str = "500";
+/// The retry delay suggested to clients when the next leader is already known.
+const RETRY_SOON_MS: &str = "1";
+/// The maximum time to wait for a new leader before closing a stream. This is long enough for several elections.
+///
+/// Waiting allows the server to redirect the client to the new leader. It adds no delay, because the client could not
+/// find the leader any sooner by polling.
+const SUCCESSOR_TIMEOUT: Duration = Duration::from_millis(200);
+
+/// The maximum length of an error message, in bytes. gRPC clients accept about 8 KiB of metadata, and percent-encoding
+/// can triple the length.
+const ERROR_BYTES_MAX: usize = 2048;
+
+/// A validation error in one field of a request.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("`{field}` {problem}")]
+pub struct Invalid {
+    /// The path of the field in the request, such as `messages[0].timing.delay_ms`.
+    pub field: String,
+    /// A description of the problem, such as "must be at most 16 MiB (got 20 MiB)". It follows the field path in the
+    /// error message.
+    pub problem: String,
+}
+
+/// An error related to cluster membership or to the placement of namespaces on nodes.
+#[derive(Debug, thiserror::Error)]
+pub enum NamespaceError {
+    /// The cluster has too few nodes for the namespace, or a required zone has no nodes.
+    #[error("cannot place the replicas of namespace `{name}`: {source}")]
+    NoRoom { name: String, source: PlacementError },
+    /// The node cannot be drained, because it hosts a namespace that cannot be placed on the remaining nodes.
+    #[error("cannot drain node {node_id} because the remaining nodes cannot host namespace `{name}`: {source}")]
+    NoRoomWithout { node_id: u64, name: String, source: PlacementError },
+    /// The node is not in the cluster, or is not a voter yet.
+    #[error("node {0} is not a member")]
+    NotMember(u64),
+    /// Removing the node would leave namespaces with fewer replicas than configured.
+    #[error(
+        "node {node_id} holds replicas of {replicas} namespace(s); drain the node first (`dwell cluster drain \
+         {node_id}`). If the node has just failed, retry in a few seconds"
+    )]
+    NotDrained { node_id: u64, replicas: usize },
+    /// The node is unreachable, and removing it would permanently leave namespaces without a quorum.
+    #[error(
+        "node {node_id} is unreachable, and {namespaces} namespace(s), including `{name}`, would be lost without it; \
+         start and drain the node, delete the namespaces, or accept the data loss (`dwell cluster remove {node_id} \
+         --accept-loss`)"
+    )]
+    Needed { node_id: u64, name: String, namespaces: usize },
+    /// The namespace was created but cannot serve calls yet.
+    #[error(
+        "namespace `{name}` was created but has no leader yet; check that a majority of its nodes ({nodes:?}) are \
+         running"
+    )]
+    Leaderless { name: String, nodes: Vec<u64> },
+    /// The request requires a local replica of the namespace, but this node has none.
+    #[error("namespace `{name}` is not hosted on this node; send the request to one of these nodes: {nodes:?}")]
+    Elsewhere { name: String, nodes: Vec<u64> },
+}
+
+/// An error returned by a request handler.
+#[derive(Debug, thiserror::Error)]
+pub enum RequestError {
+    /// An error that is already a gRPC status.
+    #[error(transparent)]
+    Status(#[from] Status),
+    /// The request failed validation.
+    #[error(transparent)]
+    Invalid(#[from] Invalid),
+    /// The state machine rejected the command.
+    #[error(transparent)]
+    Refused(#[from] Refusal),
+    /// The proposal failed, or its outcome is unknown.
+    #[error(transparent)]
+    Propose(#[from] ProposeError),
+    /// A read from the state machine failed.
+    #[error(transparent)]
+    Read(#[from] ReadError),
+    /// This node's copy of the namespaces and users may be out of date.
+    #[error(transparent)]
+    NoLease(#[from] NoLease),
+    /// A namespace or user was changed, but the change may not have taken effect on every node yet.
+    #[error(transparent)]
+    Barrier(#[from] BarrierError),
+    /// The replica will not reach the requested log index, because it cannot replicate from its leader.
+    #[error("node {node_id} cannot replicate from its leader: {reason}")]
+    NotFollowing {
+        /// The ID of this node.
+        node_id: u64,
+        /// The reason why the replica cannot replicate from its leader.
+        reason: String,
+    },
+    /// The state store returned an error.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    /// A membership change failed.
+    #[error(transparent)]
+    Membership(#[from] MembershipError),
+    /// The state digest could not be computed.
+    #[error(transparent)]
+    Digest(#[from] DigestError),
+    /// A limit on memory, disk space or in-flight publishes has been reached.
+    #[error(transparent)]
+    Exhausted(#[from] Exhausted),
+    /// The operation is not possible with the current cluster membership or replica placement.
+    #[error(transparent)]
+    Namespace(#[from] NamespaceError),
+    /// A namespace could not be restored from a backup.
+    #[error(transparent)]
+    Restoring(#[from] NamespaceRestoreError),
+    /// The namespace has reached a quota.
+    #[error(transparent)]
+    Quota(#[from] QuotaReached),
+    /// The namespace is not in this node's copy of the catalog.
+    #[error("there is no namespace `{namespace}`")]
+    NoNamespace {
+        /// The name of the namespace.
+        namespace: String,
+    },
+    /// The request cannot be forwarded, and this node has no replica of the namespace.
+    #[error("this node has no replica of namespace `{namespace}`; send the request to a node that has one")]
+    NoReplica {
+        /// The name of the namespace.
+        namespace: String,
+    },
+    /// The snapshot could not be created.
+    #[error(transparent)]
+    Snapshot(#[from] SnapshotError),
+    /// This node's state is too stale to serve the request.
+    #[error("this node is catching up: {reason}")]
+    CatchingUp {
+        /// The condition that the node is waiting for.
+        reason: String,
+    },
+    /// An autoscaler is already watching the maximum number of queues allowed for it on this node.
+    #[error(
+        "too many watched queues for this scaler (all scalers on this node share a limit of {max}); use polling instead"
+    )]
+    TooManyWatched {
+        /// The maximum number of watched queues per node.
+        max: usize,
+    },
+    /// The backup failed.
+    #[error(transparent)]
+    Backup(#[from] BackupError),
+    /// The queue contains no message with the requested sequence number.
+    #[error("queue `{queue}` holds no message with sequence number {sequence}")]
+    MessageNotFound {
+        /// The name of the queue.
+        queue: String,
+        /// The requested sequence number.
+        sequence: u64,
+    },
+    /// The queue contains no message with the requested message ID.
+    #[error("queue `{queue}` holds no message with ID `{message_id}`")]
+    MessageIdNotFound {
+        /// The name of the queue.
+        queue: String,
+        /// The application-assigned message ID.
+        message_id: String,
+    },
+    /// The nodes' clocks cannot be used to set cluster time, because too few of them agree to form a majority.
+    #[error(
+        "cannot determine the time: a majority of the node clocks must agree; fix the clocks or specify a time \
+         explicitly"
+    )]
+    ClocksDisagree,
+    /// Password hashing failed, or the hashing queue is full.
+    #[error(transparent)]
+    Password(#[from] PasswordError),
+    /// The state machine returned the wrong type of reply for the command.
+    #[error("internal error: unexpected reply to the command")]
+    UnexpectedReply,
+}
+
+impl RequestError {
+    /// Creates the error for an unknown namespace. Truncates `name`, which may be unvalidated client input.
+    pub fn no_namespace(name: &str) -> RequestError {
+        RequestError::NoNamespace { namespace: truncate(name, NAME_BYTES_MAX).to_owned() }
+    }
+}
+
+impl From<RequestError> for Status {
+    fn from(error: RequestError) -> Self {
+        let code = match &error {
+            RequestError::Status(status) => return status.clone(),
+            RequestError::Invalid(_) => Code::InvalidArgument,
+            RequestError::Refused(refusal) => code_of(refusal),
+            RequestError::MessageNotFound { .. }
+            | RequestError::MessageIdNotFound { .. }
+            | RequestError::NoNamespace { .. } => Code::NotFound,
+            RequestError::Exhausted(reached) => return exhausted(reached),
+            RequestError::Quota(reached) if reached.quota == Quota::Queues => Code::ResourceExhausted,
+            RequestError::Quota(reached) => return exhausted_with_hint(reached.to_string(), RETRY_EXHAUSTED_MS),
+            // A member runs a version that does not support the command. If the member has not reported its version
+            // yet, a retryable error is returned instead (see below), because the member will be polled again soon.
+            RequestError::Propose(ProposeError::UnsupportedCommand(refused)) if refused.announcement.is_some() => {
+                Code::FailedPrecondition
+            }
+            RequestError::Namespace(NamespaceError::NotMember(_)) => Code::NotFound,
+            RequestError::Namespace(NamespaceError::Leaderless { .. }) => return unavailable(error.to_string()),
+            RequestError::Namespace(_) | RequestError::ClocksDisagree => Code::FailedPrecondition,
+            RequestError::TooManyWatched { .. } => Code::ResourceExhausted,
+            RequestError::Password(reason) => reason.code(),
+            RequestError::Propose(_)
+            | RequestError::Read(_)
+            | RequestError::NoLease(_)
+            | RequestError::Barrier(_)
+            | RequestError::NotFollowing { .. }
+            | RequestError::CatchingUp { .. }
+            | RequestError::NoReplica { .. } => {
+                return unavailable(error.to_string());
+            }
+            RequestError::Membership(reason) => return membership_status(reason),
+            RequestError::Digest(reason) => digest_error_code(reason),
+            RequestError::Snapshot(reason) => snapshot_error_code(reason),
+            RequestError::Backup(reason) => backup_error_code(reason),
+            RequestError::Restoring(reason) => restore_error_code(reason),
+            RequestError::Store(_) | RequestError::UnexpectedReply => Code::Internal,
+        };
+        // Truncate the error message. gRPC sends it as metadata, and clients reject metadata that is too large.
+        Status::new(code, truncate(&error.to_string(), ERROR_BYTES_MAX))
+    }
+}
+
+fn restore_error_code(error: &NamespaceRestoreError) -> Code {
+    match error {
+        NamespaceRestoreError::Exists(_) => Code::AlreadyExists,
+        NamespaceRestoreError::Stalled(_) => Code::DeadlineExceeded,
+        NamespaceRestoreError::Rows(_) | NamespaceRestoreError::TooNew(_) | NamespaceRestoreError::Ahead(_) => {
+            Code::FailedPrecondition
+        }
+        NamespaceRestoreError::Files(error) if error.is_disk_full() => Code::ResourceExhausted,
+        NamespaceRestoreError::Io(_)
+        | NamespaceRestoreError::Files(dwell_storage::snapshot::SnapshotError::Io { .. }) => Code::Internal,
+        NamespaceRestoreError::State(error) if !error.is_corruption() => Code::Internal,
+        NamespaceRestoreError::OutOfOrder
+        | NamespaceRestoreError::Files(_)
+        | NamespaceRestoreError::State(_)
+        | NamespaceRestoreError::Applied(_) => Code::InvalidArgument,
+    }
+}
+
+fn code_of(refusal: &Refusal) -> Code {
+    match refusal {
+        Refusal::QueueNotFound { .. }
+        | Refusal::ExchangeNotFound { .. }
+        | Refusal::PolicyNotFound { .. }
+        | Refusal::ScheduleNotFound { .. }
+        | Refusal::NamespaceNotFound { .. }
+        | Refusal::GroupNotFound { .. }
+        | Refusal::UserNotFound { .. } => Code::NotFound,
+        Refusal::QueueDiffers { .. }
+        | Refusal::ExchangeDiffers { .. }
+        | Refusal::ScheduleDiffers { .. }
+        | Refusal::QueueHasExclusiveOwner { .. }
+        | Refusal::NamespaceDiffers { .. }
+        | Refusal::UserExists { .. } => Code::AlreadyExists,
+        Refusal::ExchangeIsInternal { .. } => Code::PermissionDenied,
+        Refusal::SettingUnknown { .. }
+        | Refusal::TooManyTargets { .. }
+        | Refusal::TooManyCopies { .. }
+        | Refusal::TooMuchCopying { .. }
+        | Refusal::TooMuchRouting { .. }
+        | Refusal::NothingToDo
+        | Refusal::BadCursor
+        | Refusal::TimeOutOfRange { .. }
+        | Refusal::BadNamespace { .. }
+        | Refusal::BadTimeZones { .. }
+        | Refusal::InvalidWeight { .. }
+        | Refusal::BadRecurrence { .. } => Code::InvalidArgument,
+        Refusal::QueueFull { .. }
+        | Refusal::TooManyQueues { .. }
+        | Refusal::TooManyExchanges { .. }
+        | Refusal::TooManyBindings { .. }
+        | Refusal::TooManyPolicies { .. }
+        | Refusal::TooManySchedules { .. }
+        | Refusal::TooManyConsumers { .. }
+        | Refusal::TooManyLeases { .. }
+        | Refusal::DefinitionsTooLarge { .. }
+        | Refusal::UserQuotaExceeded { .. }
+        | Refusal::TooManyNamespaces { .. }
+        | Refusal::TooManyDraining { .. }
+        | Refusal::TooManyPermissions { .. }
+        | Refusal::TooManyUsers { .. } => Code::ResourceExhausted,
+        Refusal::QueueNotEmpty { .. }
+        | Refusal::QueueHasBacklog { .. }
+        | Refusal::QueueInUse { .. }
+        | Refusal::SettingFixed { .. }
+        | Refusal::SingleActiveConsumer { .. }
+        | Refusal::ExchangeInUse { .. }
+        | Refusal::Unroutable { .. }
+        | Refusal::LeaseLost { .. }
+        | Refusal::SequenceGap { .. }
+        | Refusal::ProducerEnded { .. }
+        | Refusal::SequenceTooOld { .. }
+        | Refusal::SequenceReused { .. }
+        | Refusal::QueueInExclusiveUse { .. }
+        | Refusal::NotTheFirstUser
+        | Refusal::LastAdministrator { .. }
+        | Refusal::DefaultNamespace
+        | Refusal::TimeWasSet { .. }
+        | Refusal::TimeMismatch { .. }
+        | Refusal::TimeZonesNotNewer { .. }
+        | Refusal::TimeZoneInUse { .. } => Code::FailedPrecondition,
+        Refusal::TimeBeingSet | Refusal::PlacementConflict { .. } => Code::Aborted,
+    }
+}
+
+fn membership_status(error: &MembershipError) -> Status {
+    let code = match error {
+        MembershipError::NotLeader
+        | MembershipError::HandedOver { .. }
+        | MembershipError::NotTakenOver(_)
+        | MembershipError::Unknown(_) => return unavailable(error.to_string()),
+        MembershipError::InProgress => return retryable(Status::aborted(error.to_string())),
+        MembershipError::NotMember(_) => Code::NotFound,
+        MembershipError::AddressTaken { .. } => Code::AlreadyExists,
+        MembershipError::NotCaughtUp { .. }
+        | MembershipError::NoQuorum { .. }
+        | MembershipError::LastVoter(_)
+        | MembershipError::NotVoter(_)
+        | MembershipError::NoSuccessor(_)
+        | MembershipError::Refused(_) => Code::FailedPrecondition,
+    };
+    Status::new(code, error.to_string())
+}
+
+fn digest_error_code(error: &DigestError) -> Code {
+    match error {
+        DigestError::Passed { .. } | DigestError::TooFarAhead { .. } => Code::FailedPrecondition,
+        DigestError::TooManyWaiting => Code::ResourceExhausted,
+        DigestError::NotReached { .. } => Code::DeadlineExceeded,
+        DigestError::Unreadable(_) => Code::Internal,
+        DigestError::Stopped => Code::Unavailable,
+    }
+}
+
+fn snapshot_error_code(error: &SnapshotError) -> Code {
+    match error {
+        SnapshotError::Nothing => Code::FailedPrecondition,
+        SnapshotError::NotMade(_) => Code::DeadlineExceeded,
+        SnapshotError::DiskFull(_) => Code::ResourceExhausted,
+        SnapshotError::Failed(_) => Code::Internal,
+        SnapshotError::Stopped(_) => Code::Unavailable,
+    }
+}
+
+fn backup_error_code(error: &BackupError) -> Code {
+    match error {
+        BackupError::NotReached { .. } | BackupError::Stalled(_) => Code::DeadlineExceeded,
+        BackupError::Snapshot(reason) => snapshot_error_code(reason),
+        BackupError::TooMany { .. } => Code::ResourceExhausted,
+        BackupError::Unreadable(_) => Code::DataLoss,
+        BackupError::Abandoned => Code::Cancelled,
+        BackupError::Stopped => Code::Unavailable,
+    }
+}
+
+fn exhausted(reached: &Exhausted) -> Status {
+    exhausted_with_hint(reached.to_string(), if reached.is_transient() { RETRY_AFTER_MS } else { RETRY_EXHAUSTED_MS })
+}
+
+/// Adds the new leader's address to the UNAVAILABLE status that closes a stream. `tenure` tracks the leader under which
+/// the stream was opened.
+///
+/// Waits briefly for a new leader to be elected. The wait is skipped during shutdown, when this node can no longer
+/// expect any leadership updates.
+pub async fn redirected(mut status: Status, tenure: &Tenure, stopping: &Shutdown) -> Status {
+    if status.code() != Code::Unavailable {
+        return status;
+    }
+    let max_wait = if stopping.is_draining() { Duration::ZERO } else { SUCCESSOR_TIMEOUT };
+    let leader = match tenure.successor(max_wait).await {
+        None if !tenure.leadership().is_local => tenure.leadership().leader.clone().map(|(_, address)| address),
+        leader => leader,
+    };
+    if let Some(leader) = leader.and_then(|leader| leader.client.parse().ok()) {
+        status.metadata_mut().insert(metadata::LEADER, leader);
+        let soon = tonic::metadata::MetadataValue::from_static(RETRY_SOON_MS);
+        status.metadata_mut().insert(metadata::RETRY_AFTER_MS, soon);
+    }
+    status
+}
+
+/// Converts an error to a `Failure` message, which reports the error for one request without closing the stream.
+pub fn failure_of(error: impl Into<Status>) -> v1::Failure {
+    let status = error.into();
+    v1::Failure { code: status.code() as i32, message: status.message().to_owned() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_error_messages_are_truncated() {
+        let status = Status::from(RequestError::from(Refusal::QueueNotFound { queue: "é".repeat(50_000) }));
+        assert_eq!(status.code(), Code::NotFound);
+        assert!(status.message().starts_with("queue `éé") && status.message().len() <= ERROR_BYTES_MAX);
+    }
+}

@@ -1,0 +1,167 @@
+//! Proposes commands to a Raft group and reads its state machine, on behalf of the current call.
+
+use std::time::Duration;
+
+use dwell_consensus::cluster::catalog_lease::CatalogLease;
+use dwell_consensus::group::{Consistency, Group, ReadError};
+use dwell_consensus::proposer::{Batching, FairnessKey, ProposeError};
+use dwell_consensus::raft::leadership::Tenure;
+use dwell_machine::{Command, Inspector, Machine, Problem, Refusal, Reply};
+use dwell_pools::Share;
+use dwell_storage::state::StateStore;
+
+use crate::admission::per_user_limits::PerUserLimits;
+use crate::admission::principal::fairness_key;
+use crate::broker::error::RequestError;
+use crate::broker::resources::Resources;
+use crate::namespaces::replica_health::ReplicaHealth;
+
+/// The maximum time to wait for a command to be applied.
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A handle for proposing commands and reading state.
+#[derive(Clone)]
+pub struct Executor {
+    group: Group,
+    in_flight: PerUserLimits,
+    replica_health: ReplicaHealth,
+}
+
+impl Executor {
+    pub fn new(resources: &Resources) -> Self {
+        Self {
+            group: resources.group.clone(),
+            in_flight: resources.in_flight.clone(),
+            replica_health: resources.replica_health.clone(),
+        }
+    }
+
+    /// Returns the Raft group.
+    pub fn group(&self) -> &Group {
+        &self.group
+    }
+
+    /// Waits for a read permit for the current call.
+    pub async fn read_permit(&self, consistency: Consistency) -> ReadPermit<'_> {
+        ReadPermit { group: &self.group, consistency, turn: self.in_flight.acquire_read(fairness_key()).await }
+    }
+
+    /// Runs `inspect_with` on the local state machine, and returns a warning for each configuration problem found.
+    pub async fn warnings(
+        &self,
+        inspect_with: impl FnOnce(&Machine, &mut Inspector<'_>) -> Option<Vec<Problem>> + Send + 'static,
+    ) -> Result<Vec<String>, RequestError> {
+        let problems = self
+            .read_permit(Consistency::Stale)
+            .await
+            .read(|machine, _| inspect_with(machine, &mut Inspector::new(machine)));
+        Ok(texts(problems.await?.unwrap_or_default()))
+    }
+
+    /// Commits a command, and returns an error if the state machine rejects it.
+    pub async fn propose(&self, command: Command) -> Result<Reply, RequestError> {
+        accepted(self.commit(command).await?)
+    }
+
+    /// Commits a change to a namespace or user, and waits until the change has taken effect on every node that is
+    /// serving clients.
+    ///
+    /// Waits even if the command is rejected. For example, a retry may fail with "not found" because the first attempt
+    /// was committed, but that attempt may not have taken effect on every node yet.
+    pub async fn propose_everywhere(&self, lease: &CatalogLease, command: Command) -> Result<Reply, RequestError> {
+        let reply = self.commit(command).await?;
+        lease.barrier().await?;
+        accepted(reply)
+    }
+
+    /// Returns an error if this replica has a known replication fault. This lets a request fail fast instead of waiting
+    /// for the replica to catch up.
+    pub fn check_following(&self) -> Result<(), RequestError> {
+        let Some(fault) = self.replica_health.fault(&self.group) else { return Ok(()) };
+        Err(RequestError::NotFollowing { node_id: self.group.node_id, reason: fault.to_string() })
+    }
+
+    /// Commits a command. Fails on a timeout or a loss of leadership, as described in [`Self::in_tenure`].
+    pub async fn commit(&self, command: Command) -> Result<Reply, RequestError> {
+        self.in_tenure(async {
+            self.group.proposer.submit_for(fairness_key(), command, Batching::Immediate).await.wait().await
+        })
+        .await
+    }
+
+    /// Waits for a proposal's reply.
+    ///
+    /// # Errors
+    /// Fails if this node loses leadership or [`COMMIT_TIMEOUT`] elapses. In both cases, the command may still be
+    /// applied. The timeout is needed because a partitioned leader keeps its proposals pending until it learns of a new
+    /// leader.
+    pub async fn in_tenure(
+        &self,
+        proposal: impl Future<Output = Result<Reply, ProposeError>>,
+    ) -> Result<Reply, RequestError> {
+        let mut tenure = Tenure::current(&self.group.leadership);
+        let reply = tokio::select! {
+            biased;
+            reply = proposal => reply,
+            () = tenure.ended() => Err(ProposeError::Unknown("this node lost leadership during the request".into())),
+            () = tokio::time::sleep(COMMIT_TIMEOUT) => Err(ProposeError::Unknown(format!("no majority answered{}", self.group.health().unreachable_suffix()))),
+        };
+        if let Ok(Reply::Refused(Refusal::UserQuotaExceeded { good, .. })) = &reply {
+            // The text after the comma is an explanation for users and does not belong in the metric label.
+            self.in_flight.count_refusal(good.split(',').next().unwrap_or(good));
+        }
+        Ok(reply?)
+    }
+
+    /// Commits a command whose reply carries no data.
+    pub async fn execute(&self, command: Command) -> Result<(), RequestError> {
+        match self.propose(command).await? {
+            Reply::Done => Ok(()),
+            _ => Err(RequestError::UnexpectedReply),
+        }
+    }
+}
+
+/// Returns an error if `reply` indicates that the state machine rejected the command.
+pub fn accepted(reply: Reply) -> Result<Reply, RequestError> {
+    match reply {
+        Reply::Refused(refusal) => Err(refusal.into()),
+        reply => Ok(reply),
+    }
+}
+
+/// A permit for one expensive read. These reads are limited because they block the state machine from applying log
+/// entries. Permits are shared fairly between users.
+pub struct ReadPermit<'a> {
+    group: &'a Group,
+    consistency: Consistency,
+    turn: Share<FairnessKey>,
+}
+
+impl ReadPermit<'_> {
+    /// Runs `read` on the state machine and its store, like `Reads::read_rows`.
+    pub async fn read<V: Send + 'static>(
+        self,
+        read: impl FnOnce(&Machine, &StateStore) -> V + Send + 'static,
+    ) -> Result<V, ReadError> {
+        let ReadPermit { group, consistency, turn } = self;
+        // The read runs to completion even if the request is cancelled. Move the permit into the closure so that it is
+        // held until the read finishes.
+        let (value, _turn) =
+            group.reads().read_rows(consistency, move |machine, store| (read(machine, store), turn)).await?;
+        Ok(value)
+    }
+}
+
+/// Pairs each item in `views` with the configuration warnings that `inspect_with` reports for it.
+pub fn inspected<V>(views: Vec<V>, mut inspect_with: impl FnMut(&V) -> Vec<Problem>) -> Vec<(V, Vec<String>)> {
+    let inspect = |view| {
+        let problems = texts(inspect_with(&view));
+        (view, problems)
+    };
+    views.into_iter().map(inspect).collect()
+}
+
+fn texts(problems: Vec<Problem>) -> Vec<String> {
+    problems.iter().map(ToString::to_string).collect()
+}

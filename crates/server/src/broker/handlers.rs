@@ -1,0 +1,20 @@
+//! Request handlers. Each type handles a group of related operations, which are documented in the `.proto` files.
+
+pub mod backups;
+pub mod cluster;
+pub mod consume;
+pub mod deliveries;
+pub mod exchanges;
+pub mod inventory;
+pub mod leases;
+pub mod membership;
+pub mod namespaces;
+pub mod policies;
+pub mod publish;
+pub mod queues;
+pub mod receive;
+pub mod mutate;
+pub mod schedules;
+pub mod time;
+pub mod users;
+pub mod time_zones;

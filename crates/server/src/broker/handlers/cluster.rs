@@ -1,0 +1,201 @@
+//! Status, digest, scrub and snapshot operations on this replica.
+
+mod scrub;
+
+use std::time::Duration;
+
+use dwell_broker::MessageStream;
+use dwell_consensus::clock::{ClockMode, ClockStatus, ClusterClock};
+use dwell_consensus::group::Consistency;
+use dwell_consensus::identity::ClusterId;
+use dwell_consensus::peer::announcer::Announcer;
+use dwell_proto::v1;
+use dwell_storage::data_directory::Space;
+
+use crate::admission::principal::Principal;
+use crate::admission::watermarks::{DiskSpace, Watermarks};
+use crate::broker::context::{AbsentReplica, CallContext};
+use crate::broker::error::{NamespaceError, RequestError};
+use crate::broker::executor::Executor;
+use crate::broker::resources::Resources;
+use crate::lifecycle::shutdown::Shutdown;
+use crate::namespaces::replica_health::ReplicaHealth;
+use crate::namespaces::scrubber::Scrubber;
+
+/// The maximum time that a digest request waits for the log to reach the requested index.
+const DIGEST_REACH_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The maximum time that a call waits for a snapshot to be created. A timeout does not cancel the snapshot.
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// The maximum time that a status request waits to read the tzdb version from the state machine.
+const ZONES_TIMEOUT: Duration = Duration::from_millis(100);
+
+/// The handler for requests that inspect or maintain this replica: reading its status, computing a state digest,
+/// verifying checksums and creating a snapshot.
+#[derive(Clone)]
+pub struct ClusterHandler {
+    executor: Executor,
+    announcer: Announcer,
+    clock: ClusterClock,
+    replica_health: ReplicaHealth,
+    watermarks: Watermarks,
+    scrubber: Scrubber,
+    stopping: Shutdown,
+}
+
+impl ClusterHandler {
+    pub fn new(resources: &Resources) -> Self {
+        Self {
+            executor: Executor::new(resources),
+            announcer: resources.announcer.clone(),
+            clock: resources.clock.clone(),
+            replica_health: resources.replica_health.clone(),
+            watermarks: resources.watermarks.clone(),
+            scrubber: resources.scrubber.clone(),
+            stopping: resources.stopping.clone(),
+        }
+    }
+
+    pub async fn get_cluster_status(
+        &self,
+        call: &CallContext,
+        _: v1::GetClusterStatusRequest,
+    ) -> Result<v1::GetClusterStatusResponse, RequestError> {
+        let status = self.executor.group().status();
+        // This read has a timeout, so that clients can find the leader even if the state machine is unresponsive.
+        let zones = self.executor.group().read(Consistency::Stale, |machine| machine.zones().tzdb_version().to_owned());
+        let zones = tokio::time::timeout(ZONES_TIMEOUT, zones).await;
+        let members = status.members.into_iter().map(|(node_id, address, voter)| v1::Member {
+            node_id,
+            client_address: address.client,
+            peer_address: address.peer,
+            voter,
+            holds_data: self.executor.group().identity.holds_data(node_id),
+        });
+        let mut status = v1::GetClusterStatusResponse {
+            node_id: self.executor.group().node_id,
+            leader_id: status.leader_id,
+            term: status.term,
+            last_log_index: status.last_log_index,
+            committed_index: status.committed_index,
+            applied_index: status.applied_index,
+            snapshot_index: status.snapshot_index,
+            purged_index: status.purged_index,
+            members: members.collect(),
+            version: self.announcer.version.clone(),
+            cluster_id: self.executor.group().identity.id().map(|id| ClusterId(id).to_string()).unwrap_or_default(),
+            command_format: self.announcer.command_format,
+            exhausted: self.announcer.exhausted().unwrap_or_default(),
+            clock: Some(clock_status(self.clock.status())),
+            tzdb_version: zones.ok().and_then(Result::ok).unwrap_or_default(),
+            build_tzdb_version: dwell_machine::build_tzdb_version().to_owned(),
+            replication_fault: self
+                .replica_health
+                .fault(self.executor.group())
+                .map(|fault| fault.to_string())
+                .unwrap_or_default(),
+            disk: Some(disk_space(self.watermarks.disk())),
+            user: match &call.principal {
+                Principal::User(user) => user.to_string(),
+                _ => String::new(),
+            },
+        };
+        let Some(absent) = &call.absent_replica else { return Ok(status) };
+        status.members.retain(|member| absent.record.is_on(member.node_id));
+        status.members.iter_mut().for_each(|member| member.voter = !absent.record.joining.contains(&member.node_id));
+        Ok(v1::GetClusterStatusResponse {
+            leader_id: absent.leadership.leader.as_ref().map(|(node_id, _)| *node_id),
+            term: absent.leadership.term,
+            last_log_index: 0,
+            committed_index: 0,
+            applied_index: 0,
+            snapshot_index: 0,
+            purged_index: 0,
+            tzdb_version: String::new(),
+            replication_fault: String::new(),
+            ..status
+        })
+    }
+
+    #[tracing::instrument(skip_all)]
+    pub async fn get_state_digest(
+        &self,
+        call: &CallContext,
+        request: v1::GetStateDigestRequest,
+    ) -> Result<v1::GetStateDigestResponse, RequestError> {
+        self.require_replica(call)?;
+        self.executor.check_following()?;
+        let at_index = request.at_index;
+        let digest =
+            dwell_consensus::maintenance::digest::state_digest(self.executor.group(), at_index, DIGEST_REACH_TIMEOUT)
+                .await;
+        let (index, digest) = digest?;
+        Ok(v1::GetStateDigestResponse {
+            node_id: self.executor.group().node_id,
+            index,
+            digest: bytes::Bytes::copy_from_slice(&digest.hash),
+            rows: digest.rows,
+            row_bytes: digest.bytes,
+        })
+    }
+
+    pub async fn scrub(
+        &self,
+        call: &CallContext,
+        _: v1::ScrubRequest,
+    ) -> Result<MessageStream<v1::ScrubProgress>, RequestError> {
+        self.require_replica(call)?;
+        Ok(scrub::stream(self.scrubber.start(self.executor.group()), &self.stopping))
+    }
+
+    #[tracing::instrument(skip_all)]
+    pub async fn create_snapshot(
+        &self,
+        call: &CallContext,
+        _: v1::CreateSnapshotRequest,
+    ) -> Result<v1::CreateSnapshotResponse, RequestError> {
+        self.require_replica(call)?;
+        let made = self.executor.group().snapshots().create(SNAPSHOT_TIMEOUT).await;
+        let snapshot_index = made?;
+        Ok(v1::CreateSnapshotResponse { node_id: self.executor.group().node_id, snapshot_index })
+    }
+
+    fn require_replica(&self, call: &CallContext) -> Result<(), RequestError> {
+        let Some(AbsentReplica { record, .. }) = &call.absent_replica else { return Ok(()) };
+        let (name, nodes) = (record.name.clone(), record.nodes.clone());
+        Err(match record.is_on(self.executor.group().node_id) {
+            true => {
+                RequestError::CatchingUp { reason: format!("its replica of namespace `{name}` is not running yet") }
+            }
+            false => NamespaceError::Elsewhere { name, nodes }.into(),
+        })
+    }
+}
+
+fn disk_space(disk: DiskSpace) -> v1::DiskSpace {
+    let Space { log_bytes, state_bytes, snapshot_bytes, quarantined_bytes } = disk.taken;
+    v1::DiskSpace { free_bytes: disk.free_bytes, log_bytes, state_bytes, snapshot_bytes, quarantined_bytes }
+}
+
+fn clock_status(status: ClockStatus) -> v1::ClockStatus {
+    let mode = match status.mode {
+        ClockMode::Unset => v1::clock_status::Mode::Unset,
+        ClockMode::Agreed => v1::clock_status::Mode::Agreed,
+        ClockMode::Holdover => v1::clock_status::Mode::Holdover,
+    };
+    let nodes = status.nodes.into_iter().map(|node| v1::NodeClock {
+        node_id: node.node_id,
+        offset_us: node.offset_us,
+        uncertainty_us: node.uncertainty_us,
+        agrees: node.agrees,
+    });
+    v1::ClockStatus {
+        mode: mode.into(),
+        cluster_time_us: status.cluster_us,
+        error_us: status.error_us,
+        slew_ppm: status.slew_ppm,
+        nodes: nodes.collect(),
+        epoch: status.settings,
+    }
+}

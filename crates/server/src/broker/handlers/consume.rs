@@ -1,0 +1,618 @@
+//! The consume stream, which can be shared by many consumers. It delivers the messages that the state machine leases to
+//! those consumers, and receives their acks and nacks.
+
+mod attachment;
+mod batch;
+mod consumer;
+mod deliver;
+mod settle;
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dwell_broker::MessageStream;
+use dwell_consensus::proposer::{Batching, FairnessKey};
+use dwell_consensus::raft::leadership::Tenure;
+use dwell_consensus::types::NodeId;
+use dwell_machine::{CloseReason, Command, FORMAT_V0_2, Reply, SetCredit};
+use dwell_proto::v1::consume_request::Request as ConsumerRequest;
+use dwell_proto::v1::consume_response::Response as ConsumerResponse;
+use dwell_proto::{metadata, v1};
+use futures::future::{BoxFuture, FutureExt};
+use futures::stream::{FuturesUnordered, StreamExt};
+use rustc_hash::FxHashMap;
+use tokio::time::MissedTickBehavior;
+use tonic::{Code, Status};
+
+use self::attachment::{Attached, DetachReason};
+use self::batch::Batch;
+use self::consumer::{HeldLeases, Phase, StreamConsumer};
+use self::deliver::{Throttled, admitted};
+use crate::admission::per_user_limits::PerUserLimits;
+use crate::broker::context::CallContext;
+use crate::broker::dispatcher::{Dispatcher, STREAM_CONSUMERS_MAX, STREAM_CREDIT_MAX, Subscription};
+use crate::broker::error::{Invalid, RequestError, failure_of, redirected};
+use crate::broker::executor::{Executor, accepted};
+use crate::broker::handlers::deliveries::{DeliveryLoader, leases_of};
+use crate::broker::output::{HandlerOutput, MessageLimit, Output, not_leader};
+use crate::broker::resources::Resources;
+use crate::broker::validate;
+use crate::lifecycle::shutdown::Shutdown;
+use crate::namespaces::namespace::Namespace;
+use crate::status::unavailable;
+use crate::telemetry::traces::Traces;
+
+/// The maximum number of in-flight acks, nacks and lease extensions per stream. At this limit, the server stops reading
+/// from the stream. Each lease counts separately, so a single large request can reach the limit.
+const SETTLING_LEASES_MAX: usize = 10_000;
+/// The maximum number of in-flight requests per stream. This is enough for an attach, a detach and several acks or
+/// nacks per consumer.
+const PENDING_MAX: usize = 10 * STREAM_CONSUMERS_MAX;
+/// The maximum number of events, requests or completed operations that a stream handles before it flushes its
+/// responses.
+const YIELD_AFTER: usize = 1024;
+/// The idle time after which a stream sends a heartbeat.
+const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
+/// The timeout after which an unreachable forwarding node is presumed to be paused or partitioned. The consumers on its
+/// streams are then detached. By that time, the node has stopped forwarding (see [`crate::router::fence`]).
+const SILENCE_MAX: Duration = Duration::from_secs(3);
+/// The placeholder consumer number for responses that apply to the whole stream.
+const NO_CONSUMER: u32 = 0;
+
+/// Handles consume streams.
+#[derive(Clone)]
+pub struct ConsumeHandler {
+    executor: Executor,
+    loader: DeliveryLoader,
+    dispatcher: Arc<Dispatcher>,
+    in_flight: PerUserLimits,
+    stopping: Shutdown,
+    namespace: Namespace,
+    traces: Traces,
+}
+
+impl ConsumeHandler {
+    pub fn new(resources: &Resources) -> Self {
+        Self {
+            executor: Executor::new(resources),
+            loader: DeliveryLoader::new(resources),
+            dispatcher: resources.dispatcher.clone(),
+            in_flight: resources.in_flight.clone(),
+            stopping: resources.stopping.clone(),
+            namespace: resources.namespace.clone(),
+            traces: resources.traces.clone(),
+        }
+    }
+
+    /// Starts the task that serves a consume stream.
+    pub async fn consume(
+        &self,
+        call: &CallContext,
+        requests: MessageStream<v1::ConsumeRequest>,
+    ) -> Result<HandlerOutput<MessageStream<v1::ConsumeResponse>>, RequestError> {
+        let message_limit = MessageLimit::new(&call.metadata)?;
+        let (output, body) =
+            Output::open(self.loader.flow(&call.principal), self.executor.group().leader_lease(), call.encoding);
+        // Give consumers their own fairness key, so that their commands do not wait behind publishes from the same
+        // user.
+        let consumers = FairnessKey::named(("consumers", &call.principal));
+        let stream = ConsumerStream {
+            handler: self.clone(),
+            call: call.clone(),
+            subscription: self.dispatcher.subscribe(self.loader.flow(&call.principal)),
+            consumers: HashMap::new(),
+            numbers: FxHashMap::default(),
+            pending: FuturesUnordered::new(),
+            settling_leases: 0,
+            is_forwarder_stopping: false,
+            is_half_closed: false,
+            last_failure: None,
+            batch: Batch::default(),
+            throttled: None,
+            message_limit,
+            output,
+            is_silent: false,
+        };
+        // Use a separate task, because a client disconnect cancels this call and the consumers must still be detached.
+        self.executor.group().spawn_serving(self.in_flight.cpu_scheduler().schedule(consumers, stream.run(requests)));
+        Ok(HandlerOutput::Metered(body))
+    }
+}
+
+struct ConsumerStream {
+    handler: ConsumeHandler,
+    call: CallContext,
+    subscription: Subscription,
+    /// The stream's consumers, keyed by their client-assigned number.
+    consumers: HashMap<u32, StreamConsumer>,
+    /// A map from server-assigned attachment IDs to client-assigned consumer numbers.
+    numbers: FxHashMap<u64, u32>,
+    pending: FuturesUnordered<BoxFuture<'static, Done>>,
+    settling_leases: usize,
+    /// Whether the node that forwards this stream is shutting down.
+    is_forwarder_stopping: bool,
+    /// Whether the client has closed its side of the stream. If so, any consumer that is still attaching is closed as
+    /// soon as it has attached.
+    is_half_closed: bool,
+    /// The error with which the stream's last consumer failed. Cleared when another consumer attaches.
+    last_failure: Option<v1::Failure>,
+    batch: Batch,
+    throttled: Option<Throttled>,
+    message_limit: MessageLimit,
+    output: Output<v1::ConsumeResponse>,
+    /// True if nothing has been sent since the heartbeat timer last fired.
+    is_silent: bool,
+}
+
+/// The result of a completed request on the stream.
+enum Done {
+    Attached { number: u32, attachment: u64, outcome: Result<Attached, RequestError> },
+    Settled { number: u32, leases: usize, outcome: Result<v1::Settled, Status> },
+    CreditSet { number: u32, attachment: u64, credit: u32, outcome: Result<Reply, RequestError> },
+    Detached { number: u32 },
+}
+
+/// The reason why a stream ended.
+enum StreamEnd {
+    /// The client disconnected.
+    Gone,
+    /// The client closed its side of the stream, and all responses have been sent.
+    Done,
+    /// The client sent an invalid request. Contains the status to return to the client.
+    Refused(Status),
+    /// This node can no longer serve the stream. Contains the status to return to the client.
+    Failed(Status),
+}
+
+impl ConsumerStream {
+    async fn run(mut self, requests: MessageStream<v1::ConsumeRequest>) {
+        let tenure = Tenure::current(&self.handler.executor.group().leadership);
+        let forwarder_timeout = forwarder_timeout(self.handler.clone(), self.call.forwarded_by());
+        let end = tokio::select! {
+            biased;
+            // End the stream if the node that forwards it is unreachable, even if sending a response is blocked. This
+            // branch is polled first so that no consumers can attach through that node. They would repeatedly lease
+            // messages and then be dropped, starving other consumers.
+            node_id = forwarder_timeout => {
+                // Detach the consumers now, because sending the error may take a long time. Discard the unsent
+                // deliveries, because their messages may now go to other consumers.
+                self.detach_all();
+                self.batch = Batch::default();
+                StreamEnd::Failed(unavailable(format!("node {node_id}, which forwards this stream, is unreachable")))
+            }
+            end = self.serve(requests) => end,
+        };
+        let is_graceful = matches!(end, StreamEnd::Failed(_));
+        // Release memory first, because sending the final status can block if the client has stopped reading.
+        self.throttled = None;
+        self.subscription.release_messages();
+        let result = match end {
+            StreamEnd::Failed(status) | StreamEnd::Refused(status) => {
+                Some(Err(redirected(status, &tenure, &self.handler.stopping).await))
+            }
+            StreamEnd::Done => Some(Ok(())),
+            StreamEnd::Gone => None,
+        };
+        if let Some(result) = result {
+            self.output.end(result).await;
+        }
+        if is_graceful {
+            self.detach_all();
+        }
+        for (_, consumer) in self.consumers.drain() {
+            consumer.abort();
+        }
+    }
+
+    /// Detaches all consumers gracefully, so that they are not counted as having failed.
+    fn detach_all(&mut self) {
+        for (_, consumer) in self.consumers.drain() {
+            drop(consumer.attachment.leave(DetachReason::Graceful));
+        }
+    }
+
+    async fn serve(&mut self, mut requests: MessageStream<v1::ConsumeRequest>) -> StreamEnd {
+        let stopping = self.handler.stopping.clone();
+        let mut heartbeats = tokio::time::interval(HEARTBEAT_INTERVAL);
+        heartbeats.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            // Respond to all received requests before closing the stream.
+            if self.pending.is_empty()
+                && let Some(who) = self.stopping_node()
+            {
+                return StreamEnd::Failed(unavailable(format!("{who} is stopping")));
+            }
+            if let Some(end) = self.end_if_empty() {
+                return end;
+            }
+            let events_max = if self.throttled.is_some() { 0 } else { YIELD_AFTER };
+            let step = tokio::select! {
+                Some(done) = self.pending.next() => self.take_done(done).await,
+                () = stopping.draining(), if !stopping.is_draining() => Ok(()),
+                request = requests.message(), if self.may_read() && self.stopping_node().is_none() && !self.is_half_closed => {
+                    self.take_requests(request, &mut requests).await
+                }
+                is_leader = self.subscription.wait(events_max) => {
+                    if is_leader { self.take_events() } else { Err(StreamEnd::Failed(not_leader())) }
+                }
+                admission = admitted(&mut self.throttled) => Box::pin(self.send_throttled(admission)).await,
+                _ = heartbeats.tick() => {
+                    self.heartbeat();
+                    Box::pin(self.retry_deferred_credit()).await;
+                    Ok(())
+                }
+                () = self.output.chunks.closed() => Err(StreamEnd::Gone),
+            };
+            // Flush the batched responses even if the stream is closing.
+            let flushed = self.flush().await;
+            if let Err(end) = step.and(flushed) {
+                return end;
+            }
+        }
+    }
+
+    /// Returns a reason to close the stream if it has no consumers left and no more are expected.
+    ///
+    /// If the last consumer failed, the stream is closed with that consumer's error. This prevents a client that reads
+    /// only deliveries from waiting forever, for example when the queue does not exist.
+    fn end_if_empty(&mut self) -> Option<StreamEnd> {
+        if !self.consumers.is_empty() || !self.pending.is_empty() {
+            return None;
+        }
+        match self.last_failure.take() {
+            Some(failure) => Some(StreamEnd::Failed(Status::new(failure.code.into(), failure.message))),
+            None => self.is_half_closed.then_some(StreamEnd::Done),
+        }
+    }
+
+    /// Returns a description of the node that is shutting down: either this node or the forwarding node. Returns `None`
+    /// if neither is shutting down.
+    fn stopping_node(&self) -> Option<&'static str> {
+        let this = self.handler.stopping.is_draining().then_some("this node");
+        this.or(self.is_forwarder_stopping.then_some("the node that forwards this stream"))
+    }
+
+    fn may_read(&self) -> bool {
+        self.settling_leases < SETTLING_LEASES_MAX && self.pending.len() < PENDING_MAX
+    }
+
+    /// Queues a heartbeat if nothing has been sent since the heartbeat timer last fired.
+    fn heartbeat(&mut self) {
+        if std::mem::replace(&mut self.is_silent, true) {
+            self.batch.push(NO_CONSUMER, ConsumerResponse::Heartbeat(v1::Heartbeat {}));
+        }
+    }
+
+    async fn take_done(&mut self, first: Done) -> Result<(), StreamEnd> {
+        self.done(first).await?;
+        for _ in 1..YIELD_AFTER {
+            let Some(Some(done)) = self.pending.next().now_or_never() else { break };
+            self.done(done).await?;
+        }
+        Ok(())
+    }
+
+    async fn done(&mut self, done: Done) -> Result<(), StreamEnd> {
+        match done {
+            Done::Attached { number, attachment, outcome } => {
+                Box::pin(self.attached(number, attachment, outcome)).await
+            }
+            Done::Settled { number, leases, outcome } => {
+                self.settling_leases -= leases;
+                let settled = outcome.map_err(StreamEnd::Failed)?;
+                self.batch.push(number, ConsumerResponse::Settled(settled));
+                Ok(())
+            }
+            Done::CreditSet { number, attachment, credit, outcome } => {
+                let Some(consumer) = self.consumer_of(number, attachment) else { return Ok(()) };
+                match outcome.map_err(failure_of) {
+                    Ok(_) => consumer.holding.credit = credit,
+                    // The lease quota is used up. Keep the consumer, because its acks are what frees leases.
+                    Err(failure) if failure.code == Code::ResourceExhausted as i32 => {
+                        consumer.is_credit_deferred = true
+                    }
+                    Err(failure) => self.end(number, failure),
+                }
+                Ok(())
+            }
+            Done::Detached { number } => {
+                let ended = v1::ConsumerEnded { failure: None };
+                self.batch.push(number, ConsumerResponse::Ended(ended));
+                Ok(())
+            }
+        }
+    }
+
+    fn consumer_of(&mut self, number: u32, attachment: u64) -> Option<&mut StreamConsumer> {
+        self.consumers.get_mut(&number).filter(|consumer| consumer.attachment_id == attachment)
+    }
+
+    async fn take_requests(
+        &mut self,
+        first: Result<Option<v1::ConsumeRequest>, Status>,
+        requests: &mut MessageStream<v1::ConsumeRequest>,
+    ) -> Result<(), StreamEnd> {
+        let mut next = first;
+        for _ in 0..YIELD_AFTER {
+            match next {
+                Ok(Some(request)) => self.request(request).await?,
+                Ok(None) => {
+                    self.close_all();
+                    break;
+                }
+                Err(status) if status.metadata().contains_key(metadata::STOPPING) => {
+                    self.is_forwarder_stopping = true;
+                    break;
+                }
+                Err(_) => return Err(StreamEnd::Gone),
+            }
+            if !self.may_read() {
+                break;
+            }
+            match requests.message().now_or_never() {
+                Some(message) => next = message,
+                None => break,
+            }
+        }
+        Ok(())
+    }
+
+    async fn request(&mut self, request: v1::ConsumeRequest) -> Result<(), StreamEnd> {
+        let number = request.consumer;
+        if request.started.is_some()
+            && let Some(consumer) = self.consumers.get_mut(&number)
+        {
+            consumer.started = consumer.started.max(request.started);
+        }
+        let settles = matches!(
+            request.request,
+            Some(ConsumerRequest::Ack(_) | ConsumerRequest::Nack(_) | ConsumerRequest::Extend(_))
+        );
+        // A consumer attached as the queue's exclusive owner must not ack, nack or extend leases, because it may lack
+        // read permission on the queue.
+        if settles && self.consumers.get(&number).is_some_and(|consumer| consumer.exclusive_owner) {
+            return Err(refused("consumer", format!("{number} is an exclusive owner and cannot settle leases")));
+        }
+        match request.request {
+            Some(ConsumerRequest::Attach(attach)) => return self.attach(number, attach, request.started),
+            Some(ConsumerRequest::Ack(ack)) => self.ack(number, ack).await,
+            Some(ConsumerRequest::Nack(nack)) => self.nack(number, nack).await,
+            Some(ConsumerRequest::Extend(extend)) => self.extend(number, extend).await,
+            Some(ConsumerRequest::Credit(credit)) => self.set_credit(number, credit).await,
+            Some(ConsumerRequest::Close(_)) => self.leave(number, DetachReason::Closed),
+            Some(ConsumerRequest::Detach(_)) => self.leave(number, DetachReason::Graceful),
+            None => return Err(refused("request", "must not be empty")),
+        }
+        Ok(())
+    }
+
+    fn attach(&mut self, number: u32, attach: v1::Attach, started: Option<u64>) -> Result<(), StreamEnd> {
+        if self.consumers.contains_key(&number) {
+            let problem = format!("{number} is already attached to this stream");
+            return Err(refused("consumer", problem));
+        }
+        // Only the attach request needs authorization. A consumer's later requests can affect only the queue that it
+        // attached to, and the stream is closed if the user's permissions change.
+        if let Err(status) = self.call.authorize(&attach) {
+            self.end(number, failure_of(status));
+            return Ok(());
+        }
+        let exclusive_owner_id = attach.exclusive_owner_id.clone();
+        let mut attach = match self.admit(attach) {
+            Ok(attach) => attach,
+            Err(error) => {
+                self.end(number, failure_of(RequestError::from(error)));
+                return Ok(());
+            }
+        };
+        attach.attachment = rand::random();
+        attach.is_new_client = attach.holding.is_empty() && started.unwrap_or(0) == 0;
+        if attach.consumer_id.is_empty() {
+            attach.consumer_id = format!("{:032x}", rand::random::<u128>());
+        }
+        let attachment_id = attach.attachment;
+        self.subscription.add(attachment_id);
+        self.numbers.insert(attachment_id, number);
+        let (queue, consumer_id, exclusive) = (attach.queue.clone(), attach.consumer_id.clone(), attach.exclusive);
+        let (holding, phase, exclusive_owner) =
+            (HeldLeases::new(&attach), Phase::Attaching { early: Vec::new(), credit: None }, attach.exclusive_owner);
+        let (attachment, outcome) = self.handler.attach(self.call.principal.clone(), attach, exclusive_owner_id);
+        let consumer = StreamConsumer {
+            queue,
+            consumer_id,
+            attachment_id,
+            attachment,
+            exclusive,
+            exclusive_owner,
+            holding,
+            requested_credit: v1::SetCredit::default(),
+            is_credit_deferred: false,
+            deferred_ticks: 0,
+            started,
+            phase,
+        };
+        self.consumers.insert(number, consumer);
+        self.last_failure = None;
+        let attaching = outcome.map(move |outcome| {
+            let outcome = outcome.unwrap_or(Err(RequestError::UnexpectedReply));
+            Done::Attached { number, attachment: attachment_id, outcome }
+        });
+        self.pending.push(attaching.boxed());
+        Ok(())
+    }
+
+    /// Validates an attach request and checks the stream's limits on consumers and credit.
+    fn admit(&self, attach: v1::Attach) -> Result<dwell_machine::Attach, Invalid> {
+        let attach = validate::attach(attach)?;
+        if self.consumers.len() >= STREAM_CONSUMERS_MAX {
+            return Err(invalid_field(
+                "consumer",
+                format!("exceeds the limit of {STREAM_CONSUMERS_MAX} consumers per stream; open another stream"),
+            ));
+        }
+        self.admit_credit("attach.credit", attach.credit)?;
+        Ok(attach)
+    }
+
+    fn admit_credit(&self, field: &str, more: u32) -> Result<(), Invalid> {
+        let credit: usize = self.consumers.values().map(|consumer| consumer.holding.credit as usize).sum();
+        if credit + more as usize > STREAM_CREDIT_MAX {
+            let total = credit + more as usize;
+            let problem = format!("would raise the stream's total credit to {total}; the limit is {STREAM_CREDIT_MAX}");
+            return Err(invalid_field(field, problem));
+        }
+        Ok(())
+    }
+
+    async fn attached(
+        &mut self,
+        number: u32,
+        attachment: u64,
+        outcome: Result<Attached, RequestError>,
+    ) -> Result<(), StreamEnd> {
+        // The client may have detached the consumer in the meantime.
+        let Some(consumer) = self.consumer_of(number, attachment) else { return Ok(()) };
+        let Attached { consumer: machine_consumer, resumed, lost } = match outcome {
+            Ok(attached) => attached,
+            Err(error) => {
+                self.end(number, failure_of(error));
+                return Ok(());
+            }
+        };
+        let consumer_id = consumer.consumer_id.clone();
+        let queue = consumer.queue.clone();
+        let (early, credit) = consumer.attached(machine_consumer);
+        let exclusive = consumer.exclusive;
+        tracing::debug!(namespace = self.handler.namespace.name(), queue, consumer_id, resumed, "consumer attached");
+        let response = v1::Attached { consumer_id, resumed, lost: leases_of(lost), exclusive };
+        self.batch.push(number, ConsumerResponse::Attached(response));
+        if self.is_half_closed {
+            // Close the consumer, because the client has closed its side of the stream and can no longer send acks.
+            self.leave(number, DetachReason::Closed);
+            return Ok(());
+        }
+        early.into_iter().rev().for_each(|event| self.subscription.push_front(attachment, event));
+        if let Some(credit) = credit {
+            self.set_credit(number, credit).await;
+        }
+        self.take_events()
+    }
+
+    async fn set_credit(&mut self, number: u32, set: v1::SetCredit) {
+        let old =
+            self.consumers.get(&number).map(|consumer| consumer.holding.credit).ok_or_else(|| not_attached(number));
+        let admit = |old| self.admit_credit("credit", validate::set_credit(set)?.saturating_sub(old));
+        if let Err(error) = old.and_then(admit) {
+            return self.end(number, failure_of(RequestError::from(error)));
+        }
+        let Some(target) = self.consumers.get_mut(&number) else { return };
+        let consumer = match &mut target.phase {
+            Phase::Attached { consumer } => *consumer,
+            Phase::Attaching { credit, .. } => {
+                // Keep only the latest credit (prefetch) update, but never overwrite a pending cancellation.
+                *credit = credit.filter(|earlier| earlier.cancel).or(Some(set));
+                return;
+            }
+        };
+        let (attachment, credit) = (target.attachment_id, if set.pause { 0 } else { set.credit });
+        target.attachment.record_credit(credit);
+        // A leader that runs Dwell 0.1.0 could not resume a consumer that has used extra credit.
+        let extra = if set.pause { 0 } else { set.extra_credit };
+        let is_deferred = extra > 0 && !self.handler.executor.group().proposer.supports_format(FORMAT_V0_2);
+        (target.requested_credit, target.is_credit_deferred) = (set, is_deferred);
+        let total = if is_deferred { credit } else { credit + extra };
+        let command = Command::SetCredit(SetCredit { consumer, attachment, credit: total, cancel: set.cancel });
+        // Submit the credit change before reading the next request, so that a later ack cannot trigger more deliveries
+        // than the new credit allows.
+        let pending = self.handler.executor.group().proposer.submit(command, Batching::Immediate).await;
+        let handler = self.handler.clone();
+        let setting = async move { handler.executor.in_tenure(pending.wait()).await.and_then(accepted) };
+        let done = setting.map(move |outcome| Done::CreditSet { number, attachment, credit, outcome });
+        self.pending.push(done.boxed());
+    }
+
+    /// Repeats the credit changes that could not be granted in full.
+    async fn retry_deferred_credit(&mut self) {
+        if !self.may_read() || self.stopping_node().is_some() {
+            return;
+        }
+        let mut deferred: Vec<(u32, v1::SetCredit)> = self
+            .consumers
+            .iter_mut()
+            .filter_map(|(number, consumer)| Some((*number, consumer.credit_to_retry()?)))
+            .collect();
+        deferred.sort_unstable_by_key(|(number, _)| *number);
+        for (number, set) in deferred {
+            self.set_credit(number, set).await;
+        }
+    }
+
+    /// Detaches a consumer at the client's request, and notifies the client once the consumer is detached.
+    fn leave(&mut self, number: u32, reason: DetachReason) {
+        match self.remove(number) {
+            Some(consumer) => {
+                let leaving = consumer.attachment.leave(reason);
+                self.pending.push(leaving.map(move |()| Done::Detached { number }).boxed());
+            }
+            None => self.end(number, failure_of(RequestError::from(not_attached(number)))),
+        }
+    }
+
+    /// Closes all attached consumers gracefully after the client has closed its side of the stream. Consumers that are
+    /// still attaching are closed after their attach result is reported.
+    fn close_all(&mut self) {
+        self.is_half_closed = true;
+        let is_attached = |consumer: &StreamConsumer| matches!(consumer.phase, Phase::Attached { .. });
+        let attached = self.consumers.iter().filter(|(_, consumer)| is_attached(consumer)).map(|(number, _)| *number);
+        let mut attached: Vec<u32> = attached.collect();
+        attached.sort_unstable();
+        attached.into_iter().for_each(|number| self.leave(number, DetachReason::Closed));
+    }
+
+    /// Removes a failed consumer and reports the failure to the client.
+    fn end(&mut self, number: u32, failure: v1::Failure) {
+        if let Some(consumer) = self.remove(number) {
+            consumer.abort();
+        }
+        if self.consumers.is_empty() {
+            self.last_failure = Some(failure.clone());
+        }
+        self.batch.push(number, ConsumerResponse::Ended(v1::ConsumerEnded { failure: Some(failure) }));
+    }
+
+    fn remove(&mut self, number: u32) -> Option<StreamConsumer> {
+        let consumer = self.consumers.remove(&number)?;
+        self.numbers.remove(&consumer.attachment_id);
+        self.subscription.remove(consumer.attachment_id);
+        Some(consumer)
+    }
+}
+
+/// Resolves when the node that is forwarding this stream has been unreachable for too long.
+async fn forwarder_timeout(handler: ConsumeHandler, forwarded_by: Option<NodeId>) -> NodeId {
+    let Some(node_id) = forwarded_by else { return std::future::pending().await };
+    while handler.executor.group().health().since_last_contact(node_id).is_none_or(|silence| silence < SILENCE_MAX) {
+        tokio::time::sleep(HEARTBEAT_INTERVAL).await;
+    }
+    node_id
+}
+
+fn closed(queue: &str, reason: CloseReason) -> Status {
+    match reason {
+        CloseReason::Displaced => Status::aborted("another stream attached with the same consumer ID"),
+        CloseReason::QueueDeleted => Status::not_found(format!("queue `{queue}` was deleted")),
+    }
+}
+
+fn not_attached(number: u32) -> Invalid {
+    invalid_field("consumer", format!("{number} is not attached to this stream: `attach` it first"))
+}
+
+fn invalid_field(field: &str, problem: impl Into<String>) -> Invalid {
+    Invalid { field: field.to_owned(), problem: problem.into() }
+}
+
+fn refused(field: &str, problem: impl Into<String>) -> StreamEnd {
+    StreamEnd::Refused(RequestError::from(invalid_field(field, problem)).into())
+}

@@ -1,0 +1,104 @@
+//! Converts a stream's events to responses without exceeding the delivery memory limit.
+
+use dwell_machine::Delivery;
+use dwell_pools::{Admission, STALL_TIMEOUT};
+use dwell_proto::v1;
+use dwell_proto::v1::consume_response::Response;
+use futures::future::{BoxFuture, FutureExt as _};
+
+use super::consumer::Phase;
+use super::{ConsumerStream, StreamEnd, closed};
+use crate::broker::dispatcher::StreamEvent;
+use crate::broker::error::failure_of;
+
+/// A delivery that is waiting for memory. Later events on the stream wait behind it, but acks, nacks and heartbeats are
+/// still processed.
+pub(super) struct Throttled {
+    attachment: u64,
+    delivery: Delivery,
+    admission: BoxFuture<'static, Admission>,
+}
+
+/// Waits until memory is available for the throttled delivery. Never completes if `throttled` is `None`. Cancel safe.
+pub(super) async fn admitted(throttled: &mut Option<Throttled>) -> Admission {
+    match throttled {
+        Some(throttled) => (&mut throttled.admission).await,
+        None => std::future::pending().await,
+    }
+}
+
+impl ConsumerStream {
+    /// Handles events until the batch is full or a delivery has to wait for memory.
+    pub(super) fn take_events(&mut self) -> Result<(), StreamEnd> {
+        while self.throttled.is_none()
+            && !self.batch.is_full()
+            && let Some((attachment, event)) = self.subscription.pop()
+        {
+            self.event(attachment, event)?;
+        }
+        Ok(())
+    }
+
+    fn event(&mut self, attachment: u64, mut event: StreamEvent) -> Result<(), StreamEnd> {
+        let Some(&number) = self.numbers.get(&attachment) else { return Ok(()) };
+        let Some(consumer) = self.consumers.get_mut(&number) else { return Ok(()) };
+        if let Phase::Attaching { early, .. } = &mut consumer.phase {
+            event.release_message();
+            early.push(event);
+            return Ok(());
+        }
+        match event {
+            StreamEvent::Deliver(delivery) => {
+                let bytes = self.message_limit.size_of(&delivery);
+                if !self.batch.try_reserve(&self.output.flow, bytes) {
+                    let admission = self.output.flow.clone().admit(bytes).boxed();
+                    self.throttled =
+                        Some(Throttled { attachment, delivery: Delivery { message: None, ..delivery }, admission });
+                    return Ok(());
+                }
+                let delivery = self.handler.loader.delivery(&consumer.queue, delivery, self.message_limit);
+                let Some(delivery) = delivery.map_err(|error| StreamEnd::Failed(error.into()))? else { return Ok(()) };
+                consumer.holding.take(&delivery);
+                self.batch.deliver(number, delivery);
+            }
+            StreamEvent::Close(reason) => {
+                let failure = failure_of(closed(&consumer.queue, reason));
+                self.end(number, failure);
+            }
+        }
+        Ok(())
+    }
+
+    /// Sends the delivery that was waiting for memory, unless its consumer has been closed.
+    pub(super) async fn send_throttled(&mut self, admission: Admission) -> Result<(), StreamEnd> {
+        let Some(Throttled { attachment, delivery, .. }) = self.throttled.take() else { return Ok(()) };
+        let Some(&number) = self.numbers.get(&attachment) else { return Ok(()) };
+        let Some(consumer) = self.consumers.get_mut(&number) else { return Ok(()) };
+        self.subscription.release_messages();
+        let mut uncounted = Some(&mut consumer.holding);
+        let load = || {
+            Ok(self.handler.loader.delivery(&consumer.queue, delivery.clone(), self.message_limit)?.map(|delivery| {
+                if let Some(holding) = uncounted.take() {
+                    holding.take(&delivery);
+                }
+                let response = Some(Response::Deliveries(v1::Deliveries { deliveries: vec![delivery] }));
+                v1::ConsumeResponse { consumer: number, response }
+            }))
+        };
+        let sent = self.output.transfer(admission, load).await;
+        sent.map_err(|status| if self.output.chunks.is_closed() { StreamEnd::Gone } else { StreamEnd::Failed(status) })
+    }
+
+    /// Sends the batched responses. If the client stops reading, this drops the stream's cached messages and cancels
+    /// any pending memory reservation.
+    pub(super) async fn flush(&mut self) -> Result<(), StreamEnd> {
+        let Some(chunk) = self.batch.take(self.output.encoding) else { return Ok(()) };
+        self.is_silent = false;
+        let Err(unsent) = self.output.chunks.send_timeout(chunk, STALL_TIMEOUT).await else { return Ok(()) };
+        if let Some(Throttled { attachment, delivery, .. }) = self.throttled.take() {
+            self.subscription.push_front(attachment, StreamEvent::Deliver(delivery));
+        }
+        self.subscription.release_messages();
+        self.output.chunks.send(unsent.into_inner()).await.map_err(|_| StreamEnd::Gone)
+    }
+}

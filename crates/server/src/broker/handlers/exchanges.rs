@@ -1,0 +1,241 @@
+//! Exchange and binding operations.
+
+use dwell_broker::reserved_names::{is_standard_declaration, standard_exchange};
+use dwell_machine::{
+    Binding, Command, DeleteExchange, DestinationKind, ExchangeKind, ExchangeView, Inspector, Machine, Refusal, Reply,
+    Unbind, holding_queue,
+};
+use dwell_proto::v1;
+use dwell_proto::v1::binding::Destination;
+use prost::Message as _;
+
+use crate::admission::principal::Principal;
+use crate::broker::context::{CallContext, scoped_to};
+use crate::broker::convert::signed;
+use crate::broker::error::RequestError;
+use crate::broker::executor::{Executor, inspected};
+use crate::broker::page::{Page, after};
+use crate::broker::quotas::WriteAdmission;
+use crate::broker::redeclaration::{self, Permitted};
+use crate::broker::resources::Resources;
+use crate::broker::validate;
+use crate::namespaces::namespace::Namespace;
+
+/// The owner of the standard `amq.*` exchanges. If their first user owned them, everyone's bindings would count toward
+/// that user's share, and purging the user would delete them.
+const STANDARD_EXCHANGE_OWNER: &str = "AMQP gateway";
+
+/// Handles requests that manage exchanges and bindings.
+#[derive(Clone)]
+pub struct ExchangesHandler {
+    executor: Executor,
+    admission: WriteAdmission,
+    namespace: Namespace,
+}
+
+impl ExchangesHandler {
+    pub fn new(resources: &Resources) -> Self {
+        Self {
+            executor: Executor::new(resources),
+            admission: WriteAdmission::new(resources),
+            namespace: resources.namespace.clone(),
+        }
+    }
+
+    #[tracing::instrument(skip_all, fields(namespace = self.namespace.name(), exchange = %request.exchange))]
+    pub async fn declare_exchange(
+        &self,
+        call: &CallContext,
+        request: v1::DeclareExchangeRequest,
+    ) -> Result<v1::DeclareExchangeResponse, RequestError> {
+        // Create a standard exchange with its standard settings first, so that no declaration can redefine it.
+        if let Some(standard) = standard_exchange(&request.exchange) {
+            let mut command = validate::declare_exchange(standard)?;
+            if matches!(call.principal, Principal::User(_)) {
+                STANDARD_EXCHANGE_OWNER.clone_into(&mut command.owner);
+            }
+            match self.executor.commit(Command::DeclareExchange(command)).await? {
+                Reply::ExchangeDeclared { created } if is_standard_declaration(&request) => {
+                    return Ok(v1::DeclareExchangeResponse { created, warnings: Vec::new() });
+                }
+                Reply::ExchangeDeclared { .. } | Reply::Refused(Refusal::ExchangeDiffers { .. }) => {}
+                Reply::Refused(refusal) => return Err(refusal.into()),
+                _ => return Err(RequestError::UnexpectedReply),
+            }
+        }
+        let command = validate::declare_exchange(request)?;
+        let (exchange, has_queue) = (command.exchange.clone(), command.routes_when_due);
+        let command = scoped_to(&call.principal, Command::DeclareExchange(command));
+        let permitted = redeclaration::authorize(&self.executor, &call.caller, &command).await?;
+        let reply = if permitted == Permitted::Redeclare {
+            Reply::ExchangeDeclared { created: false }
+        } else if has_queue {
+            self.admission.propose_queue(command, holding_queue(&exchange)).await?
+        } else {
+            self.executor.propose(command).await?
+        };
+        let Reply::ExchangeDeclared { created } = reply else {
+            return Err(RequestError::UnexpectedReply);
+        };
+        let inspect_with = move |machine: &Machine, inspector: &mut Inspector<'_>| {
+            Some(inspector.exchange(&machine.exchange(&exchange)?))
+        };
+        Ok(v1::DeclareExchangeResponse { created, warnings: self.executor.warnings(inspect_with).await? })
+    }
+
+    #[tracing::instrument(skip_all, fields(namespace = self.namespace.name(), exchange = %request.exchange))]
+    pub async fn delete_exchange(
+        &self,
+        _: &CallContext,
+        request: v1::DeleteExchangeRequest,
+    ) -> Result<v1::DeleteExchangeResponse, RequestError> {
+        check(&request.exchange)?;
+        let command = DeleteExchange { exchange: request.exchange, if_unused: request.if_unused };
+        self.executor.execute(Command::DeleteExchange(command)).await?;
+        Ok(v1::DeleteExchangeResponse {})
+    }
+
+    #[tracing::instrument(skip_all, fields(namespace = self.namespace.name()))]
+    pub async fn list_exchanges(
+        &self,
+        call: &CallContext,
+        request: v1::ListExchangesRequest,
+    ) -> Result<v1::ListExchangesResponse, RequestError> {
+        let page_size = validate::page_size(request.page_size)?;
+        let after = after(request.page_token);
+        let exchanges = self
+            .executor
+            .read_permit(call.consistency())
+            .await
+            .read(move |machine, _| {
+                let mut inspector = Inspector::new(machine);
+                let exchanges = machine.exchanges(&request.prefix, after.as_deref(), page_size + 1);
+                inspected(exchanges, |exchange| inspector.exchange(exchange))
+            })
+            .await?;
+        let page = Page::new(exchanges, page_size);
+        Ok(v1::ListExchangesResponse {
+            next_page_token: page.last().map(|(exchange, _)| exchange.name.clone()).unwrap_or_default(),
+            exchanges: page.items.into_iter().map(exchange_to_proto).collect(),
+        })
+    }
+
+    #[tracing::instrument(skip_all, fields(namespace = self.namespace.name()))]
+    pub async fn bind(&self, _: &CallContext, request: v1::BindRequest) -> Result<v1::BindResponse, RequestError> {
+        let command = checked_binding(request.binding)?;
+        let Reply::Bound { created } = self.executor.propose(Command::Bind(command.clone())).await? else {
+            return Err(RequestError::UnexpectedReply);
+        };
+        let warnings = self.executor.warnings(move |_, inspector| Some(inspector.binding(&command))).await?;
+        Ok(v1::BindResponse { created, warnings })
+    }
+
+    #[tracing::instrument(skip_all, fields(namespace = self.namespace.name()))]
+    pub async fn unbind(
+        &self,
+        _: &CallContext,
+        request: v1::UnbindRequest,
+    ) -> Result<v1::UnbindResponse, RequestError> {
+        let binding = checked_binding(request.binding)?;
+        match self.executor.propose(Command::Unbind(Unbind { binding })).await? {
+            Reply::Unbound { existed } => Ok(v1::UnbindResponse { existed }),
+            _ => Err(RequestError::UnexpectedReply),
+        }
+    }
+
+    #[tracing::instrument(skip_all, fields(namespace = self.namespace.name(), exchange = %request.exchange))]
+    pub async fn list_bindings(
+        &self,
+        call: &CallContext,
+        request: v1::ListBindingsRequest,
+    ) -> Result<v1::ListBindingsResponse, RequestError> {
+        let page_size = validate::page_size(request.page_size)?;
+        let exchange = (!request.exchange.is_empty()).then_some(request.exchange);
+        if let Some(exchange) = &exchange {
+            validate::name("exchange", exchange)?;
+        }
+        let name = exchange.clone();
+        let page = self.executor.read_permit(call.consistency()).await.read(move |machine, _| {
+            let bindings = machine.bindings(name.as_deref(), request.page_token)?;
+            let bindings = bindings.map(|(id, binding)| (id, binding.clone()));
+            Some(Page::limited_by_size(bindings, page_size, |(_, binding)| binding.encoded_len()))
+        });
+        let page = page.await?.ok_or_else(|| Refusal::ExchangeNotFound { exchange: exchange.unwrap_or_default() })?;
+        Ok(v1::ListBindingsResponse {
+            next_page_token: page.last().map_or(0, |(id, _)| *id),
+            bindings: page.items.into_iter().map(|(_, binding)| binding_to_proto(binding)).collect(),
+        })
+    }
+}
+
+fn check(exchange: &str) -> Result<(), RequestError> {
+    Ok(validate::name("exchange", exchange)?)
+}
+
+fn checked_binding(binding: Option<v1::Binding>) -> Result<Binding, RequestError> {
+    Ok(validate::binding(binding)?)
+}
+
+fn exchange_to_proto((exchange, problems): (ExchangeView, Vec<String>)) -> v1::Exchange {
+    let kind = match exchange.kind {
+        ExchangeKind::Direct => v1::ExchangeKind::Direct,
+        ExchangeKind::Topic => v1::ExchangeKind::Topic,
+        ExchangeKind::Fanout => v1::ExchangeKind::Fanout,
+        ExchangeKind::Headers => v1::ExchangeKind::Headers,
+        ExchangeKind::ConsistentHash => v1::ExchangeKind::ConsistentHash,
+    };
+    v1::Exchange {
+        name: exchange.name,
+        kind: kind.into(),
+        alternate: exchange.alternate,
+        policy: exchange.policy,
+        policy_alternate: exchange.policy_alternate,
+        bindings: u32::try_from(exchange.bindings).unwrap_or(u32::MAX),
+        created_at_ms: signed(exchange.created_at_ms),
+        problems,
+        owner: exchange.owner,
+        auto_delete: exchange.auto_delete,
+        internal: exchange.internal,
+        routes_when_due: exchange.routes_when_due,
+        declared_with: exchange.declared_with,
+        hash_header: exchange.hash_header,
+        hash_property: exchange.hash_property.into(),
+    }
+}
+
+fn binding_to_proto(binding: Binding) -> v1::Binding {
+    let destination = match binding.destination_kind() {
+        DestinationKind::Queue => Destination::Queue(binding.destination),
+        DestinationKind::Exchange => Destination::ToExchange(binding.destination),
+    };
+    v1::Binding {
+        exchange: binding.exchange,
+        destination: Some(destination),
+        routing_key: binding.routing_key,
+        headers: binding.headers,
+        match_any: binding.match_any,
+        header_types: binding.header_types,
+        declared_with: binding.declared_with,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_binding_round_trips() {
+        for destination in [Destination::Queue("q".into()), Destination::ToExchange("f".into())] {
+            let given = v1::Binding {
+                exchange: "e".into(),
+                destination: Some(destination),
+                routing_key: "a.*".into(),
+                headers: [("color".to_owned(), "red".to_owned())].into(),
+                match_any: true,
+                declared_with: "digest".into(),
+                header_types: [("color".to_owned(), v1::HeaderType::Text.into())].into(),
+            };
+            assert_eq!(binding_to_proto(validate::binding(Some(given.clone())).unwrap()), given);
+        }
+    }
+}

@@ -1,0 +1,250 @@
+//! Operations that inspect and mutate stored messages.
+
+use dwell_broker::MessageStream;
+use dwell_consensus::clock::ClusterClock;
+use dwell_machine::{ExpireNow, Mutation, Recall, Refusal};
+use dwell_proto::v1;
+
+use super::deliveries::stored_message_to_proto;
+use super::queues::counts_to_proto;
+use crate::admission::per_user_limits::PerUserLimits;
+use crate::broker::context::CallContext;
+use crate::broker::convert::signed;
+use crate::broker::error::RequestError;
+use crate::broker::executor::{Executor, ReadPermit};
+use crate::broker::handlers::mutate::Mutator;
+use crate::broker::resources::Resources;
+use crate::broker::validate::{self, Wanted};
+use crate::namespaces::namespace::Namespace;
+
+/// Handles requests that inspect or modify stored messages.
+#[derive(Clone)]
+pub struct InventoryHandler {
+    executor: Executor,
+    mutator: Mutator,
+    namespace: Namespace,
+    in_flight: PerUserLimits,
+    clock: ClusterClock,
+}
+
+impl InventoryHandler {
+    pub fn new(resources: &Resources) -> Self {
+        Self {
+            executor: Executor::new(resources),
+            mutator: Mutator::new(resources),
+            namespace: resources.namespace.clone(),
+            in_flight: resources.in_flight.clone(),
+            clock: resources.clock.clone(),
+        }
+    }
+
+    #[tracing::instrument(skip_all, fields(namespace = self.namespace.name(), queue = queue_of(&request.target)))]
+    pub async fn recall(
+        &self,
+        call: &CallContext,
+        request: v1::RecallRequest,
+    ) -> Result<v1::MutationResponse, RequestError> {
+        let mutation = Mutation::Recall(Recall {});
+        self.mutator.mutate_named(&call.principal, request.target, request.producer, mutation).await
+    }
+
+    #[tracing::instrument(skip_all, fields(namespace = self.namespace.name(), queue = queue_of(&request.target)))]
+    pub async fn reschedule(
+        &self,
+        call: &CallContext,
+        request: v1::RescheduleRequest,
+    ) -> Result<v1::MutationResponse, RequestError> {
+        let mutation = self.reschedule_mutation(request.time)?;
+        self.mutator.mutate_named(&call.principal, request.target, request.producer, mutation).await
+    }
+
+    #[tracing::instrument(skip_all, fields(namespace = self.namespace.name(), queue = queue_of(&request.target)))]
+    pub async fn expire_now(
+        &self,
+        call: &CallContext,
+        request: v1::ExpireNowRequest,
+    ) -> Result<v1::MutationResponse, RequestError> {
+        let mutation = Mutation::ExpireNow(ExpireNow {});
+        self.mutator.mutate_named(&call.principal, request.target, request.producer, mutation).await
+    }
+
+    #[tracing::instrument(skip_all, fields(
+        namespace = self.namespace.name(),
+        queue = selected_queue_of(&request.selection, &request.count_only),
+    ))]
+    pub async fn recall_matching(
+        &self,
+        _: &CallContext,
+        request: v1::RecallMatchingRequest,
+    ) -> Result<MessageStream<v1::MutationProgress>, RequestError> {
+        let mutation = Mutation::Recall(Recall {});
+        self.mutator.mutate_selected(request.selection, request.count_only, mutation)
+    }
+
+    #[tracing::instrument(skip_all, fields(
+        namespace = self.namespace.name(),
+        queue = selected_queue_of(&request.selection, &request.count_only),
+    ))]
+    pub async fn reschedule_matching(
+        &self,
+        _: &CallContext,
+        request: v1::RescheduleMatchingRequest,
+    ) -> Result<MessageStream<v1::MutationProgress>, RequestError> {
+        let mutation = self.reschedule_mutation(request.time)?;
+        self.mutator.mutate_selected(request.selection, request.count_only, mutation)
+    }
+
+    #[tracing::instrument(skip_all, fields(
+        namespace = self.namespace.name(),
+        queue = selected_queue_of(&request.selection, &request.count_only),
+    ))]
+    pub async fn expire_matching(
+        &self,
+        _: &CallContext,
+        request: v1::ExpireMatchingRequest,
+    ) -> Result<MessageStream<v1::MutationProgress>, RequestError> {
+        let mutation = Mutation::ExpireNow(ExpireNow {});
+        self.mutator.mutate_selected(request.selection, request.count_only, mutation)
+    }
+
+    #[tracing::instrument(skip_all, fields(
+        namespace = self.namespace.name(),
+        queue = selected_queue_of(&request.selection, &request.count_only),
+        to = %request.to_queue,
+    ))]
+    pub async fn redrive_matching(
+        &self,
+        _: &CallContext,
+        request: v1::RedriveMatchingRequest,
+    ) -> Result<MessageStream<v1::MutationProgress>, RequestError> {
+        self.mutator.redrive_selected(request)
+    }
+
+    #[tracing::instrument(skip_all, fields(
+        namespace = self.namespace.name(),
+        queue = %request.queue,
+        sequence = request.sequence,
+    ))]
+    pub async fn get_message(
+        &self,
+        call: &CallContext,
+        request: v1::GetMessageRequest,
+    ) -> Result<v1::GetMessageResponse, RequestError> {
+        let permit = self.executor.read_permit(call.consistency()).await;
+        self.in_flight.check_response_memory(call.principal.clone())?;
+        match validate::wanted(&request)? {
+            Wanted::Sequence(sequence) => self.message_by_sequence(permit, request.queue, sequence).await,
+            Wanted::MessageId { message_id, after } => {
+                self.messages_by_id(permit, request.queue, message_id, after).await
+            }
+        }
+    }
+
+    #[tracing::instrument(skip_all, fields(namespace = self.namespace.name(), queue = %request.queue))]
+    pub async fn browse_messages(
+        &self,
+        call: &CallContext,
+        request: v1::BrowseMessagesRequest,
+    ) -> Result<v1::BrowseMessagesResponse, RequestError> {
+        let permit = self.executor.read_permit(call.consistency()).await;
+        self.in_flight.check_response_memory(call.principal.clone())?;
+        let browse = validate::browse(request, self.clock.now_ms())?;
+        let queue = browse.queue.clone();
+        let page = permit.read(move |machine, store| machine.browse(store, &browse)).await???;
+        Ok(v1::BrowseMessagesResponse {
+            messages: page
+                .messages
+                .into_iter()
+                .map(|view| stored_message_to_proto(&self.namespace, &queue, view))
+                .collect(),
+            next_page_token: page.next.unwrap_or_default(),
+        })
+    }
+
+    #[tracing::instrument(skip_all, fields(namespace = self.namespace.name(), queue = %request.queue))]
+    pub async fn forecast(
+        &self,
+        call: &CallContext,
+        request: v1::ForecastRequest,
+    ) -> Result<v1::ForecastResponse, RequestError> {
+        let permit = self.executor.read_permit(call.consistency()).await;
+        let horizons_ms = validate::forecast(&request)?;
+        let clock_ms = self.clock.now_ms();
+        let queue = request.queue.clone();
+        let (now_ms, forecast) = permit
+            .read(move |machine, store| {
+                // Use the later of the two times. The state machine's clock may be ahead of this node's clock. It may
+                // also be behind, because it advances only when log entries are applied.
+                let now_ms = machine.now_ms().max(clock_ms);
+                (now_ms, machine.forecast(store, &queue, now_ms, &horizons_ms))
+            })
+            .await?;
+        let forecast = forecast?.ok_or(Refusal::QueueNotFound { queue: request.queue })?;
+        let due = forecast.due.into_iter().map(|due| v1::Due {
+            horizon_ms: signed(due.horizon_ms),
+            messages: due.messages,
+            exact: due.exact,
+            firings: due.firings,
+        });
+        Ok(v1::ForecastResponse {
+            counts: Some(counts_to_proto(forecast.counts)),
+            due: due.collect(),
+            now_ms: signed(now_ms),
+        })
+    }
+
+    async fn message_by_sequence(
+        &self,
+        permit: ReadPermit<'_>,
+        queue: String,
+        sequence: u64,
+    ) -> Result<v1::GetMessageResponse, RequestError> {
+        let name = queue.clone();
+        let (exists, message) = permit
+            .read(move |machine, store| (machine.queue(&name).is_some(), machine.message(store, &name, sequence)))
+            .await?;
+        if !exists {
+            return Err(Refusal::QueueNotFound { queue }.into());
+        }
+        match message? {
+            Some(view) => Ok(v1::GetMessageResponse {
+                message: Some(stored_message_to_proto(&self.namespace, &queue, view)),
+                ..Default::default()
+            }),
+            None => Err(RequestError::MessageNotFound { queue, sequence }),
+        }
+    }
+
+    async fn messages_by_id(
+        &self,
+        permit: ReadPermit<'_>,
+        queue: String,
+        message_id: String,
+        after: u64,
+    ) -> Result<v1::GetMessageResponse, RequestError> {
+        let (name, id) = (queue.clone(), message_id.clone());
+        let found = permit.read(move |machine, store| machine.messages_by_id(store, &name, &id, after)).await?;
+        let Some(found) = found? else { return Err(Refusal::QueueNotFound { queue }.into()) };
+        let mut messages =
+            found.messages.into_iter().map(|view| stored_message_to_proto(&self.namespace, &queue, view));
+        match messages.next() {
+            None => Err(RequestError::MessageIdNotFound { queue, message_id }),
+            first => {
+                let additional = messages.collect();
+                Ok(v1::GetMessageResponse { message: first, additional, has_more: found.has_more })
+            }
+        }
+    }
+
+    fn reschedule_mutation(&self, time: Option<v1::NewTime>) -> Result<Mutation, RequestError> {
+        Ok(Mutation::Reschedule(validate::new_time(time, self.clock.now_ms())?))
+    }
+}
+
+fn queue_of(target: &Option<v1::Target>) -> &str {
+    target.as_ref().map_or("", |target| &target.queue)
+}
+
+fn selected_queue_of<'a>(selection: &'a Option<v1::Selection>, counted: &'a Option<v1::Selection>) -> &'a str {
+    selection.as_ref().or(counted.as_ref()).map_or("", |selection| &selection.queue)
+}

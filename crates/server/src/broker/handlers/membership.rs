@@ -1,0 +1,92 @@
+//! Membership and leadership changes.
+
+use dwell_consensus::types::NodeId;
+use dwell_proto::v1;
+
+use super::namespaces::keeps_majority;
+use crate::broker::context::CallContext;
+use crate::broker::error::{NamespaceError, RequestError};
+use crate::broker::executor::Executor;
+use crate::broker::resources::Resources;
+use crate::broker::validate;
+use crate::namespaces::cluster_view::ClusterView;
+
+/// Handles requests that change the cluster's membership or leadership.
+#[derive(Clone)]
+pub struct MembershipHandler {
+    executor: Executor,
+    cluster_view: ClusterView,
+}
+
+impl MembershipHandler {
+    pub fn new(resources: &Resources) -> Self {
+        Self { executor: Executor::new(resources), cluster_view: resources.cluster_view.clone() }
+    }
+
+    #[tracing::instrument(skip_all, fields(node_id = request.node_id))]
+    pub async fn add_member(
+        &self,
+        _: &CallContext,
+        request: v1::AddMemberRequest,
+    ) -> Result<v1::AddMemberResponse, RequestError> {
+        let member = validate::add_member(request)?;
+        let added =
+            self.executor.group().membership().add_member(member.node_id, member.address, member.catch_up_timeout);
+        let changed = added.await?;
+        Ok(v1::AddMemberResponse { changed })
+    }
+
+    #[tracing::instrument(skip_all, fields(node_id = request.node_id))]
+    pub async fn remove_member(
+        &self,
+        _: &CallContext,
+        request: v1::RemoveMemberRequest,
+    ) -> Result<v1::RemoveMemberResponse, RequestError> {
+        let v1::RemoveMemberRequest { node_id, accept_loss } = request;
+        validate::node_id("node_id", node_id)?;
+        self.check_removal(node_id, accept_loss).await?;
+        let changed = self.executor.group().membership().remove_member(node_id).await?;
+        Ok(v1::RemoveMemberResponse { changed })
+    }
+
+    #[tracing::instrument(skip_all, fields(node_id = request.node_id))]
+    pub async fn transfer_leader(
+        &self,
+        _: &CallContext,
+        request: v1::TransferLeaderRequest,
+    ) -> Result<v1::TransferLeaderResponse, RequestError> {
+        let v1::TransferLeaderRequest { node_id, from_node_id } = request;
+        for (field, id) in [("node_id", node_id), ("from_node_id", from_node_id)] {
+            id.map_or(Ok(()), |id| validate::node_id(field, id))?;
+        }
+        let transferred = self.executor.group().transfer().transfer_leader(node_id, from_node_id).await;
+        let leader_id = transferred?;
+        Ok(v1::TransferLeaderResponse { leader_id })
+    }
+
+    /// Checks that a member can be removed.
+    ///
+    /// A reachable member must be drained first. An unreachable member's replicas are replaced only after the member is
+    /// removed. Every namespace must therefore have a quorum without that member, unless `accept_loss` is set.
+    async fn check_removal(&self, node_id: NodeId, accept_loss: bool) -> Result<(), NamespaceError> {
+        let (catalog, mut members) = (self.cluster_view.refresh().await, self.cluster_view.members());
+        let held: Vec<_> = catalog.namespaces().filter(|record| record.is_on(node_id)).collect();
+        if members.remove(&node_id).is_none() || held.is_empty() {
+            return Ok(());
+        }
+        if self.cluster_view.is_reachable(node_id) {
+            return Err(NamespaceError::NotDrained { node_id, replicas: held.len() });
+        }
+        let leads = self.cluster_view.leads();
+        let mut lost = held.into_iter().filter(|record| {
+            let is_led_without = leads.get(&record.group_id).is_some_and(|(leader, _)| *leader != node_id);
+            !is_led_without && !keeps_majority(record, |voter| members.contains_key(voter))
+        });
+        match lost.next() {
+            Some(first) if !accept_loss => {
+                Err(NamespaceError::Needed { node_id, name: first.name.clone(), namespaces: 1 + lost.count() })
+            }
+            _ => Ok(()),
+        }
+    }
+}

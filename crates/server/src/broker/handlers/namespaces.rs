@@ -1,0 +1,379 @@
+//! Namespace and placement operations.
+
+use std::time::Duration;
+
+use dwell_broker::MessageStream;
+use dwell_consensus::cluster::catalog_lease::CatalogLease;
+use dwell_consensus::group::Consistency;
+use dwell_consensus::types::{DEFAULT_GROUP, NodeAddress, NodeId};
+use dwell_machine::{
+    BootstrapNode, Catalog, Command, CreateNamespace, DeleteNamespace, DrainNode, NamespaceRecord, Reply,
+};
+use dwell_placement::{NodeState, check_capacity, place};
+use dwell_proto::v1::restore_namespace_request::Part;
+use dwell_proto::{DEFAULT_NAMESPACE, v1};
+use tokio::time::Instant;
+
+use crate::broker::context::CallContext;
+use crate::broker::convert::signed;
+use crate::broker::error::{NamespaceError, RequestError};
+use crate::broker::executor::Executor;
+use crate::broker::page::Page;
+use crate::broker::quotas::WriteAdmission;
+use crate::broker::resources::Resources;
+use crate::broker::validate;
+use crate::namespaces::cluster_view::{ClusterView, Leads, placed};
+use crate::namespaces::restore::{NamespaceRestoreError, Restorer};
+
+/// The maximum time to wait for a new namespace to elect a leader before returning a retryable error.
+const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(10);
+const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// The maximum time to wait for the next chunk of a backup during a restore.
+const CHUNK_TIMEOUT: Duration = Duration::from_secs(60);
+/// The default number of replicas per namespace, provided that the cluster has enough nodes.
+const REPLICAS_DEFAULT: u32 = 3;
+
+/// Handles requests that manage namespaces and their placement on nodes.
+#[derive(Clone)]
+pub struct NamespacesHandler {
+    executor: Executor,
+    admission: WriteAdmission,
+    restorer: Restorer,
+    cluster_view: ClusterView,
+    lease: CatalogLease,
+}
+
+impl NamespacesHandler {
+    pub fn new(resources: &Resources) -> Self {
+        Self {
+            executor: Executor::new(resources),
+            admission: WriteAdmission::new(resources),
+            restorer: resources.restorer.clone(),
+            cluster_view: resources.cluster_view.clone(),
+            lease: resources.lease.clone(),
+        }
+    }
+
+    #[tracing::instrument(skip_all)]
+    pub async fn create_namespace(
+        &self,
+        _: &CallContext,
+        request: v1::CreateNamespaceRequest,
+    ) -> Result<v1::CreateNamespaceResponse, RequestError> {
+        let command = validate::create_namespace(request)?;
+        self.create(command).await
+    }
+
+    #[tracing::instrument(skip_all)]
+    pub async fn restore_namespace(
+        &self,
+        _: &CallContext,
+        mut requests: MessageStream<v1::RestoreNamespaceRequest>,
+    ) -> Result<v1::CreateNamespaceResponse, RequestError> {
+        let mut next = async || match tokio::time::timeout(CHUNK_TIMEOUT, requests.message()).await {
+            Ok(request) => request,
+            Err(_) => Err(RequestError::from(NamespaceRestoreError::Stalled(CHUNK_TIMEOUT)).into()),
+        };
+        let out_of_order = || RequestError::from(NamespaceRestoreError::OutOfOrder);
+        let Some(Part::Begin(v1::RestoreBegin { namespace: Some(namespace), manifest })) =
+            next().await?.and_then(|request| request.part)
+        else {
+            return Err(out_of_order());
+        };
+        let mut command = validate::create_namespace(namespace)?;
+        let address = self.check_restoration(&mut command).await?;
+        let mut restoration = self.restorer.begin(manifest).await?;
+        while let Some(request) = next().await? {
+            let Some(Part::Chunk(chunk)) = request.part else { return Err(out_of_order()) };
+            let _room = self.admission.admit_bytes(chunk.data.len())?;
+            restoration = restoration.write(chunk).await?;
+        }
+        let turn = restoration.finish(self.executor.group().node_id, address).await?;
+        command.origin = turn.origin;
+        // Run this in a separate task. Otherwise, cancelling the request could delete the restored data while the
+        // `CreateNamespace` command is still in flight.
+        let handler = self.clone();
+        let creating = tokio::spawn(async move { handler.create(command).await.inspect(|_| turn.complete()) });
+        creating.await.map_err(|_| RequestError::UnexpectedReply)?
+    }
+
+    #[tracing::instrument(skip_all)]
+    pub async fn update_namespace(
+        &self,
+        _: &CallContext,
+        request: v1::UpdateNamespaceRequest,
+    ) -> Result<v1::UpdateNamespaceResponse, RequestError> {
+        let command = validate::update_namespace(request)?;
+        let _planning = self.cluster_view.planning().await;
+        let catalog = self.catalog(Consistency::Linearizable).await?;
+        if let Some((replicas, record)) = command.replicas.zip(catalog.get(&command.name)) {
+            let room = check_capacity(&self.cluster_view.nodes(&catalog), replicas as usize, &record.zones);
+            room.map_err(|source| RequestError::from(NamespaceError::NoRoom { name: record.name.clone(), source }))?;
+        }
+        let Reply::Namespace { record, .. } = self.change_catalog(Command::UpdateNamespace(command)).await? else {
+            return Err(RequestError::UnexpectedReply);
+        };
+        Ok(v1::UpdateNamespaceResponse { namespace: Some(namespace_of(&record, &self.cluster_view.leads())) })
+    }
+
+    #[tracing::instrument(skip_all)]
+    pub async fn delete_namespace(
+        &self,
+        _: &CallContext,
+        request: v1::DeleteNamespaceRequest,
+    ) -> Result<v1::DeleteNamespaceResponse, RequestError> {
+        let name = request.name;
+        validate::namespace_name("name", &name)?;
+        match self.executor.propose_everywhere(&self.lease, Command::DeleteNamespace(DeleteNamespace { name })).await? {
+            Reply::NamespaceDeleted { deleted } => Ok(v1::DeleteNamespaceResponse { deleted }),
+            _ => Err(RequestError::UnexpectedReply),
+        }
+    }
+
+    #[tracing::instrument(skip_all)]
+    pub async fn describe_namespace(
+        &self,
+        call: &CallContext,
+        request: v1::DescribeNamespaceRequest,
+    ) -> Result<v1::DescribeNamespaceResponse, RequestError> {
+        let name = &request.name;
+        validate::namespace_name("name", name)?;
+        let namespace = match self.catalog(call.consistency()).await?.get(name) {
+            Some(record) => namespace_of(record, &self.cluster_view.leads()),
+            None if name == DEFAULT_NAMESPACE => self.describe_default().await?,
+            None => return Err(RequestError::no_namespace(name)),
+        };
+        Ok(v1::DescribeNamespaceResponse { namespace: Some(namespace) })
+    }
+
+    #[tracing::instrument(skip_all)]
+    pub async fn list_namespaces(
+        &self,
+        call: &CallContext,
+        request: v1::ListNamespacesRequest,
+    ) -> Result<v1::ListNamespacesResponse, RequestError> {
+        let v1::ListNamespacesRequest { page_size, page_token } = &request;
+        let page_size = validate::page_size(*page_size)?;
+        let (catalog, leads) = (self.catalog(call.consistency()).await?, self.cluster_view.leads());
+        let mut all: Vec<_> = catalog.namespaces().map(|record| namespace_of(record, &leads)).collect();
+        all.push(self.describe_default().await?);
+        all.retain(|namespace| namespace.name > *page_token);
+        all.sort_by(|one, other| one.name.cmp(&other.name));
+        let page = Page::new(all, page_size);
+        let next_page_token = page.last().map(|last| last.name.clone()).unwrap_or_default();
+        Ok(v1::ListNamespacesResponse { namespaces: page.items, next_page_token })
+    }
+
+    #[tracing::instrument(skip_all, fields(node_id = request.node_id))]
+    pub async fn drain_node(
+        &self,
+        _: &CallContext,
+        request: v1::DrainNodeRequest,
+    ) -> Result<v1::DrainNodeResponse, RequestError> {
+        let v1::DrainNodeRequest { node_id, cancel } = request;
+        validate::node_id("node_id", node_id)?;
+        let _planning = self.cluster_view.planning().await;
+        let catalog = self.catalog(Consistency::Linearizable).await?;
+        if !cancel {
+            self.check_drain(&catalog, node_id)?;
+        } else if !catalog.is_draining(node_id) && !self.cluster_view.members().contains_key(&node_id) {
+            return Err(NamespaceError::NotMember(node_id).into());
+        }
+        self.change_catalog(Command::DrainNode(DrainNode { node_id, cancel })).await?;
+        let replicas = catalog.namespaces().filter(|record| record.is_on(node_id)).count() as u32;
+        Ok(v1::DrainNodeResponse { replicas })
+    }
+
+    #[tracing::instrument(skip_all)]
+    pub async fn get_placement(
+        &self,
+        call: &CallContext,
+        _: v1::GetPlacementRequest,
+    ) -> Result<v1::GetPlacementResponse, RequestError> {
+        let (catalog, leads) = (self.catalog(call.consistency()).await?, self.cluster_view.leads());
+        let nodes = self.cluster_view.nodes(&catalog).into_iter().map(|node| {
+            let held = || catalog.namespaces().filter(|record| record.is_on(node.id));
+            let held_leads = || held().filter_map(|record| leads.get(&record.group_id));
+            v1::PlacedNode {
+                node_id: node.id,
+                reachable: self.cluster_view.is_reachable(node.id),
+                draining: catalog.is_draining(node.id),
+                replicas: held().count() as u32,
+                leaders: held_leads().filter(|(leader, _)| *leader == node.id).count() as u32,
+                bytes: held_leads().map(|(_, lead)| lead.bytes).sum(),
+                zone: node.zone,
+            }
+        });
+        let moves = catalog.namespaces().filter_map(|record| move_to_proto(record, &leads));
+        Ok(v1::GetPlacementResponse { nodes: nodes.collect(), moves: moves.collect() })
+    }
+
+    async fn catalog(&self, consistency: Consistency) -> Result<Catalog, RequestError> {
+        Ok(self.executor.group().read(consistency, |machine| machine.catalog().clone()).await?)
+    }
+
+    /// Commits a change to the namespace catalog and refreshes this node's cached view, so that the next call to this
+    /// node sees the change.
+    async fn change_catalog(&self, command: Command) -> Result<Reply, RequestError> {
+        let reply = self.executor.propose(command).await?;
+        self.cluster_view.refresh().await;
+        Ok(reply)
+    }
+
+    /// Adds a namespace to the catalog and waits until it has elected a leader. Chooses the namespace's initial nodes
+    /// if the command does not specify them.
+    async fn create(&self, mut command: CreateNamespace) -> Result<v1::CreateNamespaceResponse, RequestError> {
+        let planning = self.cluster_view.planning().await;
+        if command.bootstrap_nodes.is_empty() {
+            let catalog = self.catalog(Consistency::Linearizable).await?;
+            let chosen = self.choose_nodes(&catalog, &mut command)?;
+            command.bootstrap_nodes =
+                chosen.into_iter().map(|node_id| self.bootstrap_node(node_id)).collect::<Result<_, _>>()?;
+        }
+        let Reply::Namespace { record, created } = self.change_catalog(Command::CreateNamespace(command)).await? else {
+            return Err(RequestError::UnexpectedReply);
+        };
+        drop(planning);
+        // Wait for the change to take effect on every node. A node may still be serving an old namespace with the same
+        // name if the request to delete that namespace was interrupted.
+        self.lease.barrier().await?;
+        let leads = self.await_leader(&record).await?;
+        Ok(v1::CreateNamespaceResponse { namespace: Some(namespace_of(&record, &leads)), created })
+    }
+
+    /// Fills in the default replica count and chooses the nodes for a namespace. Returns an empty list if the namespace
+    /// already exists.
+    fn choose_nodes(&self, catalog: &Catalog, command: &mut CreateNamespace) -> Result<Vec<NodeId>, NamespaceError> {
+        let (nodes, present) = (self.cluster_view.nodes(catalog), catalog.get(&command.name));
+        if command.replicas == 0 {
+            let fitting = if nodes.len() < REPLICAS_DEFAULT as usize { 1 } else { REPLICAS_DEFAULT };
+            command.replicas = present.map_or(fitting, |record| record.replicas);
+        }
+        // The state machine checks whether an existing namespace has the same settings.
+        if present.is_some() || command.name == DEFAULT_NAMESPACE {
+            return Ok(Vec::new());
+        }
+        let chosen =
+            place(&nodes, &placed(catalog, &self.cluster_view.leads()), command.replicas as usize, &command.zones);
+        chosen.map_err(|source| NamespaceError::NoRoom { name: command.name.clone(), source })
+    }
+
+    fn bootstrap_node(&self, node_id: NodeId) -> Result<BootstrapNode, NamespaceError> {
+        let address = self.cluster_view.members().remove(&node_id).ok_or(NamespaceError::NotMember(node_id))?;
+        Ok(BootstrapNode { node_id, peer_address: address.peer, client_address: address.client })
+    }
+
+    /// Validates a restore request as far as possible without the backup data, and selects this node to host the
+    /// namespace's first replica. Returns this node's address.
+    async fn check_restoration(&self, command: &mut CreateNamespace) -> Result<NodeAddress, RequestError> {
+        let catalog = self.catalog(Consistency::Linearizable).await?;
+        if self.choose_nodes(&catalog, command)?.is_empty() {
+            return Err(NamespaceRestoreError::Exists(command.name.clone()).into());
+        }
+        let bootstrap_node = self.bootstrap_node(self.executor.group().node_id)?;
+        command.bootstrap_nodes = vec![bootstrap_node.clone()];
+        Ok(NodeAddress { peer: bootstrap_node.peer_address, client: bootstrap_node.client_address })
+    }
+
+    async fn await_leader(&self, record: &NamespaceRecord) -> Result<Leads, RequestError> {
+        let (until, reported) =
+            (Instant::now() + BOOTSTRAP_TIMEOUT, self.executor.group().reports.leadership(record.group_id));
+        let is_led_here = || {
+            dwell_consensus::peer::reports::find_lead(&self.executor.group().reports.own(), record.group_id).is_some()
+        };
+        while reported.borrow().leader.is_none() && !is_led_here() {
+            if Instant::now() >= until {
+                return Err(
+                    NamespaceError::Leaderless { name: record.name.clone(), nodes: record.nodes.clone() }.into()
+                );
+            }
+            tokio::time::sleep(LEADER_POLL_INTERVAL).await;
+        }
+        Ok(self.cluster_view.leads())
+    }
+
+    async fn describe_default(&self) -> Result<v1::Namespace, RequestError> {
+        let usage = self.executor.group().read(Consistency::Stale, |machine| machine.usage()).await?;
+        let node_ids: Vec<_> = self.cluster_view.members().into_keys().collect();
+        Ok(v1::Namespace {
+            name: DEFAULT_NAMESPACE.to_owned(),
+            group_id: DEFAULT_GROUP,
+            replicas: node_ids.len() as u32,
+            quotas: Some(v1::Quotas::default()),
+            node_ids,
+            leader_id: self.executor.group().status().leader_id,
+            queues: usage.queues,
+            messages: usage.messages,
+            bytes: usage.bytes,
+            ..v1::Namespace::default()
+        })
+    }
+
+    /// Checks that all replicas on a node can be placed on other nodes.
+    fn check_drain(&self, catalog: &Catalog, node_id: NodeId) -> Result<(), NamespaceError> {
+        let mut nodes = self.cluster_view.nodes(catalog);
+        let drained = nodes.iter_mut().find(|node| node.id == node_id).ok_or(NamespaceError::NotMember(node_id))?;
+        drained.state = NodeState::Draining;
+        catalog.namespaces().filter(|record| record.nodes.contains(&node_id)).try_for_each(|record| {
+            let room = check_capacity(&nodes, record.replicas as usize, &record.zones);
+            room.map_err(|source| NamespaceError::NoRoomWithout { node_id, name: record.name.clone(), source })
+        })
+    }
+}
+
+/// Returns whether a namespace would still have a quorum if only the nodes that match the `stays` predicate remained.
+/// While replicas are being moved, either the old or the new voter set may be in effect, so both sets need a majority.
+pub(super) fn keeps_majority(record: &NamespaceRecord, stays: impl Fn(&NodeId) -> bool) -> bool {
+    let before = record.nodes.iter().filter(|node_id| !record.joining.contains(node_id)).chain(&record.leaving);
+    let is_enough = |voters: Vec<&NodeId>| voters.iter().filter(|voter| stays(voter)).count() * 2 > voters.len();
+    is_enough(before.collect()) && is_enough(record.nodes.iter().collect())
+}
+
+fn namespace_of(record: &NamespaceRecord, leads: &Leads) -> v1::Namespace {
+    let led = leads.get(&record.group_id);
+    let lead = led.map(|(_, lead)| *lead).unwrap_or_default();
+    let dwell_machine::Quotas { queues, messages, bytes, connections } = record.quotas;
+    v1::Namespace {
+        name: record.name.clone(),
+        group_id: record.group_id,
+        replicas: record.replicas,
+        zones: record.zones.clone(),
+        quotas: Some(v1::Quotas { queues, messages, bytes, connections }),
+        node_ids: record.nodes.clone(),
+        leader_id: led.map(|(node_id, _)| *node_id),
+        queues: lead.queues,
+        messages: lead.messages,
+        bytes: lead.bytes,
+        r#move: move_to_proto(record, leads),
+    }
+}
+
+fn move_to_proto(record: &NamespaceRecord, leads: &Leads) -> Option<v1::Move> {
+    record.is_moving().then(|| v1::Move {
+        namespace: record.name.clone(),
+        to_node_ids: record.joining.clone(),
+        from_node_ids: record.leaving.clone(),
+        started_at_ms: signed(record.placed_at_ms),
+        bytes: leads.get(&record.group_id).map(|(_, lead)| lead.bytes),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_moving_namespace_needs_a_majority_of_old_and_new_nodes() {
+        let without = |gone: &[NodeId], nodes: &[NodeId], joining: &[NodeId], leaving: &[NodeId]| {
+            let (nodes, joining, leaving) = (nodes.to_vec(), joining.to_vec(), leaving.to_vec());
+            let record = NamespaceRecord { nodes, joining, leaving, ..NamespaceRecord::default() };
+            keeps_majority(&record, |voter| !gone.contains(voter))
+        };
+        assert!(!without(&[1], &[1], &[], &[]));
+        assert!(without(&[1], &[1, 2, 3], &[], &[]));
+        assert!(!without(&[1, 2], &[1, 2, 3], &[], &[]));
+        assert!(without(&[1], &[2, 3, 4], &[4], &[1]));
+        assert!(!without(&[1], &[2], &[2], &[1]), "the new replica may be incomplete");
+        assert!(!without(&[2], &[2], &[2], &[1]), "the new replica may be the only voter");
+    }
+}

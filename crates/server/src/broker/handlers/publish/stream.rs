@@ -1,0 +1,193 @@
+//! The publish stream. Requests are proposed to Raft as they arrive, and are confirmed in the same order.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use dwell_broker::MessageStream;
+use dwell_consensus::proposer::{Batching, ProposeError};
+use dwell_consensus::raft::leadership::Tenure;
+use dwell_machine::Reply;
+use dwell_proto::v1;
+use dwell_proto::v1::publish_stream_response::Outcome;
+use futures::future::{Either, Fuse, FusedFuture as _};
+use futures::stream::FuturesOrdered;
+use futures::{FutureExt as _, StreamExt};
+use tokio::sync::mpsc;
+use tokio::sync::mpsc::error::TrySendError;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Code, Status};
+
+use super::{PublishHandler, publish_results};
+use crate::admission::principal::fairness_key;
+use crate::broker::context::CallContext;
+use crate::broker::error::{RequestError, failure_of, redirected};
+use crate::status::unavailable;
+
+/// The maximum number of unconfirmed requests per stream. At the limit, the server stops reading and HTTP/2 flow
+/// control applies backpressure. Must not exceed the state machine's per-producer deduplication window.
+const UNCONFIRMED_MAX: usize = dwell_machine::limits::PRODUCER_WINDOW as usize;
+/// The maximum number of confirms buffered for the client.
+const RESPONSES_MAX: usize = 16;
+/// How long a client may leave its publish confirms unread before the stream fails.
+const UNREAD_MAX: Duration = Duration::from_secs(60);
+/// The number of messages after which a stream yields to other tasks, even if more requests are available.
+const YIELD_AFTER: usize = dwell_machine::limits::PUBLISH_MESSAGES_MAX;
+/// The approximate fixed CPU cost of decoding and validating a message, in nanoseconds. Each byte costs an additional
+/// `BYTE_NS`.
+const MESSAGE_NS: usize = 1000;
+const BYTE_NS: usize = 1;
+
+type Responses = mpsc::Sender<Result<v1::PublishStreamResponse, Status>>;
+
+impl PublishHandler {
+    /// Starts the task that serves a publish stream.
+    pub async fn publish_stream(
+        &self,
+        call: &CallContext,
+        requests: MessageStream<v1::PublishStreamRequest>,
+    ) -> Result<MessageStream<v1::PublishStreamResponse>, RequestError> {
+        let (responses, receiver) = mpsc::channel(RESPONSES_MAX);
+        let (handler, call) = (self.clone(), call.clone());
+        self.executor.group().spawn_serving(self.in_flight.work(fairness_key(), async move {
+            let tenure = Tenure::current(&handler.executor.group().leadership);
+            if let Err(status) = handler.serve_publish_stream(&call, requests, &responses, tenure.clone()).await {
+                let status = redirected(status, &tenure, &handler.stopping).await;
+                // Sending fails only if the client has disconnected.
+                let _ = responses.send(Err(status)).await;
+            }
+        }));
+        Ok(MessageStream::new(ReceiverStream::new(receiver)))
+    }
+
+    async fn serve_publish_stream(
+        &self,
+        call: &CallContext,
+        mut requests: MessageStream<v1::PublishStreamRequest>,
+        responses: &Responses,
+        mut tenure: Tenure,
+    ) -> Result<(), Status> {
+        let mut unconfirmed = FuturesOrdered::new();
+        let mut open = true;
+        let mut stopping = false;
+        let mut since_yield = 0;
+        // This timer pauses reading after a flood of rejected requests.
+        let mut rest = pin!(Fuse::terminated());
+        while open || !unconfirmed.is_empty() {
+            tokio::select! {
+                // Poll confirms first, because they free capacity. Poll requests last, because they could starve the
+                // other branches.
+                biased;
+                Some(confirm) = unconfirmed.next() => {
+                    if !send(responses, confirm?).await? {
+                        return Ok(());
+                    }
+                }
+                // Respond to all received requests before closing the stream.
+                () = self.stopping.draining(), if !stopping => (open, stopping) = (false, true),
+                // In-flight requests may never complete on this node, so the client must retry them on the new leader.
+                () = tenure.ended() => {
+                    return Err(unavailable("this node is not the leader any more"));
+                }
+                () = &mut rest => {}
+                request = requests.message(), if open && rest.is_terminated() && unconfirmed.len() < UNCONFIRMED_MAX => {
+                    // Keep waiting for pending requests even if the client cancels the stream. Once a request has been
+                    // proposed to Raft, it occupies memory until it is applied.
+                    let is_cancelled = request.as_ref().is_err_and(|status| status.code() == Code::Cancelled);
+                    let Some(request) = (if is_cancelled { None } else { request? }) else {
+                        open = false;
+                        continue;
+                    };
+                    let request_id = request.request_id;
+                    let messages = request.publish.as_ref().map_or(&[][..], |publish| &publish.messages);
+                    let took = estimated_cost(messages);
+                    since_yield += messages.len().max(1);
+                    unconfirmed.push_back(match self.begin_publish(call, request).await {
+                        Ok(confirm) => Either::Left(confirm),
+                        Err(status) => {
+                            if let Some(wait) = self.in_flight.cpu_scheduler().refused(fairness_key(), took) {
+                                rest.set(tokio::time::sleep(wait).fuse());
+                            }
+                            Either::Right(std::future::ready(Ok(refused(request_id, status))))
+                        }
+                    });
+                    if since_yield >= YIELD_AFTER {
+                        since_yield = 0;
+                        tokio::task::yield_now().await;
+                    }
+                }
+            }
+        }
+        if stopping { Err(unavailable("this node is stopping")) } else { Ok(()) }
+    }
+
+    /// Proposes one publish request to Raft, and returns a future that resolves to the response.
+    ///
+    /// # Errors
+    /// Fails if the request is unauthorized, invalid or over a limit.
+    async fn begin_publish(
+        &self,
+        call: &CallContext,
+        request: v1::PublishStreamRequest,
+    ) -> Result<impl Future<Output = Result<v1::PublishStreamResponse, Status>> + use<>, Status> {
+        let request_id = request.request_id;
+        call.authorize(&request)?;
+        let publish = request.publish.unwrap_or_default();
+        let publishing = self.traces.start_publish(self.namespace.name(), &publish.messages);
+        let (command, routing_keys, in_flight) = match self.publish_command(&call.principal, publish).await {
+            Ok(command) => command,
+            Err(error) => {
+                let status = error.into();
+                if let Some(publishing) = publishing {
+                    publishing.answered(Err(&status));
+                }
+                return Err(status);
+            }
+        };
+        let pending = self.executor.group().proposer.submit_for(fairness_key(), command, Batching::Immediate).await;
+        let (namespace, metrics) = (self.namespace.clone(), self.published.clone());
+        Ok(async move {
+            let reply: Result<Reply, ProposeError> = pending.wait().await;
+            drop(in_flight);
+            let results = publish_results(&namespace, &routing_keys, reply.map_err(RequestError::from)?, &metrics);
+            let results = results.map_err(Status::from);
+            if let Some(publishing) = publishing {
+                publishing.answered(results.as_deref());
+            }
+            match results {
+                Ok(results) => {
+                    let confirmed = Outcome::Confirmed(v1::PublishResponse { results });
+                    Ok(v1::PublishStreamResponse { request_id, outcome: Some(confirmed) })
+                }
+                Err(status) => Ok(refused(request_id, status)),
+            }
+        })
+    }
+}
+
+/// Estimates the CPU time spent on a request. The time cannot be measured directly, because each poll of the stream's
+/// task also does other work.
+fn estimated_cost(messages: &[v1::PublishMessage]) -> Duration {
+    let bytes_of = |message: &v1::Message| {
+        message.body.len() + message.headers.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>()
+    };
+    let bytes: usize = messages.iter().filter_map(|message| message.message.as_ref()).map(bytes_of).sum();
+    Duration::from_nanos((messages.len() * MESSAGE_NS + bytes * BYTE_NS) as u64)
+}
+
+/// Sends a publish confirmation. Returns false if the client has disconnected.
+async fn send(responses: &Responses, confirm: v1::PublishStreamResponse) -> Result<bool, Status> {
+    let confirm = match responses.try_send(Ok(confirm)) {
+        Ok(()) => return Ok(true),
+        Err(TrySendError::Closed(_)) => return Ok(false),
+        Err(TrySendError::Full(confirm)) => confirm,
+    };
+    match tokio::time::timeout(UNREAD_MAX, responses.send(confirm)).await {
+        Ok(sent) => Ok(sent.is_ok()),
+        // Close the stream, because its unread requests would fill the transport buffers and block other streams.
+        Err(_) => Err(Status::resource_exhausted("the client is not reading its publish confirms")),
+    }
+}
+
+fn refused(request_id: u64, error: impl Into<Status>) -> v1::PublishStreamResponse {
+    v1::PublishStreamResponse { request_id, outcome: Some(Outcome::Refused(failure_of(error))) }
+}

@@ -1,0 +1,237 @@
+//! Queue operations.
+
+mod settings;
+
+use dwell_broker::reserved_names::REPLY_QUEUE_PREFIX;
+use dwell_consensus::group::Consistency;
+use dwell_machine::{
+    Command, Counts, DeclareQueue, DeleteQueue, ExclusiveOwner, Inspector, Machine, QueueView, Refusal, Reply, Totals,
+    UpdateQueue,
+};
+use dwell_proto::v1;
+
+use self::settings::settings_of;
+use crate::auth::Requirement;
+use crate::broker::context::{CallContext, scoped_to};
+use crate::broker::convert::signed;
+use crate::broker::error::RequestError;
+use crate::broker::executor::{Executor, inspected};
+use crate::broker::page::{Page, after};
+use crate::broker::quotas::WriteAdmission;
+use crate::broker::redeclaration::{self, Permitted};
+use crate::broker::resources::Resources;
+use crate::broker::validate;
+use crate::namespaces::namespace::Namespace;
+
+/// Handles requests that manage queues.
+#[derive(Clone)]
+pub struct QueuesHandler {
+    executor: Executor,
+    admission: WriteAdmission,
+    namespace: Namespace,
+}
+
+impl QueuesHandler {
+    pub fn new(resources: &Resources) -> Self {
+        Self {
+            executor: Executor::new(resources),
+            admission: WriteAdmission::new(resources),
+            namespace: resources.namespace.clone(),
+        }
+    }
+
+    #[tracing::instrument(skip_all, fields(namespace = self.namespace.name(), queue = %request.queue))]
+    pub async fn declare_queue(
+        &self,
+        call: &CallContext,
+        request: v1::DeclareQueueRequest,
+    ) -> Result<v1::DeclareQueueResponse, RequestError> {
+        validate::name("queue", &request.queue)?;
+        let settings = validate::queue_settings(request.settings)?;
+        validate::declared_with(&request.declared_with)?;
+        let (queue, declared_with) = (request.queue.clone(), request.declared_with);
+        let command = DeclareQueue { queue, settings, declared_with, ..Default::default() };
+        let command = scoped_to(&call.principal, Command::DeclareQueue(command));
+        if redeclaration::authorize(&self.executor, &call.caller, &command).await? == Permitted::Redeclare {
+            self.renew(&self.describe(Consistency::Stale, request.queue.clone()).await?).await?;
+            return Ok(v1::DeclareQueueResponse {
+                created: false,
+                warnings: self.queue_warnings(request.queue).await?,
+            });
+        }
+        let Reply::QueueDeclared { created } = self.admission.propose_queue(command, request.queue.clone()).await?
+        else {
+            return Err(RequestError::UnexpectedReply);
+        };
+        Ok(v1::DeclareQueueResponse { created, warnings: self.queue_warnings(request.queue).await? })
+    }
+
+    #[tracing::instrument(skip_all, fields(namespace = self.namespace.name(), queue = %request.queue))]
+    pub async fn update_queue(
+        &self,
+        _: &CallContext,
+        request: v1::UpdateQueueRequest,
+    ) -> Result<v1::UpdateQueueResponse, RequestError> {
+        let command = validate::update_queue(request)?;
+        let queue = command.queue.clone();
+        self.executor.execute(Command::UpdateQueue(command)).await?;
+        Ok(v1::UpdateQueueResponse { warnings: self.queue_warnings(queue).await? })
+    }
+
+    #[tracing::instrument(skip_all, fields(namespace = self.namespace.name(), queue = %request.queue))]
+    pub async fn delete_queue(
+        &self,
+        _: &CallContext,
+        request: v1::DeleteQueueRequest,
+    ) -> Result<v1::DeleteQueueResponse, RequestError> {
+        validate::name("queue", &request.queue)?;
+        let v1::DeleteQueueRequest { queue, if_empty, if_unused, ignore_leased, .. } = request;
+        let if_none_waits = if_empty && ignore_leased;
+        let command = DeleteQueue { queue, if_empty: if_empty && !ignore_leased, if_unused, if_none_waits };
+        match self.executor.propose(Command::DeleteQueue(command)).await? {
+            Reply::QueueDeleted { messages } => Ok(v1::DeleteQueueResponse { messages }),
+            _ => Err(RequestError::UnexpectedReply),
+        }
+    }
+
+    #[tracing::instrument(skip_all, fields(namespace = self.namespace.name()))]
+    pub async fn list_queues(
+        &self,
+        call: &CallContext,
+        request: v1::ListQueuesRequest,
+    ) -> Result<v1::ListQueuesResponse, RequestError> {
+        let page_size = validate::page_size(request.page_size)?;
+        let after = after(request.page_token);
+        let list = if call.caller.meets(&Requirement::Administrator("")) { Machine::queues } else { public_queues };
+        let queues = self
+            .executor
+            .read_permit(call.consistency())
+            .await
+            .read(move |machine, _| {
+                let mut inspector = Inspector::new(machine);
+                let queues = list(machine, &request.prefix, after.as_deref(), page_size + 1);
+                inspected(queues, |queue| inspector.queue(queue))
+            })
+            .await?;
+        let page = Page::new(queues, page_size);
+        Ok(v1::ListQueuesResponse {
+            next_page_token: page.last().map(|(queue, _)| queue.name.clone()).unwrap_or_default(),
+            queues: page.items.into_iter().map(queue_of).collect(),
+        })
+    }
+
+    #[tracing::instrument(skip_all, fields(namespace = self.namespace.name(), queue = %request.queue))]
+    pub async fn describe_queue(
+        &self,
+        call: &CallContext,
+        request: v1::DescribeQueueRequest,
+    ) -> Result<v1::DescribeQueueResponse, RequestError> {
+        let queue = self.describe(call.consistency(), request.queue).await?;
+        if request.renew {
+            self.renew(&queue).await?;
+        }
+        let problems = self.queue_warnings(queue.name.clone()).await?;
+        Ok(v1::DescribeQueueResponse { queue: Some(queue_of((queue, problems))) })
+    }
+
+    #[tracing::instrument(skip_all, fields(namespace = self.namespace.name(), queue = %request.queue))]
+    pub async fn get_queue_counts(
+        &self,
+        call: &CallContext,
+        request: v1::GetQueueCountsRequest,
+    ) -> Result<v1::GetQueueCountsResponse, RequestError> {
+        let queue = self.describe(call.consistency(), request.queue).await?;
+        Ok(v1::GetQueueCountsResponse { counts: Some(counts_to_proto(queue.counts)) })
+    }
+
+    /// Restarts a queue's idle timer. A queue with a session needs no log entry, because closing the session restarts
+    /// the timer.
+    async fn renew(&self, queue: &QueueView) -> Result<(), RequestError> {
+        if queue.settings.idle_ttl_ms == 0 || queue.consumers > 0 || queue.exclusive_owner.is_some() {
+            return Ok(());
+        }
+        let no_change = UpdateQueue { queue: queue.name.clone(), ..Default::default() };
+        self.executor.execute(Command::UpdateQueue(no_change)).await
+    }
+
+    async fn queue_warnings(&self, queue: String) -> Result<Vec<String>, RequestError> {
+        self.executor.warnings(move |machine, inspector| Some(inspector.queue(&machine.queue(&queue)?))).await
+    }
+
+    pub(super) async fn describe(&self, consistency: Consistency, queue: String) -> Result<QueueView, RequestError> {
+        validate::name("queue", &queue)?;
+        let name = queue.clone();
+        let view = self.executor.group().read(consistency, move |machine| machine.queue(&name)).await?;
+        view.ok_or_else(|| Refusal::QueueNotFound { queue }.into())
+    }
+}
+
+/// Like [`Machine::queues`], but omits direct reply-to queues, because knowing their names allows forging replies.
+fn public_queues(machine: &Machine, prefix: &str, after: Option<&str>, limit: usize) -> Vec<QueueView> {
+    let mut queues = machine.queues(prefix, after, limit);
+    let end = format!("{REPLY_QUEUE_PREFIX}{}", char::MAX);
+    if let Some(first) = queues.iter().position(|queue| (REPLY_QUEUE_PREFIX..=&*end).contains(&queue.name.as_str())) {
+        queues.truncate(first);
+        queues.extend(machine.queues(prefix, Some(end.as_str()), limit - first));
+    }
+    queues
+}
+
+fn queue_of((queue, problems): (QueueView, Vec<String>)) -> v1::Queue {
+    let exclusive_owner = match queue.exclusive_owner {
+        None => v1::ExclusiveOwner::Unspecified,
+        Some(ExclusiveOwner::Attached) => v1::ExclusiveOwner::Attached,
+        Some(ExclusiveOwner::Detached) => v1::ExclusiveOwner::Detached,
+    };
+    v1::Queue {
+        is_holding_queue: queue.is_holding_queue(),
+        name: queue.name,
+        settings: Some(settings_of(queue.settings)),
+        original_settings: queue.original_settings.map(|settings| settings_of(*settings)),
+        policy: queue.policies.as_ref().map(|it| it.policy.clone()).unwrap_or_default(),
+        operator_policy: queue.policies.as_ref().map(|it| it.operator_policy.clone()).unwrap_or_default(),
+        own_settings: queue.policies.map(|it| settings_of(it.own_settings)),
+        counts: Some(counts_to_proto(queue.counts)),
+        consumers: u32::try_from(queue.consumers).unwrap_or(u32::MAX),
+        created_at_ms: signed(queue.created_at_ms),
+        totals: Some(totals_to_proto(queue.totals)),
+        problems,
+        owner: queue.owner,
+        declared_with: queue.declared_with,
+        exclusive_owner: exclusive_owner.into(),
+    }
+}
+
+/// Converts a queue's counts to their API form.
+pub(super) fn counts_to_proto(counts: Counts) -> v1::QueueCounts {
+    v1::QueueCounts {
+        scheduled: counts.scheduled,
+        ready: counts.ready,
+        leased: counts.leased,
+        retained: counts.retained,
+        bytes: counts.bytes,
+    }
+}
+
+fn totals_to_proto(totals: Totals) -> v1::QueueTotals {
+    v1::QueueTotals {
+        published: totals.published,
+        delivered: totals.delivered,
+        acknowledged: totals.acknowledged,
+        returned: totals.returned,
+        expired: totals.expired,
+        exhausted: totals.exhausted,
+        rejected: totals.rejected,
+        overflowed: totals.overflowed,
+        recalled: totals.recalled,
+        dead_lettered: totals.dead_lettered,
+        refused: totals.refused,
+        deduplicated: totals.deduplicated,
+        dead_letters_lost: totals.dead_letters_lost,
+        requeued: totals.requeued,
+        redriven: totals.redriven,
+        routed: totals.routed,
+        unroutable: totals.unroutable,
+        delays_ignored: totals.delays_ignored,
+    }
+}

@@ -1,0 +1,183 @@
+//! Converts queue settings to their API form, with the defaults filled in.
+
+use dwell_machine::limits::{DEDUPE_WINDOW_MS_DEFAULT, HORIZON_MS};
+use dwell_machine::{
+    AmqpOverflow, AmqpSettings, Backoff, BackoffKind, DeadLetter, DeadLetterStrategy, Overflow, QueueSettings,
+    QueueType,
+};
+use dwell_proto::v1;
+
+use crate::broker::convert::signed;
+
+pub(super) fn settings_of(settings: QueueSettings) -> v1::QueueSettings {
+    let overflow = overflow_to_proto(settings.overflow()).into();
+    let dead_letter_strategy = strategy_to_proto(settings.dead_letter_strategy()).into();
+    let (delivery_limit, attempts_max) = match settings.delivery_limit {
+        0 => (0, 0),
+        QueueSettings::TRIED_ONCE => (0, 1),
+        limit => (limit, limit.saturating_add(1)),
+    };
+    v1::QueueSettings {
+        lease_timeout_ms: signed(settings.lease_timeout_ms),
+        delivery_limit,
+        default_delay_ms: signed(settings.default_delay_ms),
+        message_ttl_ms: signed(settings.message_ttl_ms),
+        idle_ttl_ms: signed(settings.idle_ttl_ms),
+        messages_max: settings.messages_max,
+        bytes_max: settings.bytes_max,
+        overflow,
+        dead_letter: settings.dead_letter.map(dead_letter_to_proto),
+        priority_max: Some(settings.priority_max.unwrap_or(u8::MAX.into())),
+        dedupe_window_ms: signed(or_default(settings.dedupe_window_ms, DEDUPE_WINDOW_MS_DEFAULT)),
+        single_active_consumer: settings.single_active_consumer,
+        paused: settings.paused,
+        backoff: settings.backoff.map(|backoff| backoff_to_proto(&backoff)),
+        aging_ms: signed(settings.aging_ms),
+        work_timeout_ms: signed(settings.work_timeout_ms),
+        attempts_max,
+        auto_delete: settings.auto_delete,
+        idle_discards: settings.idle_discards,
+        limits_ready: settings.limits_ready,
+        ready_bytes_max: settings.ready_bytes_max,
+        dead_letter_strategy,
+        amqp: settings.amqp.as_ref().map(amqp_to_proto),
+    }
+}
+
+/// Returns `value`, or `default` if `value` is 0 (unset).
+fn or_default(value: u64, default: u64) -> u64 {
+    if value == 0 { default } else { value }
+}
+
+fn overflow_to_proto(overflow: Overflow) -> v1::Overflow {
+    match overflow {
+        Overflow::Reject => v1::Overflow::Reject,
+        Overflow::DropHead => v1::Overflow::DropHead,
+        Overflow::DeadLetterHead => v1::Overflow::DeadLetterHead,
+    }
+}
+
+fn dead_letter_to_proto(to: DeadLetter) -> v1::DeadLetter {
+    v1::DeadLetter { exchange: to.exchange, routing_key: to.routing_key }
+}
+
+fn strategy_to_proto(strategy: DeadLetterStrategy) -> v1::DeadLetterStrategy {
+    match strategy {
+        DeadLetterStrategy::Unspecified => v1::DeadLetterStrategy::Unspecified,
+        DeadLetterStrategy::AtLeastOnce => v1::DeadLetterStrategy::AtLeastOnce,
+        DeadLetterStrategy::AtMostOnce => v1::DeadLetterStrategy::AtMostOnce,
+    }
+}
+
+fn amqp_to_proto(amqp: &AmqpSettings) -> v1::AmqpSettings {
+    let queue_type = match amqp.queue_type() {
+        QueueType::Unspecified => v1::QueueType::Unspecified,
+        QueueType::Classic => v1::QueueType::Classic,
+        QueueType::Quorum => v1::QueueType::Quorum,
+    };
+    let overflow = match amqp.overflow() {
+        AmqpOverflow::Unspecified => v1::AmqpOverflow::Unspecified,
+        AmqpOverflow::DropHead => v1::AmqpOverflow::DropHead,
+        AmqpOverflow::RejectPublish => v1::AmqpOverflow::RejectPublish,
+        AmqpOverflow::RejectPublishDlx => v1::AmqpOverflow::RejectPublishDlx,
+    };
+    v1::AmqpSettings {
+        queue_type: queue_type.into(),
+        ignores_priority: amqp.ignores_priority,
+        zero_ttl: amqp.zero_ttl,
+        zero_length: amqp.zero_length,
+        unlimited_deliveries: amqp.unlimited_deliveries,
+        overflow: overflow.into(),
+    }
+}
+
+fn backoff_to_proto(backoff: &Backoff) -> v1::Backoff {
+    let kind = match backoff.kind() {
+        BackoffKind::Fixed => v1::BackoffKind::Fixed,
+        BackoffKind::Linear => v1::BackoffKind::Linear,
+        BackoffKind::Exponential => v1::BackoffKind::Exponential,
+    };
+    v1::Backoff {
+        kind: kind.into(),
+        base_ms: signed(backoff.base_ms),
+        cap_ms: signed(or_default(backoff.cap_ms, HORIZON_MS)),
+        jitter_percent: backoff.jitter_percent,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::broker::validate::queue_settings;
+
+    /// Returns the settings that the API reports for a queue declared with `settings`. Also asserts that declaring a
+    /// queue with the reported settings gives the same result.
+    fn shown_as_declared(settings: v1::QueueSettings) -> v1::QueueSettings {
+        let declared = queue_settings(Some(settings)).unwrap();
+        let shown = settings_of(declared.clone());
+        assert_eq!(queue_settings(Some(shown.clone())).unwrap(), declared);
+        shown
+    }
+
+    #[test]
+    fn the_defaults_are_shown() {
+        let shown = shown_as_declared(v1::QueueSettings::default());
+        assert_eq!((shown.lease_timeout_ms, shown.dedupe_window_ms), (30_000, 300_000));
+        assert_eq!((shown.priority_max, shown.overflow()), (Some(255), v1::Overflow::Reject));
+        assert_eq!((shown.dead_letter, shown.backoff), (None, None));
+    }
+
+    #[test]
+    fn all_settings_round_trip() {
+        let settings = v1::QueueSettings {
+            lease_timeout_ms: 1000,
+            delivery_limit: 2,
+            default_delay_ms: 3,
+            message_ttl_ms: 4,
+            idle_ttl_ms: 5,
+            messages_max: 6,
+            bytes_max: 7,
+            overflow: v1::Overflow::DeadLetterHead.into(),
+            dead_letter: Some(v1::DeadLetter { exchange: "e".into(), routing_key: Some("k".into()) }),
+            priority_max: Some(8),
+            dedupe_window_ms: 9,
+            single_active_consumer: true,
+            paused: true,
+            backoff: Some(v1::Backoff {
+                kind: v1::BackoffKind::Exponential.into(),
+                base_ms: 10,
+                cap_ms: 11,
+                jitter_percent: 12,
+            }),
+            aging_ms: 1300,
+            work_timeout_ms: 1400,
+            attempts_max: 3,
+            auto_delete: true,
+            idle_discards: true,
+            limits_ready: true,
+            ready_bytes_max: 77,
+            dead_letter_strategy: v1::DeadLetterStrategy::AtMostOnce.into(),
+            amqp: Some(v1::AmqpSettings {
+                queue_type: v1::QueueType::Quorum.into(),
+                ignores_priority: true,
+                zero_ttl: true,
+                zero_length: true,
+                unlimited_deliveries: true,
+                overflow: v1::AmqpOverflow::RejectPublishDlx.into(),
+            }),
+        };
+        assert_eq!(shown_as_declared(settings.clone()), settings);
+    }
+
+    #[test]
+    fn delivery_limit_and_attempts_max_are_both_reported() {
+        let shown = |settings| {
+            let shown = shown_as_declared(settings);
+            (shown.delivery_limit, shown.attempts_max)
+        };
+        assert_eq!(shown(v1::QueueSettings { delivery_limit: 2, ..Default::default() }), (2, 3));
+        assert_eq!(shown(v1::QueueSettings { attempts_max: 3, ..Default::default() }), (2, 3));
+        assert_eq!(shown(v1::QueueSettings { attempts_max: 1, ..Default::default() }), (0, 1));
+        assert_eq!(shown(v1::QueueSettings::default()), (0, 0));
+    }
+}

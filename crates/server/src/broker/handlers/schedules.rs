@@ -1,0 +1,317 @@
+//! Schedule operations.
+
+mod convert;
+
+use std::sync::Arc;
+
+use dwell_consensus::clock::ClusterClock;
+use dwell_consensus::group::Consistency;
+use dwell_machine::{
+    Command, ControlSchedule, Cron, DeleteSchedule, Inspector, Machine, Pattern, Refusal, Reply, ScheduleControl,
+    ScheduleDefinition, ScheduleView, TimeZoneDatabase,
+};
+use dwell_proto::v1;
+use dwell_proto::v1::schedule_definition::Recurrence;
+use prost::Message as _;
+
+use self::convert::{firing_to_proto, schedule_to_proto};
+use crate::admission::per_user_limits::PerUserLimits;
+use crate::admission::principal::fairness_key;
+use crate::broker::context::{CallContext, scoped_to};
+use crate::broker::convert::signed;
+use crate::broker::error::RequestError;
+use crate::broker::executor::{Executor, inspected};
+use crate::broker::handlers::time_zones::TimeZonesHandler;
+use crate::broker::page::{Page, after};
+use crate::broker::quotas::WriteAdmission;
+use crate::broker::resources::Resources;
+use crate::broker::schedule_permissions::SchedulePermissions;
+use crate::broker::validate;
+use crate::broker::validate::Limits;
+use crate::namespaces::namespace::Namespace;
+
+/// Handles requests that manage schedules.
+#[derive(Clone)]
+pub struct SchedulesHandler {
+    executor: Executor,
+    admission: WriteAdmission,
+    permissions: SchedulePermissions,
+    tzdb: TimeZonesHandler,
+    namespace: Namespace,
+    clock: ClusterClock,
+    limits: Limits,
+    in_flight: PerUserLimits,
+}
+
+impl SchedulesHandler {
+    pub fn new(resources: &Resources) -> Self {
+        Self {
+            executor: Executor::new(resources),
+            admission: WriteAdmission::new(resources),
+            permissions: SchedulePermissions::new(resources),
+            tzdb: TimeZonesHandler::new(resources),
+            namespace: resources.namespace.clone(),
+            clock: resources.clock.clone(),
+            limits: resources.limits,
+            in_flight: resources.in_flight.clone(),
+        }
+    }
+
+    #[tracing::instrument(skip_all, fields(namespace = self.namespace.name(), schedule = %request.schedule))]
+    pub async fn declare_schedule(
+        &self,
+        call: &CallContext,
+        request: v1::DeclareScheduleRequest,
+    ) -> Result<v1::DeclareScheduleResponse, RequestError> {
+        let now_ms = self.clock.now_ms();
+        let anchor_ms = self.anchor_ms(&request, now_ms).await?;
+        let zones = self.tzdb.time_zones().await?;
+        let command = validate::declare_schedule(request, &self.limits, &zones, now_ms, anchor_ms);
+        let command = command?;
+        let schedule = command.schedule.clone();
+        let command = scoped_to(&call.principal, Command::DeclareSchedule(Box::new(command)));
+        let Reply::ScheduleDeclared { created } = self.executor.propose(command).await? else {
+            return Err(RequestError::UnexpectedReply);
+        };
+        let inspect_with = move |machine: &Machine, inspector: &mut Inspector<'_>| {
+            Some(inspector.declared_schedule(&machine.schedule(&schedule, 0)?))
+        };
+        Ok(v1::DeclareScheduleResponse { created, warnings: self.executor.warnings(inspect_with).await? })
+    }
+
+    #[tracing::instrument(skip_all, fields(namespace = self.namespace.name(), schedule = %request.schedule))]
+    pub async fn delete_schedule(
+        &self,
+        _: &CallContext,
+        request: v1::DeleteScheduleRequest,
+    ) -> Result<v1::DeleteScheduleResponse, RequestError> {
+        check(&request.schedule)?;
+        self.executor.execute(Command::DeleteSchedule(DeleteSchedule { schedule: request.schedule })).await?;
+        Ok(v1::DeleteScheduleResponse {})
+    }
+
+    #[tracing::instrument(skip_all, fields(namespace = self.namespace.name(), schedule = %request.schedule))]
+    pub async fn pause_schedule(
+        &self,
+        _: &CallContext,
+        request: v1::PauseScheduleRequest,
+    ) -> Result<v1::PauseScheduleResponse, RequestError> {
+        check(&request.schedule)?;
+        self.executor.execute(control(request.schedule, ScheduleControl::Pause)).await?;
+        Ok(v1::PauseScheduleResponse {})
+    }
+
+    #[tracing::instrument(skip_all, fields(namespace = self.namespace.name(), schedule = %request.schedule))]
+    pub async fn resume_schedule(
+        &self,
+        _: &CallContext,
+        request: v1::ResumeScheduleRequest,
+    ) -> Result<v1::ResumeScheduleResponse, RequestError> {
+        check(&request.schedule)?;
+        self.permissions.check_may_fire(&request.schedule).await?;
+        self.executor.execute(control(request.schedule, ScheduleControl::Resume)).await?;
+        Ok(v1::ResumeScheduleResponse {})
+    }
+
+    #[tracing::instrument(skip_all, fields(namespace = self.namespace.name(), schedule = %request.schedule))]
+    pub async fn trigger_schedule(
+        &self,
+        _: &CallContext,
+        request: v1::TriggerScheduleRequest,
+    ) -> Result<v1::TriggerScheduleResponse, RequestError> {
+        check(&request.schedule)?;
+        self.permissions.check_may_fire(&request.schedule).await?;
+        // Triggering a schedule publishes a message, so the quotas and resource limits for publishing apply.
+        self.namespace.admit_publish().map_err(|reached| self.admission.over_quota(reached))?;
+        let _in_flight = self.admission.admit_bytes(0)?;
+        match self.executor.propose(control(request.schedule, ScheduleControl::Trigger)).await? {
+            Reply::Triggered { firing } => Ok(v1::TriggerScheduleResponse { firing: Some(firing_to_proto(firing)) }),
+            _ => Err(RequestError::UnexpectedReply),
+        }
+    }
+
+    #[tracing::instrument(skip_all, fields(namespace = self.namespace.name(), schedule = %request.schedule))]
+    pub async fn describe_schedule(
+        &self,
+        call: &CallContext,
+        request: v1::DescribeScheduleRequest,
+    ) -> Result<v1::DescribeScheduleResponse, RequestError> {
+        check(&request.schedule)?;
+        let next_max = validate::next_max(request.next_max, 0)?;
+        let mut view = self
+            .schedule_view(call.consistency(), &request.schedule)
+            .await?
+            .ok_or_else(|| RequestError::from(Refusal::ScheduleNotFound { schedule: request.schedule }))?;
+        let zones = self.tzdb.time_zones().await?;
+        let next_due_ms = self.next_due_of(&view, Arc::clone(&zones), next_max).await?;
+        let time_zone = match &view.definition.recurrence.pattern {
+            Some(Pattern::Cron(cron)) => &cron.time_zone,
+            _ => "",
+        };
+        let next_due = next_due_ms.iter().map(|at_ms| with_utc_offset(&zones, time_zone, *at_ms)).collect();
+        let history = std::mem::take(&mut view.history);
+        let shown = view.clone();
+        let problems = self.executor.warnings(move |_, inspector| Some(inspector.schedule(&shown))).await?;
+        Ok(v1::DescribeScheduleResponse {
+            schedule: Some(schedule_to_proto((view, problems))),
+            history: history.into_iter().map(firing_to_proto).collect(),
+            next_due_ms,
+            next_due,
+        })
+    }
+
+    #[tracing::instrument(skip_all, fields(namespace = self.namespace.name()))]
+    pub async fn list_schedules(
+        &self,
+        call: &CallContext,
+        request: v1::ListSchedulesRequest,
+    ) -> Result<v1::ListSchedulesResponse, RequestError> {
+        let page_size = validate::page_size(request.page_size)?;
+        let after = after(request.page_token);
+        let schedules = self
+            .executor
+            .read_permit(call.consistency())
+            .await
+            .read(move |machine, _| {
+                let mut inspector = Inspector::new(machine);
+                let schedules = machine.schedules(&request.prefix, after.as_deref(), page_size + 1);
+                inspected(schedules, |schedule| inspector.schedule(schedule))
+            })
+            .await?;
+        let page = Page::limited_by_size(schedules, page_size, |(schedule, _)| schedule.definition.encoded_len());
+        Ok(v1::ListSchedulesResponse {
+            next_page_token: page.last().map(|(schedule, _)| schedule.name.clone()).unwrap_or_default(),
+            schedules: page.items.into_iter().map(schedule_to_proto).collect(),
+        })
+    }
+
+    #[tracing::instrument(skip_all, fields(namespace = self.namespace.name()))]
+    pub async fn preview_schedule(
+        &self,
+        _: &CallContext,
+        request: v1::PreviewScheduleRequest,
+    ) -> Result<v1::PreviewScheduleResponse, RequestError> {
+        let now_ms = self.clock.now_ms();
+        let zones = self.tzdb.time_zones().await?;
+        let (definition, next_max) = validate::preview(request, &zones, now_ms)?;
+        let cron = match &definition.recurrence.pattern {
+            Some(Pattern::Cron(cron)) => cron.clone(),
+            _ => Cron::default(),
+        };
+        let next_due_ms = self.due_after(definition, Arc::clone(&zones), now_ms, next_max).await?;
+        let next_due = next_due_ms.iter().map(|at_ms| with_utc_offset(&zones, &cron.time_zone, *at_ms)).collect();
+        Ok(v1::PreviewScheduleResponse { next_due_ms, next_due, expression: cron.expression })
+    }
+
+    async fn schedule_view(
+        &self,
+        consistency: Consistency,
+        schedule: &str,
+    ) -> Result<Option<ScheduleView>, RequestError> {
+        let name = schedule.to_owned();
+        Ok(self.executor.group().read(consistency, move |machine| machine.schedule(&name, 0)).await?)
+    }
+
+    /// Returns the anchor (the time from which intervals are counted) for a schedule that specifies neither an anchor
+    /// nor a start time.
+    ///
+    /// If the schedule already exists with the same interval, its anchor is reused so that redeclaring the schedule is
+    /// idempotent. Otherwise, the anchor is `now_ms`.
+    async fn anchor_ms(&self, request: &v1::DeclareScheduleRequest, now_ms: u64) -> Result<u64, RequestError> {
+        let Some(every_ms) = unanchored(request) else { return Ok(now_ms) };
+        check(&request.schedule)?;
+        let existing = self.schedule_view(Consistency::Linearizable, &request.schedule).await?;
+        Ok(existing.and_then(|view| anchor_of(&view.definition, every_ms)).unwrap_or(now_ms))
+    }
+
+    /// Returns up to `next_max` upcoming due times for a schedule, starting with any occurrences that are waiting to
+    /// fire. The times are computed outside the state machine to avoid blocking it.
+    async fn next_due_of(
+        &self,
+        view: &ScheduleView,
+        zones: Arc<TimeZoneDatabase>,
+        next_max: usize,
+    ) -> Result<Vec<i64>, RequestError> {
+        let mut due_ms = view.held_due_ms.clone();
+        due_ms.sort_unstable();
+        due_ms.truncate(next_max);
+        let mut due_ms: Vec<i64> = due_ms.into_iter().map(signed).collect();
+        if view.next_due_ms == 0 || due_ms.len() == next_max {
+            return Ok(due_ms);
+        }
+        due_ms.push(signed(view.next_due_ms));
+        due_ms.extend(self.due_after(view.definition.clone(), zones, view.next_due_ms, next_max - due_ms.len()).await?);
+        Ok(due_ms)
+    }
+
+    /// Computes up to `limit` due times after `after_ms`. This can be slow for a schedule that rarely fires, so the
+    /// computation acquires a read permit and runs on a blocking thread.
+    async fn due_after(
+        &self,
+        definition: ScheduleDefinition,
+        zones: Arc<TimeZoneDatabase>,
+        after_ms: u64,
+        limit: usize,
+    ) -> Result<Vec<i64>, RequestError> {
+        let turn = self.in_flight.acquire_read(fairness_key()).await;
+        let due = dwell_consensus::runtime::blocking::offload(move || {
+            // Move the read permit into the closure, because the computation continues even if the call is cancelled.
+            let _turn = turn;
+            dwell_machine::preview(&definition, &zones, after_ms, limit)
+        });
+        let due = due.await.map_err(|_| RequestError::UnexpectedReply)??;
+        Ok(due.into_iter().map(signed).collect())
+    }
+}
+
+fn check(schedule: &str) -> Result<(), RequestError> {
+    Ok(validate::name("schedule", schedule)?)
+}
+
+fn control(schedule: String, control: ScheduleControl) -> Command {
+    Command::ControlSchedule(ControlSchedule { schedule, control: control.into() })
+}
+
+/// Pairs a due time with its UTC offset in `time_zone`. An empty time zone means UTC.
+fn with_utc_offset(zones: &TimeZoneDatabase, time_zone: &str, at_ms: i64) -> v1::DueTime {
+    let offset = u64::try_from(at_ms).ok().and_then(|at_ms| zones.offset_s(time_zone, at_ms));
+    v1::DueTime { at_ms, utc_offset_s: offset.and_then(|offset| i32::try_from(offset).ok()).unwrap_or(0) }
+}
+
+/// Returns the schedule's interval if the request specifies neither an anchor nor a start time.
+fn unanchored(request: &v1::DeclareScheduleRequest) -> Option<u64> {
+    let definition = request.definition.as_ref()?;
+    match &definition.recurrence {
+        Some(Recurrence::Interval(interval)) if interval.anchor_ms.is_none() && definition.start_at_ms.is_none() => {
+            u64::try_from(interval.every_ms).ok()
+        }
+        _ => None,
+    }
+}
+
+fn anchor_of(definition: &ScheduleDefinition, every_ms: u64) -> Option<u64> {
+    match &definition.recurrence.pattern {
+        Some(Pattern::Interval(interval)) if interval.every_ms == every_ms => Some(interval.anchor_ms),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn every(every_ms: i64, anchor_ms: Option<i64>, start_at_ms: Option<i64>) -> v1::DeclareScheduleRequest {
+        let recurrence = Some(Recurrence::Interval(v1::Interval { every_ms, anchor_ms }));
+        let definition = Some(v1::ScheduleDefinition { recurrence, start_at_ms, ..Default::default() });
+        v1::DeclareScheduleRequest { definition, ..Default::default() }
+    }
+
+    #[test]
+    fn only_an_interval_without_anchor_or_start_is_unanchored() {
+        assert_eq!(unanchored(&every(1000, None, None)), Some(1000));
+        assert_eq!(unanchored(&every(1000, Some(5), None)), None);
+        assert_eq!(unanchored(&every(1000, None, Some(5))), None);
+        assert_eq!(unanchored(&every(-1, None, None)), None);
+        assert_eq!(unanchored(&v1::DeclareScheduleRequest::default()), None);
+    }
+}

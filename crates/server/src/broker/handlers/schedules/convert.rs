@@ -1,0 +1,202 @@
+//! Converts schedules to their API form.
+
+use dwell_machine::{FiringOutcome, FiringRecord, Pattern, PublishMessage, ScheduleDefinition, ScheduleView};
+use dwell_proto::v1;
+use dwell_proto::v1::schedule_definition::Recurrence;
+use dwell_proto::v1::timing::Visible;
+
+use crate::broker::convert::signed;
+
+pub(super) fn schedule_to_proto((view, problems): (ScheduleView, Vec<String>)) -> v1::Schedule {
+    v1::Schedule {
+        name: view.name,
+        definition: Some(definition_to_proto(view.definition)),
+        paused: view.paused,
+        next_due_ms: signed(view.held_due_ms.iter().copied().min().unwrap_or(view.next_due_ms)),
+        fired: view.fired,
+        created_at_ms: signed(view.created_at_ms),
+        problems,
+        owner: view.owner,
+    }
+}
+
+pub(super) fn firing_to_proto(firing: FiringRecord) -> v1::Firing {
+    let outcome = match firing.outcome() {
+        FiringOutcome::Stored => v1::FiringOutcome::Stored,
+        FiringOutcome::Duplicate => v1::FiringOutcome::Duplicate,
+        FiringOutcome::Unroutable => v1::FiringOutcome::Unroutable,
+        FiringOutcome::Rejected => v1::FiringOutcome::Rejected,
+        FiringOutcome::Skipped => v1::FiringOutcome::Skipped,
+    };
+    v1::Firing {
+        outcome: outcome.into(),
+        due_ms: signed(firing.due_ms),
+        fired_ms: signed(firing.fired_ms),
+        sequences: firing.sequences,
+        problem: firing.problem,
+        skipped: firing.skipped,
+    }
+}
+
+fn definition_to_proto(definition: ScheduleDefinition) -> v1::ScheduleDefinition {
+    let misfire = match definition.misfires_max {
+        0 => v1::Misfire::Skip,
+        1 => v1::Misfire::Once,
+        _ => v1::Misfire::All,
+    };
+    v1::ScheduleDefinition {
+        recurrence: definition.recurrence.pattern.map(recurrence_to_proto),
+        start_at_ms: optional(definition.start_at_ms),
+        end_at_ms: optional(definition.end_at_ms),
+        jitter_ms: signed(definition.jitter_ms),
+        misfire: misfire.into(),
+        misfire_after_ms: signed(definition.misfire_after_ms),
+        misfires_max: if misfire == v1::Misfire::All { definition.misfires_max } else { 0 },
+        message: Some(message_of(definition.message)),
+    }
+}
+
+fn recurrence_to_proto(pattern: Pattern) -> Recurrence {
+    match pattern {
+        Pattern::Cron(cron) => Recurrence::Cron(v1::Cron { expression: cron.expression, time_zone: cron.time_zone }),
+        Pattern::Interval(interval) => Recurrence::Interval(v1::Interval {
+            every_ms: signed(interval.every_ms),
+            anchor_ms: Some(signed(interval.anchor_ms)),
+        }),
+        Pattern::Dates(dates) => Recurrence::Dates(v1::Dates { at_ms: dates.at_ms.into_iter().map(signed).collect() }),
+    }
+}
+
+fn message_of(message: PublishMessage) -> v1::PublishMessage {
+    let timing = timing_to_proto(&message);
+    let content = message.content;
+    v1::PublishMessage {
+        routing_key: message.routing_key,
+        message: Some(v1::Message {
+            body: content.body,
+            headers: content.headers,
+            content_type: content.content_type,
+            correlation_id: content.correlation_id,
+            reply_to: content.reply_to,
+            message_id: content.message_id,
+            properties: content.properties.into(),
+            header_types: content.header_types,
+            priority: message.priority,
+        }),
+        timing: (timing != v1::Timing::default()).then_some(timing),
+        exchange: message.exchange,
+        mandatory: message.mandatory,
+        dedupe_id: message.dedupe_id,
+        unique: message.unique,
+        independent: message.independent,
+        group: message.group,
+        // Schedules do not support these fields.
+        additional_routing_keys: Vec::new(),
+        queue: String::new(),
+    }
+}
+
+fn timing_to_proto(message: &PublishMessage) -> v1::Timing {
+    let visible = match (message.deliver_at_ms, message.delay_ms) {
+        (0, 0) => message.immediate.then_some(Visible::DelayMs(0)),
+        (0, delay_ms) => Some(Visible::DelayMs(signed(delay_ms))),
+        (deliver_at_ms, _) => Some(Visible::DeliverAtMs(signed(deliver_at_ms))),
+    };
+    v1::Timing {
+        from_x_delay: message.from_x_delay,
+        zero_ttl: message.zero_ttl,
+        visible,
+        ttl_ms: optional(message.ttl_ms),
+        expire_at_ms: optional(message.expire_at_ms),
+    }
+}
+
+/// Converts 0 to `None`. The state machine uses 0 to represent an unset value.
+fn optional(value: u64) -> Option<i64> {
+    (value != 0).then(|| signed(value))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::broker::validate::{Limits, declare_schedule};
+
+    const NOW_MS: u64 = 1_800_000_000_000;
+
+    /// Returns `definition` as the API would report it after the schedule is declared.
+    fn shown(definition: v1::ScheduleDefinition) -> v1::ScheduleDefinition {
+        let request =
+            v1::DeclareScheduleRequest { schedule: "s".into(), definition: Some(definition), ..Default::default() };
+        let limits = Limits { body_bytes_max: 100 };
+        definition_to_proto(
+            declare_schedule(request, &limits, &dwell_machine::TimeZoneDatabase::original(), NOW_MS, NOW_MS)
+                .unwrap()
+                .definition,
+        )
+    }
+
+    fn full(recurrence: Recurrence, visible: Visible) -> v1::ScheduleDefinition {
+        v1::ScheduleDefinition {
+            recurrence: Some(recurrence),
+            start_at_ms: Some(NOW_MS as i64),
+            end_at_ms: Some(NOW_MS as i64 + 1_000_000),
+            jitter_ms: 5,
+            misfire: v1::Misfire::All.into(),
+            misfire_after_ms: 6,
+            misfires_max: 7,
+            message: Some(v1::PublishMessage {
+                routing_key: "k".into(),
+                message: Some(v1::Message {
+                    body: "body".into(),
+                    headers: [("color".to_owned(), "red".to_owned())].into(),
+                    content_type: "text/plain".into(),
+                    correlation_id: "c".into(),
+                    reply_to: "r".into(),
+                    message_id: "m".into(),
+                    properties: "p".into(),
+                    header_types: Default::default(),
+                    priority: 8,
+                }),
+                timing: Some(v1::Timing {
+                    from_x_delay: true,
+                    zero_ttl: true,
+                    visible: Some(visible),
+                    ttl_ms: Some(9),
+                    expire_at_ms: None,
+                }),
+                exchange: "e".into(),
+                mandatory: true,
+                dedupe_id: "d".into(),
+                unique: true,
+                independent: true,
+                group: "g".into(),
+                ..Default::default()
+            }),
+        }
+    }
+
+    #[test]
+    fn a_schedule_definition_round_trips() {
+        let at = NOW_MS as i64 + 60_000;
+        let cron = v1::Cron { expression: "0 9 * * MON".into(), time_zone: "Europe/Vienna".into() };
+        for (recurrence, visible) in [
+            (Recurrence::Cron(cron), Visible::DelayMs(0)),
+            (Recurrence::Interval(v1::Interval { every_ms: 1000, anchor_ms: Some(at) }), Visible::DelayMs(3)),
+            (Recurrence::Dates(v1::Dates { at_ms: vec![at, at + 1] }), Visible::DelayMs(60_000)),
+        ] {
+            let definition = full(recurrence, visible);
+            assert_eq!(shown(definition.clone()), definition);
+        }
+    }
+
+    #[test]
+    fn schedule_defaults_are_returned() {
+        let recurrence = Some(Recurrence::Interval(v1::Interval { every_ms: 1000, anchor_ms: None }));
+        let message = Some(v1::PublishMessage { routing_key: "q".into(), ..Default::default() });
+        let shown = shown(v1::ScheduleDefinition { recurrence, message, ..Default::default() });
+        assert_eq!((shown.misfire(), shown.misfires_max, shown.misfire_after_ms), (v1::Misfire::Once, 0, 60_000));
+        assert_eq!((shown.start_at_ms, shown.message.unwrap().timing), (None, None));
+        let anchored = v1::Interval { every_ms: 1000, anchor_ms: Some(NOW_MS as i64) };
+        assert_eq!(shown.recurrence, Some(Recurrence::Interval(anchored)));
+    }
+}

@@ -1,0 +1,158 @@
+//! User operations.
+
+use dwell_consensus::cluster::catalog_lease::CatalogLease;
+use dwell_machine::{AuthMethods, Command, Permission, PutUser, RemoveUser, Reply, UserRecord};
+use dwell_proto::v1;
+use prost::Message as _;
+
+use crate::auth::{Secret, hash};
+use crate::broker::context::CallContext;
+use crate::broker::convert::signed;
+use crate::broker::error::RequestError;
+use crate::broker::executor::Executor;
+use crate::broker::page::{Page, after};
+use crate::broker::resources::Resources;
+use crate::broker::schedule_permissions::SchedulePermissions;
+use crate::broker::validate;
+use crate::broker::write_grants::WriteGrants;
+
+/// Handles requests that manage users.
+#[derive(Clone)]
+pub struct UsersHandler {
+    executor: Executor,
+    permissions: SchedulePermissions,
+    write_grants: WriteGrants,
+    lease: CatalogLease,
+}
+
+impl UsersHandler {
+    pub fn new(resources: &Resources) -> Self {
+        Self {
+            executor: Executor::new(resources),
+            permissions: SchedulePermissions::new(resources),
+            write_grants: WriteGrants::new(resources),
+            lease: resources.lease.clone(),
+        }
+    }
+
+    #[tracing::instrument(skip_all, fields(user = %request.user))]
+    pub async fn add_user(
+        &self,
+        call: &CallContext,
+        request: v1::AddUserRequest,
+    ) -> Result<v1::AddUserResponse, RequestError> {
+        let of_call = call.named_namespace();
+        let (put, secret) = validate::add_user(request, of_call)?;
+        // A previously removed user may have had the same name. Pause any schedules that the old user left behind, so
+        // that creating the new user does not reactivate them.
+        self.permissions.pause_forbidden(&put.user).await?;
+        self.put_user(put, secret).await?;
+        Ok(v1::AddUserResponse {})
+    }
+
+    #[tracing::instrument(skip_all, fields(user = %request.user))]
+    pub async fn remove_user(
+        &self,
+        _: &CallContext,
+        request: v1::RemoveUserRequest,
+    ) -> Result<v1::RemoveUserResponse, RequestError> {
+        let user = request.user;
+        validate::user_name("user", &user)?;
+        let removed = self.executor.propose_everywhere(&self.lease, Command::RemoveUser(RemoveUser { user })).await?;
+        self.write_grants.wait_until_current().await?;
+        let Reply::UserRemoved { queues, exchanges, schedules } = removed else {
+            return Err(RequestError::UnexpectedReply);
+        };
+        let [queues, exchanges, schedules] =
+            [queues, exchanges, schedules].map(|count| u32::try_from(count).unwrap_or(u32::MAX));
+        Ok(v1::RemoveUserResponse { queues, exchanges, schedules })
+    }
+
+    #[tracing::instrument(skip_all, fields(user = %request.user))]
+    pub async fn set_password(
+        &self,
+        _: &CallContext,
+        request: v1::SetPasswordRequest,
+    ) -> Result<v1::SetPasswordResponse, RequestError> {
+        let (put, password) = validate::set_password(request)?;
+        self.put_user(put, Some(Secret::Password(password))).await?;
+        Ok(v1::SetPasswordResponse {})
+    }
+
+    #[tracing::instrument(skip_all, fields(user = %request.user))]
+    pub async fn set_permission(
+        &self,
+        call: &CallContext,
+        request: v1::SetPermissionRequest,
+    ) -> Result<v1::SetPermissionResponse, RequestError> {
+        let of_call = call.named_namespace();
+        let put = validate::set_permission(request, of_call)?;
+        let (user, is_of_default) = (put.user.clone(), put.namespace.is_empty());
+        self.executor.execute(Command::PutUser(put)).await?;
+        // Only schedules in the `default` namespace are paused here. In other namespaces, the leader pauses the
+        // schedules when it applies the permission change.
+        if is_of_default {
+            self.permissions.pause_forbidden(&user).await?;
+            self.write_grants.wait_until_current().await?;
+        }
+        self.lease.barrier().await?;
+        Ok(v1::SetPermissionResponse {})
+    }
+
+    #[tracing::instrument(skip_all, fields(user = %request.user))]
+    pub async fn set_auth_methods(
+        &self,
+        _: &CallContext,
+        request: v1::SetAuthMethodsRequest,
+    ) -> Result<v1::SetAuthMethodsResponse, RequestError> {
+        let put = validate::set_auth_methods(request)?;
+        self.put_user(put, None).await?;
+        Ok(v1::SetAuthMethodsResponse {})
+    }
+
+    #[tracing::instrument(skip_all)]
+    pub async fn list_users(
+        &self,
+        call: &CallContext,
+        request: v1::ListUsersRequest,
+    ) -> Result<v1::ListUsersResponse, RequestError> {
+        let page_size = validate::page_size(request.page_size)?;
+        let after = after(request.page_token);
+        let users = self
+            .executor
+            .group()
+            .read(call.consistency(), move |machine| machine.users(after.as_deref(), page_size + 1));
+        let page = Page::limited_by_size(users.await?, page_size, UserRecord::encoded_len);
+        let next_page_token = page.last().map(|user| user.name.clone()).unwrap_or_default();
+        let users = page.items.into_iter().map(user_of).collect();
+        Ok(v1::ListUsersResponse { users, next_page_token })
+    }
+
+    async fn put_user(&self, mut put: PutUser, secret: Option<Secret>) -> Result<(), RequestError> {
+        if let Some(secret) = secret {
+            put.password_hash = Some(hash(secret).await?);
+        }
+        self.executor.propose_everywhere(&self.lease, Command::PutUser(put)).await.map(drop)
+    }
+}
+
+fn permission_to_proto(Permission { configure, write, read, recall }: Permission) -> v1::Permission {
+    v1::Permission { configure, write, read, recall }
+}
+
+fn user_of(user: UserRecord) -> v1::User {
+    let auth_methods = user.auth_methods.map(|AuthMethods { password, token, certificate }| v1::AuthMethods {
+        password,
+        token,
+        certificate,
+    });
+    v1::User {
+        namespaces: user.namespaces.into_iter().map(|(name, given)| (name, permission_to_proto(given))).collect(),
+        name: user.name,
+        administrator: user.administrator,
+        has_password: !user.password_hash.is_empty(),
+        permission: Some(permission_to_proto(user.permission)),
+        created_at_ms: signed(user.created_at_ms),
+        auth_methods,
+    }
+}

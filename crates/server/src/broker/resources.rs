@@ -1,0 +1,68 @@
+//! The dependencies of a replica's request handlers.
+
+use std::sync::Arc;
+
+use dwell_consensus::clock::ClusterClock;
+use dwell_consensus::cluster::catalog_lease::CatalogLease;
+use dwell_consensus::group::Group;
+use dwell_consensus::peer::announcer::Announcer;
+use dwell_pools::DeliveryMemory;
+
+use crate::admission::per_user_limits::PerUserLimits;
+use crate::admission::watermarks::Watermarks;
+use crate::auth::Access;
+use crate::broker::backup_limiter::BackupLimiter;
+use crate::broker::dispatcher::Dispatcher;
+use crate::broker::validate::Limits;
+use crate::lifecycle::shutdown::Shutdown;
+use crate::namespaces::cluster_view::ClusterView;
+use crate::namespaces::namespace::Namespace;
+use crate::namespaces::replica_health::ReplicaHealth;
+use crate::namespaces::restore::Restorer;
+use crate::namespaces::scrubber::Scrubber;
+use crate::telemetry::metrics::PublishMetrics;
+use crate::telemetry::traces::Traces;
+
+/// The shared dependencies of a replica's request handlers. Each handler clones only the fields that it needs.
+#[derive(Clone)]
+pub struct Resources {
+    /// The namespace that this replica serves.
+    pub namespace: Namespace,
+    /// The namespace's Raft group.
+    pub group: Group,
+    /// Routes deliveries and other events from the state machine to consumers.
+    pub dispatcher: Arc<Dispatcher>,
+    /// The cluster clock, used to validate the times in requests.
+    pub clock: ClusterClock,
+    /// The configured limits for request validation.
+    pub limits: Limits,
+    /// The metrics that count publishes by outcome.
+    pub published: PublishMetrics,
+    /// The shutdown signal, which makes streams redirect their clients to another node.
+    pub stopping: Shutdown,
+    /// The status that this node announces to its peers.
+    pub announcer: Announcer,
+    /// The resource thresholds at which publishes are rejected.
+    pub watermarks: Watermarks,
+    /// The access control checks, scoped to this namespace. See [`Access::within`].
+    pub access: Access,
+    /// The per-user limits on calls, requests and responses.
+    pub in_flight: PerUserLimits,
+    /// The node's memory pools for outgoing deliveries.
+    pub delivery_memory: DeliveryMemory,
+    /// Records tracing spans for messages.
+    pub traces: Traces,
+    /// This node's view of the namespaces and their placement.
+    pub cluster_view: ClusterView,
+    /// The catalog lease, which guarantees that this node's cached namespaces and users are up to date. The node can
+    /// only serve clients while it holds the lease.
+    pub lease: CatalogLease,
+    /// The replication health of this node's replicas.
+    pub replica_health: ReplicaHealth,
+    /// The component that restores namespaces from backups.
+    pub restorer: Restorer,
+    /// The scrubber, which verifies the checksums of this node's replicas.
+    pub scrubber: Scrubber,
+    /// The limiter for concurrent backups on this node.
+    pub backups: BackupLimiter,
+}

@@ -1,0 +1,433 @@
+//! Validates requests to modify or browse a queue's messages, or to forecast when they become due.
+
+use dwell_machine as machine;
+use dwell_machine::limits::{BROWSE_PAGE_MAX, HORIZON_MS, HORIZONS_MAX, MUTATE_HANDLES_MAX};
+use dwell_proto::v1;
+use dwell_proto::v1::new_time::Visible;
+use dwell_proto::v1::target::By;
+
+use super::{Checked, count, headers, invalid, name, optional_time, page_size, priority, time, under, within};
+
+/// A set of messages in one queue, identified by sequence numbers or by a message ID.
+#[derive(Debug, PartialEq)]
+pub struct Named {
+    /// The queue's name.
+    pub queue: String,
+    /// The target messages, identified by sequence number or by message ID.
+    pub by: By,
+    /// Whether to include messages that are currently leased to a consumer.
+    pub revoke: bool,
+    /// The pagination cursor for a lookup by message ID. Only messages with a higher sequence number are included.
+    pub after: u64,
+}
+
+/// A selection of messages, specified by a queue and a filter.
+#[derive(Debug, PartialEq)]
+pub struct Selected {
+    /// The queue's name.
+    pub queue: String,
+    /// The filter that messages must match.
+    pub filter: machine::Filter,
+    /// Whether to include messages that are currently leased to a consumer.
+    pub revoke: bool,
+    /// Whether this is a dry run, which only counts the messages.
+    pub count_only: bool,
+}
+
+/// The lookup key of a `GetMessage` request.
+#[derive(Debug, PartialEq)]
+pub enum Wanted {
+    /// The message with this sequence number.
+    Sequence(u64),
+    /// All messages with this application-assigned message ID.
+    MessageId {
+        /// The message ID to look up.
+        message_id: String,
+        /// The pagination cursor. Only messages with a higher sequence number are returned.
+        after: u64,
+    },
+}
+
+/// Validates the `Target` that identifies the messages to recall, reschedule or expire.
+pub fn target(target: Option<v1::Target>) -> Checked<Named> {
+    under("target", checked_target(target.unwrap_or_default()))
+}
+
+fn checked_target(target: v1::Target) -> Checked<Named> {
+    name("queue", &target.queue)?;
+    let Some(by) = target.by else { return invalid("by", "must specify either `sequences` or `message_id`") };
+    match &by {
+        By::Sequences(named) => count("sequences.sequences", named.sequences.len(), 1, MUTATE_HANDLES_MAX)?,
+        // Do not restrict the characters in the message ID, because publish requests do not restrict them either.
+        By::MessageId(id) if id.is_empty() => return invalid("message_id", "must not be empty"),
+        By::MessageId(id) => super::text("message_id", id)?,
+    }
+    Ok(Named { queue: target.queue, by, revoke: target.revoke, after: target.after })
+}
+
+/// Validates the queue and filter of a bulk operation or dry run.
+pub fn selection(
+    selection: Option<v1::Selection>,
+    count_only: Option<v1::Selection>,
+    now_ms: u64,
+) -> Checked<Selected> {
+    match (selection, count_only) {
+        (Some(_), Some(_)) => invalid("count_only", "cannot be combined with `selection`; set only one of them"),
+        (None, Some(counted)) => {
+            let selected = under("count_only", selected(counted, now_ms))?;
+            Ok(Selected { count_only: true, ..selected })
+        }
+        (selection, None) => under("selection", selected(selection.unwrap_or_default(), now_ms)),
+    }
+}
+
+fn selected(selection: v1::Selection, now_ms: u64) -> Checked<Selected> {
+    name("queue", &selection.queue)?;
+    let filter = under("filter", filter(selection.filter.unwrap_or_default(), now_ms))?;
+    match (selection.all, leaves_out(&filter)) {
+        (true, true) => invalid("all", "cannot be combined with conditions in `filter`; set only one of them"),
+        (false, false) => invalid(
+            "filter",
+            "must have a condition that excludes some messages (empty `headers` do not count); set `all` to select \
+             every message in the queue",
+        ),
+        _ => Ok(Selected { queue: selection.queue, filter, revoke: selection.revoke, count_only: false }),
+    }
+}
+
+/// Validates a request to redrive dead letters. Returns the command, along with a flag that is `true` for a dry run.
+pub fn redrive(request: v1::RedriveMatchingRequest, now_ms: u64) -> Checked<(machine::RedriveMatching, bool)> {
+    let Selected { queue, mut filter, revoke, count_only } = selection(request.selection, request.count_only, now_ms)?;
+    if revoke {
+        let field = if count_only { "count_only.revoke" } else { "selection.revoke" };
+        return invalid(field, "must not be set, because leased messages cannot be redriven");
+    }
+    let to = request.to_queue;
+    if !to.is_empty() {
+        name("to_queue", &to)?;
+    }
+    if to == queue {
+        return invalid("to_queue", "must differ from the source queue");
+    }
+    let names_a_state = filter.scheduled || filter.ready || filter.leased || filter.retained;
+    filter.ready |= !names_a_state;
+    Ok((machine::RedriveMatching { queue, filter, cursor: Default::default(), to }, count_only))
+}
+
+/// Returns `true` unless the filter matches every possible message.
+fn leaves_out(filter: &machine::Filter) -> bool {
+    let machine::Filter { scheduled, ready, leased, retained, headers, .. } = filter;
+    // Omitting only the retained state is not a condition, because such a filter still empties a healthy queue.
+    let is_any_state =
+        matches!((scheduled, ready, leased, retained), (true, true, true, _) | (false, false, false, false));
+    let is_any_time = filter.due_from_ms == 0 && filter.due_before_ms == 0;
+    let is_any_priority = filter.priority_min == 0 && filter.priority_max.is_none_or(|max| max >= u8::MAX.into());
+    !(is_any_state && headers.is_empty() && is_any_time && is_any_priority)
+}
+
+fn filter(filter: v1::Filter, now_ms: u64) -> Checked<machine::Filter> {
+    headers("headers", &filter.headers)?;
+    let mut checked = machine::Filter {
+        // Check the range, because a timestamp given in seconds instead of milliseconds would silently match all
+        // messages or none.
+        due_from_ms: optional_time("due_from_ms", filter.due_from_ms, now_ms)?,
+        due_before_ms: optional_time("due_before_ms", filter.due_before_ms, now_ms)?,
+        priority_min: priority("priority_min", filter.priority_min)?,
+        priority_max: filter.priority_max.map(|max| priority("priority_max", max)).transpose()?,
+        headers: filter.headers,
+        ..machine::Filter::default()
+    };
+    for wanted in filter.states {
+        match state("states", wanted)? {
+            machine::MessageState::Scheduled => checked.scheduled = true,
+            machine::MessageState::Ready => checked.ready = true,
+            machine::MessageState::Leased => checked.leased = true,
+            machine::MessageState::Retained => checked.retained = true,
+        }
+    }
+    Ok(checked)
+}
+
+fn state(field: &str, state: i32) -> Checked<machine::MessageState> {
+    match v1::MessageState::try_from(state) {
+        Ok(v1::MessageState::Scheduled) => Ok(machine::MessageState::Scheduled),
+        Ok(v1::MessageState::Ready) => Ok(machine::MessageState::Ready),
+        Ok(v1::MessageState::Leased) => Ok(machine::MessageState::Leased),
+        Ok(v1::MessageState::Retained) => Ok(machine::MessageState::Retained),
+        Ok(v1::MessageState::Unspecified) | Err(_) => {
+            invalid(field, format!("must be scheduled, ready, leased or retained (got {state})"))
+        }
+    }
+}
+
+/// Validates the new due time in a reschedule request.
+pub fn new_time(time_given: Option<v1::NewTime>, now_ms: u64) -> Checked<machine::Reschedule> {
+    let (mut delay_ms, mut deliver_at_ms) = (0, 0);
+    match time_given.unwrap_or_default().visible {
+        Some(Visible::DelayMs(delay)) => delay_ms = within("time.delay_ms", delay, 0, HORIZON_MS)?,
+        Some(Visible::DeliverAtMs(at)) => deliver_at_ms = time("time.deliver_at_ms", at, now_ms)?,
+        None => return invalid("time", "must specify either `delay_ms` or `deliver_at_ms`"),
+    }
+    Ok(machine::Reschedule { delay_ms, deliver_at_ms })
+}
+
+/// Validates a message lookup, which specifies either a sequence number or a message ID.
+pub fn wanted(request: &v1::GetMessageRequest) -> Checked<Wanted> {
+    name("queue", &request.queue)?;
+    super::text("message_id", &request.message_id)?;
+    match (request.sequence, &request.message_id[..]) {
+        (0, "") => invalid("sequence", "or `message_id` must be set"),
+        (sequence, "") => Ok(Wanted::Sequence(sequence)),
+        (0, message_id) => Ok(Wanted::MessageId { message_id: message_id.to_owned(), after: request.after }),
+        _ => invalid("message_id", "cannot be combined with `sequence`; set only one of them"),
+    }
+}
+
+/// Validates a browse request.
+pub fn browse(request: v1::BrowseMessagesRequest, now_ms: u64) -> Checked<machine::Browse> {
+    name("queue", &request.queue)?;
+    let given = request.filter.unwrap_or_default();
+    let state = browsed_state(request.state, &given.states)?;
+    Ok(machine::Browse {
+        queue: request.queue,
+        state,
+        filter: under("filter", filter(given, now_ms))?,
+        cursor: request.page_token,
+        limit: page_size(request.page_size)?.min(BROWSE_PAGE_MAX),
+        with_bodies: request.with_bodies,
+    })
+}
+
+/// Returns the message state to browse, taken from the request's `state` or `filter.states` field. Only one state can
+/// be browsed at a time.
+fn browsed_state(given: i32, of_filter: &[i32]) -> Checked<machine::MessageState> {
+    match of_filter {
+        [] => state("state", given),
+        [of_filter] if given == 0 || given == *of_filter => state("filter.states", *of_filter),
+        _ if given == 0 => invalid("filter.states", "must contain exactly one state when browsing"),
+        _ => invalid("filter.states", format!("must be empty or contain only the value of `state` ({given})")),
+    }
+}
+
+/// Validates a request to forecast how many messages will become due. Returns the look-ahead periods in milliseconds.
+pub fn forecast(request: &v1::ForecastRequest) -> Checked<Vec<u64>> {
+    name("queue", &request.queue)?;
+    count("horizons_ms", request.horizons_ms.len(), 0, HORIZONS_MAX)?;
+    let horizons = request.horizons_ms.iter().enumerate();
+    horizons
+        .map(|(position, horizon_ms)| within(&format!("horizons_ms[{position}]"), *horizon_ms, 0, HORIZON_MS))
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+
+    const NOW_MS: u64 = 1_800_000_000_000;
+
+    fn target_by(by: Option<By>) -> Result<Named, String> {
+        target(Some(v1::Target { queue: "q".into(), by, revoke: true, after: 0 })).map_err(|error| error.to_string())
+    }
+
+    fn filtered(filter: v1::Filter) -> Result<machine::Filter, String> {
+        let given = v1::Selection { queue: "q".into(), filter: Some(filter), ..Default::default() };
+        selection(Some(given), None, NOW_MS).map(|selected| selected.filter).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn a_target_names_1_to_1000_sequences_or_an_id() {
+        let sequences = |count| Some(By::Sequences(v1::Sequences { sequences: vec![1; count] }));
+        assert_eq!(target_by(None).unwrap_err(), "`target.by` must specify either `sequences` or `message_id`");
+        assert_eq!(
+            target_by(sequences(0)).unwrap_err(),
+            "`target.sequences.sequences` must have 1 to 1000 entries (got 0)"
+        );
+        assert_eq!(
+            target_by(sequences(1001)).unwrap_err(),
+            "`target.sequences.sequences` must have 1 to 1000 entries (got 1001)"
+        );
+        assert!(target_by(sequences(1000)).unwrap().revoke);
+        let id = |length| Some(By::MessageId("i".repeat(length)));
+        assert_eq!(target_by(id(0)).unwrap_err(), "`target.message_id` must not be empty");
+        assert_eq!(target_by(id(256)).unwrap_err(), "`target.message_id` must be at most 255 bytes (got 256 bytes)");
+        assert!(target_by(id(255)).is_ok());
+        assert_eq!(target(None).unwrap_err().to_string(), "`target.queue` must not be empty");
+    }
+
+    #[test]
+    fn filter_states_times_and_priorities_are_validated() {
+        let none = v1::Filter::default;
+        let filter = filtered(v1::Filter { states: vec![1, 3], ..none() }).unwrap();
+        assert_eq!((filter.scheduled, filter.ready, filter.leased), (true, false, true));
+        for (wrong, field) in [
+            (v1::Filter { states: vec![0], ..none() }, "`selection.filter.states`"),
+            (v1::Filter { states: vec![5], ..none() }, "`selection.filter.states`"),
+            (v1::Filter { due_from_ms: Some(1_800_000_000), ..none() }, "`selection.filter.due_from_ms`"),
+            (v1::Filter { due_before_ms: Some(0), ..none() }, "`selection.filter.due_before_ms`"),
+            (v1::Filter { priority_min: 256, ..none() }, "`selection.filter.priority_min`"),
+            (v1::Filter { priority_max: Some(256), ..none() }, "`selection.filter.priority_max`"),
+        ] {
+            let problem = filtered(wrong).unwrap_err();
+            assert!(problem.starts_with(field), "{problem}");
+        }
+    }
+
+    #[test]
+    fn a_selection_without_conditions_requires_all() {
+        let refusal = "`selection.filter` must have a condition that excludes some messages (empty `headers` do not \
+                       count); set `all` to select every message in the queue";
+        let none = v1::Filter::default;
+        for empty in [
+            None,
+            Some(none()),
+            Some(v1::Filter { headers: BTreeMap::new(), ..none() }),
+            Some(v1::Filter { states: vec![3, 2, 1], ..none() }),
+            Some(v1::Filter { states: vec![4, 3, 2, 1], ..none() }),
+            Some(v1::Filter { priority_min: 0, priority_max: Some(255), ..none() }),
+        ] {
+            let given = v1::Selection { queue: "q".into(), filter: empty, ..Default::default() };
+            let refused = selection(Some(given.clone()), None, NOW_MS).unwrap_err();
+            assert_eq!(refused.to_string(), refusal, "{given:?}");
+            let refused = selection(None, Some(given.clone()), NOW_MS).unwrap_err().to_string();
+            assert_eq!(refused, refusal.replace("selection.", "count_only."), "{given:?}");
+            let all = v1::Selection { all: true, ..given };
+            assert!(selection(Some(all), None, NOW_MS).is_ok());
+        }
+    }
+
+    #[test]
+    fn all_and_filter_conditions_are_mutually_exclusive() {
+        let none = v1::Filter::default;
+        let headers = BTreeMap::from([("customer".to_owned(), "4".to_owned())]);
+        let time_ms = Some(NOW_MS as i64);
+        for conditions in [
+            v1::Filter { headers, ..none() },
+            v1::Filter { states: vec![1, 2], ..none() },
+            v1::Filter { states: vec![4], ..none() },
+            v1::Filter { due_from_ms: time_ms, ..none() },
+            v1::Filter { due_before_ms: time_ms, ..none() },
+            v1::Filter { priority_min: 1, ..none() },
+            v1::Filter { priority_max: Some(254), ..none() },
+        ] {
+            assert!(filtered(conditions.clone()).is_ok(), "{conditions:?}");
+            let given = v1::Selection { queue: "q".into(), filter: Some(conditions), all: true, ..Default::default() };
+            let refused = selection(Some(given), None, NOW_MS).unwrap_err().to_string();
+            let expected = "`selection.all` cannot be combined with conditions in `filter`; set only one of them";
+            assert_eq!(refused, expected);
+        }
+    }
+
+    #[test]
+    fn selection_and_count_only_are_mutually_exclusive() {
+        let all = || Some(v1::Selection { queue: "q".into(), all: true, ..Default::default() });
+        assert!(!selection(all(), None, NOW_MS).unwrap().count_only);
+        assert!(selection(None, all(), NOW_MS).unwrap().count_only);
+        assert!(
+            selection(all(), all(), NOW_MS)
+                .unwrap_err()
+                .to_string()
+                .starts_with("`count_only` cannot be combined with")
+        );
+        let nothing = selection(None, None, NOW_MS).unwrap_err().to_string();
+        assert_eq!(nothing, "`selection.queue` must not be empty");
+    }
+
+    #[test]
+    fn a_redrive_defaults_to_ready_messages_and_needs_a_different_queue() {
+        let with = |selection: v1::Selection, to_queue: &str| {
+            let selection = Some(v1::Selection { queue: "q".into(), ..selection });
+            let request = v1::RedriveMatchingRequest { selection, to_queue: to_queue.into(), ..Default::default() };
+            redrive(request, NOW_MS).map(|(redrive, _)| redrive).map_err(|error| error.to_string())
+        };
+        let all = || v1::Selection { all: true, ..Default::default() };
+        let filter = with(all(), "").unwrap().filter;
+        assert_eq!((filter.scheduled, filter.ready, filter.leased), (false, true, false));
+        let scheduled = Some(v1::Filter { states: vec![1], ..Default::default() });
+        let filter = with(v1::Selection { filter: scheduled, ..Default::default() }, "other").unwrap().filter;
+        assert_eq!((filter.scheduled, filter.ready, filter.leased), (true, false, false));
+        let retained = Some(v1::Filter { states: vec![4], ..Default::default() });
+        let filter = with(v1::Selection { filter: retained, ..Default::default() }, "other").unwrap().filter;
+        assert_eq!((filter.ready, filter.retained), (false, true));
+        assert!(with(all(), "q").unwrap_err().starts_with("`to_queue` must differ from the source queue"));
+        assert!(with(all(), &"q".repeat(256)).unwrap_err().starts_with("`to_queue` must be at most 255 bytes"));
+        assert!(with(v1::Selection { revoke: true, ..all() }, "").unwrap_err().starts_with("`selection.revoke` must"));
+        assert!(
+            with(v1::Selection::default(), "").unwrap_err().starts_with("`selection.filter` must have a condition")
+        );
+    }
+
+    #[test]
+    fn a_message_is_looked_up_by_sequence_or_message_id() {
+        let get = |sequence, message_id: &str| {
+            let message_id = message_id.to_owned();
+            let request =
+                v1::GetMessageRequest { queue: "q".into(), sequence, message_id, after: 7, ..Default::default() };
+            wanted(&request).map_err(|error| error.to_string())
+        };
+        assert_eq!(get(5, ""), Ok(Wanted::Sequence(5)));
+        assert_eq!(get(0, "m"), Ok(Wanted::MessageId { message_id: "m".into(), after: 7 }));
+        assert_eq!(get(0, "").unwrap_err(), "`sequence` or `message_id` must be set");
+        assert_eq!(get(5, "m").unwrap_err(), "`message_id` cannot be combined with `sequence`; set only one of them");
+        assert_eq!(get(0, &"m".repeat(256)).unwrap_err(), "`message_id` must be at most 255 bytes (got 256 bytes)");
+    }
+
+    #[test]
+    fn a_reschedule_has_a_delay_or_a_time() {
+        let with = |visible| new_time(Some(v1::NewTime { visible }), NOW_MS).map_err(|error| error.to_string());
+        assert_eq!(with(Some(Visible::DelayMs(5))).unwrap().delay_ms, 5);
+        assert_eq!(with(None).unwrap_err(), "`time` must specify either `delay_ms` or `deliver_at_ms`");
+        assert_eq!(
+            with(Some(Visible::DelayMs(-1))).unwrap_err(),
+            "`time.delay_ms` must be between 0 and 10 years (got -1 ms)"
+        );
+        assert!(with(Some(Visible::DeliverAtMs(1_800_000_000))).unwrap_err().starts_with("`time.deliver_at_ms`"));
+    }
+
+    #[test]
+    fn a_forecast_has_100_horizons_at_most_and_none_in_the_past() {
+        let with = |horizons_ms| {
+            let request = v1::ForecastRequest { queue: "q".into(), horizons_ms, ..Default::default() };
+            forecast(&request).map_err(|error| error.to_string())
+        };
+        assert_eq!(with(vec![0, 60_000]), Ok(vec![0, 60_000]));
+        assert_eq!(with(vec![1; 101]).unwrap_err(), "`horizons_ms` must have at most 100 entries (got 101)");
+        assert_eq!(with(vec![1, -1]).unwrap_err(), "`horizons_ms[1]` must be between 0 and 10 years (got -1 ms)");
+    }
+
+    #[test]
+    fn a_browse_shows_one_state() {
+        let show = |state, states: &[i32]| {
+            let filter = (!states.is_empty()).then(|| v1::Filter { states: states.to_vec(), ..Default::default() });
+            let request = v1::BrowseMessagesRequest { queue: "q".into(), state, filter, ..Default::default() };
+            browse(request, NOW_MS).map(|browse| (browse.state, browse.limit)).map_err(|error| error.to_string())
+        };
+        for (state, states) in [(2, &[][..]), (2, &[2]), (0, &[2])] {
+            assert_eq!(show(state, states), Ok((machine::MessageState::Ready, 100)));
+        }
+        assert_eq!(show(0, &[]).unwrap_err(), "`state` must be scheduled, ready, leased or retained (got 0)");
+        assert_eq!(show(0, &[5]).unwrap_err(), "`filter.states` must be scheduled, ready, leased or retained (got 5)");
+        let several = "`filter.states` must contain exactly one state when browsing";
+        assert_eq!(show(0, &[1, 2]).unwrap_err(), several);
+        for states in [&[1][..], &[1, 2]] {
+            let another = "`filter.states` must be empty or contain only the value of `state` (2)";
+            assert_eq!(show(2, states).unwrap_err(), another);
+        }
+    }
+
+    #[test]
+    fn browsing_accepts_an_optional_filter() {
+        let with = |filter| {
+            let request = v1::BrowseMessagesRequest { queue: "q".into(), state: 1, filter, ..Default::default() };
+            browse(request, NOW_MS).map(|browse| browse.filter).map_err(|error| error.to_string())
+        };
+        assert_eq!(with(None), Ok(machine::Filter::default()));
+        let headers = BTreeMap::from([("customer".to_owned(), "4".to_owned())]);
+        let filter = v1::Filter { headers: headers.clone(), priority_max: Some(9), ..Default::default() };
+        let checked = with(Some(filter)).unwrap();
+        assert_eq!((checked.headers, checked.priority_max), (headers, Some(9)));
+        let seconds = v1::Filter { due_from_ms: Some(1_800_000_000), ..Default::default() };
+        assert!(with(Some(seconds)).unwrap_err().starts_with("`filter.due_from_ms` must be"));
+    }
+}

@@ -1,0 +1,223 @@
+//! Validates namespace requests, and the `namespace` field of other requests.
+
+use std::any::{Any, TypeId};
+use std::sync::LazyLock;
+
+use dwell_machine::limits::{NAMESPACE_NAME_BYTES_MAX, NAMESPACE_ZONES_MAX};
+use dwell_machine::{CreateNamespace, Quotas, UpdateNamespace};
+use dwell_proto::{metadata, v1};
+use rustc_hash::FxHashMap;
+
+use super::{Checked, count, invalid};
+use crate::status::truncate;
+
+/// Checks a namespace name. The character set is restricted because the name is sent in gRPC metadata.
+pub fn namespace_name(field: &str, name: &str) -> Checked<()> {
+    if name.is_empty() || name.len() > NAMESPACE_NAME_BYTES_MAX {
+        return invalid(field, format!("must have 1 to {NAMESPACE_NAME_BYTES_MAX} characters (got {})", name.len()));
+    }
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
+    if !name.bytes().all(is_allowed) || !name.starts_with(|first: char| first.is_ascii_alphanumeric()) {
+        let shown = name.escape_debug();
+        return invalid(
+            field,
+            format!(
+                "must contain only letters, digits, `-`, `_` and `.`, and start with a letter or digit (got `{shown}`)"
+            ),
+        );
+    }
+    Ok(())
+}
+
+/// Validates a request to create a namespace. The caller must fill in the initial nodes, and must replace a replica
+/// count of 0 with the default.
+pub fn create_namespace(request: v1::CreateNamespaceRequest) -> Checked<CreateNamespace> {
+    let v1::CreateNamespaceRequest { name, replicas, mut zones, quotas } = request;
+    namespace_name("name", &name)?;
+    if replicas != 0 {
+        check_replicas(replicas)?;
+    }
+    count("zones", zones.len(), 0, NAMESPACE_ZONES_MAX)?;
+    for (position, zone) in zones.iter().enumerate() {
+        namespace_name(&format!("zones[{position}]"), zone)?;
+    }
+    zones.sort_unstable();
+    zones.dedup();
+    let v1::Quotas { queues, messages, bytes, connections } = quotas.unwrap_or_default();
+    let quotas = Quotas { queues, messages, bytes, connections };
+    Ok(CreateNamespace { name, replicas, zones, quotas, bootstrap_nodes: Vec::new(), origin: 0 })
+}
+
+/// Validates a request to update a namespace.
+pub fn update_namespace(request: v1::UpdateNamespaceRequest) -> Checked<UpdateNamespace> {
+    let v1::UpdateNamespaceRequest { name, replicas, queues_max, messages_max, bytes_max, connections_max } = request;
+    namespace_name("name", &name)?;
+    replicas.map(check_replicas).transpose()?;
+    Ok(UpdateNamespace { name, replicas, queues_max, messages_max, bytes_max, connections_max })
+}
+
+fn check_replicas(replicas: u32) -> Checked<()> {
+    let problem = format!("must be 1, 3 or 5 (got {replicas})");
+    match replicas {
+        1 | 3 | 5 => Ok(()),
+        _ if replicas == 0 || replicas % 2 == 1 => invalid("replicas", problem),
+        _ => {
+            let why = "a majority is required, so an even count tolerates no more failures than the odd count below it";
+            invalid("replicas", format!("{problem}: {why}"))
+        }
+    }
+}
+
+/// Checks that a request's `namespace` field is empty or matches `served`, the namespace to which the request was
+/// routed. Requests without such a field always pass.
+pub fn namespace_field(request: &dyn Any, served: &str) -> Checked<()> {
+    let Some((field, named)) = FIELDS.get(&request.type_id()).and_then(|field_of| field_of(request)) else {
+        return Ok(());
+    };
+    if named.is_empty() || named == served {
+        return Ok(());
+    }
+    let (named, key) = (truncate(named, NAMESPACE_NAME_BYTES_MAX), metadata::NAMESPACE);
+    invalid(
+        field,
+        format!(
+            "is `{named}`, but the call is for namespace `{served}`; select the namespace with the `{key}` metadata, \
+             and leave the field empty or set it to the same name"
+        ),
+    )
+}
+
+/// A function that returns the path and value of a request's `namespace` field.
+type FieldOf = fn(&dyn Any) -> Option<(&'static str, &str)>;
+
+/// Builds the `FIELDS` entries for request types that have a top-level `namespace` field.
+macro_rules! own_fields {
+    ($($request:ident),* $(,)?) => {
+        [$(row::<v1::$request>(|it| Some(("namespace", &it.downcast_ref::<v1::$request>()?.namespace)))),*]
+    };
+}
+
+fn row<R: Any>(field_of: FieldOf) -> (TypeId, FieldOf) {
+    (TypeId::of::<R>(), field_of)
+}
+
+/// Maps each request type to a function that reads its `namespace` field. `SetPermissionRequest` is excluded, because
+/// its field specifies where the permission applies, not where the request is routed.
+static FIELDS: LazyLock<FxHashMap<TypeId, FieldOf>> = LazyLock::new(|| {
+    let own = own_fields![
+        DeclareExchangeRequest,
+        DeleteExchangeRequest,
+        ListExchangesRequest,
+        BindRequest,
+        UnbindRequest,
+        ListBindingsRequest,
+        RecallRequest,
+        RescheduleRequest,
+        ExpireNowRequest,
+        RecallMatchingRequest,
+        RescheduleMatchingRequest,
+        ExpireMatchingRequest,
+        RedriveMatchingRequest,
+        GetMessageRequest,
+        BrowseMessagesRequest,
+        ForecastRequest,
+        PublishRequest,
+        ReceiveRequest,
+        AckRequest,
+        NackRequest,
+        ExtendRequest,
+        GetProducerRequest,
+        GetQueueCountsRequest,
+        TransactRequest,
+        DeclareQueueRequest,
+        UpdateQueueRequest,
+        DeleteQueueRequest,
+        ListQueuesRequest,
+        DescribeQueueRequest,
+        SetPolicyRequest,
+        DeletePolicyRequest,
+        ListPoliciesRequest,
+        SetDefaultQueueTypeRequest,
+        DeclareScheduleRequest,
+        DeleteScheduleRequest,
+        PauseScheduleRequest,
+        ResumeScheduleRequest,
+        TriggerScheduleRequest,
+        DescribeScheduleRequest,
+        ListSchedulesRequest,
+    ];
+    let of_streams = [
+        row::<v1::Attach>(|it| Some(("attach.namespace", &it.downcast_ref::<v1::Attach>()?.namespace))),
+        row::<v1::PublishStreamRequest>(|it| {
+            Some(("publish.namespace", &it.downcast_ref::<v1::PublishStreamRequest>()?.publish.as_ref()?.namespace))
+        }),
+    ];
+    own.into_iter().chain(of_streams).collect()
+});
+
+#[cfg(test)]
+mod tests {
+    use prost::Message as _;
+
+    use super::*;
+
+    #[test]
+    fn a_name_has_1_to_63_plain_characters() {
+        for right in ["a", "0", "Shop-1_eu.west", &"x".repeat(63)] {
+            assert_eq!(namespace_name("name", right), Ok(()));
+        }
+        for wrong in ["", "-a", ".", "a b", "a/b", "ä", "a\n", &"x".repeat(64)] {
+            assert!(namespace_name("name", wrong).is_err(), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn the_replica_count_is_1_3_or_5() {
+        let create = |replicas| {
+            let request = v1::CreateNamespaceRequest { name: "shop".into(), replicas, ..Default::default() };
+            create_namespace(request).map(|create| create.replicas).map_err(|error| error.to_string())
+        };
+        assert_eq!([0, 1, 3, 5].map(create), [Ok(0), Ok(1), Ok(3), Ok(5)]);
+        assert!(create(2).unwrap_err().starts_with("`replicas` must be 1, 3 or 5 (got 2): a majority"));
+        assert_eq!(create(7).unwrap_err(), "`replicas` must be 1, 3 or 5 (got 7)");
+        let update = |replicas| {
+            update_namespace(v1::UpdateNamespaceRequest { name: "shop".into(), replicas, ..Default::default() })
+        };
+        assert_eq!(
+            [None, Some(3), Some(0), Some(4)].map(|replicas| update(replicas).is_ok()),
+            [true, true, false, false]
+        );
+    }
+
+    #[test]
+    fn zones_are_a_set_of_names() {
+        let create = |zones: &[&str]| {
+            let zones = zones.iter().map(|zone| (*zone).to_owned()).collect();
+            create_namespace(v1::CreateNamespaceRequest { name: "shop".into(), zones, ..Default::default() })
+        };
+        assert_eq!(create(&["b", "a", "b"]).unwrap().zones, ["a", "b"]);
+        assert_eq!(create(&["a", ""]).unwrap_err().field, "zones[1]");
+        assert_eq!(create(&["a"; 17]).unwrap_err().field, "zones");
+    }
+
+    #[test]
+    fn a_request_names_the_namespace_of_its_call_or_none() {
+        let publish = |namespace: &str| v1::PublishRequest { namespace: namespace.into(), ..Default::default() };
+        assert_eq!(["", "shop"].map(|named| namespace_field(&publish(named), "shop")), [Ok(()), Ok(())]);
+        let refused = namespace_field(&publish("default"), "shop").unwrap_err().to_string();
+        assert!(refused.starts_with("`namespace` is `default`, but the call is for namespace `shop`"), "{refused}");
+        let in_stream = v1::PublishStreamRequest { request_id: 1, publish: Some(publish("bank")) };
+        assert_eq!(namespace_field(&in_stream, "shop").unwrap_err().field, "publish.namespace");
+    }
+
+    #[test]
+    fn every_request_with_a_namespace_field_is_checked() {
+        let files = prost_types::FileDescriptorSet::decode(dwell_proto::FILE_DESCRIPTOR_SET).unwrap();
+        let messages =
+            files.file.iter().filter(|file| file.package() == "dwell.v1").flat_map(|file| &file.message_type);
+        let with_field = messages.filter(|message| message.field.iter().any(|field| field.name() == "namespace"));
+        let requests = with_field.map(|message| message.name()).filter(|name| name.ends_with("Request"));
+        let checked = requests.filter(|name| *name != "SetPermissionRequest").count();
+        assert_eq!(FIELDS.len(), checked + ["Attach", "PublishStreamRequest"].len());
+    }
+}

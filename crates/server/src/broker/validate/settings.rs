@@ -1,0 +1,403 @@
+//! Validation of queue settings.
+
+use dwell_machine as machine;
+use dwell_machine::limits::{
+    AGING_MS_MIN, DEDUPE_WINDOW_MS_DEFAULT, DEDUPE_WINDOW_MS_MAX, DELIVERY_LIMIT_MAX, HORIZON_MS,
+    LEASE_TIMEOUT_MS_DEFAULT, TIMEOUT_MS_MIN,
+};
+use dwell_proto::v1;
+
+use super::{Checked, count, invalid, name, optional_name, priority, text, timeout, under, within};
+
+/// The number of queue settings that an update can name.
+const SETTINGS: usize = 22;
+/// The state machine's name for the redelivery limit, which API clients can set as either `delivery_limit` or
+/// `attempts_max`.
+const DELIVERY_LIMIT: &str = "delivery_limit";
+
+/// Validates queue settings and fills in the defaults.
+pub fn queue_settings(settings: Option<v1::QueueSettings>) -> Checked<machine::QueueSettings> {
+    under("settings", all(settings.unwrap_or_default()))
+}
+
+/// Validates a queue update and converts it to a command. Settings that are not listed in `fields` are ignored.
+pub fn update_queue(request: v1::UpdateQueueRequest) -> Checked<machine::UpdateQueue> {
+    name("queue", &request.queue)?;
+    count("fields", request.fields.len(), 1, SETTINGS)?;
+    let given = request.settings.unwrap_or_default();
+    let mut named = v1::QueueSettings::default();
+    for (position, field) in request.fields.iter().enumerate() {
+        if field == "amqp" {
+            return invalid(&format!("fields[{position}]"), "must not be `amqp`, which only a declaration can set");
+        }
+        if !copy(field, &given, &mut named) {
+            return invalid(&format!("fields[{position}]"), format!("must name a queue setting (got `{field}`)"));
+        }
+    }
+    let machine_name = |field: String| if field == "attempts_max" { DELIVERY_LIMIT.to_owned() } else { field };
+    let fields = request.fields.into_iter().map(machine_name).collect();
+    Ok(machine::UpdateQueue { queue: request.queue, settings: queue_settings(Some(named))?, fields })
+}
+
+/// Copies the setting named `field`. Returns `false` if there is no such setting.
+fn copy(field: &str, from: &v1::QueueSettings, to: &mut v1::QueueSettings) -> bool {
+    match field {
+        "lease_timeout_ms" => to.lease_timeout_ms = from.lease_timeout_ms,
+        "delivery_limit" => to.delivery_limit = from.delivery_limit,
+        "default_delay_ms" => to.default_delay_ms = from.default_delay_ms,
+        "message_ttl_ms" => to.message_ttl_ms = from.message_ttl_ms,
+        "idle_ttl_ms" => to.idle_ttl_ms = from.idle_ttl_ms,
+        "messages_max" => to.messages_max = from.messages_max,
+        "bytes_max" => to.bytes_max = from.bytes_max,
+        "overflow" => to.overflow = from.overflow,
+        "dead_letter" => to.dead_letter = from.dead_letter.clone(),
+        "priority_max" => to.priority_max = from.priority_max,
+        "dedupe_window_ms" => to.dedupe_window_ms = from.dedupe_window_ms,
+        "single_active_consumer" => to.single_active_consumer = from.single_active_consumer,
+        "paused" => to.paused = from.paused,
+        "backoff" => to.backoff = from.backoff,
+        "aging_ms" => to.aging_ms = from.aging_ms,
+        "work_timeout_ms" => to.work_timeout_ms = from.work_timeout_ms,
+        "attempts_max" => to.attempts_max = from.attempts_max,
+        "auto_delete" => to.auto_delete = from.auto_delete,
+        "idle_discards" => to.idle_discards = from.idle_discards,
+        "limits_ready" => to.limits_ready = from.limits_ready,
+        "ready_bytes_max" => to.ready_bytes_max = from.ready_bytes_max,
+        "dead_letter_strategy" => to.dead_letter_strategy = from.dead_letter_strategy,
+        _ => return false,
+    }
+    true
+}
+
+fn all(settings: v1::QueueSettings) -> Checked<machine::QueueSettings> {
+    let is_amqp = settings.amqp.is_some();
+    Ok(machine::QueueSettings {
+        lease_timeout_ms: timeout("lease_timeout_ms", settings.lease_timeout_ms, LEASE_TIMEOUT_MS_DEFAULT)?,
+        delivery_limit: delivery_limit(settings.delivery_limit, settings.attempts_max)?,
+        default_delay_ms: within("default_delay_ms", settings.default_delay_ms, 0, HORIZON_MS)?,
+        message_ttl_ms: within("message_ttl_ms", settings.message_ttl_ms, 0, HORIZON_MS)?,
+        idle_ttl_ms: within("idle_ttl_ms", settings.idle_ttl_ms, 0, HORIZON_MS)?,
+        messages_max: settings.messages_max,
+        bytes_max: settings.bytes_max,
+        overflow: overflow(settings.overflow)?.into(),
+        dead_letter: settings.dead_letter.map(|to| under("dead_letter", dead_letter(to, is_amqp))).transpose()?,
+        priority_max: priority_max(settings.priority_max)?,
+        dedupe_window_ms: dedupe_window(settings.dedupe_window_ms)?,
+        single_active_consumer: settings.single_active_consumer,
+        paused: settings.paused,
+        backoff: settings.backoff.map(|policy| under("backoff", backoff(policy))).transpose()?,
+        aging_ms: match settings.aging_ms {
+            0 => 0,
+            aging_ms => within("aging_ms", aging_ms, AGING_MS_MIN, HORIZON_MS)?,
+        },
+        work_timeout_ms: match settings.work_timeout_ms {
+            0 => 0,
+            timeout_ms => within("work_timeout_ms", timeout_ms, TIMEOUT_MS_MIN, HORIZON_MS)?,
+        },
+        auto_delete: settings.auto_delete,
+        idle_discards: settings.idle_discards,
+        limits_ready: settings.limits_ready,
+        ready_bytes_max: settings.ready_bytes_max,
+        dead_letter_strategy: dead_letter_strategy(settings.dead_letter_strategy)?.into(),
+        amqp: settings.amqp.map(|given| under("amqp", amqp(given))).transpose()?,
+    })
+}
+
+/// Returns the delivery limit. A client can specify it as `limit`, which counts only redeliveries, or as
+/// `attempts_max`, which also counts the first delivery. If both are set, they must agree.
+fn delivery_limit(limit: u32, attempts_max: u32) -> Checked<u32> {
+    if limit > DELIVERY_LIMIT_MAX {
+        return invalid(DELIVERY_LIMIT, format!("must be between 0 and {DELIVERY_LIMIT_MAX} (got {limit})"));
+    }
+    let Some(returns_max) = attempts_max.checked_sub(1) else { return Ok(limit) };
+    if returns_max > DELIVERY_LIMIT_MAX {
+        return invalid(
+            "attempts_max",
+            format!("must be between 0 and {} (got {attempts_max})", DELIVERY_LIMIT_MAX + 1),
+        );
+    }
+    if limit != 0 && limit != returns_max {
+        let problem = format!(
+            "is {attempts_max}, but `delivery_limit` is {limit} ({} attempts); set only one of them",
+            limit + 1
+        );
+        return invalid("attempts_max", problem);
+    }
+    Ok(if returns_max == 0 { machine::QueueSettings::TRIED_ONCE } else { returns_max })
+}
+
+fn overflow(overflow: i32) -> Checked<machine::Overflow> {
+    match v1::Overflow::try_from(overflow) {
+        Ok(v1::Overflow::Unspecified | v1::Overflow::Reject) => Ok(machine::Overflow::Reject),
+        Ok(v1::Overflow::DropHead) => Ok(machine::Overflow::DropHead),
+        Ok(v1::Overflow::DeadLetterHead) => Ok(machine::Overflow::DeadLetterHead),
+        Err(_) => invalid("overflow", format!("must be a valid overflow policy, 0 to 3 (got {overflow})")),
+    }
+}
+
+/// Validates a dead-letter target. RabbitMQ accepts any routing key, even one that cannot be the name of a queue.
+fn dead_letter(to: v1::DeadLetter, is_amqp: bool) -> Checked<machine::DeadLetter> {
+    optional_name("exchange", &to.exchange)?;
+    match &to.routing_key {
+        Some(queue) if to.exchange.is_empty() && !is_amqp => name("routing_key", queue)?,
+        Some(key) => text("routing_key", key)?,
+        None => {}
+    }
+    Ok(machine::DeadLetter { exchange: to.exchange, routing_key: to.routing_key })
+}
+
+fn dead_letter_strategy(strategy: i32) -> Checked<machine::DeadLetterStrategy> {
+    match v1::DeadLetterStrategy::try_from(strategy) {
+        Ok(v1::DeadLetterStrategy::Unspecified) => Ok(machine::DeadLetterStrategy::Unspecified),
+        Ok(v1::DeadLetterStrategy::AtLeastOnce) => Ok(machine::DeadLetterStrategy::AtLeastOnce),
+        Ok(v1::DeadLetterStrategy::AtMostOnce) => Ok(machine::DeadLetterStrategy::AtMostOnce),
+        Err(_) => invalid("dead_letter_strategy", format!("must be a valid strategy, 0 to 2 (got {strategy})")),
+    }
+}
+
+fn amqp(given: v1::AmqpSettings) -> Checked<machine::AmqpSettings> {
+    let v1::AmqpSettings { queue_type, ignores_priority, zero_ttl, zero_length, overflow, unlimited_deliveries } =
+        given;
+    let queue_type = match v1::QueueType::try_from(queue_type) {
+        Ok(v1::QueueType::Unspecified) => machine::QueueType::Unspecified,
+        Ok(v1::QueueType::Classic) => machine::QueueType::Classic,
+        Ok(v1::QueueType::Quorum) => machine::QueueType::Quorum,
+        Err(_) => return invalid("queue_type", format!("must be a valid queue type, 0 to 2 (got {queue_type})")),
+    };
+    let overflow = match v1::AmqpOverflow::try_from(overflow) {
+        Ok(v1::AmqpOverflow::Unspecified) => machine::AmqpOverflow::Unspecified,
+        Ok(v1::AmqpOverflow::DropHead) => machine::AmqpOverflow::DropHead,
+        Ok(v1::AmqpOverflow::RejectPublish) => machine::AmqpOverflow::RejectPublish,
+        Ok(v1::AmqpOverflow::RejectPublishDlx) => machine::AmqpOverflow::RejectPublishDlx,
+        Err(_) => return invalid("overflow", format!("must be a valid overflow policy, 0 to 3 (got {overflow})")),
+    };
+    Ok(machine::AmqpSettings {
+        queue_type: queue_type.into(),
+        ignores_priority,
+        zero_ttl,
+        zero_length,
+        unlimited_deliveries,
+        overflow: overflow.into(),
+    })
+}
+
+/// Validates `priority_max` and normalizes the default value of 255 to `None`. This lets a client specify 255 when
+/// redeclaring a queue that was created without the setting, such as a queue from an older version of Dwell.
+fn priority_max(max: Option<u32>) -> Checked<Option<u32>> {
+    let max = max.map(|max| priority("priority_max", max)).transpose()?;
+    Ok(max.filter(|max| *max != u32::from(u8::MAX)))
+}
+
+/// Validates the deduplication window. The default duration is normalized to 0, which means unset. A queue that was
+/// created without this setting can therefore be redeclared with an explicit default value.
+fn dedupe_window(window_ms: i64) -> Checked<u64> {
+    let window_ms = within("dedupe_window_ms", window_ms, 0, DEDUPE_WINDOW_MS_MAX)?;
+    Ok(if window_ms == DEDUPE_WINDOW_MS_DEFAULT { 0 } else { window_ms })
+}
+
+fn backoff(policy: v1::Backoff) -> Checked<machine::Backoff> {
+    let kind = match v1::BackoffKind::try_from(policy.kind) {
+        Ok(v1::BackoffKind::Unspecified | v1::BackoffKind::Fixed) => machine::BackoffKind::Fixed,
+        Ok(v1::BackoffKind::Linear) => machine::BackoffKind::Linear,
+        Ok(v1::BackoffKind::Exponential) => machine::BackoffKind::Exponential,
+        Err(_) => return invalid("kind", format!("must be a valid backoff kind, 0 to 3 (got {})", policy.kind)),
+    };
+    let jitter_percent = policy.jitter_percent;
+    if jitter_percent > 100 {
+        return invalid("jitter_percent", format!("must be between 0 and 100 (got {jitter_percent})"));
+    }
+    Ok(machine::Backoff {
+        kind: kind.into(),
+        base_ms: within("base_ms", policy.base_ms, 1, HORIZON_MS)?,
+        cap_ms: match policy.cap_ms {
+            0 => HORIZON_MS,
+            cap_ms => within("cap_ms", cap_ms, 1, HORIZON_MS)?,
+        },
+        jitter_percent,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn declared(settings: v1::QueueSettings) -> Result<machine::QueueSettings, String> {
+        queue_settings(Some(settings)).map_err(|error| error.to_string())
+    }
+
+    fn problem(settings: v1::QueueSettings) -> String {
+        declared(settings).unwrap_err()
+    }
+
+    fn updated(settings: v1::QueueSettings, fields: &[&str]) -> Result<machine::UpdateQueue, String> {
+        let fields = fields.iter().map(|field| (*field).to_owned()).collect();
+        let request =
+            v1::UpdateQueueRequest { queue: "q".into(), settings: Some(settings), fields, ..Default::default() };
+        update_queue(request).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn omitted_settings_get_defaults() {
+        let settings = queue_settings(None).unwrap();
+        let expected = machine::QueueSettings { lease_timeout_ms: 30_000, ..Default::default() };
+        assert_eq!(settings, expected);
+    }
+
+    #[test]
+    fn the_highest_priority_max_and_none_are_the_same() {
+        let with = |priority_max| declared(v1::QueueSettings { priority_max, ..Default::default() });
+        assert_eq!(with(Some(255)), with(None));
+        assert_eq!(with(Some(9)).unwrap().priority_max, Some(9));
+        assert_eq!(with(Some(256)).unwrap_err(), "`settings.priority_max` must be between 0 and 255 (got 256)");
+    }
+
+    #[test]
+    fn a_queue_of_an_older_version_can_be_declared_again() {
+        let older = machine::QueueSettings { lease_timeout_ms: 30_000, delivery_limit: 3, ..Default::default() };
+        let with = |dedupe_window_ms| {
+            declared(v1::QueueSettings { delivery_limit: 3, dedupe_window_ms, ..Default::default() }).unwrap()
+        };
+        assert_eq!(with(0), older);
+        assert_eq!(with(300_000), older);
+        assert_eq!(with(1).dedupe_window_ms, 1);
+    }
+
+    #[test]
+    fn out_of_range_settings_are_rejected_by_name() {
+        let none = v1::QueueSettings::default;
+        for (settings, expected) in [
+            (
+                v1::QueueSettings { lease_timeout_ms: 99, ..none() },
+                "`settings.lease_timeout_ms` must be between 100 ms and 1 day (got 99 ms)",
+            ),
+            (
+                v1::QueueSettings { delivery_limit: 2_147_483_648, ..none() },
+                "`settings.delivery_limit` must be between 0 and 2147483647 (got 2147483648)",
+            ),
+            (
+                v1::QueueSettings { default_delay_ms: -1, ..none() },
+                "`settings.default_delay_ms` must be between 0 and 10 years (got -1 ms)",
+            ),
+            (
+                v1::QueueSettings { message_ttl_ms: -1, ..none() },
+                "`settings.message_ttl_ms` must be between 0 and 10 years (got -1 ms)",
+            ),
+            (
+                v1::QueueSettings { idle_ttl_ms: -1, ..none() },
+                "`settings.idle_ttl_ms` must be between 0 and 10 years (got -1 ms)",
+            ),
+            (
+                v1::QueueSettings { overflow: 4, ..none() },
+                "`settings.overflow` must be a valid overflow policy, 0 to 3 (got 4)",
+            ),
+            (
+                v1::QueueSettings { dedupe_window_ms: 604_800_001, ..none() },
+                "`settings.dedupe_window_ms` must be between 0 and 7 days (got 604800001 ms)",
+            ),
+            (
+                v1::QueueSettings { dead_letter_strategy: 3, ..none() },
+                "`settings.dead_letter_strategy` must be a valid strategy, 0 to 2 (got 3)",
+            ),
+            (
+                v1::QueueSettings { amqp: Some(v1::AmqpSettings { queue_type: 3, ..Default::default() }), ..none() },
+                "`settings.amqp.queue_type` must be a valid queue type, 0 to 2 (got 3)",
+            ),
+            (
+                v1::QueueSettings { aging_ms: 99, ..none() },
+                "`settings.aging_ms` must be between 100 ms and 10 years (got 99 ms)",
+            ),
+            (
+                v1::QueueSettings { attempts_max: 2_147_483_649, ..none() },
+                "`settings.attempts_max` must be between 0 and 2147483648 (got 2147483649)",
+            ),
+            (
+                v1::QueueSettings { attempts_max: 2, delivery_limit: 2, ..none() },
+                "`settings.attempts_max` is 2, but `delivery_limit` is 2 (3 attempts); set only one of them",
+            ),
+        ] {
+            assert_eq!(problem(settings), expected);
+        }
+    }
+
+    #[test]
+    fn attempts_max_is_the_delivery_limit_plus_one() {
+        let limit = |delivery_limit, attempts_max| {
+            declared(v1::QueueSettings { delivery_limit, attempts_max, ..Default::default() }).unwrap().delivery_limit
+        };
+        assert_eq!([limit(0, 0), limit(2, 0), limit(0, 3), limit(2, 3)], [0, 2, 2, 2]);
+        assert_eq!(limit(0, 1), machine::QueueSettings::TRIED_ONCE);
+        let update = updated(v1::QueueSettings { attempts_max: 3, ..Default::default() }, &["attempts_max"]).unwrap();
+        assert_eq!((update.settings.delivery_limit, update.fields), (2, vec!["delivery_limit".to_owned()]));
+    }
+
+    #[test]
+    fn dead_letters_go_to_a_queue_by_its_name_or_to_an_exchange_by_any_key() {
+        let with = |exchange: &str, routing_key: Option<&str>| {
+            let to = v1::DeadLetter { exchange: exchange.into(), routing_key: routing_key.map(Into::into) };
+            declared(v1::QueueSettings { dead_letter: Some(to), ..Default::default() })
+        };
+        assert_eq!(with("", Some("")).unwrap_err(), "`settings.dead_letter.routing_key` must not be empty");
+        assert!(with("graveyard", Some("")).is_ok());
+        assert!(with("", None).is_ok());
+        assert_eq!(
+            with("a\nb", None).unwrap_err(),
+            "`settings.dead_letter.exchange` must not contain control characters"
+        );
+    }
+
+    #[test]
+    fn an_amqp_queue_accepts_an_empty_dead_letter_key() {
+        let dead_letter = Some(v1::DeadLetter { exchange: String::new(), routing_key: Some(String::new()) });
+        let amqp = Some(v1::AmqpSettings::default());
+        assert!(declared(v1::QueueSettings { dead_letter, amqp, ..Default::default() }).is_ok());
+    }
+
+    #[test]
+    fn amqp_settings_cannot_be_updated() {
+        assert_eq!(
+            updated(v1::QueueSettings::default(), &["amqp"]).unwrap_err(),
+            "`fields[0]` must not be `amqp`, which only a declaration can set"
+        );
+    }
+
+    #[test]
+    fn backoff_requires_a_base_and_its_cap_defaults_to_ten_years() {
+        let with = |backoff| declared(v1::QueueSettings { backoff: Some(backoff), ..Default::default() });
+        let policy = with(v1::Backoff { base_ms: 5, ..Default::default() }).unwrap().backoff.unwrap();
+        assert_eq!((policy.base_ms, policy.cap_ms, policy.kind()), (5, HORIZON_MS, machine::BackoffKind::Fixed));
+        assert_eq!(
+            with(v1::Backoff::default()).unwrap_err(),
+            "`settings.backoff.base_ms` must be between 1 ms and 10 years (got 0)"
+        );
+        assert_eq!(
+            with(v1::Backoff { base_ms: 5, jitter_percent: 101, ..Default::default() }).unwrap_err(),
+            "`settings.backoff.jitter_percent` must be between 0 and 100 (got 101)"
+        );
+        assert_eq!(
+            with(v1::Backoff { kind: 4, base_ms: 5, ..Default::default() }).unwrap_err(),
+            "`settings.backoff.kind` must be a valid backoff kind, 0 to 3 (got 4)"
+        );
+    }
+
+    #[test]
+    fn an_update_ignores_unlisted_settings() {
+        let given = v1::QueueSettings { paused: true, aging_ms: 1, ..Default::default() };
+        let update = updated(given.clone(), &["paused"]).unwrap();
+        assert_eq!((update.settings.paused, update.settings.aging_ms), (true, 0));
+        assert_eq!(update.fields, ["paused"]);
+        assert_eq!(
+            updated(given, &["paused", "aging_ms"]).unwrap_err(),
+            "`settings.aging_ms` must be between 100 ms and 10 years (got 1 ms)"
+        );
+    }
+
+    #[test]
+    fn an_update_rejects_an_empty_field_list_and_unknown_fields() {
+        let none = v1::QueueSettings::default;
+        assert_eq!(updated(none(), &[]).unwrap_err(), "`fields` must have 1 to 22 entries (got 0)");
+        assert_eq!(
+            updated(none(), &["paused", "color"]).unwrap_err(),
+            "`fields[1]` must name a queue setting (got `color`)"
+        );
+    }
+}

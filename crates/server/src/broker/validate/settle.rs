@@ -1,0 +1,115 @@
+//! Validation of ack, nack and lease extension requests.
+
+use dwell_machine as machine;
+use dwell_machine::limits::{HORIZON_MS, SETTLE_LEASES_MAX};
+use dwell_proto::v1;
+
+use super::{Checked, count, invalid, name, text, timeout, within};
+
+pub(super) fn lease(lease: v1::Lease) -> machine::Lease {
+    machine::Lease { sequence: lease.sequence, token: lease.token }
+}
+
+/// Checks the number of leases in a request, and converts the leases to the state machine's type.
+fn leases(leases: Vec<v1::Lease>) -> Checked<Vec<machine::Lease>> {
+    count("leases", leases.len(), 1, SETTLE_LEASES_MAX)?;
+    Ok(leases.into_iter().map(lease).collect())
+}
+
+/// Validates an acknowledgement and converts it to a command.
+pub fn ack(queue: String, named: Vec<v1::Lease>) -> Checked<machine::Ack> {
+    name("queue", &queue)?;
+    Ok(machine::Ack { queue, leases: leases(named)? })
+}
+
+/// Validates a negative acknowledgement and converts it to a command.
+pub fn nack(queue: String, nack: v1::SettleNack) -> Checked<machine::Nack> {
+    let v1::SettleNack { request_id: _, leases: named, delay_ms, reject, reason, skip_delivery_count } = nack;
+    name("queue", &queue)?;
+    text("reason", &reason)?;
+    if skip_delivery_count && !reason.is_empty() {
+        return invalid("reason", "must be empty with `skip_delivery_count`, because the message is not dead-lettered");
+    }
+    if reject && delay_ms.is_some() {
+        return invalid("delay_ms", "cannot be combined with `reject`");
+    }
+    if skip_delivery_count && reject {
+        return invalid("skip_delivery_count", "requeues the message, so it cannot be combined with `reject`");
+    }
+    let delay = delay_ms.map(|delay_ms| within("delay_ms", delay_ms, 0, HORIZON_MS)).transpose()?;
+    Ok(machine::Nack {
+        queue,
+        leases: leases(named)?,
+        delay_ms: delay.unwrap_or(0),
+        reject,
+        immediate: delay == Some(0),
+        reason,
+        skip_delivery_count,
+    })
+}
+
+/// Validates a lease extension and converts it to a command.
+pub fn extend(queue: String, named: Vec<v1::Lease>, lease_timeout_ms: i64) -> Checked<machine::Extend> {
+    name("queue", &queue)?;
+    let lease_timeout_ms = timeout("lease_timeout_ms", lease_timeout_ms, 0)?;
+    Ok(machine::Extend { queue, leases: leases(named)?, lease_timeout_ms })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn nack_one(delay_ms: Option<i64>, reject: bool) -> Result<(u64, bool, bool), String> {
+        let settle = v1::SettleNack { leases: vec![v1::Lease::default()], delay_ms, reject, ..Default::default() };
+        let nack = nack("q".into(), settle).map_err(|error| error.to_string())?;
+        Ok((nack.delay_ms, nack.immediate, nack.reject))
+    }
+
+    #[test]
+    fn a_nack_is_immediate_only_with_an_explicit_zero_delay() {
+        assert_eq!(nack_one(None, false), Ok((0, false, false)));
+        assert_eq!(nack_one(Some(0), false), Ok((0, true, false)));
+        assert_eq!(nack_one(Some(7), false), Ok((7, false, false)));
+        assert_eq!(nack_one(Some(-1), false).unwrap_err(), "`delay_ms` must be between 0 and 10 years (got -1 ms)");
+    }
+
+    #[test]
+    fn a_nack_that_rejects_has_no_delay() {
+        assert_eq!(nack_one(None, true), Ok((0, false, true)));
+        assert_eq!(nack_one(Some(0), true).unwrap_err(), "`delay_ms` cannot be combined with `reject`");
+    }
+
+    #[test]
+    fn a_reason_is_limited_to_255_bytes_and_conflicts_with_skip_delivery_count() {
+        let with = |skip_delivery_count, bytes| {
+            let (leases, reason) = (vec![v1::Lease::default()], "r".repeat(bytes));
+            let nack = nack("q".into(), v1::SettleNack { leases, skip_delivery_count, reason, ..Default::default() });
+            nack.map(|nack| nack.reason.len()).map_err(|error| error.to_string())
+        };
+        assert_eq!(with(false, 255), Ok(255));
+        assert_eq!(with(false, 256).unwrap_err(), "`reason` must be at most 255 bytes (got 256 bytes)");
+        assert!(with(true, 1).unwrap_err().starts_with("`reason` must be empty with `skip_delivery_count`"));
+    }
+
+    #[test]
+    fn an_uncounted_nack_only_requeues_in_place() {
+        let skip_delivery_count = |delay_ms, reject| {
+            let leases = vec![v1::Lease::default()];
+            nack(
+                "q".into(),
+                v1::SettleNack { leases, delay_ms, reject, skip_delivery_count: true, ..Default::default() },
+            )
+        };
+        assert!(skip_delivery_count(None, false).unwrap().skip_delivery_count);
+        assert!(skip_delivery_count(None, true).is_err());
+        assert_eq!(skip_delivery_count(Some(7), false).unwrap().delay_ms, 7);
+    }
+
+    #[test]
+    fn a_settlement_names_1_to_10000_leases() {
+        let many = |count| ack("q".into(), vec![v1::Lease::default(); count]).map_err(|error| error.to_string());
+        assert_eq!(many(0).unwrap_err(), "`leases` must have 1 to 10000 entries (got 0)");
+        assert_eq!(many(10_001).unwrap_err(), "`leases` must have 1 to 10000 entries (got 10001)");
+        assert_eq!(many(10_000).unwrap().leases.len(), 10_000);
+    }
+}

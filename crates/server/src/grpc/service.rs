@@ -1,0 +1,200 @@
+//! Serves gRPC calls on the client port and on the peer port.
+
+use std::sync::Arc;
+
+use dwell_consensus::identity::ClusterIdentity;
+use dwell_consensus::raft::leadership::Leadership;
+use dwell_proto::metadata;
+use futures::future::BoxFuture;
+use http::{HeaderMap, HeaderValue, Request, Response, header};
+use http_body::Body as _;
+use http_body_util::StreamBody;
+use tokio::time::Instant;
+use tonic::Status;
+use tonic::body::Body;
+use tonic::service::Routes;
+use tower::ServiceExt as _;
+
+use super::codec;
+use super::deadline::Deadline;
+use super::scaler::peek_namespace;
+use crate::admission::per_user_limits::{Hop, PerUserLimits};
+use crate::broker::context::CallContext;
+use crate::broker::local::{Handler, LocalBroker, Visitor, dispatch};
+use crate::broker::output::Encoding;
+use crate::broker::resources::Resources;
+use crate::router::admit::{Admitted, Router, holding};
+use crate::router::call::{Call, RequestLimit};
+use crate::router::forward::cluster_header;
+use crate::status::unavailable;
+
+/// The adapter between gRPC and the [`Router`].
+pub struct GrpcService {
+    router: Arc<Router>,
+    standard_services: Routes,
+    in_flight: PerUserLimits,
+    identity: ClusterIdentity,
+    client_port: u16,
+}
+
+/// The port on which a request was received.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Port {
+    /// The client port. Calls are authenticated here and may be forwarded to the leader.
+    Client,
+    /// The peer port. It receives calls that other nodes have forwarded. These calls are always executed locally.
+    Peer,
+}
+
+impl GrpcService {
+    /// Creates the gRPC adapter. `standard_services` handles health checks, reflection and KEDA scaler requests.
+    pub fn new(
+        router: Arc<Router>,
+        standard_services: Routes,
+        system: &Resources,
+        client_port: u16,
+    ) -> Arc<GrpcService> {
+        let (in_flight, identity) = (system.in_flight.clone(), system.group.identity.clone());
+        Arc::new(GrpcService { router, standard_services, in_flight, identity, client_port })
+    }
+
+    /// Returns the gRPC routes to serve on `port`.
+    pub fn routes(self: Arc<Self>, port: Port) -> Routes {
+        let serve = move |request: axum::extract::Request| {
+            let (service, deadline) = (self.clone(), Deadline::new(request.headers()));
+            async move {
+                let call = Box::pin(service.call(port, deadline.at(), request.map(Body::new)));
+                Ok(deadline.wait_for(call).await.and_then(|response| response).unwrap_or_else(Status::into_http))
+            }
+        };
+        axum::Router::new().fallback_service(tower::service_fn(serve)).into()
+    }
+
+    async fn call(
+        &self,
+        port: Port,
+        deadline: Option<Instant>,
+        request: Request<Body>,
+    ) -> Result<Response<Body>, Status> {
+        let (head, body) = request.into_parts();
+        let call = Call::new(Request::from_parts(head, ()));
+        let frames =
+            if call.is_stream() && call.returns_leases() { codec::strict_frames(body) } else { codec::frames(body) };
+        let mut admitted = match port {
+            Port::Client => self.router.admit(call).await?,
+            Port::Peer => {
+                self.check_forwarder(&call)?;
+                self.router.admit_forwarded(call).await?
+            }
+        };
+        let (permit, leadership) = (admitted.permit.clone(), admitted.target.leadership.clone());
+        let requests = Body::new(StreamBody::new(permit.guard_requests(frames)));
+        let mut response =
+            permit.guard(self.respond(port, deadline, &mut admitted, requests)).await.unwrap_or_else(Status::into_http);
+        // Add the leader's address to the response only if the request was routed to the namespace that the client
+        // specified. Omit the address if the presumed leader turned out to belong to another cluster.
+        if port == Port::Client
+            && response.headers_mut().remove(metadata::CLUSTER).is_none()
+            && admitted.call.named_namespace() == admitted.call.target_namespace()
+        {
+            set_leader_header(&leadership.borrow(), response.headers_mut());
+        }
+        // Do not wrap the body of a headers-only response, because its HEADERS frame must carry the END_STREAM flag.
+        if response.body().is_end_stream() {
+            return Ok(response);
+        }
+        Ok(response
+            .map(|body| codec::response_body(holding(permit.guard_responses(codec::frames(body)), admitted.slot))))
+    }
+
+    /// Checks that a call on the peer port was forwarded by a node in this cluster. Without this check, a client could
+    /// bypass authentication by calling the peer port directly.
+    fn check_forwarder(&self, call: &Call) -> Result<(), Status> {
+        let own = cluster_header(Some(self.identity.id_as_leader()));
+        if call.metadata().get(metadata::CLUSTER).is_some_and(|meant| Some(meant) != own.as_ref()) {
+            let mut status = unavailable("the call was forwarded to a node of another cluster, which rejected it");
+            status
+                .metadata_mut()
+                .as_mut()
+                .insert(metadata::CLUSTER, own.unwrap_or_else(|| HeaderValue::from_static("")));
+            return Err(status);
+        }
+        if !call.metadata().contains_key(metadata::FORWARDED_BY) {
+            let reason = format!("{}: clients connect to port {}", dwell_proto::PEER_PORT, self.client_port);
+            return Err(Status::unimplemented(reason));
+        }
+        Ok(())
+    }
+
+    async fn respond(
+        &self,
+        port: Port,
+        deadline: Option<Instant>,
+        admitted: &mut Admitted,
+        mut requests: Body,
+    ) -> Result<Response<Body>, Status> {
+        let (call, principal) = (&admitted.call, admitted.call.principal());
+        let hop = if port == Port::Client { Hop::Direct } else { Hop::FromFollower };
+        if admitted.target.local.is_some() {
+            requests = Body::new(self.in_flight.meter_requests(principal.clone(), call.is_stream(), hop, requests));
+        }
+        if port == Port::Client
+            && call.is_scaler()
+            && let Some(name) = peek_namespace(call, &mut requests).await?
+            && let Some(target) = self.router.remote_namespace(&name)
+        {
+            admitted.target = target;
+        }
+        let Some(broker) = admitted.target.local.take() else {
+            return Ok(self.router.forward(admitted, requests).await);
+        };
+        let context = admitted.context(&broker, Encoding::Protobuf, deadline);
+        let response = if call.operation().is_some() {
+            let execution =
+                dispatch(call.path(), Execution { broker, context: context?, requests, limit: admitted.limit });
+            let mut response = Response::new(execution.ok_or_else(|| Status::unimplemented("unknown method"))?.await?);
+            response.headers_mut().insert(header::CONTENT_TYPE, tonic::metadata::GRPC_CONTENT_TYPE);
+            response
+        } else {
+            let mut request = call.to_grpc(requests);
+            if call.is_scaler() {
+                request.extensions_mut().insert(context?);
+            }
+            self.in_flight.call(&principal, deadline, self.call_standard_service(request)).await?
+        };
+        // Streaming calls and calls that deliver messages enforce their own limits on response memory.
+        Ok(if call.is_stream() || call.returns_leases() {
+            response
+        } else {
+            self.in_flight.meter_response(principal, response)
+        })
+    }
+
+    async fn call_standard_service(&self, request: Request<Body>) -> Result<Response<Body>, Status> {
+        let Ok(response) = self.standard_services.clone().oneshot(request).await;
+        Status::from_header_map(response.headers()).map_or(Ok(response), Err)
+    }
+}
+
+/// An RPC to execute on this node. The request body is decoded once the operation type is known.
+struct Execution {
+    broker: Arc<LocalBroker>,
+    context: CallContext,
+    requests: Body,
+    limit: RequestLimit,
+}
+
+impl Visitor<BoxFuture<'static, Result<Body, Status>>> for Execution {
+    fn visit<O: Handler>(self) -> BoxFuture<'static, Result<Body, Status>> {
+        let output = self.broker.execute::<O>(self.context, codec::decode(self.requests, self.limit));
+        Box::pin(async move { output.await.map(codec::encode) })
+    }
+}
+
+fn set_leader_header(leadership: &Leadership, headers: &mut HeaderMap) {
+    if let Some((_, address)) = &leadership.leader
+        && let Ok(value) = HeaderValue::from_str(&address.client)
+    {
+        headers.insert(metadata::LEADER, value);
+    }
+}

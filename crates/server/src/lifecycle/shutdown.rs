@@ -1,0 +1,116 @@
+//! Graceful shutdown. The node reports itself as not ready, closes AMQP connections, transfers leadership, and then
+//! drains in-flight requests.
+
+use std::time::Duration;
+
+use dwell_consensus::group::Group;
+use dwell_consensus::leader::error::MembershipError;
+use futures::future::join_all;
+use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+/// The progress of a graceful shutdown. Cheap to clone.
+#[derive(Debug, Clone, Default)]
+pub struct Shutdown {
+    started: CancellationToken,
+    gateway_closed: CancellationToken,
+    draining: CancellationToken,
+}
+
+impl Shutdown {
+    /// Returns whether shutdown has begun. From then on, the node reports that it is not ready.
+    pub fn has_begun(&self) -> bool {
+        self.started.is_cancelled()
+    }
+
+    /// Waits until shutdown begins.
+    pub async fn started(&self) {
+        self.started.cancelled().await;
+    }
+
+    /// Returns a token that is cancelled when shutdown begins.
+    pub fn begin_token(&self) -> CancellationToken {
+        self.started.clone()
+    }
+
+    /// Returns a guard that delays shutdown until it is dropped, for up to half of the shutdown timeout.
+    ///
+    /// The AMQP gateway holds the guard until its clients have disconnected, because the node must still be running to
+    /// requeue their messages.
+    pub fn gateway_guard(&self) -> DropGuard {
+        self.gateway_closed.clone().drop_guard()
+    }
+
+    /// Returns whether the node is draining; see [`Self::draining`].
+    pub fn is_draining(&self) -> bool {
+        self.draining.is_cancelled()
+    }
+
+    /// Waits until the node starts draining requests, which happens after it has tried to transfer leadership. At that
+    /// point, the node closes open streams and rejects new requests.
+    pub async fn draining(&self) {
+        self.draining.cancelled().await;
+    }
+
+    /// Returns a token that is cancelled when the node starts draining.
+    pub fn drain_token(&self) -> CancellationToken {
+        self.draining.clone()
+    }
+
+    /// Waits for a shutdown signal and then starts a graceful shutdown. Returns when the shutdown has run for
+    /// `max_wait` or a second signal arrives. The process should then exit, even if calls are still in flight.
+    pub async fn on_signal(&self, mut signals: Signals, groups: impl Fn() -> Vec<Group>, max_wait: Duration) {
+        signals.received().await;
+        tracing::info!("shutting down: transferring leadership and draining calls");
+        self.started.cancel();
+        let prepared = tokio::time::timeout(max_wait, async {
+            // Close AMQP connections before transferring leadership. If a consumer were closed during the transfer, it
+            // would keep its leases until its session timed out.
+            if tokio::time::timeout(max_wait / 2, self.gateway_closed.cancelled()).await.is_err() {
+                tracing::warn!("timed out waiting for AMQP clients to disconnect; continuing shutdown");
+            }
+            join_all(groups().iter().map(hand_over)).await;
+            self.draining.cancel();
+            // Transfer leadership again, because another node that is shutting down may have made this node a leader in
+            // the meantime.
+            join_all(groups().iter().map(hand_over)).await;
+            std::future::pending::<()>().await;
+        });
+        tokio::select! {
+            _ = prepared => tracing::warn!(?max_wait, "shutdown timed out; exiting with calls still in flight"),
+            () = signals.received() => tracing::warn!("received a second shutdown signal; exiting immediately"),
+        }
+    }
+}
+
+async fn hand_over(group: &Group) {
+    let group_id = group.group_id;
+    match group.transfer().resign().await {
+        Ok(Some(leader)) => tracing::info!(group_id, leader, "transferred leadership"),
+        Ok(None) => {}
+        Err(MembershipError::NoSuccessor(_)) => {
+            tracing::info!(group_id, "no node is available to take over leadership")
+        }
+        Err(error) => tracing::warn!(group_id, %error, "failed to transfer leadership"),
+    }
+}
+
+/// A listener for SIGTERM and SIGINT.
+pub struct Signals {
+    terminate: Signal,
+    interrupt: Signal,
+}
+
+impl Signals {
+    /// Installs the signal handlers, so that SIGTERM and SIGINT no longer terminate the process directly.
+    pub fn listen() -> std::io::Result<Signals> {
+        Ok(Signals { terminate: signal(SignalKind::terminate())?, interrupt: signal(SignalKind::interrupt())? })
+    }
+
+    async fn received(&mut self) {
+        tokio::select! {
+            _ = self.terminate.recv() => {}
+            _ = self.interrupt.recv() => {}
+        }
+    }
+}

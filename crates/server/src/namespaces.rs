@@ -1,0 +1,8 @@
+//! Tracks namespaces and their replicas, and implements restore, recovery and scrubbing (checksum verification).
+
+pub mod cluster_view;
+pub mod namespace;
+pub mod recovery;
+pub mod replica_health;
+pub mod restore;
+pub mod scrubber;

@@ -1,0 +1,214 @@
+//! A namespace's name, quotas and usage.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use dwell_machine::{Quotas, Usage};
+use dwell_proto::DEFAULT_NAMESPACE;
+use parking_lot::Mutex;
+use tokio::sync::RwLock;
+
+/// The name, quotas and usage of a namespace, shared by a replica's services. Cheap to clone.
+#[derive(Clone)]
+pub struct Namespace(Arc<Inner>);
+
+struct Inner {
+    name: String,
+    accounting: Mutex<Accounting>,
+    /// Whether the message quota or the byte quota has been reached. The value is cached so that the publish path can
+    /// read it without taking the lock.
+    is_full: AtomicBool,
+    declare_lock: Arc<RwLock<()>>,
+}
+
+#[derive(Default)]
+struct Accounting {
+    quotas: Quotas,
+    usage: Usage,
+}
+
+/// A namespace quota that the request handlers enforce. The connection quota is not listed, because the AMQP gateway
+/// enforces it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Quota {
+    /// Limits the number of queues. New queues are rejected once the limit is reached.
+    Queues,
+    /// Limits the number of messages. Publishes are rejected once the limit is reached.
+    Messages,
+    /// Limits the total size of messages. Publishes are rejected once the limit is reached.
+    Bytes,
+}
+
+/// The error returned when a namespace has reached a quota.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "{} blocked: namespace `{namespace}` has reached its quota of {name} ({used} used, limit {limit})",
+    .quota.refuses(),
+    name = .quota.name()
+)]
+pub struct QuotaReached {
+    /// The name of the namespace.
+    pub namespace: String,
+    /// The quota that was reached.
+    pub quota: Quota,
+    /// The current usage.
+    pub used: u64,
+    /// The configured limit.
+    pub limit: u64,
+}
+
+impl Quota {
+    /// All quota kinds.
+    pub const ALL: [Quota; 3] = [Quota::Queues, Quota::Messages, Quota::Bytes];
+
+    /// Returns the quota's name in the API and in metrics.
+    pub fn name(self) -> &'static str {
+        match self {
+            Quota::Queues => "queues",
+            Quota::Messages => "messages",
+            Quota::Bytes => "bytes",
+        }
+    }
+
+    /// Returns this quota's limit, or 0 if it is unlimited.
+    pub fn limit(self, quotas: &Quotas) -> u64 {
+        match self {
+            Quota::Queues => quotas.queues,
+            Quota::Messages => quotas.messages,
+            Quota::Bytes => quotas.bytes,
+        }
+    }
+
+    fn used(self, usage: &Usage) -> u64 {
+        match self {
+            Quota::Queues => usage.queues,
+            Quota::Messages => usage.messages,
+            Quota::Bytes => usage.bytes,
+        }
+    }
+
+    fn refuses(self) -> &'static str {
+        if self == Quota::Queues { "queue creation" } else { "publishing" }
+    }
+}
+
+impl Default for Namespace {
+    /// Returns the `default` namespace, which has no quotas.
+    fn default() -> Namespace {
+        Namespace::new(DEFAULT_NAMESPACE, Quotas::default())
+    }
+}
+
+impl Namespace {
+    /// Creates a namespace with zero recorded usage.
+    pub fn new(name: &str, quotas: Quotas) -> Namespace {
+        let accounting = Mutex::new(Accounting { quotas, usage: Usage::default() });
+        let (is_full, declare_lock) = Default::default();
+        Namespace(Arc::new(Inner { name: name.to_owned(), accounting, is_full, declare_lock }))
+    }
+
+    /// Returns the name of the namespace.
+    pub fn name(&self) -> &str {
+        &self.0.name
+    }
+
+    /// Returns whether this is the `default` namespace, which is stored in the system Raft group.
+    pub fn is_default(&self) -> bool {
+        self.name() == DEFAULT_NAMESPACE
+    }
+
+    /// Returns the configured limit for `quota`, or 0 if there is no limit.
+    pub fn limit(&self, quota: Quota) -> u64 {
+        quota.limit(&self.0.accounting.lock().quotas)
+    }
+
+    /// Replaces the quotas. Existing queues and messages are kept even if they exceed the new limits.
+    pub fn set_quotas(&self, quotas: Quotas) {
+        self.change(|accounting| accounting.quotas = quotas);
+    }
+
+    /// Returns the most recently recorded usage.
+    pub fn usage(&self) -> Usage {
+        self.0.accounting.lock().usage
+    }
+
+    /// Updates the cached usage, which is used to check publishes against the quotas.
+    pub fn set_usage(&self, usage: Usage) {
+        self.change(|accounting| accounting.usage = usage);
+    }
+
+    /// Rejects a publish if the namespace has reached its message or byte quota.
+    pub fn admit_publish(&self) -> Result<(), QuotaReached> {
+        if !self.0.is_full.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        self.check_publish(&self.0.accounting.lock())
+    }
+
+    /// Rejects a new queue if `usage` has reached the queue quota.
+    pub fn admit_queue(&self, usage: &Usage) -> Result<(), QuotaReached> {
+        self.check(Quota::Queues, &self.0.accounting.lock().quotas, usage)
+    }
+
+    /// Returns the lock for queue declarations. When a queue quota is set, take the write lock to create a queue and
+    /// the read lock to redeclare an existing queue.
+    pub fn declare_lock(&self) -> &Arc<RwLock<()>> {
+        &self.0.declare_lock
+    }
+
+    fn change(&self, change: impl FnOnce(&mut Accounting)) {
+        let mut accounting = self.0.accounting.lock();
+        change(&mut accounting);
+        self.0.is_full.store(self.check_publish(&accounting).is_err(), Ordering::Relaxed);
+    }
+
+    fn check_publish(&self, Accounting { quotas, usage }: &Accounting) -> Result<(), QuotaReached> {
+        self.check(Quota::Messages, quotas, usage)?;
+        self.check(Quota::Bytes, quotas, usage)
+    }
+
+    fn check(&self, quota: Quota, quotas: &Quotas, usage: &Usage) -> Result<(), QuotaReached> {
+        let (used, limit) = (quota.used(usage), quota.limit(quotas));
+        if limit == 0 || used < limit {
+            return Ok(());
+        }
+        Err(QuotaReached { namespace: self.name().to_owned(), quota, used, limit })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn publishes_are_rejected_until_usage_drops_or_the_quota_is_raised() {
+        let shop = Namespace::new("shop", Quotas { queues: 1, messages: 10, bytes: 100, connections: 0 });
+        let holding = |messages, bytes| {
+            shop.set_usage(Usage { queues: 1, messages, bytes });
+            shop.admit_publish()
+        };
+        assert_eq!(holding(9, 99), Ok(()), "the queue quota must not block publishes");
+        let refused = holding(10, 0).unwrap_err().to_string();
+        assert_eq!(
+            refused,
+            "publishing blocked: namespace `shop` has reached its quota of messages (10 used, limit 10)"
+        );
+        assert_eq!(holding(9, 99), Ok(()));
+        assert_eq!(holding(1, 120).unwrap_err().quota, Quota::Bytes);
+        shop.set_quotas(Quotas::default());
+        assert_eq!((shop.admit_publish(), shop.usage().bytes), (Ok(()), 120));
+    }
+
+    #[test]
+    fn a_queue_beyond_the_quota_is_refused() {
+        let shop = Namespace::new("shop", Quotas { queues: 2, ..Quotas::default() });
+        let with = |queues| Usage { queues, ..Usage::default() };
+        assert_eq!(shop.admit_queue(&with(1)), Ok(()));
+        let refused = shop.admit_queue(&with(2)).unwrap_err().to_string();
+        assert_eq!(
+            refused,
+            "queue creation blocked: namespace `shop` has reached its quota of queues (2 used, limit 2)"
+        );
+        assert_eq!(Namespace::default().admit_queue(&with(u64::MAX)), Ok(()));
+    }
+}

@@ -1,0 +1,86 @@
+//! Completes the recovery of replicas that lost data, and records recovery metrics.
+
+use dwell_consensus::group::Group;
+use dwell_consensus::replica::lifecycle::ReplicaStorage;
+use dwell_metrics::RegistryExt as _;
+use dwell_storage::corruption::{CorruptPart, Corruption};
+use prometheus::{IntCounterVec, IntGauge, Registry};
+
+/// Metrics for replica corruption and recovery. Cheap to clone.
+#[derive(Clone)]
+pub struct RecoveryMetrics {
+    corruption: IntCounterVec,
+    system_recovering: IntGauge,
+    recovering: IntGauge,
+    offline: IntGauge,
+}
+
+/// A guard that increments a gauge when created and decrements it when dropped.
+pub struct GaugeGuard(IntGauge);
+
+impl GaugeGuard {
+    fn new(gauge: &IntGauge) -> GaugeGuard {
+        gauge.inc();
+        GaugeGuard(gauge.clone())
+    }
+}
+
+impl Drop for GaugeGuard {
+    fn drop(&mut self) {
+        self.0.dec();
+    }
+}
+
+impl RecoveryMetrics {
+    /// Registers the recovery metrics.
+    ///
+    /// # Errors
+    /// Fails if the metrics are already registered.
+    pub fn register(registry: &Registry) -> Result<RecoveryMetrics, prometheus::Error> {
+        let help = "Corrupt, missing, outdated or foreign files found on this node, by location: `log`, `state` or \
+                    `snapshot`.";
+        let corruption =
+            registry.counter_by("dwell_corruption_total", help, "where", &CorruptPart::ALL.map(CorruptPart::name))?;
+        let help = "1 while this node's replica of `default` is recovering from its peers and does not vote.";
+        let system_recovering = registry.gauge("dwell_recovering", help)?;
+        let help = "Degraded replicas on this node, excluding the `default` namespace, by state: `recovering` (from \
+                    their peers) or `offline`.";
+        let degraded = registry.gauge_vec("dwell_replicas_degraded", help, &["state"])?;
+        let [recovering, offline] = ["recovering", "offline"].map(|state| degraded.with_label_values(&[state]));
+        Ok(RecoveryMetrics { corruption, system_recovering, recovering, offline })
+    }
+
+    /// Logs and counts corruption that was found while opening a replica.
+    pub fn record(&self, fault: &Corruption) {
+        tracing::error!("{fault}");
+        self.corruption.with_label_values(&[fault.part.name()]).inc();
+    }
+
+    /// Counts a replica as offline until the returned guard is dropped.
+    pub fn offline(&self) -> GaugeGuard {
+        GaugeGuard::new(&self.offline)
+    }
+}
+
+/// Waits for a newly started replica to catch up. Then allows the replica to vote and deletes its quarantined files.
+pub async fn complete(group: Group, storage: ReplicaStorage, metrics: RecoveryMetrics) {
+    let group_id = group.group_id;
+    if group.recovery().gate().is_recovering() {
+        let _counted =
+            GaugeGuard::new(if group.is_system() { &metrics.system_recovering } else { &metrics.recovering });
+        tracing::warn!(group_id, "recovering the replica from peers; voting suspended until recovery completes");
+        if let Err(error) = group.recovery().finish().await {
+            // There is no need to retry, because a failed write to the Raft log stops the node.
+            return tracing::error!(group_id, %error, "failed to mark the replica as recovered");
+        }
+        tracing::info!(group_id, "the replica has caught up and can vote again");
+    }
+    // Move the `Group` handle into the closure, so that the replica cannot finish closing until the files are deleted.
+    let remove = move |storage: &ReplicaStorage| {
+        let _open = group;
+        storage.directories.remove_leftovers(group_id)
+    };
+    if let Err(error) = storage.on_disk(remove).await {
+        tracing::warn!(group_id, %error, "failed to delete quarantined files");
+    }
+}

@@ -1,0 +1,237 @@
+//! Restores a backup as the first replica of a new namespace, on a running node.
+//!
+//! The backup's files are installed as a state store under a random ID, called the *origin*. The namespace is then
+//! added to the catalog with that origin and with this node as its only initial node. This node's [replica
+//! manager](crate::hosting) starts a replica from the restored store, and the other replicas are added afterward.
+//!
+//! # Correctness
+//!
+//! The restored store is durable before the catalog refers to it, so a restored namespace never starts empty. An unused
+//! store is deleted only while no restore is running, and only after catching up with the leader's catalog. At that
+//! point, no command that refers to the store can be in flight.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use dwell_consensus::maintenance::backup::{covered, first_applied};
+use dwell_consensus::raft::codec::CodecError;
+use dwell_consensus::runtime::blocking;
+use dwell_consensus::types::{NodeAddress, NodeId};
+use dwell_machine::{Command, Identify, Machine, StoreError, bootstrap_namespace};
+use dwell_metrics::RegistryExt as _;
+use dwell_proto::v1::BackupChunk;
+use dwell_storage::corruption::CorruptionSignal;
+use dwell_storage::data_directory::replicas::ReplicaDirectories;
+use dwell_storage::snapshot::{SnapshotError, SnapshotReceiver};
+use dwell_storage::state::{StateError, StateResources, StateStore};
+use prometheus::{IntCounterVec, Registry};
+use tokio::sync::{Mutex, Notify, OwnedMutexGuard};
+
+use crate::namespaces::cluster_view::ClusterView;
+
+/// The maximum amount by which a backup's timestamp may be ahead of this cluster's clock. The limit is needed because
+/// the restored namespace's clock stays frozen until the cluster's clock catches up.
+const AHEAD_MS_MAX: u64 = 60_000;
+/// The delay before a failed proposal is retried.
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
+const COMPLETED: &str = "completed";
+const FAILED: &str = "failed";
+
+/// An error from restoring a backup as a namespace.
+#[derive(Debug, thiserror::Error)]
+pub enum NamespaceRestoreError {
+    /// The stream's requests are incomplete or in the wrong order.
+    #[error("the first request must contain `begin` with a `namespace`, and later requests must contain `chunk`")]
+    OutOfOrder,
+    /// The client stopped sending data during the upload.
+    #[error("upload timed out: no backup data received for {0:?}")]
+    Stalled(Duration),
+    /// The namespace already exists. A restore never overwrites data.
+    #[error("namespace `{0}` already exists; restore under a different name")]
+    Exists(String),
+    /// The files do not match the manifest or could not be written.
+    #[error("failed to receive the backup's files: {0}")]
+    Files(#[from] SnapshotError),
+    /// The files do not form a valid state store.
+    #[error("failed to load the backup's state store: {0}")]
+    State(#[from] StateError),
+    /// The backup's last applied log ID could not be decoded.
+    #[error("failed to decode the backup's log position: {0}")]
+    Applied(#[from] CodecError),
+    /// The backup's records are unreadable or were written by a newer version of Dwell.
+    #[error("failed to read the backup's data: {0}")]
+    Rows(#[from] StoreError),
+    /// At least one member does not support the backup's command format.
+    #[error("the backup uses command format {0}, which some members do not support; upgrade them first")]
+    TooNew(u32),
+    /// The backup's timestamp is ahead of the cluster's clock by the given number of seconds. If the backup were
+    /// restored, no message would become due until the clock caught up.
+    #[error("the backup timestamp is {0} s ahead of cluster time; correct cluster time or retry later")]
+    Ahead(u64),
+    /// Writing to this node's disk failed.
+    #[error("failed to write the restored data to disk: {0}")]
+    Io(#[from] io::Error),
+}
+
+/// Receives namespace backups and restores them one at a time. Cheap to clone.
+#[derive(Clone)]
+pub struct Restorer(Arc<Inner>);
+
+struct Inner {
+    cluster_view: ClusterView,
+    directories: ReplicaDirectories,
+    resources: StateResources,
+    guard: Arc<Mutex<()>>,
+    ended: Notify,
+    outcomes: IntCounterVec,
+}
+
+/// A backup that is being received.
+pub struct PendingRestore {
+    // Dropping the guard allows the files to be deleted, so they must be closed first. Fields are dropped in
+    // declaration order, so `guard` must come last.
+    receiver: SnapshotReceiver,
+    state: StateStore,
+    guard: RestoreGuard,
+}
+
+/// A guard that protects a restore's files from deletion while the restore is in progress.
+pub struct RestoreGuard {
+    /// The random ID that identifies the restored state store on disk.
+    pub origin: u64,
+    is_completed: bool,
+    restorer: Restorer,
+    _guard: OwnedMutexGuard<()>,
+}
+
+impl RestoreGuard {
+    /// Marks the restore as completed. If the guard is dropped before this method is called, the restore is counted as
+    /// failed.
+    pub fn complete(mut self) {
+        self.is_completed = true;
+    }
+}
+
+impl Drop for RestoreGuard {
+    fn drop(&mut self) {
+        self.restorer.0.outcomes.with_label_values(&[if self.is_completed { COMPLETED } else { FAILED }]).inc();
+        self.restorer.0.ended.notify_one();
+    }
+}
+
+impl Restorer {
+    /// Creates the restorer and starts a task that deletes the files of failed restores.
+    ///
+    /// # Errors
+    /// Fails if the metric is already registered.
+    pub fn start(
+        cluster_view: ClusterView,
+        directories: ReplicaDirectories,
+        resources: &StateResources,
+        registry: &Registry,
+    ) -> Result<Restorer, prometheus::Error> {
+        let help = "Namespace restores on this node, by outcome: `completed` or `failed`. A restore with an unknown \
+                    outcome counts as failed.";
+        let outcomes = registry.counter_by("dwell_restores_total", help, "outcome", &[COMPLETED, FAILED])?;
+        // Use a separate corruption signal, so that a corrupt backup is not mistaken for corruption in this node's own
+        // data.
+        let resources = resources.reporting_to(CorruptionSignal::default());
+        let (guard, ended) = Default::default();
+        let restorer = Restorer(Arc::new(Inner { cluster_view, directories, resources, guard, ended, outcomes }));
+        let sweeping = restorer.clone();
+        restorer.0.cluster_view.system().spawn(async move {
+            loop {
+                if let Err(error) = sweeping.sweep().await {
+                    tracing::warn!(%error, "failed to delete the files of an incomplete restore");
+                }
+                sweeping.0.ended.notified().await;
+            }
+        });
+        Ok(restorer)
+    }
+
+    /// Waits for any other restore to finish, then starts receiving the files listed in `manifest`.
+    pub async fn begin(&self, manifest: Bytes) -> Result<PendingRestore, NamespaceRestoreError> {
+        let _guard = self.0.guard.clone().lock_owned().await;
+        let guard =
+            RestoreGuard { origin: rand::random::<u64>().max(1), is_completed: false, restorer: self.clone(), _guard };
+        on_disk(move || {
+            let Inner { directories, resources, .. } = &*guard.restorer.0;
+            let state = StateStore::open(&directories.restored_path(guard.origin), resources)?;
+            let receiver = SnapshotReceiver::new(state.snapshot_directory(), manifest)?;
+            Ok(PendingRestore { receiver, state, guard })
+        })
+        .await
+    }
+
+    async fn sweep(&self) -> Result<(), NamespaceRestoreError> {
+        let _guard = self.0.guard.lock().await;
+        let (directories, cluster_view) = (self.0.directories.clone(), &self.0.cluster_view);
+        let mut origins = directories.restored()?;
+        if origins.is_empty() {
+            return Ok(());
+        }
+        // The command from an abandoned restore may still be uncommitted in the leader's log, where a read would not
+        // see it. Commit another command as a barrier, so that all earlier commands are applied.
+        let system = cluster_view.system();
+        while system.leadership.borrow().is_local {
+            match system.proposer.propose(Command::Identify(Identify::default())).await {
+                Ok(_) => break,
+                Err(_) => tokio::time::sleep(RETRY_PAUSE).await,
+            }
+        }
+        system.recovery().catch_up().await;
+        let catalog = cluster_view.refresh().await;
+        origins.retain(|origin| catalog.namespaces().all(|record| record.origin != *origin));
+        on_disk(move || Ok(origins.into_iter().try_for_each(|origin| directories.remove_restored(origin))?)).await
+    }
+}
+
+impl PendingRestore {
+    /// Writes one chunk of a backup file.
+    pub async fn write(mut self, chunk: BackupChunk) -> Result<PendingRestore, NamespaceRestoreError> {
+        on_disk(move || {
+            self.receiver.check_space()?;
+            self.receiver.write(&chunk.file, chunk.offset, &chunk.data)?;
+            Ok(self)
+        })
+        .await
+    }
+
+    /// Verifies all received files and durably installs them as the state store of a new Raft group. This node is the
+    /// group's only voter.
+    pub async fn finish(self, node_id: NodeId, address: NodeAddress) -> Result<RestoreGuard, NamespaceRestoreError> {
+        on_disk(move || {
+            let (guard, mut state) = (self.guard, self.state);
+            let snapshot = self.receiver.finish()?;
+            state.install(&snapshot)?;
+            let Inner { cluster_view, directories, .. } = &*guard.restorer.0;
+            let system = cluster_view.system();
+            bootstrap_namespace(&mut state, system.clock.status().settings)?;
+            state.commit(&first_applied(covered(&snapshot)?.index, BTreeMap::from([(node_id, address)]))?)?;
+            let machine = Machine::open(&state)?;
+            if !system.proposer.supports_format(machine.command_format_applied()) {
+                return Err(NamespaceRestoreError::TooNew(machine.command_format_applied()));
+            }
+            let ahead_ms = machine.now_ms().saturating_sub(system.clock.now_ms());
+            if ahead_ms > AHEAD_MS_MAX {
+                return Err(NamespaceRestoreError::Ahead(ahead_ms / 1000));
+            }
+            state.flush()?;
+            // Build a new snapshot, because the snapshot in the backup refers to the original group's Raft log.
+            state.snapshot_builder().build()?;
+            directories.sync_restored()?;
+            Ok(guard)
+        })
+        .await
+    }
+}
+
+async fn on_disk<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, NamespaceRestoreError> + Send + 'static,
+) -> Result<T, NamespaceRestoreError> {
+    blocking::offload(work).await.map_err(io::Error::other)?
+}

@@ -1,0 +1,37 @@
+//! A node's clock, network and log. A simulation can replace each of them.
+
+use std::sync::Arc;
+
+use dwell_consensus::clock::{Clock, SystemClock};
+use dwell_storage::log::GroupLogs;
+use dwell_transport::{Tcp, Transport};
+
+/// The external dependencies of a node. A simulation supplies its own implementations.
+pub struct Environment {
+    /// The source of this node's local time.
+    pub clock: Arc<dyn Clock>,
+    /// The transport for gRPC clients.
+    pub client_transport: Arc<dyn Transport>,
+    /// The transport for AMQP clients.
+    pub amqp_transport: Arc<dyn Transport>,
+    /// The transport for connections to and from peers.
+    pub peer_transport: Arc<dyn Transport>,
+    /// The Raft logs. If `None`, they are stored in the data directory.
+    pub logs: Option<Arc<dyn GroupLogs>>,
+    /// See [`dwell_storage::state::StateOptions::compacts`].
+    pub state_compacts: bool,
+}
+
+impl Default for Environment {
+    /// Returns an environment that uses the system clock, TCP and the log on disk.
+    fn default() -> Environment {
+        Environment {
+            clock: Arc::new(SystemClock),
+            client_transport: Arc::new(Tcp::default()),
+            amqp_transport: Arc::new(Tcp::default()),
+            peer_transport: Arc::new(Tcp::default()),
+            logs: None,
+            state_compacts: true,
+        }
+    }
+}

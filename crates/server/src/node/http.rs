@@ -1,0 +1,230 @@
+//! The HTTP server for metrics and health checks.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Router;
+use axum::extract::State;
+use axum::http::StatusCode;
+use axum::http::header::CONTENT_TYPE;
+use axum::response::{IntoResponse, Response};
+use axum::routing::get;
+use dwell_consensus::clock::{ClockMode, ClockStatus};
+use dwell_consensus::cluster::catalog_lease::CatalogLease;
+use dwell_consensus::group::Group;
+use dwell_consensus::types::NodeId;
+use dwell_transport::{ConnectionLimiter, Tcp};
+use futures::{FutureExt, StreamExt};
+use hyper::server::conn::http1;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::service::TowerToHyperService;
+use prometheus::Registry;
+use tokio::net::TcpListener;
+
+use crate::broker::replicas::{self, Replicas};
+use crate::broker::resources::Resources;
+use crate::lifecycle::shutdown::Shutdown;
+use crate::namespaces::namespace::Namespace;
+use crate::namespaces::replica_health::{LAG_MAX, ReplicaHealth};
+use crate::telemetry::metrics::{QueueLatency, Replica, Scraper};
+
+/// The clock offset above which `/readyz` includes a warning. The offset measures how far cluster time is from the
+/// nodes' agreed wall-clock time.
+const CLOCK_WARNING_US: i64 = 500_000;
+
+/// The HTTP path at which a node reports its progress in bootstrapping or joining a cluster. Used by `dwell pod run`.
+pub const ENROLMENT_PATH: &str = "/enrolment";
+/// The response at [`ENROLMENT_PATH`] once the node has started.
+pub const ENROLMENT_STARTED: &str = "started\n";
+
+/// The timeout for receiving a request's headers, measured from the start of the connection or from the previous
+/// response.
+const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Serves `routes` on `listener`. Never completes.
+pub async fn serve(listener: TcpListener, limiter: ConnectionLimiter, routes: Router) {
+    let mut server = http1::Builder::new();
+    server.timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT);
+    let service = TowerToHyperService::new(routes);
+    let connections = Tcp::with_limiter(limiter).connections(listener);
+    connections
+        .for_each(|connection| {
+            // Errors are ignored, because a client that disconnects or times out needs no response.
+            let serving = server.serve_connection(TokioIo::new(connection), service.clone()).map(drop);
+            tokio::spawn(serving);
+            std::future::ready(())
+        })
+        .await;
+}
+
+/// The node state that the HTTP handlers report on.
+#[derive(Clone)]
+pub struct Node {
+    /// The system Raft group.
+    pub group: Group,
+    /// The node's metrics.
+    pub registry: Registry,
+    /// The per-queue latency histograms of the `default` namespace.
+    pub queue_latency: QueueLatency,
+    /// The catalog lease. While it is valid, this node's list of namespaces and users is up to date.
+    pub lease: CatalogLease,
+    /// The monitor that detects diverged and stalled replicas.
+    pub replica_health: ReplicaHealth,
+    /// This node's replicas of namespaces other than `default`.
+    pub replicas: Replicas,
+    /// The node's shutdown state.
+    pub stopping: Shutdown,
+}
+
+/// Returns a router for `/metrics`, `/healthz`, `/readyz` and `/enrolment`.
+pub fn router(node: Node) -> Router {
+    let scraper = Arc::new(Scraper::default());
+    Router::new()
+        .route("/metrics", get(move |node| metrics(node, scraper.clone())))
+        .route("/healthz", get(healthz))
+        .route("/readyz", get(readyz))
+        // Other nodes query this path while they bootstrap or join the cluster. It always reports that this node has
+        // started, because these routes are not served until then.
+        .route(ENROLMENT_PATH, get(async || ENROLMENT_STARTED))
+        .with_state(node)
+}
+
+async fn metrics(State(node): State<Node>, scraper: Arc<Scraper>) -> Response {
+    let Node { group, registry, queue_latency, replicas, .. } = node;
+    let system = Replica { namespace: Namespace::default(), group, registry, queue_latency };
+    let counted = |replica: &Arc<replicas::Replica>| {
+        let Resources { namespace, group, dispatcher, .. } = &replica.resources;
+        let (namespace, group, registry) = (namespace.clone(), group.clone(), replica.registry.clone());
+        Replica { namespace, group, registry, queue_latency: dispatcher.queue_latency() }
+    };
+    match scraper.render(&system, || replicas.watch().borrow().values().map(counted).collect()).await {
+        Ok(text) => ([(CONTENT_TYPE, prometheus::TEXT_FORMAT)], text).into_response(),
+        Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
+    }
+}
+
+/// Handles the liveness probe, which succeeds while Raft is running. A node without a leader is still live, because
+/// restarting it would not help.
+async fn healthz(State(node): State<Node>) -> (StatusCode, String) {
+    match node.group.status().failure {
+        None => (StatusCode::OK, "ok\n".into()),
+        Some(failure) => (StatusCode::SERVICE_UNAVAILABLE, format!("raft has stopped: {failure}\n")),
+    }
+}
+
+async fn readyz(State(node): State<Node>) -> Result<String, (StatusCode, String)> {
+    readiness(&node).await.map_err(|reason| (StatusCode::SERVICE_UNAVAILABLE, reason))
+}
+
+/// Checks whether the node is ready for clients. The cluster must have a leader, and this node must be a voter. The
+/// node must also have applied nearly all entries up to its commit index.
+///
+/// A node that is recovering or shutting down is not ready. A learner is not ready either, because it does not count
+/// toward the quorum. If it reported ready, a rolling restart would stop the next node too early.
+async fn readiness(node: &Node) -> Result<String, String> {
+    let status = node.group.status();
+    if let Some(failure) = status.failure {
+        return Err(format!("raft has stopped: {failure}\n"));
+    }
+    if node.stopping.has_begun() {
+        return Err("stopping\n".into());
+    }
+    if node.group.recovery().gate().is_recovering() {
+        return Err("recovering from corruption of this node's files\n".into());
+    }
+    let faults: Vec<_> =
+        node.replicas.groups().iter().filter_map(|group| node.replica_health.describe(group)).collect();
+    if !faults.is_empty() {
+        return Err(faults.join("\n") + "\n");
+    }
+    let Some(leader_id) = status.leader_id else {
+        let detail = node.group.bootstrap().blocker().map(|obstacle| format!(": {obstacle}")).unwrap_or_default();
+        return Err(format!("there is no leader{detail}\n"));
+    };
+    if !node.group.health().has_leader_contact().await {
+        let detail = match leader_id == node.group.node_id {
+            true => "this node was the leader but has lost contact with the majority\n".to_owned(),
+            false => format!("there is no leader: lost contact with the previous leader, node {leader_id}\n"),
+        };
+        return Err(detail);
+    }
+    if !status.members.iter().any(|(node_id, _, votes)| *node_id == node.group.node_id && *votes) {
+        return Err("this node is not a voter: it is still catching up or was removed\n".into());
+    }
+    if let Err(error) = node.lease.holder().try_acquire() {
+        return Err(format!("{error}\n"));
+    }
+    let lag = status.committed_index.max(node.lease.leader_commit()).saturating_sub(status.applied_index);
+    if lag > LAG_MAX {
+        return Err(format!("{lag} log entries are not yet applied\n"));
+    }
+    let offline = node.replicas.describe_offline();
+    let awaited = node.replicas.awaited();
+    if !awaited.is_empty() {
+        return Err(format!("these namespaces are catching up: {}\n{offline}", awaited.join(", ")));
+    }
+    Ok(format!("ready\n{offline}{}", clock_detail(&node.group.clock.status(), node.group.node_id)))
+}
+
+/// Describes any clock problems, one per line. Clock problems do not affect readiness, because cluster time continues
+/// to advance despite them.
+fn clock_detail(clock: &ClockStatus, own_id: NodeId) -> String {
+    let mut detail = String::new();
+    if clock.mode == ClockMode::Holdover {
+        detail += "no majority of the clocks agrees: cluster time is following the leader's monotonic clock\n";
+    }
+    if clock.mode == ClockMode::Agreed
+        && let Some(own) = clock.nodes.iter().find(|node| node.node_id == own_id && !node.agrees)
+    {
+        let offset = describe_offset(own.offset_us);
+        detail += &format!("this node's clock is {offset} cluster time and is being ignored\n");
+    }
+    if let Some(error_us) = clock.error_us.filter(|error_us| error_us.abs() > CLOCK_WARNING_US) {
+        detail += &format!("cluster time is {} the time that the clocks agree on\n", describe_offset(-error_us));
+    }
+    detail
+}
+
+/// Formats a clock offset.
+fn describe_offset(ahead_us: i64) -> String {
+    let direction = if ahead_us < 0 { "behind" } else { "ahead of" };
+    format!("{} ms {direction}", ahead_us.abs() / 1000)
+}
+
+#[cfg(test)]
+mod tests {
+    use dwell_consensus::clock::NodeClock;
+
+    use super::*;
+
+    #[test]
+    fn readiness_reports_clock_problems() {
+        let own = NodeClock { node_id: 2, offset_us: 0, uncertainty_us: 0, agrees: true };
+        let right = ClockStatus {
+            cluster_us: Some(1),
+            mode: ClockMode::Agreed,
+            error_us: Some(400),
+            slew_ppm: 400,
+            settings: 0,
+            jumped_us: 0,
+            nodes: vec![own],
+        };
+        assert_eq!(clock_detail(&right, 2), "");
+        let wrong = NodeClock { offset_us: 34_560_000_000_000, agrees: false, ..own };
+        let own_is_wrong = ClockStatus { nodes: vec![wrong], ..right.clone() };
+        assert_eq!(
+            clock_detail(&own_is_wrong, 2),
+            "this node's clock is 34560000000 ms ahead of cluster time and is being ignored\n"
+        );
+        assert_eq!(clock_detail(&own_is_wrong, 1), "", "each node reports only its own clock");
+        let late = NodeClock { offset_us: -5_000_000, agrees: false, ..own };
+        assert_eq!(
+            clock_detail(&ClockStatus { nodes: vec![late], ..right.clone() }, 2),
+            "this node's clock is 5000 ms behind cluster time and is being ignored\n"
+        );
+        let held = ClockStatus { mode: ClockMode::Holdover, error_us: None, ..right.clone() };
+        assert!(clock_detail(&held, 2).starts_with("no majority of the clocks agrees"));
+        let off = ClockStatus { error_us: Some(-86_400_000_000), ..right };
+        assert_eq!(clock_detail(&off, 2), "cluster time is 86400000 ms ahead of the time that the clocks agree on\n");
+    }
+}

@@ -1,0 +1,114 @@
+//! Opens the stores and starts the system Raft group, which holds the namespace catalog, the users and the `default`
+//! namespace.
+
+use std::sync::Arc;
+
+use dwell_consensus::clock::{Clock, ClockMetrics, ClusterClock};
+use dwell_consensus::group::{Group, GroupOptions};
+use dwell_consensus::identity::ClusterIdentity;
+use dwell_consensus::peer::announcer::Announcer;
+use dwell_consensus::peer::{PeerGroups, PeerLinks, PeerMetrics, PeerNetwork};
+use dwell_consensus::raft::options::RaftOptions;
+use dwell_consensus::types::DEFAULT_GROUP;
+use dwell_machine::COMMAND_FORMAT;
+use dwell_storage::data_directory::DataDirectory;
+use prometheus::Registry;
+
+use super::environment::Environment;
+use super::error::ServerError;
+use crate::admission::resource_usage::disk_bytes;
+use crate::broker::dispatcher::Dispatcher;
+use crate::config::Config;
+use crate::namespaces::recovery::{self, RecoveryMetrics};
+use crate::node::stores::{Stores, StoresError, StoresOptions};
+use crate::telemetry::metrics::DispatcherMetrics;
+
+/// The running system Raft group, and the node components that are created along with it.
+pub struct SystemGroup {
+    pub group: Group,
+    /// The local Raft groups that accept calls from other nodes.
+    pub groups: PeerGroups,
+    pub dispatcher: Arc<Dispatcher>,
+    pub clock: ClusterClock,
+    pub announcer: Announcer,
+    pub stores: Stores,
+    pub recovery: RecoveryMetrics,
+    pub raft: RaftOptions,
+}
+
+impl SystemGroup {
+    /// Starts Raft. A node without data bootstraps a cluster with the configured members, or waits to be added to one.
+    pub async fn start(
+        config: &Config,
+        environment: &Environment,
+        registry: &Registry,
+    ) -> Result<SystemGroup, ServerError> {
+        let clock = load_clock(config, environment.clock.clone(), registry)?;
+        let dispatcher = Dispatcher::new(clock.clone(), DispatcherMetrics::register(registry)?);
+        let peer_metrics = PeerMetrics::new(registry)?;
+        let links = PeerLinks::over(environment.peer_transport.clone(), peer_metrics.clone());
+        let options = StoresOptions {
+            logs: environment.logs.clone(),
+            state_compacts: environment.state_compacts,
+            has_peers: config.join || config.members.len() > 1,
+        };
+        let stores = Stores::open(config, options, registry)?;
+        let (storage, recovery) = (stores.replicas.clone(), RecoveryMetrics::register(registry)?);
+        let identity = load_identity(config)?;
+        let system = stores.open_system(identity.id(), |fault| recovery.record(fault)).await?;
+        let snapshot_directory = system.state.snapshot_directory().to_owned();
+        let state_corruption = system.state.resources().corruption().clone();
+        let raft = config.raft_options().on_disk(disk_bytes(&config.data_dir));
+        let announcer = Announcer::new(env!("CARGO_PKG_VERSION"), COMMAND_FORMAT);
+        let announcer = announcer.with_clock(clock.clone()).in_zone(config.zone.clone());
+        let options = GroupOptions {
+            node_id: config.node_id,
+            group_id: DEFAULT_GROUP,
+            logs: storage.logs.clone(),
+            stores: system,
+            network: PeerNetwork::new(links, DEFAULT_GROUP, config.node_id),
+            raft: raft.clone(),
+            clock: clock.clone(),
+            effects: dispatcher.clone(),
+            timer_gate: None,
+            identity: identity.clone(),
+        };
+        let started = Group::start(options, config.first_members(), announcer.clone(), registry).await;
+        // If corruption was detected during startup, report it as the root cause of the failure.
+        if let (Err(_), Some(found)) = (&started, stores.log_corruption.corruption().or(state_corruption.corruption()))
+        {
+            return Err(ServerError::Corrupt(found));
+        }
+        let group = started?;
+        group.spawn(recovery::complete(group.clone(), storage.clone(), recovery.clone()));
+        let groups = PeerGroups::new(config.node_id, peer_metrics)
+            .over(environment.peer_transport.clone())
+            .reporting(group.reports.clone())
+            .identified(identity, announcer.clone());
+        groups.insert(
+            DEFAULT_GROUP,
+            group.raft().clone(),
+            snapshot_directory,
+            group.recovery().gate().clone(),
+            group.hibernation().timers().clone(),
+        );
+        Ok(SystemGroup { group, groups, dispatcher, clock, announcer, stores, recovery, raft })
+    }
+}
+
+/// Loads the cluster ID from the data directory. Also generates a random ID, which is used if this node bootstraps a
+/// new cluster.
+fn load_identity(config: &Config) -> Result<ClusterIdentity, ServerError> {
+    let directory = DataDirectory::new(&config.data_dir);
+    let noted = directory.cluster_id().map_err(StoresError::from)?;
+    let keep = move |id| directory.write_cluster_id(id).map_err(std::io::Error::other);
+    Ok(ClusterIdentity::new(noted, rand::random(), keep))
+}
+
+/// Creates the cluster clock, resuming from the checkpoint of the previous run if there is one.
+fn load_clock(config: &Config, source: Arc<dyn Clock>, registry: &Registry) -> Result<ClusterClock, ServerError> {
+    let directory = DataDirectory::new(&config.data_dir);
+    let noted = directory.clock_checkpoint();
+    let clock = ClusterClock::new(config.node_id, source, ClockMetrics::register(registry)?);
+    Ok(clock.with_checkpoint(noted.as_deref(), move |note| directory.write_clock_checkpoint(note)))
+}

@@ -1,0 +1,117 @@
+//! Rebuilds a cluster as a single-node cluster from one surviving node's data, after quorum is permanently lost.
+//!
+//! # Correctness
+//!
+//! The new cluster ID is written to the data directory first and to the system group's state store last. The node
+//! refuses to start until both writes are complete, so a namespace never runs with voters that differ from those in the
+//! catalog. Every step is idempotent.
+
+use std::sync::Arc;
+
+use dwell_consensus::identity::ClusterId;
+use dwell_consensus::maintenance::salvage::{SalvageError, SalvagedReplica};
+use dwell_consensus::raft::codec::Owner;
+use dwell_consensus::replica::lifecycle::{Assignment, Outcome, Placement};
+use dwell_consensus::types::{GroupId, NodeAddress, NodeId};
+use dwell_machine::NamespaceRecord;
+use dwell_storage::corruption::Corruption;
+use dwell_storage::data_directory::DataDirectory;
+use prometheus::Registry;
+
+use crate::config::Config;
+use crate::node::error::ServerError;
+use crate::node::stores::{Stores, StoresError, StoresOptions};
+
+/// The data that can be salvaged from a stopped node.
+pub struct Survivor {
+    /// The replica of the system group, which includes the `default` namespace.
+    pub system: SalvagedReplica,
+    /// The namespaces that the new cluster would keep in addition to `default`, sorted by name.
+    pub kept: Vec<SurvivingNamespace>,
+    /// The namespaces that would be lost because this node's replica is missing, corrupt or still catching up.
+    pub dropped: Vec<Arc<NamespaceRecord>>,
+    address: NodeAddress,
+    stores: Stores,
+}
+
+/// A namespace that has a replica on the surviving node.
+pub struct SurvivingNamespace {
+    /// The namespace's catalog record.
+    pub record: Arc<NamespaceRecord>,
+    /// The index of the replica's last log entry.
+    pub last_index: u64,
+    /// The term of the replica's last log entry.
+    pub last_term: u64,
+}
+
+/// Determines which data can be salvaged from a stopped node. Makes no changes beyond those of a normal startup, so the
+/// node can still rejoin its cluster afterward.
+///
+/// # Errors
+/// Fails if the node is running, has no data, is not a member of its cluster, or has corrupt files.
+pub async fn inspect(config: &Config) -> Result<Survivor, ServerError> {
+    let (node_id, directory) = (config.node_id, DataDirectory::new(&config.data_dir));
+    if !directory.log().exists() {
+        return Err(SalvageError::Empty.into());
+    }
+    let options = StoresOptions { logs: None, state_compacts: true, has_peers: false };
+    let stores = Stores::open(config, options, &Registry::new())?;
+    // Do not check the cluster ID, because an earlier, interrupted salvage attempt may already have changed it.
+    let mut system = SalvagedReplica::open(node_id, stores.open_system(None, log_fault).await?).await?;
+    let address = system.address()?;
+    let (mut kept, mut dropped) = (Vec::new(), Vec::new());
+    for record in system.catalog().await?.namespaces().cloned() {
+        // A joining replica becomes a voter only after it has caught up, so a voter's data is complete.
+        let is_whole = |remains: &SalvagedReplica| remains.is_voter || !record.joining.contains(&node_id);
+        match open_replica(&stores, node_id, record.group_id).await?.filter(is_whole) {
+            Some(remains) => kept.push(SurvivingNamespace {
+                record,
+                last_index: remains.last_index(),
+                last_term: remains.last_term(),
+            }),
+            None => dropped.push(record),
+        }
+    }
+    Ok(Survivor { system, kept, dropped, address, stores })
+}
+
+/// Creates a single-node cluster from the salvaged data. If the operation is interrupted, it must be run again before
+/// the node is started.
+pub async fn force_new_cluster(config: &Config, survivor: Survivor) -> Result<ClusterId, ServerError> {
+    let Survivor { system, kept, address, stores, .. } = survivor;
+    let cluster_id = rand::random::<u64>().max(1);
+    // Change the cluster ID first, so that the old cluster cannot accept this node once its data has been modified.
+    DataDirectory::new(&config.data_dir).write_cluster_id(cluster_id).map_err(StoresError::from)?;
+    let kept: Vec<GroupId> = kept.iter().map(|kept| kept.record.group_id).collect();
+    for group_id in &kept {
+        let remains = open_replica(&stores, config.node_id, *group_id).await?.ok_or(SalvageError::Empty)?;
+        remains.force_single_member(cluster_id, address.clone(), &[]).await?;
+    }
+    system.force_single_member(cluster_id, address, &kept).await?;
+    Ok(ClusterId(cluster_id))
+}
+
+/// Opens a namespace's local replica. Returns `None` if the replica is missing, empty or incomplete.
+async fn open_replica(
+    stores: &Stores,
+    node_id: NodeId,
+    group_id: GroupId,
+) -> Result<Option<SalvagedReplica>, ServerError> {
+    let path = stores.replicas.directories.path(group_id);
+    // Set `is_current` to false if the directory is missing, so that `reconcile` does not create a new replica.
+    let placement = Placement { assignment: Assignment::Assigned, is_current: path.exists(), has_peers: false };
+    let opened = match stores.replicas.reconcile(Owner { cluster_id: None, group_id }, placement, log_fault).await {
+        Ok(Outcome::Opened(replica)) => SalvagedReplica::open(node_id, *replica).await,
+        Ok(_) => Err(SalvageError::Empty),
+        Err(error) => Err(error.into()),
+    };
+    match opened {
+        Ok(remains) => Ok(Some(remains)),
+        Err(SalvageError::Empty) => Ok(None),
+        Err(error) => Err(ServerError::State { directory: path.display().to_string(), reason: error.to_string() }),
+    }
+}
+
+fn log_fault(fault: &Corruption) {
+    tracing::warn!("{fault}");
+}

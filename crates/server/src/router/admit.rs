@@ -1,0 +1,154 @@
+//! Authenticates and routes each request before its body is read.
+
+use std::sync::Arc;
+
+use dwell_broker::MessageStream;
+use dwell_consensus::cluster::catalog_lease::LeaseHolder;
+use dwell_consensus::raft::leadership::Tenure;
+use dwell_pools::Share;
+use dwell_proto::metadata;
+use dwell_transport::{Remote, Transport};
+use futures::{Stream, StreamExt as _};
+use tokio::time::Instant;
+use tonic::Status;
+use tonic::body::Body;
+use tonic::metadata::MetadataMap;
+
+use super::target::Target;
+use crate::admission::memory_budget::MemoryBudget;
+use crate::admission::per_user_limits::PerUserLimits;
+use crate::admission::principal::Principal;
+use crate::auth::{Access, Caller, Login};
+use crate::broker::context::CallContext;
+use crate::broker::local::LocalBroker;
+use crate::broker::output::Encoding;
+use crate::broker::replicas::Replicas;
+use crate::broker::resources::Resources;
+use crate::config::Config;
+use crate::router::call::{Call, RequestLimit};
+use crate::router::fence::Fences;
+use crate::router::forward::Forwarder;
+use crate::router::permit::Permit;
+use crate::router::target::Targets;
+
+/// A node's entry point for all client requests, from both gRPC and AMQP.
+pub struct Router {
+    access: Access,
+    lease: LeaseHolder,
+    in_flight: PerUserLimits,
+    fences: Arc<Fences>,
+    targets: Targets,
+    forwarder: Forwarder,
+    request_bytes_max: usize,
+}
+
+/// An RPC that has passed authentication and admission control.
+pub struct Admitted {
+    /// The RPC, with the credentials replaced by the authenticated user's name.
+    pub call: Call,
+    /// The Raft group that executes the call.
+    pub target: Target,
+    /// The permit under which the call runs. Revoking the permit aborts the call.
+    pub permit: Permit,
+    /// The size limit of each request.
+    pub limit: RequestLimit,
+    /// The concurrency slot for this RPC, which must be held until the last response is sent. A forwarded RPC only
+    /// takes a slot on the node that first received it.
+    pub slot: Option<Share<Principal>>,
+}
+
+impl Router {
+    /// Creates the router. `system` holds the resources of the system Raft group, and `peers` is the transport for
+    /// connecting to other nodes.
+    pub fn new(
+        system: &Resources,
+        replicas: Replicas,
+        fences: Arc<Fences>,
+        peers: Arc<dyn Transport>,
+        config: &Config,
+    ) -> Arc<Router> {
+        Arc::new(Router {
+            access: system.access.clone(),
+            lease: system.lease.holder().clone(),
+            in_flight: system.in_flight.clone(),
+            fences,
+            targets: Targets::new(system, replicas),
+            forwarder: Forwarder::new(system, peers, &MemoryBudget::new(config)),
+            request_bytes_max: config.request_bytes_max,
+        })
+    }
+
+    /// Authenticates and routes a client's RPC. If the RPC delivers messages, this also installs a write fence on the
+    /// client's connection, which prevents the node from sending stale deliveries after its process has been paused.
+    pub async fn admit(&self, mut call: Call) -> Result<Admitted, Status> {
+        // Remove these headers from client calls, because only cluster nodes may set them.
+        for key in [metadata::CALLER, metadata::CALLER_ADDRESS, metadata::GROUP] {
+            call.head.headers_mut().remove(key);
+        }
+        let lease = (!call.is_diagnostic()).then_some(&self.lease);
+        let login = if call.is_public() { None } else { Login::verify(&self.access, lease, &mut call.head).await? };
+        let slot = self.in_flight.open_call(call.principal(), call.is_public())?;
+        let (mut target, catalog) = self.targets.resolve(&mut call).await?;
+        if call.returns_leases()
+            && let Some(remote) = call.head.extensions().get::<Remote>()
+        {
+            remote.write_gate.install(|| self.fences.fence());
+            if call.target_namespace().is_some() {
+                self.fences.mark_multi_group();
+            }
+        }
+        if call.needs_leader() && !target.leadership.borrow().is_local {
+            target.local = None;
+        }
+        let permit =
+            Permit { login: login.map(Arc::new), catalog: catalog.map(Arc::new), changes_users: call.changes_users() };
+        Ok(Admitted { limit: call.request_limit(self.request_bytes_max), call, target, permit, slot: Some(slot) })
+    }
+
+    /// Routes a call that another node has authenticated and forwarded.
+    pub async fn admit_forwarded(&self, call: Call) -> Result<Admitted, Status> {
+        let (target, catalog) = self.targets.resolve_forwarded(&call).await?;
+        let permit = Permit { login: None, catalog: catalog.map(Arc::new), changes_users: false };
+        Ok(Admitted { limit: call.request_limit(self.request_bytes_max), call, target, permit, slot: None })
+    }
+
+    /// Returns the routing target for a namespace that exists but has no replica on this node.
+    pub fn remote_namespace(&self, name: &str) -> Option<Target> {
+        self.targets.remote_namespace(name)
+    }
+
+    /// Forwards an RPC and its encoded request body to the leader.
+    pub async fn forward(&self, admitted: &Admitted, requests: Body) -> http::Response<Body> {
+        self.forwarder.forward(&admitted.call, Tenure::current(&admitted.target.leadership), requests).await
+    }
+}
+
+impl Admitted {
+    /// Returns the context in which `broker` executes the call.
+    pub fn context(
+        &self,
+        broker: &LocalBroker,
+        encoding: Encoding,
+        deadline: Option<Instant>,
+    ) -> Result<CallContext, Status> {
+        Ok(CallContext {
+            caller: Caller::new(self.call.metadata(), broker.access())?,
+            principal: self.call.principal(),
+            metadata: MetadataMap::from_headers(self.call.metadata().clone()),
+            encoding,
+            deadline,
+            absent_replica: self.target.absent_replica.clone(),
+        })
+    }
+}
+
+/// Wraps a stream so that `guard` stays alive until the stream is dropped.
+pub fn holding<T>(
+    stream: impl Stream<Item = Result<T, Status>> + Send + 'static,
+    guard: impl Send + 'static,
+) -> MessageStream<T> {
+    MessageStream::new(stream.map(move |item| {
+        let _held = &guard;
+        item
+    }))
+}

@@ -1,0 +1,392 @@
+//! Forwarding of calls, including streams, to the leader of their namespace.
+//!
+//! Calls are forwarded at the HTTP/2 level, so a follower never decodes the requests of gRPC clients. A forwarded call
+//! goes to the leader's peer port and is never forwarded a second time.
+
+mod connection_pool;
+mod requests;
+
+use std::collections::HashMap;
+use std::error::Error;
+use std::future::ready;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use dwell_consensus::identity::ClusterId;
+use dwell_consensus::raft::leadership::Tenure;
+use dwell_consensus::types::NodeAddress;
+use dwell_pools::{DeliveryMemory, Flow, Share, Shares};
+use dwell_proto::metadata;
+use dwell_transport::{Transport, connect_lazily};
+use futures::future::BoxFuture;
+use futures::{Stream, TryStreamExt as _};
+use http::{HeaderMap, HeaderValue, Response};
+use http_body_util::{BodyStream, StreamBody};
+use parking_lot::Mutex;
+use tonic::body::Body;
+use tonic::transport::{Channel, Endpoint};
+use tonic::{Status, TimeoutExpired};
+use tower::ServiceExt;
+
+use self::connection_pool::{Assignment, ConnectionPool};
+use self::requests::ForwardedRequests;
+use crate::admission::memory_budget::MemoryBudget;
+use crate::admission::per_user_limits::{Hop, PerUserLimits};
+use crate::admission::principal::{Principal, set_address_header};
+use crate::broker::error::redirected;
+use crate::broker::resources::Resources;
+use crate::lifecycle::shutdown::Shutdown;
+use crate::namespaces::cluster_view::ClusterView;
+use crate::router::call::Call;
+use crate::status::unavailable;
+
+/// The timeout for connecting to the leader.
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
+/// The interval between keepalive pings to the leader.
+///
+/// This node closes an unresponsive connection after this interval plus the ping timeout, and drops any in-flight
+/// deliveries. The leader waits longer than that before it detaches this node's consumers (see
+/// [`crate::broker::handlers::consume`]). As a result, no delivery arrives after its consumer has been detached.
+const PING_INTERVAL: Duration = Duration::from_secs(1);
+const PING_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long this node waits at shutdown for the leader to close a forwarded stream. After that, this node closes the
+/// stream itself.
+const DRAIN_GRACE: Duration = Duration::from_secs(1);
+
+/// A proxy that forwards calls to leaders over pooled connections. It also limits how many calls are forwarded
+/// concurrently.
+pub struct Forwarder {
+    cluster_view: ClusterView,
+    stopping: Shutdown,
+    in_flight: PerUserLimits,
+    delivery_memory: DeliveryMemory,
+    transport: Arc<dyn Transport>,
+    /// A connection pool for each leader, keyed by peer address.
+    connections: Mutex<HashMap<String, ConnectionPool<Channel>>>,
+    calls: Shares<Principal>,
+    /// The flow control window of each forwarded RPC. It limits how many bytes the leader can send while the client is
+    /// not reading.
+    window_bytes: u32,
+}
+
+impl Forwarder {
+    /// Creates a forwarder. Connections are opened on first use.
+    pub fn new(resources: &Resources, transport: Arc<dyn Transport>, budget: &MemoryBudget) -> Forwarder {
+        let (calls, window_bytes) = (Shares::new(budget.forwarded_calls), budget.forward_window_bytes as u32);
+        let Resources { cluster_view, stopping, in_flight, delivery_memory, .. } = resources.clone();
+        Forwarder {
+            cluster_view,
+            stopping,
+            in_flight,
+            delivery_memory,
+            transport,
+            connections: Mutex::default(),
+            calls,
+            window_bytes,
+        }
+    }
+
+    /// Selects the connection over which this client's calls are forwarded to the leader. The connection is opened on
+    /// first use and reconnects automatically.
+    fn assignment(&self, address: &NodeAddress, principal: &Principal) -> Result<Arc<Assignment<Channel>>, Status> {
+        let mut known = self.connections.lock();
+        if let Some(connections) = known.get_mut(&address.peer) {
+            return Ok(connections.assignment(principal));
+        }
+        let endpoint = Endpoint::from_shared(format!("http://{}", address.peer))
+            .map_err(|error| Status::internal(format!("invalid leader address `{}`: {error}", address.peer)))?;
+        let endpoint = endpoint
+            .connect_timeout(CONNECT_TIMEOUT)
+            .http2_keep_alive_interval(PING_INTERVAL)
+            .keep_alive_timeout(PING_TIMEOUT)
+            // By default, h2 closes a connection after receiving 1024 frames for calls that were already cancelled. All
+            // other calls on the connection would then fail. The leader is trusted, so disable this limit.
+            .http2_max_local_error_reset_streams(None)
+            .initial_stream_window_size(self.window_bytes)
+            // Make the connection window large enough for every call's stream window. Otherwise, slow readers could
+            // fill it and block all other calls.
+            .initial_connection_window_size(self.calls.capacity() as u32 * self.window_bytes);
+        let connections = ConnectionPool::new(|| connect_lazily(&endpoint, &self.transport));
+        let members = self.cluster_view.members();
+        known.retain(|peer, _| members.values().any(|member| member.peer == *peer));
+        Ok(known.entry(address.peer.clone()).or_insert(connections).assignment(principal))
+    }
+
+    /// Forwards an RPC to the leader. The RPC is aborted if the leader changes, because a frozen or partitioned leader
+    /// would never respond.
+    pub async fn forward(&self, call: &Call, mut tenure: Tenure, body: Body) -> Response<Body> {
+        let Forwarder { cluster_view, stopping, in_flight, delivery_memory, .. } = self;
+        let (system, principal, mut request) = (cluster_view.system(), call.principal(), call.to_grpc(body));
+        let Some((_, address)) = &tenure.leadership().leader.clone() else {
+            let of = call.target_namespace().map(|name| format!(" of namespace `{name}`")).unwrap_or_default();
+            return unavailable(format!(
+                "there is no leader{of} at the moment{}",
+                system.health().unreachable_suffix()
+            ))
+            .into_http();
+        };
+        let Some(slot) = self.calls.take(principal.clone(), 1) else {
+            in_flight.count_refusal("calls");
+            let limit = self.calls.capacity();
+            let reason = format!(
+                "too many forwarded calls: this client has used its share of the node's limit of {limit}; retry \
+                 later or connect to the leader"
+            );
+            return Status::resource_exhausted(reason).into_http();
+        };
+        let assignment = match self.assignment(address, &principal) {
+            Ok(assignment) => assignment,
+            Err(status) => return status.into_http(),
+        };
+        request.headers_mut().insert(metadata::FORWARDED_BY, system.node_id.into());
+        // Forward the client's address. When authentication is disabled, the leader applies resource limits per
+        // address. Without this header, the call would count against this node's address.
+        set_address_header(&mut request);
+        match cluster_header(system.identity.id()) {
+            Some(cluster) => drop(request.headers_mut().insert(metadata::CLUSTER, cluster)),
+            None => drop(request.headers_mut().remove(metadata::CLUSTER)),
+        }
+        let (is_stream, returns_leases) = (call.is_stream(), call.returns_leases());
+        // Requests and responses have separate memory allowances, so that neither direction can block the other.
+        let [flow, request_flow] =
+            [(); 2].map(|()| delivery_memory.flow((request.headers().get(metadata::NAMESPACE), &principal)));
+        if is_stream && !returns_leases {
+            request =
+                request.map(|body| Body::new(in_flight.meter_requests(principal, is_stream, Hop::ToLeader, body)));
+        }
+        request = request.map(|body| match returns_leases {
+            true => Body::new(StreamBody::new(nonempty_frames(body))),
+            false => accounted(body, request_flow),
+        });
+        // Only streams are interrupted at shutdown. Other calls run to completion.
+        let is_watch = request.uri().path().ends_with("/StreamIsActive");
+        let mut drain =
+            (is_stream || is_watch).then(|| DrainPolicy { stopping: stopping.clone(), time: Duration::ZERO });
+        if let Some(drain) = drain.as_mut().filter(|_| returns_leases) {
+            // Give the leader time to close a consume stream gracefully, so that unacknowledged messages do not count
+            // as failed delivery attempts.
+            drain.time = DRAIN_GRACE;
+            request = request.map(|body| Body::new(ForwardedRequests::new(body, stopping.clone())));
+        }
+        let response = tokio::select! {
+            response = assignment.connection().clone().oneshot(request) => response,
+            () = tenure.ended() => return unavailable("the leader changed during the call").into_http(),
+        };
+        match response {
+            Ok(response) => response.map(|body| {
+                Body::new(ForwardedResponse {
+                    returns_leases,
+                    ..ForwardedResponse::new(accounted(body, flow), tenure, drain).at(slot, assignment)
+                })
+            }),
+            Err(error) => transport_status(&address.peer, &error).into_http(),
+        }
+    }
+}
+
+/// Converts the transport error of a forwarded call to a gRPC status. The error may be a timeout, because the
+/// connection to the leader also enforces the client's deadline and may detect the expiry first.
+fn transport_status(leader: &str, error: &(dyn Error + 'static)) -> Status {
+    if std::iter::successors(Some(error), |error| (*error).source()).any(|cause| cause.is::<TimeoutExpired>()) {
+        return crate::status::deadline_exceeded();
+    }
+    unavailable(format!("the leader at {leader} did not respond: {error}"))
+}
+
+/// Wraps a forwarded body so that its data counts against the memory limit until it is written to the socket. Reading
+/// pauses while no memory is available.
+fn accounted(body: Body, flow: Flow) -> Body {
+    if http_body::Body::is_end_stream(&body) {
+        return body;
+    }
+    Body::new(StreamBody::new(nonempty_frames(body).and_then(move |frame| {
+        let flow = flow.clone();
+        async move {
+            let reservation = flow.reserve_chunk(frame.data_ref().map_or(0, bytes::Bytes::len)).await;
+            Ok(frame.map_data(|data| reservation.attach(data)))
+        }
+    })))
+}
+
+/// Filters out empty data frames. Clients often end a body with an empty END_STREAM frame, but the flag is lost when
+/// the frame is forwarded. h2 closes a connection that receives too many empty frames without that flag.
+fn nonempty_frames(body: Body) -> impl Stream<Item = Result<http_body::Frame<bytes::Bytes>, Status>> {
+    BodyStream::new(body).try_filter(|frame| ready(frame.data_ref().is_none_or(|data| !data.is_empty())))
+}
+
+/// Formats a cluster ID as a gRPC metadata value.
+pub fn cluster_header(cluster_id: Option<u64>) -> Option<HeaderValue> {
+    HeaderValue::from_str(&ClusterId(cluster_id?).to_string()).ok()
+}
+
+/// The policy for closing a forwarded stream when this node shuts down.
+struct DrainPolicy {
+    stopping: Shutdown,
+    /// How long this node waits for the leader to close the stream before closing it locally.
+    time: Duration,
+}
+
+/// The response body of a forwarded call.
+///
+/// If the connection to the leader fails or the leader changes, the client receives UNAVAILABLE instead of an
+/// uninformative stream reset. This matches the behavior of locally served RPCs. Streaming RPCs also fail with
+/// UNAVAILABLE when this node shuts down.
+struct ForwardedResponse {
+    /// The leader's response body, or `None` once it has ended.
+    body: Option<Body>,
+    end: BoxFuture<'static, Status>,
+    /// Whether the response carries deliveries. If so, buffered frames are discarded once `end` resolves, because they
+    /// may come from a deposed leader.
+    returns_leases: bool,
+    /// The call's concurrency slot and pooled connection, which are held until the response is dropped.
+    _slot: Option<(Share<Principal>, Arc<Assignment<Channel>>)>,
+}
+
+impl ForwardedResponse {
+    /// Wraps the leader's response stream. If `drain` is set, the stream is also closed when this node shuts down.
+    fn new(body: Body, tenure: Tenure, drain: Option<DrainPolicy>) -> ForwardedResponse {
+        ForwardedResponse { body: Some(body), end: Box::pin(end_of(tenure, drain)), returns_leases: false, _slot: None }
+    }
+
+    /// Holds `slot` and `assignment` until the response is dropped.
+    fn at(self, slot: Share<Principal>, assignment: Arc<Assignment<Channel>>) -> ForwardedResponse {
+        ForwardedResponse { _slot: Some((slot, assignment)), ..self }
+    }
+
+    fn end(&mut self, status: Status) -> Poll<Option<Result<http_body::Frame<bytes::Bytes>, Status>>> {
+        self.body = None;
+        let mut trailers = HeaderMap::new();
+        status.add_header(&mut trailers)?;
+        Poll::Ready(Some(Ok(http_body::Frame::trailers(trailers))))
+    }
+}
+
+/// Waits until the leader changes or this node shuts down, and returns a status that redirects the client.
+async fn end_of(mut tenure: Tenure, drain: Option<DrainPolicy>) -> Status {
+    let draining = async {
+        let Some(DrainPolicy { stopping, time }) = &drain else { return std::future::pending().await };
+        stopping.draining().await;
+        tokio::time::sleep(*time).await;
+    };
+    let reason = tokio::select! {
+        () = tenure.ended() => "the leader changed during the call",
+        () = draining => "this node is stopping",
+    };
+    let stopping = drain.map(|drain| drain.stopping).unwrap_or_default();
+    redirected(unavailable(reason), &tenure, &stopping).await
+}
+
+impl http_body::Body for ForwardedResponse {
+    type Data = bytes::Bytes;
+    type Error = Status;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<http_body::Frame<Self::Data>, Status>>> {
+        if self.returns_leases
+            && self.body.is_some()
+            && let Poll::Ready(status) = self.end.as_mut().poll(context)
+        {
+            return self.end(status);
+        }
+        let Some(body) = &mut self.body else { return Poll::Ready(None) };
+        match Pin::new(body).poll_frame(context) {
+            Poll::Ready(Some(Err(error))) => {
+                self.end(unavailable(format!("the connection to the leader failed: {}", error.message())))
+            }
+            Poll::Pending => match self.end.as_mut().poll(context) {
+                Poll::Ready(status) => self.end(status),
+                Poll::Pending => Poll::Pending,
+            },
+            frame => frame,
+        }
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.as_ref().is_none_or(|body| body.is_end_stream())
+    }
+
+    fn size_hint(&self) -> http_body::SizeHint {
+        self.body.as_ref().map(|body| body.size_hint()).unwrap_or_default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dwell_consensus::raft::leadership::Leadership;
+    use http::Request;
+    use http_body_util::BodyExt as _;
+    use tokio::sync::watch;
+
+    use super::*;
+
+    fn request(path: &str) -> Request<Body> {
+        Request::builder().uri(path).body(Body::empty()).unwrap()
+    }
+
+    #[tokio::test]
+    async fn a_forwarding_timeout_is_not_reported_as_unavailable() {
+        let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let leader = Endpoint::from_shared(format!("http://{}", silent.local_addr().unwrap())).unwrap();
+        let code = async |time: &'static str| {
+            let mut call = request("/dwell.v1.Messages/Receive");
+            call.headers_mut().insert("grpc-timeout", HeaderValue::from_static(time));
+            transport_status("leader", &leader.connect_lazy().oneshot(call).await.unwrap_err()).code()
+        };
+        assert_eq!(code("1m").await, tonic::Code::DeadlineExceeded);
+        drop(silent);
+        assert_eq!(code("1H").await, tonic::Code::Unavailable);
+    }
+
+    #[tokio::test]
+    async fn a_broken_forwarded_response_ends_with_unavailable() {
+        let broken = futures::stream::iter([Err::<http_body::Frame<bytes::Bytes>, _>(Status::internal("reset"))]);
+        let (_sender, leadership) = watch::channel(Leadership::default());
+        let body = Body::new(http_body_util::StreamBody::new(broken));
+        let body = ForwardedResponse::new(body, Tenure::current(&leadership), None);
+        let trailers = body.collect().await.unwrap().trailers().cloned().unwrap();
+        assert_eq!(trailers["grpc-status"], "14");
+    }
+
+    #[tokio::test]
+    async fn a_deposed_leaders_responses_are_forwarded_except_deliveries() {
+        for (returns_leases, expected) in [(false, "it waited"), (true, "")] {
+            let (sender, leadership) = watch::channel(Leadership::default());
+            let body = ForwardedResponse::new(Body::new("it waited".to_owned()), Tenure::current(&leadership), None);
+            let address = NodeAddress { peer: "b:1".into(), client: "b:2".into() };
+            sender.send(Leadership { term: 2, leader: Some((2, address)), ..Leadership::default() }).unwrap();
+            assert_eq!(ForwardedResponse { returns_leases, ..body }.collect().await.unwrap().to_bytes(), expected);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_forwarded_response_that_stays_silent_ends_when_another_node_leads() {
+        let (sender, leadership) = watch::channel(Leadership::default());
+        let silent = futures::stream::pending::<Result<http_body::Frame<bytes::Bytes>, Status>>();
+        let body = Body::new(http_body_util::StreamBody::new(silent));
+        let body = ForwardedResponse::new(body, Tenure::current(&leadership), None);
+        let ended = tokio::spawn(body.collect());
+        sender.send(Leadership { term: 2, ..Leadership::default() }).unwrap();
+        assert_eq!(ended.await.unwrap().unwrap().trailers().unwrap()["grpc-status"], "14");
+    }
+
+    #[tokio::test]
+    async fn a_stream_reports_the_new_leader() {
+        let (sender, leadership) = watch::channel(Leadership::default());
+        let silent = futures::stream::pending::<Result<http_body::Frame<bytes::Bytes>, Status>>();
+        let body = Body::new(http_body_util::StreamBody::new(silent));
+        let ended = tokio::spawn(ForwardedResponse::new(body, Tenure::current(&leadership), None).collect());
+        sender.send(Leadership { term: 2, ..Leadership::default() }).unwrap();
+        tokio::task::yield_now().await;
+        let address = NodeAddress { peer: "b:1".into(), client: "b:2".into() };
+        sender.send(Leadership { term: 2, leader: Some((2, address)), ..Leadership::default() }).unwrap();
+        let trailers = ended.await.unwrap().unwrap().trailers().cloned().unwrap();
+        assert_eq!(
+            (&trailers["grpc-status"], &trailers[metadata::LEADER]),
+            (&"14".parse().unwrap(), &"b:2".parse().unwrap())
+        );
+    }
+}

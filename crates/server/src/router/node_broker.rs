@@ -1,0 +1,218 @@
+//! The broker interface that a node provides to in-process protocol front ends.
+//!
+//! On the leader, requests and responses are passed as Rust values without serialization. Other nodes serialize each
+//! request once to forward it to the leader.
+
+use std::convert::Infallible;
+use std::fmt;
+use std::sync::Arc;
+use std::task::{Poll, ready};
+
+use dwell_broker::{MessageStream, Payload, ResponseFuture, Serve};
+use dwell_transport::{Remote, WriteGate};
+use futures::future::BoxFuture;
+use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
+use http_body_util::{BodyStream, StreamBody};
+use prost::Message;
+use tokio::sync::oneshot;
+use tokio::task::JoinSet;
+use tonic::body::Body;
+use tonic::metadata::MetadataMap;
+use tonic::{Request, Response, Status};
+
+use crate::broker::local::{Handler, LocalBroker};
+use crate::broker::output::{Content, Encoding, HandlerOutput};
+use crate::router::admit::{Admitted, Router, holding};
+use crate::router::call::{Call, RequestLimit};
+use crate::status::unavailable;
+
+/// A [`dwell_broker::Broker`] for a single client. It either executes calls locally or forwards them to the leader.
+#[derive(Clone)]
+pub struct NodeBroker {
+    router: Arc<Router>,
+    client: Remote,
+}
+
+impl<O: Handler> Serve<O> for NodeBroker {
+    fn serve(&self, request: Request<O>) -> ResponseFuture<'_, O> {
+        Box::pin(detached(Box::pin(self.clone().call(request))))
+    }
+}
+
+impl NodeBroker {
+    /// Creates the broker for a client with this address and certificate.
+    pub fn new(router: Arc<Router>, client: Remote) -> NodeBroker {
+        NodeBroker { router, client }
+    }
+
+    async fn call<O: Handler>(self, request: Request<O>) -> Result<Response<O::Response>, Status> {
+        let (metadata, _, request) = request.into_parts();
+        // Use a new `WriteGate` for each call. A gate can close if the server process is suspended, which fails the
+        // call. If the gate were reused, the retry would fail too.
+        let gate = WriteGate::default();
+        let mut admitted = self.router.admit(self.describe(O::PATH, metadata, gate.clone())).await?;
+        let (permit, slot) = (admitted.permit.clone(), admitted.slot.take());
+        let responses = match admitted.target.local.take() {
+            Some(broker) => permit.guard(execute(broker, admitted, request)).await?,
+            None => {
+                let leader = self.leader(admitted);
+                permit.guard(O::call(&*leader, Request::new(request))).await?.into_inner().into_messages()
+            }
+        };
+        let responses = fenced(holding(permit.guard_responses(responses), slot), gate);
+        O::Response::from_messages(responses).await.map(Response::new)
+    }
+
+    fn describe(&self, path: &'static str, metadata: MetadataMap, gate: WriteGate) -> Call {
+        let mut head = http::Request::new(());
+        *head.uri_mut() = http::Uri::from_static(path);
+        *head.headers_mut() = metadata.into_headers();
+        head.extensions_mut().insert(Remote { write_gate: gate, ..self.client.clone() });
+        Call::new(head)
+    }
+
+    /// Returns a broker that forwards this call to the leader.
+    fn leader(self, admitted: Admitted) -> Arc<dyn dwell_broker::Broker> {
+        let admitted = Arc::new(admitted);
+        dwell_broker::over_grpc(Arc::new(move |request| {
+            let (router, admitted) = (self.router.clone(), admitted.clone());
+            let (frames, open) = cancellable(MessageStream::new(BodyStream::new(request.into_body())));
+            let requests = Body::new(StreamBody::new(admitted.permit.guard_requests(frames)));
+            Box::pin(async move {
+                let response = router.forward(&admitted, requests).await;
+                Ok(response.map(|body| Body::new(StreamBody::new(holding(BodyStream::new(body), open)))))
+            })
+        }))
+    }
+}
+
+impl fmt::Debug for NodeBroker {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("NodeBroker")
+    }
+}
+
+async fn execute<O: Handler>(
+    broker: Arc<LocalBroker>,
+    admitted: Admitted,
+    request: O,
+) -> Result<MessageStream<<O::Response as Payload>::Message>, Status> {
+    let context = admitted.context(&broker, Encoding::Typed, None)?;
+    let (requests, open) = cancellable(limited(request.into_messages(), admitted.limit));
+    let responses = match broker.execute::<O>(context, admitted.permit.guard_requests(requests)).await? {
+        HandlerOutput::Plain(response) => response.into_messages(),
+        HandlerOutput::Metered(contents) => MessageStream::new(contents.map(|content| unpack(content?)).try_flatten()),
+    };
+    Ok(holding(responses, open))
+}
+
+fn limited<M: Message + 'static>(requests: MessageStream<M>, limit: RequestLimit) -> MessageStream<M> {
+    MessageStream::new(requests.map(move |request| request.and_then(|it| limit.check(it.encoded_len()).map(|()| it))))
+}
+
+fn unpack<M: Send + 'static>(content: Content<M>) -> Result<MessageStream<M>, Status> {
+    match content {
+        Content::Typed(responses, reservation) => Ok(holding(stream::iter(responses).map(Ok), reservation)),
+        Content::Protobuf(_) => {
+            Err(Status::internal("an in-process call unexpectedly returned protobuf-encoded responses"))
+        }
+    }
+}
+
+/// Runs an RPC in a separate task, which is aborted if this future is dropped. The RPC must make progress even when
+/// this future is not polled, because it may hold a fair-queuing permit that other RPCs are waiting for.
+async fn detached<T: Send + 'static>(call: BoxFuture<'static, Result<T, Status>>) -> Result<T, Status> {
+    // Return the result through a channel, so that the spawned task has the same type for all operations.
+    let (mut task, (sender, result)) = (JoinSet::new(), oneshot::channel());
+    task.spawn(async move { drop(sender.send(call.await)) }.boxed());
+    result.await.unwrap_or_else(|_| Err(unavailable("the call ended without a response")))
+}
+
+/// Wraps `requests` so that the stream fails once the returned guard is dropped. Requests that were already sent can
+/// still be read.
+fn cancellable<T: 'static>(mut requests: MessageStream<T>) -> (MessageStream<T>, oneshot::Sender<Infallible>) {
+    let (open, cancelled) = oneshot::channel();
+    let mut cancelled = cancelled.fuse();
+    let requests = stream::poll_fn(move |context| {
+        let next = requests.poll_next_unpin(context);
+        // The request stream ends both on a clean close and on a disconnect. Check for cancellation after polling to
+        // tell the two apart.
+        if !matches!(next, Poll::Ready(Some(_))) && cancelled.poll_unpin(context).is_ready() {
+            return Poll::Ready(Some(Err(Status::cancelled("the client disconnected"))));
+        }
+        next
+    });
+    (MessageStream::new(requests), open)
+}
+
+/// Checks `gate` before yielding each response, so that the node does not send stale deliveries when it resumes after a
+/// process pause. Network connections perform the same check before each write.
+fn fenced<T: Send + 'static>(mut responses: MessageStream<T>, gate: WriteGate) -> MessageStream<T> {
+    let mut next = None;
+    MessageStream::new(stream::poll_fn(move |context| {
+        if next.is_none() {
+            next = ready!(responses.poll_next_unpin(context));
+        }
+        if next.is_some() && ready!(gate.poll_allow(context)).is_err() {
+            next = Some(Err(unavailable("this node was paused")));
+        }
+        Poll::Ready(next.take())
+    }))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io;
+    use std::task::Context;
+
+    use tonic::Code;
+
+    use super::*;
+
+    fn one() -> MessageStream<u8> {
+        MessageStream::new(stream::iter([Ok(1)]))
+    }
+
+    async fn first_two(messages: MessageStream<u8>) -> Vec<Result<u8, Code>> {
+        messages.map_err(|status| status.code()).take(2).collect().await
+    }
+
+    #[tokio::test]
+    async fn an_orderly_end_differs_from_a_cancellation() {
+        let (requests, _open) = cancellable(one());
+        assert_eq!(first_two(requests).await, [Ok(1)]);
+        for requests in [one(), MessageStream::new(one().chain(stream::pending()))] {
+            let (requests, open) = cancellable(requests);
+            drop(open);
+            assert_eq!(first_two(requests).await, [Ok(1), Err(Code::Cancelled)]);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_call_makes_progress_without_being_polled_and_ends_when_it_is_dropped() {
+        let (progress, mut observed) = tokio::sync::mpsc::unbounded_channel();
+        let mut call = Box::pin(detached::<()>(Box::pin(async move {
+            tokio::task::yield_now().await;
+            progress.send(()).unwrap();
+            std::future::pending().await
+        })));
+        assert!((&mut call).now_or_never().is_none());
+        assert_eq!(observed.recv().await, Some(()));
+        drop(call);
+        assert_eq!(observed.recv().await, None);
+    }
+
+    #[tokio::test]
+    async fn a_closed_fence_withholds_responses() {
+        struct Closed;
+        impl dwell_transport::WritePolicy for Closed {
+            fn poll_allow(&mut self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+                Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()))
+            }
+        }
+        let gate = WriteGate::default();
+        assert_eq!(first_two(fenced(one(), gate.clone())).await, [Ok(1)]);
+        gate.install(|| Closed);
+        assert_eq!(first_two(fenced(one(), gate)).await, [Err(Code::Unavailable)]);
+    }
+}

@@ -1,0 +1,114 @@
+//! Aborts in-flight RPCs when the client's credentials are revoked or the namespace is deleted. RPCs are also aborted
+//! when this node's catalog lease expires, because its cached users and namespaces may then be stale.
+
+use std::sync::Arc;
+use std::task::Poll;
+
+use dwell_broker::MessageStream;
+use dwell_consensus::cluster::catalog_lease::LeaseGuard;
+use dwell_consensus::types::GroupId;
+use futures::future::OptionFuture;
+use futures::{FutureExt as _, StreamExt as _};
+use tonic::Status;
+
+use crate::auth::Login;
+use crate::broker::error::RequestError;
+use crate::namespaces::cluster_view::ClusterView;
+use crate::status::unavailable;
+
+/// A permit that allows an RPC to keep running. It can be revoked, for example when the user or namespace is deleted.
+#[derive(Clone)]
+pub struct Permit {
+    pub(super) login: Option<Arc<Login>>,
+    pub(super) catalog: Option<Arc<CatalogPermit>>,
+    /// Whether to send the response without revalidating the caller's credentials. This ensures that users who modify
+    /// their own account still receive the result.
+    pub(super) changes_users: bool,
+}
+
+impl Permit {
+    /// Wraps a request stream so that it fails when the permit is revoked.
+    pub fn guard_requests<T: 'static>(&self, requests: MessageStream<T>) -> MessageStream<T> {
+        let permit = self.clone();
+        MessageStream::new(requests.map(move |request| permit.check().and(request)))
+    }
+
+    /// Runs `call`, but aborts it with an error if the permit is revoked.
+    pub async fn guard<T>(&self, call: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
+        tokio::select! {
+            biased;
+            status = self.for_responses().revoked() => Err(status),
+            result = call => result,
+        }
+    }
+
+    /// Terminates the `responses` stream with an error as soon as the permit is revoked, even if the stream is idle.
+    pub fn guard_responses<T: 'static>(&self, responses: MessageStream<T>) -> MessageStream<T> {
+        let permit = self.for_responses();
+        let (mut open, mut revoked) = (Some(responses), permit.clone().revoked().boxed());
+        MessageStream::new(futures::stream::poll_fn(move |context| {
+            let Some(responses) = &mut open else { return Poll::Ready(None) };
+            let next = match responses.poll_next_unpin(context) {
+                Poll::Ready(next) => next.map(|response| permit.check().and(response)),
+                Poll::Pending => Some(Err(std::task::ready!(revoked.poll_unpin(context)))),
+            };
+            if !matches!(next, Some(Ok(_))) {
+                open = None;
+            }
+            Poll::Ready(next)
+        }))
+    }
+
+    fn for_responses(&self) -> Permit {
+        Permit { login: self.login.clone().filter(|_| !self.changes_users), ..self.clone() }
+    }
+
+    /// Fails if the permit is revoked. This check runs for every request and response on a stream, so it must be cheap.
+    fn check(&self) -> Result<(), Status> {
+        self.login.as_deref().map_or(Ok(()), Login::check)?;
+        self.catalog.as_deref().map_or(Ok(()), CatalogPermit::check)
+    }
+
+    async fn revoked(self) -> Status {
+        tokio::select! {
+            biased;
+            Some(status) = OptionFuture::from(self.login.as_deref().map(Login::revoked)) => status,
+            Some(status) = OptionFuture::from(self.catalog.as_deref().map(CatalogPermit::revoked)) => status,
+            else => std::future::pending().await,
+        }
+    }
+}
+
+/// A permit that is revoked when this node's catalog lease expires. It is also revoked when the call's namespace is
+/// deleted, even if the local replica is still running.
+pub(super) struct CatalogPermit {
+    pub lease: LeaseGuard,
+    pub cluster_view: ClusterView,
+    /// The ID of the namespace's Raft group, or `None` for the `default` namespace.
+    pub group_id: Option<GroupId>,
+}
+
+impl CatalogPermit {
+    fn check(&self) -> Result<(), Status> {
+        self.lease.check().map_err(RequestError::from)?;
+        if self.group_id.is_some_and(|group_id| self.cluster_view.catalog().is_deleted(group_id)) {
+            // Return UNAVAILABLE instead of NOT_FOUND, because a retry may find a new namespace with the same name.
+            return Err(unavailable("the namespace was deleted during the call"));
+        }
+        Ok(())
+    }
+
+    async fn revoked(&self) -> Status {
+        let mut catalogs = self.cluster_view.catalogs();
+        loop {
+            if let Err(status) = self.check() {
+                return status;
+            }
+            tokio::select! {
+                biased;
+                _ = self.lease.lapsed() => {}
+                Ok(()) = catalogs.changed() => {}
+            }
+        }
+    }
+}
