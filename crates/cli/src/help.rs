@@ -1,22 +1,40 @@
-//! Help that shows of a command what it takes itself.
+//! Customizes the help text by adding examples to every command and omitting global options from subcommand help.
+
+mod examples;
+#[cfg(test)]
+mod reference;
 
 use clap::{Command, CommandFactory as _};
 
-use crate::arguments::{Arguments, GLOBAL_HEADING};
+use crate::arguments::GLOBAL_HEADING;
+use crate::cli::Arguments;
 
-/// In place of the options that every command takes.
-const ELSEWHERE: &str =
-    "Options of every command (--server, --namespace, --output, --timeout, those of login and TLS): dwell --help";
+/// The hint shown in place of the global options in a subcommand's help text.
+const GLOBAL_OPTIONS_HINT: &str =
+    "Run `dwell --help` for global options (--server, --namespace, --output, --timeout, authentication and TLS).";
 
-/// The command line. The help of each command ends with its own options: those of every command stand in `dwell --help`.
+/// Builds the command tree with its complete help text. Only `dwell --help` lists the global options.
 pub fn command_line() -> Command {
     let mut line = Arguments::command();
-    // From here on each command has the options of every command.
+    // `build` propagates the global options to all subcommands.
     line.build();
-    line.mut_subcommands(shortened)
+    add_examples(line, "dwell").mut_subcommands(hide_global_options)
 }
 
-fn shortened(command: Command) -> Command {
+/// Adds an "Examples" section to the command at `path`, such as `dwell queue`, and to all its subcommands.
+fn add_examples(command: Command, path: &str) -> Command {
+    if command.get_name() == "help" {
+        return command;
+    }
+    let examples: Vec<String> =
+        examples::select(&command, path).iter().map(|(purpose, line)| format!("  # {purpose}\n  {line}")).collect();
+    append_section(command, &format!("Examples:\n{}", examples.join("\n\n"))).mut_subcommands(|subcommand| {
+        let path = format!("{path} {}", subcommand.get_name());
+        add_examples(subcommand, &path)
+    })
+}
+
+fn hide_global_options(command: Command) -> Command {
     if command.get_name() == "help" {
         return command;
     }
@@ -24,10 +42,26 @@ fn shortened(command: Command) -> Command {
         let is_common = argument.get_help_heading() == Some(GLOBAL_HEADING);
         if is_common { argument.hide(true) } else { argument }
     });
-    let with_own = |own: Option<String>| own.map_or(ELSEWHERE.to_owned(), |own| format!("{own}\n\n{ELSEWHERE}"));
+    append_section(command, GLOBAL_OPTIONS_HINT).mut_subcommands(hide_global_options)
+}
+
+/// Appends a section to both the short and the long help.
+fn append_section(command: Command, section: &str) -> Command {
+    let with_own = |own: Option<String>| own.map_or(section.to_owned(), |own| format!("{own}\n\n{section}"));
     let short = with_own(command.get_after_help().map(ToString::to_string));
     let long = with_own(command.get_after_long_help().or(command.get_after_help()).map(ToString::to_string));
-    command.after_help(short).after_long_help(long).mut_subcommands(shortened)
+    command.after_help(short).after_long_help(long)
+}
+
+/// Recursively lists `command` and its visible subcommands in the order that the help shows them. Each command is
+/// paired with its full path.
+#[cfg(test)]
+fn visible_commands(command: &Command, path: &str) -> Vec<(String, Command)> {
+    let mut commands = vec![(path.to_owned(), command.clone())];
+    for child in command.get_subcommands().filter(|child| !child.is_hide_set() && child.get_name() != "help") {
+        commands.extend(visible_commands(child, &format!("{path} {}", child.get_name())));
+    }
+    commands
 }
 
 #[cfg(test)]
@@ -35,7 +69,7 @@ mod tests {
     use clap::FromArgMatches as _;
 
     use super::*;
-    use crate::arguments::Output;
+    use crate::output::OutputFormat;
 
     fn help(line: &str) -> String {
         let words = std::iter::once("dwell").chain(line.split_whitespace());
@@ -43,21 +77,55 @@ mod tests {
     }
 
     #[test]
-    fn the_help_of_a_command_ends_with_its_own_options_and_says_where_the_common_ones_are() {
+    fn renamed_commands_and_flags_accept_their_old_names() {
+        for line in [
+            "dwell zones load tzdata.zi --edition 2026a",
+            "dwell user add ada --proofs token",
+            "dwell user set-proofs ada token",
+            "dwell pod run --pod-name dwell-0 --host dwell-{ordinal} --founders 3",
+            "dwell bench --patience 1s",
+        ] {
+            command_line().try_get_matches_from(line.split(' ')).unwrap_or_else(|error| panic!("{line}: {error}"));
+        }
+    }
+
+    #[test]
+    fn subcommand_help_points_to_the_global_options() {
         for line in ["queue declare --help", "publish --help", "publish -h", "schedule preview --help"] {
             let text = help(line);
             assert!(!text.contains("--tls-ca"), "{line}: {text}");
-            assert!(text.trim_end().ends_with(ELSEWHERE), "{line}: {text}");
+            assert!(text.trim_end().ends_with(GLOBAL_OPTIONS_HINT), "{line}: {text}");
         }
-        assert!(help("schedule declare --help").contains("MON-FRI"), "its own last words stay");
+        assert!(help("schedule declare --help").contains("MON-FRI"), "the cron syntax should still be shown");
         for common in ["--server", "--output", "--timeout", "--user", "--tls-ca"] {
             assert!(help("--help").contains(common), "{common}");
         }
     }
 
     #[test]
-    fn the_common_options_are_taken_where_they_are_not_shown() {
+    fn every_command_shows_examples() {
+        for (path, mut command) in visible_commands(&command_line(), "dwell") {
+            for text in [command.render_help().to_string(), command.render_long_help().to_string()] {
+                assert!(text.contains("Examples:\n  # "), "add an example for `{path}` to help/examples.rs");
+            }
+        }
+    }
+
+    #[test]
+    fn every_example_parses() {
+        let command = command_line();
+        for (_, line) in examples::EXAMPLES {
+            // Ignore pipes and redirections, because the shell does not pass them to `dwell`.
+            let words =
+                shlex::split(line).unwrap().into_iter().take_while(|word| !matches!(word.as_str(), "|" | "<" | ">"));
+            let matches = command.clone().try_get_matches_from(words).unwrap_or_else(|error| panic!("{line}: {error}"));
+            Arguments::from_arg_matches(&matches).unwrap_or_else(|error| panic!("{line}: {error}"));
+        }
+    }
+
+    #[test]
+    fn hidden_global_options_are_accepted() {
         let matches = command_line().try_get_matches_from(["dwell", "queue", "list", "--output", "json"]).unwrap();
-        assert_eq!(Arguments::from_arg_matches(&matches).unwrap().global.output, Output::Json);
+        assert_eq!(Arguments::from_arg_matches(&matches).unwrap().global.output, OutputFormat::Json);
     }
 }

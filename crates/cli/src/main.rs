@@ -1,42 +1,48 @@
-//! The `dwell` binary: server, local cluster, client commands, benchmark.
+//! The `dwell` binary: server, local cluster, client commands and benchmark.
+//!
+//! The modules, lowest layer first:
+//!
+//! - `time`, `output`, `process`: formatting, printing and process setup.
+//! - `arguments`: options that several commands share.
+//! - `errors`, `replica_moves`, `pod`: error reports, waiting for drains, and Kubernetes bootstrap.
+//! - `commands`: the subcommands, each with its own options.
+//! - `cli`, `help`, `shell_completion`: the complete command line.
 
-mod arguments;
-mod bench;
-mod commands;
-#[cfg(test)]
-mod deployed;
-mod emptying;
-mod failure;
-mod help;
-mod hint;
-mod logging;
-mod malloc;
-mod move_timeout;
+mod time;
 mod output;
-mod password;
+mod process;
+mod arguments;
+mod errors;
+mod replica_moves;
 mod pod;
-mod render;
-mod signals;
-mod similar;
-mod times;
+mod commands;
+mod cli;
+mod help;
+mod shell_completion;
 
 use std::process::ExitCode;
 
 use clap::FromArgMatches as _;
-use dwell_allocator as _;
 use rustix::fs::Mode;
 use rustix::process::umask;
 
-use crate::arguments::Arguments;
+use crate::cli::Arguments;
+use crate::errors::report;
+
+// Disabled in tests, because dwell-test-support installs its own allocator.
+#[cfg(not(test))]
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    // Whatever is written holds messages, hashes of passwords, or keys: it is for this user alone.
+    // Make new files accessible only to their owner, because they contain messages, password hashes or keys.
     umask(Mode::RWXG | Mode::RWXO);
-    // With huge pages each corner of the heap that is touched takes 2 MiB: a node would have half as much again, and be no quicker.
-    // Where the system does not allow it, that is all that comes of it.
+    // Disable transparent huge pages, which allocate a full 2 MiB whenever a new heap region is touched. They increase
+    // a node's memory use by about 50% without making it faster. A failure here only costs memory, so errors are
+    // ignored.
     #[cfg(target_os = "linux")]
     let _ = rustix::thread::disable_transparent_huge_pages(true);
-    commands::completion::answer();
+    shell_completion::complete_if_requested();
     run()
 }
 
@@ -45,15 +51,18 @@ async fn run() -> ExitCode {
     let matches = help::command_line().try_get_matches();
     let arguments = match matches.and_then(|matches| Arguments::from_arg_matches(&matches)) {
         Ok(arguments) => arguments,
-        Err(error) => return ExitCode::from(failure::tell_usage(&error)),
+        Err(error) => return ExitCode::from(report::print_usage_error(&error)),
     };
     let global = arguments.global.clone();
-    match commands::run(arguments).await {
+    match cli::run(arguments).await {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) if output::is_closed(&error) => ExitCode::SUCCESS,
         Err(error) => {
-            failure::tell(&global, &error).await;
+            report::print_error(&global, &error).await;
             ExitCode::FAILURE
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -1,11 +1,39 @@
-//! Printing, in a way that a closed pipe ends quietly.
+//! Table and JSON output. Printing to a closed pipe returns an error instead of panicking.
+
+pub mod render;
 
 use std::io::{ErrorKind, Write};
 
+use clap::ValueEnum;
 use comfy_table::{Table, presets};
 use serde_json::{Value, json};
 
-use crate::arguments::Output;
+/// The value of `--output`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum OutputFormat {
+    /// Human-readable text and tables
+    Table,
+    /// One JSON value per line
+    Json,
+}
+
+/// Copies the listed struct fields into a JSON object, using the field names as keys.
+macro_rules! add_fields {
+    ($object:expr, $source:expr => $($field:ident),+) => {
+        $($object[stringify!($field)] = serde_json::json!($source.$field);)+
+    };
+}
+
+/// Builds a JSON object from the listed struct fields. Extra entries in `json!` syntax may follow a `;`.
+macro_rules! json_fields {
+    ($source:expr => $($field:ident),+ $(; $($entries:tt)+)?) => {{
+        let mut object = serde_json::json!({ $($($entries)+)? });
+        $crate::output::add_fields!(object, $source => $($field),+);
+        object
+    }};
+}
+
+pub(crate) use {add_fields, json_fields};
 
 /// Prints a line.
 pub fn line(text: impl std::fmt::Display) -> anyhow::Result<()> {
@@ -15,54 +43,93 @@ pub fn line(text: impl std::fmt::Display) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Prints a sentence for people, or a JSON value.
-pub fn say(format: Output, text: impl std::fmt::Display, value: Value) -> anyhow::Result<()> {
+/// Prints `text` or `value`, depending on the format.
+pub fn print(format: OutputFormat, text: impl std::fmt::Display, value: Value) -> anyhow::Result<()> {
     match format {
-        Output::Table => line(text),
-        Output::Json => line(value),
+        OutputFormat::Table => line(text),
+        OutputFormat::Json => line(value),
     }
 }
 
-/// Prints that something is declared as it should be, and what is lost all the same as things are.
-pub fn say_declared(format: Output, text: &str, mut value: Value, warnings: &[String]) -> anyhow::Result<()> {
+/// Prints the result of a `declare` command, including any warnings from the server.
+pub fn print_declared(format: OutputFormat, text: &str, mut value: Value, warnings: &[String]) -> anyhow::Result<()> {
     value["warnings"] = json!(warnings);
     let warnings: String = warnings.iter().map(|warning| format!("\nwarning: {warning}")).collect();
-    say(format, format!("{text}{warnings}"), value)
+    print(format, format!("{text}{warnings}"), value)
 }
 
-/// Says something besides on standard error: a sentence for people, or a JSON value.
-pub fn note(format: Output, text: &str) {
+/// Prints a notice to standard error.
+pub fn notice(format: OutputFormat, text: &str) {
     match format {
-        Output::Table => eprintln!("{text}"),
-        Output::Json => eprintln!("{}", json!({ "note": text })),
+        OutputFormat::Table => eprintln!("{text}"),
+        OutputFormat::Json => eprintln!("{}", json!({ "note": text })),
     }
 }
 
-/// Prints names and values below each other.
+/// Prints name-value pairs in two aligned columns.
 pub fn rows(rows: &[(impl AsRef<str>, String)]) -> anyhow::Result<()> {
     let width = rows.iter().map(|(name, _)| name.as_ref().len()).max().unwrap_or(0);
     rows.iter().try_for_each(|(name, value)| line(format!("{:<width$}  {value}", name.as_ref())))
 }
 
-/// True if nobody reads what is printed any more, as after `dwell consume q | head`.
+/// Prints one object, as labeled rows or as JSON.
+pub fn record(format: OutputFormat, fields: &[(impl AsRef<str>, String)], value: Value) -> anyhow::Result<()> {
+    match format {
+        OutputFormat::Table => rows(fields),
+        OutputFormat::Json => line(value),
+    }
+}
+
+/// A type that `list` commands can print as a table row with `N` columns.
+pub trait Listed<const N: usize> {
+    const COLUMNS: [&str; N];
+    /// The message to print instead of the table when there are no items.
+    const EMPTY: &str;
+
+    fn row(&self) -> [String; N];
+    fn to_json(&self) -> Value;
+}
+
+/// Prints a table, or one JSON value per item.
+pub fn list<const N: usize, T: Listed<N>>(format: OutputFormat, items: &[T]) -> anyhow::Result<()> {
+    match format {
+        OutputFormat::Json => items.iter().try_for_each(|item| line(item.to_json())),
+        OutputFormat::Table if items.is_empty() => line(T::EMPTY),
+        OutputFormat::Table => print_table(table(&T::COLUMNS).add_rows(items.iter().map(T::row))),
+    }
+}
+
+/// Formats a count followed by a noun, such as "1 message" or "2 messages". Irregular plurals are not supported.
+pub fn plural(count: impl std::fmt::Display, noun: &str) -> String {
+    let count = count.to_string();
+    let suffix = if count == "1" { "" } else { "s" };
+    format!("{count} {noun}{suffix}")
+}
+
+/// Formats bytes as hexadecimal digits.
+pub fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+/// Returns `true` if the error is a broken pipe, as in `dwell consume q | head`.
 pub fn is_closed(error: &anyhow::Error) -> bool {
     error.downcast_ref::<std::io::Error>().is_some_and(|error| error.kind() == ErrorKind::BrokenPipe)
 }
 
-/// A table with these column titles.
+/// Creates a borderless table with uppercase column headings.
 pub fn table(titles: &[&str]) -> Table {
     let mut table = Table::new();
     table.load_preset(presets::NOTHING).set_header(titles.iter().map(|title| title.to_uppercase()));
     table
 }
 
-/// Prints a table, without the blanks at the ends of its lines.
+/// Prints a table without trailing whitespace.
 pub fn print_table(table: &Table) -> anyhow::Result<()> {
     let text: Vec<_> = table.lines().map(|row| row.trim_end().to_owned()).collect();
     line(text.join("\n"))
 }
 
-/// Some bytes for people, in a unit of which there is at least one.
+/// Formats a size in the largest binary unit that fits, such as `1.5 KiB`.
 pub fn bytes_text(bytes: u64) -> String {
     let units = [("TiB", 1_u64 << 40), ("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)];
     match units.iter().find(|(_, unit)| bytes >= *unit) {
@@ -71,19 +138,19 @@ pub fn bytes_text(bytes: u64) -> String {
     }
 }
 
-/// A body for people: its text, or what it is instead.
+/// Formats a message body as one line of escaped text. Shows only the size if the body is not valid UTF-8.
 pub fn body_text(body: &[u8]) -> String {
     match std::str::from_utf8(body) {
         Ok(text) => text.escape_debug().to_string().replace("\\\"", "\"").replace("\\'", "'"),
-        Err(_) => format!("<{} bytes>", body.len()),
+        Err(_) => format!("<{}>", plural(body.len(), "byte")),
     }
 }
 
-/// A body as JSON: its text, or its bytes in hexadecimal.
+/// Converts a body to JSON, as text if it is valid UTF-8 and as hexadecimal otherwise.
 pub fn body_json(body: &[u8]) -> Value {
     match std::str::from_utf8(body) {
         Ok(text) => json!({ "text": text }),
-        Err(_) => json!({ "hex": body.iter().map(|byte| format!("{byte:02x}")).collect::<String>() }),
+        Err(_) => json!({ "hex": hex(body) }),
     }
 }
 
@@ -98,19 +165,24 @@ mod tests {
     }
 
     #[test]
+    fn only_a_count_of_one_is_singular() {
+        assert_eq!([0, 1, 21].map(|count| plural(count, "message")), ["0 messages", "1 message", "21 messages"]);
+    }
+
+    #[test]
     fn a_body_takes_one_line() {
         assert_eq!(body_text(b"say \"hi\"\nthere"), "say \"hi\"\\nthere");
         assert_eq!(body_text(&[0xff, 0xfe]), "<2 bytes>");
     }
 
     #[test]
-    fn a_body_that_is_no_text_is_hexadecimal() {
+    fn binary_bodies_are_hex_encoded() {
         assert_eq!(body_json(&[0xff, 0x01]), json!({ "hex": "ff01" }));
         assert_eq!(body_json(b"text"), json!({ "text": "text" }));
     }
 
     #[test]
-    fn a_table_is_aligned_and_has_no_trailing_blanks() {
+    fn table_headings_are_uppercase() {
         let mut table = table(&["name", "ready"]);
         table.add_row(["a-long-name", "1"]);
         assert!(table.to_string().lines().next().unwrap().contains("NAME"));

@@ -1,18 +1,18 @@
-//! A node in a pod of a Kubernetes StatefulSet: it finds its place in the cluster by itself.
+//! Cluster bootstrap and membership for a node in a Kubernetes StatefulSet.
 //!
-//! What is steady about such a pod is its name, and with it its addresses; its data may be lost, and then so is its vote.
-//! Therefore a node's id lives with its data ([`dwell_storage::enrolment`]): who comes with data goes on under the id
-//! that it had, also after it was removed meanwhile, and who comes without gets a new one, and the member that had its
-//! addresses is removed.
+//! A pod's name and addresses are stable, but it can lose its data, including its Raft vote. The node ID is therefore
+//! stored with the data ([`dwell_storage::data_directory::enrolment`]). A pod that starts with data keeps its ID, even
+//! if it was removed from the cluster in the meantime. A pod that starts without data gets a new ID, and the member
+//! that previously had its addresses is removed.
 //!
-//! A cluster is formed once, by pods that all come without data and that say so to each other ([`decision`]).
+//! A cluster is bootstrapped once, by pods that confirm to each other that they have no data ([`bootstrap`]).
 
-mod decision;
-mod enrol;
-mod members;
-mod place;
-mod waiting;
+mod topology;
+mod bootstrap;
+mod status_server;
+mod node_id;
+mod membership;
 
-pub use enrol::enrol;
-pub use members::{Removed, belong, hand_over, remove_from};
-pub use place::{HostTemplate, Place, Ports};
+pub use membership::{Removed, ensure_member, prune, transfer_leadership};
+pub use node_id::enrol;
+pub use topology::{HostTemplate, Ports, Topology};

@@ -1,82 +1,117 @@
-//! The client: calls on queues and messages, and the way to publishers and consumers.
+//! The `Client` type and its queue and message operations. Other operations are implemented in submodules.
+
+pub(crate) mod backup;
+pub(crate) mod cluster;
+pub(crate) mod exchanges;
+pub(crate) mod inventory;
+pub(crate) mod exclusive_owner;
+pub(crate) mod namespaces;
+pub(crate) mod policies;
+pub(crate) mod producers;
+pub(crate) mod schedules;
+pub(crate) mod scrub;
+pub(crate) mod time;
+pub(crate) mod transaction;
+pub(crate) mod users;
+pub(crate) mod time_zones;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use dwell_proto::metadata;
-use dwell_proto::v1;
-use dwell_proto::v1::messages_client::MessagesClient;
-use dwell_proto::v1::queues_client::QueuesClient;
+use dwell_broker::{Broker, Operation};
+use dwell_proto::{metadata, v1};
 use parking_lot::Mutex;
 use tonic::metadata::MetadataValue;
 
-use crate::call::{Core, Policy};
-use crate::connections::{Channel, Connections, MESSAGE_BYTES_MAX};
-use crate::consumer::Consumer;
-use crate::declared::Declared;
-use crate::delivery::Delivery;
-use crate::directory::Directory;
-use crate::error::Error;
-use crate::keeper::QueueKeeper;
-use crate::message::{PublishMessage, milliseconds};
-use crate::options::{ClientOptions, Consistency, ConsumeOptions, PublisherOptions};
-use crate::producers::Producers;
-use crate::published::Published;
+use crate::client::exclusive_owner::QueueOwnership;
+use crate::client::producers::Producers;
+use crate::config::options::{ClientOptions, Consistency, ConsumeOptions, PublisherOptions};
+use crate::connection::directory::Directory;
+use crate::connection::pool::Connections;
+use crate::connection::retry::{Core, Policy};
+use crate::connection::scope::Scope;
+use crate::consumer::delivery::Delivery;
+use crate::consumer::settlement::UnarySettler;
+use crate::consumer::{Consumer, SharedStreams};
 use crate::publisher::Publisher;
-use crate::scope::Scope;
-use crate::settings::QueueSettings;
-use crate::settle::UnarySettler;
+use crate::types::declared::Declared;
+use crate::types::error::Error;
+use crate::types::message::{PublishMessage, milliseconds};
+use crate::types::published::Published;
+use crate::types::settings::QueueSettings;
 
-/// How much of a list is asked for at a time.
+/// The page size for list requests.
 pub(crate) const PAGE: u32 = 1000;
 
-/// A client of one namespace of a cluster. Cloning it is cheap: clones share connections and what is known of the cluster.
+/// A client for one namespace of a Dwell cluster.
+///
+/// Cloning is cheap: clones share their connections and the discovered node addresses.
 #[derive(Debug, Clone)]
 pub struct Client {
-    pub(crate) core: Arc<Core>,
-    pub(crate) producers: Arc<Producers>,
-    /// Made on the first [`Client::publish`].
+    core: Arc<Core>,
+    streams: Arc<SharedStreams>,
+    producers: Arc<Producers>,
+    /// The shared publisher, created by the first call to [`Client::publish`].
     publisher: Arc<Mutex<Option<Publisher>>>,
     consistency: Consistency,
 }
 
 impl Client {
-    /// A client of the cluster whose nodes, or some of them, have these addresses (`host:port`). Nothing is
-    /// connected yet. Errors: [`Error::Address`].
+    /// Creates a client from the addresses (`host:port`) of one or more nodes of a cluster.
+    ///
+    /// Connections are opened lazily, on first use.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::Address`] if `addresses` is empty or contains an invalid address.
     pub fn connect(addresses: impl IntoIterator<Item = impl Into<String>>) -> Result<Client, Error> {
         Client::connect_with(addresses, ClientOptions::default())
     }
 
-    /// The same with options.
+    /// Like `connect`, but uses the given options.
     pub fn connect_with(
         addresses: impl IntoIterator<Item = impl Into<String>>,
         options: ClientOptions,
     ) -> Result<Client, Error> {
         let addresses: Vec<String> = addresses.into_iter().map(Into::into).collect();
         if addresses.is_empty() {
-            return Err(Error::Address { address: String::new(), reason: "at least one is needed".into() });
+            return Err(Error::Address { address: String::new(), reason: "at least one address is required".into() });
         }
-        let connections = Connections::new(&options)?;
+        let connections = Connections::new(&options, None)?;
         for address in &addresses {
             connections.endpoint(address)?;
             if address.starts_with("https://") && !options.transport.is_secure() {
                 return Err(Error::Tls(format!(
-                    "{address} asks for it, and the options do not: see `ClientOptions::tls`"
+                    "{address} uses https, but TLS is not enabled; enable it with `ClientOptions::tls`"
                 )));
             }
         }
         Ok(Client::new(addresses, options, connections))
     }
 
-    fn new(addresses: Vec<String>, options: ClientOptions, connections: Connections) -> Client {
-        let (scope, directory) = (Scope::new(&options.namespace), Directory::new(addresses, options.follow_leader));
-        let core = Arc::new(Core { options, scope, directory, connections, consumer_streams: Default::default() });
-        Client { core, producers: Arc::default(), publisher: Arc::default(), consistency: Consistency::default() }
+    /// Creates a client that sends all calls to `broker`, which is responsible for reaching the leader.
+    pub fn with_broker(broker: Arc<dyn Broker>, options: ClientOptions) -> Result<Client, Error> {
+        let connections = Connections::new(&options, Some(broker))?;
+        Ok(Client::new(vec!["this node".to_owned()], options.follow_leader(false), connections))
     }
 
-    /// A client of another namespace, with the same addresses, login and options. That one has another leader, so it has connections
-    /// of its own: keep it, and do not make one for each call. Whether the namespace exists shows with the first call.
-    pub fn within(&self, namespace: impl Into<String>) -> Client {
+    fn new(addresses: Vec<String>, options: ClientOptions, connections: Connections) -> Client {
+        let (scope, directory) = (Scope::new(&options.namespace), Directory::new(addresses, options.follow_leader));
+        let core = Arc::new(Core { options, scope, directory, connections });
+        Client {
+            core,
+            streams: Arc::default(),
+            producers: Arc::default(),
+            publisher: Arc::default(),
+            consistency: Consistency::default(),
+        }
+    }
+
+    /// Returns a client for another namespace, with the same addresses, credentials and options.
+    ///
+    /// Each namespace has its own leader, so the new client opens its own connections. Reuse it instead of creating one
+    /// per call. If the namespace does not exist, the first call fails.
+    pub fn with_namespace(&self, namespace: impl Into<String>) -> Client {
         let options = self.core.options.clone().namespace(namespace);
         let scope = Scope::new(&options.namespace);
         if scope.name() == self.namespace() {
@@ -86,32 +121,40 @@ impl Client {
         Client { consistency: self.consistency, ..client }
     }
 
-    /// The namespace that its calls are for.
+    /// Returns the namespace that this client operates on.
     pub fn namespace(&self) -> &str {
         self.core.scope.name()
     }
 
-    /// The same client with another consistency of its reads: of what lists, describes, counts, gets, browses or
-    /// forecasts.
+    /// Returns a clone of this client that reads with the given consistency.
+    ///
+    /// This affects the list, describe, count, get, browse and forecast methods.
     pub fn with_consistency(&self, consistency: Consistency) -> Client {
         Client { consistency, ..self.clone() }
     }
 
-    /// Makes a queue, or finds it with these settings. Errors: [`Error::AlreadyExists`] if it exists with others.
+    /// Creates a queue, or does nothing if it already exists with the same settings.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::AlreadyExists`] if the queue exists with different settings.
     pub async fn declare_queue(&self, queue: impl Into<String>, settings: QueueSettings) -> Result<Declared, Error> {
         let declared_with = settings.declared_with.clone();
         let (queue, settings) = (queue.into(), Some(settings.into_proto().0));
         let message = v1::DeclareQueueRequest { namespace: self.core.scope.field(), queue, settings, declared_with };
-        let outcome = self.core.call(Policy::DECLARE, |channel| {
-            let request = message.clone();
-            async move { queues(channel).declare_queue(request).await }
-        });
-        let v1::DeclareQueueResponse { created, warnings } = outcome.await.result?;
+        let v1::DeclareQueueResponse { created, warnings } = self.core.call(Policy::DECLARE, message).await.result?;
         Ok(Declared { created, warnings })
     }
 
-    /// Changes those settings of a queue that are set here. Answers as [`Declared::warnings`]. Errors: [`Error::NotFound`];
-    /// [`Error::FailedPrecondition`] for `priority_max` and `single_active_consumer`, which stay as they were declared.
+    /// Updates a queue's settings. Any value that is not specified in `settings` is left unchanged.
+    ///
+    /// Returns the server's warnings, as described in [`Declared::warnings`].
+    ///
+    /// # Errors
+    ///
+    /// - [`Error::NotFound`] if the queue does not exist.
+    /// - [`Error::FailedPrecondition`] on an attempt to change `priority_max` or `single_active_consumer`, which are
+    ///   fixed at declaration.
     pub async fn update_queue(&self, queue: impl Into<String>, settings: QueueSettings) -> Result<Vec<String>, Error> {
         let (settings, fields) = settings.into_proto();
         let message = v1::UpdateQueueRequest {
@@ -120,25 +163,27 @@ impl Client {
             settings: Some(settings),
             fields,
         };
-        let outcome = self.core.call(Policy::WRITE, |channel| {
-            let request = message.clone();
-            async move { queues(channel).update_queue(request).await }
-        });
-        Ok(outcome.await.result?.warnings)
+        Ok(self.core.call(Policy::WRITE, message).await.result?.warnings)
     }
 
-    /// Deletes a queue with its messages, and says how many there were. Errors: [`Error::NotFound`];
-    /// [`Error::FailedPrecondition`] if it is to be empty, or unused, and is not; [`Error::Unknown`] if an
-    /// answer was lost and the queue is gone now.
+    /// Deletes a queue and its messages, and returns the number of messages deleted.
+    ///
+    /// # Errors
+    ///
+    /// - [`Error::NotFound`] if the queue does not exist.
+    /// - [`Error::FailedPrecondition`] if `if_empty` or `if_unused` is set and the condition does not hold.
+    /// - [`Error::Unknown`] if a response was lost and the queue no longer existed when the call was retried.
     pub async fn delete_queue(&self, queue: impl Into<String>, if_empty: bool, if_unused: bool) -> Result<u64, Error> {
         let queue = queue.into();
         self.delete_queue_if(v1::DeleteQueueRequest { queue, if_empty, if_unused, ..Default::default() }).await
     }
 
-    /// The same, unless a message waits there: is ready or scheduled. Those that somebody has leased go with it.
-    pub async fn delete_queue_if_none_waits(&self, queue: impl Into<String>, if_unused: bool) -> Result<u64, Error> {
+    /// Like `delete_queue`, but deletes the queue only if it has no ready or scheduled messages.
+    ///
+    /// Leased messages are deleted with the queue.
+    pub async fn delete_queue_if_no_backlog(&self, queue: impl Into<String>, if_unused: bool) -> Result<u64, Error> {
         let queue = queue.into();
-        // Servers that do not know the last condition keep to the first one.
+        // Older servers do not support `ignore_leased`. They apply only `if_empty`, which is the stricter check.
         let request =
             v1::DeleteQueueRequest { queue, if_unused, if_empty: true, ignore_leased: true, ..Default::default() };
         self.delete_queue_if(request).await
@@ -146,14 +191,10 @@ impl Client {
 
     async fn delete_queue_if(&self, message: v1::DeleteQueueRequest) -> Result<u64, Error> {
         let message = v1::DeleteQueueRequest { namespace: self.core.scope.field(), ..message };
-        let outcome = self.core.call(Policy::WRITE, |channel| {
-            let request = message.clone();
-            async move { queues(channel).delete_queue(request).await }
-        });
-        Ok(outcome.await.deleted()?.messages)
+        Ok(self.core.call(Policy::WRITE, message).await.deleted()?.messages)
     }
 
-    /// All queues whose names begin with `prefix`, by name.
+    /// Returns all queues whose names start with `prefix`, sorted by name.
     pub async fn list_queues(&self, prefix: impl Into<String>) -> Result<Vec<v1::Queue>, Error> {
         let mut message = v1::ListQueuesRequest {
             namespace: self.core.scope.field(),
@@ -163,11 +204,7 @@ impl Client {
         };
         let mut found = Vec::new();
         loop {
-            let outcome = self.core.call(Policy::READ, |channel| {
-                let request = self.read_request(message.clone());
-                async move { queues(channel).list_queues(request).await }
-            });
-            let page = outcome.await.result?;
+            let page = self.read(message.clone()).await?;
             found.extend(page.queues);
             if page.next_page_token.is_empty() {
                 return Ok(found);
@@ -176,53 +213,88 @@ impl Client {
         }
     }
 
-    /// One queue with its settings and counts. Errors: [`Error::NotFound`].
+    /// Returns a queue's settings and message counts.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::NotFound`] if the queue does not exist.
     pub async fn describe_queue(&self, queue: impl Into<String>) -> Result<v1::Queue, Error> {
-        let message = v1::DescribeQueueRequest { namespace: self.core.scope.field(), queue: queue.into() };
-        let outcome = self.core.call(Policy::READ, |channel| {
-            let request = self.read_request(message.clone());
-            async move { queues(channel).describe_queue(request).await }
-        });
-        Ok(outcome.await.result?.queue.unwrap_or_default())
+        let message =
+            v1::DescribeQueueRequest { namespace: self.core.scope.field(), queue: queue.into(), renew: false };
+        Ok(self.read(message).await?.queue.unwrap_or_default())
     }
 
-    /// How many messages a queue holds, by state. Errors: [`Error::NotFound`].
+    /// Restarts a queue's idle TTL, if it has one, and returns the queue. Any permission in the namespace suffices.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::NotFound`] if the queue does not exist.
+    pub async fn renew_queue(&self, queue: impl Into<String>) -> Result<v1::Queue, Error> {
+        let message = v1::DescribeQueueRequest { namespace: self.core.scope.field(), queue: queue.into(), renew: true };
+        Ok(self.core.call(Policy::WRITE, message).await.result?.queue.unwrap_or_default())
+    }
+
+    /// Returns a queue, or `None` if it does not exist. Unlike [`Self::describe_queue`], this needs no read permission.
+    pub async fn find_queue(&self, queue: &str) -> Result<Option<v1::Queue>, Error> {
+        let message = v1::ListQueuesRequest {
+            namespace: self.core.scope.field(),
+            prefix: queue.to_owned(),
+            page_size: 1,
+            ..Default::default()
+        };
+        // An exact match sorts before every other name with this prefix.
+        Ok(self.read(message).await?.queues.into_iter().next().filter(|first| first.name == queue))
+    }
+
+    /// Returns the number of messages in a queue, by state.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::NotFound`] if the queue does not exist.
     pub async fn queue_counts(&self, queue: impl Into<String>) -> Result<v1::QueueCounts, Error> {
         let message = v1::GetQueueCountsRequest { namespace: self.core.scope.field(), queue: queue.into() };
-        let outcome = self.core.call(Policy::READ, |channel| {
-            let request = self.read_request(message.clone());
-            async move { messages(channel).get_queue_counts(request).await }
-        });
-        Ok(outcome.await.result?.counts.unwrap_or_default())
+        Ok(self.read(message).await?.counts.unwrap_or_default())
     }
 
-    /// What the server knows of a producer, above all the number that its next request must have: for a
-    /// [`PublisherOptions::producer_id`] that was used before.
+    /// Returns the server's state for a producer, including the next expected sequence number.
+    ///
+    /// This is useful when reusing a [`PublisherOptions::producer_id`].
     pub async fn producer(&self, producer_id: impl Into<String>) -> Result<v1::GetProducerResponse, Error> {
         let message = v1::GetProducerRequest { namespace: self.core.scope.field(), producer_id: producer_id.into() };
-        let outcome = self.core.call(Policy::READ, |channel| {
-            let request = self.read_request(message.clone());
-            async move { messages(channel).get_producer(request).await }
-        });
-        outcome.await.result
+        self.read(message).await
     }
 
-    /// A publisher with its own stream. Must be called within a tokio runtime.
+    /// Creates a publisher with its own stream.
+    ///
+    /// # Panics
+    ///
+    /// Panics if called outside a Tokio runtime.
     pub fn publisher(&self, options: PublisherOptions) -> Publisher {
         Publisher::start(self.core.clone(), options)
     }
 
-    /// Publishes messages in one request, and waits for the confirm: one result for each, in order. 1 to 1000. All
-    /// callers share one [`Publisher`]. Errors: as those of [`Publisher::publish`] and its confirm;
-    /// [`Error::NotAllStored`], which tells of each message, if some are stored and some are not.
+    /// Publishes 1 to 1000 messages in one request and waits for the confirm.
+    ///
+    /// Returns one result per message, in order. All callers share one [`Publisher`].
+    ///
+    /// # Errors
+    ///
+    /// Returns any error from [`Publisher::publish`] or its confirm. If only some messages were stored, returns
+    /// [`Error::NotAllStored`] with the outcome of each.
     pub async fn publish(&self, messages: Vec<PublishMessage>) -> Result<Vec<Published>, Error> {
         let publisher = self.shared_publisher();
         publisher.publish(messages).await?.await
     }
 
-    /// Publishes one message and waits until it is stored. Messages of concurrent callers for the same queue or
-    /// exchange travel together. Errors: as [`Publisher::publish`]; [`Error::Unroutable`] and [`Error::Rejected`] if it
-    /// is not stored because no queue wanted it, or one is full.
+    /// Publishes one message and waits until it is stored.
+    ///
+    /// Concurrent calls for the same queue or exchange are batched.
+    ///
+    /// # Errors
+    ///
+    /// - [`Error::Unroutable`] if the message was not routed to any queue.
+    /// - [`Error::Rejected`] if a destination queue is full.
+    /// - Any error from [`Publisher::publish`].
     pub async fn publish_one(&self, message: PublishMessage) -> Result<Published, Error> {
         let publisher = self.shared_publisher();
         publisher.publish_one(message).await
@@ -231,26 +303,42 @@ impl Client {
     fn shared_publisher(&self) -> Publisher {
         let mut publisher = self.publisher.lock();
         match &*publisher {
-            // Its task dies with the runtime that it was started on.
+            // Replace a closed publisher. A publisher closes when the Tokio runtime that runs its task shuts down.
             Some(publisher) if !publisher.is_closed() => publisher.clone(),
             _ => publisher.insert(self.publisher(PublisherOptions::default())).clone(),
         }
     }
 
-    /// Opens a consumer, or resumes the one of [`ConsumeOptions::consumer_id`]. Errors: [`Error::NotFound`].
+    /// Opens a consumer on a queue, or resumes the session identified by [`ConsumeOptions::consumer_id`].
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::NotFound`] if the queue does not exist.
     pub async fn consume(&self, queue: impl Into<String>, options: ConsumeOptions) -> Result<Consumer, Error> {
-        Consumer::start(self.core.clone(), queue.into(), options).await
+        Consumer::start(self.core.clone(), self.streams.clone(), queue.into(), options).await
     }
 
-    /// Becomes the keeper of a queue, which goes with it. `session_timeout`: how long the queue outlives a broken stream, as with
-    /// [`ConsumeOptions::session_timeout`]. Errors: [`Error::NotFound`]; [`Error::AlreadyExists`] if it has another one.
-    pub async fn keep_queue(&self, queue: impl Into<String>, session_timeout: Duration) -> Result<QueueKeeper, Error> {
-        QueueKeeper::start(self.core.clone(), queue.into(), session_timeout).await
+    /// Acquires exclusive ownership of a queue. The queue is deleted when ownership is released or lost.
+    ///
+    /// `session_timeout` is how long the queue is kept after the owner disconnects; see
+    /// [`ConsumeOptions::session_timeout`].
+    ///
+    /// # Errors
+    ///
+    /// - [`Error::NotFound`] if the queue does not exist.
+    /// - [`Error::AlreadyExists`] if the queue already has an owner.
+    pub async fn own_queue(
+        &self,
+        queue: impl Into<String>,
+        session_timeout: Duration,
+    ) -> Result<QueueOwnership, Error> {
+        QueueOwnership::start(self.core.clone(), self.streams.clone(), queue.into(), session_timeout).await
     }
 
-    /// Leases up to `messages_max` (1 to 1000) ready messages, waiting for the first one up to `wait` (at most
-    /// one minute). None within the wait is no error. When an answer is lost, the messages in it return to the
-    /// queue after its lease timeout.
+    /// Leases up to `messages_max` (1 to 1000) ready messages.
+    ///
+    /// Waits up to `wait` (at most one minute) for the first message, and returns an empty list if none arrives. If a
+    /// response is lost, its messages are requeued after the queue's lease timeout.
     pub async fn receive(
         &self,
         queue: impl Into<String>,
@@ -266,21 +354,23 @@ impl Client {
             lease_timeout_ms: 0,
         };
         let policy = Policy { server_wait: wait, ..Policy::WRITE };
-        let outcome = self.core.call(policy, |channel| {
-            let request = self.core.options.delivery_request(message.clone());
-            async move { self::messages(channel).receive(request).await }
-        });
+        let outcome = self.core.call_with(policy, || self.core.options.delivery_request(message.clone()));
         let response = outcome.await.result?;
         let settler = UnarySettler::new(self.core.clone(), queue);
         Ok(response.deliveries.into_iter().map(|delivery| Delivery::received(delivery, settler.clone())).collect())
     }
 
-    /// The addresses that this client knows: the given ones, then those it learned.
+    /// Returns the known node addresses: first the configured ones, then the discovered ones.
     pub fn addresses(&self) -> Vec<String> {
         self.core.directory.addresses()
     }
 
-    pub(crate) fn read_request<T>(&self, message: T) -> tonic::Request<T> {
+    /// Executes a read request at the consistency level configured for this client.
+    async fn read<O: Operation + Clone>(&self, request: O) -> Result<O::Response, Error> {
+        self.core.call_with(Policy::READ, move || self.read_request(request.clone())).await.result
+    }
+
+    fn read_request<T>(&self, message: T) -> tonic::Request<T> {
         let mut request = tonic::Request::new(message);
         if self.consistency == Consistency::Stale {
             let stale = MetadataValue::from_static(metadata::CONSISTENCY_STALE);
@@ -288,14 +378,4 @@ impl Client {
         }
         request
     }
-}
-
-fn queues(channel: Channel) -> QueuesClient<Channel> {
-    QueuesClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX)
-}
-
-pub(crate) fn messages(channel: Channel) -> MessagesClient<Channel> {
-    MessagesClient::new(channel)
-        .max_decoding_message_size(MESSAGE_BYTES_MAX)
-        .max_encoding_message_size(MESSAGE_BYTES_MAX)
 }

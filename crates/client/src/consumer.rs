@@ -1,9 +1,12 @@
-//! Consuming a queue over a stream that is opened again when it breaks.
+//! Streaming consumers that reconnect automatically.
 
+pub(crate) mod delivery;
+pub(crate) mod settlement;
+mod command;
 mod driver;
-mod link;
-mod settling;
-mod shared;
+mod state;
+mod settle_queue;
+mod multiplexer;
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -13,50 +16,54 @@ use futures::{Stream, StreamExt};
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use crate::call::Core;
-use crate::delivery::Delivery;
-use crate::error::Error;
-use crate::message::milliseconds;
-use crate::options::{ConsumeOptions, random_id};
+use crate::config::options::{ConsumeOptions, random_id};
+use crate::connection::retry::Core;
+use crate::consumer::delivery::Delivery;
+use crate::types::error::Error;
+use crate::types::message::milliseconds;
 
+use self::command::Command;
 use self::driver::{Attachment, Driver};
-pub(crate) use self::link::Link;
-pub(crate) use self::shared::SharedStreams;
+pub(crate) use self::multiplexer::SharedStreams;
+pub(crate) use self::state::ConsumerState;
 
-/// Commands that may wait for the driver; those who settle wait beyond it.
+/// The capacity of the channel that sends commands to the consumer's background task. Senders wait when it is full.
 const COMMANDS: usize = 4096;
 
-/// What a consumer's driver is asked to do.
-#[derive(Debug)]
-enum Command {
-    Settle(settling::Settle),
-    /// Together, in one request.
-    SettleAll(Vec<settling::Settle>),
-    SetCredit(u32),
-    Cancel,
-    Close(oneshot::Sender<Result<(), Error>>),
-}
-
-/// Consumes a queue: yields deliveries as they come.
+/// A stream of deliveries from a queue.
 ///
-/// The consumers of a client share streams, up to 1000 each. When its stream breaks it attaches again, to another node if need be, under the same consumer id and with
-/// the leases that it holds, until [`ClientOptions::retry_deadline`](crate::ClientOptions::retry_deadline).
-/// What was on the way is sent again by the server, and what is here already is not delivered twice.
+/// A client multiplexes up to 1000 consumers over each gRPC stream.
 ///
-/// Dropping it takes it off the stream: what it held unsettled stays leased for its session timeout. Deliveries
-/// taken from it before can still be settled. [`Consumer::close`] gives everything back at once. Neither counts as a try of
-/// what it gives back. If its process dies, only the messages count that were taken from it, as far as the server has
-/// heard of them, and the next one.
+/// # Reconnection
+///
+/// If the stream breaks, the consumer tries to reconnect until
+/// [`ClientOptions::retry_deadline`](crate::ClientOptions::retry_deadline) expires, switching nodes if necessary. It
+/// keeps its consumer ID and its leases. The server resends the deliveries that were in flight, and the consumer skips
+/// any that it has already received.
+///
+/// # Shutdown
+///
+/// [`Consumer::close`] requeues all unsettled messages immediately. If the consumer is dropped instead, the messages
+/// stay leased until the session times out, and deliveries that were already yielded can still be settled. In both
+/// cases, the messages are requeued without counting a delivery attempt.
+///
+/// If the process dies, the server counts a delivery attempt only for the messages that the application is known to
+/// have received, plus the next message in line. Other prefetched messages are requeued without counting an attempt.
 #[derive(Debug)]
 pub struct Consumer {
     consumer_id: String,
-    link: Arc<Link>,
+    state: Arc<ConsumerState>,
     retry_deadline: std::time::Duration,
     _running: DropGuard,
 }
 
 impl Consumer {
-    pub(crate) async fn start(core: Arc<Core>, queue: String, options: ConsumeOptions) -> Result<Consumer, Error> {
+    pub(crate) async fn start(
+        core: Arc<Core>,
+        streams: Arc<SharedStreams>,
+        queue: String,
+        options: ConsumeOptions,
+    ) -> Result<Consumer, Error> {
         let consumer_id = options.consumer_id.unwrap_or_else(random_id);
         let attachment = Attachment {
             queue: queue.clone(),
@@ -65,72 +72,103 @@ impl Consumer {
             session_timeout_ms: milliseconds(options.session_timeout),
             priority: options.priority,
             exclusive: options.exclusive,
-            keeper: options.keeper,
-            kept_by: options.kept_by.unwrap_or_default(),
+            exclusive_owner: options.exclusive_owner,
+            exclusive_owner_id: options.exclusive_owner_id.unwrap_or_default(),
             cancelled: false,
         };
         let (commands, receiver) = mpsc::channel(COMMANDS);
         let retry_deadline = core.options.retry_deadline;
-        let link =
-            Arc::new(Link::new(core.clone(), queue, options.credit.max(options.credit_max), options.memory, commands));
+        let state = Arc::new(ConsumerState::new(
+            core.clone(),
+            queue,
+            options.credit.max(options.credit_max),
+            options.memory,
+            commands,
+        ));
         let running = CancellationToken::new();
         let (attached, answer) = oneshot::channel();
-        let driver = Driver::new(core, attachment, link.clone(), receiver, attached);
+        let driver = Driver::new(core, streams, attachment, state.clone(), receiver, attached);
         let stopped = running.clone();
         tokio::spawn(async move { stopped.run_until_cancelled_owned(driver.run()).await });
-        // From here on, giving up this future stops the driver.
+        // From here on, dropping this future also drops the guard, which stops the consumer's background task.
         let running = running.drop_guard();
         answer.await.map_err(|_| Error::Closed)??;
-        Ok(Consumer { consumer_id, link, retry_deadline, _running: running })
+        Ok(Consumer { consumer_id, state, retry_deadline, _running: running })
     }
 
-    /// The consumer's id, by which it may be resumed.
+    /// Returns the consumer ID, which can be used to resume the session.
     pub fn consumer_id(&self) -> &str {
         &self.consumer_id
     }
 
-    /// True if nothing more will come.
+    /// Returns `true` if the consumer will receive no more deliveries.
     pub(crate) fn has_ended(&self) -> bool {
-        self.link.has_ended()
+        self.state.has_ended()
     }
 
-    /// The next delivery, when there is one. An error is the last thing it yields: [`Error::NotFound`] if the
-    /// queue was deleted, [`Error::Displaced`] if another consumer attached with the same id,
-    /// [`Error::Unavailable`] or [`Error::Timeout`] if no node could be reached within the retry deadline.
-    /// Cancel safe.
+    /// Waits for the next delivery. Returns `None` once the consumer has terminated.
+    ///
+    /// # Errors
+    ///
+    /// Any error terminates the consumer.
+    ///
+    /// - [`Error::NotFound`] if the queue was deleted.
+    /// - [`Error::Displaced`] if another consumer attached with the same ID.
+    /// - [`Error::Unavailable`] or [`Error::Timeout`] if no node was reachable within the retry deadline.
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe.
     pub async fn next(&mut self) -> Option<Result<Delivery, Error>> {
         StreamExt::next(self).await
     }
 
-    /// Changes how many messages it may hold: up to what it was opened with, or its
-    /// [`credit_max`](ConsumeOptions::credit_max); 0: nothing more comes. What it holds it keeps. What is settled afterwards
-    /// brings others up to the new credit only. Errors: [`Error::InvalidArgument`];
-    /// [`Error::Closed`] if it has ended.
+    /// Sets the maximum number of unacknowledged messages. Zero pauses delivery.
+    ///
+    /// The consumer keeps the messages that it already holds, and receives more only while it is below the new limit.
+    ///
+    /// # Errors
+    ///
+    /// - [`Error::InvalidArgument`] if `credit` exceeds both the initial credit and
+    ///   [`credit_max`](ConsumeOptions::credit_max).
+    /// - [`Error::Closed`] if the consumer has terminated.
     pub async fn set_credit(&self, credit: u32) -> Result<(), Error> {
-        let credit_max = self.link.credit_max();
+        let credit_max = self.state.credit_max();
         if credit as usize > credit_max {
             let problem =
-                format!("`credit` must be 0 to {credit_max}, what the consumer was opened with, not {credit}");
+                format!("`credit` must be at most {credit_max} (got {credit}); raise `ConsumeOptions::credit_max`");
             return Err(Error::InvalidArgument(problem));
         }
-        self.link.command(Command::SetCredit(credit)).await.map_err(|_| Error::Closed)
+        self.state.command(Command::SetCredit(credit)).await.map_err(|_| Error::Closed)
     }
 
-    /// Has it take nothing more, for good, and make way: another one becomes the single active one, or may be exclusive. What it holds can
-    /// be settled until it is closed. Errors: [`Error::Closed`] if it has ended.
+    /// Permanently stops delivery to this consumer, so that another consumer can take over as the queue's single active
+    /// consumer or exclusive consumer.
+    ///
+    /// Messages that were already delivered can still be acknowledged, nacked or rejected until the consumer is closed.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::Closed`] if the consumer has terminated.
     pub async fn cancel(&self) -> Result<(), Error> {
-        self.link.command(Command::Cancel).await.map_err(|_| Error::Closed)
+        self.state.command(Command::Cancel).await.map_err(|_| Error::Closed)
     }
 
-    /// Ends the consumer: settlements under way are finished, and all other leases, of deliveries taken and
-    /// not, return to the queue at once. Errors: [`Error::Timeout`]; what ended the consumer before, if
-    /// something did.
+    /// Closes the consumer.
+    ///
+    /// Waits for in-flight acks, nacks and rejects to complete. Then immediately requeues all remaining leased
+    /// messages, including those that the application has already received.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::Timeout`] if the retry deadline expires. If the consumer had already failed, returns that
+    /// error.
     pub async fn close(self) -> Result<(), Error> {
         let (answer, closed) = oneshot::channel();
         let closing = async {
-            match self.link.command(Command::Close(answer)).await {
+            match self.state.command(Command::Close(answer)).await {
                 Ok(()) => closed.await.unwrap_or(Err(Error::Closed)),
-                Err(_) => Err(self.link.take_end().unwrap_or(Error::Closed)),
+                Err(_) => Err(self.state.take_end().unwrap_or(Error::Closed)),
             }
         };
         let timeout = || Error::Timeout { deadline: self.retry_deadline, reason: "closing the consumer".into() };
@@ -142,6 +180,6 @@ impl Stream for Consumer {
     type Item = Result<Delivery, Error>;
 
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        self.link.poll_next(context)
+        self.state.poll_next(context).map_ok(|(delivery, at)| Delivery::consumed(delivery, at, self.state.clone()))
     }
 }

@@ -1,17 +1,14 @@
-//! The Rust client of Dwell.
+//! An asynchronous client for Dwell, a replicated broker for delayed, scheduled and recallable messages.
 //!
-//! A [`Client`] is given the addresses of one or more nodes. Any node serves any call; the client learns who
-//! leads and goes there directly, and goes elsewhere when that node fails. Everything that can be repeated
-//! safely is repeated, with backoff, until [`ClientOptions::retry_deadline`]:
+//! Create a [`Client`] from the addresses of one or more nodes. Any node can serve any call, but the client discovers
+//! the leader, connects to it directly, and fails over automatically.
 //!
-//! * A [`Publisher`] numbers its requests, so that a publish repeated after a failover is stored once.
-//! * A [`Transaction`] acknowledges and publishes in one step, and is done once.
-//! * A [`Consumer`] keeps its id, so that it keeps its leases when its stream breaks and it attaches again.
-//! * A message that is published within an OpenTelemetry span carries its context, as W3C trace context in its headers,
-//!   and the consumer goes on from [`Delivery::span_context`].
-//! * Where an outcome cannot be known, the error says so: [`Error::Timeout`] and [`Error::Unknown`].
+//! A client operates on one namespace, set by [`ClientOptions::namespace`]. Use [`Client::with_namespace`] to access
+//! another.
 //!
-//! Its calls are for one namespace: [`ClientOptions::namespace`]. [`Client::within`] gives a client of another.
+//! # Examples
+//!
+//! Publish a message with a five-second delay, then consume it:
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), dwell_client::Error> {
@@ -34,73 +31,77 @@
 //! # Ok(())
 //! # }
 //! ```
+//!
+//! # Retries
+//!
+//! Operations that are safe to retry are retried with backoff until [`ClientOptions::retry_deadline`] expires.
+//!
+//! - A [`Publisher`] is idempotent: a request that is resent after a failover is stored only once.
+//! - A [`Transaction`] acknowledges and publishes atomically, and is applied only once.
+//! - A [`Consumer`] keeps its leases across reconnects.
+//!
+//! [`Error::Timeout`] and [`Error::Unknown`] mean that the operation may or may not have taken effect.
+//!
+//! # Tracing
+//!
+//! A message published inside an OpenTelemetry span carries the W3C trace context in its headers. Consumers read it
+//! with [`Delivery::span_context`].
+//!
+//! # Layers
+//!
+//! The internal modules, from lowest to highest, are `types` (API data and errors), `config` (options), `connection`
+//! (node selection and retries), `publisher` and `consumer` (streams that survive a failover), and `client` (one file
+//! per service).
 
-mod backoff;
-mod backup;
-mod call;
-mod client;
-mod cluster;
-mod connections;
-mod consumer;
-mod declared;
-mod delivery;
-mod directory;
-mod error;
-mod exchanges;
-mod inventory;
-mod keeper;
-mod line;
-mod login;
-mod message;
-mod namespaces;
-mod options;
-mod producers;
-mod published;
+mod types;
+
+mod config;
+
+mod connection;
+
 mod publisher;
-mod schedules;
-mod scope;
-mod scrub;
-mod settings;
-mod settle;
-mod time;
-mod trace;
-mod transaction;
-mod users;
-mod zones;
 
-pub use backup::BackupStream;
+mod consumer;
+
+mod client;
+
 pub use client::Client;
-pub use cluster::{ClusterDigest, NodeDigest};
+pub use client::backup::BackupStream;
+pub use client::cluster::{ClusterDigest, NodeDigest};
+pub use client::exchanges::{Binding, Destination, ExchangeSettings};
+pub use client::exclusive_owner::QueueOwnership;
+pub use client::inventory::{
+    BrowseOptions, BulkMutation, Filter, Mutation, MutationOutcome, MutationResult, NewTime, Selection, Target,
+};
+pub use client::namespaces::NamespaceSettings;
+pub use client::schedules::ScheduleDefinition;
+pub use client::transaction::Transaction;
+pub use config::login::{Login, Token};
+pub use config::options::{ClientOptions, Consistency, ConsumeOptions, PublisherOptions};
 pub use consumer::Consumer;
-pub use declared::Declared;
-pub use delivery::Delivery;
+pub use consumer::delivery::Delivery;
 pub use dwell_proto::DEFAULT_NAMESPACE;
 pub use dwell_proto::v1::{
-    BackoffKind, BackupBegin, BackupChunk, BrowseMessagesResponse as BrowsePage, ClockStatus,
-    CreateNamespaceResponse as NamespaceCreated, Death, DeathReason, DescribeScheduleResponse as ScheduleReport,
-    DiskSpace, Due, DueTime, Exchange, ExchangeKind, Firing, FiringOutcome, FirstState, ForecastResponse as Forecast,
-    GetClusterStatusResponse as ClusterStatus, GetPlacementResponse as Placement,
-    GetProducerResponse as ProducerReport, GetStateDigestResponse as StateDigest, GetZonesResponse as Zones, Handle,
-    HeaderType, Keeper, LoadZonesResponse as ZonesLoaded, Member, Message, MessageState, Misfire, Move, MovedSchedule,
-    Namespace, Overflow, Permission, PlacedNode, PreviewScheduleResponse as SchedulePreview, Proofs, Queue,
-    QueueCounts, QueueSettings as DeclaredQueueSettings, QueueTotals, Quotas, RemoveUserResponse as UserRemoved,
-    ReviseProgress, Schedule, ScheduleDefinition as DeclaredScheduleDefinition, ScrubProgress, StoredMessage, User,
-    ZoneRules, ZoneSource, clock_status, schedule_definition::Recurrence,
+    AmqpOverflow, AmqpSettings, AuthMethods, BackoffKind, BackupBegin, BackupChunk,
+    BrowseMessagesResponse as BrowsePage, ClockStatus, CreateNamespaceResponse as NamespaceCreated, DeadLetterStrategy,
+    Death, DeathReason, DescribeScheduleResponse as ScheduleReport, DiskSpace, Due, DueTime, Exchange, ExchangeKind,
+    ExclusiveOwner, Firing, FiringOutcome, ForecastResponse as Forecast, GetClusterStatusResponse as ClusterStatus,
+    GetPlacementResponse as Placement, GetProducerResponse as ProducerReport, GetStateDigestResponse as StateDigest,
+    GetTimeZonesResponse as TimeZones, Handle, HashProperty, HeaderType, LoadTimeZonesResponse as TimeZonesLoaded,
+    Member, Message, MessageState, Misfire, Move, MovedSchedule, MutationProgress, Namespace, OriginalState, Overflow,
+    Permission, PlacedNode, PreviewScheduleResponse as SchedulePreview, Queue, QueueCounts,
+    QueueSettings as DeclaredQueueSettings, QueueTotals, QueueType, Quotas, RemoveUserResponse as UserRemoved,
+    Schedule, ScheduleDefinition as DeclaredScheduleDefinition, ScrubProgress, StoredMessage, TimeZoneRules,
+    TimeZoneSource, User, clock_status, schedule_definition::Recurrence,
 };
+pub use dwell_proto::v1::{ListPoliciesResponse as PolicyList, Policy, PolicySettings, PolicyTarget};
 pub use dwell_transport::TlsFiles;
-pub use error::Error;
-pub use exchanges::{Binding, Destination, ExchangeSettings};
-pub use inventory::{BrowseOptions, Filter, NewTime, Revised, Revising, Revision, RevisionOutcome, Selection, Target};
-pub use keeper::QueueKeeper;
-pub use line::LocalServices;
-pub use login::{Login, Token};
-pub use message::PublishMessage;
-pub use namespaces::NamespaceSettings;
-/// The version whose current context is looked at: another one's is not seen.
+/// A re-export of the `opentelemetry` crate. Spans created with an incompatible version of that crate are not
+/// propagated.
 pub use opentelemetry;
-pub use options::{ClientOptions, Consistency, ConsumeOptions, PublisherOptions};
-pub use published::{PublishOutcome, Published, StoredCopy};
 pub use publisher::{Confirm, Publisher};
-pub use schedules::ScheduleDefinition;
-pub use settings::{Backoff, QueueSettings};
-pub use transaction::Transaction;
+pub use types::declared::Declared;
+pub use types::error::Error;
+pub use types::message::PublishMessage;
+pub use types::published::{PublishOutcome, Published, StoredCopy};
+pub use types::settings::{Backoff, QueueSettings};

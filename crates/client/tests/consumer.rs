@@ -1,5 +1,5 @@
-//! The consumer against a scripted node.
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
+//! Consumer tests against a scripted node.
+#![allow(clippy::unwrap_used, reason = "tests panic on failure")]
 
 mod fake;
 
@@ -9,7 +9,7 @@ use dwell_client::{Client, ConsumeOptions, Consumer, Delivery, Error};
 use dwell_proto::v1;
 use dwell_proto::v1::consume_request::Request;
 use dwell_proto::v1::consume_response::Response;
-use fake::{ConsumeSession, FakeNode, delivery, patient};
+use fake::{ConsumeSession, FakeNode, delivery, long_timeouts};
 use futures::FutureExt;
 use futures::future::join_all;
 use tonic::{Code, Status};
@@ -22,7 +22,7 @@ async fn respond_to(session: &ConsumeSession, consumer: u32, response: Response)
     session.respond(v1::ConsumeResponse { response: Some(response), consumer }).await;
 }
 
-/// The end of a consumer, with its reason or as it wished.
+/// Notifies the client that the server has closed the consumer. `failure` is the error to report, if any.
 async fn ended(session: &ConsumeSession, failure: Option<(Code, &str)>) {
     let failure = failure.map(|(code, message)| v1::Failure { code: code.into(), message: message.into() });
     respond(session, Response::Ended(v1::ConsumerEnded { failure })).await;
@@ -59,9 +59,9 @@ fn nack(request: v1::ConsumeRequest) -> v1::SettleNack {
     }
 }
 
-/// A consumer attached to the node, and its stream.
+/// Attaches a consumer to the node. Returns the consumer and the server side of its stream.
 async fn start(node: &mut FakeNode) -> (Consumer, ConsumeSession) {
-    let client = Client::connect_with([&node.address], patient()).unwrap();
+    let client = Client::connect_with([&node.address], long_timeouts()).unwrap();
     let options = ConsumeOptions::default().consumer_id("c").credit(10).session_timeout(Duration::from_secs(9));
     let consuming = client.consume("q", options);
     let accepting = async {
@@ -80,7 +80,7 @@ async fn next(consumer: &mut Consumer) -> Delivery {
 }
 
 #[tokio::test]
-async fn after_a_broken_stream_it_attaches_with_what_it_holds_and_delivers_nothing_twice() {
+async fn reattach_reports_held_leases_and_skips_duplicates() {
     let mut node = FakeNode::start().await;
     let (mut consumer, session) = start(&mut node).await;
     deliver(&session, (1..=4).map(|sequence| delivery(sequence, sequence)).collect()).await;
@@ -93,13 +93,14 @@ async fn after_a_broken_stream_it_attaches_with_what_it_holds_and_delivers_nothi
     assert_eq!(attach.consumer_id, "c");
     assert_eq!(attach.holding, [lease(1, 1), lease(2, 2), lease(3, 3), lease(4, 4)]);
     attached(&session, vec![lease(4, 4)]).await;
-    // The dropped one is given back, whether that was done before or not.
+    // The dropped delivery is nacked, even if a nack was already sent on the old stream.
     let nack = nack(session.request().await);
     assert_eq!(nack.leases, [lease(2, 2)]);
     settled(&session, nack.request_id, vec![]).await;
-    // 3 is sent again though it is held; 2 comes back; 1 timed out and comes anew.
+    // Message 3 is resent under a lease that the consumer already holds. Message 2 is redelivered after the nack, and
+    // message 1 is redelivered after a lease timeout.
     deliver(&session, vec![delivery(3, 3), delivery(2, 8), delivery(1, 9)]).await;
-    // Once this is answered, all before it has arrived.
+    // This round trip guarantees that the deliveries above have arrived.
     let answering = async {
         match session.request().await.request {
             Some(Request::Extend(extend)) => settled(&session, extend.request_id, extend.leases).await,
@@ -114,11 +115,11 @@ async fn after_a_broken_stream_it_attaches_with_what_it_holds_and_delivers_nothi
     }
     let leases: Vec<_> = deliveries.iter().map(|delivery| (delivery.handle.sequence, delivery.token)).collect();
     assert_eq!(leases, [(3, 3), (2, 8), (1, 9)]);
-    assert!(consumer.next().now_or_never().is_none(), "4 is lost, and nothing else is there");
+    assert!(consumer.next().now_or_never().is_none(), "the lost lease 4 should not be yielded");
 }
 
 #[tokio::test]
-async fn acknowledgements_that_wait_travel_together() {
+async fn pending_acknowledgements_are_batched() {
     let mut node = FakeNode::start().await;
     let (mut consumer, mut session) = start(&mut node).await;
     deliver(&session, (1..=10).map(|sequence| delivery(sequence, 7)).collect()).await;
@@ -148,7 +149,7 @@ async fn acknowledgements_that_wait_travel_together() {
 }
 
 #[tokio::test]
-async fn returns_and_extensions_carry_their_times() {
+async fn nacks_and_extensions_carry_their_durations() {
     let mut node = FakeNode::start().await;
     let (mut consumer, mut session) = start(&mut node).await;
     deliver(&session, vec![delivery(1, 1), delivery(2, 2)]).await;
@@ -181,7 +182,7 @@ async fn returns_and_extensions_carry_their_times() {
 }
 
 #[tokio::test]
-async fn an_acknowledgement_under_way_when_the_stream_broke_is_sent_again() {
+async fn an_acknowledgement_in_flight_when_the_stream_broke_is_sent_again() {
     let mut node = FakeNode::start().await;
     let (mut consumer, mut session) = start(&mut node).await;
     deliver(&session, vec![delivery(1, 1)]).await;
@@ -225,7 +226,7 @@ async fn a_lease_that_is_gone_after_its_acknowledgement_was_lost_is_in_doubt() {
 }
 
 #[tokio::test]
-async fn a_displaced_consumer_says_so_and_ends() {
+async fn displaced_consumer_yields_an_error_and_ends() {
     let mut node = FakeNode::start().await;
     let (mut consumer, session) = start(&mut node).await;
     deliver(&session, vec![delivery(1, 1)]).await;
@@ -236,9 +237,9 @@ async fn a_displaced_consumer_says_so_and_ends() {
 }
 
 #[tokio::test]
-async fn an_unknown_queue_is_told_when_the_consumer_is_opened() {
+async fn opening_a_consumer_reports_an_unknown_queue() {
     let mut node = FakeNode::start().await;
-    let client = Client::connect_with([&node.address], patient()).unwrap();
+    let client = Client::connect_with([&node.address], long_timeouts()).unwrap();
     let refusing = async {
         let (session, _) = node.consume_session().await;
         ended(&session, Some((Code::NotFound, "queue `q` does not exist"))).await;
@@ -262,7 +263,7 @@ async fn closing_finishes_acknowledgements_first_and_waits_for_the_server() {
     settled(&session, ack.request_id, vec![]).await;
     acking.await.unwrap();
     assert_eq!(session.request().await.request, Some(Request::Close(v1::CloseConsumer {})));
-    assert!((&mut closing).now_or_never().is_none(), "not before the server says so");
+    assert!((&mut closing).now_or_never().is_none(), "close should wait for the server");
     ended(&session, None).await;
     closing.await.unwrap();
 }
@@ -279,7 +280,7 @@ async fn a_delivery_can_be_acknowledged_after_its_consumer_is_dropped() {
 }
 
 #[tokio::test]
-async fn dropping_the_last_consumer_takes_it_off_the_stream_and_ends_that() {
+async fn dropping_the_last_consumer_detaches_and_closes_the_stream() {
     let mut node = FakeNode::start().await;
     let (consumer, mut session) = start(&mut node).await;
     drop(consumer);
@@ -288,7 +289,7 @@ async fn dropping_the_last_consumer_takes_it_off_the_stream_and_ends_that() {
 }
 
 #[tokio::test]
-async fn a_delivery_that_is_dropped_unsettled_is_given_back_and_a_settled_one_is_not() {
+async fn a_delivery_that_is_dropped_unsettled_is_requeued_and_a_settled_one_is_not() {
     let mut node = FakeNode::start().await;
     let (mut consumer, mut session) = start(&mut node).await;
     deliver(&session, vec![delivery(1, 1), delivery(2, 2), delivery(3, 3)]).await;
@@ -306,7 +307,7 @@ async fn a_delivery_that_is_dropped_unsettled_is_given_back_and_a_settled_one_is
 }
 
 #[tokio::test]
-async fn a_task_that_panics_gives_its_message_back_before_its_consumer_leaves() {
+async fn panicking_task_nacks_before_detaching() {
     let mut node = FakeNode::start().await;
     let (mut consumer, mut session) = start(&mut node).await;
     deliver(&session, vec![delivery(1, 1), delivery(2, 2)]).await;
@@ -315,7 +316,7 @@ async fn a_task_that_panics_gives_its_message_back_before_its_consumer_leaves() 
         panic!("poisoned by {}", delivery.handle.sequence);
     });
     assert!(task.await.unwrap_err().is_panic());
-    // The driver may have been quicker, and done the same.
+    // The consumer's background task may have sent the same nack, so allow duplicates.
     let mut returned = nack(session.request().await);
     loop {
         assert_eq!(returned.leases, [lease(1, 1)]);
@@ -328,14 +329,14 @@ async fn a_task_that_panics_gives_its_message_back_before_its_consumer_leaves() 
 }
 
 #[tokio::test]
-async fn each_request_tells_what_the_caller_has_begun() {
+async fn each_request_reports_started_deliveries() {
     let mut node = FakeNode::start().await;
     let (mut consumer, mut session) = start(&mut node).await;
     deliver(&session, vec![delivery(8, 21), delivery(9, 22), delivery(10, 23)]).await;
     let (first, _second) = (next(&mut consumer).await, next(&mut consumer).await);
     let answering = async {
         let request = session.request().await;
-        assert_eq!(request.begun, Some(22), "what waits in the client is not begun");
+        assert_eq!(request.started, Some(22), "buffered deliveries should not count as started");
         settled(&session, ack(request).request_id, vec![]).await;
     };
     let (result, ()) = tokio::join!(first.ack(), answering);
@@ -343,15 +344,15 @@ async fn each_request_tells_what_the_caller_has_begun() {
 }
 
 #[tokio::test]
-async fn a_lower_credit_is_told_before_the_acknowledgements_after_it() {
+async fn a_credit_decrease_precedes_later_acks() {
     let mut node = FakeNode::start().await;
     let (mut consumer, mut session) = start(&mut node).await;
     deliver(&session, vec![delivery(1, 1)]).await;
     let taken = next(&mut consumer).await;
-    assert!(matches!(consumer.set_credit(11).await, Err(Error::InvalidArgument(_))), "it was opened with 10");
+    assert!(matches!(consumer.set_credit(11).await, Err(Error::InvalidArgument(_))), "the credit limit is 10");
     consumer.set_credit(0).await.unwrap();
     let answering = async {
-        let credit = v1::SetCredit { credit: 1, no_more: true, cancel: false };
+        let credit = v1::SetCredit { credit: 1, pause: true, cancel: false, extra_credit: 0 };
         assert_eq!(session.request().await.request, Some(Request::Credit(credit)));
         let request_id = ack(session.request().await).request_id;
         settled(&session, request_id, vec![]).await;
@@ -360,9 +361,9 @@ async fn a_lower_credit_is_told_before_the_acknowledgements_after_it() {
     result.unwrap();
 }
 
-/// Two consumers of one client, and the stream that they share.
+/// Starts two consumers on the same client, and returns them with the server side of their shared stream.
 async fn start_two(node: &mut FakeNode) -> (Consumer, Consumer, ConsumeSession) {
-    let client = Client::connect_with([&node.address], patient()).unwrap();
+    let client = Client::connect_with([&node.address], long_timeouts()).unwrap();
     let mut consumers = Vec::new();
     let (first, mut session) = {
         let accepting = async {
@@ -384,13 +385,13 @@ async fn start_two(node: &mut FakeNode) -> (Consumer, Consumer, ConsumeSession) 
 }
 
 #[tokio::test]
-async fn consumers_of_one_client_share_a_stream_and_each_gets_its_own() {
+async fn shared_stream_routes_deliveries_to_each_consumer() {
     let mut node = FakeNode::start().await;
     let (mut first, mut second, mut session) = start_two(&mut node).await;
     let deliveries = v1::Deliveries { deliveries: vec![delivery(7, 1)] };
     respond_to(&session, 2, Response::Deliveries(deliveries)).await;
     deliver(&session, vec![delivery(8, 1)]).await;
-    // One that is dropped would be given back, on the same stream.
+    // Keep the delivery, because dropping it would send a nack on the same stream.
     let kept = next(&mut second).await;
     assert_eq!(kept.handle.sequence, 7);
     let taken = next(&mut first).await;
@@ -415,9 +416,9 @@ async fn the_end_of_one_consumer_leaves_the_others_on_the_stream() {
     let taken = next(&mut second).await;
     drop(taken);
     drop(second);
-    // The server need not wait for the stream's end to hear of it, should others remain.
+    // The client detaches explicitly, because other consumers could keep the stream open.
     while let Ok(Some(request)) = session.requests.message().await {
-        assert_eq!(request.consumer, 2, "the first is gone");
+        assert_eq!(request.consumer, 2, "the first consumer has ended");
     }
 }
 
@@ -442,7 +443,7 @@ async fn after_a_broken_stream_all_its_consumers_attach_to_another_one() {
 }
 
 #[tokio::test]
-async fn a_stream_that_ends_with_another_consumers_failure_is_no_failure_of_one_that_joined_meanwhile() {
+async fn consumer_reattaches_when_another_consumers_failure_ends_the_stream() {
     let mut node = FakeNode::start().await;
     let (mut first, mut second, session) = start_two(&mut node).await;
     let reason = "queue `q` was deleted";
@@ -450,7 +451,7 @@ async fn a_stream_that_ends_with_another_consumers_failure_is_no_failure_of_one_
     session.fail(Status::not_found(reason)).await;
     assert!(matches!(first.next().await, Some(Err(Error::NotFound(_)))));
     let (session, attach) = node.consume_session().await;
-    assert_eq!(attach.queue, "r", "it attaches to another stream");
+    assert_eq!(attach.queue, "r", "the second consumer should reattach");
     attached(&session, vec![]).await;
     deliver(&session, vec![delivery(7, 1)]).await;
     assert_eq!(next(&mut second).await.handle.sequence, 7);

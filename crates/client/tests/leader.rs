@@ -1,12 +1,12 @@
-//! Finding and following the leader.
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
+//! Tests for leader discovery and failover.
+#![allow(clippy::unwrap_used, reason = "tests panic on failure")]
 
 mod fake;
 
 use std::time::{Duration, Instant};
 
 use dwell_client::{Client, Consistency, Declared, Error, PublishMessage, PublisherOptions, QueueSettings};
-use fake::{FakeNode, cluster_status, dead_address, patient};
+use fake::{FakeNode, cluster_status, dead_address, long_timeouts};
 
 async fn declare(client: &Client, queue: &str) -> Result<Declared, Error> {
     client.declare_queue(queue, QueueSettings::default()).await
@@ -16,7 +16,7 @@ async fn declare(client: &Client, queue: &str) -> Result<Declared, Error> {
 async fn calls_go_to_the_leader_that_a_response_names() {
     let (follower, leader) = (FakeNode::start().await, FakeNode::start().await);
     follower.script.lock().leader = Some(leader.address.clone());
-    let client = Client::connect_with([&follower.address], patient()).unwrap();
+    let client = Client::connect_with([&follower.address], long_timeouts()).unwrap();
     declare(&client, "first").await.unwrap();
     declare(&client, "second").await.unwrap();
     assert_eq!(follower.script.lock().declared, ["first"]);
@@ -24,10 +24,10 @@ async fn calls_go_to_the_leader_that_a_response_names() {
 }
 
 #[tokio::test]
-async fn a_client_that_does_not_follow_stays_where_it_is() {
+async fn leader_hints_are_ignored_without_follow_leader() {
     let (follower, leader) = (FakeNode::start().await, FakeNode::start().await);
     follower.script.lock().leader = Some(leader.address.clone());
-    let options = patient().follow_leader(false);
+    let options = long_timeouts().follow_leader(false);
     let client = Client::connect_with([&follower.address], options).unwrap();
     declare(&client, "first").await.unwrap();
     declare(&client, "second").await.unwrap();
@@ -38,7 +38,7 @@ async fn a_client_that_does_not_follow_stays_where_it_is() {
 async fn a_stream_goes_to_the_leader_that_the_cluster_names() {
     let (follower, mut leader) = (FakeNode::start().await, FakeNode::start().await);
     follower.script.lock().status = Some(cluster_status(2, &[(1, &follower.address), (2, &leader.address)]));
-    let client = Client::connect_with([&follower.address], patient()).unwrap();
+    let client = Client::connect_with([&follower.address], long_timeouts()).unwrap();
     let publisher = client.publisher(PublisherOptions::default());
     let _confirm = publisher.publish(vec![PublishMessage::new("q", "body")]).await.unwrap();
     let mut session = leader.publish_session().await;
@@ -50,7 +50,7 @@ async fn a_stream_goes_to_the_leader_that_the_cluster_names() {
 async fn a_stream_moves_when_its_response_names_another_leader() {
     let (mut follower, mut leader) = (FakeNode::start().await, FakeNode::start().await);
     follower.script.lock().leader = Some(leader.address.clone());
-    let client = Client::connect_with([&follower.address], patient()).unwrap();
+    let client = Client::connect_with([&follower.address], long_timeouts()).unwrap();
     let publisher = client.publisher(PublisherOptions::default());
     let _confirm = publisher.publish(vec![PublishMessage::new("q", "body")]).await.unwrap();
     let _first = follower.publish_session().await;
@@ -59,23 +59,23 @@ async fn a_stream_moves_when_its_response_names_another_leader() {
 }
 
 #[tokio::test]
-async fn a_node_without_a_leader_is_asked_again_after_the_time_it_names() {
+async fn retries_honor_the_retry_after_hint() {
     let node = FakeNode::start().await;
     node.script.lock().unavailable = 2;
     node.script.lock().retry_after_ms = Some(80);
-    let client = Client::connect_with([&node.address], patient()).unwrap();
+    let client = Client::connect_with([&node.address], long_timeouts()).unwrap();
     let began = Instant::now();
     declare(&client, "q").await.unwrap();
     assert!(began.elapsed() >= Duration::from_millis(160), "{:?}", began.elapsed());
 }
 
 #[tokio::test]
-async fn when_the_leader_dies_another_node_is_asked() {
+async fn calls_fail_over_when_the_leader_dies() {
     let (mut leader, other) = (FakeNode::start().await, FakeNode::start().await);
     leader.script.lock().leader = Some(leader.address.clone());
     other.script.lock().leader = Some(leader.address.clone());
-    let client = Client::connect_with([&leader.address, &other.address], patient()).unwrap();
-    // Twice: whichever node the first call goes to, the second goes to the leader.
+    let client = Client::connect_with([&leader.address, &other.address], long_timeouts()).unwrap();
+    // Call twice, because only the second call is guaranteed to go to the leader.
     declare(&client, "before").await.unwrap();
     declare(&client, "before").await.unwrap();
     assert!(!leader.script.lock().declared.is_empty());
@@ -86,7 +86,7 @@ async fn when_the_leader_dies_another_node_is_asked() {
 
 #[tokio::test]
 async fn after_the_deadline_the_error_says_whether_anything_was_sent() {
-    let options = patient().retry_deadline(Duration::from_secs(6));
+    let options = long_timeouts().retry_deadline(Duration::from_secs(6));
     let nowhere = Client::connect_with([dead_address()], options.clone()).unwrap();
     let node = FakeNode::start().await;
     node.script.lock().unavailable = usize::MAX;
@@ -96,18 +96,18 @@ async fn after_the_deadline_the_error_says_whether_anything_was_sent() {
 }
 
 #[tokio::test]
-async fn a_queue_that_is_gone_after_a_lost_answer_is_not_called_unknown_to_the_cluster() {
+async fn retried_delete_of_a_missing_queue_has_an_unknown_outcome() {
     let node = FakeNode::start().await;
-    let client = Client::connect_with([&node.address], patient()).unwrap();
+    let client = Client::connect_with([&node.address], long_timeouts()).unwrap();
     assert!(matches!(client.delete_queue("q", false, false).await, Err(Error::NotFound(_))));
     node.script.lock().unavailable = 1;
     assert!(matches!(client.delete_queue("q", false, false).await, Err(Error::Unknown(_))));
 }
 
 #[tokio::test]
-async fn stale_reads_say_so_and_lists_are_read_to_their_end() {
+async fn stale_reads_set_metadata_and_lists_fetch_all_pages() {
     let node = FakeNode::start().await;
-    let client = Client::connect_with([&node.address], patient()).unwrap();
+    let client = Client::connect_with([&node.address], long_timeouts()).unwrap();
     client.queue_counts("q").await.unwrap();
     let stale = client.with_consistency(Consistency::Stale);
     let names: Vec<_> = stale.list_queues("").await.unwrap().into_iter().map(|queue| queue.name).collect();
@@ -117,9 +117,9 @@ async fn stale_reads_say_so_and_lists_are_read_to_their_end() {
 }
 
 #[tokio::test]
-async fn an_acknowledgement_that_finds_its_lease_gone_tells_loss_from_doubt() {
+async fn an_ack_distinguishes_lost_from_in_doubt_leases() {
     let node = FakeNode::start().await;
-    let client = Client::connect_with([&node.address], patient()).unwrap();
+    let client = Client::connect_with([&node.address], long_timeouts()).unwrap();
     let received = client.receive("q", 1, Duration::ZERO).await.unwrap();
     let lease = dwell_proto::v1::Lease { sequence: 1, token: 1 };
     received[0].ack().await.unwrap();

@@ -1,34 +1,34 @@
-//! A client of a namespace against a scripted node.
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
+//! Namespace tests against a scripted node.
+#![allow(clippy::unwrap_used, reason = "tests panic on failure")]
 
 mod fake;
 
 use std::time::Duration;
 
 use dwell_client::{Client, ConsumeOptions, Error, PublishMessage, PublisherOptions, Target, Transaction};
-use fake::{FakeNode, delivery, patient};
+use fake::{FakeNode, delivery, long_timeouts};
 use tonic::Status;
 
 fn client(node: &FakeNode) -> Client {
-    Client::connect_with([&node.address], patient()).unwrap()
+    Client::connect_with([&node.address], long_timeouts()).unwrap()
 }
 
 #[tokio::test]
 async fn a_namespace_is_named_in_metadata_and_request_and_default_in_neither() {
     let node = FakeNode::start().await;
-    let shop = client(&node).within("shop");
+    let shop = client(&node).with_namespace("shop");
     shop.list_queues("").await.unwrap();
-    shop.within("default").list_queues("").await.unwrap();
+    shop.with_namespace("default").list_queues("").await.unwrap();
     let (named, unnamed) = ((Some("shop".to_owned()), "shop".to_owned()), (None, String::new()));
     assert_eq!(node.script.lock().namespaces, [named.clone(), named, unnamed.clone(), unnamed]);
-    let refused = shop.within("a shop").list_queues("").await;
+    let refused = shop.with_namespace("a shop").list_queues("").await;
     assert!(matches!(refused, Err(Error::InvalidArgument(_))), "{refused:?}");
 }
 
 #[tokio::test]
 async fn messages_of_another_namespace_are_refused() {
     let node = FakeNode::start().await;
-    let (default, shop) = (client(&node), client(&node).within("shop"));
+    let (default, shop) = (client(&node), client(&node).with_namespace("shop"));
     let handle = delivery(1, 1).handle.unwrap();
     let received = default.receive("q", 1, Duration::ZERO).await.unwrap();
     let errors = [
@@ -37,16 +37,16 @@ async fn messages_of_another_namespace_are_refused() {
         shop.transact(Transaction::new().ack(&received[0])).await.unwrap_err(),
     ];
     for error in errors {
-        assert_eq!(error.to_string(), "the message is of namespace `default`, and the call is for `shop`");
+        assert_eq!(error.to_string(), "the message belongs to namespace `default`, not `shop`");
     }
 }
 
 #[tokio::test]
-async fn a_server_of_before_namespaces_is_not_asked_what_it_would_do_to_default() {
+async fn namespaced_calls_are_not_sent_to_old_servers() {
     let node = FakeNode::start().await;
-    let shop = client(&node).within("shop");
+    let shop = client(&node).with_namespace("shop");
     let errors = [
-        shop.load_zones("2030a", Vec::new()).await.unwrap_err(),
+        shop.load_time_zones("2030a", Vec::new()).await.unwrap_err(),
         shop.create_backup(None).await.unwrap_err(),
         shop.transfer_leader(Some(2)).await.unwrap_err(),
     ];
@@ -56,9 +56,9 @@ async fn a_server_of_before_namespaces_is_not_asked_what_it_would_do_to_default(
 }
 
 #[tokio::test]
-async fn publishers_and_consumers_are_told_at_once_that_their_namespace_is_gone() {
+async fn streams_fail_immediately_on_a_deleted_namespace() {
     let mut node = FakeNode::start().await;
-    let shop = client(&node).within("shop");
+    let shop = client(&node).with_namespace("shop");
     let gone = || Status::not_found("there is no namespace `shop`");
     let publisher = shop.publisher(PublisherOptions::default());
     let mut confirms = Vec::new();
@@ -69,7 +69,7 @@ async fn publishers_and_consumers_are_told_at_once_that_their_namespace_is_gone(
     assert_eq!(session.request().await.publish.unwrap().namespace, "shop");
     session.fail(gone()).await;
     for confirm in confirms {
-        assert!(confirm.await.unwrap_err().is_no_namespace());
+        assert!(confirm.await.unwrap_err().is_namespace_not_found());
     }
 
     let refusing = async {
@@ -78,5 +78,5 @@ async fn publishers_and_consumers_are_told_at_once_that_their_namespace_is_gone(
         session.fail(gone()).await;
     };
     let (consumer, ()) = tokio::join!(shop.consume("q", ConsumeOptions::default()), refusing);
-    assert!(consumer.unwrap_err().is_no_namespace());
+    assert!(consumer.unwrap_err().is_namespace_not_found());
 }

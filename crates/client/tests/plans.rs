@@ -1,22 +1,22 @@
-//! Settings, transactions, revisions and schedules against a scripted node.
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
+//! Tests for settings, transactions, mutations and schedules against a scripted node.
+#![allow(clippy::unwrap_used, reason = "tests panic on failure")]
 
 mod fake;
 
 use std::time::Duration;
 
 use dwell_client::{
-    BrowseOptions, Client, Consistency, Error, Filter, MessageState, PublishMessage, QueueSettings, RevisionOutcome,
+    BrowseOptions, Client, Consistency, Error, Filter, MessageState, MutationOutcome, PublishMessage, QueueSettings,
     Selection, Target, Transaction,
 };
 use dwell_proto::v1;
-use fake::{FakeNode, patient};
+use fake::{FakeNode, long_timeouts};
 use futures::{StreamExt, TryStreamExt};
 use tonic::Status;
 
 async fn start() -> (FakeNode, Client) {
     let node = FakeNode::start().await;
-    let client = Client::connect_with([&node.address], patient()).unwrap();
+    let client = Client::connect_with([&node.address], long_timeouts()).unwrap();
     (node, client)
 }
 
@@ -30,7 +30,7 @@ async fn an_update_names_the_settings_that_it_changes() {
 }
 
 #[tokio::test]
-async fn a_return_without_a_delay_is_told_from_one_at_once_and_from_a_rejection() {
+async fn default_nack_immediate_nack_and_reject_are_distinct() {
     let (node, client) = start().await;
     let received = client.receive("q", 1, Duration::ZERO).await.unwrap();
     received[0].nack(None).await.unwrap();
@@ -43,7 +43,7 @@ async fn a_return_without_a_delay_is_told_from_one_at_once_and_from_a_rejection(
 }
 
 #[tokio::test]
-async fn a_transaction_is_repeated_under_its_number_and_the_next_one_has_the_next() {
+async fn transaction_retries_reuse_the_sequence_number() {
     let (node, client) = start().await;
     let received = client.receive("q", 1, Duration::ZERO).await.unwrap();
     node.script.lock().transact_answers.push_back(Status::unavailable("the leader is gone"));
@@ -61,35 +61,35 @@ async fn a_transaction_is_repeated_under_its_number_and_the_next_one_has_the_nex
     let producers: Vec<_> = transactions.into_iter().map(|transaction| transaction.producer.unwrap()).collect();
     assert_eq!(producers.iter().map(|producer| producer.sequence).collect::<Vec<_>>(), [1, 1, 2, 3, 1]);
     assert_eq!(producers[3].producer_id, producers[0].producer_id);
-    assert_ne!(producers[4].producer_id, producers[0].producer_id, "whether 3 is used is not known");
+    assert_ne!(producers[4].producer_id, producers[0].producer_id, "sequence number 3 may have been consumed");
 }
 
 #[tokio::test]
-async fn a_recall_that_had_to_be_repeated_says_what_it_cannot_know() {
+async fn a_retried_recall_reports_an_unknown_outcome() {
     let (node, client) = start().await;
-    let revised = |outcome: v1::RevisionOutcome| v1::Revised { handle: None, outcome: outcome.into() };
-    let gone = vec![revised(v1::RevisionOutcome::Gone)];
+    let mutated = |outcome: v1::MutationOutcome| v1::MutationResult { handle: None, outcome: outcome.into() };
+    let gone = vec![mutated(v1::MutationOutcome::Gone)];
     let lost_answer = Err(Status::unavailable("the leader is gone"));
     node.script.lock().recall_answers.extend([Ok(gone.clone()), lost_answer, Ok(gone)]);
-    for expected in [RevisionOutcome::Gone, RevisionOutcome::DoneOrGone] {
-        let revision = client.recall(Target::sequences("q", [7]).revoke()).await.unwrap();
-        assert_eq!(revision.revised[0].outcome, expected);
+    for expected in [MutationOutcome::Gone, MutationOutcome::DoneOrGone] {
+        let mutation = client.recall(Target::sequences("q", [7]).revoke()).await.unwrap();
+        assert_eq!(mutation.mutated[0].outcome, expected);
     }
     let target = node.script.lock().recalls[0].target.clone().unwrap();
     assert!(target.revoke && target.queue == "q");
 }
 
 #[tokio::test]
-async fn a_recall_is_repeated_under_its_number_and_without_one_where_a_server_is_too_old_for_numbers() {
+async fn recall_retries_reuse_the_sequence_number_unless_it_is_rejected() {
     let (node, client) = start().await;
-    let revised = |outcome: v1::RevisionOutcome| Ok(vec![v1::Revised { handle: None, outcome: outcome.into() }]);
+    let mutated = |outcome: v1::MutationOutcome| Ok(vec![v1::MutationResult { handle: None, outcome: outcome.into() }]);
     let lost_answer = || Err(Status::unavailable("the leader is gone"));
-    let too_old = Err(Status::failed_precondition("node 3 understands up to 4: upgrade it first"));
-    let done = || revised(v1::RevisionOutcome::Done);
-    node.script.lock().recall_answers.extend([lost_answer(), done(), done(), too_old, lost_answer()]);
-    node.script.lock().recall_answers.push_back(revised(v1::RevisionOutcome::Recalled));
-    for expected in [RevisionOutcome::Done, RevisionOutcome::Done, RevisionOutcome::DoneOrGone] {
-        assert_eq!(client.recall(Target::sequences("q", [7])).await.unwrap().revised[0].outcome, expected);
+    let out_of_step = Err(Status::failed_precondition("unexpected sequence number"));
+    let done = || mutated(v1::MutationOutcome::Done);
+    node.script.lock().recall_answers.extend([lost_answer(), done(), done(), out_of_step, lost_answer()]);
+    node.script.lock().recall_answers.push_back(mutated(v1::MutationOutcome::Recalled));
+    for expected in [MutationOutcome::Done, MutationOutcome::Done, MutationOutcome::DoneOrGone] {
+        assert_eq!(client.recall(Target::sequences("q", [7])).await.unwrap().mutated[0].outcome, expected);
     }
     let recalls = node.script.lock().recalls.clone();
     let numbers: Vec<_> = recalls.iter().map(|recall| recall.producer.as_ref().map(|by| by.sequence)).collect();
@@ -97,27 +97,27 @@ async fn a_recall_is_repeated_under_its_number_and_without_one_where_a_server_is
 }
 
 #[tokio::test]
-async fn a_revision_by_filter_yields_its_steps_and_ends_after_the_last() {
+async fn a_mutation_by_filter_yields_its_steps_and_ends_after_the_last() {
     let (node, client) = start().await;
-    let step = |examined, done| v1::ReviseProgress {
+    let step = |examined, done| v1::MutationProgress {
         examined,
-        revised: examined / 2,
+        mutated: examined / 2,
         done,
         matched: examined / 2,
         ..Default::default()
     };
     node.script.lock().steps = vec![Ok(step(2000, false)), Ok(step(3000, true))];
-    let mut revising = client.recall_matching(Selection::all("q")).await.unwrap();
-    assert_eq!(revising.next().await.unwrap().unwrap().examined, 2000);
-    assert_eq!(revising.finish().await.unwrap(), step(3000, true));
+    let mut mutation_call = client.recall_matching(Selection::all("q")).await.unwrap();
+    assert_eq!(mutation_call.next().await.unwrap().unwrap().examined, 2000);
+    assert_eq!(mutation_call.finish().await.unwrap(), step(3000, true));
 
     node.script.lock().steps = vec![Ok(step(2000, false)), Err(Status::unavailable("the leader is gone"))];
-    let revising = client.recall_matching(Selection::all("q")).await.unwrap();
-    assert!(matches!(revising.finish().await, Err(Error::Unknown(_))));
-    // Without a step that says so, it is not done.
+    let mutation_call = client.recall_matching(Selection::all("q")).await.unwrap();
+    assert!(matches!(mutation_call.finish().await, Err(Error::Unknown(_))));
+    // If the stream closes before the server reports `done`, the recall is incomplete.
     node.script.lock().steps = vec![Ok(step(2000, false))];
-    let revising = client.recall_matching(Selection::all("q")).await.unwrap();
-    assert!(matches!(revising.finish().await, Err(Error::Unknown(_))));
+    let mutation_call = client.recall_matching(Selection::all("q")).await.unwrap();
+    assert!(matches!(mutation_call.finish().await, Err(Error::Unknown(_))));
 }
 
 #[tokio::test]
@@ -131,14 +131,13 @@ async fn a_browse_goes_through_all_pages() {
 }
 
 #[tokio::test]
-async fn a_server_too_old_for_a_dry_run_or_a_filter_would_refuse_it() {
+async fn dry_runs_and_filters_are_sent_in_their_own_fields() {
     let (node, client) = start().await;
-    node.script.lock().steps = vec![Ok(v1::ReviseProgress { done: true, ..Default::default() })];
+    node.script.lock().steps = vec![Ok(v1::MutationProgress { done: true, ..Default::default() })];
     let filter = Filter::new().header("customer", "4");
     let selection = Selection::matching("q", filter.clone()).count_only();
     client.recall_matching(selection).await.unwrap().finish().await.unwrap();
     let recall = node.script.lock().recalls_matching.remove(0);
-    // It would see no queue.
     assert_eq!(recall.selection, None);
     let counted = recall.count_only.unwrap();
     assert_eq!((&counted.queue[..], counted.all), ("q", false));
@@ -146,17 +145,16 @@ async fn a_server_too_old_for_a_dry_run_or_a_filter_would_refuse_it() {
     let options = BrowseOptions::default().filter(filter);
     client.browse_page("q", MessageState::Ready, &options, Default::default()).await.unwrap();
     let browse = node.script.lock().browses.remove(0);
-    // It would see no state.
-    assert_eq!(browse.state, 0);
+    assert_eq!(browse.state(), MessageState::Ready);
     let filter = browse.filter.unwrap();
-    assert_eq!((filter.states, filter.headers), (vec![MessageState::Ready.into()], counted.filter.unwrap().headers));
+    assert_eq!(filter.headers, counted.filter.unwrap().headers);
     client.browse_page("q", MessageState::Ready, &BrowseOptions::default(), Default::default()).await.unwrap();
     let browse = node.script.lock().browses.remove(0);
     assert_eq!((browse.state(), browse.filter), (MessageState::Ready, None));
 }
 
 #[tokio::test]
-async fn messages_with_an_id_of_their_own_are_all_found() {
+async fn messages_by_id_fetches_all_pages() {
     let (_node, client) = start().await;
     let messages = client.messages_by_id("q", "m");
     let sequences: Vec<_> = messages.map_ok(|message| message.handle.unwrap().sequence).try_collect().await.unwrap();
@@ -166,7 +164,7 @@ async fn messages_with_an_id_of_their_own_are_all_found() {
 }
 
 #[tokio::test]
-async fn a_trigger_is_not_repeated_by_itself() {
+async fn trigger_is_not_retried() {
     let (node, client) = start().await;
     node.script.lock().unavailable = 1;
     assert!(matches!(client.trigger_schedule("s").await, Err(Error::Unknown(_))));

@@ -1,5 +1,5 @@
-//! The publisher against a scripted node.
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
+//! Publisher tests against a scripted node.
+#![allow(clippy::unwrap_used, reason = "tests panic on failure")]
 
 mod fake;
 
@@ -8,7 +8,7 @@ use std::time::Duration;
 use dwell_client::{Client, Confirm, Error, PublishMessage, PublishOutcome, Publisher, PublisherOptions};
 use dwell_proto::v1;
 use dwell_proto::v1::publish_stream_response::Outcome;
-use fake::{FakeNode, PublishSession, dead_address, patient, stored};
+use fake::{FakeNode, PublishSession, dead_address, long_timeouts, stored};
 use futures::FutureExt;
 use futures::future::join_all;
 use tonic::{Code, Status};
@@ -16,7 +16,7 @@ use tonic::{Code, Status};
 const WINDOW: usize = 256;
 
 fn publisher(node: &FakeNode) -> Publisher {
-    Client::connect_with([&node.address], patient()).unwrap().publisher(PublisherOptions::default())
+    Client::connect_with([&node.address], long_timeouts()).unwrap().publisher(PublisherOptions::default())
 }
 
 async fn submit(publisher: &Publisher, body: usize) -> Confirm {
@@ -79,7 +79,7 @@ async fn after_a_broken_stream_everything_unconfirmed_is_sent_again_in_order_bef
     for _ in 0..5 {
         second.push(session.request().await);
     }
-    assert_eq!(second[..4], first[1..], "the same requests under the same numbers");
+    assert_eq!(second[..4], first[1..], "resent requests should keep their sequence numbers");
     assert_eq!((sequence(&second[4]), bodies(&second[4])), (6, vec!["5".to_owned()]));
     for request in &second {
         confirm(&session, request).await;
@@ -90,12 +90,12 @@ async fn after_a_broken_stream_everything_unconfirmed_is_sent_again_in_order_bef
 }
 
 #[tokio::test]
-async fn a_killed_node_breaks_the_stream_and_another_gets_everything() {
+async fn unconfirmed_requests_fail_over_when_a_node_is_killed() {
     let (mut first, mut second) = (FakeNode::start().await, FakeNode::start().await);
-    let client = Client::connect_with([&first.address, &second.address], patient()).unwrap();
+    let client = Client::connect_with([&first.address, &second.address], long_timeouts()).unwrap();
     let publisher = client.publisher(PublisherOptions::default());
     let answer = submit(&publisher, 0).await;
-    // Whichever the client chose is killed.
+    // Kill whichever node the client chose.
     let (mut killed, mut other, mut session) = tokio::select! {
         session = first.publish_session() => (first, second, session),
         session = second.publish_session() => (second, first, session),
@@ -117,20 +117,20 @@ async fn at_most_256_requests_are_unconfirmed() {
         confirms.push(submit(&publisher, body).await);
     }
     let mut next = Box::pin(submit(&publisher, WINDOW));
-    assert!((&mut next).now_or_never().is_none(), "there is no room");
+    assert!((&mut next).now_or_never().is_none(), "the window should be full");
     let mut session = node.publish_session().await;
     let first = session.request().await;
     for _ in 1..WINDOW {
         session.request().await;
     }
-    assert!((&mut next).now_or_never().is_none(), "sending makes no room");
+    assert!((&mut next).now_or_never().is_none(), "only a confirm should free a slot");
     confirm(&session, &first).await;
     confirms.remove(0).await.unwrap();
     let _confirm = next.await;
     assert_eq!(sequence(&session.request().await), WINDOW as u64 + 1);
 }
 
-/// Submits single messages to `queue` until the node has 16 unconfirmed requests, past which they wait.
+/// Publishes 16 requests and leaves them unconfirmed, so that the publisher batches any further messages.
 async fn occupy(publisher: &Publisher, session: &mut PublishSession) -> Vec<v1::PublishStreamRequest> {
     let mut requests = Vec::new();
     for body in 0..16 {
@@ -141,7 +141,7 @@ async fn occupy(publisher: &Publisher, session: &mut PublishSession) -> Vec<v1::
 }
 
 #[tokio::test]
-async fn single_messages_that_wait_travel_together_and_an_unknown_queue_hurts_only_its_own() {
+async fn unknown_queue_in_a_merged_batch_fails_only_its_own_messages() {
     let mut node = FakeNode::start().await;
     let publisher = publisher(&node);
     drop(submit(&publisher, 100).await);
@@ -162,7 +162,7 @@ async fn single_messages_that_wait_travel_together_and_an_unknown_queue_hurts_on
     }
     let together = session.request().await;
     assert_eq!(bodies(&together).len(), 200);
-    assert!(together.publish.as_ref().unwrap().producer.as_ref().unwrap().ends_if_refused, "nothing may overtake them");
+    assert!(together.publish.as_ref().unwrap().producer.as_ref().unwrap().close_on_error, "nothing may overtake them");
     refuse(&session, &together, Code::NotFound).await;
     for _ in 0..200 {
         let request = session.request().await;
@@ -170,7 +170,7 @@ async fn single_messages_that_wait_travel_together_and_an_unknown_queue_hurts_on
         match bodies(&request).concat().as_str() {
             "good" => confirm(&session, &request).await,
             "bad" => refuse(&session, &request, Code::NotFound).await,
-            several => panic!("they are to come one by one: {several}"),
+            several => panic!("expected one message per request, got {several}"),
         }
     }
     for answer in join_all(good).await {
@@ -182,7 +182,7 @@ async fn single_messages_that_wait_travel_together_and_an_unknown_queue_hurts_on
 }
 
 #[tokio::test]
-async fn messages_of_several_queues_that_may_be_stored_are_not_sent_again_when_one_of_the_queues_is_forbidden_since() {
+async fn possibly_stored_batch_is_not_split_after_permission_is_revoked() {
     let mut node = FakeNode::start().await;
     let publisher = publisher(&node);
     let opening = submit(&publisher, 0).await;
@@ -207,7 +207,7 @@ async fn messages_of_several_queues_that_may_be_stored_are_not_sent_again_when_o
 }
 
 #[tokio::test]
-async fn numbers_that_a_refusal_left_unused_are_given_to_what_was_refused_behind_it() {
+async fn unused_sequences_are_reassigned_after_a_rejection() {
     let mut node = FakeNode::start().await;
     let publisher = publisher(&node);
     let mut confirms = Vec::new();
@@ -231,7 +231,7 @@ async fn numbers_that_a_refusal_left_unused_are_given_to_what_was_refused_behind
 }
 
 #[tokio::test]
-async fn numbers_of_which_copies_may_be_under_way_are_never_given_to_other_messages() {
+async fn in_flight_sequences_are_never_reused() {
     let mut node = FakeNode::start().await;
     let publisher = publisher(&node);
     let mut confirms = vec![submit(&publisher, 0).await, submit(&publisher, 1).await];
@@ -245,7 +245,7 @@ async fn numbers_of_which_copies_may_be_under_way_are_never_given_to_other_messa
     refuse(&session, &requests[1], Code::FailedPrecondition).await;
     let again = session.request().await;
     assert_eq!((sequence(&again), bodies(&again)), (1, vec!["1".to_owned()]));
-    assert_ne!(producer(&again), producer(&old), "a copy of number 2 may still arrive under the old id");
+    assert_ne!(producer(&again), producer(&old), "a copy of request 2 may still arrive with the old ID");
     confirm(&session, &again).await;
     confirms.remove(1).await.unwrap();
 }
@@ -281,8 +281,8 @@ async fn a_status_that_ends_the_stream_for_one_request_fails_that_request_only()
 }
 
 #[tokio::test]
-async fn a_message_that_was_never_sent_is_told_from_one_that_was() {
-    let options = patient().retry_deadline(Duration::from_secs(6));
+async fn errors_distinguish_sent_from_unsent_messages() {
+    let options = long_timeouts().retry_deadline(Duration::from_secs(6));
     let nowhere = Client::connect_with([dead_address()], options.clone()).unwrap();
     let unsent = tokio::spawn(async move { nowhere.publish_one(PublishMessage::new("q", "body")).await });
 
@@ -295,7 +295,7 @@ async fn a_message_that_was_never_sent_is_told_from_one_that_was() {
     assert!(matches!(answer.await, Err(Error::Timeout { .. })));
     assert!(matches!(unsent.await.unwrap(), Err(Error::Unavailable { .. })));
 
-    // Whether its number is used nobody knows: the publisher goes on as another producer.
+    // The sequence number may or may not have been consumed, so the publisher switches to a new producer ID.
     let answer = submit(&publisher, 1).await;
     let mut session = node.publish_session().await;
     let request = session.request().await;
@@ -306,7 +306,7 @@ async fn a_message_that_was_never_sent_is_told_from_one_that_was() {
 }
 
 #[tokio::test]
-async fn what_was_submitted_is_sent_after_the_publisher_is_dropped() {
+async fn submitted_messages_are_sent_after_drop() {
     let mut node = FakeNode::start().await;
     let publisher = publisher(&node);
     let answer = submit(&publisher, 0).await;
@@ -315,7 +315,7 @@ async fn what_was_submitted_is_sent_after_the_publisher_is_dropped() {
     let request = session.request().await;
     confirm(&session, &request).await;
     answer.await.unwrap();
-    assert!(session.requests.message().await.unwrap().is_none(), "the stream ends in order");
+    assert!(session.requests.message().await.unwrap().is_none(), "the stream should end cleanly");
 }
 
 fn not_stored(outcome: v1::PublishOutcome, queue: &str) -> v1::PublishResult {
@@ -354,7 +354,7 @@ async fn a_message_that_is_not_stored_is_an_error_unless_the_outcomes_are_asked_
 }
 
 #[tokio::test]
-async fn a_mandatory_message_that_reaches_no_queue_is_refused_once_and_its_number_is_used() {
+async fn unroutable_mandatory_message_consumes_its_sequence_number() {
     let mut node = FakeNode::start().await;
     let publisher = publisher(&node);
     let mandatory = PublishMessage::new("key", "0").exchange("x").mandatory();
@@ -375,19 +375,19 @@ async fn a_mandatory_message_that_reaches_no_queue_is_refused_once_and_its_numbe
 }
 
 #[tokio::test]
-async fn only_a_publisher_that_waits_for_room_does_so_beyond_the_deadline() {
+async fn only_wait_for_capacity_outlasts_the_deadline() {
     const DEADLINE: Duration = Duration::from_secs(2);
     let outcome = async |waits| {
         let mut node = FakeNode::start().await;
-        let client = Client::connect_with([&node.address], patient().retry_deadline(DEADLINE)).unwrap();
-        let publisher = client.publisher(PublisherOptions::default().waits_for_room(waits));
+        let client = Client::connect_with([&node.address], long_timeouts().retry_deadline(DEADLINE)).unwrap();
+        let publisher = client.publisher(PublisherOptions::default().wait_for_capacity(waits));
         let mut submitted = submit(&publisher, 0).await;
-        let room_at = tokio::time::Instant::now() + 2 * DEADLINE;
+        let capacity_at = tokio::time::Instant::now() + 2 * DEADLINE;
         loop {
             let answering = async {
                 let mut session = node.publish_session().await;
                 let request = session.request().await;
-                match tokio::time::Instant::now() < room_at {
+                match tokio::time::Instant::now() < capacity_at {
                     true => refuse_because(&session, &request, Code::ResourceExhausted, "the disk is full").await,
                     false => confirm(&session, &request).await,
                 }

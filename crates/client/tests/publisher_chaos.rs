@@ -1,6 +1,6 @@
-//! The publisher against a node that keeps the producer's contract and breaks everything else: streams end
-//! before and after a request is stored, requests are refused in every way, and all at random.
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
+//! Randomized publisher tests. The fake node checks producer sequence numbers like a real server, but randomly rejects
+//! requests and breaks streams. These failures can occur either before or after a request's messages are stored.
+#![allow(clippy::unwrap_used, reason = "tests panic on failure")]
 
 mod fake;
 
@@ -14,20 +14,20 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tonic::{Code, Status};
 
-/// What a server keeps of a producer, and of its messages.
+/// The fake server's messages and producer state.
 #[derive(Default)]
 struct Stored {
     bodies: Vec<String>,
-    /// The next number of each producer, and its outcomes so far: None for an unknown queue.
+    /// The results of each producer's requests, ordered by sequence number. `None` means that the queue was not found.
     producers: HashMap<String, Vec<Option<Vec<u64>>>>,
-    /// Those that take no further number.
+    /// The IDs of closed producers. The server rejects new sequence numbers from these producers.
     ended: HashSet<String>,
-    /// Requests that named several queues.
+    /// The number of requests that addressed several queues.
     mixed: usize,
 }
 
 impl Stored {
-    /// As the server does: limits first, then the sequence, then the queue.
+    /// Applies a request. The checks run in the same order as on a real server: limits, sequence number, queue.
     fn apply(&mut self, request: &v1::PublishRequest) -> Outcome {
         let refuse = |code: Code| Outcome::Refused(v1::Failure { code: code.into(), message: code.to_string() });
         if request.messages.iter().any(|message| body(message).starts_with("invalid")) {
@@ -47,7 +47,7 @@ impl Stored {
             outcomes.push(known.then(|| sequences.collect()));
             if known {
                 self.bodies.extend(request.messages.iter().map(body));
-            } else if producer.ends_if_refused {
+            } else if producer.close_on_error {
                 self.ended.insert(producer.producer_id.clone());
             }
         }
@@ -69,19 +69,20 @@ async fn serve(mut node: FakeNode, stored: std::sync::Arc<parking_lot::Mutex<Sto
         while let Ok(Some(request)) = session.requests.message().await {
             let fate = random.random_range(0..100);
             if fate == 0 {
-                session.fail(Status::unavailable("before it was stored")).await;
+                session.fail(Status::unavailable("injected failure before storing the request")).await;
                 break;
             }
             if fate == 1 {
                 let code = Code::ResourceExhausted.into();
                 let outcome = Some(Outcome::Refused(v1::Failure { code, message: "too much in flight".into() }));
                 session.try_respond(v1::PublishStreamResponse { request_id: request.request_id, outcome }).await;
-                // Nothing behind it may be stored, as the sequence forbids it.
+                // Rejecting this request leaves a gap in the sequence numbers, so later requests cannot be stored
+                // either.
                 continue;
             }
             let outcome = stored.lock().apply(request.publish.as_ref().unwrap());
             if fate == 2 {
-                session.fail(Status::unavailable("after it was stored")).await;
+                session.fail(Status::unavailable("injected failure after storing the request")).await;
                 break;
             }
             let response = v1::PublishStreamResponse { request_id: request.request_id, outcome: Some(outcome) };
@@ -92,7 +93,8 @@ async fn serve(mut node: FakeNode, stored: std::sync::Arc<parking_lot::Mutex<Sto
     }
 }
 
-/// How many requests for several queues came as far as their queues.
+/// Runs the test with the given seed. Returns the number of multi-queue requests that were within the server's limits
+/// and had a valid sequence number.
 async fn run(seed: u64) -> usize {
     let node = FakeNode::start().await;
     let client = Client::connect([&node.address]).unwrap();
@@ -120,7 +122,7 @@ async fn run(seed: u64) -> usize {
         match (kind, confirm.await) {
             ("good" | "other", Ok(results)) => {
                 let position = results[0].handle.sequence as usize;
-                assert_eq!(stored.lock().bodies[position], body, "seed {seed}: the handle names the message");
+                assert_eq!(stored.lock().bodies[position], body, "seed {seed}: the handle refers to the wrong message");
                 good.push(body);
             }
             ("invalid", Err(Error::InvalidArgument(_))) | ("lost", Err(Error::NotFound(_))) => {}
@@ -129,16 +131,16 @@ async fn run(seed: u64) -> usize {
     }
     let mut stored = stored.lock();
     for bodies in [&mut stored.bodies, &mut good] {
-        // By queue, and within it as they are.
+        // Group the messages by queue. The sort is stable, so it preserves the order within each queue.
         bodies.sort_by_key(|body| body.starts_with("other"));
     }
-    assert_eq!(stored.bodies, good, "seed {seed}: each stored once, in the order of submission");
+    assert_eq!(stored.bodies, good, "seed {seed}: each message should be stored once, in order");
     server.abort();
     stored.mixed
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn whatever_breaks_every_message_is_stored_once_and_in_order() {
+async fn messages_are_stored_once_and_in_order_under_random_faults() {
     let mixed: usize = futures::future::join_all((0..6).map(run)).await.into_iter().sum();
     assert!(mixed > 0, "no request was for several queues");
 }

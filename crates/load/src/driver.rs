@@ -1,25 +1,25 @@
-//! How a load reaches the system under test: one client library each, used as its documents say.
+//! The interface to the client library of the system under test.
 
 use bytes::Bytes;
 
-/// Connections that consumers share when there are many of them.
+/// The number of connections shared by all consumers.
 pub const CONSUMER_CONNECTIONS: u32 = 8;
 
 /// A client of a system under test.
 pub trait Driver: Send + Sync + 'static {
-    /// See [`Producer`].
+    /// The [`Producer`] implementation for the system under test.
     type Producer: Producer;
-    /// See [`Consumer`].
+    /// The [`Consumer`] implementation for the system under test.
     type Consumer: Consumer;
 
-    /// Makes the queues: on disk, replicated threefold if there are three nodes.
+    /// Declares durable queues. On a three-node cluster, each queue has three replicas.
     fn declare(&self, queues: &[String]) -> impl Future<Output = anyhow::Result<()>> + Send;
 
-    /// Opens a producer with a connection of its own.
+    /// Opens a producer on a dedicated connection.
     fn producer(&self) -> impl Future<Output = anyhow::Result<Self::Producer>> + Send;
 
-    /// Opens consumer `number` that may hold `credit` messages unacknowledged. Consumers share
-    /// [`CONSUMER_CONNECTIONS`] connections.
+    /// Opens a consumer that may hold up to `credit` unacknowledged messages. `number` is the consumer's index. All
+    /// consumers share [`CONSUMER_CONNECTIONS`] connections.
     fn consumer(
         &self,
         queue: &str,
@@ -28,13 +28,13 @@ pub trait Driver: Send + Sync + 'static {
     ) -> impl Future<Output = anyhow::Result<Self::Consumer>> + Send;
 }
 
-/// Publishes one message at a time, each with a confirm of its own.
+/// A publisher whose messages are sent and confirmed individually.
 pub trait Producer: Send + 'static {
-    /// Resolves when the message is stored by a majority.
+    /// A future that resolves once a majority of replicas has stored the message.
     type Confirm: Future<Output = anyhow::Result<()>> + Send + 'static;
 
-    /// Hands a message over, for `due_ms` (since the Unix epoch) if it is delayed, and returns what resolves to its
-    /// confirm.
+    /// Submits a message and returns a future that resolves when the publish is confirmed. `due_ms` is the due time of
+    /// a delayed message, in milliseconds since the Unix epoch.
     fn send(
         &mut self,
         queue: &str,
@@ -42,37 +42,38 @@ pub trait Producer: Send + 'static {
         due_ms: Option<u64>,
     ) -> impl Future<Output = anyhow::Result<Self::Confirm>> + Send;
 
-    /// Whether another publish may succeed after one that failed so: when a leader dies, some fail.
-    fn may_pass(_error: &anyhow::Error) -> bool {
+    /// Returns `true` if the error is temporary and later publishes may succeed. For example, a leader change causes
+    /// temporary errors.
+    fn is_transient(_error: &anyhow::Error) -> bool {
         true
     }
 }
 
-/// Receives messages, each to be acknowledged by itself.
+/// A consumer that acknowledges each message individually.
 pub trait Consumer: Send + 'static {
-    /// See [`Delivery`].
+    /// The [`Delivery`] implementation for the system under test.
     type Delivery: Delivery;
 
-    /// The next message; none after the end. Cancel safe.
+    /// Returns the next message, or `None` if the stream has ended. Cancel safe.
     fn next(&mut self) -> impl Future<Output = Option<anyhow::Result<Self::Delivery>>> + Send;
 
-    /// Ends it.
+    /// Closes the consumer.
     fn close(self) -> impl Future<Output = anyhow::Result<()>> + Send;
 }
 
-/// A message that was received.
+/// A received message.
 pub trait Delivery: Send + 'static {
-    /// Its body.
+    /// Returns the message body.
     fn body(&self) -> &[u8];
 
-    /// The system says that it was delivered before.
-    fn is_again(&self) -> bool;
+    /// Returns true if the broker marked the message as a redelivery.
+    fn is_redelivered(&self) -> bool;
 
-    /// Acknowledges it. Dwell answers when that is committed; the peers' protocols have no answer, and this returns
-    /// when the acknowledgement is on its way.
+    /// Acknowledges the message. The Dwell driver waits until the acknowledgement is committed. The other drivers
+    /// return as soon as it is sent, because their brokers do not respond to acknowledgements.
     fn ack(self) -> impl Future<Output = anyhow::Result<()>> + Send;
 
-    /// Whether an acknowledgement that failed so may have been accepted all the same.
+    /// Returns true if an acknowledgement that failed with this error may still have taken effect.
     fn is_in_doubt(_error: &anyhow::Error) -> bool {
         false
     }

@@ -1,4 +1,4 @@
-//! What happened to each message: one byte for each.
+//! Tracks whether each message was confirmed and received.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -7,8 +7,8 @@ use parking_lot::Mutex;
 const CONFIRMED: u8 = 1;
 const RECEIVED: u8 = 2;
 
-/// The account of a load. Shared by all producers and consumers.
-#[derive(Debug)]
+/// The state of every message in a run, shared by all producers and consumers.
+#[derive(Debug, Default)]
 pub struct Ledger {
     producers: Vec<Mutex<Vec<u8>>>,
     confirmed: AtomicU64,
@@ -20,24 +20,22 @@ pub struct Ledger {
 }
 
 impl Ledger {
-    /// An account of what these producers will publish.
+    /// Creates an empty ledger for the given number of producers.
     pub fn new(producers: u32) -> Ledger {
         Ledger::expecting(&vec![0; producers as usize])
     }
 
-    /// An account that begins with so many messages of each producer, confirmed by an earlier load.
+    /// Creates a ledger for consuming the messages that an earlier run published. `messages` lists the number of
+    /// confirmed messages from each producer.
     pub fn expecting(messages: &[u64]) -> Ledger {
         Ledger {
             producers: messages.iter().map(|count| Mutex::new(vec![CONFIRMED; *count as usize])).collect(),
-            confirmed: AtomicU64::new(0),
-            failed: AtomicU64::new(0),
-            received: AtomicU64::new(0),
-            duplicates: AtomicU64::new(0),
             outstanding: AtomicU64::new(messages.iter().sum()),
+            ..Ledger::default()
         }
     }
 
-    /// The publish was confirmed.
+    /// Records a confirmed publish.
     pub fn confirm(&self, producer: u32, number: u64) {
         let before = self.mark(producer, number, CONFIRMED);
         self.confirmed.fetch_add(1, Ordering::Relaxed);
@@ -46,12 +44,12 @@ impl Ledger {
         }
     }
 
-    /// The publish was not confirmed, and will not be.
+    /// Records a failed publish.
     pub fn fail(&self) {
         self.failed.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// The message was delivered. True if for the first time.
+    /// Records a delivery. Returns true if the message has not been received before.
     pub fn receive(&self, producer: u32, number: u64) -> bool {
         let before = self.mark(producer, number, RECEIVED);
         if before & RECEIVED != 0 {
@@ -59,7 +57,7 @@ impl Ledger {
             return false;
         }
         self.received.fetch_add(1, Ordering::Relaxed);
-        // A message may come before its confirm: then it never counts as outstanding.
+        // Only confirmed messages count as outstanding, and a message can be delivered before its publish is confirmed.
         if before & CONFIRMED != 0 {
             self.outstanding.fetch_sub(1, Ordering::Relaxed);
         }
@@ -78,32 +76,32 @@ impl Ledger {
         before
     }
 
-    /// Publishes that were confirmed.
+    /// Returns the number of confirmed publishes.
     pub fn confirmed(&self) -> u64 {
         self.confirmed.load(Ordering::Relaxed)
     }
 
-    /// Publishes that were refused, or whose outcome is unknown.
+    /// Returns the number of publishes that were rejected or have an unknown outcome.
     pub fn failed(&self) -> u64 {
         self.failed.load(Ordering::Relaxed)
     }
 
-    /// Messages received, each counted once.
+    /// Returns the number of distinct messages received.
     pub fn received(&self) -> u64 {
         self.received.load(Ordering::Relaxed)
     }
 
-    /// Messages received again.
+    /// Returns the number of duplicate deliveries.
     pub fn duplicates(&self) -> u64 {
         self.duplicates.load(Ordering::Relaxed)
     }
 
-    /// Confirmed messages that have not been received.
+    /// Returns the number of confirmed messages not yet received.
     pub fn outstanding(&self) -> u64 {
         self.outstanding.load(Ordering::Relaxed)
     }
 
-    /// Messages that were confirmed and never came, counted one by one.
+    /// Scans the ledger and counts the messages that were confirmed but never received.
     pub fn lost(&self) -> u64 {
         let lost = |messages: &Mutex<Vec<u8>>| {
             messages.lock().iter().filter(|state| **state & (CONFIRMED | RECEIVED) == CONFIRMED).count() as u64
@@ -117,7 +115,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_confirmed_message_that_does_not_come_is_lost() {
+    fn a_confirmed_message_counts_as_lost_until_received() {
         let ledger = Ledger::new(2);
         ledger.confirm(0, 0);
         ledger.confirm(1, 5);
@@ -129,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_may_come_before_its_confirm_and_may_come_twice() {
+    fn a_message_may_arrive_before_its_confirm_or_twice() {
         let ledger = Ledger::new(1);
         assert!(ledger.receive(0, 3));
         ledger.confirm(0, 3);
@@ -139,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn what_an_earlier_load_confirmed_is_expected() {
+    fn messages_of_an_earlier_run_are_expected() {
         let ledger = Ledger::expecting(&[2, 1]);
         assert_eq!((ledger.outstanding(), ledger.confirmed()), (3, 0));
         ledger.receive(0, 1);

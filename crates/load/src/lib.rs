@@ -1,28 +1,28 @@
-//! The load generator: publishes and consumes as a [`LoadSpec`] says, measures, and accounts for every message, so that
-//! one that is lost, early or doubled is found. It reaches the system under test by a [`Driver`]; Dwell's is here.
+//! The load generator. It runs a [`LoadSpec`] through a [`Driver`], and detects lost, early and duplicate messages.
 //!
-//! ```text
-//! prepare(driver, spec) ──► Prepared: producers and consumers are open ──► make() ──► Made: all has come
-//!                                                                                    ──► close() ──► LoadReport
-//! ```
+//! Call [`prepare`], [`Prepared::execute`] and [`Finished::close`] to get a [`LoadReport`].
+//!
+//! The modules are declared in layer order: inputs, accounting, the producer and consumer tasks, and the run itself.
 
-mod consuming;
+mod spec;
 mod driver;
-mod dwell;
-mod identity;
+mod message_id;
+mod due_time;
 mod ledger;
 mod measurements;
-mod producing;
+mod state;
+mod producer;
+mod consumer;
 mod report;
 mod run;
-mod schedule;
-mod spec;
+mod dwell_driver;
 
 pub use crate::driver::{CONSUMER_CONNECTIONS, Consumer, Delivery, Driver, Producer};
-pub use crate::dwell::DwellDriver;
-pub use crate::identity::IDENTITY_BYTES;
+pub use crate::due_time::now_us;
+pub use crate::dwell_driver::DwellDriver;
 pub use crate::measurements::{Latencies, Percentiles};
+pub use crate::message_id::MESSAGE_ID_BYTES;
 pub use crate::report::LoadReport;
-pub use crate::run::{Made, Prepared, Progress, Run, prepare};
-pub use crate::schedule::now_us;
+pub use crate::run::{Finished, Prepared, prepare};
 pub use crate::spec::{Consume, Due, LoadSpec, Produce, Until};
+pub use crate::state::{Progress, Run};

@@ -1,4 +1,4 @@
-//! Latencies, and the longest silence of the confirms.
+//! Measures latencies and the longest gap between publish confirmations.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -6,32 +6,32 @@ use std::time::{Duration, Instant};
 use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
 
-/// Longest latency that is told apart from longer ones: an hour, in microseconds.
+/// The largest latency that a histogram can record: one hour, in microseconds.
 const LATENCY_US_MAX: u64 = 3_600_000_000;
 
-/// Latencies of one kind.
+/// A latency histogram.
 #[derive(Debug, Clone)]
 pub struct Latencies {
     microseconds: Histogram<u64>,
 }
 
 impl Latencies {
-    /// None so far.
+    /// Creates an empty histogram.
     pub fn new() -> anyhow::Result<Latencies> {
         Ok(Latencies { microseconds: Histogram::new_with_max(LATENCY_US_MAX, 3)? })
     }
 
-    /// Takes a latency in; a negative one, which only unequal clocks make, as zero.
+    /// Records a latency. Negative values, caused by clock skew, are recorded as zero.
     pub fn record_us(&mut self, microseconds: i64) {
         self.microseconds.saturating_record(microseconds.max(0).unsigned_abs());
     }
 
-    /// Takes the other's in.
+    /// Merges `other` into this histogram.
     pub fn add(&mut self, other: &Latencies) -> anyhow::Result<()> {
         Ok(self.microseconds.add(&other.microseconds)?)
     }
 
-    /// None if nothing was measured.
+    /// Returns the percentiles, or `None` if the histogram is empty.
     pub fn percentiles(&self) -> Option<Percentiles> {
         if self.microseconds.is_empty() {
             return None;
@@ -48,43 +48,45 @@ impl Latencies {
     }
 }
 
-/// The distribution of a latency, in milliseconds.
+/// A latency distribution, in milliseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub struct Percentiles {
-    /// How many were measured.
+    /// The number of samples.
     pub count: u64,
     /// The median.
     pub p50_ms: f64,
-    /// 99 of 100 are not longer.
+    /// The 99th percentile.
     pub p99_ms: f64,
-    /// 999 of 1000 are not longer.
+    /// The 99.9th percentile.
     pub p999_ms: f64,
-    /// The longest.
+    /// The maximum.
     pub max_ms: f64,
 }
 
-/// The longest time between one confirm and the next, over all producers.
+/// A tracker for the longest gap between consecutive confirms, across all producers.
 #[derive(Debug)]
-pub struct Silence {
+pub struct ConfirmGaps {
     began: Instant,
-    /// Microseconds after `began`, plus one; 0 before the first confirm.
+    /// The time of the last confirm, in microseconds since `began`. The value is offset by one, so that zero can mean
+    /// that nothing has been confirmed yet.
     last: AtomicU64,
     longest_us: AtomicU64,
 }
 
-impl Silence {
-    pub fn new() -> Silence {
-        Silence { began: Instant::now(), last: AtomicU64::new(0), longest_us: AtomicU64::new(0) }
+impl ConfirmGaps {
+    pub fn new() -> ConfirmGaps {
+        ConfirmGaps { began: Instant::now(), last: AtomicU64::new(0), longest_us: AtomicU64::new(0) }
     }
 
-    /// A confirm came.
-    pub fn end(&self) {
-        self.end_at(self.began.elapsed());
+    /// Records that a publish was just confirmed.
+    pub fn record(&self) {
+        self.record_at(self.began.elapsed());
     }
 
-    fn end_at(&self, at: Duration) {
+    fn record_at(&self, at: Duration) {
         let now = u64::try_from(at.as_micros()).unwrap_or(u64::MAX - 1) + 1;
-        // The largest of concurrent callers stays: the others' are within its silence.
+        // Concurrent calls may arrive out of order. An older timestamp can be ignored, because it falls within a gap
+        // that has already been measured.
         let last = self.last.fetch_max(now, Ordering::Relaxed);
         if last != 0 && now > last {
             self.longest_us.fetch_max(now - last, Ordering::Relaxed);
@@ -112,11 +114,11 @@ mod tests {
     }
 
     #[test]
-    fn the_longest_silence_is_between_confirms_and_not_before_the_first() {
-        let silence = Silence::new();
+    fn gaps_are_measured_from_the_first_confirm() {
+        let confirm_gaps = ConfirmGaps::new();
         for milliseconds in [500, 510, 700, 705] {
-            silence.end_at(Duration::from_millis(milliseconds));
+            confirm_gaps.record_at(Duration::from_millis(milliseconds));
         }
-        assert_eq!(silence.longest(), Duration::from_millis(190));
+        assert_eq!(confirm_gaps.longest(), Duration::from_millis(190));
     }
 }

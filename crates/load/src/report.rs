@@ -1,4 +1,4 @@
-//! What came of a load.
+//! The results of a load test.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -6,44 +6,46 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::measurements::{Latencies, Percentiles};
-use crate::run::Run;
+use crate::state::Run;
 
-/// Numbers of a load. Rates are messages a second.
+/// The results of a run. Rates are in messages per second.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct LoadReport {
-    /// Publishes that were confirmed.
+    /// The number of confirmed publishes.
     pub confirmed: u64,
-    /// Publishes that were refused, or whose outcome is unknown.
+    /// The number of publishes that were rejected or have an unknown outcome.
     pub failed: u64,
-    /// Each counted once.
+    /// The number of distinct messages received.
     pub received: u64,
-    /// Confirmed and never received. Always 0 without consumers.
+    /// The number of messages that the broker confirmed but no consumer received. Always 0 if the run has no consumers.
     pub lost: u64,
-    /// Received before the due time, by this machine's clock.
+    /// The number of messages received before their due time, according to the local clock.
     pub early: u64,
-    /// Received again.
+    /// The number of duplicate deliveries.
     pub duplicates: u64,
-    /// Received, and of another run.
+    /// The number of received messages that belong to another run.
     pub foreign: u64,
-    /// The acknowledgement was refused, or came too late.
+    /// The number of acknowledgements that were rejected or arrived too late.
     pub acknowledgements_failed: u64,
-    /// The acknowledgement may have been accepted: its answer was lost.
+    /// The number of acknowledgements whose outcome is unknown because the response was lost.
     pub acknowledgements_in_doubt: u64,
-    /// From the start to the last confirm.
+    /// The time from the start of the load test until the last publish was confirmed.
     pub publish_seconds: f64,
-    /// Confirmed, by `publish_seconds`.
+    /// `confirmed` divided by `publish_seconds`.
     pub publish_rate: f64,
-    /// From the start to the last receipt.
+    /// The time from the start of the run to the last delivery.
     pub total_seconds: f64,
-    /// Received, by `total_seconds`.
+    /// `received` divided by `total_seconds`.
     pub receive_rate: f64,
-    /// The longest time between one confirm and the next.
+    /// The longest interval between two consecutive publish confirmations.
     pub confirm_gap_ms_max: f64,
-    /// From the publish, or when it should have been, to the confirm.
+    /// The time between sending a message and receiving the broker's confirmation. If backpressure delayed the publish,
+    /// the latency is measured from the planned send time.
     pub confirm_latency: Option<Percentiles>,
-    /// From the publish, or when it should have been, to the receipt, of messages without a delay.
+    /// The time from publish to delivery, for messages without a delay. If backpressure delayed a publish, this is
+    /// measured from the planned send time.
     pub end_to_end_latency: Option<Percentiles>,
-    /// From the due time to the receipt, of delayed messages; the network's part included.
+    /// For delayed messages, the time from the due time to delivery, including network latency.
     pub release_lateness: Option<Percentiles>,
 }
 
@@ -66,24 +68,28 @@ impl LoadReport {
             early: count(&run.early),
             duplicates: ledger.duplicates(),
             foreign: count(&run.foreign),
-            acknowledgements_failed: count(&run.unacknowledged),
-            acknowledgements_in_doubt: count(&run.acknowledged_perhaps),
+            acknowledgements_failed: count(&run.acks_failed),
+            acknowledgements_in_doubt: count(&run.acks_in_doubt),
             publish_seconds,
             publish_rate: rate(ledger.confirmed(), publish_seconds),
             total_seconds,
             receive_rate: rate(ledger.received(), total_seconds),
-            confirm_gap_ms_max: run.silence.longest().as_secs_f64() * 1000.0,
+            confirm_gap_ms_max: run.confirm_gaps.longest().as_secs_f64() * 1000.0,
             confirm_latency: confirms.percentiles(),
             end_to_end_latency: receipts.percentiles().filter(|_| !delayed),
             release_lateness: receipts.percentiles().filter(|_| delayed),
         }
     }
 
-    /// Refuses figures of a load whose messages were lost or came too early: they would say nothing.
+    /// Checks that the results are valid.
+    ///
+    /// # Errors
+    ///
+    /// Fails if any message was lost or delivered early.
     pub fn check(&self) -> anyhow::Result<()> {
         anyhow::ensure!(
             self.lost == 0 && self.early == 0,
-            "{} confirmed messages were lost, {} came early; {} confirmed, {} received, {} failed",
+            "{} confirmed messages were lost and {} arrived early (totals: {} confirmed, {} received, {} failed)",
             self.lost,
             self.early,
             self.confirmed,

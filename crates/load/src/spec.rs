@@ -1,95 +1,96 @@
-//! What load to make.
+//! The configuration of a load test.
 
 use serde::{Deserialize, Serialize};
 
-/// Describes one load, whatever the system under test.
+/// A workload description that is independent of the system under test.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct LoadSpec {
-    /// Stands in every message: tells runs apart.
+    /// The run ID, which is embedded in every message.
     pub run: u64,
-    /// The queues, over which the messages are spread evenly.
+    /// The queues to use. Messages are spread evenly across them.
     pub queues: Vec<String>,
-    /// Publish.
+    /// The producer settings, or `None` to only consume.
     pub produce: Option<Produce>,
-    /// Consume until all that is expected has come.
+    /// The consumer settings, or `None` to only publish. Consumers run until all expected messages have arrived.
     pub consume: Option<Consume>,
 }
 
-/// What to publish.
+/// The producer settings for a run.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Produce {
-    /// Each with a connection of its own.
+    /// The number of producers. Each has its own connection.
     pub producers: u32,
-    /// Unconfirmed messages of each producer.
+    /// The maximum number of unconfirmed messages per producer.
     pub in_flight: usize,
-    /// Bytes of each body.
+    /// The size of each message body, in bytes.
     pub body_bytes: usize,
-    /// When to stop.
+    /// The condition under which producers stop publishing.
     pub until: Until,
-    /// Messages a second over all producers; none: as fast as they are confirmed.
+    /// The total publish rate in messages per second, or `None` to publish as fast as confirms allow.
     pub rate: Option<f64>,
-    /// When messages are due; none: at once.
+    /// The distribution of due times, or `None` for immediate delivery.
     pub due: Option<Due>,
 }
 
-/// When to stop publishing.
+/// The condition under which producers stop publishing.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Until {
-    /// So many messages over all producers.
+    /// Stop after publishing this many messages in total, across all producers.
     Messages(u64),
-    /// So many seconds from the start.
+    /// Stop this many seconds after the load test starts.
     Seconds(f64),
 }
 
-/// When messages are due.
+/// A distribution of due times.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Due {
-    /// This long after each is published, chosen by lot between the two.
+    /// Each message is due after a random delay, measured from when it is published.
     After {
-        /// The shortest delay.
+        /// The minimum delay.
         ms_min: u64,
-        /// The longest.
+        /// The maximum delay.
         ms_max: u64,
     },
-    /// Spread evenly over a stretch of time that begins this long after the start of the load: message n of N is due
-    /// at n/N of it. Needs [`Until::Messages`].
+    /// Due times are spaced evenly across a time window, in message order. Requires [`Until::Messages`].
     Within {
-        /// Where the stretch begins.
+        /// The start of the time window, in milliseconds after the start of the run.
         from_ms: u64,
-        /// How long it is.
+        /// The duration of the time window, in milliseconds.
         span_ms: u64,
     },
 }
 
-/// How to consume.
+/// The consumer settings for a run.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Consume {
-    /// At least one for each queue is opened.
+    /// The number of consumers. At least one is opened per queue.
     pub consumers: u32,
-    /// Messages that a consumer may hold unacknowledged.
+    /// The maximum number of unacknowledged messages per consumer.
     pub credit: u32,
-    /// Messages of earlier loads with the same `run` that are to come, by producer. Empty: those of this load.
+    /// For a consume-only run, the number of messages that each producer published earlier under the same run ID. Empty
+    /// if this run publishes its own messages.
     pub expect: Vec<u64>,
-    /// Give up when nothing has come for so long after the last message was due.
-    pub patience_seconds: f64,
+    /// How long consumers wait for another delivery before giving up, in seconds. Applies only after all messages are
+    /// due.
+    pub drain_timeout_seconds: f64,
 }
 
 impl Produce {
-    /// How many messages this producer publishes; no limit if the time is limited.
+    /// Returns the number of messages that `producer` publishes, or `u64::MAX` if the run is limited by time.
     pub fn share(&self, producer: u32) -> u64 {
         let Until::Messages(messages) = self.until else { return u64::MAX };
         let producers = u64::from(self.producers);
         messages / producers + u64::from(u64::from(producer) < messages % producers)
     }
 
-    /// The shares of all producers, if the number of messages is known.
+    /// Returns the number of messages that each producer publishes.
     pub fn shares(&self) -> Vec<u64> {
         (0..self.producers).map(|producer| self.share(producer)).collect()
     }
 
-    /// The messages of all producers, if the number is known.
+    /// Returns the total number of messages, or `None` if the run is limited by time.
     pub fn messages(&self) -> Option<u64> {
         match self.until {
             Until::Messages(messages) => Some(messages),
@@ -107,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn the_shares_of_the_producers_make_up_the_whole() {
+    fn producer_shares_add_up_to_the_total() {
         assert_eq!(produce(Until::Messages(10)).shares(), [3, 3, 2, 2]);
         assert_eq!(produce(Until::Seconds(1.0)).share(0), u64::MAX);
     }

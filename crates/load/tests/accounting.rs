@@ -1,5 +1,5 @@
-//! The load generator over queues in memory, which do what no broker should.
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
+//! Tests of the load generator against faulty in-memory queues.
+#![allow(clippy::unwrap_used, reason = "tests panic on unexpected errors")]
 
 use std::collections::BTreeMap;
 use std::future::{Ready, ready};
@@ -17,23 +17,23 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 const MESSAGES: u64 = 100;
 const PRODUCERS: u32 = 3;
 
-/// What goes wrong.
+/// The fault to inject.
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Fault {
     Nothing,
-    /// Each producer's first message is confirmed, and never comes.
+    /// Each producer's first message is confirmed but never delivered.
     LosesTheFirst,
-    /// Each producer's first message comes twice.
+    /// Each producer's first message is delivered twice.
     DoublesTheFirst,
-    /// Delays are forgotten.
+    /// Delayed messages are delivered immediately.
     IgnoresDelays,
     /// Each producer's first publish fails.
     FailsTheFirst,
-    /// Every publish fails, and will.
+    /// Every publish fails with a permanent error.
     Refuses,
-    /// Every acknowledgement comes too late.
+    /// Every acknowledgement is rejected as too late.
     ForgetsLeases,
-    /// No acknowledgement is answered.
+    /// The response to every acknowledgement is lost.
     LosesAnswers,
 }
 
@@ -104,7 +104,7 @@ impl Producer for Publishing {
         Ok(ready(Ok(())))
     }
 
-    fn may_pass(error: &anyhow::Error) -> bool {
+    fn is_transient(error: &anyhow::Error) -> bool {
         error.to_string() != "Refuses"
     }
 }
@@ -136,7 +136,7 @@ impl Delivery for Message {
         &self.body
     }
 
-    fn is_again(&self) -> bool {
+    fn is_redelivered(&self) -> bool {
         self.again
     }
 
@@ -160,19 +160,19 @@ fn produce() -> Produce {
 }
 
 fn consume() -> Consume {
-    Consume { consumers: 4, credit: 10, expect: Vec::new(), patience_seconds: 0.2 }
+    Consume { consumers: 4, credit: 10, expect: Vec::new(), drain_timeout_seconds: 0.2 }
 }
 
 fn load(produce: Produce) -> LoadSpec {
     LoadSpec { run: 1, queues: queues(), produce: Some(produce), consume: Some(consume()) }
 }
 
-async fn make(broker: &InMemory, spec: LoadSpec) -> anyhow::Result<LoadReport> {
-    prepare(broker.clone(), spec).await?.make().await?.close().await
+async fn execute(broker: &InMemory, spec: LoadSpec) -> anyhow::Result<LoadReport> {
+    prepare(broker.clone(), spec).await?.execute().await?.close().await
 }
 
 async fn with(fault: Fault, produce: Produce) -> LoadReport {
-    make(&InMemory::new(fault), load(produce)).await.unwrap()
+    execute(&InMemory::new(fault), load(produce)).await.unwrap()
 }
 
 #[tokio::test]
@@ -186,14 +186,14 @@ async fn every_message_is_accounted_for() {
 }
 
 #[tokio::test]
-async fn a_confirmed_message_that_never_comes_is_lost() {
+async fn an_undelivered_confirmed_message_is_reported_as_lost() {
     let report = with(Fault::LosesTheFirst, produce()).await;
     assert_eq!((report.confirmed, report.lost), (MESSAGES, u64::from(PRODUCERS)));
     assert!(report.check().unwrap_err().to_string().contains("3 confirmed messages were lost"));
 }
 
 #[tokio::test]
-async fn a_message_that_comes_twice_is_counted_once_and_told() {
+async fn duplicates_are_counted_once_and_reported() {
     let report = with(Fault::DoublesTheFirst, produce()).await;
     assert_eq!((report.received, report.duplicates), (MESSAGES, u64::from(PRODUCERS)));
     assert_eq!(report.end_to_end_latency.map(|latency| latency.count), Some(MESSAGES));
@@ -201,7 +201,7 @@ async fn a_message_that_comes_twice_is_counted_once_and_told() {
 }
 
 #[tokio::test]
-async fn a_delayed_message_is_late_or_early() {
+async fn lateness_and_early_deliveries_are_reported() {
     let delayed = Produce { due: Some(Due::After { ms_min: 100, ms_max: 200 }), ..produce() };
     let report = with(Fault::Nothing, delayed).await;
     assert_eq!((report.early, report.release_lateness.map(|lateness| lateness.count)), (0, Some(MESSAGES)));
@@ -209,15 +209,15 @@ async fn a_delayed_message_is_late_or_early() {
     let in_an_hour = Some(Due::After { ms_min: 3_600_000, ms_max: 3_600_000 });
     let report = with(Fault::IgnoresDelays, Produce { due: in_an_hour, ..produce() }).await;
     assert_eq!(report.early, MESSAGES);
-    assert!(report.check().unwrap_err().to_string().contains("100 came early"));
+    assert!(report.check().unwrap_err().to_string().contains("100 arrived early"));
 }
 
 #[tokio::test]
-async fn publishes_may_fail_but_not_for_good() {
+async fn only_permanent_publish_errors_abort_the_run() {
     let report = with(Fault::FailsTheFirst, produce()).await;
     let failed = u64::from(PRODUCERS);
     assert_eq!((report.failed, report.confirmed, report.lost), (failed, MESSAGES - failed, 0));
-    let refused = make(&InMemory::new(Fault::Refuses), load(produce())).await;
+    let refused = execute(&InMemory::new(Fault::Refuses), load(produce())).await;
     assert_eq!(refused.unwrap_err().to_string(), "Refuses");
 }
 
@@ -229,33 +229,33 @@ async fn acknowledgements_fail_or_are_in_doubt() {
 }
 
 #[tokio::test]
-async fn what_one_load_leaves_the_next_one_finds() {
+async fn a_load_consumes_the_previous_backlog() {
     let broker = InMemory::new(Fault::Nothing);
-    let filled = make(&broker, LoadSpec { consume: None, ..load(produce()) }).await.unwrap();
+    let filled = execute(&broker, LoadSpec { consume: None, ..load(produce()) }).await.unwrap();
     assert_eq!((filled.confirmed, filled.received, filled.lost), (MESSAGES, 0, 0));
     let consume = Some(Consume { expect: produce().shares(), ..consume() });
-    let drained = make(&broker, LoadSpec { produce: None, consume, ..load(produce()) }).await.unwrap();
+    let drained = execute(&broker, LoadSpec { produce: None, consume, ..load(produce()) }).await.unwrap();
     assert_eq!((drained.confirmed, drained.received, drained.lost, drained.foreign), (0, MESSAGES, 0, 0));
 }
 
 #[tokio::test]
-async fn messages_of_another_load_are_told_apart() {
+async fn messages_of_another_load_are_detected() {
     let broker = InMemory::new(Fault::Nothing);
-    make(&broker, LoadSpec { consume: None, ..load(produce()) }).await.unwrap();
-    let report = make(&broker, LoadSpec { run: 2, ..load(produce()) }).await.unwrap();
+    execute(&broker, LoadSpec { consume: None, ..load(produce()) }).await.unwrap();
+    let report = execute(&broker, LoadSpec { run: 2, ..load(produce()) }).await.unwrap();
     assert_eq!((report.received, report.foreign), (MESSAGES, MESSAGES));
 }
 
 #[tokio::test]
-async fn a_load_that_is_stopped_waits_for_what_is_confirmed() {
+async fn a_stopped_run_waits_for_confirmed_messages() {
     let slowly = Produce { until: Until::Seconds(3600.0), rate: Some(1000.0), ..produce() };
     let prepared = prepare(InMemory::new(Fault::Nothing), load(slowly)).await.unwrap();
     let run = prepared.run();
-    let made = tokio::spawn(prepared.make());
+    let finished = tokio::spawn(prepared.execute());
     while run.progress().confirmed < 10 {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
     run.stop();
-    let report = made.await.unwrap().unwrap().close().await.unwrap();
+    let report = finished.await.unwrap().unwrap().close().await.unwrap();
     assert!(report.confirmed >= 10 && report.received == report.confirmed, "{report:?}");
 }

@@ -1,4 +1,4 @@
-//! The cluster: its nodes, and waiting for what they agree on.
+//! Manages a set of local nodes, and provides helpers that wait for readiness or for a leader.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -6,22 +6,23 @@ use std::time::{Duration, Instant};
 use dwell_proto::v1::GetClusterStatusResponse;
 use futures::future::join_all;
 
-use crate::error::LocalClusterError;
-use crate::manifest::{Manifest, NodePorts, file_error};
+use crate::error::{LocalClusterError, file_error};
+use crate::manifest::Manifest;
 use crate::node::LocalNode;
 use crate::options::LocalClusterOptions;
-use crate::ports;
+use crate::ports::{self, NodePorts};
 
-/// How often something awaited is looked at.
+/// The interval between checks while waiting for a condition.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// A killed process is gone as soon as its memory is unmapped.
+/// How long to wait for a killed process to exit. Exiting can be slow because the kernel must unmap the process's
+/// memory.
 const REAP_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A cluster of server processes on this machine. Dropping it kills them; their data stays.
+/// A cluster of server processes on this machine. Dropping it kills the processes but keeps their data.
 #[derive(Debug)]
 pub struct LocalCluster {
     nodes: Vec<LocalNode>,
-    /// The highest number that a node has, or had: none is given twice.
+    /// The highest node ID assigned so far. IDs are never reused.
     last_id: u64,
     options: LocalClusterOptions,
     directory: PathBuf,
@@ -39,10 +40,10 @@ impl LocalCluster {
         Ok(cluster)
     }
 
-    /// Chooses or finds the members, and starts none of them.
+    /// Loads or creates the cluster's member list without starting any nodes.
     pub fn prepare(options: LocalClusterOptions) -> Result<Self, LocalClusterError> {
         std::fs::create_dir_all(&options.directory).map_err(file_error("create", &options.directory))?;
-        // A relative path would mean another place to a server that changes its working directory.
+        // A relative path would break if a server changed its working directory.
         let directory = std::fs::canonicalize(&options.directory).map_err(file_error("read", &options.directory))?;
         let manifest = Manifest::load_or_create(&options)?;
         let nodes: Vec<LocalNode> = (1_u64..)
@@ -55,7 +56,7 @@ impl LocalCluster {
                     *ports,
                     &options.binary,
                     directory,
-                    &options.environment_of(id, ports),
+                    &options.environment_for(id, ports),
                 )
             })
             .collect();
@@ -63,8 +64,9 @@ impl LocalCluster {
         Ok(Self { nodes, last_id, options, directory })
     }
 
-    /// Makes one more node, which waits to be made a member of the cluster, and does not start it. The directory does not
-    /// remember it: a cluster that is opened there again has the nodes that it began with.
+    /// Creates a node without starting it, and returns its ID. Once started, the node waits to be added to the cluster.
+    ///
+    /// The node is not saved in the manifest, so reopening the directory restores only the original nodes.
     pub fn add_node(&mut self) -> Result<u64, LocalClusterError> {
         let id = self.last_id + 1;
         let [client, peer, http, amqp] = ports::free_ports(4)?[..] else {
@@ -73,39 +75,42 @@ impl LocalCluster {
         let directory = self.directory.join(format!("node-{id}"));
         let ports = NodePorts { client, peer, http, amqp };
         let options = &self.options;
-        let environment = options.environment_of(id, &ports);
+        let environment = options.environment_for(id, &ports);
         self.nodes.push(LocalNode::new(id, &[], ports, &options.binary, directory, &environment));
         self.last_id = id;
         Ok(id)
     }
 
-    /// Kills a node, if it runs, and forgets it. Its data stays.
+    /// Stops managing a node, and kills its process if it is running. The node's data is not deleted.
     pub fn remove_node(&mut self, id: u64) -> Result<(), LocalClusterError> {
         self.node(id)?;
         self.nodes.retain(|node| node.id() != id);
         Ok(())
     }
 
-    /// All nodes, running or not, by number.
+    /// Returns all nodes, including stopped ones, ordered by ID.
     pub fn nodes(&self) -> &[LocalNode] {
         &self.nodes
     }
 
-    /// One node, by its number from 1.
+    /// Returns the node with the given ID. IDs start at 1.
     pub fn node(&self, id: u64) -> Result<&LocalNode, LocalClusterError> {
         self.nodes.iter().find(|node| node.id() == id).ok_or(LocalClusterError::UnknownNode(id))
     }
 
-    /// host:port of every node, for a client to choose from.
+    /// Returns the client address (`host:port`) of every node.
     pub fn client_addresses(&self) -> Vec<String> {
         self.nodes.iter().map(LocalNode::client_address).collect()
     }
 
-    /// Waits until every running node that is not paused says that it is ready: it knows a leader, and has
-    /// caught up. Fails at once if a node ended by itself.
+    /// Waits until every running, unpaused node reports that it has a leader and has caught up.
+    ///
+    /// # Errors
+    ///
+    /// Fails after `timeout`, or immediately if a node exits unexpectedly.
     pub async fn wait_ready(&self, timeout: Duration) -> Result<(), LocalClusterError> {
         self.wait(timeout, || async {
-            let answers = join_all(self.answering().map(|node| async {
+            let answers = join_all(self.responsive().map(|node| async {
                 let reason = node.not_ready_reason().await?;
                 Some(format!("node {} is not ready: {reason}", node.id()))
             }));
@@ -115,17 +120,17 @@ impl LocalCluster {
         .await
     }
 
-    /// Waits until all running nodes that are not paused agree on one leader among them, and answers its number.
+    /// Waits until all running, unpaused nodes agree that one of them is the leader, and returns its ID.
     pub async fn leader(&self, timeout: Duration) -> Result<u64, LocalClusterError> {
         self.wait(timeout, || async { agreed_leader(&self.statuses().await, self.nodes.len()) }).await
     }
 
-    /// The view of every running node that is not paused and answers.
+    /// Returns the cluster status from every running, unpaused node that responds.
     pub async fn statuses(&self) -> Vec<GetClusterStatusResponse> {
-        join_all(self.answering().map(LocalNode::status_at_a_glance)).await.into_iter().flatten().collect()
+        join_all(self.responsive().map(LocalNode::poll_status)).await.into_iter().flatten().collect()
     }
 
-    /// Kills all running nodes at the same moment, and waits until they are gone.
+    /// Kills all running nodes simultaneously and waits for them to exit.
     pub async fn kill_all(&self) -> Result<(), LocalClusterError> {
         let running: Vec<&LocalNode> = self.nodes.iter().filter(|node| node.is_running()).collect();
         for node in &running {
@@ -137,18 +142,19 @@ impl LocalCluster {
         Ok(())
     }
 
-    /// Starts every node that is not running; does not wait until they are ready.
+    /// Starts every stopped node without waiting for it to be ready.
     pub fn start_all(&self) -> Result<(), LocalClusterError> {
         self.nodes.iter().filter(|node| !node.is_running()).try_for_each(LocalNode::start)
     }
 
-    /// Asks every running node to end, all at once, and waits until they have.
+    /// Gracefully stops all running nodes in parallel and waits for them to exit.
     pub async fn stop_all(&self) -> Result<(), LocalClusterError> {
         let stops = self.nodes.iter().filter(|node| node.is_running()).map(LocalNode::stop);
         join_all(stops).await.into_iter().collect()
     }
 
-    /// Polls until `attempt` succeeds; its error says what is missing.
+    /// Calls `attempt` repeatedly until it succeeds or the timeout expires. On failure, `attempt` returns a description
+    /// of the unmet condition.
     async fn wait<T, Attempt>(
         &self,
         timeout: Duration,
@@ -174,21 +180,22 @@ impl LocalCluster {
         }
     }
 
-    fn answering(&self) -> impl Iterator<Item = &LocalNode> {
+    fn responsive(&self) -> impl Iterator<Item = &LocalNode> {
         self.nodes.iter().filter(|node| node.is_running() && !node.is_paused())
     }
 }
 
-/// The one leader that all of `statuses` name in one term, if it is among them and they are a majority.
+/// Returns the leader's ID if all `statuses` agree on the leader and the term. The statuses must come from a majority
+/// of nodes, including the leader itself.
 fn agreed_leader(statuses: &[GetClusterStatusResponse], members: usize) -> Result<u64, String> {
     if statuses.len() * 2 <= members {
-        return Err(format!("only {} of {members} nodes answer", statuses.len()));
+        return Err(format!("only {} of {members} nodes responded", statuses.len()));
     }
     let views: Vec<String> = statuses
         .iter()
         .map(|status| format!("node {} sees leader {:?} in term {}", status.node_id, status.leader_id, status.term))
         .collect();
-    let disagreement = || format!("no agreed leader: {}", views.join(", "));
+    let disagreement = || format!("the nodes do not agree on a leader: {}", views.join(", "));
     let first = statuses.first().ok_or_else(disagreement)?;
     let leader = first.leader_id.ok_or_else(disagreement)?;
     let agreed = statuses.iter().all(|status| status.leader_id == Some(leader) && status.term == first.term);
@@ -205,12 +212,12 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_is_agreed_when_a_majority_with_it_names_it() {
+    fn a_majority_that_includes_the_leader_is_agreement() {
         assert_eq!(agreed_leader(&[view(1, Some(2), 5), view(2, Some(2), 5)], 3), Ok(2));
     }
 
     #[test]
-    fn no_leader_is_agreed_from_a_minority_or_a_disagreement_or_a_dead_one() {
+    fn a_minority_a_conflict_or_a_dead_leader_is_not_agreement() {
         let minority = [view(2, Some(2), 5)];
         let two_leaders = [view(1, Some(1), 4), view(2, Some(2), 5), view(3, Some(2), 5)];
         let two_terms = [view(1, Some(2), 4), view(2, Some(2), 5)];
@@ -222,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn the_number_of_a_node_that_is_gone_is_not_given_again() {
+    fn node_ids_are_not_reused() {
         let directory = tempfile::tempdir().unwrap();
         let mut cluster = LocalCluster::prepare(LocalClusterOptions::new("dwell", 3, directory.path())).unwrap();
         cluster.remove_node(3).unwrap();
@@ -234,7 +241,7 @@ mod tests {
     #[tokio::test]
     async fn a_node_that_fails_to_start_is_reported_with_its_log_and_the_others_are_killed() {
         let directory = tempfile::tempdir().unwrap();
-        // `sh server ...`: the script is missing, which the shell reports and ends with.
+        // This runs `sh server ...`, which prints an error and exits because there is no such script.
         let options = LocalClusterOptions::new("/bin/sh", 3, directory.path());
         let error = LocalCluster::start(options).await.unwrap_err();
         assert!(matches!(error, LocalClusterError::Exited { .. }), "{error}");

@@ -1,133 +1,141 @@
-//! Why a local cluster could not do what was asked.
+//! The error type of this crate.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
 use std::time::Duration;
 
-/// Why a local cluster could not do what was asked.
+/// An error from an operation on a local cluster.
 #[derive(Debug, thiserror::Error)]
 pub enum LocalClusterError {
-    /// A file or directory of the cluster could not be read or written.
+    /// One of the cluster's files or directories could not be read or written.
     #[error("cannot {action} {}: {source}", path.display())]
     File {
-        /// What was tried: `create`, `read`, `write`.
+        /// The failed action: `create`, `read` or `write`.
         action: &'static str,
         /// The file or directory.
         path: PathBuf,
-        /// What the system says.
+        /// The underlying I/O error.
         source: std::io::Error,
     },
-    /// The file that names the members is not one.
-    #[error("{} does not describe a local cluster: {reason}; delete the directory to start afresh", path.display())]
+    /// The manifest file, which lists the members, is invalid.
+    #[error("{} is not a valid cluster manifest: {reason}; delete the directory to start over", path.display())]
     Manifest {
-        /// The file.
+        /// The path of the manifest.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The reason why the manifest is invalid.
         reason: String,
     },
-    /// The directory belongs to a cluster of another size.
-    #[error("{} holds a cluster of {found} nodes, and {wanted} were asked for", directory.display())]
-    OtherSize {
-        /// The cluster's directory.
-        directory: PathBuf,
-        /// Nodes of the cluster there.
-        found: usize,
-        /// Nodes asked for.
-        wanted: usize,
-    },
-    /// A cluster has at least one node, and at most [`LocalClusterError::NODES_MAX`].
-    #[error("a local cluster has 1 to {max} nodes, not {0}", max = Self::NODES_MAX)]
-    Nodes(usize),
-    /// The directory belongs to a cluster with other ports.
+    /// The directory contains a cluster of a different size.
     #[error(
-        "{} holds a cluster that listens from port {found} on, and not from {wanted}: leave the port away, or choose \
-         another directory",
+        "{} already contains a {found}-node cluster (requested: {wanted}); use the same size or another directory",
         directory.display()
     )]
-    OtherPorts {
+    SizeMismatch {
         /// The cluster's directory.
         directory: PathBuf,
-        /// The client port of node 1 there.
+        /// The number of nodes in the existing cluster.
+        found: usize,
+        /// The requested number of nodes.
+        wanted: usize,
+    },
+    /// The number of nodes is not between 1 and [`LocalClusterError::NODES_MAX`].
+    #[error("a local cluster must have between 1 and {max} nodes (got {0})", max = Self::NODES_MAX)]
+    Nodes(usize),
+    /// The directory contains a cluster that uses different ports.
+    #[error(
+        "{} already contains a cluster whose base port is {found}, not {wanted}; omit the port option or use another \
+         directory",
+        directory.display()
+    )]
+    PortMismatch {
+        /// The cluster's directory.
+        directory: PathBuf,
+        /// The client port of node 1 in the existing cluster.
         found: u16,
-        /// The one asked for.
+        /// The requested client port for node 1.
         wanted: u16,
     },
-    /// A port that was asked for is in use.
-    #[error("port {port} of 127.0.0.1 is taken: choose another first port")]
+    /// A required port is already in use.
+    #[error("port {port} is already in use on 127.0.0.1; choose a different base port")]
     PortTaken {
-        /// The port.
+        /// The port that is in use.
         port: u16,
     },
-    /// There are no ports beyond 65535.
-    #[error("{nodes} nodes cannot listen from port {first} on: ports are 1 to 65535, and each node's 10 higher")]
+    /// The cluster's ports would fall outside the range 1 to 65535.
+    #[error("invalid base port {first} for {nodes} nodes: ports increase by 10 per node and must stay within 1-65535")]
     NoPort {
-        /// The one asked for.
+        /// The requested client port for node 1.
         first: u16,
-        /// How many nodes.
+        /// The number of nodes.
         nodes: usize,
     },
-    /// Nothing to listen on.
-    #[error("found no {wanted} free ports on 127.0.0.1")]
+    /// Not enough free ports were found.
+    #[error("cannot find {wanted} free ports on 127.0.0.1")]
     NoFreePorts {
-        /// How many were needed.
+        /// The number of ports needed.
         wanted: usize,
     },
     /// The binary could not be started.
     #[error("cannot start {}: {source}", binary.display())]
     Spawn {
-        /// The binary.
+        /// The path of the binary.
         binary: PathBuf,
-        /// What the system says.
+        /// The underlying I/O error.
         source: std::io::Error,
     },
-    /// There is no node of this number.
+    /// No node has this ID.
     #[error("the cluster has no node {0}")]
     UnknownNode(u64),
-    /// The node is running already.
-    #[error("node {0} is running already")]
+    /// The node is already running.
+    #[error("node {0} is already running")]
     Running(u64),
     /// The node is not running.
     #[error("node {0} is not running")]
     NotRunning(u64),
-    /// A node ended although nobody told it to.
-    #[error("node {node} ended by itself with {status}; the end of its log:\n{log}")]
+    /// A node exited unexpectedly.
+    #[error("node {node} exited unexpectedly ({status}); last log lines:\n{log}")]
     Exited {
-        /// The node.
+        /// The node ID.
         node: u64,
-        /// How it ended.
+        /// The exit status of the process.
         status: ExitStatus,
-        /// The end of its log.
+        /// The last lines of the node's log.
         log: String,
     },
-    /// A signal could not be sent, or the process not waited for.
-    #[error("cannot control the process of node {node}: {source}")]
+    /// Signaling or waiting for a process failed.
+    #[error("failed to control the server process for node {node}: {source}")]
     Process {
-        /// The node.
+        /// The node ID.
         node: u64,
-        /// What the system says.
+        /// The underlying I/O error.
         source: std::io::Error,
     },
-    /// Something did not happen in time.
-    #[error("{what} after {waited:?}\n{logs}")]
+    /// A condition was not met before the deadline.
+    #[error("timed out after {waited:?}: {what}\n{logs}")]
     Deadline {
-        /// What is still missing.
+        /// A description of the unmet condition.
         what: String,
-        /// How long it was waited for.
+        /// The time spent waiting.
         waited: Duration,
-        /// The ends of the logs of the nodes concerned.
+        /// The last log lines of the affected nodes.
         logs: String,
     },
-    /// A running node did not answer.
-    #[error("node {node} does not answer: {reason}")]
+    /// A running node did not respond.
+    #[error("node {node} did not respond: {reason}")]
     NoAnswer {
-        /// The node.
+        /// The node ID.
         node: u64,
-        /// What happened instead.
+        /// The reason that the request failed.
         reason: String,
     },
 }
 
 impl LocalClusterError {
-    /// More than this on one machine is a mistake.
+    /// The maximum number of nodes in a local cluster.
     pub const NODES_MAX: usize = 15;
+}
+
+pub(crate) fn file_error(action: &'static str, path: &Path) -> impl FnOnce(std::io::Error) -> LocalClusterError {
+    let path: PathBuf = path.to_owned();
+    move |source| LocalClusterError::File { action, path, source }
 }

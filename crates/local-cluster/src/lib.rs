@@ -1,5 +1,7 @@
 //! Runs a cluster of real server processes on one machine, for `dwell dev` and for tests.
 //!
+//! The modules are declared in layer order: configuration and probes, then [`LocalNode`], then [`LocalCluster`].
+//!
 //! ```no_run
 //! # async fn example() -> Result<(), dwell_local_cluster::LocalClusterError> {
 //! use std::time::Duration;
@@ -12,23 +14,22 @@
 //! # }
 //! ```
 //!
-//! The processes are the same binary that runs in production, with their own data directories, ports and log
-//! files. They die with the [`LocalCluster`] that started them, unless this process is itself killed by a
-//! signal that it cannot catch.
+//! Each process runs the production binary with its own data directory, ports and log file. Dropping the
+//! [`LocalCluster`] kills the processes. However, they keep running if the parent process is terminated by a signal
+//! that it cannot catch, such as `SIGKILL`.
 
-mod cluster;
 mod error;
-mod log_tail;
-mod manifest;
-mod node;
-mod options;
 mod ports;
+mod options;
+mod manifest;
+mod log_tail;
 mod probe;
+mod node;
+mod cluster;
 
 pub use cluster::LocalCluster;
 pub use error::LocalClusterError;
-pub use manifest::NodePorts;
 pub use node::LocalNode;
 pub use options::{FirstPort, LocalClusterOptions};
-pub use ports::free_ports;
+pub use ports::{NodePorts, free_ports};
 pub use probe::http_get;

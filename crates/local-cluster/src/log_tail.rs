@@ -1,4 +1,4 @@
-//! The end of a node's log, for error messages.
+//! Reads the last lines of a node's log for use in error messages.
 
 use std::fs::File;
 use std::io::{Read as _, Seek as _, SeekFrom};
@@ -6,7 +6,7 @@ use std::path::Path;
 
 const TAIL_BYTES: u64 = 4 * 1024;
 
-/// The last lines of a log, or why there are none.
+/// Returns the last lines of a log file. If the file is empty or unreadable, returns a message that says so.
 pub(crate) fn log_tail(path: &Path) -> String {
     match read_tail(path) {
         Ok(tail) if tail.is_empty() => format!("({} is empty)", path.display()),
@@ -23,7 +23,7 @@ fn read_tail(path: &Path) -> std::io::Result<String> {
     let mut bytes = Vec::new();
     file.take(TAIL_BYTES).read_to_end(&mut bytes)?;
     let text = String::from_utf8_lossy(&bytes);
-    // The first line is a fragment unless the whole log is shown.
+    // Skip the first line if reading started in the middle of the file, because the line may be incomplete.
     let whole_lines = if start == 0 { &text } else { text.split_once('\n').map_or("", |(_, rest)| rest) };
     Ok(whole_lines.trim_end().to_owned())
 }
@@ -40,12 +40,12 @@ mod tests {
         std::fs::write(&path, lines.join("\n")).unwrap();
         let tail = read_tail(&path).unwrap();
         assert!(tail.ends_with("line 0999"), "{tail}");
-        assert!(tail.starts_with("line 0"), "begins with a whole line: {tail}");
+        assert!(tail.starts_with("line 0"), "the tail should start with a complete line: {tail}");
         assert!(tail.len() <= TAIL_BYTES as usize);
     }
 
     #[test]
-    fn says_what_is_wrong_with_a_missing_log() {
+    fn reports_a_missing_log() {
         let tail = log_tail(Path::new("/nonexistent/server.log"));
         assert!(tail.contains("/nonexistent/server.log"), "{tail}");
     }

@@ -1,41 +1,27 @@
-//! The file that remembers a cluster's members, so that a restart over its directory finds the same ones.
+//! The manifest file, which persists a cluster's member list across restarts.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-use crate::error::LocalClusterError;
+use crate::error::{LocalClusterError, file_error};
 use crate::options::{FirstPort, LocalClusterOptions};
-use crate::ports;
+use crate::ports::{self, NodePorts};
 
 const VERSION: u32 = 1;
 const FILE_NAME: &str = "cluster.json";
-/// Between the ports of one node and the next, when they are taken from a preferred first one.
+/// The difference between the port numbers of consecutive nodes, when ports are assigned from a base port.
 const PORT_STRIDE: u16 = 10;
-
-/// The ports of one node, all on 127.0.0.1.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct NodePorts {
-    /// For clients, gRPC.
-    pub client: u16,
-    /// For the other nodes, gRPC.
-    pub peer: u16,
-    /// Metrics and health, HTTP.
-    pub http: u16,
-    /// For clients that speak AMQP; 0: of a directory from before there was one.
-    #[serde(default)]
-    pub amqp: u16,
-}
 
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Manifest {
     version: u32,
-    /// Of node 1, 2, and so on.
+    /// The ports of each node, ordered by node ID.
     pub(crate) nodes: Vec<NodePorts>,
 }
 
 impl Manifest {
-    /// Reads the directory's members, or chooses ports for new ones and writes them down.
+    /// Loads the manifest from the cluster's directory. If there is none, chooses ports and writes a new manifest.
     pub(crate) fn load_or_create(options: &LocalClusterOptions) -> Result<Self, LocalClusterError> {
         if options.nodes == 0 || options.nodes > LocalClusterError::NODES_MAX {
             return Err(LocalClusterError::Nodes(options.nodes));
@@ -48,17 +34,17 @@ impl Manifest {
         }
         let manifest = Self::read(&path)?;
         if manifest.nodes.len() != options.nodes {
-            return Err(LocalClusterError::OtherSize {
+            return Err(LocalClusterError::SizeMismatch {
                 directory: options.directory.clone(),
                 found: manifest.nodes.len(),
                 wanted: options.nodes,
             });
         }
         if let FirstPort::Required(wanted) = options.first_port
-            && counted(wanted, options.nodes)?[0].client != manifest.nodes[0].client
+            && consecutive_ports(wanted, options.nodes)?[0].client != manifest.nodes[0].client
         {
             let directory = options.directory.clone();
-            return Err(LocalClusterError::OtherPorts { directory, found: manifest.nodes[0].client, wanted });
+            return Err(LocalClusterError::PortMismatch { directory, found: manifest.nodes[0].client, wanted });
         }
         Ok(manifest)
     }
@@ -68,12 +54,12 @@ impl Manifest {
         let broken = |reason: String| LocalClusterError::Manifest { path: path.to_owned(), reason };
         let manifest: Self = serde_json::from_str(&text).map_err(|error| broken(error.to_string()))?;
         if manifest.version != VERSION {
-            return Err(broken(format!("its version is {}, this program knows {VERSION}", manifest.version)));
+            return Err(broken(format!("unsupported version {} (expected {VERSION})", manifest.version)));
         }
         Ok(manifest)
     }
 
-    /// Writes beside the file and renames, so that a crash leaves no half of it.
+    /// Writes the manifest to a temporary file and renames it, so that a crash cannot leave a partial file.
     fn write(&self, path: &Path) -> Result<(), LocalClusterError> {
         let temporary = path.with_extension("json.new");
         let text = serde_json::to_string_pretty(self)
@@ -83,22 +69,19 @@ impl Manifest {
     }
 }
 
-pub(crate) fn file_error(action: &'static str, path: &Path) -> impl FnOnce(std::io::Error) -> LocalClusterError {
-    let path: PathBuf = path.to_owned();
-    move |source| LocalClusterError::File { action, path, source }
-}
-
 fn choose_ports(options: &LocalClusterOptions) -> Result<Vec<NodePorts>, LocalClusterError> {
     match options.first_port {
         FirstPort::Any => {}
         FirstPort::Preferred(first) => {
-            if let Some(nodes) = counted(first, options.nodes).ok().filter(|nodes| taken(nodes).is_none()) {
+            if let Some(nodes) =
+                consecutive_ports(first, options.nodes).ok().filter(|nodes| first_port_in_use(nodes).is_none())
+            {
                 return Ok(nodes);
             }
         }
         FirstPort::Required(first) => {
-            let nodes = counted(first, options.nodes)?;
-            return match taken(&nodes) {
+            let nodes = consecutive_ports(first, options.nodes)?;
+            return match first_port_in_use(&nodes) {
                 Some(port) => Err(LocalClusterError::PortTaken { port }),
                 None => Ok(nodes),
             };
@@ -109,8 +92,8 @@ fn choose_ports(options: &LocalClusterOptions) -> Result<Vec<NodePorts>, LocalCl
     Ok(ports.map(|ports| NodePorts { client: ports[0], peer: ports[1], http: ports[2], amqp: ports[3] }).collect())
 }
 
-/// The ports counted from a first one.
-fn counted(first: u16, nodes: usize) -> Result<Vec<NodePorts>, LocalClusterError> {
+/// Assigns consecutive ports to the nodes, starting at port `first`.
+fn consecutive_ports(first: u16, nodes: usize) -> Result<Vec<NodePorts>, LocalClusterError> {
     let port = |offset: usize| {
         let port = usize::from(first) + offset;
         u16::try_from(port).ok().filter(|_| first > 0).ok_or(LocalClusterError::NoPort { first, nodes })
@@ -123,8 +106,7 @@ fn counted(first: u16, nodes: usize) -> Result<Vec<NodePorts>, LocalClusterError
     (0..nodes).map(ports).collect()
 }
 
-/// One of the ports that is not free.
-fn taken(nodes: &[NodePorts]) -> Option<u16> {
+fn first_port_in_use(nodes: &[NodePorts]) -> Option<u16> {
     nodes
         .iter()
         .flat_map(|ports| [ports.client, ports.peer, ports.http, ports.amqp])
@@ -149,22 +131,22 @@ mod tests {
     }
 
     #[test]
-    fn another_number_of_nodes_is_refused() {
+    fn a_different_node_count_is_rejected() {
         let directory = tempfile::tempdir().unwrap();
         Manifest::load_or_create(&options(directory.path(), 3)).unwrap();
         let error = Manifest::load_or_create(&options(directory.path(), 5)).unwrap_err();
-        assert!(matches!(error, LocalClusterError::OtherSize { found: 3, wanted: 5, .. }), "{error}");
+        assert!(matches!(error, LocalClusterError::SizeMismatch { found: 3, wanted: 5, .. }), "{error}");
     }
 
     #[test]
-    fn no_nodes_at_all_are_refused() {
+    fn a_node_count_of_zero_is_rejected() {
         let directory = tempfile::tempdir().unwrap();
         let error = Manifest::load_or_create(&options(directory.path(), 0)).unwrap_err();
         assert!(matches!(error, LocalClusterError::Nodes(0)), "{error}");
     }
 
     #[test]
-    fn a_damaged_file_is_named_and_not_overwritten() {
+    fn a_corrupt_file_is_named_and_not_overwritten() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join(FILE_NAME);
         std::fs::write(&path, "{ \"version\": 1, \"no").unwrap();
@@ -173,9 +155,10 @@ mod tests {
         assert_eq!(std::fs::read_to_string(&path).unwrap(), "{ \"version\": 1, \"no");
     }
 
-    /// A first port from which all of two nodes' are free. Some next to a free one may be taken: a few tries find it.
+    /// Finds the start of a range of free ports for a two-node cluster. This may take several attempts, because the
+    /// ports that follow a free port may be in use.
     fn free_first_port() -> u16 {
-        let is_free = |first: &u16| counted(*first, 2).is_ok_and(|nodes| taken(&nodes).is_none());
+        let is_free = |first: &u16| consecutive_ports(*first, 2).is_ok_and(|nodes| first_port_in_use(&nodes).is_none());
         (0..50).find_map(|_| Some(ports::free_ports(1).ok()?[0]).filter(is_free)).unwrap()
     }
 
@@ -201,7 +184,7 @@ mod tests {
         let required =
             |port| LocalClusterOptions { first_port: FirstPort::Required(port), ..options(directory.path(), 2) };
         let error = Manifest::load_or_create(&required(in_use)).unwrap_err().to_string();
-        assert!(error.contains(&format!("port {in_use} of 127.0.0.1 is taken")), "{error}");
+        assert!(error.contains(&format!("port {in_use} is already in use")), "{error}");
         assert!(matches!(Manifest::load_or_create(&required(65_530)), Err(LocalClusterError::NoPort { .. })));
         assert!(matches!(Manifest::load_or_create(&required(0)), Err(LocalClusterError::NoPort { .. })));
 
@@ -210,6 +193,6 @@ mod tests {
         assert_eq!(Manifest::load_or_create(&required(first)).unwrap(), made);
         assert_eq!(Manifest::load_or_create(&options(directory.path(), 2)).unwrap(), made);
         let error = Manifest::load_or_create(&required(first + 100)).unwrap_err().to_string();
-        assert!(error.contains(&format!("listens from port {first} on")), "{error}");
+        assert!(error.contains(&format!("base port is {first}")), "{error}");
     }
 }

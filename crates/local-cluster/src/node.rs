@@ -1,4 +1,4 @@
-//! One node: a server process that can be started, stopped, killed and paused.
+//! A cluster node, which runs as a server process that can be started, stopped, killed and paused.
 
 use std::ffi::OsString;
 use std::fs::{File, OpenOptions};
@@ -10,21 +10,22 @@ use dwell_proto::v1::GetClusterStatusResponse;
 use parking_lot::Mutex;
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions};
 
-use crate::error::LocalClusterError;
+use crate::error::{LocalClusterError, file_error};
 use crate::log_tail::log_tail;
-use crate::manifest::{NodePorts, file_error};
+use crate::ports::NodePorts;
 use crate::probe;
 
-/// A server that was asked to stop and takes longer than this is hung.
+/// The time allowed for a server to stop before it is considered hung.
 const STOP_TIMEOUT: Duration = Duration::from_secs(60);
-/// How often an ending process is looked at.
+/// The interval between checks for process exit.
 const REAP_INTERVAL: Duration = Duration::from_millis(2);
-/// Local processes answer in a millisecond; one that does not in this time is hung, stopped or overloaded.
-const GLANCE_TIMEOUT: Duration = Duration::from_secs(1);
-/// One that is only overloaded has answered by then.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
+/// The timeout for polling requests. A local node responds in about a millisecond unless it is hung, paused or
+/// overloaded.
+const POLL_TIMEOUT: Duration = Duration::from_secs(1);
+/// The timeout for one-off requests, long enough for an overloaded node to respond.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// One node of a local cluster. It remembers how to start its process again over the same data.
+/// A node of a local cluster. Its process can be restarted with the same data.
 #[derive(Debug)]
 pub struct LocalNode {
     id: u64,
@@ -43,7 +44,7 @@ struct Process {
 }
 
 impl LocalNode {
-    /// Knows how to run node `id` of `members`; starts nothing yet. Without members it waits to be made one.
+    /// Configures node `id` without starting it. If `members` is empty, the node will wait to join a cluster.
     pub(crate) fn new(
         id: u64,
         members: &[NodePorts],
@@ -82,47 +83,48 @@ impl LocalNode {
         arguments
     }
 
-    /// Its number, from 1.
+    /// Returns the node ID. IDs start at 1.
     pub fn id(&self) -> u64 {
         self.id
     }
 
-    /// host:port for clients.
+    /// Returns the `host:port` that clients connect to.
     pub fn client_address(&self) -> String {
         address(self.ports.client)
     }
 
-    /// host:port for the other nodes.
+    /// Returns the `host:port` that other nodes connect to.
     pub fn peer_address(&self) -> String {
         address(self.ports.peer)
     }
 
-    /// host:port for clients that speak AMQP, if [`LocalClusterOptions::amqp`](crate::LocalClusterOptions::amqp) is set.
+    /// Returns the `host:port` for AMQP clients. The node listens on it only if
+    /// [`LocalClusterOptions::amqp`](crate::LocalClusterOptions::amqp) is set.
     pub fn amqp_address(&self) -> String {
         address(self.ports.amqp)
     }
 
-    /// host:port of metrics and health.
+    /// Returns the `host:port` of the metrics and health endpoints.
     pub fn http_address(&self) -> String {
         address(self.ports.http)
     }
 
-    /// Where its log and state are.
+    /// Returns the directory that contains the node's Raft log and state.
     pub fn data_directory(&self) -> PathBuf {
         self.directory.join("data")
     }
 
-    /// Where its standard output and error go; every start appends.
+    /// Returns the file to which the node's standard output and standard error are appended.
     pub fn log_path(&self) -> PathBuf {
         self.directory.join("server.log")
     }
 
-    /// The end of its log, for messages to people.
+    /// Returns the last lines of the node's log, for use in error messages.
     pub fn log_tail(&self) -> String {
         format!("--- node {}, {}", self.id, log_tail(&self.log_path()))
     }
 
-    /// Starts the process; does not wait until it is ready.
+    /// Starts the process without waiting for it to be ready.
     pub fn start(&self) -> Result<(), LocalClusterError> {
         let mut process = self.process.lock();
         if let Some(running) = process.as_mut()
@@ -157,22 +159,22 @@ impl LocalNode {
         OpenOptions::new().create(true).append(true).open(&path).map_err(file_error("write", &path))
     }
 
-    /// True while its process lives, paused or not.
+    /// Returns true if the process is alive, even if it is paused.
     pub fn is_running(&self) -> bool {
         matches!(self.process.lock().as_mut().map(|process| process.child.try_wait()), Some(Ok(None)))
     }
 
-    /// True while it is paused.
+    /// Returns true if the process is paused.
     pub fn is_paused(&self) -> bool {
         self.process.lock().as_ref().is_some_and(|process| process.paused)
     }
 
-    /// The number of its process, while it runs.
+    /// Returns the process ID, or `None` if the node is not running.
     pub fn process_id(&self) -> Option<u32> {
         self.is_running().then(|| self.process.lock().as_ref().map(|process| process.child.id())).flatten()
     }
 
-    /// Fails if the process ended although neither [`LocalNode::kill`] nor [`LocalNode::stop`] was called.
+    /// Returns an error if the process exited without a call to [`LocalNode::kill`] or [`LocalNode::stop`].
     pub fn check_alive(&self) -> Result<(), LocalClusterError> {
         let mut process = self.process.lock();
         let Some(running) = process.as_mut() else { return Ok(()) };
@@ -182,30 +184,31 @@ impl LocalNode {
         }
     }
 
-    /// Kills the process, as a crash would, and waits until it is gone.
+    /// Sends `SIGKILL` to simulate a crash, and waits for the process to exit.
     pub async fn kill(&self) -> Result<(), LocalClusterError> {
         self.send_kill()?;
         self.reap(STOP_TIMEOUT).await
     }
 
-    /// Asks the process to end, and waits until it has. One that has ended already is no error.
+    /// Sends `SIGTERM` and waits for the process to exit. Succeeds if the process has already exited on its own.
     pub async fn stop(&self) -> Result<(), LocalClusterError> {
-        // A stopped process would not see the request.
+        // A paused process cannot handle the signal.
         if self.is_paused() {
             self.resume()?;
         }
         match self.signal(Signal::TERM) {
-            // It was told to end by somebody else, a Ctrl-C in the terminal that it shares for instance.
+            // The process has already exited, for example because it also received the Ctrl-C from the terminal.
             Err(LocalClusterError::NotRunning(_)) if self.process.lock().is_some() => {}
             sent => sent.map(drop)?,
         }
         self.reap(STOP_TIMEOUT).await
     }
 
-    /// Halts the process where it stands: it keeps its connections and answers nothing once this returns.
+    /// Pauses the process with `SIGSTOP`. Once this returns, the node stops responding but its connections stay open.
     pub fn pause(&self) -> Result<(), LocalClusterError> {
         let id = self.signal(Signal::STOP)?;
-        // One thread gets the signal, and stops the others when it runs next: while it waits for a disk, they go on answering.
+        // Wait until the process has actually stopped. The signal is delivered to a single thread. If that thread is
+        // blocked on disk I/O, the other threads keep serving requests until it wakes up.
         let halted = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
         rustix::io::retry_on_intr(|| rustix::process::waitid(WaitId::Pid(id), halted))
             .map_err(|error| LocalClusterError::Process { node: self.id, source: error.into() })?;
@@ -213,19 +216,19 @@ impl LocalNode {
         Ok(())
     }
 
-    /// Lets a paused process go on.
+    /// Resumes a paused process.
     pub fn resume(&self) -> Result<(), LocalClusterError> {
         self.signal(Signal::CONT)?;
         self.set_paused(false);
         Ok(())
     }
 
-    /// Sends the kill and does not wait: for killing several nodes at the same moment.
+    /// Sends `SIGKILL` without waiting, so that several nodes can be killed simultaneously.
     pub(crate) fn send_kill(&self) -> Result<(), LocalClusterError> {
         self.signal(Signal::KILL).map(drop)
     }
 
-    /// Waits until the process, which was told to end, is gone.
+    /// Waits for the process to exit after it has been signaled.
     pub(crate) async fn reap(&self, timeout: Duration) -> Result<(), LocalClusterError> {
         let deadline = Instant::now() + timeout;
         loop {
@@ -238,21 +241,21 @@ impl LocalNode {
                 }
             }
             if Instant::now() >= deadline {
-                let what = format!("node {} has not ended", self.id);
+                let what = format!("node {} has not exited", self.id);
                 return Err(LocalClusterError::Deadline { what, waited: timeout, logs: self.log_tail() });
             }
             tokio::time::sleep(REAP_INTERVAL).await;
         }
     }
 
-    /// The node's own view of the cluster.
+    /// Returns the cluster status as this node reports it.
     pub async fn status(&self) -> Result<GetClusterStatusResponse, LocalClusterError> {
-        self.status_within(ANSWER_TIMEOUT).await
+        self.status_within(REQUEST_TIMEOUT).await
     }
 
-    /// The same for who asks all nodes again and again, and does not wait for one that hangs.
-    pub(crate) async fn status_at_a_glance(&self) -> Result<GetClusterStatusResponse, LocalClusterError> {
-        self.status_within(GLANCE_TIMEOUT).await
+    /// Like [`Self::status`], with a short timeout so that a hung node does not delay polling.
+    pub(crate) async fn poll_status(&self) -> Result<GetClusterStatusResponse, LocalClusterError> {
+        self.status_within(POLL_TIMEOUT).await
     }
 
     async fn status_within(&self, timeout: Duration) -> Result<GetClusterStatusResponse, LocalClusterError> {
@@ -260,22 +263,22 @@ impl LocalNode {
         answer.map_err(|reason| LocalClusterError::NoAnswer { node: self.id, reason })
     }
 
-    /// Asks its HTTP port for a path such as `/metrics`; answers the HTTP status code and the body.
+    /// Sends an HTTP GET request for a path such as `/metrics`. Returns the status code and body.
     pub async fn http_get(&self, path: &str) -> Result<(u16, String), LocalClusterError> {
-        let answer = probe::http_get(&self.http_address(), path, ANSWER_TIMEOUT).await;
+        let answer = probe::http_get(&self.http_address(), path, REQUEST_TIMEOUT).await;
         answer.map_err(|reason| LocalClusterError::NoAnswer { node: self.id, reason })
     }
 
-    /// Nothing if the node says that it is ready, otherwise why it is not.
+    /// Returns the reason that the node is not ready, or `None` if it is ready.
     pub(crate) async fn not_ready_reason(&self) -> Option<String> {
-        match probe::http_get(&self.http_address(), "/readyz", GLANCE_TIMEOUT).await {
+        match probe::http_get(&self.http_address(), "/readyz", POLL_TIMEOUT).await {
             Ok((200, _)) => None,
-            Ok((code, body)) => Some(format!("/readyz answers {code} {}", body.trim())),
+            Ok((code, body)) => Some(format!("/readyz returned {code} {}", body.trim())),
             Err(reason) => Some(reason),
         }
     }
 
-    /// The most memory that the running process has had resident, in bytes. Counts anew after a restart.
+    /// Returns the peak resident memory of the running process, in bytes. The peak resets when the node restarts.
     pub fn memory_peak_bytes(&self) -> Result<u64, LocalClusterError> {
         let id = self.process_id().ok_or(LocalClusterError::NotRunning(self.id))?;
         let path = PathBuf::from(format!("/proc/{id}/status"));
@@ -292,7 +295,7 @@ impl LocalNode {
     fn signal(&self, signal: Signal) -> Result<Pid, LocalClusterError> {
         let mut process = self.process.lock();
         let running = process.as_mut().ok_or(LocalClusterError::NotRunning(self.id))?;
-        // Not reaped yet, so that the number still is this process's, even if it has ended meanwhile.
+        // The PID cannot be reused until the process is reaped, so it is safe to signal after this check.
         if self.exit_status(running)?.is_some() {
             return Err(LocalClusterError::NotRunning(self.id));
         }
@@ -311,8 +314,8 @@ impl LocalNode {
 impl Drop for LocalNode {
     fn drop(&mut self) {
         let Some(mut process) = self.process.get_mut().take() else { return };
-        // Both fail only if it is gone already. Waiting makes sure that it writes no more into a directory that
-        // is about to be deleted.
+        // Ignore errors, which only mean that the process has already exited. Wait for the exit, so that the process
+        // cannot write to its directory while the directory is being deleted.
         let _ = process.child.kill();
         let _ = process.child.wait();
     }
@@ -322,7 +325,7 @@ fn address(port: u16) -> String {
     format!("127.0.0.1:{port}")
 }
 
-/// Reads `VmHWM`, which the kernel gives in KiB.
+/// Parses the peak memory usage (`VmHWM`) and converts it from KiB to bytes.
 fn parse_memory_peak(status: &str) -> Option<u64> {
     let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"))?;
     let kibibytes: u64 = line.trim().strip_suffix("kB")?.trim().parse().ok()?;
@@ -333,7 +336,7 @@ fn parse_memory_peak(status: &str) -> Option<u64> {
 mod tests {
     use super::*;
 
-    /// A node whose "server" is a shell script: enough to see processes start and end.
+    /// Returns a node that runs a shell script instead of a server, which is enough to test process control.
     fn node_running(directory: &Path, script: &str) -> LocalNode {
         let ports = NodePorts { client: 1, peer: 2, http: 3, amqp: 4 };
         let mut node = LocalNode::new(1, &[ports], ports, Path::new("/bin/sh"), directory.join("node-1"), &[]);
@@ -344,7 +347,7 @@ mod tests {
     async fn until(mut condition: impl FnMut() -> bool) {
         let deadline = Instant::now() + Duration::from_secs(30);
         while !condition() {
-            assert!(Instant::now() < deadline, "did not happen");
+            assert!(Instant::now() < deadline, "timed out waiting for the condition");
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     }
@@ -379,7 +382,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_node_that_ends_by_itself_is_reported_with_its_log() {
+    async fn an_unexpected_exit_is_reported_with_the_log() {
         let directory = tempfile::tempdir().unwrap();
         let node = node_running(directory.path(), "echo the disk is full >&2; exit 3");
         node.start().unwrap();
@@ -389,7 +392,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_node_that_ended_before_it_was_stopped_is_stopped() {
+    async fn stopping_a_node_that_already_exited_succeeds() {
         let directory = tempfile::tempdir().unwrap();
         let node = node_running(directory.path(), "exit 0");
         node.start().unwrap();

@@ -1,49 +1,51 @@
-//! What a local cluster is started with.
+//! Options for starting a local cluster.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::manifest::NodePorts;
+use crate::ports::NodePorts;
 
-/// The client port of node 1. Its peer and HTTP ports follow, and node n's are 10 (n - 1) higher.
+/// The cluster's base port, which is the client port of node 1. The next three ports are that node's peer, HTTP and
+/// AMQP ports. Each subsequent node's ports are 10 higher than the previous node's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FirstPort {
-    /// Any ports that are free, one for each.
+    /// Use any free ports.
     Any,
-    /// This one, for a new cluster, if all of these ports are free; otherwise as [`FirstPort::Any`].
+    /// Use this base port for a new cluster if all the required ports are free. Otherwise, fall back to
+    /// [`FirstPort::Any`].
     Preferred(u16),
-    /// This one: it is an error if one of these ports is taken, or if the directory holds a cluster with others.
+    /// Use exactly this base port. Startup fails if a required port is in use, or if the directory contains a cluster
+    /// with different ports.
     Required(u16),
 }
 
-/// What a local cluster is started with. Make one with [`LocalClusterOptions::new`] and change what differs.
+/// The options for starting a local cluster. [`LocalClusterOptions::new`] provides the defaults.
 #[derive(Debug, Clone)]
 pub struct LocalClusterOptions {
     /// The `dwell` binary.
     pub binary: PathBuf,
-    /// How many nodes; they are numbered from 1. Must match what the directory holds, if it holds a cluster.
+    /// The number of nodes. Must match the existing cluster in `directory`, if there is one.
     pub nodes: usize,
-    /// Where data, logs and the members' ports are kept. Starting over the same directory finds the same members
-    /// with their data.
+    /// The directory for data, logs and port assignments. Reusing it restores the same members and their data.
     pub directory: PathBuf,
-    /// Environment variables for every node, for instance `DWELL_SNAPSHOT_LOG_ENTRIES`. `DWELL_*` variables of
-    /// this process are not passed on: they are meant for this process, and would make clusters differ by the
-    /// shell that they were started from.
+    /// Environment variables for every node, such as `DWELL_SNAPSHOT_LOG_ENTRIES`. Nodes do not inherit this process's
+    /// `DWELL_*` variables, so a cluster behaves the same regardless of the shell that started it.
     pub environment: Vec<(OsString, OsString)>,
-    /// Environment variables for single nodes, by their number, besides.
+    /// Additional environment variables for individual nodes, keyed by node ID.
     pub node_environment: BTreeMap<u64, Vec<(OsString, OsString)>>,
-    /// Where the nodes listen.
+    /// The ports that the nodes listen on.
     pub first_port: FirstPort,
-    /// Let clients in that speak AMQP. Servers of before there was that do not start with it.
+    /// Whether to enable the AMQP gateway. Binaries without AMQP support fail to start if this is set.
     pub amqp: bool,
-    /// How long [`LocalCluster::start`](crate::LocalCluster::start) waits for every node to be ready.
+    /// The maximum time that [`LocalCluster::start`](crate::LocalCluster::start) waits for all nodes to be ready.
     pub ready_timeout: Duration,
 }
 
 impl LocalClusterOptions {
-    /// Options with no extra environment, free ports and 60 s to become ready.
+    /// Creates options with the defaults: automatically chosen ports, a 60-second readiness timeout, and no extra
+    /// environment variables.
     pub fn new(binary: impl Into<PathBuf>, nodes: usize, directory: impl Into<PathBuf>) -> Self {
         Self {
             binary: binary.into(),
@@ -63,11 +65,14 @@ impl LocalClusterOptions {
         self
     }
 
-    /// What node `id` is started with.
-    pub(crate) fn environment_of(&self, id: u64, ports: &NodePorts) -> Vec<(OsString, OsString)> {
+    /// Returns the environment variables for node `id`.
+    pub(crate) fn environment_for(&self, id: u64, ports: &NodePorts) -> Vec<(OsString, OsString)> {
         let own = self.node_environment.get(&id).into_iter().flatten();
-        let amqp = (self.amqp && ports.amqp > 0)
-            .then(|| ("DWELL_AMQP_ADDRESS".into(), format!("127.0.0.1:{}", ports.amqp).into()));
-        self.environment.iter().chain(own).cloned().chain(amqp).collect()
+        let amqp: (OsString, OsString) = if self.amqp && ports.amqp > 0 {
+            ("DWELL_AMQP_ADDRESS".into(), format!("127.0.0.1:{}", ports.amqp).into())
+        } else {
+            ("DWELL_AMQP_ENABLED".into(), "false".into())
+        };
+        self.environment.iter().chain(own).cloned().chain([amqp]).collect()
     }
 }

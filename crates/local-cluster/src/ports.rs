@@ -1,7 +1,7 @@
-//! Free ports for servers.
+//! Finds free ports for servers.
 //!
-//! They are taken from outside the range that the kernel gives to outgoing connections: otherwise some client's
-//! connection may sit on a server's port while that server is down, and the server cannot come back.
+//! Ports are chosen outside the kernel's ephemeral range. Otherwise, an outgoing connection could take a stopped
+//! server's port and prevent it from restarting.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -11,29 +11,47 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU16, Ordering};
 
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 use tokio::net::TcpSocket;
 
 use crate::error::LocalClusterError;
 
-/// Where to look: below the usual ephemeral range, above what well-known services use.
+/// The range from which ports are chosen. It lies above the ports of well-known services and below the usual ephemeral
+/// range.
 const CANDIDATES: Range<u16> = 15_000..32_000;
 
 const COUNT: u16 = CANDIDATES.end - CANDIDATES.start;
 
-/// So many neighbouring ports are one process's alone.
+/// The number of consecutive ports that a process reserves at a time.
 const BLOCK: u16 = 100;
 
-/// The blocks of this process, by their first ports. It claims one by binding that number for UDP, which ends with the process.
+/// The blocks of ports that this process has reserved, keyed by each block's first port. A UDP socket bound to that
+/// port acts as a lock on the block until the process exits.
 static CLAIMED: Mutex<BTreeMap<u16, UdpSocket>> = Mutex::new(BTreeMap::new());
 
-/// Offset of this process's first candidate. By lot, so that it seldom has the ports of one that has just ended.
+/// The offset of the first port that this process tries. It is chosen at random, to avoid reusing the ports of a
+/// process that has just exited.
 static START: OnceLock<u16> = OnceLock::new();
 
-/// How many candidates were looked at. With one start for the process, two clusters that start at the same time are
-/// not given the same ports.
+/// The number of ports tried so far. The counter is process-wide, so that clusters started concurrently get different
+/// ports.
 static NEXT: AtomicU16 = AtomicU16::new(0);
 
-/// Picks `wanted` ports of 127.0.0.1 that are free now, for servers that are started soon.
+/// The ports of one node, all on 127.0.0.1.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodePorts {
+    /// The gRPC port for clients.
+    pub client: u16,
+    /// The gRPC port for other nodes.
+    pub peer: u16,
+    /// The HTTP port for metrics and health checks.
+    pub http: u16,
+    /// The AMQP port, or 0 if the manifest does not specify one.
+    #[serde(default)]
+    pub amqp: u16,
+}
+
+/// Picks `wanted` ports that are currently free on 127.0.0.1. The caller should bind them soon.
 pub fn free_ports(wanted: usize) -> Result<Vec<u16>, LocalClusterError> {
     let start = START.get_or_init(|| rand::random_range(0..COUNT));
     let ephemeral = ephemeral_range();
@@ -54,7 +72,8 @@ pub fn free_ports(wanted: usize) -> Result<Vec<u16>, LocalClusterError> {
     Ok(picked)
 }
 
-/// False if another process picks from the block of this port: a port that is free may be meant for one of its servers.
+/// Reserves the block of ports that contains `port`. Returns false if another process has reserved the block. In that
+/// case the port is unsafe to use even if it looks free, because it may be assigned to a server that is still starting.
 fn claim(port: u16) -> bool {
     match CLAIMED.lock().entry(port - port % BLOCK) {
         Entry::Occupied(_) => true,
@@ -62,16 +81,17 @@ fn claim(port: u16) -> bool {
     }
 }
 
-/// True if a server could listen on this port of 127.0.0.1 now.
+/// Returns true if a server could currently listen on this port on 127.0.0.1.
 pub(crate) fn is_free(port: u16) -> bool {
-    // Without listening, which would take the port: from another who looks at it, and for longer if a process is started meanwhile,
-    // since that has all our sockets for a moment.
+    // Bind without listening, because a listening socket would make the port appear busy to concurrent checks. The
+    // socket can even outlive this function, since a child process spawned in the meantime briefly inherits it.
     let bind =
         |socket: TcpSocket| socket.set_reuseaddr(true).and_then(|()| socket.bind((Ipv4Addr::LOCALHOST, port).into()));
     TcpSocket::new_v4().and_then(bind).is_ok()
 }
 
-/// Empty when the system does not say, or gives so much to outgoing connections that it cannot be avoided.
+/// Returns the kernel's ephemeral port range. Returns an empty range if the setting cannot be read, or if avoiding
+/// ephemeral ports would leave too few ports to choose from.
 fn ephemeral_range() -> Range<u16> {
     std::fs::read_to_string("/proc/sys/net/ipv4/ip_local_port_range")
         .ok()
@@ -100,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn ports_of_a_block_that_somebody_else_has_claimed_are_passed_over() {
+    fn blocks_claimed_by_other_processes_are_skipped() {
         let mut blocks = CANDIDATES.step_by(BLOCK.into());
         let other = blocks.find_map(|first| UdpSocket::bind((Ipv4Addr::LOCALHOST, first)).ok()).unwrap();
         assert!(!claim(other.local_addr().unwrap().port() + 7));

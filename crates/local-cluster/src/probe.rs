@@ -1,4 +1,4 @@
-//! Questions to a running node: HTTP for health and metrics, gRPC for its view of the cluster.
+//! HTTP and gRPC probes of a running node.
 
 use std::time::Duration;
 
@@ -8,14 +8,18 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tonic::transport::Endpoint;
 
-/// Far more than the metrics of a node.
+/// The maximum response size. This is much larger than a node's metrics output.
 const RESPONSE_BYTES_MAX: u64 = 64 * 1024 * 1024;
 
-/// Asks a node's HTTP port for `path`; answers the HTTP status code and the body, or says why there is none within `timeout`.
+/// Sends an HTTP GET request for `path`, and returns the status code and body.
+///
+/// # Errors
+///
+/// Returns a description of the failure if no valid response arrives within `timeout`.
 pub async fn http_get(address: &str, path: &str, timeout: Duration) -> Result<(u16, String), String> {
     let exchange = async {
         let mut stream = TcpStream::connect(address).await?;
-        // HTTP/1.0: the answer ends with the connection, and comes in one piece rather than in chunks.
+        // With HTTP/1.0, the response is not chunked and ends when the connection closes.
         let request = format!("GET {path} HTTP/1.0\r\nHost: {address}\r\n\r\n");
         stream.write_all(request.as_bytes()).await?;
         let mut response = Vec::new();
@@ -24,7 +28,7 @@ pub async fn http_get(address: &str, path: &str, timeout: Duration) -> Result<(u
     };
     let response = tokio::time::timeout(timeout, exchange)
         .await
-        .map_err(|_| format!("no answer from http://{address}{path} within {timeout:?}"))?
+        .map_err(|_| format!("no response from http://{address}{path} within {timeout:?}"))?
         .map_err(|error| format!("http://{address}{path}: {error}"))?;
     parse_response(&response).ok_or_else(|| format!("http://{address}{path}: not an HTTP response"))
 }
@@ -36,7 +40,7 @@ fn parse_response(response: &[u8]) -> Option<(u16, String)> {
     Some((code, body.to_owned()))
 }
 
-/// The addressed node's own view of the cluster.
+/// Returns the cluster status as reported by the node at `address`.
 pub(crate) async fn status(address: &str, timeout: Duration) -> Result<GetClusterStatusResponse, String> {
     let endpoint = Endpoint::from_shared(format!("http://{address}")).map_err(|error| error.to_string())?;
     let exchange = async {
@@ -44,10 +48,10 @@ pub(crate) async fn status(address: &str, timeout: Duration) -> Result<GetCluste
         let response = ClusterClient::new(channel).get_cluster_status(GetClusterStatusRequest {}).await;
         response.map(tonic::Response::into_inner).map_err(|status| format!("{address}: {status}"))
     };
-    // The endpoint's own timeouts do not cover the HTTP/2 handshake with a process that is stopped.
+    // The endpoint's own timeouts do not cover the HTTP/2 handshake, which hangs if the process is paused.
     tokio::time::timeout(timeout, exchange)
         .await
-        .unwrap_or_else(|_| Err(format!("no answer from {address} within {timeout:?}")))
+        .unwrap_or_else(|_| Err(format!("no response from {address} within {timeout:?}")))
 }
 
 #[cfg(test)]
@@ -62,7 +66,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_server_that_accepts_and_says_nothing_is_an_error_and_no_hang() {
+    async fn a_silent_server_times_out() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let timeout = Duration::from_millis(100);

@@ -1,12 +1,11 @@
-//! `dwell amqp`: the AMQP door by itself, before a cluster that is elsewhere.
+//! `dwell amqp`: a standalone AMQP gateway for a remote cluster.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::Arc;
 
 use anyhow::{Context, ensure};
 use clap::Args;
-use dwell_amqp::{Cluster, Door, DoorOptions, Identity};
+use dwell_amqp::{Backend, DEFAULT_PORT, Gateway, GatewayOptions, Identity, listen_on_loopback};
 use dwell_server::Config;
 use dwell_transport::{Tcp, Tls, TlsFiles, Transport};
 use prometheus::Registry;
@@ -14,58 +13,69 @@ use tokio_util::sync::CancellationToken;
 
 use crate::arguments::GlobalArguments;
 use crate::output;
-use crate::signals::told_to_end;
+use crate::process::signals::shutdown_signal;
 
 #[derive(Debug, Args)]
 pub struct AmqpArguments {
-    /// Where to listen for clients that speak AMQP 0-9-1
-    #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:5672")]
-    listen: SocketAddr,
-    /// The product and the version that clients are told, by which some of them choose what they ask for
+    /// Address to listen on for AMQP 0-9-1 clients [default: loopback port 5672, IPv4 and IPv6]
+    #[arg(long, value_name = "IP:PORT")]
+    listen: Option<SocketAddr>,
+    /// Product name and version to report to clients; some clients use these to detect features
     #[arg(long, value_name = "\"PRODUCT VERSION\"", default_value = Identity::DEFAULT)]
     identity: Identity,
-    /// Listen with TLS, and show clients this certificate, in PEM. It is read once, at the start
+    /// Apply the x-delay header on every exchange, not only on x-delayed-message exchanges
+    #[arg(long)]
+    delay_on_any_exchange: bool,
+    /// Serve TLS with this certificate (PEM), which is read once at startup
     #[arg(long, value_name = "FILE", requires = "listen_key")]
     listen_certificate: Option<PathBuf>,
-    /// The private key of that certificate, in PEM
+    /// Private key (PEM) for --listen-certificate
     #[arg(long, value_name = "FILE", requires = "listen_certificate")]
     listen_key: Option<PathBuf>,
-    /// Listen beyond loopback, without TLS: whoever listens on the way reads passwords and messages
+    /// Allow listening on a non-loopback address without TLS (passwords and messages are sent unencrypted)
     #[arg(long)]
     allow_insecure: bool,
 }
 
 pub async fn run(global: &GlobalArguments, arguments: AmqpArguments) -> anyhow::Result<()> {
-    let address = arguments.listen;
+    let address = arguments.listen.unwrap_or(SocketAddr::from(([127, 0, 0, 1], DEFAULT_PORT)));
     let transport: Box<dyn Transport> = match arguments.listen_certificate.zip(arguments.listen_key) {
         None => Box::new(Tcp::default()),
         identity => Box::new(Tls::open(TlsFiles { identity, authority: None })?),
     };
     ensure!(
         address.ip().is_loopback() || transport.is_secure() || arguments.allow_insecure,
-        "{address} can be reached from other machines, and this port has no TLS: give it --listen-certificate and \
+        "refusing to listen on non-loopback address {address} without TLS; use --listen-certificate and \
          --listen-key, or add --allow-insecure"
     );
     let options = global.streaming_options()?;
-    // Each client brings a login of its own.
-    let way = Arc::new(move |_| options.clone());
-    let cluster = Cluster { addresses: global.server.clone(), way };
+    // Each AMQP client authenticates with its own credentials.
+    let cluster = Backend::Grpc { addresses: global.server.clone(), options: Box::new(options) };
     let stopping = CancellationToken::new();
-    let options = DoorOptions {
+    let options = GatewayOptions {
         body_bytes_max: Config::default().body_bytes_max,
         identity: arguments.identity,
-        // The cluster would have to take this process's word for it.
-        takes_certificates: false,
-        memory: Config::default().memory_budget().delivery_memory(),
+        // Certificate login is not available, because TLS terminates at this gateway and the cluster never sees the
+        // client's certificate.
+        accepts_certificates: false,
+        delay_on_any_exchange: arguments.delay_on_any_exchange,
+        memory: dwell_server::MemoryBudget::new(&Config::default()).delivery_memory(),
     };
-    let door = Door::new(options, &Registry::new(), stopping.clone())?;
-    let incoming = transport.listen(address).await.with_context(|| format!("cannot listen on {address}"))?;
-    output::line(format!("AMQP 0-9-1 at {address}, for the cluster at {}", global.server.join(",")))?;
+    let gateway = Gateway::new(options, &Registry::new(), stopping.clone())?;
+    let (incoming, addresses) = if arguments.listen.is_some() {
+        (transport.listen(address).await.with_context(|| format!("cannot listen on {address}"))?, vec![address])
+    } else {
+        let listening = listen_on_loopback(&*transport, DEFAULT_PORT).await;
+        listening
+            .with_context(|| format!("cannot listen on localhost:{DEFAULT_PORT}; use --listen to change the port"))?
+    };
+    let addresses = addresses.iter().map(SocketAddr::to_string).collect::<Vec<_>>().join(" and ");
+    output::line(format!("listening for AMQP 0-9-1 on {addresses}, forwarding to {}", global.server.join(",")))?;
     let ending = async {
-        let told = told_to_end().await;
+        let signal = shutdown_signal().await;
         stopping.cancel();
-        told
+        signal
     };
-    let ((), told) = tokio::join!(door.serve(incoming, cluster), ending);
-    Ok(told?)
+    let ((), signal) = tokio::join!(gateway.serve(incoming, cluster), ending);
+    Ok(signal?)
 }

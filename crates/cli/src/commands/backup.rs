@@ -1,4 +1,4 @@
-//! `dwell backup`: keeps all that a cluster has stored in a folder, and begins a new cluster with it.
+//! `dwell backup`: creates, verifies and restores backups.
 
 mod create;
 mod signature;
@@ -9,54 +9,61 @@ use anyhow::Context;
 use clap::{Args, Subcommand};
 use dwell_client::DEFAULT_NAMESPACE;
 use dwell_server::Config;
-use dwell_server::backup::{self, Restored};
+use dwell_server::offline::backup::{self, Restored};
 use dwell_storage::backup::Backup;
 use serde_json::{Value, json};
 
 use self::create::create;
 pub(super) use self::signature::Key;
-use crate::arguments::{GlobalArguments, NodeArguments, Output};
-use crate::output;
-use crate::times::show_ms;
+use crate::arguments::{GlobalArguments, NodeArguments};
+use crate::output::{self, OutputFormat, json_fields};
+use crate::time::format_time_ms;
 
 #[derive(Debug, Args)]
 pub struct BackupArguments {
     #[command(subcommand)]
     command: BackupCommand,
-    /// A file with a secret of 32 bytes or more: `create` signs the backup with it; `verify` and `restore` refuse one that is not
-    /// signed with it, or was changed since
+    /// File containing the backup signing key (at least 32 bytes)
+    ///
+    /// `create` signs the backup with this key. `verify` and `restore` fail if the backup has been modified or was not
+    /// signed with this key.
     #[arg(long, global = true, value_name = "FILE")]
     key_file: Option<PathBuf>,
 }
 
 #[derive(Debug, Subcommand)]
 enum BackupCommand {
-    /// Write all that the running cluster has stored to a folder, with everything that was confirmed before. With --namespace:
-    /// that one alone
+    /// Back up a running cluster to a directory
+    ///
+    /// The backup includes every write that was confirmed before the command started. Use --namespace to back up only
+    /// one namespace.
     Create {
-        /// A folder that is empty or not there
+        /// Destination directory, which must be empty or not exist yet
         #[arg(long, value_name = "DIRECTORY")]
         to: PathBuf,
-        /// The node to take it from, of each namespace that it has [default: a follower]
+        /// Node to copy from, if it hosts a replica of the namespace [default: a follower]
         #[arg(long, value_name = "ID")]
         node: Option<u64>,
     },
-    /// Read all of a backup, and fail if any of it is not as it was written. Needs no cluster
+    /// Check a backup for corruption (works offline)
     Verify {
-        /// The backup
+        /// Backup directory
         #[arg(value_name = "DIRECTORY")]
         directory: PathBuf,
     },
-    /// Begin a new cluster with a backup: make the empty data directory of one of its first members. Needs no cluster;
-    /// into one that runs, `dwell namespace restore` brings a namespace
+    /// Restore a backup into an empty data directory to bootstrap a new cluster (works offline)
+    ///
+    /// Restore the same backup on every initial member, using each node's `dwell server` settings. Then start the
+    /// nodes.
+    ///
+    /// To restore into a running cluster, use `dwell namespace restore`.
     Restore(Box<RestoreArguments>),
 }
 
-/// Settings are those of the node, as `dwell server` finds them: flags override `DWELL_*` variables, which override the
-/// file. Each of the new cluster's members is given the same backup, on its own machine; then all are started, as ever.
+/// Options for `dwell backup restore`. The node configuration is loaded in the same way as for `dwell server`.
 #[derive(Debug, Args)]
 struct RestoreArguments {
-    /// The backup
+    /// Backup directory
     #[arg(value_name = "DIRECTORY")]
     directory: PathBuf,
     #[command(flatten)]
@@ -68,19 +75,22 @@ pub async fn run(global: &GlobalArguments, arguments: BackupArguments) -> anyhow
     let check_signed = |directory: &Path| key.as_ref().map_or(Ok(()), |key| key.verify(directory));
     match arguments.command {
         BackupCommand::Create { to, node } => {
-            let backup = create(global, &to, node).await.with_context(|| format!("no backup in {}", to.display()))?;
+            let backup = create(global, &to, node)
+                .await
+                .with_context(|| format!("cannot create a backup in {}", to.display()))?;
             if let Some(key) = &key {
-                key.sign(&to).with_context(|| format!("the backup in {} is not signed", to.display()))?;
+                key.sign(&to).with_context(|| format!("cannot sign the backup in {}", to.display()))?;
             }
             show(global, &to, &backup, "written", None)
         }
         BackupCommand::Verify { directory } => {
             check_signed(&directory)?;
-            let backup = backup::verify(&directory).with_context(|| format!("{} is not whole", directory.display()))?;
+            let backup = backup::verify(&directory)
+                .with_context(|| format!("backup {} failed verification", directory.display()))?;
             show(global, &directory, &backup, "whole", None)
         }
         BackupCommand::Restore(arguments) => {
-            check_signed(&arguments.directory).context("nothing is restored")?;
+            check_signed(&arguments.directory).context("nothing was restored")?;
             restore(global, *arguments)
         }
     }
@@ -89,12 +99,12 @@ pub async fn run(global: &GlobalArguments, arguments: BackupArguments) -> anyhow
 fn restore(global: &GlobalArguments, arguments: RestoreArguments) -> anyhow::Result<()> {
     let RestoreArguments { directory, node } = arguments;
     let (file, overrides) = node.into_overrides();
-    let config = Config::load(file.as_deref(), overrides).context("nothing is restored")?;
+    let config = Config::load(file.as_deref(), overrides).context("nothing was restored")?;
     let restored = backup::restore(&directory, &config);
-    let restored = restored.with_context(|| format!("nothing is restored to {}", config.data_dir.display()))?;
-    if !restored.left_out.is_empty() {
-        let names = restored.left_out.join(", ");
-        output::note(global.output, &format!("the old cluster had namespaces that are not in the backup: {names}"));
+    let restored = restored.with_context(|| format!("nothing was restored to {}", config.data_dir.display()))?;
+    if !restored.omitted.is_empty() {
+        let names = restored.omitted.join(", ");
+        output::notice(global.output, &format!("the backup omits these namespaces of the original cluster: {names}"));
     }
     show(global, &directory, &restored.backup, "restored", Some((&restored, &config)))
 }
@@ -106,30 +116,27 @@ fn show(
     outcome: &str,
     restored: Option<(&Restored, &Config)>,
 ) -> anyhow::Result<()> {
-    if global.output == Output::Json {
+    if global.output == OutputFormat::Json {
         return output::line(to_json(directory, backup, outcome, restored));
     }
     let (about, (files, bytes)) = (backup.description(), totals(backup));
     let mut rows = vec![
         ("backup", directory.display().to_string()),
-        ("outcome", outcome.to_owned()),
-        ("begun", show_ms(i64::try_from(about.begun_at_ms).unwrap_or(i64::MAX))),
+        ("outcome", if outcome == "whole" { "intact" } else { outcome }.to_owned()),
+        ("started", format_time_ms(i64::try_from(about.started_at_ms).unwrap_or(i64::MAX))),
         ("index", about.index.to_string()),
         ("files", files.to_string()),
         ("bytes", bytes.to_string()),
-        ("of cluster", about.cluster_id.clone()),
-        ("from node", format!("{}, of version {}", about.node_id, about.node_version)),
+        ("source cluster", about.cluster_id.clone()),
+        ("source node", format!("{} (version {})", about.node_id, about.node_version)),
     ];
     if !about.namespace.is_empty() {
-        rows.push((
-            "namespace",
-            format!("{} alone, which is `default` if a cluster is begun with it", about.namespace),
-        ));
+        rows.push(("namespace", format!("{} only (becomes `default` if restored as a new cluster)", about.namespace)));
     }
     for (namespace, part) in backup.namespaces() {
         let (name, index, bytes) = (&namespace.name, part.description().index, part.snapshot().length());
         let nodes = restored.and_then(|(restored, _)| restored.placed.get(&namespace.group_id));
-        let nodes = nodes.map(|nodes| format!(", on the nodes {nodes:?}")).unwrap_or_default();
+        let nodes = nodes.map(|nodes| format!(", on nodes {nodes:?}")).unwrap_or_default();
         rows.push(("namespace", format!("{name}: index {index}, {bytes} bytes{nodes}")));
     }
     if let Some((restored, config)) = restored {
@@ -145,38 +152,25 @@ fn to_json(directory: &Path, backup: &Backup, outcome: &str, restored: Option<(&
     let (about, (files, bytes)) = (backup.description(), totals(backup));
     let namespaces = backup.namespaces().iter().map(|(namespace, part)| {
         let (about, (files, bytes)) = (part.description(), totals(part));
-        json!({
+        json_fields! {
+            about => started_at_ms, index, node_id;
             "name": namespace.name,
-            "begun_at_ms": about.begun_at_ms,
-            "index": about.index,
             "files": files,
             "bytes": bytes,
-            "node_id": about.node_id,
-        })
+        }
     });
-    let members = about.members.iter().map(|member| {
-        json!({
-            "node_id": member.node_id,
-            "peer_address": member.peer_address,
-            "client_address": member.client_address,
-            "voter": member.voter,
-        })
-    });
-    let mut value = json!({
+    let members =
+        about.members.iter().map(|member| json_fields!(member => node_id, peer_address, client_address, voter));
+    let mut value = json_fields! {
+        about => started_at_ms, index, term, cluster_id, node_id, node_version;
         "backup": directory.display().to_string(),
         "outcome": outcome,
-        "begun_at_ms": about.begun_at_ms,
-        "index": about.index,
-        "term": about.term,
         "files": files,
         "bytes": bytes,
-        "cluster_id": about.cluster_id,
-        "node_id": about.node_id,
-        "node_version": about.node_version,
         "members": members.collect::<Vec<_>>(),
         "namespace": if about.namespace.is_empty() { DEFAULT_NAMESPACE } else { &about.namespace },
         "namespaces": namespaces.collect::<Vec<_>>(),
-    });
+    };
     if let Some((restored, config)) = restored {
         let placed = backup
             .namespaces()
@@ -188,13 +182,13 @@ fn to_json(directory: &Path, backup: &Backup, outcome: &str, restored: Option<(&
             "data_dir": config.data_dir.display().to_string(),
             "members": restored.members.keys().collect::<Vec<_>>(),
             "namespaces": Value::Object(placed.collect()),
-            "left_out": restored.left_out,
+            "omitted": restored.omitted,
         });
     }
     value
 }
 
-/// Its files and their bytes, with those of its namespaces.
+/// Returns the number of files in a backup and their total size, including all namespaces.
 fn totals(backup: &Backup) -> (usize, u64) {
     let parts = backup.namespaces().iter().map(|(_, part)| part).chain([backup]).map(Backup::snapshot);
     parts.fold((0, 0), |(files, bytes), part| (files + part.files().len(), bytes + part.length()))

@@ -1,4 +1,4 @@
-//! `dwell binding`: adds, removes and lists bindings of exchanges.
+//! `dwell binding`: adds, removes and lists exchange bindings.
 
 use std::collections::BTreeMap;
 
@@ -6,26 +6,22 @@ use clap::{Args, Subcommand};
 use dwell_client::{Binding, Destination, HeaderType};
 use serde_json::{Value, json};
 
-use super::message::parse_header;
-use crate::arguments::{GlobalArguments, Output, ReadArguments};
-use crate::output;
-
-#[derive(Debug, Args)]
-pub struct BindingArguments {
-    #[command(subcommand)]
-    command: BindingCommand,
-}
+use crate::arguments::message::parse_header;
+use crate::arguments::{GlobalArguments, ReadArguments};
+use crate::output::{self, Listed, json_fields};
 
 #[derive(Debug, Subcommand)]
-enum BindingCommand {
-    /// Bind a queue, or another exchange, to an exchange. Again is fine
-    Add(OneBinding),
-    /// Remove a binding, given exactly as it was added
-    Remove(OneBinding),
-    /// List bindings in the order of their making
+pub enum BindingCommand {
+    /// Add a binding from an exchange to a queue or another exchange (idempotent)
+    Add(BindingArguments),
+    /// Remove a binding
+    ///
+    /// The arguments must exactly match those used to add the binding.
+    Remove(BindingArguments),
+    /// List bindings in creation order
     List {
-        /// Only those of this exchange
-        #[arg(default_value = "")]
+        /// List only the bindings of this exchange
+        #[arg(default_value = "", hide_default_value = true)]
         exchange: String,
         #[command(flatten)]
         read: ReadArguments,
@@ -33,30 +29,31 @@ enum BindingCommand {
 }
 
 #[derive(Debug, Args)]
-struct OneBinding {
-    /// The exchange that routes
+pub struct BindingArguments {
+    /// Source exchange
     exchange: String,
-    /// The queue that gets the messages
+    /// Destination queue
     #[arg(required_unless_present = "to_exchange", conflicts_with = "to_exchange")]
     queue: Option<String>,
-    /// An exchange that gets the messages, and routes them further
+    /// Route to this exchange instead of a queue
     #[arg(long, value_name = "EXCHANGE")]
     to_exchange: Option<String>,
-    /// The key; of a topic exchange the pattern, with * for one word and # for any number
+    /// Routing key, topic pattern (`*` matches one word, `#` zero or more) or consistent-hash weight
     #[arg(long, default_value = "", hide_default_value = true)]
     key: String,
-    /// Of a headers exchange: what messages must have; may be given several times
+    /// Header that a message must have to match (headers exchanges only; repeatable)
     #[arg(long = "header", value_name = "KEY=VALUE", value_parser = parse_header)]
     headers: Vec<(String, String)>,
-    /// The type that one of those must have, such as text or integer; void with an empty value asks for any value
+    /// Required type of a --header value, such as `text` or `integer`; to match any value, use `void` and leave the
+    /// --header value empty
     #[arg(long = "header-type", value_name = "KEY=TYPE", value_parser = parse_type)]
     header_types: Vec<(String, HeaderType)>,
-    /// Of a headers exchange: one of the headers is enough
+    /// Match messages that have any of the headers, instead of all of them
     #[arg(long)]
     match_any: bool,
 }
 
-impl OneBinding {
+impl BindingArguments {
     fn binding(self) -> Binding {
         let mut binding = match self.to_exchange {
             Some(to) => Binding::to_exchange(self.exchange, to),
@@ -70,45 +67,54 @@ impl OneBinding {
     }
 }
 
-pub async fn run(global: &GlobalArguments, arguments: BindingArguments) -> anyhow::Result<()> {
+pub async fn run(global: &GlobalArguments, command: BindingCommand) -> anyhow::Result<()> {
     let client = global.client()?;
-    match arguments.command {
+    match command {
         BindingCommand::Add(one) => {
             let binding = one.binding();
             let declared = client.bind(binding.clone()).await?;
-            let state = if declared.created { "made" } else { "there already" };
-            let mut value = to_json(&binding);
+            let state = if declared.created { "created" } else { "already exists" };
+            let mut value = binding.to_json();
             value["created"] = json!(declared.created);
             let text = format!("binding {}: {state}", describe(&binding));
-            output::say_declared(global.output, &text, value, &declared.warnings)
+            output::print_declared(global.output, &text, value, &declared.warnings)
         }
         BindingCommand::Remove(one) => {
             let binding = one.binding();
             let existed = client.unbind(binding.clone()).await?;
-            let state = if existed { "removed" } else { "was not there" };
-            let mut value = to_json(&binding);
+            let state = if existed { "removed" } else { "does not exist" };
+            let mut value = binding.to_json();
             value["existed"] = json!(existed);
-            output::say(global.output, format!("binding {}: {state}", describe(&binding)), value)
+            output::print(global.output, format!("binding {}: {state}", describe(&binding)), value)
         }
         BindingCommand::List { exchange, read } => {
-            let bindings = read.client(global)?.list_bindings(exchange).await?;
-            print_list(global.output, &bindings)
+            output::list(global.output, &read.client(global)?.list_bindings(exchange).await?)
         }
     }
 }
 
-fn print_list(format: Output, bindings: &[Binding]) -> anyhow::Result<()> {
-    if format == Output::Json {
-        return bindings.iter().try_for_each(|binding| output::line(to_json(binding)));
+impl Listed<4> for Binding {
+    const COLUMNS: [&str; 4] = ["exchange", "destination", "routing key", "headers"];
+    const EMPTY: &str = "no bindings; create one with `dwell binding add EXCHANGE QUEUE`";
+
+    fn row(&self) -> [String; 4] {
+        [self.exchange.clone(), destination(self), self.routing_key.clone(), headers(self)]
     }
-    if bindings.is_empty() {
-        return output::line("no bindings; `dwell binding add EXCHANGE QUEUE` makes one");
+
+    fn to_json(&self) -> Value {
+        let (queue, to_exchange) = match &self.destination {
+            Destination::Queue(queue) => (Some(queue), None),
+            Destination::Exchange(exchange) => (None, Some(exchange)),
+        };
+        let header_types: BTreeMap<_, _> =
+            self.header_types.iter().map(|(key, kind)| (key, type_name(*kind))).collect();
+        json_fields! {
+            self => exchange, routing_key, headers, match_any;
+            "queue": queue,
+            "to_exchange": to_exchange,
+            "header_types": header_types,
+        }
     }
-    let mut table = output::table(&["exchange", "to", "key", "headers"]);
-    for binding in bindings {
-        table.add_row([binding.exchange.clone(), destination(binding), binding.routing_key.clone(), headers(binding)]);
-    }
-    output::print_table(&table)
 }
 
 fn destination(binding: &Binding) -> String {
@@ -126,7 +132,7 @@ fn headers(binding: &Binding) -> String {
     headers.collect::<Vec<_>>().join(if binding.match_any { " or " } else { " and " })
 }
 
-/// What the names of types begin with in the API.
+/// The prefix of the header type names in the protobuf enum.
 const TYPE_PREFIX: &str = "HEADER_TYPE_";
 
 fn type_name(kind: HeaderType) -> String {
@@ -141,24 +147,7 @@ fn parse_type(text: &str) -> Result<(String, HeaderType), String> {
 }
 
 fn describe(binding: &Binding) -> String {
-    format!("of {} to {}", binding.exchange, destination(binding))
-}
-
-fn to_json(binding: &Binding) -> Value {
-    let (queue, to_exchange) = match &binding.destination {
-        Destination::Queue(queue) => (Some(queue), None),
-        Destination::Exchange(exchange) => (None, Some(exchange)),
-    };
-    let header_types: BTreeMap<_, _> = binding.header_types.iter().map(|(key, kind)| (key, type_name(*kind))).collect();
-    json!({
-        "exchange": binding.exchange,
-        "queue": queue,
-        "to_exchange": to_exchange,
-        "routing_key": binding.routing_key,
-        "headers": binding.headers,
-        "header_types": header_types,
-        "match_any": binding.match_any,
-    })
+    format!("from {} to {}", binding.exchange, destination(binding))
 }
 
 #[cfg(test)]
@@ -166,13 +155,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_binding_names_its_headers_and_how_many_are_needed() {
+    fn a_binding_shows_its_headers_and_match_mode() {
         let binding = Binding::to_queue("x", "q").header("a", "1").header("b", "2");
         assert_eq!(headers(&binding), "a=1 and b=2");
         assert_eq!(headers(&binding.clone().match_any()), "a=1 or b=2");
         let (key, kind) = parse_type("b=integer").unwrap();
         assert_eq!(headers(&binding.clone().typed_header(key, kind, "2")), "a=1 and b=2 (integer)");
-        assert_eq!(describe(&binding), "of x to queue q");
-        assert_eq!(to_json(&binding)["to_exchange"], Value::Null);
+        assert_eq!(describe(&binding), "from x to queue q");
+        assert_eq!(binding.to_json()["to_exchange"], Value::Null);
     }
 }

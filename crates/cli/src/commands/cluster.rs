@@ -1,242 +1,137 @@
-//! `dwell cluster`: looks at the cluster, and says who belongs to it.
+//! `dwell cluster`: status, membership and maintenance.
 
-mod disk;
+mod digest;
 mod placement;
 mod salvage;
 mod scrub;
+mod status;
 mod time;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use clap::{Args, Subcommand};
-use dwell_client::{ClusterDigest, ClusterStatus, Error, NodeDigest};
+use clap::Subcommand;
 use futures::future::join_all;
-use serde_json::{Value, json};
+use serde_json::json;
 
-use crate::arguments::{GlobalArguments, Output};
+use crate::arguments::GlobalArguments;
 use crate::output;
-use crate::times::parse_duration;
+use crate::time::parse_duration;
 
-#[derive(Debug, Args)]
-pub struct ClusterArguments {
-    #[command(subcommand)]
-    command: ClusterCommand,
-}
+/// The default timeout for a node to take a snapshot.
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Subcommand)]
-enum ClusterCommand {
-    /// Show every node's own view: who leads, and how far its log is. With --namespace, of that one's replicas
+pub enum ClusterCommand {
+    /// Show the role, log position and disk usage of each node
+    ///
+    /// With --namespace, shows the replicas of that namespace.
     Status,
-    /// Make a node a voting member, once it has caught up. It must run, started with --join. Safe to repeat
+    /// Add a node to the cluster (idempotent)
+    ///
+    /// Start the node with `dwell server --join` first. It becomes a voting member once it has caught up.
     Add {
-        /// The node's number: one that no other node of the cluster has or ever had
+        /// Node ID; must be unique in the cluster and never reused
         #[arg(value_name = "ID")]
         node_id: u64,
-        /// Where the other nodes reach it
+        /// Address at which other nodes reach the new node
         #[arg(long, value_name = "HOST:PORT")]
         peer_address: String,
-        /// Where clients reach it
+        /// Address at which clients reach the new node
         #[arg(long, value_name = "HOST:PORT")]
         client_address: String,
-        /// How long it may take to catch up
+        /// Maximum time to wait for the node to catch up
         #[arg(long, value_name = "DURATION", value_parser = parse_duration, default_value = "30s")]
         wait: Duration,
     },
-    /// Move the replicas of all namespaces away from a node, before it is removed, and wait for that. Safe to repeat
+    /// Move namespace replicas off a node to prepare for its removal (idempotent)
     Drain(placement::DrainArguments),
-    /// Show what each node holds of the namespaces other than `default`, and what is being moved
+    /// Show replica placement and any moves in progress (excludes the `default` namespace)
     Moves,
-    /// Remove a member, running or not; drain one that runs before. A leader hands over first. Safe to repeat
+    /// Remove a node from the cluster (idempotent)
+    ///
+    /// If the node is still up, run `dwell cluster drain` first. If it is the leader, it transfers leadership before
+    /// being removed.
     Remove {
-        /// The node's number, not to be used again
+        /// ID of the node to remove; this ID must never be reused
         #[arg(value_name = "ID")]
         node_id: u64,
-        /// Also if it does not answer, and namespaces are lost with it: it has their only replica, or they have no majority without it
+        /// Remove an unreachable node even if a namespace would lose its quorum or its only replica (causes data loss)
         #[arg(long)]
         accept_loss: bool,
     },
-    /// Let another voter lead: this one, or the one whose log is furthest
+    /// Transfer leadership to another voting member
     TransferLeader {
-        /// The node's number
+        /// ID of the new leader [default: the voter with the most up-to-date log]
         #[arg(value_name = "ID")]
         node_id: Option<u64>,
     },
-    /// Make a snapshot now, on one node or on all, so that the log up to there need not be kept
+    /// Take a snapshot now so that older log entries can be discarded
     Snapshot {
-        /// The node's number; without it, every member
+        /// Node to take a snapshot on [default: all members]
         #[arg(value_name = "ID")]
         node_id: Option<u64>,
     },
-    /// Compare all that the members have stored, as of one index of the log. Reads everything on each node
+    /// Check that all members have identical state at the same log index
+    ///
+    /// This reads the entire state store on every node.
     Digest,
-    /// Verify the checksums of state, snapshots and logs, in all namespaces or the one given. Corrupt replicas are rebuilt
+    /// Verify checksums and rebuild corrupt replicas
+    ///
+    /// Checks the state store, snapshots and Raft log of every namespace. Use --namespace to check only one namespace.
     Scrub {
-        /// The node to scrub; all members if omitted
+        /// Node to scrub [default: all members]
         #[arg(value_name = "ID")]
         node_id: Option<u64>,
     },
-    /// Show machine time, the time that the cluster goes by, or set it
+    /// Show or set cluster time, the clock that determines when messages are due
     Time(time::TimeArguments),
-    /// When a majority is lost for good: make what one node has a new cluster of that node alone. Needs no cluster
+    /// Rebuild a single-node cluster from a surviving node after a permanent loss of quorum (works offline)
+    ///
+    /// Stop the node first, and pass the same settings as for `dwell server`.
+    ///
+    /// Without --accept-loss, this is a dry run. Do a dry run on every surviving node, and choose the node with the
+    /// most up-to-date log.
     Salvage(salvage::SalvageArguments),
 }
 
-pub async fn run(global: &GlobalArguments, arguments: ClusterArguments) -> anyhow::Result<()> {
-    match arguments.command {
-        ClusterCommand::Status => status(global).await,
+pub async fn run(global: &GlobalArguments, command: ClusterCommand) -> anyhow::Result<()> {
+    let print_change = |node_id: u64, changed: bool, text: &str| {
+        let value = json!({ "node_id": node_id, "changed": changed });
+        output::print(global.output, format!("node {node_id} {text}"), value)
+    };
+    match command {
+        ClusterCommand::Status => status::run(global).await,
         ClusterCommand::Add { node_id, peer_address, client_address, wait } => {
-            let changed = global.of_cluster().client()?.add_member(node_id, peer_address, client_address, wait).await?;
-            let text = if changed { "is a member now" } else { "was a member already" };
-            output::say(
-                global.output,
-                format!("node {node_id} {text}"),
-                json!({ "node_id": node_id, "changed": changed }),
-            )
+            let changed =
+                global.without_namespace().client()?.add_member(node_id, peer_address, client_address, wait).await?;
+            let text = if changed { "is now a member" } else { "is already a member" };
+            print_change(node_id, changed, text)
         }
-        ClusterCommand::Drain(arguments) => placement::drain(&global.of_cluster(), arguments).await,
-        ClusterCommand::Moves => placement::moves(&global.of_cluster()).await,
+        ClusterCommand::Drain(arguments) => placement::drain(&global.without_namespace(), arguments).await,
+        ClusterCommand::Moves => placement::moves(&global.without_namespace()).await,
         ClusterCommand::Remove { node_id, accept_loss } => {
-            let client = global.of_cluster().client()?;
+            let client = global.without_namespace().client()?;
             let changed = match accept_loss {
                 true => client.remove_lost_member(node_id).await?,
                 false => client.remove_member(node_id).await?,
             };
-            let text =
-                if changed { "is no member any more: stop it, and never use its number again" } else { "is no member" };
-            output::say(
-                global.output,
-                format!("node {node_id} {text}"),
-                json!({ "node_id": node_id, "changed": changed }),
-            )
+            let text = if changed { "was removed; stop it and never reuse its ID" } else { "is not a member" };
+            print_change(node_id, changed, text)
         }
         ClusterCommand::TransferLeader { node_id } => {
             let leader_id = global.client()?.transfer_leader(node_id).await?;
-            output::say(global.output, format!("node {leader_id} leads"), json!({ "leader_id": leader_id }))
+            output::print(
+                global.output,
+                format!("node {leader_id} is now the leader"),
+                json!({ "leader_id": leader_id }),
+            )
         }
         ClusterCommand::Snapshot { node_id } => snapshot(global, node_id).await,
-        ClusterCommand::Digest => digest(global).await,
+        ClusterCommand::Digest => digest::run(global).await,
         ClusterCommand::Scrub { node_id } => scrub::run(global, node_id).await,
-        ClusterCommand::Time(arguments) => time::run(&global.of_cluster(), arguments).await,
+        ClusterCommand::Time(arguments) => time::run(&global.without_namespace(), arguments).await,
         ClusterCommand::Salvage(arguments) => salvage::run(global, arguments).await,
     }
-}
-
-/// A member, and what it says itself.
-struct Node {
-    address: String,
-    voter: bool,
-    status: Result<ClusterStatus, Error>,
-}
-
-async fn status(global: &GlobalArguments) -> anyhow::Result<()> {
-    let client = global.client()?;
-    let first = client.discover().await?;
-    if let Some(name) = global.named_namespace() {
-        let told = "`dwell namespace list` shows where it is";
-        anyhow::ensure!(
-            !first.members.is_empty(),
-            "node {} knows no replicas of namespace `{name}`: {told}",
-            first.node_id
-        );
-    }
-    let nodes: BTreeMap<u64, Node> = join_all(first.members.iter().map(async |member| {
-        let status = client.cluster_status(&member.client_address).await;
-        (member.node_id, Node { address: member.client_address.clone(), voter: member.voter, status })
-    }))
-    .await
-    .into_iter()
-    .collect();
-    match global.output {
-        Output::Json => nodes.iter().try_for_each(|(id, node)| output::line(to_json(*id, node))),
-        Output::Table => print(&nodes),
-    }
-}
-
-fn print(nodes: &BTreeMap<u64, Node>) -> anyhow::Result<()> {
-    let titles = [
-        "node",
-        "clients",
-        "role",
-        "term",
-        "log",
-        "committed",
-        "applied",
-        "snapshot",
-        "purged",
-        "version",
-        "format",
-        "time zones",
-    ];
-    let clusters: BTreeSet<&str> =
-        nodes.values().flat_map(|node| &node.status).map(|status| status.cluster_id.as_str()).collect();
-    let names: Vec<&str> = clusters.into_iter().map(|id| if id.is_empty() { "(none yet)" } else { id }).collect();
-    output::line(format!("cluster {}", names.join(", ")))?;
-    let mut table = output::table(&titles);
-    for (id, node) in nodes {
-        let mut row = vec![id.to_string(), node.address.clone(), role(*id, node).to_owned()];
-        if let Ok(status) = &node.status {
-            let numbers = [
-                status.term,
-                status.last_log_index,
-                status.committed_index,
-                status.applied_index,
-                status.snapshot_index,
-                status.purged_index,
-            ];
-            row.extend(numbers.iter().map(u64::to_string));
-            row.push(status.version.clone());
-            row.push(status.command_format.to_string());
-            row.push(status.zones_edition.clone());
-        }
-        table.add_row(row);
-    }
-    output::print_table(&table)?;
-    output::line("")?;
-    let statuses = nodes.iter().filter_map(|(id, node)| Some((*id, node.status.as_ref().ok()?.disk.as_ref()?)));
-    output::print_table(&disk::table(statuses))?;
-    for (id, node) in nodes {
-        let problems = node.status.iter().flat_map(|status| [&status.exhausted, &status.replication_fault]);
-        for problem in problems.filter(|problem| !problem.is_empty()) {
-            output::line(format!("node {id}: {problem}"))?;
-        }
-    }
-    Ok(())
-}
-
-fn role(id: u64, node: &Node) -> &'static str {
-    match &node.status {
-        Err(_) => "unreachable",
-        Ok(status) if status.leader_id == Some(id) => "leader",
-        Ok(_) if !node.voter => "learner",
-        Ok(status) if status.leader_id.is_none() => "no leader",
-        Ok(_) => "follower",
-    }
-}
-
-fn to_json(id: u64, node: &Node) -> Value {
-    let mut value = json!({ "node_id": id, "client_address": node.address, "role": role(id, node) });
-    match &node.status {
-        Ok(status) => {
-            value["leader_id"] = json!(status.leader_id);
-            value["term"] = json!(status.term);
-            value["last_log_index"] = json!(status.last_log_index);
-            value["committed_index"] = json!(status.committed_index);
-            value["applied_index"] = json!(status.applied_index);
-            value["snapshot_index"] = json!(status.snapshot_index);
-            value["purged_index"] = json!(status.purged_index);
-            value["version"] = json!(status.version);
-            value["cluster_id"] = json!(status.cluster_id);
-            value["command_format"] = json!(status.command_format);
-            value["zones_edition"] = json!(status.zones_edition);
-            value["build_zones_edition"] = json!(status.build_zones_edition);
-            value["exhausted"] = json!(status.exhausted);
-            value["replication_fault"] = json!(status.replication_fault);
-            value["disk"] = json!(status.disk.as_ref().map(disk::to_json));
-        }
-        Err(error) => value["error"] = json!(error.to_string()),
-    }
-    value
 }
 
 async fn snapshot(global: &GlobalArguments, node_id: Option<u64>) -> anyhow::Result<()> {
@@ -244,8 +139,17 @@ async fn snapshot(global: &GlobalArguments, node_id: Option<u64>) -> anyhow::Res
     let members = client.discover().await?.members;
     let named = |member: &&dwell_client::Member| node_id.is_none_or(|id| id == member.node_id);
     let named: Vec<_> = members.iter().filter(named).collect();
-    anyhow::ensure!(!named.is_empty(), "node {} is no member", node_id.unwrap_or_default());
-    let made = join_all(named.iter().map(|member| client.make_snapshot(&member.client_address))).await;
+    anyhow::ensure!(!named.is_empty(), "node {} is not a member", node_id.unwrap_or_default());
+    let limit = global.timeout.unwrap_or(SNAPSHOT_TIMEOUT);
+    let made = join_all(named.iter().map(async |member| {
+        match tokio::time::timeout(limit, client.create_snapshot(&member.client_address)).await {
+            Ok(made) => Ok(made?),
+            Err(_) => anyhow::bail!(
+                "timed out after {limit:?}; the snapshot may still complete. Raise --timeout to wait longer"
+            ),
+        }
+    }))
+    .await;
     let mut failed = 0;
     for (member, made) in named.iter().zip(made) {
         let id = member.node_id;
@@ -253,67 +157,15 @@ async fn snapshot(global: &GlobalArguments, node_id: Option<u64>) -> anyhow::Res
             Ok(made) => {
                 let index = made.snapshot_index;
                 let value = json!({ "node_id": id, "snapshot_index": index });
-                output::say(global.output, format!("node {id} has a snapshot up to index {index}"), value)?;
+                output::print(global.output, format!("node {id} has a snapshot up to index {index}"), value)?;
             }
             Err(error) => {
                 failed += 1;
                 let value = json!({ "node_id": id, "error": error.to_string() });
-                output::say(global.output, format!("node {id} has made no snapshot: {error}"), value)?;
+                output::print(global.output, format!("node {id} failed to take a snapshot: {error}"), value)?;
             }
         }
     }
-    anyhow::ensure!(failed == 0, "{failed} of {} nodes have made no snapshot", named.len());
+    anyhow::ensure!(failed == 0, "the snapshot failed on {failed} of {}", output::plural(named.len(), "node"));
     Ok(())
-}
-
-async fn digest(global: &GlobalArguments) -> anyhow::Result<()> {
-    let digest = global.client()?.digest().await?;
-    match global.output {
-        Output::Json => digest.nodes.iter().try_for_each(|node| output::line(digest_json(digest.index, node)))?,
-        Output::Table => print_digest(&digest)?,
-    }
-    let missing = digest.nodes.iter().filter(|node| node.result.is_err());
-    let missing: Vec<_> = missing.map(|node| format!("node {}", node.member.node_id)).collect();
-    anyhow::ensure!(missing.is_empty(), "no digest from {}", missing.join(", "));
-    anyhow::ensure!(digest.is_equal(), "the members do not hold the same as of index {}", digest.index);
-    Ok(())
-}
-
-fn print_digest(digest: &ClusterDigest) -> anyhow::Result<()> {
-    let mut table = output::table(&["node", "index", "digest", "rows", "bytes"]);
-    for node in &digest.nodes {
-        let id = node.member.node_id.to_string();
-        table.add_row(match &node.result {
-            Ok(answer) => vec![
-                id,
-                answer.index.to_string(),
-                hexadecimal(&answer.digest),
-                answer.rows.to_string(),
-                answer.row_bytes.to_string(),
-            ],
-            Err(error) => vec![id, digest.index.to_string(), error.to_string()],
-        });
-    }
-    output::print_table(&table)
-}
-
-fn digest_json(index: u64, node: &NodeDigest) -> Value {
-    let mut value = json!({
-        "node_id": node.member.node_id,
-        "client_address": node.member.client_address,
-        "index": index,
-    });
-    match &node.result {
-        Ok(answer) => {
-            value["digest"] = json!(hexadecimal(&answer.digest));
-            value["rows"] = json!(answer.rows);
-            value["row_bytes"] = json!(answer.row_bytes);
-        }
-        Err(error) => value["error"] = json!(error.to_string()),
-    }
-    value
-}
-
-fn hexadecimal(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }

@@ -1,4 +1,4 @@
-//! `dwell consume`: prints messages as they come.
+//! `dwell consume`: prints messages as they arrive.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -6,33 +6,35 @@ use std::time::Duration;
 use anyhow::Context as _;
 use clap::Args;
 use dwell_client::{ConsumeOptions, Consumer, Delivery, Error};
-use serde_json::json;
 use tokio::task::JoinSet;
 
-use super::settle::SettleArguments;
-use crate::arguments::{GlobalArguments, Output};
-use crate::output;
-use crate::render::{add_message, deaths_json, deaths_text};
-use crate::signals::told_to_end;
-use crate::times::{parse_duration, show_ms, since_epoch_ms};
+use crate::arguments::GlobalArguments;
+use crate::arguments::settle::SettleArguments;
+use crate::output::render::{add_message, deaths_json, deaths_text};
+use crate::output::{self, OutputFormat, json_fields};
+use crate::process::signals::shutdown_signal;
+use crate::time::{format_time_ms, parse_duration, since_epoch_ms};
 
 #[derive(Debug, Args)]
 pub struct ConsumeArguments {
-    /// The queue to consume
+    /// Queue to consume from
     queue: String,
-    /// How many messages to hold unacknowledged: 1 to 10000, and no more than are asked for
+    /// Maximum number of unacknowledged messages (1 to 10000, capped at --count)
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     credit: u32,
-    /// End after so many messages. A pipe that ends sooner (`| head`) loses what it was sent
+    /// Exit after this many messages
+    ///
+    /// Use this instead of piping to `head`, which can discard messages that have already been acknowledged.
     #[arg(long)]
     count: Option<u64>,
     #[command(flatten)]
     settle: SettleArguments,
-    /// The consumer's id, to resume it by
+    /// Consumer ID, used to resume the session after a disconnect
     #[arg(long)]
     consumer_id: Option<String>,
-    /// How long what it holds stays leased when it breaks off: 100ms to 24h [server's default: 30s]
-    #[arg(long, value_parser = parse_duration, default_value = "0", hide_default_value = true)]
+    /// Grace period after a disconnect before unacknowledged messages are redelivered (100ms to 24h) [server default:
+    /// 30s]
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration, default_value = "0", hide_default_value = true)]
     session_timeout: Duration,
 }
 
@@ -40,10 +42,10 @@ pub async fn run(global: &GlobalArguments, arguments: ConsumeArguments) -> anyho
     if let Some(count) = arguments.count.filter(|count| arguments.settle.no_ack && *count > arguments.credit.into()) {
         let credit = arguments.credit;
         anyhow::bail!(
-            "with --no-ack no more come than --credit, {credit}, and --count is {count}: raise the one, or lower the other"
+            "with --no-ack, --count ({count}) must not exceed --credit ({credit}); raise --credit or lower --count"
         );
     }
-    // Whoever wants few does not keep others from the rest.
+    // Lease no more than `--count` messages, so that the remaining messages stay available to other consumers.
     let wanted = u32::try_from(arguments.count.unwrap_or(u64::MAX)).unwrap_or(u32::MAX).max(1);
     let credit = arguments.credit.min(wanted);
     let mut options = ConsumeOptions::default().credit(credit).session_timeout(arguments.session_timeout);
@@ -52,7 +54,8 @@ pub async fn run(global: &GlobalArguments, arguments: ConsumeArguments) -> anyho
     let mut unsettled = Unsettled { output: global.output, messages: 0, reason: None, kept: Vec::new() };
     let result = print_all(global, &arguments, &mut consumer, &mut unsettled).await;
     let closed = consumer.close().await;
-    // A displaced or deleted consumer need not be closed; its error is the first one.
+    // If the consumer was replaced or deleted, closing it can fail too. Prefer the original error, because it is the
+    // root cause.
     if !result.as_ref().is_err_and(output::is_closed) {
         result?;
     }
@@ -60,31 +63,36 @@ pub async fn run(global: &GlobalArguments, arguments: ConsumeArguments) -> anyho
     unsettled.into_result()
 }
 
-/// Messages that were printed, and may come again though they were to be settled.
+/// The messages that may be redelivered because they were not successfully acked, nacked or rejected.
 struct Unsettled {
-    output: Output,
+    output: OutputFormat,
     messages: u64,
-    /// Why the last one of them is not.
+    /// The most recent error from an ack, nack or reject.
     reason: Option<Error>,
-    /// Those that nobody wanted settled. Held until the consumer gives them back: dropped before, each would have been tried.
+    /// Deliveries that are intentionally not acknowledged. They are kept until the consumer is closed, which requeues
+    /// them. Dropping them earlier would count as a failed delivery attempt.
     kept: Vec<Delivery>,
 }
 
 impl Unsettled {
-    /// Takes in how settling a message ended, and tells of a failure at once: the command may go on for long.
-    fn note(&mut self, settled: Result<(), Error>) {
+    /// Records the result of an ack, nack or reject. A failure is reported immediately, because the command may run for
+    /// a long time.
+    fn record(&mut self, settled: Result<(), Error>) {
         if let Err(reason) = settled {
-            output::note(self.output, &format!("warning: a message was not settled and may come again: {reason}"));
+            output::notice(
+                self.output,
+                &format!("warning: a message was not settled and may be redelivered: {reason}"),
+            );
             self.messages += 1;
             self.reason = Some(reason);
         }
     }
 
-    /// Who acts on what was printed is to know that it may come again.
+    /// Returns an error if any ack, nack or reject failed, so that scripts can detect that messages may be redelivered.
     fn into_result(self) -> anyhow::Result<()> {
         let Some(reason) = self.reason else { return Ok(()) };
-        Err(reason)
-            .with_context(|| format!("{} messages were not settled and may come again; the last one", self.messages))
+        let messages = output::plural(self.messages, "message");
+        Err(reason).with_context(|| format!("{messages} could not be settled and may be redelivered; last error"))
     }
 }
 
@@ -96,17 +104,17 @@ async fn print_all(
 ) -> anyhow::Result<()> {
     let mut acknowledging: JoinSet<Result<(), Error>> = JoinSet::new();
     let mut left = arguments.count.unwrap_or(u64::MAX);
-    let mut told_to_end = pin!(told_to_end());
+    let mut shutdown_signal = pin!(shutdown_signal());
     let mut printed = Ok(());
     while left > 0 {
         let delivery = tokio::select! {
             delivery = consumer.next() => delivery,
             Some(acknowledged) = acknowledging.join_next() => {
-                unsettled.note(acknowledged?);
+                unsettled.record(acknowledged?);
                 continue;
             }
-            told = &mut told_to_end => {
-                told?;
+            signal = &mut shutdown_signal => {
+                signal?;
                 break;
             }
         };
@@ -114,7 +122,8 @@ async fn print_all(
         let delivery = delivery?;
         printed = print(global.output, &delivery);
         if printed.is_err() {
-            // Nobody has seen it: it goes back untried, and those that were printed are still settled.
+            // This message was not printed, so requeue it without counting a delivery attempt. Messages that were
+            // already printed are acked, nacked or rejected as usual.
             unsettled.kept.push(delivery);
             break;
         }
@@ -122,9 +131,10 @@ async fn print_all(
         if arguments.settle.no_ack {
             unsettled.kept.push(delivery);
         } else {
-            // Each that is settled makes room for another one.
+            // Each ack lets the server send another message. Lower the prefetch limit so that no more than `--count`
+            // messages are received in total.
             if let Some(left) = u32::try_from(left).ok().filter(|left| *left < arguments.credit) {
-                // If it has ended, the next delivery says why.
+                // Ignore the error. If the consumer has closed, the following `next()` call reports the cause.
                 let _ = consumer.set_credit(left).await;
             }
             let settle = arguments.settle.clone();
@@ -132,43 +142,41 @@ async fn print_all(
         }
     }
     while let Some(acknowledged) = acknowledging.join_next().await {
-        unsettled.note(acknowledged?);
+        unsettled.record(acknowledged?);
     }
     printed
 }
 
 /// Prints a delivery.
-pub fn print(format: Output, delivery: &Delivery) -> anyhow::Result<()> {
+pub fn print(format: OutputFormat, delivery: &Delivery) -> anyhow::Result<()> {
     let handle = &delivery.handle;
     let message = &delivery.message;
     let received_at_ms = since_epoch_ms(delivery.received_at);
-    if format == Output::Table {
+    if format == OutputFormat::Table {
         let again = match delivery.delivery_count {
             0 => String::new(),
-            count => format!(" (came back {count} times)"),
+            count => format!(" (retry {count})"),
         };
         let dead = match deaths_text(&delivery.deaths) {
             deaths if deaths.is_empty() => deaths,
             deaths => format!(" (dead letter: {deaths})"),
         };
         let text = output::body_text(&message.body);
-        return output::line(format!("{}  {:>8}  {text}{again}{dead}", show_ms(received_at_ms), handle.sequence));
+        return output::line(format!(
+            "{}  {:>8}  {text}{again}{dead}",
+            format_time_ms(received_at_ms),
+            handle.sequence
+        ));
     }
-    let mut value = json!({
+    let mut value = json_fields! {
+        delivery => delivery_count, published_at_ms, ready_at_ms, lease_deadline_ms, exchange, routing_key, group;
         "namespace": handle.namespace,
         "queue": handle.queue,
         "sequence": handle.sequence,
-        "delivery_count": delivery.delivery_count,
-        "published_at_ms": delivery.published_at_ms,
-        "ready_at_ms": delivery.ready_at_ms,
         "received_at_ms": received_at_ms,
-        "lease_deadline_ms": delivery.lease_deadline_ms,
-        "exchange": delivery.exchange,
-        "routing_key": delivery.routing_key,
-        "group": delivery.group,
         "deaths": deaths_json(&delivery.deaths),
         "body": output::body_json(&message.body),
-    });
+    };
     add_message(&mut value, message);
     output::line(value)
 }

@@ -1,4 +1,4 @@
-//! `dwell dev`: a cluster of real processes on this machine.
+//! `dwell dev`: runs a local cluster with one process per node.
 
 mod secrets;
 
@@ -13,48 +13,50 @@ use dwell_local_cluster::{FirstPort, LocalCluster, LocalClusterOptions, LocalNod
 use futures::future::join_all;
 
 use self::secrets::{ADMINISTRATOR, Certificates};
+use crate::arguments::password::first_line;
 use crate::output;
-use crate::password::first_line;
-use crate::signals::told_to_end;
+use crate::process::signals::shutdown_signal;
 
-/// The client port of node 1, where clients look by default.
+/// The client port of node 1. This is also the port that clients use by default.
 const FIRST_PORT: u16 = 7600;
-/// How often the nodes are looked at.
-const LOOK_INTERVAL: Duration = Duration::from_millis(500);
-/// How long a node that ended stays away, so that one can see that it does not matter.
-const ABSENCE: Duration = Duration::from_secs(5);
+/// The interval between node status checks.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// How long to wait before restarting a node that has exited. The delay gives the user time to observe a failover.
+const RESTART_DELAY: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Args)]
 pub struct DevArguments {
-    /// How many nodes
+    /// Number of nodes
     #[arg(long, default_value_t = 3)]
     nodes: usize,
-    /// Where data and logs are kept. Starting again over the same directory finds everything there
+    /// Directory for data and logs, which persist across runs
     #[arg(long, value_name = "DIRECTORY", default_value = "./dwell-dev")]
     data_dir: PathBuf,
-    /// The client port of node 1; its peer and HTTP ports follow, and the next node's are 10 higher. They must be free
-    /// [default: 7600, or any free ports if one of these is taken]
+    /// Client port of node 1 [default: 7600, or a free port if the default ports are in use]
+    ///
+    /// The next three ports are used for peer, HTTP and AMQP traffic. The port numbers increase by 10 for each
+    /// additional node. All of these ports must be free.
     #[arg(long, value_name = "PORT")]
     port: Option<u16>,
-    /// With TLS, for clients and between the nodes. Certificates are made, in the data directory
+    /// Enable client and peer TLS, with certificates generated in the data directory
     #[arg(long)]
     tls: bool,
-    /// With users: the first one, `admin`, may do everything. Its password is made, in the data directory
+    /// Enable authentication and create an `admin` user with full access. The password is saved in the data directory
     #[arg(long)]
     users: bool,
 }
 
-/// How clients get in.
+/// The files that a client needs in order to connect to the cluster.
 #[derive(Debug, Default)]
-struct Entrance {
-    /// With `--tls`.
+struct ClientAccess {
+    /// The CA certificate, if `--tls` was specified.
     authority: Option<PathBuf>,
-    /// With `--users`.
+    /// The administrator's password file, if `--users` was specified.
     password_file: Option<PathBuf>,
 }
 
-impl Entrance {
-    /// What to export, so that clients find the cluster and get in.
+impl ClientAccess {
+    /// Returns a shell `export` command with the variables that clients need to connect and authenticate.
     fn exports(&self, addresses: &[String]) -> String {
         let mut variables = vec![format!("DWELL_SERVER={}", addresses.join(","))];
         variables.extend(self.authority.iter().map(|file| format!("DWELL_TLS_CA={}", quoted(file))));
@@ -64,7 +66,7 @@ impl Entrance {
         format!("export {}", variables.join(" "))
     }
 
-    /// A client that looks at the nodes.
+    /// Creates a client for monitoring the nodes.
     fn client(&self, addresses: &[String]) -> anyhow::Result<Client> {
         let mut options = ClientOptions::default();
         if let Some(authority) = &self.authority {
@@ -77,7 +79,7 @@ impl Entrance {
     }
 }
 
-/// As a shell takes it for one word.
+/// Quotes a path as a single shell word.
 fn quoted(path: &std::path::Path) -> String {
     let text = path.display().to_string();
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-+".contains(c);
@@ -85,49 +87,53 @@ fn quoted(path: &std::path::Path) -> String {
 }
 
 pub async fn run(arguments: DevArguments) -> anyhow::Result<()> {
-    let binary = std::env::current_exe().context("finding this program's own file")?;
-    // Nodes write their paths into files of their own; they do not depend on where this was started.
-    let directory = std::path::absolute(&arguments.data_dir).context("the data directory")?;
+    let binary = std::env::current_exe().context("cannot locate the dwell executable")?;
+    // Make the path absolute, because it is saved in each node's files and must work from any working directory.
+    let directory = std::path::absolute(&arguments.data_dir).context("invalid --data-dir")?;
     let mut options = LocalClusterOptions::new(binary, arguments.nodes, directory);
     options.first_port = match arguments.port {
         Some(port) => FirstPort::Required(port),
         None => FirstPort::Preferred(FIRST_PORT),
     };
     options.amqp = true;
-    let mut entrance = Entrance::default();
+    let mut access = ClientAccess::default();
     if arguments.tls || arguments.users {
         std::fs::create_dir_all(&options.directory).with_context(|| options.directory.display().to_string())?;
     }
     if arguments.tls {
-        let certificates = Certificates::load_or_make(&options.directory)?;
+        let certificates = Certificates::load_or_create(&options.directory)?;
         options.environment.extend(certificates.environment());
-        entrance.authority = Some(certificates.authority);
+        access.authority = Some(certificates.authority);
     }
     if arguments.users {
         let file = secrets::password_file(&options.directory)?;
         options.environment.extend(secrets::users_environment(&file));
-        entrance.password_file = Some(file);
+        access.password_file = Some(file);
     }
-    output::line(format!("starting {} nodes over {} ...", arguments.nodes, options.directory.display()))?;
+    output::line(format!(
+        "starting {} in {} ...",
+        output::plural(arguments.nodes, "node"),
+        options.directory.display()
+    ))?;
     let starting = LocalCluster::start(options);
     let cluster = tokio::select! {
         cluster = starting => cluster?,
-        _ = told_to_end() => return Ok(()),
+        _ = shutdown_signal() => return Ok(()),
     };
-    describe(&cluster, &entrance)?;
-    let client = entrance.client(&cluster.client_addresses())?;
+    describe(&cluster, &access)?;
+    let client = access.client(&cluster.client_addresses())?;
     let watched = tokio::select! {
         result = watch(&cluster, &client) => result,
-        _ = told_to_end() => Ok(()),
+        _ = shutdown_signal() => Ok(()),
     };
-    // On a closed pipe too, the nodes end in order.
-    let _ = output::line("stopping; the data stays");
+    // Ignore write errors so that the nodes shut down cleanly even if standard output is closed.
+    let _ = output::line("stopping the cluster; its data is kept");
     cluster.stop_all().await?;
     watched
 }
 
-fn describe(cluster: &LocalCluster, entrance: &Entrance) -> anyhow::Result<()> {
-    let mut table = output::table(&["node", "clients", "AMQP", "metrics and health", "process", "log"]);
+fn describe(cluster: &LocalCluster, access: &ClientAccess) -> anyhow::Result<()> {
+    let mut table = output::table(&["node", "address", "AMQP", "metrics", "PID", "log"]);
     for node in cluster.nodes() {
         table.add_row([
             node.id().to_string(),
@@ -139,35 +145,35 @@ fn describe(cluster: &LocalCluster, entrance: &Entrance) -> anyhow::Result<()> {
         ]);
     }
     output::print_table(&table)?;
-    let exports = entrance.exports(&cluster.client_addresses());
-    output::line(format!("\nTo reach it from another shell:\n\n{exports}\n\nCtrl-C stops the cluster."))
+    let exports = access.exports(&cluster.client_addresses());
+    output::line(format!("\nTo connect from another shell:\n\n{exports}\n\nPress Ctrl-C to stop the cluster."))
 }
 
 fn process(node: &LocalNode) -> String {
     node.process_id().map_or_else(|| "-".into(), |id| id.to_string())
 }
 
-/// Reports what changes, and starts again what ended.
+/// Reports leader changes and restarts nodes that have exited.
 async fn watch(cluster: &LocalCluster, client: &Client) -> anyhow::Result<()> {
     let mut leader = None;
     let mut ended: BTreeMap<u64, Instant> = BTreeMap::new();
     loop {
         for node in cluster.nodes() {
-            let away_since = ended.get(&node.id()).copied();
-            match (node.is_running(), away_since) {
+            let exited_at = ended.get(&node.id()).copied();
+            match (node.is_running(), exited_at) {
                 (false, None) => {
-                    output::line(format!("node {} has ended; it is started again in {ABSENCE:?}", node.id()))?;
+                    output::line(format!("node {} exited; restarting it in {RESTART_DELAY:?}", node.id()))?;
                     ended.insert(node.id(), Instant::now());
                 }
-                (false, Some(since)) if since.elapsed() >= ABSENCE => {
+                (false, Some(since)) if since.elapsed() >= RESTART_DELAY => {
                     ended.remove(&node.id());
                     node.start()?;
-                    output::line(format!("node {} is started again as process {}", node.id(), process(node)))?;
+                    output::line(format!("node {} restarted (PID {})", node.id(), process(node)))?;
                 }
                 _ => {}
             }
         }
-        // Of the nodes' views the one of the latest term counts.
+        // Nodes may disagree about the leader, so trust the node with the highest Raft term.
         let running = cluster.nodes().iter().filter(|node| node.is_running()).map(LocalNode::client_address);
         let statuses = running.map(|address| async move { client.cluster_status(&address).await });
         let statuses: Vec<_> = join_all(statuses).await.into_iter().flatten().collect();
@@ -175,10 +181,12 @@ async fn watch(cluster: &LocalCluster, client: &Client) -> anyhow::Result<()> {
         let now = latest.and_then(|status| Some((status.leader_id?, status.term)));
         if let Some((id, term)) = now.filter(|_| now != leader) {
             let process = cluster.node(id).map_or_else(|_| "-".into(), process);
-            output::line(format!("node {id} leads (term {term}); `kill -9 {process}` to see another take over"))?;
+            output::line(format!(
+                "node {id} leads the cluster (term {term}); run `kill -9 {process}` to test failover"
+            ))?;
             leader = now;
         }
-        tokio::time::sleep(LOOK_INTERVAL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -187,14 +195,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_clients_need_is_one_line_to_paste() {
+    fn client_variables_fit_one_export_line() {
         let addresses = ["127.0.0.1:7600".to_owned(), "127.0.0.1:7610".to_owned()];
-        let plain = Entrance::default();
+        let plain = ClientAccess::default();
         assert_eq!(plain.exports(&addresses), "export DWELL_SERVER=127.0.0.1:7600,127.0.0.1:7610");
-        let entrance =
-            Entrance { authority: Some("/tmp/my dev/ca.pem".into()), password_file: Some("/tmp/password".into()) };
+        let access =
+            ClientAccess { authority: Some("/tmp/my dev/ca.pem".into()), password_file: Some("/tmp/password".into()) };
         assert_eq!(
-            entrance.exports(&addresses[..1]),
+            access.exports(&addresses[..1]),
             "export DWELL_SERVER=127.0.0.1:7600 DWELL_TLS_CA='/tmp/my dev/ca.pem' DWELL_USER=admin \
              DWELL_PASSWORD_FILE=/tmp/password"
         );

@@ -1,69 +1,74 @@
 //! `dwell exchange`: declares, lists and deletes exchanges.
 
-use clap::{Args, Subcommand, ValueEnum};
-use dwell_client::{Exchange, ExchangeKind, ExchangeSettings};
+use clap::{Subcommand, ValueEnum};
+use dwell_client::{Exchange, ExchangeKind, ExchangeSettings, HashProperty};
 use serde_json::{Value, json};
 
-use crate::arguments::{GlobalArguments, Output, ReadArguments};
-use crate::output;
-use crate::times::show_ms;
-
-#[derive(Debug, Args)]
-pub struct ExchangeArguments {
-    #[command(subcommand)]
-    command: ExchangeCommand,
-}
+use crate::arguments::{GlobalArguments, ReadArguments, SetIfSome as _};
+use crate::output::{self, Listed, json_fields};
+use crate::time::format_time_ms;
 
 #[derive(Debug, Subcommand)]
-enum ExchangeCommand {
-    /// Make an exchange. Again with the same settings is fine
+pub enum ExchangeCommand {
+    /// Create an exchange
+    ///
+    /// Succeeds if the exchange already exists with the same settings.
+    #[command(visible_alias = "create")]
     Declare {
-        /// Its name: 1 to 255 bytes
+        /// Exchange name (1 to 255 bytes)
         exchange: String,
-        /// How it routes
+        /// Exchange type
         #[arg(long, value_enum, default_value = "direct")]
         kind: KindArgument,
-        /// The exchange that gets what this one routes nowhere; it need not exist
+        /// Send unroutable messages to this exchange, which does not have to exist yet
         #[arg(long, value_name = "EXCHANGE")]
         alternate: Option<String>,
-        /// Delete it with the last binding from it
+        /// Delete the exchange when its last outgoing binding is removed
         #[arg(long)]
         auto_delete: bool,
-        /// Let nobody publish to it: only other exchanges, and dead letters, lead to it
+        /// Reject direct publishes; accept only dead letters and messages from other exchanges
         #[arg(long)]
         internal: bool,
-        /// Route delayed messages when they are due. Until then they wait in the queue EXCHANGE@delayed
+        /// Route delayed messages when they become due, holding them in the queue EXCHANGE@delayed until then
         #[arg(long)]
         routes_when_due: bool,
+        /// Hash this header instead of the routing key (consistent-hash exchanges only)
+        #[arg(long, value_name = "KEY", conflicts_with = "hash_property")]
+        hash_header: Option<String>,
+        /// Hash this property instead of the routing key (consistent-hash exchanges only)
+        #[arg(long, value_enum, value_name = "PROPERTY")]
+        hash_property: Option<PropertyArgument>,
     },
     /// List exchanges
     List {
-        /// Only names that begin so
-        #[arg(default_value = "")]
+        /// List only exchanges whose names start with this prefix
+        #[arg(default_value = "", hide_default_value = true)]
         prefix: String,
         #[command(flatten)]
         read: ReadArguments,
     },
-    /// Delete an exchange with the bindings from and to it
+    /// Delete an exchange and all bindings to and from it
     Delete {
-        /// Its name
+        /// Exchange name
         exchange: String,
-        /// Only if it has no binding
+        /// Delete the exchange only if it has no bindings
         #[arg(long)]
         if_unused: bool,
     },
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-enum KindArgument {
-    /// To the bindings whose key is the message's
+pub enum KindArgument {
+    /// Route to bindings whose key equals the routing key
     Direct,
-    /// To the bindings whose pattern matches: words between dots, * for one, # for any number
+    /// Route by a pattern of dot-separated words (`*` matches one word, `#` zero or more)
     Topic,
-    /// To every binding
+    /// Route to all bound queues and exchanges
     Fanout,
-    /// To the bindings whose headers are among the message's
+    /// Route to bindings whose headers match the message's headers
     Headers,
+    /// Route to one destination, selected by a hash of the routing key; binding keys are weights
+    ConsistentHash,
 }
 
 impl From<KindArgument> for ExchangeKind {
@@ -73,61 +78,103 @@ impl From<KindArgument> for ExchangeKind {
             KindArgument::Topic => ExchangeKind::Topic,
             KindArgument::Fanout => ExchangeKind::Fanout,
             KindArgument::Headers => ExchangeKind::Headers,
+            KindArgument::ConsistentHash => ExchangeKind::ConsistentHash,
         }
     }
 }
 
-pub async fn run(global: &GlobalArguments, arguments: ExchangeArguments) -> anyhow::Result<()> {
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum PropertyArgument {
+    /// The message ID
+    MessageId,
+    /// The correlation ID
+    CorrelationId,
+    /// The timestamp of a message published over AMQP
+    Timestamp,
+}
+
+impl From<PropertyArgument> for HashProperty {
+    fn from(property: PropertyArgument) -> HashProperty {
+        match property {
+            PropertyArgument::MessageId => HashProperty::MessageId,
+            PropertyArgument::CorrelationId => HashProperty::CorrelationId,
+            PropertyArgument::Timestamp => HashProperty::Timestamp,
+        }
+    }
+}
+
+pub async fn run(global: &GlobalArguments, command: ExchangeCommand) -> anyhow::Result<()> {
     let client = global.client()?;
-    match arguments.command {
-        ExchangeCommand::Declare { exchange, kind, alternate, auto_delete, internal, routes_when_due } => {
-            let mut settings = ExchangeSettings::new(kind.into())
+    match command {
+        ExchangeCommand::Declare {
+            exchange,
+            kind,
+            alternate,
+            auto_delete,
+            internal,
+            routes_when_due,
+            hash_header,
+            hash_property,
+        } => {
+            let settings = ExchangeSettings::new(kind.into())
                 .auto_delete(auto_delete)
                 .internal(internal)
-                .routes_when_due(routes_when_due);
-            if let Some(alternate) = alternate {
-                settings = settings.alternate(alternate);
-            }
+                .routes_when_due(routes_when_due)
+                .set_if_some(hash_header, ExchangeSettings::hash_header)
+                .set_if_some(hash_property.map(HashProperty::from), ExchangeSettings::hash_property)
+                .set_if_some(alternate, ExchangeSettings::alternate);
             let declared = client.declare_exchange(&exchange, settings).await?;
-            let state = if declared.created { "made" } else { "there already" };
+            let state = if declared.created { "created" } else { "already exists" };
             let value = json!({ "exchange": exchange, "created": declared.created });
-            output::say_declared(global.output, &format!("exchange {exchange}: {state}"), value, &declared.warnings)
+            output::print_declared(global.output, &format!("exchange {exchange}: {state}"), value, &declared.warnings)
         }
         ExchangeCommand::List { prefix, read } => {
-            let exchanges = read.client(global)?.list_exchanges(prefix).await?;
-            print_list(global.output, &exchanges)
+            output::list(global.output, &read.client(global)?.list_exchanges(prefix).await?)
         }
         ExchangeCommand::Delete { exchange, if_unused } => {
             client.delete_exchange(&exchange, if_unused).await?;
             let value = json!({ "exchange": exchange, "deleted": true });
-            output::say(global.output, format!("exchange {exchange}: deleted with its bindings"), value)
+            output::print(global.output, format!("exchange {exchange}: deleted with its bindings"), value)
         }
     }
 }
 
-fn print_list(format: Output, exchanges: &[Exchange]) -> anyhow::Result<()> {
-    if format == Output::Json {
-        return exchanges.iter().try_for_each(|exchange| output::line(to_json(exchange)));
+impl Listed<6> for Exchange {
+    const COLUMNS: [&str; 6] = ["exchange", "kind", "bindings", "alternate", "created", "problems"];
+    const EMPTY: &str = "no exchanges; create one with `dwell exchange declare EXCHANGE`";
+
+    fn row(&self) -> [String; 6] {
+        [
+            self.name.clone(),
+            kind_with_flags(self),
+            self.bindings.to_string(),
+            match self.policy_alternate.as_str() {
+                "" => self.alternate.clone(),
+                alternate => format!("{alternate} (policy {})", self.policy),
+            },
+            format_time_ms(self.created_at_ms),
+            self.problems.join("; "),
+        ]
     }
-    if exchanges.is_empty() {
-        return output::line("no exchanges; `dwell exchange declare EXCHANGE` makes one");
+
+    fn to_json(&self) -> Value {
+        json_fields! {
+            self => alternate, auto_delete, internal, routes_when_due, bindings, created_at_ms, problems, owner;
+            "exchange": self.name,
+            "policy": self.policy,
+            "policy_alternate": self.policy_alternate,
+            "kind": kind_name(self.kind()),
+            "hash_header": self.hash_header,
+            "hash_property": property_name(self.hash_property()),
+        }
     }
-    let mut table = output::table(&["exchange", "kind", "bindings", "alternate", "declared at", "problem"]);
-    for exchange in exchanges {
-        table.add_row([
-            exchange.name.clone(),
-            kind_with_flags(exchange),
-            exchange.bindings.to_string(),
-            exchange.alternate.clone(),
-            show_ms(exchange.created_at_ms),
-            exchange.problems.join("; "),
-        ]);
-    }
-    output::print_table(&table)
 }
 
 fn kind_with_flags(exchange: &Exchange) -> String {
+    let header = (!exchange.hash_header.is_empty()).then(|| format!("by header {}", exchange.hash_header));
+    let hashed = header.or_else(|| property_name(exchange.hash_property()).map(|name| format!("by {name}")));
     let flags = [
+        (hashed.as_deref().unwrap_or_default(), hashed.is_some()),
         ("auto-delete", exchange.auto_delete),
         ("internal", exchange.internal),
         ("routes when due", exchange.routes_when_due),
@@ -142,21 +189,16 @@ fn kind_name(kind: ExchangeKind) -> &'static str {
         ExchangeKind::Topic => "topic",
         ExchangeKind::Fanout => "fanout",
         ExchangeKind::Headers => "headers",
+        ExchangeKind::ConsistentHash => "consistent-hash",
         ExchangeKind::Unspecified => "unknown",
     }
 }
 
-fn to_json(exchange: &Exchange) -> Value {
-    json!({
-        "exchange": exchange.name,
-        "kind": kind_name(exchange.kind()),
-        "alternate": exchange.alternate,
-        "auto_delete": exchange.auto_delete,
-        "internal": exchange.internal,
-        "routes_when_due": exchange.routes_when_due,
-        "bindings": exchange.bindings,
-        "created_at_ms": exchange.created_at_ms,
-        "problems": exchange.problems,
-        "owner": exchange.owner,
-    })
+fn property_name(property: HashProperty) -> Option<&'static str> {
+    match property {
+        HashProperty::MessageId => Some("message-id"),
+        HashProperty::CorrelationId => Some("correlation-id"),
+        HashProperty::Timestamp => Some("timestamp"),
+        HashProperty::Unspecified => None,
+    }
 }

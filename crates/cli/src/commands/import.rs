@@ -1,253 +1,148 @@
-//! `dwell import`: brings over what another broker has.
+//! `dwell import`: imports definitions and messages from RabbitMQ.
 
-mod drain;
+mod mapping;
+mod state;
 mod plan;
+mod planner;
 mod source;
+mod remaining_delay;
+mod drain;
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use anyhow::Context as _;
 use clap::{Args, Subcommand};
-use dwell_amqp::definitions::{Definitions, ImportedQueue, ImportedUser};
-use dwell_client::{Client, DEFAULT_NAMESPACE, Error, NamespaceSettings, Permission};
+use dwell_amqp::definitions::Definitions;
+use dwell_client::{Client, DEFAULT_NAMESPACE, Error};
 use serde_json::json;
 
-use self::plan::Plan;
-use crate::arguments::{GlobalArguments, Output};
-use crate::output;
-
-/// Since this format of commands a cluster knows passwords of RabbitMQ, and queues that were updated may be declared as before.
-const FORMAT_OF_IMPORTS: u32 = 9;
-
-#[derive(Debug, Args)]
-pub struct ImportArguments {
-    #[command(subcommand)]
-    broker: Broker,
-}
+use self::mapping::Mapping;
+use self::plan::print_warnings;
+use self::planner::Planner;
+use self::state::{ClusterState, NamespaceState};
+use crate::arguments::GlobalArguments;
+use crate::output::{self, OutputFormat};
 
 #[derive(Debug, Subcommand)]
-enum Broker {
-    /// Make the virtual hosts of a RabbitMQ as namespaces, with their exchanges, queues, bindings and users; then, with `--drain`, move its messages. Again is fine: what is there
-    /// stays as it is
+pub enum ImportCommand {
+    /// Import definitions or messages from RabbitMQ
+    ///
+    /// Each virtual host becomes a namespace with the same policies, exchanges, queues, bindings and users.
+    /// Importing definitions requires an administrator.
+    ///
+    /// Existing objects are not overwritten, so the import is safe to repeat. After importing the definitions, run the
+    /// command again with --drain to move the messages.
     Rabbitmq(RabbitMqArguments),
 }
 
 #[derive(Debug, Args)]
-struct RabbitMqArguments {
-    /// What `rabbitmqctl export_definitions FILE`, or the management API, has written
+pub struct RabbitMqArguments {
+    /// Definitions file from `rabbitmqctl export_definitions FILE` or the management API
     #[arg(long, value_name = "FILE")]
     definitions: PathBuf,
-    /// Only this virtual host: to the namespace of its name, or to --namespace [default: all; with --drain, that of the URI]
+    /// Import only this virtual host [default: the one in the --drain URI if given, otherwise all]
+    ///
+    /// The virtual host is imported into the namespace of the same name, unless --namespace is set.
     #[arg(long, value_name = "NAME")]
     vhost: Option<String>,
-    /// On how many nodes the namespaces are that are made: 1, 3 or 5 [default: 3, or 1 if the cluster has fewer nodes]
+    /// Number of replicas for new namespaces (1, 3 or 5) [default: 3, or 1 if there are fewer than 3 nodes]
     #[arg(long, value_name = "COUNT")]
     replicas: Option<u32>,
-    /// Say what would not be taken over, or otherwise, and do nothing
+    /// Report what would be created, skipped, adapted or rejected, without changing anything
     #[arg(long)]
     dry_run: bool,
-    /// Make nothing, and move the messages that stand in its queues: each is acknowledged there when it is stored here
+    /// Move messages from the broker at this URI instead of importing definitions
+    ///
+    /// Each message is acknowledged in RabbitMQ only after Dwell has stored it.
     #[arg(
         long,
         value_name = "amqp[s]://USER:PASSWORD@HOST:PORT/VHOST",
-        env = "RABBITMQ_URI",
+        env = "RABBITMQ_DRAIN_URI",
         hide_env_values = true,
         conflicts_with = "dry_run"
     )]
     drain: Option<String>,
-    /// With amqps://, the authorities that signed its certificate, in PEM [default: those that this machine trusts]
+    /// CA certificates (PEM) for verifying an amqps:// broker [default: the system trust store]
     #[arg(long, value_name = "FILE", requires = "drain")]
     drain_ca: Option<PathBuf>,
 }
 
-pub async fn run(global: &GlobalArguments, arguments: ImportArguments) -> anyhow::Result<()> {
-    let Broker::Rabbitmq(RabbitMqArguments { definitions: file, vhost, replicas, dry_run, drain, drain_ca }) =
-        arguments.broker;
+pub async fn run(global: &GlobalArguments, command: ImportCommand) -> anyhow::Result<()> {
+    let ImportCommand::Rabbitmq(RabbitMqArguments { definitions: file, vhost, replicas, dry_run, drain, drain_ca }) =
+        command;
     let text = std::fs::read_to_string(&file).with_context(|| format!("cannot read {}", file.display()))?;
-    let unread = || format!("{} has no definitions of RabbitMQ", file.display());
+    let unread = || format!("{} is not a valid RabbitMQ definitions file", file.display());
     let vhost = match (vhost, &drain) {
-        (None, Some(uri)) => Some(source::vhost_of(uri)?),
+        (None, Some(uri)) => Some(source::parse_vhost(uri)?),
         (vhost, _) => vhost,
     };
     let named = Definitions::vhosts(&text).with_context(unread)?;
-    let Plan { pairs, left_out } = Plan::new(&named, vhost.as_deref(), global.named_namespace())?;
-    let cluster = (!dry_run).then(|| global.of_cluster().streaming_client()).transpose()?;
-    let (format, mut made, mut told) = (global.output, Tally::default(), BTreeSet::new());
-    for (vhost, namespace) in &pairs {
-        let mut definitions = Definitions::read(&text, vhost).with_context(unread)?;
-        // Users are the cluster's: what is said of one is said once.
-        definitions.remarks.retain(|remark| !remark.starts_with("user ") || told.insert(remark.clone()));
-        if drain.is_none() && (pairs.len() > 1 || namespace != DEFAULT_NAMESPACE) {
-            let value = json!({ "vhost": vhost, "namespace": namespace });
-            output::say(format, format!("virtual host {vhost}, as namespace {namespace}"), value)?;
-        }
-        match (&cluster, &drain) {
-            (None, _) => tell_plan(format, &definitions)?,
-            (Some(cluster), Some(uri)) => {
-                let connection = source::connect(uri, drain_ca.clone()).await.context("cannot connect to RabbitMQ")?;
-                drain::run(format, &cluster.within(namespace), &connection, &definitions.queues).await?
-            }
-            (Some(cluster), None) => {
-                prepare(cluster, namespace, replicas).await.with_context(|| format!("namespace {namespace}"))?;
-                import(&cluster.within(namespace), definitions, format, &mut made).await?;
-            }
-        }
+    let Mapping { pairs, omitted } = Mapping::new(&named, vhost.as_deref(), global.named_namespace())?;
+    let (format, cluster) = (global.output, global.without_namespace().streaming_client()?);
+    let mut vhosts = Vec::new();
+    for (name, namespace) in pairs {
+        vhosts.push(VirtualHost {
+            definitions: Definitions::read(&text, &name).with_context(unread)?,
+            name,
+            namespace,
+        });
     }
-    tell_remarks(format, &left_out)?;
-    anyhow::ensure!(made.refused.is_empty(), "{} things were refused: see above", made.refused.len());
+    print_warnings(format, &omitted)?;
+    let Some(uri) = drain else { return import(format, &cluster, vhosts, replicas, dry_run).await };
+    let connection = source::connect(&uri, drain_ca).await.context("cannot connect to RabbitMQ")?;
+    for vhost in vhosts {
+        drain::run(format, &cluster.with_namespace(vhost.namespace), &connection, vhost.definitions.queues).await?;
+    }
     Ok(())
 }
 
-/// Sees to it that the namespace is there, and can take what is imported. One that is there stays as it is.
-async fn prepare(cluster: &Client, namespace: &str, replicas: Option<u32>) -> anyhow::Result<()> {
-    const TOO_OLD: &str = "the cluster is too old for this: upgrade all nodes first";
-    if namespace == DEFAULT_NAMESPACE {
-        anyhow::ensure!(cluster.leader_status().await?.command_format >= FORMAT_OF_IMPORTS, TOO_OLD);
-        return Ok(());
-    }
-    match cluster.describe_namespace(namespace).await {
-        Ok(_) => return Ok(()),
-        Err(Error::NotFound(_)) => {}
-        Err(error) if error.is_unimplemented() => anyhow::bail!(TOO_OLD),
-        Err(error) => return Err(error.into()),
-    }
-    let settings = replicas.into_iter().fold(NamespaceSettings::default(), NamespaceSettings::replicas);
-    cluster.create_namespace(namespace, settings).await?;
-    Ok(())
+struct VirtualHost {
+    name: String,
+    namespace: String,
+    definitions: Definitions,
 }
 
-/// Makes what one virtual host has, in the client's namespace.
-async fn import(client: &Client, definitions: Definitions, format: Output, made: &mut Tally) -> anyhow::Result<()> {
-    let Definitions { exchanges, queues, bindings, users, mut remarks } = definitions;
-    let refused_before = made.refused.len();
-    for (name, settings) in exchanges {
-        let declared = client.declare_exchange(&name, settings).await.map(|declared| declared.created);
-        made.note(format!("exchange {name}"), declared)?;
-    }
-    made.tell(format, "exchanges")?;
-    for queue in &queues {
-        let imported = import_queue(client, queue).await;
-        if queue.policy.is_some() && matches!(imported, Ok(false)) {
-            remarks.push(format!(
-                "queue {}: was there already, and keeps its settings, whatever its policy says",
-                queue.name
-            ));
-        }
-        made.note(format!("queue {}", queue.name), imported)?;
-    }
-    made.tell(format, "queues")?;
-    for binding in bindings {
-        let name = format!("a binding of {}", binding.exchange);
-        made.note(name, client.bind(binding).await.map(|declared| declared.created))?;
-    }
-    made.tell(format, "bindings")?;
-    import_users(client, users, made, &mut remarks).await?;
-    made.tell(format, "users")?;
-    remarks.extend_from_slice(&made.refused[refused_before..]);
-    tell_remarks(format, &remarks)
-}
-
-/// One that is there already gets its permission in a namespace other than `default` where it has none: it may have come with
-/// another virtual host.
-async fn import_users(
-    client: &Client,
-    users: Vec<ImportedUser>,
-    made: &mut Tally,
-    remarks: &mut Vec<String>,
+/// Plans the import of each virtual host, and executes the plan unless this is a dry run.
+async fn import(
+    format: OutputFormat,
+    cluster: &Client,
+    vhosts: Vec<VirtualHost>,
+    replicas: Option<u32>,
+    dry_run: bool,
 ) -> anyhow::Result<()> {
-    let mut without_permission = BTreeSet::new();
-    if client.namespace() != DEFAULT_NAMESPACE && !users.is_empty() {
-        let there = client.list_users().await?.into_iter();
-        without_permission
-            .extend(there.filter(|user| !user.namespaces.contains_key(client.namespace())).map(|user| user.name));
-    }
-    for user in users {
-        let name = user.name.clone();
-        let imported = if without_permission.contains(&name) && user.permission != Permission::default() {
-            remarks.push(format!("user {name}: was there already, keeps its password, and gets its permission here"));
-            client.set_permission(&name, user.permission).await.map(|()| false)
-        } else {
-            let imported = import_user(client, user).await;
-            if matches!(imported, Ok(false)) {
-                remarks.push(format!("user {name}: was there already, and keeps its password and what it may do"));
-            }
-            imported
-        };
-        made.note(format!("user {name}"), imported)?;
-    }
-    Ok(())
-}
-
-/// True if it was not there before.
-async fn import_queue(client: &Client, queue: &ImportedQueue) -> Result<bool, Error> {
-    let declared = client.declare_queue(&queue.name, queue.settings.clone()).await?;
-    // Somebody may have changed one that was there.
-    if let Some(policy) = queue.policy.as_ref().filter(|_| declared.created) {
-        client.update_queue(&queue.name, policy.clone()).await?;
-    }
-    Ok(declared.created)
-}
-
-async fn import_user(client: &Client, user: ImportedUser) -> Result<bool, Error> {
-    let ImportedUser { name, password_hash, password, administrator, permission } = user;
-    let added = match password_hash.is_empty() {
-        true => {
-            let password = Some(password).filter(|password| !password.is_empty());
-            client.add_user(name, password, administrator, permission, None).await
-        }
-        false => client.import_user(name, password_hash, administrator, permission).await,
+    let is_offline =
+        dry_run && matches!(cluster.discover().await, Err(Error::Unavailable { .. } | Error::Timeout { .. }));
+    let state = if is_offline {
+        print_warnings(
+            format,
+            &["the cluster is unreachable, so conflicts and permissions are not checked".to_owned()],
+        )?;
+        ClusterState::default()
+    } else {
+        ClusterState::read(cluster).await?
     };
-    match added {
-        Ok(()) => Ok(true),
-        Err(Error::AlreadyExists(_)) => Ok(false),
-        Err(error) => Err(error),
-    }
-}
-
-/// What came of the things of one kind.
-#[derive(Debug, Default)]
-struct Tally {
-    made: usize,
-    there: usize,
-    /// Of all kinds, with the reasons.
-    refused: Vec<String>,
-}
-
-impl Tally {
-    /// Errors: those that the next thing would meet, too.
-    fn note(&mut self, thing: String, outcome: Result<bool, Error>) -> anyhow::Result<()> {
-        match outcome {
-            Ok(true) => self.made += 1,
-            Ok(false) => self.there += 1,
-            Err(
-                error @ (Error::AlreadyExists(_)
-                | Error::InvalidArgument(_)
-                | Error::FailedPrecondition(_)
-                | Error::NotFound(_)
-                | Error::PermissionDenied(_)),
-            ) => self.refused.push(format!("{thing} was refused: {error}")),
-            Err(error) => return Err(error).context(thing),
+    let has_headings = vhosts.iter().any(|vhost| vhost.namespace != DEFAULT_NAMESPACE);
+    let (mut planner, mut reported, mut rejected) = (Planner::new(state, replicas), BTreeSet::new(), 0_usize);
+    for VirtualHost { name, namespace, definitions } in vhosts {
+        if has_headings {
+            let value = json!({ "vhost": name, "namespace": namespace });
+            output::print(format, format!("virtual host {name} -> namespace {namespace}"), value)?;
         }
-        Ok(())
+        let context = || format!("namespace {namespace}");
+        let state = match is_offline {
+            true => NamespaceState::default(),
+            false => NamespaceState::read(cluster, &namespace).await.with_context(context)?,
+        };
+        let mut plan = planner.plan(definitions, &namespace, state).with_context(context)?;
+        // Users are cluster-wide, so report each warning about a user only once.
+        plan.warnings.retain(|warning| !warning.starts_with("user ") || reported.insert(warning.clone()));
+        if !dry_run {
+            plan.execute(cluster, &namespace).await.with_context(context)?;
+        }
+        plan.print(format, dry_run)?;
+        rejected += plan.rejections().len();
     }
-
-    fn tell(&mut self, format: Output, kind: &str) -> anyhow::Result<()> {
-        let (made, there) = (std::mem::take(&mut self.made), std::mem::take(&mut self.there));
-        let value = json!({ "kind": kind, "made": made, "there": there });
-        output::say(format, format!("{kind}: {made} made, {there} there already"), value)
-    }
-}
-
-fn tell_plan(format: Output, definitions: &Definitions) -> anyhow::Result<()> {
-    let Definitions { exchanges, queues, bindings, users, remarks } = definitions;
-    let counts = [exchanges.len(), queues.len(), bindings.len(), users.len()];
-    for (kind, count) in ["exchanges", "queues", "bindings", "users"].into_iter().zip(counts) {
-        output::say(format, format!("{kind}: {count} to be made"), json!({ "kind": kind, "to_be_made": count }))?;
-    }
-    tell_remarks(format, remarks)
-}
-
-fn tell_remarks(format: Output, remarks: &[String]) -> anyhow::Result<()> {
-    remarks.iter().try_for_each(|remark| output::say(format, format!("- {remark}"), json!({ "remark": remark })))
+    anyhow::ensure!(rejected == 0, "{} cannot be imported; see above", output::plural(rejected, "object"));
+    Ok(())
 }

@@ -1,4 +1,4 @@
-//! `dwell namespace`: makes, restores, changes, lists, describes and deletes namespaces.
+//! `dwell namespace`: manages namespaces.
 
 mod restore;
 
@@ -8,77 +8,77 @@ use dwell_client::{Client, Namespace, NamespaceSettings};
 use serde_json::{Value, json};
 
 use self::restore::Source;
-use crate::arguments::{GlobalArguments, Output};
-use crate::output::{self, bytes_text};
-use crate::render::{amount_text, move_json, nodes_text};
-use crate::times::show_ms;
-
-#[derive(Debug, Args)]
-pub struct NamespaceArguments {
-    #[command(subcommand)]
-    command: NamespaceCommand,
-}
+use crate::arguments::GlobalArguments;
+use crate::output::render::{amount_text, move_json, nodes_text};
+use crate::output::{self, Listed, OutputFormat, bytes_text, json_fields};
+use crate::time::format_time_ms;
 
 #[derive(Debug, Subcommand)]
-enum NamespaceCommand {
-    /// Make a namespace, and wait until it takes calls. Again with the same replicas and zones is fine
+pub enum NamespaceCommand {
+    /// Create a namespace and wait until it is ready
+    ///
+    /// Succeeds if the namespace already exists with the same replica count and zones.
     Create {
-        /// Its name: 1 to 63 letters, digits and - _ .
+        /// Namespace name (1 to 63 letters, digits, hyphens, underscores or dots)
         name: String,
-        /// Place it in this zone only; once for each [default: in any]
+        /// Place replicas only in this zone (repeatable) [default: any zone]
         #[arg(long = "zone", value_name = "ZONE")]
         zones: Vec<String>,
         #[command(flatten)]
         settings: SettingsArguments,
     },
-    /// Make a namespace of what a backup has of one, and wait until it has all its replicas. Users are not taken over
+    /// Restore a backed-up namespace into a running cluster
+    ///
+    /// Waits until all replicas have been created. Users are not restored.
     Restore {
-        /// Its name, which no namespace has
+        /// Name for the restored namespace; must not already be in use
         name: String,
         #[command(flatten)]
         source: Source,
-        /// Place it in this zone only; once for each [default: in any]
+        /// Place replicas only in this zone (repeatable) [default: any zone]
         #[arg(long = "zone", value_name = "ZONE")]
         zones: Vec<String>,
         #[command(flatten)]
         settings: SettingsArguments,
     },
-    /// Change settings of a namespace: those that are given
+    /// Update the settings of a namespace
+    ///
+    /// Omitted settings are left unchanged.
     Update {
-        /// Its name
+        /// Namespace name
         name: String,
         #[command(flatten)]
         settings: SettingsArguments,
     },
-    /// List namespaces, with where they are and what they hold
+    /// List namespaces with their replica placement and resource usage
     List,
-    /// Show one namespace with its quotas
+    /// Show the details and quotas of a namespace
     Describe {
-        /// Its name
+        /// Namespace name
         name: String,
     },
-    /// Delete a namespace with all its queues, messages, exchanges and schedules, and the permissions for it
+    /// Delete a namespace and all its queues, messages, exchanges, schedules and permissions
     Delete {
-        /// Its name
+        /// Namespace name
         name: String,
     },
 }
 
 #[derive(Debug, Args)]
-struct SettingsArguments {
-    /// On how many nodes it is: 1, 3 or 5 [default: 3, or 1 if the cluster has fewer nodes]
+pub struct SettingsArguments {
+    /// Number of replicas (1, 3 or 5) [default: 3, or 1 if there are fewer than 3 nodes]
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
     replicas: Option<u32>,
-    /// Most queues it has; 0: without limit, the default
+    /// Maximum number of queues [default: 0, unlimited]
     #[arg(long, alias = "queues-max", value_name = "COUNT")]
     max_queues: Option<u64>,
-    /// Most messages its queues hold together; 0: without limit, the default
+    /// Maximum number of messages across all queues [default: 0, unlimited]
     #[arg(long, alias = "messages-max", value_name = "COUNT")]
     max_messages: Option<u64>,
-    /// Most bytes of bodies and headers they hold together; 0: without limit, the default
+    /// Maximum total size of message bodies and headers [default: 0, unlimited]
     #[arg(long, alias = "bytes-max", value_name = "BYTES")]
     max_bytes: Option<u64>,
-    /// Most connections of AMQP it has at each node; 0: without limit, the default
+    /// Maximum number of AMQP connections per node [default: 0, unlimited]
     #[arg(long, alias = "connections-max", value_name = "COUNT")]
     max_connections: Option<u64>,
 }
@@ -95,80 +95,96 @@ impl SettingsArguments {
     }
 }
 
-pub async fn run(global: &GlobalArguments, arguments: NamespaceArguments) -> anyhow::Result<()> {
+pub async fn run(global: &GlobalArguments, command: NamespaceCommand) -> anyhow::Result<()> {
     let (client, format) = (global.client()?, global.output);
-    match arguments.command {
+    match command {
         NamespaceCommand::Create { name, zones, settings } => {
             let settings = zones.into_iter().fold(settings.settings(), NamespaceSettings::zone);
             let made = client.create_namespace(&name, settings).await?;
             let namespace = made.namespace.unwrap_or_default();
-            let state = if made.created { "made" } else { "there already, and keeps its quotas" };
-            let text = format!("namespace {name}: {state}, on nodes {}", nodes_text(&namespace.node_ids));
-            let mut value = to_json(&namespace);
+            let state = if made.created { "created" } else { "already exists (quotas unchanged)" };
+            let text = format!("namespace {name}: {state} on {}", placement_text(&namespace));
+            let mut value = namespace.to_json();
             value["created"] = json!(made.created);
-            output::say(format, text, value)
+            output::print(format, text, value)
         }
         NamespaceCommand::Restore { name, source, zones, settings } => {
             let settings = zones.into_iter().fold(settings.settings(), NamespaceSettings::zone);
             let namespace = source.restore(&client, &name, settings, format, global.timeout).await?;
-            let text = format!("namespace {name}: restored, on nodes {}", nodes_text(&namespace.node_ids));
-            output::say(format, text, to_json(&namespace))
+            let text = format!("namespace {name}: restored on {}", placement_text(&namespace));
+            output::print(format, text, namespace.to_json())
         }
         NamespaceCommand::Update { name, settings } => {
             let settings = settings.settings();
             let is_given = settings != NamespaceSettings::default();
-            ensure!(is_given, "no setting is given; `dwell namespace update --help` lists them");
-            let mut value = to_json(&client.update_namespace(&name, settings).await?);
+            ensure!(is_given, "no settings specified; see `dwell namespace update --help`");
+            let mut value = client.update_namespace(&name, settings).await?.to_json();
             value["updated"] = json!(true);
-            output::say(format, format!("namespace {name}: updated"), value)
+            output::print(format, format!("namespace {name}: updated"), value)
         }
-        NamespaceCommand::List => print_list(format, &client.list_namespaces().await?),
+        NamespaceCommand::List => output::list(format, &client.list_namespaces().await?),
         NamespaceCommand::Describe { name } => print_one(format, &client.describe_namespace(name).await?),
         NamespaceCommand::Delete { name } => delete(&client, &name, format).await,
     }
 }
 
-/// Says what went with it; a name that is not there is an error, as with a queue.
-async fn delete(client: &Client, name: &str, format: Output) -> anyhow::Result<()> {
-    let [queues, messages, _] = held(&client.describe_namespace(name).await?);
+/// Deletes a namespace and reports what it contained. As with `queue delete`, an unknown name is an error.
+async fn delete(client: &Client, name: &str, format: OutputFormat) -> anyhow::Result<()> {
+    let [queues, messages, _] = usage(&client.describe_namespace(name).await?);
     client.delete_namespace(name).await?;
     let text = match queues.zip(messages) {
-        Some((queues, messages)) => format!("namespace {name}: deleted with {queues} queues and {messages} messages"),
-        None => format!("namespace {name}: deleted with all that it held, of which no leader could tell"),
+        Some((queues, messages)) => format!(
+            "namespace {name}: deleted with {} and {}",
+            output::plural(queues, "queue"),
+            output::plural(messages, "message")
+        ),
+        None => format!("namespace {name}: deleted (contents unknown because it had no leader)"),
     };
-    output::say(format, text, json!({ "namespace": name, "deleted": true, "queues": queues, "messages": messages }))
+    output::print(format, text, json!({ "namespace": name, "deleted": true, "queues": queues, "messages": messages }))
 }
 
-fn print_list(format: Output, namespaces: &[Namespace]) -> anyhow::Result<()> {
-    if format == Output::Json {
-        return namespaces.iter().try_for_each(|namespace| output::line(to_json(namespace)));
-    }
-    let mut table = output::table(&["namespace", "replicas", "nodes", "leader", "queues", "messages", "bytes"]);
-    for namespace in namespaces {
-        let moving = if namespace.r#move.is_some() { " (moving)" } else { "" };
-        let [queues, messages, bytes] = held(namespace);
-        table.add_row([
-            namespace.name.clone(),
-            namespace.replicas.to_string(),
-            format!("{}{moving}", nodes_text(&namespace.node_ids)),
-            leader_text(namespace),
+impl Listed<7> for Namespace {
+    const COLUMNS: [&str; 7] = ["namespace", "replicas", "nodes", "leader", "queues", "messages", "bytes"];
+    const EMPTY: &str = "no namespaces";
+
+    fn row(&self) -> [String; 7] {
+        let moving = if self.r#move.is_some() { " (moving)" } else { "" };
+        let [queues, messages, bytes] = usage(self);
+        [
+            self.name.clone(),
+            self.replicas.to_string(),
+            format!("{}{moving}", nodes_text(&self.node_ids)),
+            leader_text(self),
             amount_text(queues, |count| count.to_string()),
             amount_text(messages, |count| count.to_string()),
             amount_text(bytes, bytes_text),
-        ]);
+        ]
     }
-    output::print_table(&table)
+
+    fn to_json(&self) -> Value {
+        let quotas = self.quotas.unwrap_or_default();
+        let [queues, messages, bytes] = usage(self);
+        json_fields! {
+            self => group_id, replicas, zones, node_ids, leader_id;
+            "namespace": self.name,
+            "queues": queues,
+            "messages": messages,
+            "bytes": bytes,
+            "quotas": json_fields!(quotas => queues, messages, bytes, connections),
+            "move": self.r#move.as_ref().map(move_json),
+        }
+    }
 }
 
-fn print_one(format: Output, namespace: &Namespace) -> anyhow::Result<()> {
-    if format == Output::Json {
-        return output::line(to_json(namespace));
+fn print_one(format: OutputFormat, namespace: &Namespace) -> anyhow::Result<()> {
+    if format == OutputFormat::Json {
+        return output::line(namespace.to_json());
     }
     let quotas = namespace.quotas.unwrap_or_default();
-    let [queues, messages, bytes] = held(namespace);
+    let [queues, messages, bytes] = usage(namespace);
     let of = |used: Option<u64>, most: u64, show: fn(u64) -> String| match most {
         0 => amount_text(used, show),
-        _ => format!("{} of at most {}", amount_text(used, show), show(most)),
+        _ => format!("{} (limit {})", amount_text(used, show), show(most)),
     };
     let mut rows = vec![
         ("namespace", namespace.name.clone()),
@@ -182,43 +198,26 @@ fn print_one(format: Output, namespace: &Namespace) -> anyhow::Result<()> {
         ("bytes", of(bytes, quotas.bytes, bytes_text)),
     ];
     if quotas.connections > 0 {
-        rows.push(("connections", format!("at most {} of AMQP at each node", quotas.connections)));
+        rows.push(("connections", format!("limit {} per node (AMQP)", quotas.connections)));
     }
     if let Some(moved) = &namespace.r#move {
         let (from, to) = (nodes_text(&moved.from_node_ids), nodes_text(&moved.to_node_ids));
-        rows.push(("moving", format!("from {from} to {to}, since {}", show_ms(moved.began_at_ms))));
+        rows.push(("moving", format!("from {from} to {to}, since {}", format_time_ms(moved.started_at_ms))));
     }
     output::rows(&rows)
 }
 
-/// Its queues, messages and bytes. Only its leader tells: one that has none is not to look empty.
-fn held(namespace: &Namespace) -> [Option<u64>; 3] {
+/// Returns the number of queues, messages and bytes in a namespace. Only the leader reports these values, so they are
+/// `None` if the namespace has no leader.
+fn usage(namespace: &Namespace) -> [Option<u64>; 3] {
     [namespace.queues, namespace.messages, namespace.bytes].map(|amount| namespace.leader_id.and(Some(amount)))
+}
+
+fn placement_text(namespace: &Namespace) -> String {
+    let noun = if namespace.node_ids.len() == 1 { "node" } else { "nodes" };
+    format!("{noun} {}", nodes_text(&namespace.node_ids))
 }
 
 fn leader_text(namespace: &Namespace) -> String {
     nodes_text(namespace.leader_id.as_slice())
-}
-
-fn to_json(namespace: &Namespace) -> Value {
-    let quotas = namespace.quotas.unwrap_or_default();
-    let [queues, messages, bytes] = held(namespace);
-    json!({
-        "namespace": namespace.name,
-        "group_id": namespace.group_id,
-        "replicas": namespace.replicas,
-        "zones": namespace.zones,
-        "node_ids": namespace.node_ids,
-        "leader_id": namespace.leader_id,
-        "queues": queues,
-        "messages": messages,
-        "bytes": bytes,
-        "quotas": {
-            "queues": quotas.queues,
-            "messages": quotas.messages,
-            "bytes": quotas.bytes,
-            "connections": quotas.connections,
-        },
-        "move": namespace.r#move.as_ref().map(move_json),
-    })
 }

@@ -7,56 +7,53 @@ use anyhow::Context;
 use bytes::Bytes;
 use clap::Args;
 use dwell_client::{
-    Confirm, Error, FirstState, PublishMessage, PublishOutcome, Published, Publisher, PublisherOptions,
+    Confirm, Error, OriginalState, PublishMessage, PublishOutcome, Published, Publisher, PublisherOptions,
 };
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, BufReader};
 
-use super::message::{BodyArguments, MessageArguments};
-use crate::arguments::{GlobalArguments, Output};
-use crate::output;
-use crate::render::handle_text;
-use crate::times::parse_time_ms;
+use crate::arguments::message::{BodyArguments, MessageArguments};
+use crate::arguments::{GlobalArguments, SetIfSome as _};
+use crate::output::render::handle_text;
+use crate::output::{self, OutputFormat, json_fields};
+use crate::time::parse_time_ms;
 
-/// For the help.
-pub const EXIT_STATUS: &str =
-    "Exit status: 0 if each message is stored, or one with its dedupe id was before; 1 if one is not.";
+/// The "Exit status" help text for `dwell publish`.
+pub const EXIT_STATUS: &str = "\
+Exit status:
+  0  Every message was stored or skipped as a duplicate
+  1  At least one message was not stored";
 
-/// Confirms that may be outstanding: enough to keep the stream full.
+/// The maximum number of unconfirmed publishes, high enough to keep the stream busy.
 const UNCONFIRMED: usize = 2000;
 
 #[derive(Debug, Args)]
 pub struct PublishArguments {
-    /// The queue to publish to
+    /// Queue to publish to
     #[arg(required_unless_present = "exchange", conflicts_with_all = ["exchange", "key"])]
     queue: Option<String>,
-    /// Without --body and --file: one message for each line of standard input
     #[command(flatten)]
     body: BodyArguments,
-    /// Publish the body so many times
+    /// Number of times to publish the body from --body or --file
     #[arg(long, default_value_t = 1)]
     count: u64,
     #[command(flatten)]
     message: MessageArguments,
-    /// Ready at this time: 2030-01-01T12:00:00Z, 2030-01-01T13:00:00+01:00, or milliseconds since 1970
-    #[arg(long, value_name = "TIME", value_parser = parse_time_ms, allow_hyphen_values = true)]
+    /// Deliver at this time (RFC 3339, such as 2030-01-01T12:00:00Z, or Unix milliseconds)
+    #[arg(long, alias = "at", value_name = "TIME", value_parser = parse_time_ms, allow_hyphen_values = true)]
     #[arg(conflicts_with = "delay")]
     deliver_at: Option<i64>,
-    /// Expires at this time
+    /// Expire the message at this time
     #[arg(long, value_name = "TIME", value_parser = parse_time_ms, allow_hyphen_values = true)]
     expire_at: Option<i64>,
 }
 
 impl PublishArguments {
     fn message(&self, body: Bytes) -> PublishMessage {
-        let mut message = self.message.message(self.queue.as_deref(), body);
-        if let Some(at_ms) = self.deliver_at {
-            message = message.deliver_at_ms(at_ms);
-        }
-        if let Some(at_ms) = self.expire_at {
-            message = message.expire_at_ms(at_ms);
-        }
-        message
+        self.message
+            .message(self.queue.as_deref(), body)
+            .set_if_some(self.deliver_at, PublishMessage::deliver_at_ms)
+            .set_if_some(self.expire_at, PublishMessage::expire_at_ms)
     }
 
     fn when(&self) -> &'static str {
@@ -77,7 +74,7 @@ pub async fn run(global: &GlobalArguments, arguments: PublishArguments) -> anyho
         reason: None,
     };
     let body = arguments.body.read()?;
-    // What was confirmed is told also when something after it fails.
+    // Report the confirmed messages even if a later one fails.
     let result = match body {
         Some(body) => run.repeat(&arguments, body).await,
         None => run.lines(&arguments).await,
@@ -86,7 +83,7 @@ pub async fn run(global: &GlobalArguments, arguments: PublishArguments) -> anyho
     result?;
     match run.reason {
         Some(reason) if run.not_stored > 1 => {
-            Err(reason).with_context(|| format!("{} messages are not stored; the last one", run.not_stored))
+            Err(reason).with_context(|| format!("{} messages were not stored; last error", run.not_stored))
         }
         Some(reason) => Err(reason.into()),
         None => Ok(()),
@@ -95,14 +92,14 @@ pub async fn run(global: &GlobalArguments, arguments: PublishArguments) -> anyho
 
 struct Run {
     publisher: Publisher,
-    output: Output,
+    output: OutputFormat,
     unconfirmed: VecDeque<Confirm>,
-    /// Those that a dedupe id kept out included.
+    /// The number of accepted messages, including duplicates.
     stored: u64,
     duplicates: u64,
     last: Option<Published>,
     not_stored: u64,
-    /// Why the last one of those is not.
+    /// The error from the most recent failed publish.
     reason: Option<Error>,
 }
 
@@ -116,14 +113,14 @@ impl Run {
 
     async fn lines(&mut self, arguments: &PublishArguments) -> anyhow::Result<()> {
         if std::io::stdin().is_terminal() {
-            eprintln!("each line is a message; Ctrl-D ends");
+            eprintln!("Enter one message per line. Press Ctrl-D to finish.");
         }
         let mut count = 0_u64;
         let mut lines = BufReader::new(tokio::io::stdin()).lines();
         loop {
-            // Confirms are told while the next line is still being typed.
+            // Report confirmations while waiting for the next line.
             tokio::select! {
-                line = lines.next_line() => match line.context("reading standard input")? {
+                line = lines.next_line() => match line.context("cannot read standard input")? {
                     Some(line) => {
                         count += 1;
                         self.publish(arguments.message(line.into())).await?;
@@ -131,12 +128,12 @@ impl Run {
                     None => break,
                 },
                 confirmed = next_confirmed(&mut self.unconfirmed), if !self.unconfirmed.is_empty() => {
-                    self.tell(confirmed?)?;
+                    self.record(confirmed?)?;
                 }
             }
         }
         if count == 0 {
-            output::note(self.output, "nothing was published: standard input is empty; --body gives one message");
+            output::notice(self.output, "nothing was published: standard input is empty; use --body or --file");
         }
         self.confirm_down_to(0).await
     }
@@ -150,14 +147,14 @@ impl Run {
     async fn confirm_down_to(&mut self, unconfirmed: usize) -> anyhow::Result<()> {
         while self.unconfirmed.len() > unconfirmed {
             let confirmed = next_confirmed(&mut self.unconfirmed).await?;
-            self.tell(confirmed)?;
+            self.record(confirmed)?;
         }
         Ok(())
     }
 
-    fn tell(&mut self, outcomes: Vec<PublishOutcome>) -> anyhow::Result<()> {
+    fn record(&mut self, outcomes: Vec<PublishOutcome>) -> anyhow::Result<()> {
         for outcome in outcomes {
-            if self.output == Output::Json {
+            if self.output == OutputFormat::Json {
                 output::line(to_json(&outcome))?;
             }
             self.duplicates += u64::from(matches!(outcome, PublishOutcome::Duplicate(_)));
@@ -176,7 +173,7 @@ impl Run {
     }
 
     fn summarize(&self, arguments: &PublishArguments) -> anyhow::Result<()> {
-        if self.output == Output::Json {
+        if self.output == OutputFormat::Json {
             return Ok(());
         }
         match (&self.last, self.stored) {
@@ -186,9 +183,10 @@ impl Run {
                 let destination = arguments.message.destination(arguments.queue.as_deref());
                 let duplicates = match self.duplicates {
                     0 => String::new(),
-                    count => format!("; {count} not again: others with their dedupe ids came before"),
+                    count => format!("; skipped {}", output::plural(count, "duplicate")),
                 };
-                output::line(format!("published {} messages to {destination}{duplicates}", count - self.duplicates))
+                let messages = output::plural(count - self.duplicates, "message");
+                output::line(format!("published {messages} to {destination}{duplicates}"))
             }
         }
     }
@@ -196,37 +194,37 @@ impl Run {
 
 fn describe(published: &Published, when: &str) -> String {
     let handles: Vec<_> = std::iter::once(&published.handle)
-        .chain(published.further.iter().map(|copy| &copy.handle))
+        .chain(published.additional.iter().map(|copy| &copy.handle))
         .map(handle_text)
         .collect();
     let handles = handles.join(" and ");
-    match published.first_state {
-        // Of several copies some may be new.
-        Some(first_state) => {
-            format!("not published again: {handles} has the same dedupe id, and {}", where_it_is(first_state))
+    match published.original_state {
+        // At least one queue discarded the message as a duplicate. Other destination queues may still have stored it.
+        Some(original_state) => {
+            format!("skipped duplicate: {handles} has the same dedupe ID and {}", state_text(original_state))
         }
-        None if published.duplicate => format!("published {handles}, which was published before"),
+        None if published.duplicate => format!("already published as {handles}"),
         None => format!("published {handles}{when}"),
     }
 }
 
-fn where_it_is(first_state: FirstState) -> &'static str {
-    match first_state {
-        FirstState::Unspecified => "was there before",
-        FirstState::Scheduled => "is scheduled",
-        FirstState::Ready => "is ready",
-        FirstState::Leased => "is with a consumer",
-        FirstState::Gone => "is gone",
+fn state_text(original_state: OriginalState) -> &'static str {
+    match original_state {
+        OriginalState::Unspecified => "was published earlier",
+        OriginalState::Scheduled => "is scheduled",
+        OriginalState::Ready => "is ready",
+        OriginalState::Leased => "is leased to a consumer",
+        OriginalState::Gone => "is no longer in the queue",
     }
 }
 
-fn state_name(first_state: Option<FirstState>) -> Option<&'static str> {
-    Some(match first_state? {
-        FirstState::Unspecified => return None,
-        FirstState::Scheduled => "scheduled",
-        FirstState::Ready => "ready",
-        FirstState::Leased => "leased",
-        FirstState::Gone => "gone",
+fn state_name(original_state: Option<OriginalState>) -> Option<&'static str> {
+    Some(match original_state? {
+        OriginalState::Unspecified => return None,
+        OriginalState::Scheduled => "scheduled",
+        OriginalState::Ready => "ready",
+        OriginalState::Leased => "leased",
+        OriginalState::Gone => "gone",
     })
 }
 
@@ -236,21 +234,19 @@ fn to_json(outcome: &PublishOutcome) -> Value {
         PublishOutcome::Unroutable => return json!({ "outcome": "unroutable" }),
         PublishOutcome::Rejected { queue } => return json!({ "outcome": "rejected", "rejected_by": queue }),
     };
-    let further = published.further.iter().map(
+    let additional = published.additional.iter().map(
         |copy| json!({ "queue": copy.handle.queue, "sequence": copy.handle.sequence, "duplicate": copy.duplicate }),
     );
-    json!({
+    json_fields! {
+        published.handle => namespace, queue, sequence;
         "outcome": if matches!(outcome, PublishOutcome::Duplicate(_)) { "duplicate" } else { "stored" },
-        "namespace": published.handle.namespace,
-        "queue": published.handle.queue,
-        "sequence": published.handle.sequence,
         "duplicate": published.duplicate,
-        "first_state": state_name(published.first_state),
-        "further": further.collect::<Vec<_>>(),
-    })
+        "original_state": state_name(published.original_state),
+        "additional": additional.collect::<Vec<_>>(),
+    }
 }
 
-/// Waits for the oldest confirm, and takes it out. Nothing is lost when it is not waited for to the end.
+/// Waits for the oldest confirmation and removes it from `unconfirmed`. This function is cancel safe.
 async fn next_confirmed(unconfirmed: &mut VecDeque<Confirm>) -> Result<Vec<PublishOutcome>, Error> {
     let Some(oldest) = unconfirmed.front_mut() else { return Ok(Vec::new()) };
     let result = oldest.outcomes().await;
@@ -263,10 +259,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_outcome_says_what_it_is() {
+    fn outcomes_are_named_in_json() {
         assert_eq!(to_json(&PublishOutcome::Unroutable), json!({ "outcome": "unroutable" }));
         let rejected = to_json(&PublishOutcome::Rejected { queue: "full".into() });
         assert_eq!(rejected["rejected_by"], "full");
-        assert_eq!(state_name(Some(FirstState::Leased)), Some("leased"));
+        assert_eq!(state_name(Some(OriginalState::Leased)), Some("leased"));
     }
 }

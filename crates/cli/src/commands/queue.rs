@@ -1,96 +1,101 @@
-//! `dwell queue`: declares, changes, lists, describes and deletes queues.
+//! `dwell queue`: manages queues.
 
 mod render;
 mod settings;
 
 use anyhow::bail;
-use clap::{Args, Subcommand};
+use clap::Subcommand;
 use serde_json::json;
 
 use self::settings::SettingsArguments;
+use super::mutate;
 use crate::arguments::{GlobalArguments, ReadArguments};
 use crate::output;
 
-#[derive(Debug, Args)]
-pub struct QueueArguments {
-    #[command(subcommand)]
-    command: QueueCommand,
-}
-
 #[derive(Debug, Subcommand)]
-enum QueueCommand {
-    /// Make a queue. Again with the same settings is fine
+pub enum QueueCommand {
+    /// Create a queue
+    ///
+    /// Succeeds if the queue already exists with the same settings.
+    #[command(visible_alias = "create")]
     Declare {
-        /// Its name: 1 to 255 bytes
+        /// Queue name (1 to 255 bytes)
         queue: String,
         #[command(flatten)]
         settings: Box<SettingsArguments>,
     },
-    /// Change settings of a queue: those that are given
+    /// Update the settings of a queue
+    ///
+    /// Omitted settings are left unchanged.
     Update {
-        /// Its name
+        /// Queue name
         queue: String,
         #[command(flatten)]
         settings: Box<SettingsArguments>,
     },
-    /// List queues with their counts
+    /// List queues and their message counts
     List {
-        /// Only names that begin so
-        #[arg(default_value = "")]
+        /// List only queues whose names start with this prefix
+        #[arg(default_value = "", hide_default_value = true)]
         prefix: String,
         #[command(flatten)]
         read: ReadArguments,
     },
-    /// Show one queue with its settings, and what happened in it
+    /// Show the settings and statistics of a queue
     Describe {
-        /// Its name
+        /// Queue name
         queue: String,
         #[command(flatten)]
         read: ReadArguments,
     },
-    /// Delete a queue with all its messages
+    /// Remove all ready, scheduled and retained messages from a queue
+    ///
+    /// Equivalent to `dwell recall QUEUE --all`.
+    #[command(after_help = mutate::EXIT_STATUS)]
+    Purge(mutate::PurgeArguments),
+    /// Delete a queue and all its messages
     Delete {
-        /// Its name
+        /// Queue name
         queue: String,
-        /// Only if it holds no message
+        /// Delete the queue only if it is empty
         #[arg(long)]
         if_empty: bool,
-        /// Only if it has no consumer
+        /// Delete the queue only if it has no consumers
         #[arg(long)]
         if_unused: bool,
     },
 }
 
-pub async fn run(global: &GlobalArguments, arguments: QueueArguments) -> anyhow::Result<()> {
+pub async fn run(global: &GlobalArguments, command: QueueCommand) -> anyhow::Result<()> {
     let client = global.client()?;
-    match arguments.command {
+    match command {
         QueueCommand::Declare { queue, settings } => {
             let declared = client.declare_queue(&queue, settings.settings()).await?;
-            let state = if declared.created { "made" } else { "there already, with these settings" };
+            let state = if declared.created { "created" } else { "already exists with the same settings" };
             let value = json!({ "queue": queue, "created": declared.created });
-            output::say_declared(global.output, &format!("queue {queue}: {state}"), value, &declared.warnings)
+            output::print_declared(global.output, &format!("queue {queue}: {state}"), value, &declared.warnings)
         }
         QueueCommand::Update { queue, settings } => {
             let settings = settings.settings();
             if settings.is_empty() {
-                bail!("no setting is given; `dwell queue update --help` lists them");
+                bail!("no settings specified; see `dwell queue update --help`");
             }
             let warnings = client.update_queue(&queue, settings).await?;
             let value = json!({ "queue": queue, "updated": true });
-            output::say_declared(global.output, &format!("queue {queue}: updated"), value, &warnings)
+            output::print_declared(global.output, &format!("queue {queue}: updated"), value, &warnings)
         }
         QueueCommand::List { prefix, read } => {
-            let queues = read.client(global)?.list_queues(prefix).await?;
-            render::print_list(global.output, &queues)
+            output::list(global.output, &read.client(global)?.list_queues(prefix).await?)
         }
         QueueCommand::Describe { queue, read } => {
             let queue = read.client(global)?.describe_queue(queue).await?;
             render::print_one(global.output, &queue)
         }
+        QueueCommand::Purge(arguments) => mutate::recall(global, arguments.into()).await,
         QueueCommand::Delete { queue, if_empty, if_unused } => {
             let messages = client.delete_queue(&queue, if_empty, if_unused).await?;
-            let text = format!("queue {queue}: deleted with {messages} messages");
-            output::say(global.output, text, json!({ "queue": queue, "messages": messages }))
+            let text = format!("queue {queue}: deleted with {}", output::plural(messages, "message"));
+            output::print(global.output, text, json!({ "queue": queue, "messages": messages }))
         }
     }
 }

@@ -1,4 +1,4 @@
-//! `dwell schedule`: recurring publications.
+//! `dwell schedule`: manages schedules that publish recurring messages.
 
 mod definition;
 mod render;
@@ -7,94 +7,89 @@ use clap::{Args, Subcommand};
 use serde_json::json;
 
 use self::definition::{CRON_HELP, DefinitionArguments};
-use super::message::{BodyArguments, MessageArguments};
+use crate::arguments::message::{BodyArguments, MessageArguments};
 use crate::arguments::{GlobalArguments, ReadArguments};
 use crate::output;
 
-#[derive(Debug, Args)]
-pub struct ScheduleArguments {
-    #[command(subcommand)]
-    command: ScheduleCommand,
-}
-
 #[derive(Debug, Subcommand)]
-enum ScheduleCommand {
-    /// Make a schedule. Again with the same definition is fine
-    #[command(after_long_help = CRON_HELP)]
+pub enum ScheduleCommand {
+    /// Create a schedule
+    ///
+    /// Succeeds if the schedule already exists with the same definition.
+    #[command(after_long_help = CRON_HELP, visible_alias = "create")]
     Declare(Box<DeclareArguments>),
     /// List schedules
     List {
-        /// Only names that begin so
-        #[arg(default_value = "")]
+        /// List only schedules whose names start with this prefix
+        #[arg(default_value = "", hide_default_value = true)]
         prefix: String,
         #[command(flatten)]
         read: ReadArguments,
     },
-    /// Show one schedule, its last firings and its next due times
+    /// Show a schedule with its recent firings and upcoming due times
     Describe {
-        /// Its name
+        /// Schedule name
         schedule: String,
-        /// How many next due times: at most 1000
-        #[arg(long, value_name = "TIMES", default_value_t = 5)]
+        /// Number of upcoming due times to show (up to 1000)
+        #[arg(long, value_name = "COUNT", default_value_t = 5)]
         next: u32,
         #[command(flatten)]
         read: ReadArguments,
     },
-    /// Show the due times of a definition without declaring it, in UTC and on the wall of its zone
+    /// Preview a schedule's due times in UTC and local time, without creating the schedule
     #[command(after_long_help = CRON_HELP)]
     Preview {
         #[command(flatten)]
         definition: Box<DefinitionArguments>,
-        /// How many: 1 to 1000
-        #[arg(long, value_name = "TIMES", default_value_t = 10)]
+        /// Number of due times to show (1 to 1000)
+        #[arg(long, value_name = "COUNT", default_value_t = 10)]
         next: u32,
     },
-    /// Publish its message now, besides its due times, paused or not
+    /// Fire a schedule immediately, even if it is paused; its regular firings are not affected
     Trigger {
-        /// Its name
+        /// Schedule name
         schedule: String,
     },
-    /// Stop it from firing until it is resumed
+    /// Pause a schedule
     Pause {
-        /// Its name
+        /// Schedule name
         schedule: String,
     },
-    /// Let it fire again, from the next due time on
+    /// Resume a paused schedule from its next due time
     Resume {
-        /// Its name
+        /// Schedule name
         schedule: String,
     },
     /// Delete a schedule
     Delete {
-        /// Its name
+        /// Schedule name
         schedule: String,
     },
 }
 
 #[derive(Debug, Args)]
-struct DeclareArguments {
-    /// Its name: 1 to 255 bytes
+pub struct DeclareArguments {
+    /// Schedule name (1 to 255 bytes)
     schedule: String,
     #[command(flatten)]
     definition: DefinitionArguments,
-    /// The queue to publish to
+    /// Queue to publish to
     #[arg(long, required_unless_present = "exchange", conflicts_with_all = ["exchange", "key"])]
     queue: Option<String>,
     #[command(flatten)]
     body: BodyArguments,
     #[command(flatten)]
     message: MessageArguments,
-    /// If it exists with another definition: change it
+    /// Replace the definition if the schedule already exists
     #[arg(long)]
     replace: bool,
 }
 
-pub async fn run(global: &GlobalArguments, arguments: ScheduleArguments) -> anyhow::Result<()> {
-    match arguments.command {
+pub async fn run(global: &GlobalArguments, command: ScheduleCommand) -> anyhow::Result<()> {
+    match command {
         ScheduleCommand::Declare(arguments) => declare(global, *arguments).await,
         ScheduleCommand::List { prefix, read } => {
-            let schedules = read.client(global)?.list_schedules(prefix).await?;
-            render::print_list(global.output, &schedules)
+            output::list(global.output, &read.client(global)?.list_schedules(prefix).await?)
         }
         ScheduleCommand::Describe { schedule, next, read } => {
             let report = read.client(global)?.describe_schedule(schedule, next).await?;
@@ -102,9 +97,9 @@ pub async fn run(global: &GlobalArguments, arguments: ScheduleArguments) -> anyh
         }
         ScheduleCommand::Preview { definition, next } => {
             let time_zone = definition.time_zone();
-            let preview = global.client()?.preview_schedule_on_the_wall(definition.definition(), next).await?;
+            let preview = global.client()?.preview_schedule_local_times(definition.definition(), next).await?;
             if definition.cron().is_some_and(|given| !preview.expression.is_empty() && given != preview.expression) {
-                output::note(global.output, &format!("read as: {}", preview.expression));
+                output::notice(global.output, &format!("interpreted as: {}", preview.expression));
             }
             render::print_preview(global.output, &preview, time_zone)
         }
@@ -138,15 +133,15 @@ async fn declare(global: &GlobalArguments, arguments: DeclareArguments) -> anyho
         false => client.declare_schedule(schedule, definition).await?,
     };
     let state = match (declared.created, arguments.replace) {
-        (true, _) => "made",
-        (false, true) => "there already; it has this definition now",
-        (false, false) => "there already, with this definition",
+        (true, _) => "created",
+        (false, true) => "updated",
+        (false, false) => "already exists with the same definition",
     };
     let value = json!({ "schedule": schedule, "created": declared.created });
-    output::say_declared(global.output, &format!("schedule {schedule}: {state}"), value, &declared.warnings)
+    output::print_declared(global.output, &format!("schedule {schedule}: {state}"), value, &declared.warnings)
 }
 
 fn done(global: &GlobalArguments, schedule: &str, what: &str) -> anyhow::Result<()> {
     let value = json!({ "schedule": schedule, what: true });
-    output::say(global.output, format!("schedule {schedule}: {what}"), value)
+    output::print(global.output, format!("schedule {schedule}: {what}"), value)
 }

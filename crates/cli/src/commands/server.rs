@@ -2,27 +2,27 @@
 
 use anyhow::Context;
 use clap::Args;
-use dwell_server::{Config, ConfigOverrides, Effective};
+use dwell_server::{Config, ConfigOverrides, EffectiveSetting};
 
 use crate::arguments::NodeArguments;
-use crate::logging::{self, LogFormat};
 use crate::output;
+use crate::process::logging::{self, LogFormat};
 
-/// Flags override `DWELL_*` variables (DWELL_DATA_DIR for --data-dir), which override the file.
+/// Options for `dwell server`.
 #[derive(Debug, Args)]
 pub struct ServerArguments {
     #[command(flatten)]
     node: NodeArguments,
-    /// Start without members, and wait for `dwell cluster add`. Ignored once the node belongs to a cluster
+    /// Wait to be added to an existing cluster with `dwell cluster add` (ignored once the node has joined)
     #[arg(long, conflicts_with = "members")]
     join: bool,
-    /// Read and check the configuration, print every value with its source, and end: with an error if anything is wrong
+    /// Validate the configuration, print each value and its source, and exit
     #[arg(long)]
     check_config: bool,
-    /// Print a configuration file in which every setting is explained, and end
+    /// Print an annotated example configuration file and exit
     #[arg(long, conflicts_with = "check_config")]
     print_example: bool,
-    /// How to write the log. RUST_LOG chooses what is written
+    /// Log format (set the log level with RUST_LOG)
     #[arg(long, value_enum, default_value = "text")]
     log_format: LogFormat,
 }
@@ -39,13 +39,13 @@ pub async fn run(arguments: ServerArguments) -> anyhow::Result<()> {
     if arguments.check_config {
         return show(&config, &effective);
     }
-    crate::malloc::fit_to_memory_limit(&config);
+    crate::process::malloc::fit_to_memory_limit(&config);
     dwell_server::run(config).await.context("the node has stopped")
 }
 
-/// Prints the values, and fails if what they name cannot be used.
-fn show(config: &Config, effective: &[Effective]) -> anyhow::Result<()> {
-    for Effective { key, value, source } in effective {
+/// Prints the effective configuration and runs the preflight checks.
+fn show(config: &Config, effective: &[EffectiveSetting]) -> anyhow::Result<()> {
+    for EffectiveSetting { key, value, source } in effective {
         match value {
             Some(value) => output::line(format!("{key} = {value} # {source}"))?,
             None => output::line(format!("# {key} is not set"))?,
@@ -54,7 +54,7 @@ fn show(config: &Config, effective: &[Effective]) -> anyhow::Result<()> {
     for warning in config.warnings() {
         output::line(format!("# warning: {warning}"))?;
     }
-    let problems: Vec<String> = config.problems_here().iter().map(ToString::to_string).collect();
+    let problems: Vec<String> = dwell_server::preflight(config).iter().map(ToString::to_string).collect();
     anyhow::ensure!(problems.is_empty(), "the node cannot start with this configuration: {}", problems.join("\n"));
     Ok(())
 }

@@ -1,104 +1,129 @@
-//! `dwell user`: who may call.
+//! `dwell user`: manages users.
 
 use std::path::PathBuf;
 
 use anyhow::Context as _;
 use clap::{Args, Subcommand, ValueEnum};
-use dwell_client::{Client, DEFAULT_NAMESPACE, Error, Permission, Proofs, User, UserRemoved};
+use dwell_client::{AuthMethods, Client, DEFAULT_NAMESPACE, Error, Permission, User, UserRemoved};
 use serde_json::{Value, json};
 
-use crate::arguments::{GlobalArguments, Output};
-use crate::commands::permission::PatternArguments;
-use crate::output;
-use crate::password;
-use crate::times::show_ms;
-
-#[derive(Debug, Args)]
-pub struct UserArguments {
-    #[command(subcommand)]
-    command: UserCommand,
-}
+use crate::arguments::{GlobalArguments, password};
+use crate::output::{self, OutputFormat, add_fields, json_fields};
+use crate::time::format_time_ms;
 
 #[derive(Debug, Subcommand)]
-enum UserCommand {
-    /// Make a user of the cluster. The patterns hold in the namespace
+pub enum UserCommand {
+    /// Create a user
+    ///
+    /// Users are cluster-wide. The permission patterns apply to the selected namespace.
+    ///
+    /// Each pattern is a regular expression that must match the whole name of a queue, exchange or schedule.
     Add {
-        /// Its name: letters, digits and . _ @ - : /
+        /// User name (letters, digits and `. _ @ - : /`)
         name: String,
-        /// May change the cluster and the users, which is no permission on queues
+        /// Allow the user to manage the cluster and its users (grants no access to queues)
         #[arg(long)]
         administrator: bool,
         #[command(flatten)]
         patterns: PatternArguments,
         #[command(flatten)]
         password: FirstPassword,
-        /// In which ways it may prove who it is [default: in any]
-        #[arg(long, value_name = "PROOF", value_delimiter = ',')]
-        proofs: Vec<Proof>,
+        /// Comma-separated authentication methods to allow [default: all]
+        #[arg(long, alias = "proofs", value_name = "METHOD", value_delimiter = ',')]
+        auth_methods: Vec<AuthMethod>,
     },
-    /// List users, with what they may do
+    /// List users and their permissions
     List,
-    /// Remove a user, and end its streams. What it declared stays, but its schedules do not fire until somebody else declares
-    /// them. The last administrator stays
+    /// Remove a user and close their streams
+    ///
+    /// Queues, exchanges and schedules that the user declared are kept. The schedules stop firing until another user
+    /// redeclares them.
+    ///
+    /// The last administrator cannot be removed.
     Remove {
-        /// Its name
+        /// User name
         name: String,
-        /// Delete what it declared in the namespace as well: schedules, exchanges, and queues with their messages. Needs the permission to configure
-        /// those. Also for a user that was removed before
+        /// Also delete the schedules, exchanges and queues that the user declared in this namespace, including messages
+        ///
+        /// Requires the configure permission on those objects. Works even if the user has already been removed.
         #[arg(long)]
         purge: bool,
     },
-    /// Give a user another password, and end its streams
+    /// Change a user's password and close their streams
     SetPassword {
-        /// Its name
+        /// User name
         name: String,
         #[command(flatten)]
         password: NewPassword,
     },
-    /// Say in which ways a user may prove who it is, instead of before
-    SetProofs {
-        /// Its name
+    /// Replace the authentication methods that a user may use
+    #[command(alias = "set-proofs")]
+    SetAuthMethods {
+        /// User name
         name: String,
-        /// One or more
+        /// Authentication methods to allow
         #[arg(required = true)]
-        proofs: Vec<Proof>,
+        auth_methods: Vec<AuthMethod>,
     },
 }
 
-/// A way of proving who one is.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-enum Proof {
-    /// Its password
-    Password,
-    /// A token with its name
-    Token,
-    /// A certificate with its name
-    Certificate,
+/// Permission patterns. Each is a regular expression that must match the whole name of a queue, exchange or schedule.
+#[derive(Debug, Args)]
+pub struct PatternArguments {
+    /// Allow declaring, updating and deleting matching objects [default: none]
+    #[arg(long, value_name = "PATTERN", default_value = "", hide_default_value = true)]
+    configure: String,
+    /// Allow publishing to matching queues and exchanges [default: none]
+    #[arg(long, value_name = "PATTERN", default_value = "", hide_default_value = true)]
+    write: String,
+    /// Allow consuming and browsing messages in matching queues [default: none]
+    #[arg(long, value_name = "PATTERN", default_value = "", hide_default_value = true)]
+    read: String,
+    /// Allow recalling, rescheduling, expiring and redriving any user's messages in matching queues [default: none]
+    #[arg(long, value_name = "PATTERN", default_value = "", hide_default_value = true)]
+    recall: String,
 }
 
-fn proofs_of(proofs: &[Proof]) -> Proofs {
-    Proofs {
-        password: proofs.contains(&Proof::Password),
-        token: proofs.contains(&Proof::Token),
-        certificate: proofs.contains(&Proof::Certificate),
+impl PatternArguments {
+    /// Converts the patterns into a permission.
+    pub fn permission(self) -> Permission {
+        Permission { configure: self.configure, write: self.write, read: self.read, recall: Some(self.recall) }
     }
 }
 
-/// Where the new password comes from.
+/// An authentication method.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum AuthMethod {
+    /// User name and password
+    Password,
+    /// Token (JWT) issued for the user
+    Token,
+    /// Client certificate issued for the user
+    Certificate,
+}
+
+fn to_auth_methods(auth_methods: &[AuthMethod]) -> AuthMethods {
+    AuthMethods {
+        password: auth_methods.contains(&AuthMethod::Password),
+        token: auth_methods.contains(&AuthMethod::Token),
+        certificate: auth_methods.contains(&AuthMethod::Certificate),
+    }
+}
+
+/// Options that specify where a new password is read from.
 #[derive(Debug, Args)]
 pub struct NewPassword {
-    /// A file with the new password, 8 to 1024 bytes, in its first line [default: it is asked for at a terminal; elsewhere,
-    /// the first line of standard input]
+    /// Read the new password (8 to 1024 bytes) from the first line of this file [default: prompt, or standard input]
     #[arg(long, value_name = "FILE")]
     new_password_file: Option<PathBuf>,
 }
 
-/// The same, for a user that may do without.
+/// The password options for a new user. A password is optional.
 #[derive(Debug, Args)]
 pub struct FirstPassword {
     #[command(flatten)]
     password: NewPassword,
-    /// It proves who it is by the common name of a certificate, or by a token, alone
+    /// Create the user without a password, for certificate or token authentication only
     #[arg(long, conflicts_with = "new_password_file")]
     no_password: bool,
 }
@@ -109,15 +134,15 @@ impl NewPassword {
     }
 }
 
-pub async fn run(global: &GlobalArguments, arguments: UserArguments) -> anyhow::Result<()> {
+pub async fn run(global: &GlobalArguments, command: UserCommand) -> anyhow::Result<()> {
     let client = global.client()?;
-    match arguments.command {
-        UserCommand::Add { name, administrator, patterns, password, proofs } => {
+    match command {
+        UserCommand::Add { name, administrator, patterns, password, auth_methods } => {
             let password = (!password.no_password).then(|| password.password.read(&name)).transpose()?;
             anyhow::ensure!(password.as_deref() != Some(""), "the new password is empty");
-            let proofs = (!proofs.is_empty()).then(|| proofs_of(&proofs));
-            client.add_user(&name, password, administrator, patterns.permission(), proofs).await?;
-            output::say(global.output, format!("user {name}: made"), json!({ "user": name, "created": true }))
+            let auth_methods = (!auth_methods.is_empty()).then(|| to_auth_methods(&auth_methods));
+            client.add_user(&name, password, administrator, patterns.permission(), auth_methods).await?;
+            output::print(global.output, format!("user {name}: created"), json!({ "user": name, "created": true }))
         }
         UserCommand::List => print_list(global.output, &client.list_users().await?),
         UserCommand::Remove { name, purge: true } => purge(&client, &name, global.output).await,
@@ -129,49 +154,57 @@ pub async fn run(global: &GlobalArguments, arguments: UserArguments) -> anyhow::
             let left = match (queues, exchanges, schedules) {
                 (0, 0, 0) => String::new(),
                 _ => format!(
-                    "; {queues} queues, {exchanges} exchanges and {schedules} schedules that it declared are left, and the \
-                     schedules do not fire until somebody else declares them; --purge deletes them"
+                    "; kept {} that the user declared (use --purge to delete them). The schedules will not fire \
+                     until another user declares them",
+                    objects_text(queues, exchanges, schedules)
                 ),
             };
-            output::say(global.output, format!("user {name}: removed{left}"), value)
+            output::print(global.output, format!("user {name}: removed{left}"), value)
         }
-        UserCommand::SetProofs { name, proofs } => {
-            client.set_proofs(&name, proofs_of(&proofs)).await?;
-            output::say(
+        UserCommand::SetAuthMethods { name, auth_methods } => {
+            client.set_auth_methods(&name, to_auth_methods(&auth_methods)).await?;
+            output::print(
                 global.output,
-                format!("user {name}: may prove who it is so"),
-                json!({ "user": name, "proofs_set": true }),
+                format!("user {name}: authentication methods updated"),
+                json!({ "user": name, "auth_methods_set": true }),
             )
         }
         UserCommand::SetPassword { name, password } => {
             client.set_password(&name, password.read(&name)?).await?;
             let value = json!({ "user": name, "password_set": true });
-            output::say(global.output, format!("user {name}: has another password"), value)
+            output::print(global.output, format!("user {name}: password changed"), value)
         }
     }
 }
 
-/// Removes a user, first, so that it declares nothing more; and then what is its.
-async fn purge(client: &Client, name: &str, format: Output) -> anyhow::Result<()> {
+fn objects_text<T: std::fmt::Display>(queues: T, exchanges: T, schedules: T) -> String {
+    let (queues, exchanges) = (output::plural(queues, "queue"), output::plural(exchanges, "exchange"));
+    format!("{queues}, {exchanges} and {}", output::plural(schedules, "schedule"))
+}
+
+/// Removes a user and deletes the queues, exchanges and schedules that the user declared. The user is removed first, to
+/// prevent new declarations during the cleanup.
+async fn purge(client: &Client, name: &str, format: OutputFormat) -> anyhow::Result<()> {
     let unknown = match client.remove_user(name).await {
         Ok(_) => None,
         Err(error @ Error::NotFound(_)) => Some(error),
         Err(error) => return Err(error.into()),
     };
     let [queues, exchanges, schedules] = delete_declared(client, name).await.with_context(|| {
-        format!("user {name} is removed, but not all that it declared: the same command goes on with it")
+        format!("user {name} was removed, but some of their objects remain; run the command again to finish")
     })?;
     if let Some(error) = unknown.filter(|_| queues + exchanges + schedules == 0) {
         return Err(error.into());
     }
-    let text = format!("user {name}: removed, with {queues} queues, {exchanges} exchanges and {schedules} schedules");
+    let text = format!("user {name}: removed along with {}", objects_text(queues, exchanges, schedules));
     let purged = json!({ "queues": queues, "exchanges": exchanges, "schedules": schedules });
-    output::say(format, text, json!({ "user": name, "removed": true, "purged": purged }))
+    output::print(format, text, json!({ "user": name, "removed": true, "purged": purged }))
 }
 
-/// How many queues, exchanges and schedules they were.
+/// Deletes the objects that `owner` declared. Returns the number of queues, exchanges and schedules deleted.
 async fn delete_declared(client: &Client, owner: &str) -> Result<[usize; 3], Error> {
-    // Some go by themselves, with their last binding or consumer.
+    // Treat `NotFound` as success. An auto-delete queue or exchange disappears when its last consumer or binding is
+    // removed, so it may already be gone.
     let count = |deleted| match deleted {
         Ok(()) | Err(Error::NotFound(_)) => Ok(1),
         Err(error) => Err(error),
@@ -189,9 +222,9 @@ async fn delete_declared(client: &Client, owner: &str) -> Result<[usize; 3], Err
     Ok([queues, exchanges, schedules])
 }
 
-/// Prints users, and what they may do: in a table, a row for each namespace.
-pub fn print_list(format: Output, users: &[User]) -> anyhow::Result<()> {
-    if format == Output::Json {
+/// Prints users and their permissions. The table has one row for each combination of user and namespace.
+pub fn print_list(format: OutputFormat, users: &[User]) -> anyhow::Result<()> {
+    if format == OutputFormat::Json {
         return users.iter().try_for_each(|user| output::line(to_json(user)));
     }
     let mut table = output::table(&[
@@ -202,8 +235,8 @@ pub fn print_list(format: Output, users: &[User]) -> anyhow::Result<()> {
         "write",
         "read",
         "recall",
-        "proofs",
-        "made at",
+        "auth methods",
+        "created",
     ]);
     for user in users {
         let in_default = user.permission.clone().unwrap_or_default();
@@ -218,40 +251,36 @@ pub fn print_list(format: Output, users: &[User]) -> anyhow::Result<()> {
                 write,
                 read,
                 recall.as_ref().unwrap_or(write),
-                &proof_names(user).join(" "),
-                &show_ms(user.created_at_ms),
+                &auth_method_names(user).join(" "),
+                &format_time_ms(user.created_at_ms),
             ]);
         }
     }
     output::print_table(&table)
 }
 
-/// In which ways it may prove who it is.
-fn proof_names(user: &User) -> Vec<&'static str> {
-    let Proofs { password, token, certificate } =
-        user.proofs.unwrap_or(Proofs { password: true, token: true, certificate: true });
+/// Returns the names of the authentication methods that the user can use.
+fn auth_method_names(user: &User) -> Vec<&'static str> {
+    let AuthMethods { password, token, certificate } =
+        user.auth_methods.unwrap_or(AuthMethods { password: true, token: true, certificate: true });
     let named = [(password && user.has_password, "password"), (token, "token"), (certificate, "certificate")];
     named.into_iter().filter_map(|(is_one, name)| is_one.then_some(name)).collect()
 }
 
-/// What it may do in `default` stands at the top.
+/// Converts a user to JSON. The permissions for the `default` namespace appear as top-level fields.
 fn to_json(user: &User) -> Value {
     let mut value = permission_json(&user.permission.clone().unwrap_or_default());
+    add_fields!(value, user => administrator, has_password, created_at_ms);
     value["user"] = json!(user.name);
-    value["administrator"] = json!(user.administrator);
-    value["has_password"] = json!(user.has_password);
-    value["proofs"] = json!(proof_names(user));
-    value["created_at_ms"] = json!(user.created_at_ms);
+    value["auth_methods"] = json!(auth_method_names(user));
     value["namespaces"] =
         user.namespaces.iter().map(|(name, permission)| (name, permission_json(permission))).collect();
     value
 }
 
 fn permission_json(permission: &Permission) -> Value {
-    json!({
-        "configure": permission.configure,
-        "write": permission.write,
-        "read": permission.read,
+    json_fields! {
+        permission => configure, write, read;
         "recall": permission.recall.as_ref().unwrap_or(&permission.write),
-    })
+    }
 }

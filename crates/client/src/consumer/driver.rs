@@ -1,4 +1,4 @@
-//! The task behind a consumer: attaches, and attaches again.
+//! The background task that attaches a consumer to its queue and reconnects when the stream breaks.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,63 +10,68 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 use tonic::{Code, Status};
 
-use super::Command;
-use super::link::Link;
-use super::settling::{Settle, Settling};
-use super::shared::ConsumerStream;
-use crate::backoff::Backoff;
-use crate::call::{Core, describe, retry_after};
-use crate::connections::Connection;
-use crate::error::{Error, is_refused_without_tls, is_transient};
+use super::command::{Command, Settle};
+use super::multiplexer::{ConsumerStream, SharedStreams};
+use super::settle_queue::SettleQueue;
+use super::state::{CREDIT_MAX, ConsumerState};
+use crate::connection::backoff::Backoff;
+use crate::connection::pool::Connection;
+use crate::connection::retry::{Core, describe, retry_after};
+use crate::types::error::{Error, is_refused_without_tls, is_transient};
 
-/// For how long an attach whose outcome is unknown may still reach the leader and displace the stream that
-/// came after it.
+/// How long an unanswered attach request is assumed to remain in flight. If such a request reaches the leader after the
+/// client has retried, it takes over the session and aborts the consumer's new stream.
 const STRAY_ATTACH: Duration = Duration::from_secs(10);
-/// Commands that are taken before anything is sent.
-const STRIDE: usize = 1024;
+/// The maximum number of commands to batch before sending.
+const BATCH_MAX: usize = 1024;
 
-/// What the consumer attaches with.
+/// The parameters of a consumer's attach request.
 #[derive(Debug)]
 pub(super) struct Attachment {
     pub(super) queue: String,
     pub(super) consumer_id: String,
-    /// As it was set last.
+    /// The consumer's current credit (prefetch count).
     pub(super) credit: u32,
     pub(super) session_timeout_ms: i64,
     pub(super) priority: i32,
     pub(super) exclusive: bool,
-    pub(super) keeper: bool,
-    /// The keeper that the queue must have; empty: any, or none.
-    pub(super) kept_by: String,
+    pub(super) exclusive_owner: bool,
+    /// The expected ID of the queue's exclusive owner. If empty, the server does not check the owner.
+    pub(super) exclusive_owner_id: String,
     pub(super) cancelled: bool,
 }
 
 pub(super) struct Driver {
     core: Arc<Core>,
+    streams: Arc<SharedStreams>,
     attachment: Attachment,
-    link: Arc<Link>,
+    state: Arc<ConsumerState>,
     commands: mpsc::Receiver<Command>,
-    settling: Settling,
-    /// The server is to be told of the credit.
+    settlements: SettleQueue,
+    /// Whether a credit update needs to be sent.
     credit_changed: bool,
+    /// Whether the last attach request exceeded a quota. The next one then asks for the minimum credit, so that the
+    /// consumer keeps its session while it waits for more.
+    is_over_quota: bool,
     backoff: Backoff,
-    /// Answered by the first attach.
+    /// The channel that reports whether the consumer's initial attach succeeded.
     attached: Option<oneshot::Sender<Result<(), Error>>>,
     closing: Option<oneshot::Sender<Result<(), Error>>>,
     stray_attach_until: Option<Instant>,
-    /// The stream was moved to the leader and has brought nothing since: it is not moved again.
+    /// Set when the consumer follows a redirect to the leader, and cleared by the next response. Prevents redirect
+    /// loops.
     moved: bool,
 }
 
-/// Why there is no stream.
+/// An error while attaching a consumer to its queue.
 enum Failure {
-    /// Again after a pause, perhaps one that the server asked for.
+    /// A retryable failure, with the server's retry-after hint if any.
     Transient { sent: bool, reason: String, hint: Option<Duration> },
-    /// It will not work.
+    /// A permanent failure.
     Final(Error),
 }
 
-/// Why a stream ended.
+/// The reason a stream ended.
 enum End {
     Broken(String),
     Moved,
@@ -77,18 +82,21 @@ enum End {
 impl Driver {
     pub(super) fn new(
         core: Arc<Core>,
+        streams: Arc<SharedStreams>,
         attachment: Attachment,
-        link: Arc<Link>,
+        state: Arc<ConsumerState>,
         commands: mpsc::Receiver<Command>,
         attached: oneshot::Sender<Result<(), Error>>,
     ) -> Driver {
         Driver {
             core,
+            streams,
             attachment,
-            link,
+            state,
             commands,
-            settling: Settling::default(),
+            settlements: SettleQueue::default(),
             credit_changed: false,
+            is_over_quota: false,
             backoff: Backoff::default(),
             attached: Some(attached),
             closing: None,
@@ -97,7 +105,7 @@ impl Driver {
         }
     }
 
-    /// Runs until the consumer is closed or cannot go on.
+    /// Runs until the consumer is closed or fails permanently.
     pub(super) async fn run(mut self) {
         let result = self.run_to_end().await;
         if let Some(attached) = self.attached.take() {
@@ -106,8 +114,9 @@ impl Driver {
         if let Some(closing) = self.closing.take() {
             let _ = closing.send(result.clone());
         }
-        self.link.end(result.err());
-        // What is left in `settling` and `commands` is dropped here: those who wait go on by single calls.
+        self.state.end(result.err());
+        // Dropping `self` closes the result channel of every pending ack and nack. Those requests are then retried as
+        // unary RPCs.
     }
 
     async fn run_to_end(&mut self) -> Result<(), Error> {
@@ -121,11 +130,11 @@ impl Driver {
                 End::Final(error) => return Err(error),
                 End::Moved => {}
                 End::Broken(reason) => {
-                    tracing::debug!(reason, consumer = self.attachment.consumer_id, "the consumer attaches again");
+                    tracing::debug!(reason, consumer = self.attachment.consumer_id, "reattaching consumer");
                     tokio::time::sleep(self.backoff.next_delay(None)).await;
                 }
             }
-            self.settling.stream_broke();
+            self.settlements.stream_broke();
         }
     }
 
@@ -146,59 +155,66 @@ impl Driver {
             };
             let delay = self.backoff.next_delay(hint);
             if Instant::now() + delay >= deadline {
-                return Err(self.core.gave_up(perhaps_attached, reason));
+                return Err(self.core.deadline_error(perhaps_attached, reason));
             }
             tokio::time::sleep(delay).await;
         }
     }
 
-    /// One attempt: joins a stream, and waits for `Attached`.
+    /// Makes one attempt to attach the consumer over a shared stream, and waits for the server's `Attached` response.
     async fn attach(&mut self) -> Result<ConsumerStream, Failure> {
         let connection = self.core.connect_for_stream().await;
         let connection = connection.map_err(|reason| Failure::Transient { sent: false, reason, hint: None })?;
-        let patience = self.core.options.attempt_timeout;
-        match tokio::time::timeout(patience, self.attach_to(connection.clone())).await {
+        let max_wait = self.core.options.attempt_timeout;
+        match tokio::time::timeout(max_wait, self.attach_to(connection.clone())).await {
             Ok(Ok(stream)) => Ok(stream),
             Ok(Err(status)) => Err(self.attach_failed(&connection, &status)),
             Err(_) => {
                 self.core.directory.unreachable(&connection.address);
-                let reason = format!("{}: no answer within {patience:?}", connection.address);
+                let reason = format!("{}: no response within {max_wait:?}", connection.address);
                 Err(Failure::Transient { sent: true, reason, hint: None })
             }
         }
     }
 
     async fn attach_to(&mut self, connection: Connection) -> Result<ConsumerStream, Status> {
+        let credit = match self.attachment.credit {
+            _ if self.is_over_quota => 1,
+            // Let the server validate the initial credit.
+            credit if self.attached.is_some() => credit.max(1),
+            credit => credit.clamp(1, CREDIT_MAX as u32),
+        };
         let attach = v1::Attach {
             namespace: self.core.scope.field(),
             queue: self.attachment.queue.clone(),
             consumer_id: self.attachment.consumer_id.clone(),
-            // No consumer attaches without any: so a server that knows no keepers refuses one.
-            credit: if self.attachment.keeper { 0 } else { self.attachment.credit.max(1) },
+            // An exclusive owner attaches with zero credit, which is invalid for ordinary consumers. This ensures that
+            // a server without support for exclusive queues rejects the request.
+            credit: if self.attachment.exclusive_owner { 0 } else { credit },
+            paused: self.attachment.credit == 0 && !self.attachment.exclusive_owner,
             session_timeout_ms: self.attachment.session_timeout_ms,
-            holding: self.link.holding(),
+            holding: self.state.holding(),
             priority: self.attachment.priority,
             exclusive: self.attachment.exclusive,
-            keeper: self.attachment.keeper,
-            kept_by: self.attachment.kept_by.clone(),
+            exclusive_owner: self.attachment.exclusive_owner,
+            exclusive_owner_id: self.attachment.exclusive_owner_id.clone(),
             cancelled: self.attachment.cancelled,
         };
-        let mut stream = self.core.consumer_streams.attach(&self.core, connection, attach, self.link.clone());
+        let mut stream = self.streams.attach(&self.core, connection, attach, self.state.clone());
         let attached = match stream.response().await? {
             Some(Response::Attached(attached)) => attached,
-            Some(_) => return Err(Status::internal("the first response is not `attached`")),
-            None => return Err(Status::unavailable("the server ended the consumer")),
+            Some(_) => return Err(Status::internal("expected `attached` as the first response from the server")),
+            None => return Err(Status::unavailable("the server closed the consumer stream")),
         };
-        if self.attachment.exclusive && !attached.exclusive {
-            return Err(Status::failed_precondition("the server is too old for exclusive consumers"));
+        if self.attachment.exclusive_owner {
+            // Have the server verify on every reconnect that this session still owns the queue. Otherwise the session
+            // could take over, and later delete, a new queue with the same name.
+            self.attachment.exclusive_owner_id.clone_from(&self.attachment.consumer_id);
         }
-        if self.attachment.keeper {
-            // When it comes back, the name may be that of a new queue, which is not to go with it.
-            self.attachment.kept_by.clone_from(&self.attachment.consumer_id);
-        }
-        self.credit_changed = self.attachment.credit == 0 && !self.attachment.keeper;
-        self.link.lost(&attached.lost);
-        self.settling.lost(&self.link, &attached.lost);
+        self.is_over_quota = false;
+        self.credit_changed = self.attachment.credit != credit && !self.attachment.exclusive_owner;
+        self.state.lost(&attached.lost);
+        self.settlements.lost(&self.state, &attached.lost);
         Ok(stream)
     }
 
@@ -206,13 +222,15 @@ impl Driver {
         if !is_transient(status) && status.code() != Code::ResourceExhausted && !self.is_stray(status) {
             return Failure::Final(Error::from_status(status));
         }
+        self.is_over_quota = status.code() == Code::ResourceExhausted;
         self.core.failed(connection, status);
         let reason = describe(&connection.address, status);
         let sent = !is_refused_without_tls(status);
         Failure::Transient { sent, reason, hint: retry_after(status.metadata()) }
     }
 
-    /// True if an earlier attach of this consumer itself displaced the stream.
+    /// Returns `true` if the error could have been caused by one of this consumer's own earlier attach requests. Such a
+    /// request can arrive late and take over the session.
     fn is_stray(&self, status: &Status) -> bool {
         status.code() == Code::Aborted && self.stray_attach_until.is_some_and(|until| Instant::now() < until)
     }
@@ -224,13 +242,13 @@ impl Driver {
             self.moved = true;
             return End::Moved;
         }
-        // Nothing more is to be sent.
-        let mut said_all = false;
-        // It grows with what comes: many consumers are idle.
+        // This is set once the close request has been sent.
+        let mut sent_all = false;
+        // Do not preallocate, because many consumers are idle.
         let mut commands = Vec::new();
         loop {
-            if !said_all {
-                said_all = self.send(&stream);
+            if !sent_all {
+                sent_all = self.send(&stream);
             }
             tokio::select! {
                 response = stream.response() => match response {
@@ -240,27 +258,27 @@ impl Driver {
                             return End::Broken(format!("{}: {reason}", connection.address));
                         }
                     }
-                    Ok(None) if said_all => return End::Closed,
-                    Ok(None) => return End::Broken(format!("{}: the consumer's end of the stream is gone", connection.address)),
+                    Ok(None) if sent_all => return End::Closed,
+                    Ok(None) => return End::Broken(format!("{}: consumer stream closed", connection.address)),
                     Err(status) => return self.stream_failed(&connection, &status),
                 },
-                count = self.commands.recv_many(&mut commands, STRIDE), if !said_all => {
-                    // The link, which this task shares, holds a sender: the channel does not end before it.
+                count = self.commands.recv_many(&mut commands, BATCH_MAX), if !sent_all => {
+                    // The command channel should never close, because `self.state` holds a sender.
                     if count == 0 {
                         return End::Closed;
                     }
                     commands.drain(..).for_each(|command| self.accept(command));
                 }
-                // It is sent with the rest.
-                () = self.link.delivery_dropped(), if !said_all => {}
+                // A delivery was dropped without being acknowledged. The next loop iteration sends its nack.
+                () = self.state.delivery_dropped(), if !sent_all => {}
             }
         }
     }
 
     fn accept(&mut self, command: Command) {
         match command {
-            Command::Settle(settle) => self.settling.push(settle),
-            Command::SettleAll(settles) => settles.into_iter().for_each(|settle| self.settling.push(settle)),
+            Command::Settle(settle) => self.settlements.push(settle),
+            Command::SettleAll(settles) => settles.into_iter().for_each(|settle| self.settlements.push(settle)),
             Command::SetCredit(credit) => {
                 self.attachment.credit = credit;
                 self.credit_changed = true;
@@ -273,16 +291,19 @@ impl Driver {
         }
     }
 
-    /// Sends what waits. True if that was the last: the consumer closes.
+    /// Sends pending requests. Returns `true` if they included the final close request.
     fn send(&mut self, stream: &ConsumerStream) -> bool {
         if std::mem::take(&mut self.credit_changed) {
-            // Before the settlements, which bring others up to it.
-            let (credit, cancel) = (self.attachment.credit, self.attachment.cancelled);
-            stream.send(Request::Credit(v1::SetCredit { credit: credit.max(1), no_more: credit == 0, cancel }));
+            // Send the credit update before any acks or nacks. Otherwise the server would respond to them by delivering
+            // more messages under the old credit limit.
+            let (total, cancel) = (self.attachment.credit, self.attachment.cancelled);
+            let credit = total.clamp(1, CREDIT_MAX as u32);
+            let extra_credit = total.saturating_sub(credit);
+            stream.send(Request::Credit(v1::SetCredit { credit, pause: total == 0, cancel, extra_credit }));
         }
-        self.link.take_dropped().into_iter().for_each(|lease| self.settling.push(Settle::give_back(lease)));
-        self.settling.requests().into_iter().for_each(|request| stream.send(request));
-        let last = self.closing.is_some() && self.settling.is_empty();
+        self.state.take_dropped().into_iter().for_each(|lease| self.settlements.push(Settle::requeue(lease)));
+        self.settlements.requests().into_iter().for_each(|request| stream.send(request));
+        let last = self.closing.is_some() && self.settlements.is_empty();
         if last {
             stream.send(Request::Close(v1::CloseConsumer {}));
         }
@@ -295,11 +316,11 @@ impl Driver {
         match response {
             Response::Deliveries(deliveries) => {
                 if self.closing.is_none() {
-                    self.link.deliver(deliveries.deliveries);
+                    self.state.deliver(deliveries.deliveries);
                 }
                 Ok(())
             }
-            Response::Settled(settled) => self.settling.settled(&self.link, settled),
+            Response::Settled(settled) => self.settlements.settled(&self.state, settled),
             Response::Attached(_) | Response::Ended(_) | Response::Heartbeat(_) => Ok(()),
         }
     }

@@ -1,29 +1,35 @@
-//! What was submitted and has not entered the window. Single messages are merged here while they wait.
+//! The queue of publish requests that have not been sent yet. Individually submitted messages are batched here.
 
 use std::collections::{HashMap, VecDeque};
 
 use tokio::time::Instant;
 
 use super::request::Request;
-use crate::error::Error;
+use crate::types::error::Error;
 
-/// Most messages of a merged request.
+/// The maximum number of messages in a merged request.
 pub(super) const MERGED_MESSAGES_MAX: usize = 256;
-/// A merged request takes no more messages past this size.
+/// The maximum size of a batch that is built from individually submitted messages.
 const MERGED_BYTES_MAX: usize = 1024 * 1024;
-/// While fewer requests than this are unconfirmed, a single message goes at once. Past it, the messages wait
-/// for the next confirm and travel together: that costs them a fraction of a round trip, and saves the work of
-/// a request each. But when as many requests wait, of as many queues, that is company enough.
+/// The number of in-flight requests at which the publisher starts batching. At or above this number, new messages are
+/// buffered until the next confirm arrives.
+///
+/// Batching adds a fraction of a round trip in latency but saves per-request overhead. If the backlog itself grows to
+/// this many requests, there are enough for a multi-queue batch, so the publisher sends without waiting for a confirm.
 const EAGER_REQUESTS: usize = 16;
 
-/// Requests in order of submission; the order among the messages of one queue is always kept. Where an exchange
-/// routes to is not known here: nothing overtakes a message that goes through one, nor does it overtake anything.
+/// Unsent requests in submission order.
+///
+/// Batching preserves the order of each queue's messages. A message published to an exchange keeps its position
+/// relative to all other messages, because the client cannot predict which queues will receive it.
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
     requests: VecDeque<Request>,
-    /// How many requests have left at the front: the position of the first one.
+    /// The total number of requests removed from the backlog so far. Used as an offset to convert the absolute
+    /// positions in `open` to indexes into `requests`.
     left: u64,
-    /// The position of each queue's last request, if it is one that takes more messages.
+    /// For each queue, the position of the latest request that still has room for more messages. Positions are
+    /// absolute, so they do not change when earlier requests leave the backlog.
     open: HashMap<String, u64>,
 }
 
@@ -32,14 +38,14 @@ impl Backlog {
         self.requests.is_empty()
     }
 
-    /// Takes a submission in: behind everything, or into the last request of its queue.
+    /// Adds a request to the backlog. If possible, merges it into the latest pending request for the same queue.
     pub(super) fn push(&mut self, request: Request) {
         let position = self.left + self.requests.len() as u64;
         let Some(queue) = request.queue() else {
             return self.push_behind_all(request);
         };
         if let Some(open) = self.open.get(queue).and_then(|open| self.requests.get_mut((open - self.left) as usize))
-            && has_room(open, &request)
+            && has_capacity(open, &request)
         {
             open.absorb(request);
             return;
@@ -48,19 +54,21 @@ impl Backlog {
         self.requests.push_back(request);
     }
 
-    /// Takes in a batch, or a message that goes through an exchange.
+    /// Adds a request at the very end of the backlog. Used for explicit batches and for messages published to an
+    /// exchange, which must not overtake any earlier request.
     fn push_behind_all(&mut self, request: Request) {
         if let Some(last) = self.requests.back_mut()
             && request.exchange().is_some()
             && last.exchange() == request.exchange()
-            && has_room(last, &request)
+            && has_capacity(last, &request)
         {
             last.absorb(request);
             return;
         }
-        // What comes later for these queues must stay behind it.
+        // Later messages must not overtake this request. For every queue that it may reach, stop merging new messages
+        // into earlier requests.
         for message in &request.messages {
-            if !message.exchange.is_empty() || !message.further_routing_keys.is_empty() {
+            if !message.exchange.is_empty() || !message.additional_routing_keys.is_empty() {
                 self.open.clear();
                 break;
             }
@@ -69,8 +77,10 @@ impl Backlog {
         self.requests.push_back(request);
     }
 
-    /// The next request to send, if it should go while `unconfirmed` others are under way. Single messages for other queues that stand
-    /// behind it go along, up to `mixed_max` in all.
+    /// Returns the next request to send. Returns `None` if the backlog is empty, or if the request is being held back
+    /// to build a larger batch. `unconfirmed` is the number of requests in flight.
+    ///
+    /// Consecutive requests for different queues are merged where possible, up to `mixed_max` messages in total.
     pub(super) fn pop(&mut self, unconfirmed: usize, mixed_max: usize) -> Option<Request> {
         let front = self.requests.front()?;
         let full = front.messages.len() >= MERGED_MESSAGES_MAX || front.bytes >= MERGED_BYTES_MAX;
@@ -84,7 +94,7 @@ impl Backlog {
             && is_of_a_queue
             && next.queue().is_some()
             && request.messages.len() + next.messages.len() <= mixed_max
-            && has_room(&request, next)
+            && has_capacity(&request, next)
         {
             request.mix_in(self.take_first()?);
         }
@@ -102,23 +112,23 @@ impl Backlog {
         Some(request)
     }
 
-    /// Fails all that waits.
+    /// Fails all pending requests with `error`.
     pub(super) fn fail(&mut self, error: &Error) {
         std::mem::take(self).requests.into_iter().for_each(|request| request.fail(error));
     }
 
-    /// Fails what waited past its deadline.
+    /// Fails the publish calls whose deadline has passed.
     pub(super) fn expire(&mut self, now: Instant, error: &Error) {
         let before = self.requests.len();
         self.requests.retain_mut(|request| request.expire_unsent(now, error));
         if self.requests.len() != before {
-            // Positions have moved.
+            // Removing requests invalidates the positions stored in `open`.
             self.open.clear();
         }
     }
 }
 
-fn has_room(open: &Request, request: &Request) -> bool {
+fn has_capacity(open: &Request, request: &Request) -> bool {
     open.messages.len() < MERGED_MESSAGES_MAX && open.bytes + request.bytes <= MERGED_BYTES_MAX
 }
 
@@ -130,16 +140,16 @@ mod tests {
     use dwell_proto::v1;
     use tokio::sync::{Semaphore, oneshot};
 
-    use super::super::request::{Room, Waiter};
+    use super::super::request::{Capacity, Waiter};
     use super::*;
 
     fn submission(queues: &[&str], mergeable: bool) -> Request {
         let semaphore = Arc::new(Semaphore::new(2));
         let permit = || semaphore.clone().try_acquire_owned().unwrap();
-        let room = Room { _place: permit(), _bytes: permit() };
+        let room = Capacity { _place: permit(), _bytes: permit() };
         let deadline = Instant::now() + Duration::from_secs(1);
         let waiter = Waiter::new(queues.len(), deadline, oneshot::channel().0, room);
-        // `x/k` goes through exchange `x`.
+        // A name such as `x/k` stands for exchange `x` and routing key `k`.
         let message = |name: &&str| {
             let (exchange, routing_key) = name.split_once('/').unwrap_or(("", name));
             v1::PublishMessage { exchange: exchange.into(), routing_key: routing_key.into(), ..Default::default() }
@@ -167,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn single_messages_of_several_queues_leave_together_but_not_with_a_batch_nor_with_those_of_an_exchange() {
+    fn singles_merge_across_queues_but_not_with_batches_or_exchanges() {
         let mut backlog = Backlog::default();
         for name in ["a", "b", "a", "c", "d", "x/1", "e", "f"] {
             backlog.push(submission(&[name], true));
@@ -207,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn merging_goes_on_after_requests_have_left() {
+    fn merging_continues_after_a_pop() {
         let mut backlog = Backlog::default();
         backlog.push(submission(&["a"], true));
         assert_eq!(backlog.pop(0, 1).unwrap().messages.len(), 1);
@@ -217,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn singles_wait_when_enough_is_under_way_and_batches_and_full_requests_do_not() {
+    fn singles_wait_when_enough_is_in_flight_and_batches_and_full_requests_do_not() {
         let mut backlog = Backlog::default();
         backlog.push(submission(&["a"], true));
         assert!(backlog.pop(EAGER_REQUESTS, 1).is_none());
@@ -232,13 +242,13 @@ mod tests {
     }
 
     #[test]
-    fn singles_of_many_queues_do_not_wait_for_more_company() {
+    fn singles_for_many_queues_are_sent_without_waiting() {
         let mut backlog = Backlog::default();
         for queue in 0..EAGER_REQUESTS + 2 {
             backlog.push(submission(&[&queue.to_string()], true));
         }
         let left = std::iter::from_fn(|| backlog.pop(EAGER_REQUESTS, 1)).count();
-        assert_eq!(left, 3, "the rest may grow yet");
+        assert_eq!(left, 3, "the remaining requests should wait for batching");
     }
 
     #[test]

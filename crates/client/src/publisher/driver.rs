@@ -1,9 +1,10 @@
-//! The task behind a publisher: keeps a stream while there is one to be had, and the window moving.
+//! The background task that sends a publisher's requests and reconnects when the stream breaks.
 
 use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dwell_broker::MessageStream;
 use dwell_proto::v1;
 use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt, TryFutureExt, TryStreamExt, stream};
@@ -16,53 +17,54 @@ use super::WINDOW;
 use super::backlog::Backlog;
 use super::request::Request;
 use super::window::{Interruption, Window};
-use crate::backoff::Backoff;
-use crate::call::{Core, describe, retry_after};
-use crate::client::messages;
-use crate::connections::Connection;
-use crate::error::{Error, is_transient};
+use crate::connection::backoff::Backoff;
+use crate::connection::pool::Connection;
+use crate::connection::retry::{Core, describe, retry_after};
+use crate::types::error::{Error, is_transient};
 
-/// How often deadlines are looked at.
+/// The interval between deadline checks.
 const TICK: Duration = Duration::from_millis(100);
-/// Submissions, or confirms, that are taken before something is sent again.
-const STRIDE: usize = 512;
+/// The maximum number of submissions or confirms to process between sends.
+const BATCH_MAX: usize = 512;
 
 pub(super) struct Driver {
     core: Arc<Core>,
     submissions: mpsc::Receiver<Request>,
-    /// Some publisher is left that may submit.
+    /// Whether the submission channel is still open.
     accepting: bool,
     backlog: Backlog,
     window: Window,
     backoff: Backoff,
-    /// The stream was moved to the leader and nothing confirmed since: it is not moved again.
+    /// Whether the publisher has followed a redirect to the leader since the last confirm. Used to prevent redirect
+    /// loops.
     moved: bool,
-    /// The server has taken the current stream.
+    /// Whether the server has accepted the current stream.
     is_accepted: bool,
-    /// What the last attempt failed with.
+    /// The error from the last attempt.
     reason: String,
-    /// The server's message, if that was for want of something that the cluster is short of.
+    /// The server's error message if the last attempt failed because the cluster was out of capacity.
     exhausted: watch::Sender<Option<String>>,
-    /// See [`crate::PublisherOptions::waits_for_room`].
-    waits_for_room: bool,
-    /// For that, nothing is given up before this time.
-    patient_until: Option<Instant>,
+    /// See [`crate::PublisherOptions::wait_for_capacity`].
+    wait_for_capacity: bool,
+    /// The instant until which request timeouts are suspended. Set when `wait_for_capacity` is enabled and the cluster
+    /// is out of capacity.
+    blocked_until: Option<Instant>,
 }
 
-/// What a stream brings.
+/// An event on the publish stream.
 enum Event {
     /// The server accepted the stream.
     Opened,
     Confirm(v1::PublishStreamResponse),
 }
 
-/// Why a stream ended.
+/// The reason a stream ended.
 enum End {
-    /// Everything is done and nobody submits any more.
+    /// All requests have completed and all publisher handles were dropped.
     Finished,
-    /// Another node leads.
+    /// Another node is the leader.
     Moved,
-    /// Again after a pause, perhaps one that the server asked for.
+    /// The stream failed and must be reopened. Holds the server's retry-after hint, if any.
     Failed(Option<Duration>),
 }
 
@@ -70,7 +72,7 @@ impl Driver {
     pub(super) fn new(
         core: Arc<Core>,
         producer_id: String,
-        waits_for_room: bool,
+        wait_for_capacity: bool,
         submissions: mpsc::Receiver<Request>,
         exhausted: watch::Sender<Option<String>>,
     ) -> Driver {
@@ -84,10 +86,10 @@ impl Driver {
             backoff: Backoff::default(),
             moved: false,
             is_accepted: false,
-            reason: "nothing was tried".into(),
+            reason: "no attempt has completed".into(),
             exhausted,
-            waits_for_room,
-            patient_until: None,
+            wait_for_capacity,
+            blocked_until: None,
         }
     }
 
@@ -105,7 +107,7 @@ impl Driver {
                 }
             };
             if let Some(hint) = pause {
-                tracing::debug!(reason = self.reason, "the publisher's stream is to be opened again");
+                tracing::debug!(reason = self.reason, "reopening publish stream");
                 tokio::time::sleep(self.backoff.next_delay(hint)).await;
             }
             self.take_submitted();
@@ -113,7 +115,8 @@ impl Driver {
         }
     }
 
-    /// Without a stream: waits until there is something to send. False if there never will be.
+    /// Waits until there is a request to send. Returns `false` if no requests remain and every `Publisher` clone has
+    /// been dropped.
     async fn wait_for_work(&mut self) -> bool {
         if self.is_idle() && self.accepting {
             match self.submissions.recv().await {
@@ -134,30 +137,32 @@ impl Driver {
         }
     }
 
-    /// A failure that is no watermark's is what the messages that are given up are told.
+    /// Records why the last attempt failed, so that timeout errors can include the reason. For out-of-capacity errors,
+    /// use `set_exhausted` instead.
     fn failed_with(&mut self, reason: String) {
         self.reason = reason;
         self.set_exhausted(None);
     }
 
-    /// Those who watch are told when it begins and ends, and not of each new figure.
+    /// Updates the backpressure state. Watchers are notified when backpressure starts or ends, but not when only the
+    /// error message changes.
     fn set_exhausted(&mut self, message: Option<String>) {
-        if message.is_some() && self.waits_for_room {
-            self.patient_until = Some(Instant::now() + self.core.options.retry_deadline);
+        if message.is_some() && self.wait_for_capacity {
+            self.blocked_until = Some(Instant::now() + self.core.options.retry_deadline);
         }
         self.exhausted.send_if_modified(|told| std::mem::replace(told, message).is_some() != told.is_some());
     }
 
-    /// True if everything that was sent has been given up.
+    /// Fails requests that are past their deadline. Returns `true` if all in-flight requests were abandoned.
     fn expire(&mut self) -> bool {
         let now = Instant::now();
-        if self.patient_until.is_some_and(|until| now < until) && !self.submissions.is_closed() {
+        if self.blocked_until.is_some_and(|until| now < until) && !self.submissions.is_closed() {
             return false;
         }
-        let sent = self.core.gave_up(true, self.reason.clone());
+        let sent = self.core.deadline_error(true, self.reason.clone());
         let unsent = match &*self.exhausted.borrow() {
             Some(message) => Error::ResourceExhausted(message.clone()),
-            None => self.core.gave_up(false, self.reason.clone()),
+            None => self.core.deadline_error(false, self.reason.clone()),
         };
         self.backlog.expire(now, &unsent);
         self.window.expire(now, &sent, &unsent)
@@ -168,7 +173,7 @@ impl Driver {
         let mut events = self.open(connection, requests);
         self.window.begin_stream();
         self.is_accepted = false;
-        let mut submitted = Vec::with_capacity(STRIDE);
+        let mut submitted = Vec::with_capacity(BATCH_MAX);
         let mut tick = ticks();
         let mut progress_at = Instant::now();
         loop {
@@ -187,7 +192,7 @@ impl Driver {
                         return end;
                     }
                 }
-                count = self.submissions.recv_many(&mut submitted, STRIDE), if self.accepting => {
+                count = self.submissions.recv_many(&mut submitted, BATCH_MAX), if self.accepting => {
                     self.accepting = count > 0;
                     submitted.drain(..).for_each(|request| self.backlog.push(request));
                 }
@@ -205,11 +210,10 @@ impl Driver {
         connection: &Connection,
         requests: mpsc::Receiver<v1::PublishStreamRequest>,
     ) -> BoxStream<'static, Result<Event, Status>> {
-        let mut client = messages(connection.channel.clone());
         let core = self.core.clone();
-        // Sending does not wait for the server to accept the stream, nor need the server accept it before the
-        // first request.
-        let call = async move { client.publish_stream(ReceiverStream::new(requests)).await };
+        // Start sending immediately, because the server may wait for the first request before it accepts the stream.
+        let requests = MessageStream::new(ReceiverStream::new(requests).map(Ok));
+        let call = connection.channel.clone().send(tonic::Request::new(requests));
         call.map_ok(move |response| {
             core.directory.observe(response.metadata());
             let opened = stream::once(ready(Ok(Event::Opened)));
@@ -219,7 +223,7 @@ impl Driver {
         .boxed()
     }
 
-    /// Takes one event and all that came with it.
+    /// Handles `first` and any further events that are ready.
     fn take_events(
         &mut self,
         connection: &Connection,
@@ -227,7 +231,7 @@ impl Driver {
         events: &mut BoxStream<'static, Result<Event, Status>>,
     ) -> Option<End> {
         let mut next = first;
-        for _ in 0..STRIDE {
+        for _ in 0..BATCH_MAX {
             if let Some(end) = self.take_event(connection, next) {
                 return Some(end);
             }
@@ -289,29 +293,32 @@ impl Driver {
     }
 
     fn refused(&mut self, error: &Error) {
-        if !error.is_no_namespace() {
-            return self.window.blame(error, self.is_accepted);
+        if !error.is_namespace_not_found() {
+            return self.window.attribute_failure(error, self.is_accepted);
         }
-        // No request is to blame: asked one by one, with pauses, most would only learn that their time is up.
+        // The namespace does not exist, so fail all requests now. If they were retried one by one with backoff, most
+        // would time out instead of reporting this error.
         self.take_submitted();
         self.window.fail(error);
         self.backlog.fail(error);
     }
 
-    /// A node that confirms nothing for long, and breaks nothing either, is tried no further.
+    /// Checks whether the stream is still open but the node has stopped confirming requests. If so, marks the node as
+    /// unreachable and returns `true`.
     fn is_stalled(&mut self, connection: &Connection, progress_at: Instant) -> bool {
-        // However long an attempt may take: requests are numbered, so that one that is sent again costs little.
-        let patience = self.core.options.attempt_timeout.min(self.core.options.silence_max());
-        let stalled = self.window.is_on_wire() && progress_at.elapsed() > patience;
+        // Use the shorter of the two timeouts, because requests are idempotent and cheap to resend.
+        let max_wait = self.core.options.attempt_timeout.min(self.core.options.silence_max());
+        let stalled = self.window.is_on_wire() && progress_at.elapsed() > max_wait;
         if stalled {
             self.core.directory.unreachable(&connection.address);
-            self.failed_with(format!("{}: no confirm within {patience:?}", connection.address));
+            self.failed_with(format!("{}: no confirm within {max_wait:?}", connection.address));
         }
         stalled
     }
 }
 
-/// The first of them after a while: who is refused at once is not among those that wait for an answer.
+/// Creates the timer for checking request deadlines. The first tick is delayed to give the server time to respond.
+/// Otherwise, the caller could get a timeout error even though the server rejected the request promptly.
 fn ticks() -> Interval {
     let mut tick = tokio::time::interval_at(Instant::now() + TICK, TICK);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);

@@ -1,80 +1,83 @@
-//! A request on its way to its confirm, with those who wait for it.
+//! A publish request and the callers that wait for its confirm.
 
 use dwell_proto::v1;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::time::Instant;
 
-use crate::error::Error;
-use crate::published::PublishOutcome;
+use crate::types::error::Error;
+use crate::types::published::PublishOutcome;
 
-/// The one that routes to the queue which the key names.
+/// The default exchange, which routes a message to the queue named by its routing key.
 pub(super) const DEFAULT_EXCHANGE: &str = "";
 
-/// Where a submission's confirm waits for its answer.
+/// The channel through which a `Confirm` future receives the result of a publish call.
 pub(super) type Answer = oneshot::Sender<Result<Vec<PublishOutcome>, Error>>;
 
-/// The places that a submission takes until its waiter is answered.
+/// The semaphore permits that a publish call holds until it completes. They limit the amount of unconfirmed data.
 #[derive(Debug)]
-pub(super) struct Room {
+pub(super) struct Capacity {
     pub(super) _place: OwnedSemaphorePermit,
     pub(super) _bytes: OwnedSemaphorePermit,
 }
 
-/// One submission's claim on the answer to the request that carries it.
+/// A publish call that is waiting for the results of its messages. Several calls can be batched into one request.
 #[derive(Debug)]
 pub(super) struct Waiter {
-    /// How many of the request's messages are its own.
+    /// The number of messages that this publish call contributed to the request.
     messages: usize,
     deadline: Instant,
-    /// None once it is answered.
-    answer: Option<(Answer, Room)>,
+    /// The result channel and permits, or `None` once the result has been sent.
+    answer: Option<(Answer, Capacity)>,
 }
 
 impl Waiter {
-    pub(super) fn new(messages: usize, deadline: Instant, answer: Answer, room: Room) -> Waiter {
+    pub(super) fn new(messages: usize, deadline: Instant, answer: Answer, room: Capacity) -> Waiter {
         Waiter { messages, deadline, answer: Some((answer, room)) }
     }
 
     fn answer(&mut self, result: Result<Vec<PublishOutcome>, Error>) {
         if let Some((answer, _room)) = self.answer.take() {
-            // Nobody need wait for it.
+            // Ignore a send error, which only means that the caller has dropped its `Confirm` future.
             let _ = answer.send(result);
         }
     }
 }
 
-/// Messages that are accepted all or none: one submission, or single messages merged: for queues, or for one exchange.
+/// A group of messages that the server accepts or rejects as a unit. It holds either the messages from one publish call
+/// or a batch of individually submitted messages. All messages in a batch use the same exchange, which may be the
+/// default exchange.
 #[derive(Debug)]
 pub(super) struct Request {
     pub(super) messages: Vec<v1::PublishMessage>,
     pub(super) bytes: usize,
-    /// In the order of their messages.
+    /// The publish calls that are waiting for this request, in the same order as their messages.
     waiters: Vec<Waiter>,
-    /// Holds single messages, and may take more.
+    /// Whether the request can be merged with other requests. This is true only for individually submitted messages.
     pub(super) mergeable: bool,
-    /// They were of several queues.
+    /// Whether messages for several queues were merged.
     is_mixed: bool,
-    /// How often the server refused it for its place in the producer's sequence.
-    pub(super) out_of_step: u32,
+    /// The number of times that the server rejected the request's sequence number.
+    pub(super) sequence_mismatch: u32,
 }
 
 impl Request {
     pub(super) fn new(messages: Vec<v1::PublishMessage>, bytes: usize, waiter: Waiter, mergeable: bool) -> Request {
-        Request { messages, bytes, waiters: vec![waiter], mergeable, is_mixed: false, out_of_step: 0 }
+        Request { messages, bytes, waiters: vec![waiter], mergeable, is_mixed: false, sequence_mismatch: 0 }
     }
 
-    /// The queue of a mergeable request that goes to one without an exchange.
+    /// Returns the destination queue's name if the request is mergeable and is addressed directly to a single queue.
     pub(super) fn queue(&self) -> Option<&str> {
         self.destination().filter(|_| self.exchange().is_none()).map(|message| message.routing_key.as_str())
     }
 
-    /// The exchange of a mergeable request that goes through one: [`DEFAULT_EXCHANGE`] if it names several queues.
+    /// Returns the destination exchange if the request can be merged with others. A request that publishes directly to
+    /// several queues is treated as publishing to [`DEFAULT_EXCHANGE`].
     pub(super) fn exchange(&self) -> Option<&str> {
         let exchange = self.destination().map(|message| message.exchange.as_str());
         exchange.filter(|exchange| self.is_mixed || !exchange.is_empty())
     }
 
-    /// True if one of its messages must reach a queue.
+    /// Returns `true` if any message is mandatory.
     pub(super) fn is_mandatory(&self) -> bool {
         self.messages.iter().any(|message| message.mandatory)
     }
@@ -83,69 +86,72 @@ impl Request {
         self.messages.first().filter(|_| self.mergeable)
     }
 
-    /// Takes the other's messages in behind its own.
+    /// Appends the messages and waiters of `other`.
     pub(super) fn absorb(&mut self, other: Request) {
         self.messages.extend(other.messages);
         self.waiters.extend(other.waiters);
         self.bytes += other.bytes;
     }
 
-    /// The same with those of another queue.
+    /// Merges another request into this one. The other request targets a different queue.
     pub(super) fn mix_in(&mut self, other: Request) {
         self.is_mixed = true;
         self.absorb(other);
     }
 
-    /// True if every one of its submissions would be refused so by itself.
-    pub(super) fn is_all_to_blame_for(&self, error: &Error) -> bool {
+    /// Returns `true` if `error` applies to all publish calls in this request. In that case, resending the calls
+    /// separately would not help.
+    pub(super) fn fails_entirely_with(&self, error: &Error) -> bool {
         !self.is_merged() || matches!(error, Error::NotFound(_)) && !self.is_mixed
     }
 
-    /// True if it is refused for rights that it may have had before, and its submissions may be let in by themselves: with a newer
-    /// token, or for those of its queues that are still allowed.
-    pub(super) fn may_pass_in_parts(&self, error: &Error) -> bool {
+    /// Returns `true` if some messages might succeed when resent separately after `error`. This is the case for an
+    /// authentication error, because the token may have been renewed since. It is also the case for a permission error
+    /// if the request has several destinations, because the user may have access to some of them.
+    pub(super) fn may_succeed_if_split(&self, error: &Error) -> bool {
         matches!(error, Error::Unauthenticated(_)) || matches!(error, Error::PermissionDenied(_)) && self.is_mixed
     }
 
-    /// True if several submissions would share a refusal.
+    /// Returns `true` if the request combines messages from more than one publish call.
     fn is_merged(&self) -> bool {
         self.waiters.len() > 1
     }
 
-    /// The exchange of several submissions: the cluster may refuse it for what only some of them are, or for all being too many.
+    /// Returns the destination exchange if this request is a batch of several publish calls. The server may reject such
+    /// a batch because some of its messages are invalid or because it is too expensive to route.
     pub(super) fn shared_exchange(&self) -> Option<&str> {
         self.exchange().filter(|_| self.is_merged())
     }
 
-    /// Leaves a mergeable request so many of its messages, and answers the others, if there are any.
+    /// Truncates a mergeable request to its first `kept` messages. Returns any remaining messages as a new request.
     pub(super) fn split_off(&mut self, kept: usize) -> Option<Request> {
         if !self.mergeable || self.messages.len() <= kept {
             return None;
         }
-        // Each has a waiter of its own.
+        // A mergeable request has one waiter per message.
         let (messages, waiters) = (self.messages.split_off(kept), self.waiters.split_off(kept));
-        let bytes = messages.iter().map(crate::message::encoded_bytes).sum();
+        let bytes = messages.iter().map(crate::types::message::encoded_bytes).sum();
         self.bytes = self.bytes.saturating_sub(bytes);
         Some(Request { messages, bytes, waiters, ..*self })
     }
 
-    /// One request for each submission, never to be merged again.
+    /// Splits a batch into one request per original publish call. The resulting requests cannot be merged again.
     pub(super) fn split(self) -> impl DoubleEndedIterator<Item = Request> {
         let mut messages = self.messages.into_iter();
-        let out_of_step = self.out_of_step;
+        let sequence_mismatch = self.sequence_mismatch;
         let parts: Vec<Request> = self
             .waiters
             .into_iter()
             .map(|waiter| {
                 let messages: Vec<_> = messages.by_ref().take(waiter.messages).collect();
-                let bytes = messages.iter().map(crate::message::encoded_bytes).sum();
-                Request { messages, bytes, waiters: vec![waiter], mergeable: false, is_mixed: false, out_of_step }
+                let bytes = messages.iter().map(crate::types::message::encoded_bytes).sum();
+                Request { messages, bytes, waiters: vec![waiter], mergeable: false, is_mixed: false, sequence_mismatch }
             })
             .collect();
         parts.into_iter()
     }
 
-    /// Hands every submission its share of the results.
+    /// Distributes the publish results to the waiting callers.
     pub(super) fn confirm(mut self, results: Vec<v1::PublishResult>) {
         let mut results = results.into_iter().map(PublishOutcome::from);
         for waiter in &mut self.waiters {
@@ -153,28 +159,29 @@ impl Request {
             if share.len() == waiter.messages {
                 waiter.answer(Ok(share));
             } else {
-                let message = "the confirm holds too few results".to_owned();
+                let message = "the confirm contains too few results".to_owned();
                 waiter.answer(Err(Error::Server { code: tonic::Code::Internal, message }));
             }
         }
     }
 
-    /// Tells every submission the same.
+    /// Fails every publish call in this request with `error`.
     pub(super) fn fail(mut self, error: &Error) {
         for waiter in &mut self.waiters {
             waiter.answer(Err(error.clone()));
         }
     }
 
-    /// Tells those whose deadline is past, and leaves the messages in place: they may have been sent.
+    /// Fails the publish calls that are past their deadline. Their messages stay in the request, because the request
+    /// may already have been sent.
     pub(super) fn expire_sent(&mut self, now: Instant, error: &Error) {
         for waiter in self.waiters.iter_mut().filter(|waiter| waiter.deadline <= now) {
             waiter.answer(Err(error.clone()));
         }
     }
 
-    /// Tells those whose deadline is past, and takes their messages out: they were not sent. False if nothing
-    /// is left.
+    /// Fails the publish calls that are past their deadline and removes their messages from this unsent request.
+    /// Returns `false` if the request is now empty.
     pub(super) fn expire_unsent(&mut self, now: Instant, error: &Error) -> bool {
         let mut kept = Vec::with_capacity(self.waiters.len());
         let mut start = 0;
@@ -191,12 +198,12 @@ impl Request {
         !self.waiters.is_empty()
     }
 
-    /// True if somebody has waited for longer than he would, and is to be told.
+    /// Returns `true` if any pending publish call in this request is past its deadline.
     pub(super) fn is_past(&self, now: Instant) -> bool {
         self.waiters.iter().any(|waiter| waiter.answer.is_some() && waiter.deadline <= now)
     }
 
-    /// True if nobody is left who has not been told something.
+    /// Returns `true` if every publish call in this request has already received a result.
     pub(super) fn is_abandoned(&self) -> bool {
         self.waiters.iter().all(|waiter| waiter.answer.is_none())
     }

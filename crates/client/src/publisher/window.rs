@@ -1,12 +1,5 @@
-//! The requests that have a number and no confirm: what is sent again when the stream breaks.
-//!
-//! The server takes a producer's requests only in the order of their numbers. A request that it refuses
-//! before that check (a body over the limit) leaves a gap, and everything sent behind it is refused as out of
-//! step. Those requests come back here, wait until all others are answered, and are numbered anew.
-//!
-//! A request that is refused after that check takes its number, and those behind it are stored. But messages that were merged
-//! for an exchange, or for several queues, are sent again one by one, and nothing may overtake them: such a request ends its producer
-//! if it is refused, so that those behind it come back as well.
+//! The send window, which assigns sequence numbers to publish requests and keeps the requests until they are confirmed.
+//! Unconfirmed requests are resent when the stream breaks.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -19,46 +12,54 @@ use tonic::Code;
 
 use super::WINDOW;
 use super::backlog::Backlog;
-use super::portions::Portions;
+use super::batch_size::BatchSize;
 use super::request::{DEFAULT_EXCHANGE, Request};
-use crate::error::{Error, is_transient_code};
+use crate::types::error::{Error, is_transient_code};
 
-/// Refused so often for its number, under a new producer id too, a request is given up.
-const OUT_OF_STEP_MAX: u32 = 3;
-/// After so long without an answer a producer begins anew: the server forgets one that it has not heard of for 24 h,
-/// and would refuse the next number.
+/// The number of sequence number mismatches after which a request fails. The count is not reset when the producer ID
+/// changes.
+const SEQUENCE_MISMATCHES_MAX: u32 = 3;
+/// The idle time after which the publisher switches to a new producer ID. The server forgets a producer that has been
+/// idle for 24 hours, and would then reject the producer's next sequence number.
 const PRODUCER_IDLE_MAX: Duration = Duration::from_secs(12 * 60 * 60);
 
 #[derive(Debug)]
 pub(super) struct Window {
-    /// For the field of the requests.
+    /// The value of each request's `namespace` field.
     namespace: String,
-    /// The producer's id without the count of its renewals.
+    /// The base producer ID. Whenever a new ID is needed, a numeric suffix is appended to this base.
     producer: String,
     renewals: u64,
     next_number: u64,
     next_request_id: u64,
-    /// In order of their numbers, which have no gaps but those of requests that were refused.
+    /// The unconfirmed requests, ordered by sequence number. The numbers are consecutive unless a request was rejected.
     unconfirmed: VecDeque<Entry>,
-    /// How many of them, from the front, were sent on the current stream.
+    /// The number of requests at the front of `unconfirmed` that have been sent on the current stream.
     on_wire: usize,
-    /// To be numbered anew, before anything from the backlog.
+    /// Requests to resend with new sequence numbers. They are sent before any new requests.
     returned: VecDeque<Request>,
-    /// What came back since, to go before what is left in `returned`: it was sent before it.
+    /// Recently rejected requests that are waiting to be resent. They are resent before the requests in `returned`,
+    /// which are newer.
     collected: VecDeque<Request>,
-    /// More may still join `collected`: nothing is sent before `unconfirmed` is empty.
+    /// Whether sending is paused after a rejection. The pause lasts until all in-flight requests have a response,
+    /// because those requests may also be rejected and added to `collected`.
     collecting: bool,
-    /// A refusal has ended the producer, or its next number is not known: what was sent behind is refused for that alone.
+    /// Whether the publisher must switch to a new producer ID. This is necessary if a rejection invalidates the current
+    /// ID or leaves the next sequence number unknown. After such a rejection, the server also rejects all later
+    /// in-flight requests, even valid ones.
     must_renew: bool,
-    portions: Portions,
-    /// The lowest number that was refused without having been used up, as far as is known.
+    batch_size: BatchSize,
+    /// The lowest sequence number that the server may not have recorded, because it rejected the corresponding request.
     unused_from: Option<u64>,
-    /// Numbers up to this one were sent on a stream that is gone: copies may still be under way.
+    /// The highest sequence number sent on a previous stream. Old requests with this number or lower may still reach
+    /// the server.
     stray_until: u64,
-    /// The server ended the stream for one of the requests up to this id: they are sent one by one.
+    /// The ID of the newest request that could have caused the last stream error. Requests up to this ID are resent one
+    /// at a time to identify the faulty one.
     suspect_until: Option<u64>,
-    /// When the server last answered a request of this producer, or the producer began.
-    heard_of_at: Instant,
+    /// The time of the last response for the current producer ID, or the time the ID was created if there has been no
+    /// response.
+    last_seen_at: Instant,
 }
 
 #[derive(Debug)]
@@ -66,16 +67,17 @@ struct Entry {
     request_id: u64,
     number: u64,
     request: Request,
-    /// It was sent on a stream that is gone, and whether it was taken there is not known.
+    /// Whether the server may already have stored this request, because it was sent on an earlier stream and got no
+    /// definite response.
     may_be_stored: bool,
 }
 
-/// A confirm could not be used.
+/// A retryable rejection, after which all unconfirmed requests must be resent on a new stream.
 #[derive(Debug)]
 pub(super) enum Interruption {
-    /// The stream is of no use: everything is to be sent again, later or elsewhere.
+    /// A transient failure of the node.
     Transient(String),
-    /// The same, for want of something that the cluster is short of: this is the server's message.
+    /// The cluster is out of capacity. Holds the server's error message.
     Exhausted(String),
 }
 
@@ -93,11 +95,11 @@ impl Window {
             collected: VecDeque::new(),
             collecting: false,
             must_renew: false,
-            portions: Portions::default(),
+            batch_size: BatchSize::default(),
             unused_from: None,
             stray_until: 0,
             suspect_until: None,
-            heard_of_at: Instant::now(),
+            last_seen_at: Instant::now(),
         }
     }
 
@@ -105,19 +107,19 @@ impl Window {
         self.unconfirmed.is_empty() && self.returned.is_empty() && self.collected.is_empty()
     }
 
-    /// True if the server owes an answer on the current stream.
+    /// Returns `true` if any request on the current stream is awaiting a response.
     pub(super) fn is_on_wire(&self) -> bool {
         self.on_wire > 0
     }
 
-    /// A new stream is open: everything unconfirmed will be sent on it, in order.
+    /// Prepares to resend all unconfirmed requests, in order, on a new stream.
     pub(super) fn begin_stream(&mut self) {
         self.unconfirmed.iter_mut().take(self.on_wire).for_each(|entry| entry.may_be_stored = true);
         self.on_wire = 0;
         self.stray_until = self.next_number - 1;
     }
 
-    /// Sends what may be sent: first what the stream has not seen yet, then what comes from `backlog`.
+    /// Sends as many requests as the window allows: first retransmissions, then new requests from `backlog`.
     pub(super) fn send(
         &mut self,
         backlog: &mut Backlog,
@@ -129,8 +131,8 @@ impl Window {
                 if self.is_careful() && self.on_wire > 0 {
                     return;
                 }
-                // A fresh stream's channel holds a whole window; if it is full or closed, the stream is ending.
-                if outbound.try_send(self.on_the_wire(&self.unconfirmed[self.on_wire])).is_err() {
+                // The channel has room for all `WINDOW` requests, so a send fails only if the stream is shutting down.
+                if outbound.try_send(self.wire_request(&self.unconfirmed[self.on_wire])).is_err() {
                     return;
                 }
                 self.on_wire += 1;
@@ -145,16 +147,16 @@ impl Window {
             if self.unconfirmed.len() >= WINDOW {
                 return;
             }
-            let mixed_max = self.portions.of(DEFAULT_EXCHANGE, now);
+            let mixed_max = self.batch_size.of(DEFAULT_EXCHANGE, now);
             let next = self.returned.pop_front().or_else(|| backlog.pop(self.unconfirmed.len(), mixed_max));
             let Some(mut request) = next else { return };
-            let portion = request.exchange().map(|exchange| self.portions.of(exchange, now));
+            let portion = request.exchange().map(|exchange| self.batch_size.of(exchange, now));
             if let Some(rest) = portion.and_then(|messages| request.split_off(messages)) {
                 self.returned.push_front(rest);
             }
-            if self.unconfirmed.is_empty() && now.duration_since(self.heard_of_at) > PRODUCER_IDLE_MAX {
+            if self.unconfirmed.is_empty() && now.duration_since(self.last_seen_at) > PRODUCER_IDLE_MAX {
                 self.renew();
-                self.heard_of_at = now;
+                self.last_seen_at = now;
             }
             let (request_id, number) = (self.next_request_id, self.next_number);
             let entry = Entry { request_id, number, request, may_be_stored: false };
@@ -164,76 +166,84 @@ impl Window {
         }
     }
 
-    fn on_the_wire(&self, entry: &Entry) -> v1::PublishStreamRequest {
+    fn wire_request(&self, entry: &Entry) -> v1::PublishStreamRequest {
         let producer_id = match self.renewals {
             0 => self.producer.clone(),
             renewals => format!("{}-{renewals}", self.producer),
         };
-        let ends_if_refused = entry.request.shared_exchange().is_some();
+        let close_on_error = entry.request.shared_exchange().is_some();
         let publish = v1::PublishRequest {
             namespace: self.namespace.clone(),
             messages: entry.request.messages.clone(),
-            producer: Some(v1::ProducerSequence { producer_id, sequence: entry.number, ends_if_refused }),
+            producer: Some(v1::ProducerSequence { producer_id, sequence: entry.number, close_on_error }),
         };
         v1::PublishStreamRequest { request_id: entry.request_id, publish: Some(publish) }
     }
 
-    /// Takes an answer.
+    /// Handles the server's response to a request.
     pub(super) fn confirm(&mut self, response: v1::PublishStreamResponse) -> Result<(), Interruption> {
         let found = self.unconfirmed.binary_search_by_key(&response.request_id, |entry| entry.request_id);
         let Ok(index) = found else {
-            tracing::warn!(request_id = response.request_id, "a confirm for a request that is not waiting for one");
+            tracing::warn!(request_id = response.request_id, "received a confirm for an unknown request");
             return Ok(());
         };
-        self.heard_of_at = Instant::now();
+        self.last_seen_at = Instant::now();
         let refusal = match response.outcome {
             Some(Outcome::Confirmed(confirmed)) => {
                 let Some(entry) = self.take(index) else { return Ok(()) };
-                // The server went on past the refused numbers: it counts them as used.
+                // The server accepts sequence numbers only in order. This confirm therefore proves that all lower
+                // numbers have been used up, including those of rejected requests.
                 self.unused_from = self.unused_from.filter(|unused| *unused > entry.number);
                 entry.request.confirm(confirmed.results);
                 return Ok(());
             }
             Some(Outcome::Refused(refusal)) => refusal,
-            None => v1::Failure { code: Code::Internal.into(), message: "a confirm without an outcome".into() },
+            None => v1::Failure { code: Code::Internal.into(), message: "the confirm has no outcome".into() },
         };
         match Code::from_i32(refusal.code) {
             Code::ResourceExhausted => {
-                self.give_back(index);
+                self.requeue(index);
                 Err(Interruption::Exhausted(refusal.message))
             }
             code if is_transient_code(code) => Err(Interruption::Transient(format!("{code}: {}", refusal.message))),
             Code::FailedPrecondition if self.is_unroutable(index, &refusal) => {
-                // The machine's outcome, as an unknown queue is.
+                // The server accepts a request's sequence number before it routes the messages, so this sequence number
+                // has been used even though the request failed.
                 self.refuse(index, &Error::Unroutable(refusal.message), true);
                 Ok(())
             }
             Code::FailedPrecondition => {
-                self.out_of_step(index, &Error::from_failure(refusal));
+                self.sequence_mismatch(index, &Error::from_failure(refusal));
                 Ok(())
             }
             code => {
-                // The machine found no such queue or exchange: that is an outcome, and the number is used up by it.
+                // A request that fails with `NOT_FOUND` has still used up its sequence number on the server.
                 self.refuse(index, &Error::from_failure(refusal), code == Code::NotFound);
                 Ok(())
             }
         }
     }
 
-    /// Nothing was done about the request, nor about those that were sent behind it, whose numbers do not follow then. If
-    /// it may have been taken on an earlier stream, nobody knows what became of those.
-    fn give_back(&mut self, index: usize) {
+    /// Marks the rejected request at `index` and all later requests as unsent. The server cannot have stored the later
+    /// requests, because the rejection left a gap in the sequence numbers.
+    ///
+    /// Does nothing if the rejected request may have been stored through an earlier stream, because then there may be
+    /// no gap.
+    fn requeue(&mut self, index: usize) {
         if !self.unconfirmed.range(..=index).any(|entry| entry.may_be_stored) {
             self.on_wire = self.on_wire.min(index);
         }
     }
 
-    /// The server ended the stream with a status that sending everything again will not change. Which request
-    /// it meant shows when they are sent one by one. `was_accepted`: the server had taken the stream.
-    pub(super) fn blame(&mut self, error: &Error, was_accepted: bool) {
-        let is_of_the_login = matches!(error, Error::Unauthenticated(_));
-        if is_of_the_login && was_accepted {
-            // A token has ended. The next stream may have another one, and shows what was stored.
+    /// Handles a non-retryable stream error. Requests are resent one at a time to determine which request caused the
+    /// error.
+    ///
+    /// `was_accepted` indicates that the server had accepted the stream.
+    pub(super) fn attribute_failure(&mut self, error: &Error, was_accepted: bool) {
+        let is_unauthenticated = matches!(error, Error::Unauthenticated(_));
+        if is_unauthenticated && was_accepted {
+            // The token expired while the stream was open. The requests are resent, possibly with a renewed token, and
+            // the responses will show which of them were already stored.
             return;
         }
         if self.on_wire == 1 {
@@ -241,23 +251,25 @@ impl Window {
         } else if let Some(last) = self.unconfirmed.back() {
             self.suspect_until = Some(last.request_id);
         }
-        if is_of_the_login {
-            // Nothing was read of it.
+        if is_unauthenticated {
+            // The server rejected the stream without reading any request.
             self.on_wire = 0;
         }
     }
 
-    /// Tells all the same: none of it can be stored, or is any more.
+    /// Fails all requests with `error`. The caller must be certain that the server has not stored any of the requests
+    /// and never will.
     pub(super) fn fail(&mut self, error: &Error) {
-        self.take_back();
+        self.requeue_unconfirmed();
         self.on_wire = 0;
         self.returned.drain(..).chain(self.collected.drain(..)).for_each(|request| request.fail(error));
     }
 
-    /// Tells those who waited too long. True if nobody waits for anything sent any more: then it is forgotten.
+    /// Fails the publish calls that are past their deadline. If every unconfirmed request has timed out, the requests
+    /// are discarded and this method returns `true`.
     pub(super) fn expire(&mut self, now: Instant, sent: &Error, unsent: &Error) -> bool {
         if self.is_known_not_stored() && self.unconfirmed.iter().any(|entry| entry.request.is_past(now)) {
-            self.take_back();
+            self.requeue_unconfirmed();
         }
         for entry in &mut self.unconfirmed {
             entry.request.expire_sent(now, sent);
@@ -268,7 +280,8 @@ impl Window {
         let forgotten =
             !self.unconfirmed.is_empty() && self.unconfirmed.iter().all(|entry| entry.request.is_abandoned());
         if forgotten {
-            // Their numbers may be used or not: only a new producer can go on.
+            // The server may or may not have used the sequence numbers of the discarded requests, so switch to a new
+            // producer ID.
             self.unconfirmed.clear();
             self.on_wire = 0;
             self.renew();
@@ -276,15 +289,18 @@ impl Window {
         forgotten
     }
 
-    /// True if the server has nothing of what is unconfirmed. What may be stored comes before what is not, so the first of
-    /// them tells.
+    /// Returns `true` if it is certain that none of the unconfirmed requests were stored. Checking the first request is
+    /// enough, because requests with an unknown outcome are always at the front.
     fn is_known_not_stored(&self) -> bool {
         self.on_wire == 0 && self.unconfirmed.front().is_some_and(|entry| !entry.may_be_stored)
     }
 
-    /// Takes the numbers off all that is unconfirmed, and not stored: what nobody waits for any more is not to be stored
-    /// later either. The numbers are not given to others, since copies of them may still be on their way.
-    fn take_back(&mut self) {
+    /// Moves the unconfirmed requests back to the unsent queue, where expired requests can be dropped instead of
+    /// resent.
+    ///
+    /// Also switches to a new producer ID. The old sequence numbers cannot be reused, because earlier transmissions may
+    /// still reach the server.
+    fn requeue_unconfirmed(&mut self) {
         for entry in self.unconfirmed.drain(..).rev() {
             self.returned.push_front(entry.request);
         }
@@ -298,31 +314,35 @@ impl Window {
         self.unconfirmed.remove(index)
     }
 
-    /// True if a mandatory message reached no queue. The status is that of a number out of step, and only the words
-    /// tell them apart. Not recognized, it would be sent again under other numbers, and refused in the end as well.
+    /// Returns `true` if the request was rejected because a mandatory message is unroutable.
+    ///
+    /// This method checks the error text, because a sequence number mismatch has the same status code. Failing to
+    /// recognize the text is harmless: the request is resent with new sequence numbers and eventually fails anyway.
     fn is_unroutable(&self, index: usize, refusal: &v1::Failure) -> bool {
-        refusal.message.contains("mandatory") && self.unconfirmed[index].request.is_mandatory()
+        refusal.message.ends_with("is mandatory") && self.unconfirmed[index].request.is_mandatory()
     }
 
     fn refuse(&mut self, index: usize, error: &Error, number_is_used: bool) {
         let Some(entry) = self.take(index) else { return };
         if !number_is_used {
-            // The status does not say whether the number was taken. Of two, the first may have been.
+            // The server may or may not have consumed this request's sequence number. If the same is true of an earlier
+            // rejected request, it is no longer safe to reuse the earlier number, so switch to a new producer ID.
             self.must_renew |= self.unused_from.is_some();
             self.unused_from = Some(self.unused_from.unwrap_or(entry.number).min(entry.number));
         }
-        if entry.may_be_stored && entry.request.may_pass_in_parts(error) {
-            // They could be stored twice.
-            return entry.request.fail(&Error::Unknown(format!("{error} now; an earlier attempt may have stored it")));
+        if entry.may_be_stored && entry.request.may_succeed_if_split(error) {
+            // An earlier attempt may have stored this batch, so resending its messages separately could create
+            // duplicates.
+            return entry.request.fail(&Error::Unknown(format!("{error}; an earlier attempt may have succeeded")));
         }
         if let Some(exchange) = entry.request.shared_exchange() {
-            // Once for all that were under way together.
+            // Halve the batch size only once, even if several in-flight requests are rejected together.
             if !self.must_renew {
-                self.portions.halve(exchange, Instant::now());
+                self.batch_size.halve(exchange, Instant::now());
             }
             (self.must_renew, self.collecting) = (true, true);
         }
-        if entry.request.is_all_to_blame_for(error) {
+        if entry.request.fails_entirely_with(error) {
             entry.request.fail(error);
         } else {
             self.collected.extend(entry.request.split());
@@ -330,10 +350,10 @@ impl Window {
         }
     }
 
-    fn out_of_step(&mut self, index: usize, error: &Error) {
+    fn sequence_mismatch(&mut self, index: usize, error: &Error) {
         let Some(Entry { mut request, .. }) = self.take(index) else { return };
-        request.out_of_step += u32::from(!self.must_renew);
-        if request.out_of_step >= OUT_OF_STEP_MAX {
+        request.sequence_mismatch += u32::from(!self.must_renew);
+        if request.sequence_mismatch >= SEQUENCE_MISMATCHES_MAX {
             request.fail(error);
             return;
         }
@@ -341,17 +361,19 @@ impl Window {
         self.collecting = true;
     }
 
-    /// Chooses the numbers for what came back; nothing else is under way.
+    /// Chooses the producer ID and next sequence number for resending rejected requests. Must be called only when no
+    /// requests are in flight.
     fn renumber(&mut self) {
         self.collecting = false;
         self.collected.append(&mut self.returned);
         std::mem::swap(&mut self.collected, &mut self.returned);
-        match self.returned.iter().map(|request| request.out_of_step).max() {
+        match self.returned.iter().map(|request| request.sequence_mismatch).max() {
             _ if self.must_renew => self.renew(),
-            // Only split requests: the next number may fit, and is refused if it does not.
+            // No request had a sequence number mismatch, so continue with the next number. If that number is wrong, the
+            // server will report a mismatch.
             None | Some(0) => {}
-            // The gap is where the refused request was. The numbers from there are free, if no copy of an
-            // earlier request under one of them can still arrive.
+            // A rejected request left a gap in the sequence numbers, so restart numbering at the gap. Numbers that were
+            // sent on a previous stream must not be reused, because those old requests could still reach the server.
             Some(1) if self.unused_from.is_some_and(|unused| unused > self.stray_until) => {
                 self.next_number = self.unused_from.take().unwrap_or(self.next_number);
             }
@@ -359,14 +381,14 @@ impl Window {
         }
     }
 
-    /// Goes on as another producer.
+    /// Switches to a new producer ID and restarts the sequence at 1.
     fn renew(&mut self) {
         self.renewals += 1;
         self.next_number = 1;
         self.stray_until = 0;
         self.must_renew = false;
         self.unused_from = None;
-        tracing::debug!(producer = self.producer, renewals = self.renewals, "the producer begins anew");
+        tracing::debug!(producer = self.producer, renewals = self.renewals, "switched producer ID");
     }
 
     fn is_careful(&mut self) -> bool {
@@ -382,19 +404,19 @@ mod tests {
 
     use tokio::sync::{Semaphore, oneshot};
 
-    use super::super::request::{Answer, Room, Waiter};
+    use super::super::request::{Answer, Capacity, Waiter};
     use super::*;
-    use crate::published::PublishOutcome;
+    use crate::types::published::PublishOutcome;
 
     fn submission() -> Request {
         submission_answered(oneshot::channel().0, Duration::from_secs(1))
     }
 
-    fn submission_answered(answer: Answer, patience: Duration) -> Request {
+    fn submission_answered(answer: Answer, max_wait: Duration) -> Request {
         let semaphore = Arc::new(Semaphore::new(2));
         let permit = || semaphore.clone().try_acquire_owned().unwrap();
-        let room = Room { _place: permit(), _bytes: permit() };
-        let waiter = Waiter::new(1, Instant::now() + patience, answer, room);
+        let room = Capacity { _place: permit(), _bytes: permit() };
+        let waiter = Waiter::new(1, Instant::now() + max_wait, answer, room);
         Request::new(vec![v1::PublishMessage::default()], 10, waiter, false)
     }
 
@@ -410,14 +432,15 @@ mod tests {
 
     type Answered = oneshot::Receiver<Result<Vec<PublishOutcome>, Error>>;
 
-    /// Two requests that were sent on so many streams without an answer, and on one more on which the first was refused
-    /// for want of room. One waits for a second, the other for `patience`.
-    fn refused_for_want_of_room(unanswered_streams: usize, patience: Duration) -> (Window, [Answered; 2]) {
+    /// Builds a send window with two requests. The first times out after one second, and the second after `max_wait`.
+    /// Both are sent `unanswered_streams` times without a response. On the next attempt, the server is overloaded and
+    /// rejects the first request.
+    fn refused_for_capacity(unanswered_streams: usize, max_wait: Duration) -> (Window, [Answered; 2]) {
         let (outbound, mut wire) = mpsc::channel(WINDOW);
         let (mut backlog, mut window) = (Backlog::default(), Window::new(String::new(), "p".into()));
-        let answers = [Duration::from_secs(1), patience].map(|patience| {
+        let answers = [Duration::from_secs(1), max_wait].map(|max_wait| {
             let (answer, answered) = oneshot::channel();
-            backlog.push(submission_answered(answer, patience));
+            backlog.push(submission_answered(answer, max_wait));
             answered
         });
         let mut first = None;
@@ -438,8 +461,8 @@ mod tests {
     }
 
     #[test]
-    fn what_was_refused_for_want_of_room_and_what_was_sent_behind_it_are_not_stored_nor_sent_later() {
-        let (mut window, answers) = refused_for_want_of_room(0, Duration::from_secs(1));
+    fn a_capacity_rejection_also_fails_later_requests() {
+        let (mut window, answers) = refused_for_capacity(0, Duration::from_secs(1));
         expire_after_two_seconds(&mut window);
         for mut answer in answers {
             assert!(matches!(answer.try_recv().unwrap(), Err(Error::ResourceExhausted(_))));
@@ -448,8 +471,8 @@ mod tests {
     }
 
     #[test]
-    fn what_may_have_been_stored_on_an_earlier_stream_is_not_said_to_be_refused() {
-        let (mut window, answers) = refused_for_want_of_room(1, Duration::from_secs(1));
+    fn possibly_stored_requests_are_not_reported_as_rejected() {
+        let (mut window, answers) = refused_for_capacity(1, Duration::from_secs(1));
         expire_after_two_seconds(&mut window);
         for mut answer in answers {
             assert!(matches!(answer.try_recv().unwrap(), Err(Error::Unknown(_))));
@@ -457,8 +480,8 @@ mod tests {
     }
 
     #[test]
-    fn what_still_waits_when_others_were_refused_is_sent_by_a_producer_that_begins_anew() {
-        let (mut window, [mut refused, mut waiting]) = refused_for_want_of_room(0, Duration::from_secs(60));
+    fn pending_requests_use_a_new_producer_after_a_rejection() {
+        let (mut window, [mut refused, mut waiting]) = refused_for_capacity(0, Duration::from_secs(60));
         expire_after_two_seconds(&mut window);
         assert!(matches!(refused.try_recv().unwrap(), Err(Error::ResourceExhausted(_))));
         let (outbound, mut wire) = mpsc::channel(WINDOW);
@@ -475,7 +498,7 @@ mod tests {
     }
 
     #[test]
-    fn a_login_that_is_refused_is_no_proof_that_an_earlier_stream_has_stored_nothing() {
+    fn a_rejected_login_leaves_earlier_requests_in_doubt() {
         let refused = Error::Unauthenticated("the token has ended".into());
         for was_accepted in [false, true] {
             let (outbound, _wire) = mpsc::channel(WINDOW);
@@ -486,7 +509,7 @@ mod tests {
             for was_accepted in [was_accepted, false, false] {
                 window.begin_stream();
                 window.send(&mut backlog, &outbound, Instant::now());
-                window.blame(&refused, was_accepted);
+                window.attribute_failure(&refused, was_accepted);
             }
             match answered.try_recv().unwrap() {
                 Err(Error::Unknown(_)) => assert!(was_accepted),
@@ -496,7 +519,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_are_not_given_again_after_two_refusals_of_which_the_first_may_have_taken_its_own() {
+    fn sequences_are_not_reused_after_ambiguous_rejections() {
         let (outbound, mut wire) = mpsc::channel(WINDOW);
         let (mut backlog, mut window) = (Backlog::default(), Window::new(String::new(), "p".into()));
         (0..3).for_each(|_| backlog.push(submission()));
@@ -510,7 +533,7 @@ mod tests {
     }
 
     #[test]
-    fn a_producer_that_the_server_may_have_forgotten_begins_anew_once_nothing_is_unconfirmed() {
+    fn idle_producer_is_renewed_once_all_requests_are_confirmed() {
         let (outbound, mut wire) = mpsc::channel(WINDOW);
         let mut backlog = Backlog::default();
         let mut window = Window::new(String::new(), "p".into());

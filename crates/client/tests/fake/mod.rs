@@ -1,6 +1,6 @@
-//! A node that does what the test tells it to: streams are handed to the test, calls are answered by a script.
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
-#![allow(dead_code, reason = "each test file uses its own part")]
+//! A fake Dwell node. Tests control its streaming RPCs directly, and other RPCs return scripted responses.
+#![allow(clippy::unwrap_used, reason = "tests panic on failure")]
+#![allow(dead_code, reason = "each test file uses only part of this module")]
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -22,35 +22,36 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::{ReceiverStream, TcpListenerStream};
 use tonic::{Request, Response, Status, Streaming};
 
-/// One stream that a client opened.
+/// The server side of a stream that a client opened.
 pub struct Session<Q, R> {
     pub requests: Streaming<Q>,
     responses: mpsc::Sender<Result<R, Status>>,
 }
 
 impl<Q, R> Session<Q, R> {
-    /// The next request.
+    /// Waits for the next request.
     pub async fn request(&mut self) -> Q {
-        self.requests.message().await.expect("an unbroken stream").expect("another request")
+        self.requests.message().await.expect("the stream should be open").expect("a request should arrive")
     }
 
     pub async fn respond(&self, response: R) {
-        assert!(self.try_respond(response).await, "a client that reads");
+        assert!(self.try_respond(response).await, "the client closed the stream");
     }
 
-    /// False if the client has left the stream.
+    /// Sends a response. Returns `false` if the client has closed the stream.
     pub async fn try_respond(&self, response: R) -> bool {
         self.responses.send(Ok(response)).await.is_ok()
     }
 
-    /// Ends the stream, if the client has not left it already.
+    /// Ends the stream with `status`, unless the client has already closed it.
     pub async fn fail(self, status: Status) {
         let _ = self.responses.send(Err(status)).await;
     }
 }
 
 impl ConsumeSession {
-    /// The next request, which must be an attach, and the number of the consumer.
+    /// Waits for the next request and asserts that it is an `Attach`. Returns the request along with the number that
+    /// identifies the consumer on this stream.
     pub async fn attach(&mut self) -> (u32, v1::Attach) {
         let request = self.request().await;
         match request.request {
@@ -63,42 +64,43 @@ impl ConsumeSession {
 pub type PublishSession = Session<v1::PublishStreamRequest, v1::PublishStreamResponse>;
 pub type ConsumeSession = Session<v1::ConsumeRequest, v1::ConsumeResponse>;
 
-/// What the node was asked, and how it is to answer.
+/// The node's scripted responses and recorded requests.
 #[derive(Default)]
 pub struct Script {
-    /// Sent with every response.
+    /// The leader hint to send with every response.
     pub leader: Option<String>,
-    /// How many calls are answered with UNAVAILABLE first, and the hint that they carry.
+    /// The number of upcoming calls that will fail with `UNAVAILABLE`. Each error carries `retry_after_ms` as its
+    /// retry-after hint.
     pub unavailable: usize,
     pub retry_after_ms: Option<u64>,
-    /// If set, GetClusterStatus answers it.
+    /// The response to `GetClusterStatus`.
     pub status: Option<v1::GetClusterStatusResponse>,
-    /// Names of queues declared here.
+    /// The names of the queues that were declared on this node.
     pub declared: Vec<String>,
-    /// Consistency metadata of the reads.
+    /// The consistency level that each read request specified in its metadata.
     pub consistencies: Vec<Option<String>>,
-    /// The namespace that each ListQueues call names: in its metadata, and in its request.
+    /// The namespaces specified in each `ListQueues` call, as `(metadata value, request field)`.
     pub namespaces: Vec<(Option<String>, String)>,
-    /// The leases of each Ack call.
+    /// The leases that each `Ack` call acknowledged.
     pub acknowledged: Vec<Vec<v1::Lease>>,
-    /// The answers to Ack calls; then nothing is lost.
+    /// The scripted responses to `Ack` calls. When this list is empty, every ack succeeds.
     pub ack_answers: VecDeque<Result<Vec<v1::Lease>, Status>>,
-    /// The requests of Nack calls.
+    /// The recorded `Nack` requests.
     pub returned: Vec<v1::NackRequest>,
-    /// The requests of UpdateQueue calls.
+    /// The recorded `UpdateQueue` requests.
     pub updates: Vec<v1::UpdateQueueRequest>,
-    /// The requests of Transact calls, and their answers; then each message is stored.
+    /// The recorded `Transact` requests. When `transact_answers` is empty, every request succeeds.
     pub transactions: Vec<v1::TransactRequest>,
     pub transact_answers: VecDeque<Status>,
-    /// The requests of Recall calls, and their answers; then nothing is found.
+    /// The recorded `Recall` requests. When `recall_answers` is empty, the node responds that no messages were found.
     pub recalls: Vec<v1::RecallRequest>,
-    pub recall_answers: VecDeque<Result<Vec<v1::Revised>, Status>>,
-    /// The requests of RecallMatching and BrowseMessages calls.
+    pub recall_answers: VecDeque<Result<Vec<v1::MutationResult>, Status>>,
+    /// The recorded `RecallMatching` and `BrowseMessages` requests.
     pub recalls_matching: Vec<v1::RecallMatchingRequest>,
     pub browses: Vec<v1::BrowseMessagesRequest>,
-    /// The steps of a RecallMatching call.
-    pub steps: Vec<Result<v1::ReviseProgress, Status>>,
-    /// How often a schedule was triggered.
+    /// The progress reports that `RecallMatching` returns.
+    pub steps: Vec<Result<v1::MutationProgress, Status>>,
+    /// The number of `TriggerSchedule` calls.
     pub triggered: usize,
 }
 
@@ -142,12 +144,13 @@ impl FakeNode {
         FakeNode { address, script, published, consumed, runtime: Some(runtime) }
     }
 
-    /// The next publish stream.
+    /// Waits for the next publish stream.
     pub async fn publish_session(&mut self) -> PublishSession {
         self.published.recv().await.expect("a publish stream")
     }
 
-    /// The next consume stream, and what its first consumer, which is number 1, attaches with.
+    /// Waits for the next consume stream and its first `Attach` request. Asserts that the request is for consumer
+    /// number 1.
     pub async fn consume_session(&mut self) -> (ConsumeSession, v1::Attach) {
         let mut session = self.consumed.recv().await.expect("a consume stream");
         let (number, attach) = session.attach().await;
@@ -155,7 +158,7 @@ impl FakeNode {
         (session, attach)
     }
 
-    /// Breaks all connections, as a killed process does.
+    /// Drops all connections to simulate a killed process.
     pub fn kill(&mut self) {
         if let Some(runtime) = self.runtime.take() {
             runtime.shutdown_background();
@@ -191,7 +194,7 @@ impl Service {
         Ok(response)
     }
 
-    fn note_consistency<T>(&self, request: &Request<T>) {
+    fn record_consistency<T>(&self, request: &Request<T>) {
         let value = request.metadata().get(metadata::CONSISTENCY).map(|value| value.to_str().unwrap().to_owned());
         self.script.lock().consistencies.push(value);
     }
@@ -242,7 +245,7 @@ impl Messages for Service {
         &self,
         request: Request<v1::GetQueueCountsRequest>,
     ) -> Result<Response<v1::GetQueueCountsResponse>, Status> {
-        self.note_consistency(&request);
+        self.record_consistency(&request);
         self.respond(v1::GetQueueCountsResponse::default())
     }
 
@@ -250,11 +253,11 @@ impl Messages for Service {
         &self,
         _: Request<v1::GetProducerRequest>,
     ) -> Result<Response<v1::GetProducerResponse>, Status> {
-        Err(Status::unimplemented("not scripted"))
+        Err(Status::unimplemented("not implemented by the fake node"))
     }
 
     async fn publish(&self, _: Request<v1::PublishRequest>) -> Result<Response<v1::PublishResponse>, Status> {
-        Err(Status::unimplemented("not scripted"))
+        Err(Status::unimplemented("not implemented by the fake node"))
     }
 
     async fn receive(&self, _: Request<v1::ReceiveRequest>) -> Result<Response<v1::ReceiveResponse>, Status> {
@@ -282,7 +285,7 @@ impl Messages for Service {
     }
 
     async fn extend(&self, _: Request<v1::ExtendRequest>) -> Result<Response<v1::ExtendResponse>, Status> {
-        Err(Status::unimplemented("not scripted"))
+        Err(Status::unimplemented("not implemented by the fake node"))
     }
 }
 
@@ -313,12 +316,12 @@ impl Queues for Service {
         Err(Status::not_found(format!("queue `{}` does not exist", request.into_inner().queue)))
     }
 
-    /// Two pages: `a` and `b`.
+    /// Returns queue `a` on the first page and `b` on the second.
     async fn list_queues(
         &self,
         request: Request<v1::ListQueuesRequest>,
     ) -> Result<Response<v1::ListQueuesResponse>, Status> {
-        self.note_consistency(&request);
+        self.record_consistency(&request);
         let named = request.metadata().get(metadata::NAMESPACE).map(|value| value.to_str().unwrap().to_owned());
         self.script.lock().namespaces.push((named, request.get_ref().namespace.clone()));
         let (name, next) = if request.get_ref().page_token.is_empty() { ("a", "more") } else { ("b", "") };
@@ -330,28 +333,28 @@ impl Queues for Service {
         &self,
         _: Request<v1::DescribeQueueRequest>,
     ) -> Result<Response<v1::DescribeQueueResponse>, Status> {
-        Err(Status::unimplemented("not scripted"))
+        Err(Status::unimplemented("not implemented by the fake node"))
     }
 }
 
-fn standing(sequence: u64) -> v1::StoredMessage {
+fn stored_message(sequence: u64) -> v1::StoredMessage {
     v1::StoredMessage { handle: Some(v1::Handle { sequence, ..Default::default() }), ..Default::default() }
 }
 
 #[tonic::async_trait]
 impl Inventory for Service {
-    type RecallMatchingStream = Responses<v1::ReviseProgress>;
-    type RescheduleMatchingStream = Responses<v1::ReviseProgress>;
-    type ExpireMatchingStream = Responses<v1::ReviseProgress>;
-    type RedriveMatchingStream = Responses<v1::ReviseProgress>;
+    type RecallMatchingStream = Responses<v1::MutationProgress>;
+    type RescheduleMatchingStream = Responses<v1::MutationProgress>;
+    type ExpireMatchingStream = Responses<v1::MutationProgress>;
+    type RedriveMatchingStream = Responses<v1::MutationProgress>;
 
-    async fn recall(&self, request: Request<v1::RecallRequest>) -> Result<Response<v1::ReviseResponse>, Status> {
+    async fn recall(&self, request: Request<v1::RecallRequest>) -> Result<Response<v1::MutationResponse>, Status> {
         let answer = {
             let mut script = self.script.lock();
             script.recalls.push(request.into_inner());
             script.recall_answers.pop_front().unwrap_or(Ok(Vec::new()))
         };
-        self.respond(v1::ReviseResponse { revised: answer?, has_more: false, ..Default::default() })
+        self.respond(v1::MutationResponse { mutated: answer?, has_more: false, ..Default::default() })
     }
 
     async fn recall_matching(
@@ -368,62 +371,62 @@ impl Inventory for Service {
         &self,
         _: Request<v1::RescheduleMatchingRequest>,
     ) -> Result<Response<Self::RescheduleMatchingStream>, Status> {
-        Err(Status::unimplemented("not scripted"))
+        Err(Status::unimplemented("not implemented by the fake node"))
     }
 
     async fn expire_matching(
         &self,
         _: Request<v1::ExpireMatchingRequest>,
     ) -> Result<Response<Self::ExpireMatchingStream>, Status> {
-        Err(Status::unimplemented("not scripted"))
+        Err(Status::unimplemented("not implemented by the fake node"))
     }
 
     async fn redrive_matching(
         &self,
         _: Request<v1::RedriveMatchingRequest>,
     ) -> Result<Response<Self::RedriveMatchingStream>, Status> {
-        Err(Status::unimplemented("not scripted"))
+        Err(Status::unimplemented("not implemented by the fake node"))
     }
 
-    /// Two pages: sequences 1 and 2, and 3.
+    /// Returns messages 1 and 2 on the first page and 3 on the second.
     async fn browse_messages(
         &self,
         request: Request<v1::BrowseMessagesRequest>,
     ) -> Result<Response<v1::BrowseMessagesResponse>, Status> {
-        self.note_consistency(&request);
+        self.record_consistency(&request);
         self.script.lock().browses.push(request.get_ref().clone());
         let (sequences, next) = match request.get_ref().page_token.as_ref() {
             b"" => (vec![1, 2], "more"),
             _ => (vec![3], ""),
         };
-        let messages = sequences.into_iter().map(standing).collect();
+        let messages = sequences.into_iter().map(stored_message).collect();
         self.respond(v1::BrowseMessagesResponse { messages, next_page_token: next.into() })
     }
 
-    async fn reschedule(&self, _: Request<v1::RescheduleRequest>) -> Result<Response<v1::ReviseResponse>, Status> {
-        Err(Status::unimplemented("not scripted"))
+    async fn reschedule(&self, _: Request<v1::RescheduleRequest>) -> Result<Response<v1::MutationResponse>, Status> {
+        Err(Status::unimplemented("not implemented by the fake node"))
     }
 
-    async fn expire_now(&self, _: Request<v1::ExpireNowRequest>) -> Result<Response<v1::ReviseResponse>, Status> {
-        Err(Status::unimplemented("not scripted"))
+    async fn expire_now(&self, _: Request<v1::ExpireNowRequest>) -> Result<Response<v1::MutationResponse>, Status> {
+        Err(Status::unimplemented("not implemented by the fake node"))
     }
 
-    /// Sequences 1, 2 and 3 have the id `m`.
+    /// For the message ID `m`, returns three messages split across two pages.
     async fn get_message(
         &self,
         request: Request<v1::GetMessageRequest>,
     ) -> Result<Response<v1::GetMessageResponse>, Status> {
         let request = request.into_inner();
-        let (message, further, has_more) = match (&request.message_id[..], request.after) {
-            ("m", 0) => (Some(standing(1)), vec![standing(2)], true),
-            ("m", 2) => (Some(standing(3)), Vec::new(), false),
+        let (message, additional, has_more) = match (&request.message_id[..], request.after) {
+            ("m", 0) => (Some(stored_message(1)), vec![stored_message(2)], true),
+            ("m", 2) => (Some(stored_message(3)), Vec::new(), false),
             _ => return Err(Status::not_found("there is no such message")),
         };
-        self.respond(v1::GetMessageResponse { message, further, has_more })
+        self.respond(v1::GetMessageResponse { message, additional, has_more })
     }
 
     async fn forecast(&self, _: Request<v1::ForecastRequest>) -> Result<Response<v1::ForecastResponse>, Status> {
-        Err(Status::unimplemented("not scripted"))
+        Err(Status::unimplemented("not implemented by the fake node"))
     }
 }
 
@@ -442,49 +445,49 @@ impl Schedules for Service {
         &self,
         _: Request<v1::DeclareScheduleRequest>,
     ) -> Result<Response<v1::DeclareScheduleResponse>, Status> {
-        Err(Status::unimplemented("not scripted"))
+        Err(Status::unimplemented("not implemented by the fake node"))
     }
 
     async fn delete_schedule(
         &self,
         _: Request<v1::DeleteScheduleRequest>,
     ) -> Result<Response<v1::DeleteScheduleResponse>, Status> {
-        Err(Status::unimplemented("not scripted"))
+        Err(Status::unimplemented("not implemented by the fake node"))
     }
 
     async fn pause_schedule(
         &self,
         _: Request<v1::PauseScheduleRequest>,
     ) -> Result<Response<v1::PauseScheduleResponse>, Status> {
-        Err(Status::unimplemented("not scripted"))
+        Err(Status::unimplemented("not implemented by the fake node"))
     }
 
     async fn resume_schedule(
         &self,
         _: Request<v1::ResumeScheduleRequest>,
     ) -> Result<Response<v1::ResumeScheduleResponse>, Status> {
-        Err(Status::unimplemented("not scripted"))
+        Err(Status::unimplemented("not implemented by the fake node"))
     }
 
     async fn describe_schedule(
         &self,
         _: Request<v1::DescribeScheduleRequest>,
     ) -> Result<Response<v1::DescribeScheduleResponse>, Status> {
-        Err(Status::unimplemented("not scripted"))
+        Err(Status::unimplemented("not implemented by the fake node"))
     }
 
     async fn list_schedules(
         &self,
         _: Request<v1::ListSchedulesRequest>,
     ) -> Result<Response<v1::ListSchedulesResponse>, Status> {
-        Err(Status::unimplemented("not scripted"))
+        Err(Status::unimplemented("not implemented by the fake node"))
     }
 
     async fn preview_schedule(
         &self,
         _: Request<v1::PreviewScheduleRequest>,
     ) -> Result<Response<v1::PreviewScheduleResponse>, Status> {
-        Err(Status::unimplemented("not scripted"))
+        Err(Status::unimplemented("not implemented by the fake node"))
     }
 }
 
@@ -496,56 +499,56 @@ impl Cluster for Service {
     ) -> Result<Response<v1::GetClusterStatusResponse>, Status> {
         match self.script.lock().status.clone() {
             Some(status) => Ok(Response::new(status)),
-            None => Err(Status::unimplemented("not scripted")),
+            None => Err(Status::unimplemented("not implemented by the fake node")),
         }
     }
 
     type ScrubStream = Responses<v1::ScrubProgress>;
 
     async fn scrub(&self, _request: Request<v1::ScrubRequest>) -> Result<Response<Self::ScrubStream>, Status> {
-        Err(Status::unimplemented("not scripted"))
+        Err(Status::unimplemented("not implemented by the fake node"))
     }
 
-    async fn make_snapshot(
+    async fn create_snapshot(
         &self,
-        _request: Request<v1::MakeSnapshotRequest>,
-    ) -> Result<Response<v1::MakeSnapshotResponse>, Status> {
-        Err(Status::unimplemented("not scripted"))
+        _request: Request<v1::CreateSnapshotRequest>,
+    ) -> Result<Response<v1::CreateSnapshotResponse>, Status> {
+        Err(Status::unimplemented("not implemented by the fake node"))
     }
 
     async fn get_state_digest(
         &self,
         _: Request<v1::GetStateDigestRequest>,
     ) -> Result<Response<v1::GetStateDigestResponse>, Status> {
-        Err(Status::unimplemented("not scripted"))
+        Err(Status::unimplemented("not implemented by the fake node"))
     }
 }
 
-/// An address where nobody listens.
+/// Returns an address with no listener.
 pub fn dead_address() -> String {
     format!("127.0.0.1:{}", dwell_local_cluster::free_ports(1).unwrap()[0])
 }
 
-/// A delivery of queue `q`.
+/// Builds a delivery from queue `q`.
 pub fn delivery(sequence: u64, token: u64) -> v1::Delivery {
     v1::Delivery {
         handle: Some(v1::Handle { namespace: "default".into(), queue: "q".into(), sequence }),
         token,
         message: Some(v1::Message { body: sequence.to_string().into(), ..Default::default() }),
         lease_deadline_ms: i64::MAX,
-        given_back_count: 0,
+        requeued_count: 0,
         ..Default::default()
     }
 }
 
-/// What became of a message that is stored.
+/// Builds the publish result for a stored message.
 pub fn stored(sequence: u64, duplicate: bool) -> v1::PublishResult {
     let handle = v1::Handle { sequence, ..Default::default() };
     let outcome = v1::PublishOutcome::Stored.into();
     v1::PublishResult { handle: Some(handle), duplicate, outcome, ..Default::default() }
 }
 
-/// The status of a cluster led by `leader`, of which these are the members.
+/// Builds a cluster status with the given leader and members.
 pub fn cluster_status(leader: u64, members: &[(u64, &str)]) -> v1::GetClusterStatusResponse {
     let member = |&(node_id, address): &(u64, &str)| v1::Member {
         node_id,
@@ -557,8 +560,8 @@ pub fn cluster_status(leader: u64, members: &[(u64, &str)]) -> v1::GetClusterSta
     v1::GetClusterStatusResponse { leader_id: Some(leader), members, ..Default::default() }
 }
 
-/// For clients that give up no node by themselves: a script says when one fails, and a machine that stands still does not.
-pub fn patient() -> ClientOptions {
-    let patience = Duration::from_secs(60);
-    ClientOptions::default().connect_timeout(patience).attempt_timeout(patience).silence_timeout(patience)
+/// Returns client options with long timeouts, so that a slow test machine does not cause an unintended failover.
+pub fn long_timeouts() -> ClientOptions {
+    let max_wait = Duration::from_secs(60);
+    ClientOptions::default().connect_timeout(max_wait).attempt_timeout(max_wait).heartbeat_timeout(max_wait)
 }

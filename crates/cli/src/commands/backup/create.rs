@@ -1,9 +1,12 @@
-//! Taking the backup of a running cluster: one namespace after the other.
+//! Backs up a running cluster, one namespace at a time.
 //!
-//! # To ensure correctness
+//! # Correctness
 //!
-//! The system group comes last. So its catalog has every namespace that is taken and was not deleted, and it knows of every setting of
-//! machine time that one of them has followed: a namespace that knew of more would take no notice of the cluster's clock.
+//! The system Raft group, which stores the namespace catalog, is copied last. This has two consequences:
+//!
+//! - The copied catalog lists every namespace in the backup, unless the namespace has since been deleted.
+//! - If an operator sets cluster time during the backup, no namespace in the backup has a newer time adjustment than
+//!   the system group. A namespace with a newer adjustment would ignore the cluster's clock after a restore.
 
 use std::path::Path;
 use std::time::Duration;
@@ -16,18 +19,19 @@ use tokio::task::block_in_place;
 use crate::arguments::GlobalArguments;
 use crate::output;
 
-/// How often a namespace is asked for: among many, some are just being moved, or change their leader.
+/// The maximum number of attempts to back up each namespace. An attempt can fail during a replica move or a leader
+/// change.
 const ATTEMPTS: u32 = 5;
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-/// Takes all namespaces, or the one that is named.
+/// Backs up all namespaces, or only the one selected with `--namespace`.
 pub(super) async fn create(global: &GlobalArguments, to: &Path, node: Option<u64>) -> anyhow::Result<Backup> {
     let (client, folder) = (global.client()?, BackupFolder::create(to)?);
     if let Some(name) = global.named_namespace() {
         let writer = receive(&client, &folder, node).await?;
         let backup = block_in_place(|| writer.finish())?;
-        // The name may come from the environment, unseen.
-        output::note(global.output, &format!("this backup has the namespace `{name}` and no other"));
+        // The user may not realize that `DWELL_NAMESPACE` is set.
+        output::notice(global.output, &format!("this backup contains only namespace `{name}`"));
         return Ok(backup);
     }
     let mut taken = Vec::new();
@@ -40,21 +44,22 @@ pub(super) async fn create(global: &GlobalArguments, to: &Path, node: Option<u64
         }));
     }
     let writer = receive(&client, &folder, node).await?;
-    // One that is there before and after is in the catalog, and what was sent under its name is its own.
+    // Keep a namespace in the backup only if its Raft group ID has not changed since the backup started. This
+    // guarantees that the namespace is listed in the backed-up catalog and was not recreated under the same name.
     let now = namespaces(&client).await?;
     let (kept, deleted): (Vec<_>, Vec<_>) =
         taken.into_iter().partition(|taken| now.iter().any(|now| now.group_id == taken.group_id));
     deleted.iter().try_for_each(|deleted| block_in_place(|| folder.discard(&deleted.name)))?;
     for new in now.iter().filter(|now| kept.iter().all(|kept| kept.group_id != now.group_id)) {
-        output::note(
+        output::notice(
             global.output,
-            &format!("the namespace `{}` was made meanwhile, and is not in this backup", new.name),
+            &format!("namespace `{}` was created during the backup and is not included", new.name),
         );
     }
     Ok(block_in_place(|| writer.finish_with(kept))?)
 }
 
-/// All besides `default`. A server of before namespaces has none.
+/// Lists all namespaces except `default`. Returns an empty list if the server does not support namespaces.
 async fn namespaces(client: &Client) -> Result<Vec<Namespace>, Error> {
     match client.list_namespaces().await {
         Err(error) if error.is_unimplemented() => Ok(Vec::new()),
@@ -62,9 +67,9 @@ async fn namespaces(client: &Client) -> Result<Vec<Namespace>, Error> {
     }
 }
 
-/// Writes a namespace into a folder of its own. None if it was deleted meanwhile.
+/// Backs up a namespace into its own directory. Returns `None` if the namespace has been deleted.
 async fn take(cluster: &Client, name: &str, top: &BackupFolder, node: Option<u64>) -> anyhow::Result<Option<Backup>> {
-    let (client, folder) = (cluster.within(name), top.namespace(name)?);
+    let (client, folder) = (cluster.with_namespace(name), top.namespace(name)?);
     let mut attempts = 1;
     loop {
         let nodes = match cluster.describe_namespace(name).await {
@@ -80,12 +85,13 @@ async fn take(cluster: &Client, name: &str, top: &BackupFolder, node: Option<u64
     }
 }
 
-/// Writes all files of a client's namespace. They are no backup yet.
+/// Downloads the backup files for the client's namespace. The backup is not valid until the caller finalizes the
+/// returned `BackupWriter`.
 async fn receive(client: &Client, folder: &BackupFolder, node: Option<u64>) -> anyhow::Result<BackupWriter> {
     let mut stream = client.create_backup(node).await?;
     let manifest = std::mem::take(&mut stream.begin.manifest);
-    let description = description_of(&stream.begin, client.namespace());
-    // The disk may be slow, and the connection is to go on answering meanwhile.
+    let description = backup_description(&stream.begin, client.namespace());
+    // `block_in_place` keeps the connection responsive if the disk is slow.
     let mut writer = block_in_place(|| folder.begin(description, manifest))?;
     while let Some(chunk) = stream.next().await? {
         block_in_place(|| writer.write(&chunk.file, chunk.offset, &chunk.data))?;
@@ -93,7 +99,7 @@ async fn receive(client: &Client, folder: &BackupFolder, node: Option<u64>) -> a
     Ok(writer)
 }
 
-fn description_of(begin: &BackupBegin, namespace: &str) -> BackupDescription {
+fn backup_description(begin: &BackupBegin, namespace: &str) -> BackupDescription {
     let members = begin.members.iter().map(|member| BackupMember {
         node_id: member.node_id,
         peer_address: member.peer_address.clone(),
@@ -107,7 +113,7 @@ fn description_of(begin: &BackupBegin, namespace: &str) -> BackupDescription {
         node_version: begin.node_version.clone(),
         index: begin.index,
         term: begin.term,
-        begun_at_ms: u64::try_from(begin.begun_at_ms).unwrap_or(0),
+        started_at_ms: u64::try_from(begin.started_at_ms).unwrap_or(0),
         members: members.collect(),
         namespace: if namespace == DEFAULT_NAMESPACE { String::new() } else { namespace.to_owned() },
     }

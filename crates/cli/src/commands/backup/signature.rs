@@ -1,7 +1,8 @@
-//! Proof that a backup is as its maker left it. Checksums find damage, but whoever changes a file can compute them anew.
+//! Backup signatures. Unlike checksums, signatures detect deliberate tampering.
 //!
-//! The file `SIGNATURE` holds an HMAC-SHA256 (RFC 2104) of a list: `BACKUP` and the files of `snapshot/`, the backup's own and those of
-//! each namespace, in the order of their paths; each by its path within the backup, a zero byte, and the SHA-256 of what it holds.
+//! The `SIGNATURE` file contains an HMAC-SHA256 (RFC 2104) of a file list. The list covers `BACKUP` and the files in
+//! `snapshot/`, at the top level and in each namespace, sorted by path. Each entry consists of the relative path, a
+//! zero byte and the SHA-256 of the file's contents.
 
 use std::fs::{self, File};
 use std::io::{self, Read as _, Write as _};
@@ -12,26 +13,27 @@ use ring::{digest, hmac};
 
 const SIGNATURE: &str = "SIGNATURE";
 const KEY_BYTES_MIN: usize = 32;
-/// Keeps these signatures apart from whatever else the key is used for, and from those of later versions.
+/// The prefix added to the signed data for domain separation. It ensures that a signature made for another purpose, or
+/// for a later backup format, is not accepted.
 const PURPOSE: &[u8] = b"dwell backup 1\0";
 
-/// The operator's secret.
+/// A secret key for signing and verifying backups.
 pub struct Key(hmac::Key);
 
 impl Key {
-    /// What a file holds, without white space at its end.
+    /// Reads a key from a file, ignoring trailing whitespace.
     pub fn read(file: &Path) -> anyhow::Result<Key> {
-        let secret = fs::read(file).with_context(|| format!("--key-file {}", file.display()))?;
+        let secret = fs::read(file).with_context(|| format!("cannot read --key-file {}", file.display()))?;
         let secret = secret.trim_ascii_end();
         ensure!(
             secret.len() >= KEY_BYTES_MIN,
-            "--key-file must hold {KEY_BYTES_MIN} bytes at least, not {}",
+            "--key-file must contain at least {KEY_BYTES_MIN} bytes (got {})",
             secret.len()
         );
         Ok(Key(hmac::Key::new(hmac::HMAC_SHA256, secret)))
     }
 
-    /// Signs a backup that is complete.
+    /// Signs a finished backup.
     pub fn sign(&self, backup: &Path) -> anyhow::Result<()> {
         let signature = hmac::sign(&self.0, &list(backup)?);
         let mut file = File::create_new(backup.join(SIGNATURE))?;
@@ -40,12 +42,12 @@ impl Key {
         Ok(File::open(backup)?.sync_all()?)
     }
 
-    /// Reads all of a backup, and fails unless it was signed as it is, with this key.
+    /// Reads the entire backup and checks that its current contents were signed with this key.
     pub fn verify(&self, backup: &Path) -> anyhow::Result<()> {
-        let signature =
-            fs::read(backup.join(SIGNATURE)).with_context(|| format!("{} has no {SIGNATURE}", backup.display()))?;
+        let signature = fs::read(backup.join(SIGNATURE))
+            .with_context(|| format!("{} has no {SIGNATURE} file", backup.display()))?;
         hmac::verify(&self.0, &list(backup)?, &signature).map_err(|_| {
-            anyhow!("{} was changed since it was signed, or was signed with another key", backup.display())
+            anyhow!("{} was modified after it was signed, or was signed with a different key", backup.display())
         })
     }
 }
@@ -65,13 +67,13 @@ fn list(backup: &Path) -> anyhow::Result<Vec<u8>> {
     paths.sort();
     let mut list = PURPOSE.to_vec();
     for path in paths {
-        let digest = digest_of(&backup.join(&path)).with_context(|| path.display().to_string())?;
+        let digest = file_digest(&backup.join(&path)).with_context(|| path.display().to_string())?;
         list.extend([path.as_os_str().as_encoded_bytes(), &[0], digest.as_ref()].concat());
     }
     Ok(list)
 }
 
-fn digest_of(path: &Path) -> io::Result<digest::Digest> {
+fn file_digest(path: &Path) -> io::Result<digest::Digest> {
     let (mut file, mut digest, mut buffer) =
         (File::open(path)?, digest::Context::new(&digest::SHA256), vec![0; 1 << 20]);
     loop {
@@ -87,7 +89,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_change_of_a_signed_backup_is_noticed() {
+    fn any_change_to_a_signed_backup_is_detected() {
         let changes: [fn(&Path) -> io::Result<()>; 8] = [
             |backup| fs::write(backup.join("namespaces/shop/snapshot/1.sst"), "other"),
             |backup| fs::remove_dir_all(backup.join("namespaces")),

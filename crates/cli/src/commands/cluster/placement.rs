@@ -1,25 +1,25 @@
-//! What the nodes hold of the namespaces, and taking it away from one.
+//! `dwell cluster drain` and `dwell cluster moves`.
 
 use clap::Args;
 use dwell_client::{PlacedNode, Placement};
 use serde_json::{Value, json};
 
-use crate::arguments::{GlobalArguments, Output};
-use crate::emptying;
-use crate::move_timeout::MoveTimeout;
-use crate::output::{self, bytes_text};
-use crate::render::{amount_text, move_json, nodes_text};
-use crate::times::show_ms;
+use crate::arguments::GlobalArguments;
+use crate::output::render::{amount_text, move_json, nodes_text};
+use crate::output::{self, OutputFormat, bytes_text, json_fields};
+use crate::replica_moves::drain;
+use crate::replica_moves::timeout::MoveTimeout;
+use crate::time::format_time_ms;
 
 #[derive(Debug, Args)]
 pub struct DrainArguments {
-    /// The node's number
+    /// ID of the node to drain
     #[arg(value_name = "ID")]
     node_id: u64,
-    /// Let it take replicas again
+    /// Cancel the drain so that the node accepts replicas again
     #[arg(long)]
     cancel: bool,
-    /// Do not wait until it holds none
+    /// Return immediately instead of waiting for the drain to finish
     #[arg(long, conflicts_with = "cancel")]
     no_wait: bool,
 }
@@ -28,41 +28,44 @@ pub async fn drain(global: &GlobalArguments, arguments: DrainArguments) -> anyho
     let DrainArguments { node_id, cancel, no_wait } = arguments;
     let client = global.streaming_client()?;
     let (replicas, text) = if cancel {
-        (client.cancel_drain(node_id).await?, "takes replicas again".to_owned())
+        (client.cancel_drain(node_id).await?, "accepts replicas again".to_owned())
     } else if no_wait {
         let replicas = client.drain_node(node_id).await?;
         (
             replicas,
-            format!("is being drained, and holds {replicas} replicas: `dwell cluster moves` shows how far it is"),
+            format!(
+                "is draining ({} left); track progress with `dwell cluster moves`",
+                output::plural(replicas, "replica")
+            ),
         )
     } else {
         client.drain_node(node_id).await?;
-        emptying::wait(&client, node_id, global.output, MoveTimeout::new(global.timeout)).await?;
-        (0, "is drained: it holds `default` alone, and can be removed".to_owned())
+        drain::wait(&client, node_id, global.output, MoveTimeout::new(global.timeout)).await?;
+        (0, "is drained and can be removed; it now hosts only `default`".to_owned())
     };
     let value = json!({ "node_id": node_id, "draining": !cancel, "replicas": replicas });
-    output::say(global.output, format!("node {node_id} {text}"), value)
+    output::print(global.output, format!("node {node_id} {text}"), value)
 }
 
 pub async fn moves(global: &GlobalArguments) -> anyhow::Result<()> {
     let placement = global.client()?.placement().await?;
     match global.output {
-        Output::Json => output::line(json!({
+        OutputFormat::Json => output::line(json!({
             "nodes": placement.nodes.iter().map(node_json).collect::<Value>(),
             "moves": placement.moves.iter().map(move_json).collect::<Value>(),
         })),
-        Output::Table => print(&placement),
+        OutputFormat::Table => print(&placement),
     }
 }
 
 fn print(placement: &Placement) -> anyhow::Result<()> {
     let mut nodes = output::table(&["node", "zone", "state", "replicas", "leaders", "bytes"]);
     for node in &placement.nodes {
-        let state = match (node.answers, node.draining) {
+        let state = match (node.reachable, node.draining) {
             (true, false) => "up",
             (true, true) => "draining",
-            (false, false) => "silent",
-            (false, true) => "silent, draining",
+            (false, false) => "unreachable",
+            (false, true) => "unreachable, draining",
         };
         nodes.add_row([
             node.node_id.to_string(),
@@ -76,29 +79,21 @@ fn print(placement: &Placement) -> anyhow::Result<()> {
     output::print_table(&nodes)?;
     output::line("")?;
     if placement.moves.is_empty() {
-        return output::line("nothing is being moved");
+        return output::line("no moves in progress");
     }
-    let mut moves = output::table(&["namespace", "from", "to", "bytes", "since"]);
+    let mut moves = output::table(&["namespace", "from", "to", "bytes", "started"]);
     for moved in &placement.moves {
         moves.add_row([
             moved.namespace.clone(),
             nodes_text(&moved.from_node_ids),
             nodes_text(&moved.to_node_ids),
             amount_text(moved.bytes, bytes_text),
-            show_ms(moved.began_at_ms),
+            format_time_ms(moved.started_at_ms),
         ]);
     }
     output::print_table(&moves)
 }
 
 fn node_json(node: &PlacedNode) -> Value {
-    json!({
-        "node_id": node.node_id,
-        "zone": node.zone,
-        "answers": node.answers,
-        "draining": node.draining,
-        "replicas": node.replicas,
-        "leaders": node.leaders,
-        "bytes": node.bytes,
-    })
+    json_fields!(node => node_id, zone, reachable, draining, replicas, leaders, bytes)
 }

@@ -1,22 +1,23 @@
-//! `dwell cluster salvage`: goes on with one node when the majority is lost for good.
+//! `dwell cluster salvage`: rebuilds a cluster from one surviving node after a permanent loss of quorum.
 
 use anyhow::{Context, bail};
 use clap::Args;
 use dwell_server::Config;
-use dwell_server::salvage::{self, Kept, Survivor};
+use dwell_server::offline::salvage::{self, SurvivingNamespace, Survivor};
 use serde_json::{Value, json};
 
-use crate::arguments::{GlobalArguments, NodeArguments, Output};
-use crate::output;
+use crate::arguments::{GlobalArguments, NodeArguments};
+use crate::output::{self, OutputFormat};
 
-/// The node must be stopped. Settings are those of the node, as `dwell server` finds them. Without --accept-loss nothing is
-/// changed: run it on each node that is left, and take the one whose log ends latest.
+/// Options for `dwell cluster salvage`. The node configuration is loaded in the same way as for `dwell server`.
 #[derive(Debug, Args)]
 pub struct SalvageArguments {
     #[command(flatten)]
     node: NodeArguments,
-    /// Do it. What the lost nodes had confirmed and this one does not have is gone, and nobody can tell what it was; so are the
-    /// namespaces of which it has no replica
+    /// Perform the recovery and accept possible data loss
+    ///
+    /// Confirmed writes that were not replicated to this node are silently lost. Namespaces with no replica on this
+    /// node are also lost.
     #[arg(long)]
     accept_loss: bool,
 }
@@ -26,9 +27,9 @@ pub async fn run(global: &GlobalArguments, arguments: SalvageArguments) -> anyho
     let (file, overrides) = node.into_overrides();
     let config = Config::load(file.as_deref(), overrides).context("nothing was changed")?;
     let directory = config.data_dir.display().to_string();
-    let survivor = salvage::look(&config)
+    let survivor = salvage::inspect(&config)
         .await
-        .with_context(|| format!("nothing was changed in {directory}, whose node must be stopped"))?;
+        .with_context(|| format!("cannot inspect {directory} (the node must be stopped); nothing was changed"))?;
     let remains = &survivor.system;
     let (last_index, last_term) = (remains.last_index(), remains.last_term());
     let (committed_index, term) = (remains.committed_index, remains.term);
@@ -37,8 +38,9 @@ pub async fn run(global: &GlobalArguments, arguments: SalvageArguments) -> anyho
     let (kept, dropped, namespace_rows) = namespaces(&survivor);
     let cluster_id = match accept_loss {
         true => {
-            let salvaged = salvage::go_on_alone(&config, survivor).await;
-            let interrupted = || format!("run the command again before the node is started over {directory}");
+            let salvaged = salvage::force_new_cluster(&config, survivor).await;
+            let interrupted =
+                || format!("salvage did not finish; run it again before starting the node in {directory}");
             Some(salvaged.with_context(interrupted)?.to_string())
         }
         false => None,
@@ -56,44 +58,43 @@ pub async fn run(global: &GlobalArguments, arguments: SalvageArguments) -> anyho
         "cluster_id": cluster_id,
     });
     match global.output {
-        Output::Json => output::line(value)?,
-        Output::Table => {
+        OutputFormat::Json => output::line(value)?,
+        OutputFormat::Table => {
             let mut rows = vec![
                 ("node", format!("{}, in {directory}", config.node_id)),
-                ("members so far", format!("{members:?}")),
-                ("log ends with", format!("index {last_index}, of term {last_term}")),
-                ("known as committed", format!("up to index {committed_index}")),
+                ("previous members", format!("{members:?}")),
+                ("last log entry", format!("index {last_index}, term {last_term}")),
+                ("known committed", format!("up to index {committed_index}")),
                 ("latest term", term.to_string()),
-                ("may be lost", format!("what the nodes {lost:?} confirmed behind index {last_index}")),
+                ("may be lost", format!("writes confirmed by nodes {lost:?} after index {last_index}")),
             ];
             rows.extend(namespace_rows);
-            rows.extend(
-                cluster_id.as_ref().map(|id| ("new cluster", format!("{id}, of node {} alone", config.node_id))),
-            );
+            rows.extend(cluster_id.as_ref().map(|id| ("new cluster", format!("{id} (node {} only)", config.node_id))));
             output::rows(&rows)?;
         }
     }
     if cluster_id.is_none() {
         bail!(
-            "nothing was changed: take the node whose log ends with the latest term, and of those with the highest index, and add \
-             --accept-loss there"
+            "nothing was changed; to proceed, rerun with --accept-loss on the node with the most up-to-date log \
+             (compare the last entries by term, then by index)"
         );
     }
     Ok(())
 }
 
-/// The namespaces that go on and those that do not, as JSON, and both for people.
+/// Describes which namespaces survive the recovery. Returns JSON for the kept namespaces, JSON for the dropped
+/// namespaces, and table rows for both.
 fn namespaces(survivor: &Survivor) -> (Vec<Value>, Vec<Value>, Vec<(&'static str, String)>) {
     let (mut kept, mut dropped, mut rows) = (Vec::new(), Vec::new(), Vec::new());
-    for Kept { record, last_index, last_term } in &survivor.kept {
+    for SurvivingNamespace { record, last_index, last_term } in &survivor.kept {
         let name = &record.name;
         kept.push(json!({ "name": name, "last_log_index": last_index, "last_log_term": last_term }));
-        rows.push(("namespace kept", format!("{name}: its log ends with index {last_index}, of term {last_term}")));
+        rows.push(("namespace kept", format!("{name}: log ends at index {last_index}, term {last_term}")));
     }
     for record in &survivor.dropped {
         let (name, nodes) = (&record.name, [&record.nodes[..], &record.leaving].concat());
         dropped.push(json!({ "name": name, "node_ids": nodes }));
-        rows.push(("namespace dropped", format!("{name}: no whole replica is here; it was on the nodes {nodes:?}")));
+        rows.push(("namespace dropped", format!("{name}: no complete replica on this node (was on nodes {nodes:?})")));
     }
     (kept, dropped, rows)
 }

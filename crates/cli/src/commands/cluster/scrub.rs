@@ -1,4 +1,5 @@
-//! `dwell cluster scrub`: scrubs all nodes in parallel, and each node's replicas in turn.
+//! `dwell cluster scrub`: verifies stored checksums. Nodes are checked in parallel, and the replicas on each node are
+//! checked one at a time.
 
 use std::time::{Duration, Instant};
 
@@ -6,20 +7,20 @@ use dwell_client::{Client, DEFAULT_NAMESPACE, Member, ScrubProgress};
 use futures::future::try_join_all;
 use serde_json::json;
 
-use crate::arguments::{GlobalArguments, Output};
-use crate::output::{self, bytes_text};
+use crate::arguments::GlobalArguments;
+use crate::output::{self, OutputFormat, bytes_text};
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
 pub async fn run(global: &GlobalArguments, node_id: Option<u64>) -> anyhow::Result<()> {
-    let client = global.of_cluster().client()?;
+    let client = global.without_namespace().client()?;
     let mut members = client.discover().await?.members;
     members.retain(|member| node_id.is_none_or(|id| id == member.node_id));
     let mut namespaces = match global.named_namespace() {
         Some(name) => vec![client.describe_namespace(name).await?],
         None => client.list_namespaces().await?,
     };
-    // Last, because corruption in `default` restarts the node.
+    // Check the `default` namespace last, because the node restarts if that namespace is corrupt.
     namespaces.sort_by_key(|namespace| namespace.name == DEFAULT_NAMESPACE);
     let nodes = members.iter().map(async |member| {
         let mut results = Vec::new();
@@ -31,24 +32,33 @@ pub async fn run(global: &GlobalArguments, node_id: Option<u64>) -> anyhow::Resu
     let results = try_join_all(nodes).await?.concat();
     anyhow::ensure!(
         !results.is_empty(),
-        "no replica matches; `dwell namespace list` shows the nodes of each namespace"
+        "no replica matches the given node and namespace; `dwell namespace list` shows which nodes host each namespace"
     );
     let failed = results.iter().filter(|is_clean| !**is_clean).count();
-    anyhow::ensure!(failed == 0, "{failed} of {} replicas were corrupt or could not be verified", results.len());
+    anyhow::ensure!(
+        failed == 0,
+        "{failed} of {} had corruption or could not be verified",
+        output::plural(results.len(), "replica")
+    );
     Ok(())
 }
 
-/// Scrubs one replica and prints the result. Returns `true` if the replica is clean.
-async fn scrub_replica(client: &Client, member: &Member, namespace: &str, format: Output) -> anyhow::Result<bool> {
+/// Verifies the checksums of one replica and prints the result. Returns `true` if the replica is intact.
+async fn scrub_replica(
+    client: &Client,
+    member: &Member,
+    namespace: &str,
+    format: OutputFormat,
+) -> anyhow::Result<bool> {
     let replica = format!("node {}, namespace `{namespace}`", member.node_id);
     let mut next_report = Instant::now();
     let on_progress = |progress: &ScrubProgress| {
         if Instant::now() >= next_report {
             next_report = Instant::now() + PROGRESS_INTERVAL;
-            output::note(format, &format!("{replica}: {}", progress_text(progress)));
+            output::notice(format, &format!("{replica}: {}", progress_text(progress)));
         }
     };
-    let result = client.within(namespace).scrub(&member.client_address, on_progress).await;
+    let result = client.with_namespace(namespace).scrub(&member.client_address, on_progress).await;
     let (outcome, detail) = match &result {
         Ok(done) if done.corruption.is_empty() => ("clean", progress_text(done)),
         Ok(done) => (if done.repaired { "repaired" } else { "corrupt" }, done.corruption.clone()),
@@ -64,7 +74,7 @@ async fn scrub_replica(client: &Client, member: &Member, namespace: &str, format
         "file_bytes": done.as_ref().map(|done| done.file_bytes_done),
         "log_entries": done.as_ref().map(|done| done.log_entries_done),
     });
-    output::say(format, format!("{replica}: {outcome} ({detail})"), value)?;
+    output::print(format, format!("{replica}: {outcome} ({detail})"), value)?;
     Ok(done.is_some_and(|done| done.corruption.is_empty()))
 }
 

@@ -1,4 +1,4 @@
-//! What a local cluster with TLS or users is made of: certificates and the first password, in its own directory.
+//! Generates the certificates and the administrator password for a local cluster.
 
 use std::ffi::OsString;
 use std::io::{ErrorKind, Write as _};
@@ -8,30 +8,30 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 use rcgen::{BasicConstraints, CertificateParams, DistinguishedName, DnType, IsCa, Issuer, KeyPair};
 
-/// Under which names clients on this machine reach the nodes.
+/// The host names and addresses that the node certificate is valid for.
 const HOSTS: [&str; 3] = ["127.0.0.1", "::1", "localhost"];
-/// The user that is made with the cluster.
+/// The name of the cluster's initial user.
 pub(super) const ADMINISTRATOR: &str = "admin";
 
-/// The files of TLS.
+/// The paths of the generated TLS files.
 #[derive(Debug, Clone)]
 pub(super) struct Certificates {
-    /// What clients are to trust.
+    /// The CA certificate that clients must trust.
     pub(super) authority: PathBuf,
     certificate: PathBuf,
     key: PathBuf,
 }
 
 impl Certificates {
-    /// Those of the directory; made if they are not there. The authority's key is not kept: it signs nothing else.
-    pub(super) fn load_or_make(directory: &Path) -> anyhow::Result<Certificates> {
+    /// Returns the certificates in `directory`, generating them if needed. The CA key is discarded after use.
+    pub(super) fn load_or_create(directory: &Path) -> anyhow::Result<Certificates> {
         let directory = directory.join("tls");
         let files = Certificates {
             authority: directory.join("ca.pem"),
             certificate: directory.join("cert.pem"),
             key: directory.join("key.pem"),
         };
-        // Written last.
+        // The CA certificate is written last, so its presence means that all the files have been generated.
         if files.authority.exists() {
             return Ok(files);
         }
@@ -43,13 +43,13 @@ impl Certificates {
         let node = named("dwell dev", &HOSTS)?;
         let certificate = node.signed_by(&key, &Issuer::new(parameters, authority_key))?;
         std::fs::create_dir_all(&directory).with_context(|| directory.display().to_string())?;
-        write_for_owner(&files.key, &key.serialize_pem())?;
-        write_for_owner(&files.certificate, &certificate.pem())?;
-        write_for_owner(&files.authority, &authority.pem())?;
+        write_private(&files.key, &key.serialize_pem())?;
+        write_private(&files.certificate, &certificate.pem())?;
+        write_private(&files.authority, &authority.pem())?;
         Ok(files)
     }
 
-    /// The variables that give these to a node, for its clients and its peers.
+    /// Returns the environment variables that configure a node's client and peer TLS.
     pub(super) fn environment(&self) -> Vec<(OsString, OsString)> {
         let files = [
             ("DWELL_CLIENT_TLS_CERTIFICATE_FILE", &self.certificate),
@@ -69,16 +69,16 @@ fn named(name: &str, hosts: &[&str]) -> anyhow::Result<CertificateParams> {
     Ok(parameters)
 }
 
-/// The file with the administrator's password: that of the directory; made if it is not there.
+/// Returns the path of the administrator's password file in `directory`. Generates the file if it does not exist.
 pub(super) fn password_file(directory: &Path) -> anyhow::Result<PathBuf> {
     let file = directory.join("admin-password");
     if !file.exists() {
-        write_for_owner(&file, &format!("{:032x}\n", rand::random::<u128>()))?;
+        write_private(&file, &format!("{:032x}\n", rand::random::<u128>()))?;
     }
     Ok(file)
 }
 
-/// The variables that make nodes tell users apart, and the first of them.
+/// Returns the environment variables that enable authentication and create the initial user.
 pub(super) fn users_environment(password_file: &Path) -> Vec<(OsString, OsString)> {
     vec![
         ("DWELL_AUTHENTICATION".into(), "true".into()),
@@ -87,17 +87,17 @@ pub(super) fn users_environment(password_file: &Path) -> Vec<(OsString, OsString
     ]
 }
 
-/// Writes a file that nobody else can read. Beside it and then in its place, so that there is no half of it.
-fn write_for_owner(path: &Path, text: &str) -> anyhow::Result<()> {
-    let beside = path.with_extension("new");
+/// Atomically writes a file that only its owner can read.
+fn write_private(path: &Path, text: &str) -> anyhow::Result<()> {
+    let temporary = path.with_extension("new");
     let write = || -> std::io::Result<()> {
-        match std::fs::remove_file(&beside) {
+        match std::fs::remove_file(&temporary) {
             Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
             _ => {}
         }
-        let mut file = std::fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(&beside)?;
+        let mut file = std::fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(&temporary)?;
         file.write_all(text.as_bytes())?;
-        std::fs::rename(&beside, path)
+        std::fs::rename(&temporary, path)
     };
     write().with_context(|| path.display().to_string())
 }
@@ -111,19 +111,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn certificates_and_password_are_made_once_for_their_owner_alone() {
+    fn secrets_are_generated_once_with_owner_only_permissions() {
         let directory = tempfile::tempdir().unwrap();
-        let made = Certificates::load_or_make(directory.path()).unwrap();
+        let made = Certificates::load_or_create(directory.path()).unwrap();
         let password = password_file(directory.path()).unwrap();
         let read =
             || [&made.authority, &made.certificate, &made.key, &password].map(|file| std::fs::read(file).unwrap());
         let before = read();
-        Certificates::load_or_make(directory.path()).unwrap();
+        Certificates::load_or_create(directory.path()).unwrap();
         assert_eq!(password_file(directory.path()).unwrap(), password);
         assert_eq!(read(), before);
         let mode = |file: &Path| std::fs::metadata(file).unwrap().permissions().mode() & 0o777;
         assert_eq!((mode(&made.key), mode(&password)), (0o600, 0o600));
-        // They are of use.
+        // Check that the client can load the generated TLS files.
         let files = TlsFiles { authority: Some(made.authority), identity: Some((made.certificate, made.key)) };
         ClientOptions::default().tls(files).unwrap();
     }

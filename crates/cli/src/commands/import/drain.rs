@@ -1,6 +1,6 @@
-//! Moves the messages that stand in RabbitMQ's queues.
+//! Moves messages from RabbitMQ queues to Dwell.
 
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context as _, anyhow, bail, ensure};
 use dwell_amqp::definitions::ImportedQueue;
@@ -17,113 +17,135 @@ use lapin::types::FieldTable;
 use lapin::{Acker, Channel, Connection};
 use serde_json::json;
 
-use crate::arguments::Output;
-use crate::output;
+use super::remaining_delay::{self, Queues};
+use crate::output::{self, OutputFormat};
 
-/// Messages on their way at a time. They may have 16 MiB each.
+/// The maximum number of messages in flight. It is low because each message can be as large as 16 MiB.
 const WINDOW: u16 = 32;
-/// When none has come for so long, it is looked whether there are any.
-const QUIET: Duration = Duration::from_millis(500);
-/// How often it is said how far it is.
-const TOLD_EVERY: Duration = Duration::from_secs(2);
+/// If no message arrives for this long, the import checks whether the RabbitMQ queue is empty.
+const IDLE_TIMEOUT: Duration = Duration::from_millis(500);
+/// The interval between progress reports.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Moves all of them, queue by queue, in their order. What was not acknowledged when it breaks off is there still, and may be here
-/// twice after another time. A queue that cannot be emptied keeps the rest, and the others go on. Errors: some kept messages, or one of the
-/// brokers cannot be reached.
+/// Moves all messages, one queue at a time, preserving their order.
+///
+/// After an interruption, unacknowledged messages remain in RabbitMQ, and another run may duplicate them in Dwell. A
+/// queue that cannot be emptied does not prevent the remaining queues from being drained.
+///
+/// # Errors
+/// Fails if any queue could not be emptied, or if either broker is unreachable.
 pub async fn run(
-    format: Output,
+    format: OutputFormat,
     client: &Client,
     connection: &Connection,
-    queues: &[ImportedQueue],
+    mut queues: Vec<ImportedQueue>,
 ) -> anyhow::Result<()> {
+    let listed = client.list_queues("").await.context("cannot list the imported queues")?;
+    let settings: Queues = listed.into_iter().map(|queue| (queue.name, queue.settings.unwrap_or_default())).collect();
+    // Drain wait queues first. Otherwise, their messages could expire into a queue that has already been drained.
+    queues.sort_by_key(|queue| settings.get(&queue.name).map(|it| (it.dead_letter.is_none(), it.message_ttl_ms == 0)));
     let publisher = client.publisher(PublisherOptions::default());
-    let mut kept = 0;
-    for queue in queues {
-        if queue.auto_delete {
-            // It would go when this consumer does, with what has come in between.
-            output::note(format, &format!("{}: left as it is, since it goes with its last consumer", queue.name));
+    let mut kept = 0_usize;
+    for queue in &queues {
+        if queue.settings.values().auto_delete {
+            // Skip auto-delete queues. RabbitMQ would delete such a queue as soon as the import stopped consuming, and
+            // any messages that had just arrived would be lost.
+            output::notice(format, &format!("{}: skipped because it is an auto-delete queue", queue.name));
             continue;
         }
-        let mut moving = Moving::new(format, &publisher, &queue.name);
+        let mut moving = QueueDrain::new(format, &publisher, &settings, &queue.name);
         let problem = moving.move_all(client, connection).await.err();
         let problem = problem.or_else(|| moving.refused.take());
         let problem = problem.map(|problem| format!("{problem:#}"));
-        let moved = format!("{}: {} messages moved", queue.name, moving.moved);
-        let text = problem.iter().fold(moved, |moved, problem| format!("{moved}, and not all: {problem}"));
+        let moved = format!("{}: {} moved", queue.name, output::plural(moving.moved, "message"));
+        let text =
+            problem.iter().fold(moved, |moved, problem| format!("{moved}, but the queue was not emptied: {problem}"));
         let value = json!({ "queue": queue.name, "moved": moving.moved, "problem": problem });
-        output::say(format, text, value)?;
+        output::print(format, text, value)?;
         kept += usize::from(problem.is_some());
-        ensure!(connection.status().connected(), "RabbitMQ has ended the connection: start again, and it goes on");
+        ensure!(connection.status().connected(), "RabbitMQ closed the connection; run the command again to resume");
     }
-    ensure!(kept == 0, "{kept} queues were not emptied: see above");
+    ensure!(kept == 0, "{} could not be emptied; see above", output::plural(kept, "queue"));
     Ok(())
 }
 
-/// What became of a message.
+/// The outcome of moving one message.
 enum Settled {
     Moved,
-    /// It is not taken here, whatever is done, and stays there.
+    /// Dwell rejected the message permanently, so it stays in RabbitMQ.
     Refused(anyhow::Error),
 }
 
-/// The messages of a queue on their way.
-struct Moving<'a> {
-    format: Output,
+/// The state for moving one queue's messages from RabbitMQ to Dwell.
+struct QueueDrain<'a> {
+    format: OutputFormat,
     publisher: &'a Publisher,
+    settings: &'a Queues,
     queue: &'a str,
-    on_their_way: FuturesOrdered<BoxFuture<'static, anyhow::Result<Settled>>>,
+    in_flight: FuturesOrdered<BoxFuture<'static, anyhow::Result<Settled>>>,
     moved: u64,
-    /// Why messages were not taken here, which stay there: the first time.
+    /// The error for the first message that Dwell rejected.
     refused: Option<anyhow::Error>,
-    told_at: Instant,
+    reported_at: Instant,
 }
 
-impl<'a> Moving<'a> {
-    fn new(format: Output, publisher: &'a Publisher, queue: &'a str) -> Moving<'a> {
-        let on_their_way = FuturesOrdered::new();
-        Moving { format, publisher, queue, on_their_way, moved: 0, refused: None, told_at: Instant::now() }
+impl<'a> QueueDrain<'a> {
+    fn new(format: OutputFormat, publisher: &'a Publisher, settings: &'a Queues, queue: &'a str) -> QueueDrain<'a> {
+        let in_flight = FuturesOrdered::new();
+        QueueDrain {
+            format,
+            publisher,
+            settings,
+            queue,
+            in_flight,
+            moved: 0,
+            refused: None,
+            reported_at: Instant::now(),
+        }
     }
 
     async fn move_all(&mut self, client: &Client, connection: &Connection) -> anyhow::Result<()> {
         let channel = connection.create_channel().await?;
         let passive = QueueDeclareOptions { passive: true, ..QueueDeclareOptions::default() };
         let there = channel.queue_declare(self.queue.into(), passive, FieldTable::default()).await?.message_count();
-        self.check_room(client, there.into()).await?;
+        self.check_capacity(client, there.into()).await?;
         channel.basic_qos(WINDOW, BasicQosOptions::default()).await?;
-        let mut taken = self.take_all(&channel).await;
-        // What is stored is acknowledged, whatever came after it.
-        while let Some(settled) = self.on_their_way.next().await {
-            taken = taken.and(self.note(settled));
+        let mut taken = self.consume_all(&channel).await;
+        // Even if a later message failed, send RabbitMQ an acknowledgement for every message that Dwell has stored.
+        while let Some(settled) = self.in_flight.next().await {
+            taken = taken.and(self.record(settled));
         }
         taken?;
-        // Those that were refused go back.
+        // Closing the channel requeues the rejected messages in RabbitMQ.
         Ok(channel.close(200, "".into()).await?)
     }
 
-    /// Old messages are not to push out new ones. Errors: they would, or there is no such queue here.
-    async fn check_room(&self, client: &Client, there: u64) -> anyhow::Result<()> {
+    /// Fails if the Dwell queue does not exist, or if the import would overflow the queue and evict existing messages.
+    /// The `there` argument is the number of messages in the RabbitMQ queue.
+    async fn check_capacity(&self, client: &Client, there: u64) -> anyhow::Result<()> {
         let queue = client.describe_queue(self.queue).await.context("import the definitions first")?;
         let (settings, counts) = (queue.settings.unwrap_or_default(), queue.counts.unwrap_or_default());
         let drops = matches!(settings.overflow(), Overflow::DropHead | Overflow::DeadLetterHead);
         if drops && settings.messages_max > 0 && counts.ready + there > settings.messages_max {
             bail!(
-                "{there} stand there, and it keeps {} here and drops the oldest: raise its limit first",
+                "importing {} would exceed the queue's limit of {} and drop the oldest messages; raise the limit first",
+                output::plural(there, "message"),
                 settings.messages_max
             );
         }
         Ok(())
     }
 
-    async fn take_all(&mut self, channel: &Channel) -> anyhow::Result<()> {
+    async fn consume_all(&mut self, channel: &Channel) -> anyhow::Result<()> {
         loop {
             let options = BasicConsumeOptions::default();
             let mut deliveries =
                 channel.basic_consume(self.queue.into(), "".into(), options, FieldTable::default()).await?;
             let tag = deliveries.tag();
-            while let Ok(delivery) = tokio::time::timeout(QUIET, self.next(&mut deliveries)).await {
+            while let Ok(delivery) = tokio::time::timeout(IDLE_TIMEOUT, self.next(&mut deliveries)).await {
                 self.take(delivery?).await?;
             }
-            // Some may be on their way still, however long they take. All are here when it is cancelled.
+            // Deliveries may still be in flight. Once RabbitMQ confirms the cancellation, no more will arrive.
             channel.basic_cancel(tag, BasicCancelOptions::default()).await?;
             while let Some(delivery) = deliveries.next().await {
                 self.take(delivery?).await?;
@@ -135,63 +157,71 @@ impl<'a> Moving<'a> {
         }
     }
 
-    /// The next message that comes; meanwhile others arrive here.
+    /// Waits for the next delivery, recording publish confirmations in the meantime.
     async fn next(&mut self, deliveries: &mut lapin::Consumer) -> anyhow::Result<Delivery> {
         loop {
             tokio::select! {
-                delivery = deliveries.next() => return Ok(delivery.context("RabbitMQ has ended the consumer")??),
-                Some(settled) = self.on_their_way.next() => self.note(settled)?,
+                delivery = deliveries.next() => return Ok(delivery.context("RabbitMQ cancelled the consumer")??),
+                Some(settled) = self.in_flight.next() => self.record(settled)?,
             }
         }
     }
 
     async fn take(&mut self, delivery: Delivery) -> anyhow::Result<()> {
-        while self.on_their_way.len() >= WINDOW.into()
-            && let Some(settled) = self.on_their_way.next().await
+        while self.in_flight.len() >= WINDOW.into()
+            && let Some(settled) = self.in_flight.next().await
         {
-            self.note(settled)?;
+            self.record(settled)?;
         }
         let acker = delivery.acker.clone();
-        let message = match message(self.queue, delivery) {
+        let message = match message(self.settings, self.queue, delivery) {
             Ok(message) => message,
-            Err(error) => return self.note(Ok(Settled::Refused(error))),
+            Err(error) => return self.record(Ok(Settled::Refused(error))),
         };
         match self.publisher.submit_one(message).await {
-            Ok(confirm) => self.on_their_way.push_back(settle(confirm, acker).boxed()),
-            Err(error @ Error::InvalidArgument(_)) => return self.note(Ok(Settled::Refused(error.into()))),
+            Ok(confirm) => self.in_flight.push_back(settle(confirm, acker).boxed()),
+            Err(error @ Error::InvalidArgument(_)) => return self.record(Ok(Settled::Refused(error.into()))),
             Err(error) => return Err(error.into()),
         }
         Ok(())
     }
 
-    /// Errors: those that the next message would meet, too.
-    fn note(&mut self, settled: anyhow::Result<Settled>) -> anyhow::Result<()> {
+    /// Records the outcome for one message and periodically reports progress.
+    ///
+    /// # Errors
+    /// Returns an error only if this message failed for a reason that would also affect the remaining messages.
+    fn record(&mut self, settled: anyhow::Result<Settled>) -> anyhow::Result<()> {
         match settled? {
             Settled::Moved => self.moved += 1,
             Settled::Refused(reason) => {
                 self.refused.get_or_insert(reason);
             }
         }
-        if self.told_at.elapsed() >= TOLD_EVERY {
-            self.told_at = Instant::now();
-            output::note(self.format, &format!("{}: {} so far", self.queue, self.moved));
+        if self.reported_at.elapsed() >= PROGRESS_INTERVAL {
+            self.reported_at = Instant::now();
+            output::notice(self.format, &format!("{}: {} moved so far", self.queue, self.moved));
         }
         Ok(())
     }
 }
 
-fn message(queue: &str, delivery: Delivery) -> anyhow::Result<PublishMessage> {
+fn message(settings: &Queues, queue: &str, delivery: Delivery) -> anyhow::Result<PublishMessage> {
     let properties = lapin::protocol::basic::gen_properties(&delivery.properties);
     let properties = cookie_factory::gen_simple(properties, Vec::new())?;
     let came_by = (delivery.exchange.as_str(), delivery.routing_key.as_str());
-    imported_message(queue, came_by, properties.into(), delivery.data.into()).map_err(|failure| anyhow!(failure.reason))
+    let remaining = remaining_delay::estimate(settings, queue, came_by, &delivery.properties, SystemTime::now());
+    let message = imported_message(queue, came_by, properties.into(), delivery.data.into());
+    Ok(remaining.into_iter().fold(message.map_err(|failure| anyhow!(failure.reason))?, PublishMessage::ttl))
 }
 
-/// Acknowledges a message there when it is stored here.
+/// Acknowledges a message in RabbitMQ once Dwell has stored it.
 async fn settle(confirm: Confirm, acker: Acker) -> anyhow::Result<Settled> {
     match confirm.await {
         Ok(_) => {
-            ensure!(acker.ack(BasicAckOptions::default()).await?, "RabbitMQ has taken a message back");
+            ensure!(
+                acker.ack(BasicAckOptions::default()).await?,
+                "RabbitMQ requeued a message before it was acknowledged"
+            );
             Ok(Settled::Moved)
         }
         Err(error @ Error::InvalidArgument(_)) => Ok(Settled::Refused(error.into())),

@@ -1,91 +1,147 @@
-//! Which virtual host goes to which namespace.
+//! The plan for importing one virtual host. A dry run prints it, and a real run executes it first.
 
-use anyhow::{Context as _, bail};
-use dwell_amqp::namespace_of;
-use dwell_client::DEFAULT_NAMESPACE;
+use std::fmt;
 
-/// What a name must be like.
-const NAMES: &str = "a namespace's name has 1 to 63 letters, digits and - _ ., and begins with a letter or a digit";
+use anyhow::Context as _;
+use dwell_amqp::definitions::{ImportedQueue, ImportedUser};
+use dwell_client::{
+    Binding, Client, Destination, Error, ExchangeSettings, NamespaceSettings, Permission, Policy, QueueType,
+};
+use serde_json::json;
 
-/// What goes where, `default` first.
-#[derive(Debug, Default, PartialEq, Eq)]
+use crate::output::{self, OutputFormat};
+
+/// The kinds of object that the summary counts.
+const KINDS: [&str; 6] = ["policies", "exchanges", "queues", "bindings", "users", "permissions"];
+
+/// Something that an import can create.
+#[derive(Debug)]
+pub enum Object {
+    Namespace(NamespaceSettings),
+    DefaultQueueType(QueueType),
+    Policy(Box<Policy>),
+    Exchange(String, ExchangeSettings),
+    Queue(Box<ImportedQueue>),
+    Binding(Binding),
+    User(ImportedUser),
+    Permission(String, Permission),
+}
+
+impl Object {
+    fn kind(&self) -> Option<&'static str> {
+        Some(match self {
+            Object::Namespace(_) | Object::DefaultQueueType(_) => return None,
+            Object::Policy(_) => "policies",
+            Object::Exchange(..) => "exchanges",
+            Object::Queue(_) => "queues",
+            Object::Binding(_) => "bindings",
+            Object::User(_) => "users",
+            Object::Permission(..) => "permissions",
+        })
+    }
+
+    /// Creates the object in the namespace of `client`. Cluster-wide objects are created through `cluster`.
+    async fn create(&self, cluster: &Client, client: &Client) -> Result<(), Error> {
+        match self {
+            Object::Namespace(settings) => {
+                cluster.create_namespace(client.namespace(), settings.clone()).await.map(drop)
+            }
+            Object::DefaultQueueType(queue_type) => client.set_default_queue_type(*queue_type).await,
+            Object::Policy(policy) => client.set_policy(Policy::clone(policy)).await,
+            Object::Exchange(name, settings) => client.declare_exchange(name, settings.clone()).await.map(drop),
+            Object::Queue(queue) => client.declare_queue(&queue.name, queue.settings.clone()).await.map(drop),
+            Object::Binding(binding) => client.bind(binding.clone()).await.map(drop),
+            Object::User(user) if user.password_hash.is_empty() => {
+                let password = Some(user.password.clone()).filter(|password| !password.is_empty());
+                cluster.add_user(&user.name, password, user.administrator, Permission::default(), None).await
+            }
+            Object::User(user) => {
+                cluster.import_user(&user.name, &user.password_hash, user.administrator, Permission::default()).await
+            }
+            Object::Permission(user, permission) => client.set_permission(user, permission.clone()).await,
+        }
+    }
+}
+
+impl fmt::Display for Object {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Object::Namespace(_) => write!(formatter, "the namespace"),
+            Object::DefaultQueueType(_) => write!(formatter, "the default queue type"),
+            Object::Policy(policy) if policy.operator => write!(formatter, "operator policy {}", policy.name),
+            Object::Policy(policy) => write!(formatter, "policy {}", policy.name),
+            Object::Exchange(name, _) => write!(formatter, "exchange {name}"),
+            Object::Queue(queue) => write!(formatter, "queue {}", queue.name),
+            Object::Binding(binding) => {
+                let (Destination::Queue(destination) | Destination::Exchange(destination)) = &binding.destination;
+                write!(formatter, "binding from {} to {destination}", binding.exchange)
+            }
+            Object::User(user) => write!(formatter, "user {}", user.name),
+            Object::Permission(user, _) => write!(formatter, "permissions of user {user}"),
+        }
+    }
+}
+
+/// The action that an import takes for a valid object.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Action {
+    Create,
+    /// Leaves the existing object unchanged.
+    Keep,
+}
+
+#[derive(Debug, Default)]
 pub struct Plan {
-    /// Virtual hosts, each with its namespace.
-    pub pairs: Vec<(String, String)>,
-    /// Why others are left out.
-    pub left_out: Vec<String>,
+    /// The objects in creation order, each with its action or the reason for its rejection.
+    pub steps: Vec<(Object, anyhow::Result<Action>)>,
+    /// One warning for each definition that is skipped or changes its meaning.
+    pub warnings: Vec<String>,
 }
 
 impl Plan {
-    /// Of the virtual hosts that a file names, and what the command line says. Errors: that names nothing that can be imported.
-    pub fn new(named: &[String], vhost: Option<&str>, namespace: Option<&str>) -> anyhow::Result<Plan> {
-        let (vhost, namespace) = match (vhost, namespace) {
-            (None, None) if !named.is_empty() => return Ok(Plan::of_all(named)),
-            // The export of a single virtual host does not name it.
-            (None, namespace) if named.is_empty() => ("/", namespace.unwrap_or(DEFAULT_NAMESPACE)),
-            (None, namespace) => {
-                let found = named.iter().find(|vhost| namespace_of(vhost) == namespace);
-                let vhost = found.context("no virtual host is named like the namespace: say which one with --vhost")?;
-                (vhost.as_str(), namespace.unwrap_or(DEFAULT_NAMESPACE))
+    /// Creates the objects. The cluster can still reject some, for example if it has changed since the plan was made.
+    ///
+    /// # Errors
+    /// Fails only if the error would also affect the remaining objects, for example if the cluster is unavailable.
+    pub async fn execute(&mut self, cluster: &Client, namespace: &str) -> anyhow::Result<()> {
+        let client = cluster.with_namespace(namespace);
+        for (object, action) in self.steps.iter_mut().filter(|(_, action)| matches!(action, Ok(Action::Create))) {
+            match object.create(cluster, &client).await {
+                Err(
+                    error @ (Error::AlreadyExists(_)
+                    | Error::InvalidArgument(_)
+                    | Error::FailedPrecondition(_)
+                    | Error::NotFound(_)
+                    | Error::PermissionDenied(_)),
+                ) if !matches!(object, Object::Namespace(_)) => *action = Err(error.into()),
+                created => created.with_context(|| format!("cannot create {object}"))?,
             }
-            (Some(vhost), _) if !named.is_empty() && !named.iter().any(|one| one == vhost) => {
-                bail!("the definitions have no virtual host {vhost}: they have {}", named.join(", "))
-            }
-            (Some(vhost), namespace) => {
-                let unfit = || format!("virtual host {vhost} needs another name, by --namespace: {NAMES}");
-                (vhost, namespace.or(namespace_of(vhost)).with_context(unfit)?)
-            }
-        };
-        Ok(Plan { pairs: vec![(vhost.to_owned(), namespace.to_owned())], left_out: Vec::new() })
+        }
+        Ok(())
     }
 
-    fn of_all(named: &[String]) -> Plan {
-        let mut plan = Plan::default();
-        for vhost in named {
-            let namespace = namespace_of(vhost);
-            let reason = match (namespace, plan.pairs.iter().find(|(_, taken)| Some(taken.as_str()) == namespace)) {
-                (Some(namespace), None) => {
-                    plan.pairs.push((vhost.clone(), namespace.to_owned()));
-                    continue;
-                }
-                (_, Some((other, namespace))) => format!("it would share the namespace {namespace} with {other}"),
-                (None, None) => NAMES.to_owned(),
-            };
-            plan.left_out
-                .push(format!("virtual host {vhost} is left out: {reason}. --vhost with --namespace renames it"));
+    /// Returns one message for each rejected object.
+    pub fn rejections(&self) -> Vec<String> {
+        let rejected = self.steps.iter().filter_map(|(object, action)| Some((object, action.as_ref().err()?)));
+        rejected.map(|(object, reason)| format!("{object} rejected: {reason}")).collect()
+    }
+
+    pub fn print(&self, format: OutputFormat, dry_run: bool) -> anyhow::Result<()> {
+        let (key, created, existed) =
+            if dry_run { ("to_create", "to create", "exist") } else { ("created", "created", "existed") };
+        for kind in KINDS {
+            let [new, kept] = [Action::Create, Action::Keep].map(|wanted| {
+                let steps = self.steps.iter().filter(|(object, _)| object.kind() == Some(kind));
+                steps.filter(|(_, action)| action.as_ref().ok() == Some(&wanted)).count()
+            });
+            let text = format!("{kind}: {new} {created}, {kept} already {existed}");
+            output::print(format, text, json!({ "kind": kind, key: new, "existing": kept }))?;
         }
-        plan.pairs.sort_by_key(|(_, namespace)| namespace != DEFAULT_NAMESPACE);
-        plan
+        print_warnings(format, &self.warnings)?;
+        print_warnings(format, &self.rejections())
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn plan(named: &[&str], vhost: Option<&str>, namespace: Option<&str>) -> anyhow::Result<(String, usize)> {
-        let named: Vec<String> = named.iter().map(|vhost| (*vhost).to_owned()).collect();
-        let Plan { pairs, left_out } = Plan::new(&named, vhost, namespace)?;
-        let pairs: Vec<String> = pairs.iter().map(|(vhost, namespace)| format!("{vhost}>{namespace}")).collect();
-        Ok((pairs.join(" "), left_out.len()))
-    }
-
-    #[test]
-    fn each_virtual_host_gets_a_namespace_of_its_own_or_is_left_out() {
-        let planned = plan(&["/", "/shop", "a/b", "mail", "shop"], None, None).unwrap();
-        assert_eq!(planned, ("/>default /shop>shop mail>mail".to_owned(), 2));
-        assert_eq!(plan(&[], None, None).unwrap().0, "/>default");
-    }
-
-    #[test]
-    fn the_command_line_chooses_one_and_may_rename_it() {
-        let named = ["/", "/shop", "a/b"];
-        assert_eq!(plan(&named, Some("/shop"), None).unwrap().0, "/shop>shop");
-        assert_eq!(plan(&named, None, Some("shop")).unwrap().0, "/shop>shop");
-        assert_eq!(plan(&named, Some("a/b"), Some("ab")).unwrap().0, "a/b>ab");
-        assert_eq!(plan(&[], None, Some("shop")).unwrap().0, "/>shop");
-        for (vhost, namespace) in [(Some("a/b"), None), (Some("mail"), None), (None, Some("mail"))] {
-            assert!(plan(&named, vhost, namespace).is_err(), "{vhost:?} {namespace:?}");
-        }
-    }
+pub fn print_warnings(format: OutputFormat, warnings: &[String]) -> anyhow::Result<()> {
+    warnings.iter().try_for_each(|warning| output::print(format, format!("- {warning}"), json!({ "warning": warning })))
 }

@@ -1,4 +1,4 @@
-//! Sends what a backup has of one namespace to a running cluster.
+//! Restores one namespace from a backup into a running cluster.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -11,54 +11,56 @@ use dwell_storage::snapshot::{Snapshot, SnapshotFile};
 use futures::{Stream, stream};
 use tokio::task::block_in_place;
 
-use crate::arguments::Output;
 use crate::commands::backup::Key;
-use crate::move_timeout::MoveTimeout;
-use crate::output;
+use crate::output::{self, OutputFormat};
+use crate::replica_moves::timeout::MoveTimeout;
 
 const CHUNK_BYTES: usize = 1 << 20;
-/// How often it is looked whether the replicas are there.
-const LOOK_INTERVAL: Duration = Duration::from_millis(200);
+/// The interval between checks of the replica placement.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(Debug, Args)]
 pub struct Source {
-    /// The folder that `dwell backup create` has written
+    /// Backup directory written by `dwell backup create`
     #[arg(long, value_name = "DIRECTORY")]
     backup: PathBuf,
-    /// Which namespace of the backup [default: its only one, or else the one of the same name]
+    /// Namespace to read from the backup [default: the only namespace in the backup, or NAME if there are several]
     #[arg(long, value_name = "NAMESPACE")]
     from: Option<String>,
-    /// A file with the secret that the backup must be signed with
+    /// Verify the backup's signature with the key in this file
     #[arg(long, value_name = "FILE")]
     key_file: Option<PathBuf>,
 }
 
 impl Source {
-    /// Answers the namespace when it has all its replicas, in its zones.
+    /// Restores a namespace, waits until all of its replicas are in the allowed zones, and returns the namespace.
     pub async fn restore(
         &self,
         client: &Client,
         name: &str,
         settings: NamespaceSettings,
-        format: Output,
+        format: OutputFormat,
         timeout: Option<Duration>,
     ) -> anyhow::Result<Namespace> {
-        let snapshot = block_in_place(|| self.open(name)).context("nothing is restored")?;
+        let snapshot = block_in_place(|| self.open(name)).context("nothing was restored")?;
         let manifest = (snapshot.manifest_bytes(), snapshot.length());
         let mut namespace = client.restore_namespace(name, settings, manifest, || chunks(snapshot.clone())).await?;
         if !is_placed(client, &namespace).await? {
-            output::note(format, "it is on one node, and is copied to the others; that goes on if this is interrupted");
+            output::notice(
+                format,
+                "restored to one node; replication to the others continues even if you interrupt this command",
+            );
         }
         let mut timeout = MoveTimeout::new(timeout);
         while !is_placed(client, &namespace).await? {
             timeout.check(&client.placement().await?)?;
-            tokio::time::sleep(LOOK_INTERVAL).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             namespace = client.describe_namespace(name).await?;
         }
         Ok(namespace)
     }
 
-    /// The files that are meant, all of them checked.
+    /// Opens the snapshot of the selected namespace and verifies all its files.
     fn open(&self, name: &str) -> anyhow::Result<Snapshot> {
         if let Some(file) = &self.key_file {
             Key::read(file)?.verify(&self.backup)?;
@@ -70,14 +72,15 @@ impl Source {
         let wanted = self.from.as_deref().unwrap_or(if parts.len() == 1 { own } else { name });
         let Some((_, part)) = parts.iter().find(|(name, _)| *name == wanted) else {
             let names: Vec<&str> = parts.iter().map(|(name, _)| *name).collect();
-            bail!("the backup has no namespace `{wanted}`: say with --from which of {} is meant", names.join(", "));
+            bail!("the backup has no namespace `{wanted}`; select one with --from (available: {})", names.join(", "));
         };
         part.verify_own()?;
         Ok(part.snapshot().clone())
     }
 }
 
-/// It begins on the cluster's leader, whatever that one's zone.
+/// Returns `true` once all replicas exist and are in the allowed zones. A restored namespace starts out on the cluster
+/// leader, which may be outside those zones.
 async fn is_placed(client: &Client, namespace: &Namespace) -> anyhow::Result<bool> {
     let Namespace { node_ids, replicas, zones, r#move, .. } = namespace;
     let nodes = client.placement().await?.nodes;
@@ -86,7 +89,8 @@ async fn is_placed(client: &Client, namespace: &Namespace) -> anyhow::Result<boo
     Ok(is_in_zones && node_ids.len() == *replicas as usize && r#move.is_none())
 }
 
-/// They end where a file cannot be read any more, and the cluster finds them incomplete.
+/// Streams the snapshot's files in chunks. If a read fails, the stream ends early, which causes the cluster to reject
+/// the upload.
 fn chunks(snapshot: Snapshot) -> impl Stream<Item = BackupChunk> + Send + 'static {
     let places = |file: SnapshotFile| (0..file.length).step_by(CHUNK_BYTES).map(move |offset| (file.clone(), offset));
     let files = snapshot.files().to_vec();

@@ -1,46 +1,58 @@
-//! Queues, for people and for programs.
+//! Table and JSON output for queues.
 
-use dwell_client::{BackoffKind, DeclaredQueueSettings, Keeper, Overflow, Queue};
+use dwell_client::{
+    AmqpOverflow, BackoffKind, DeadLetterStrategy, DeclaredQueueSettings, ExclusiveOwner, Overflow, Queue, QueueType,
+};
 use serde_json::{Value, json};
 
-use crate::arguments::Output;
-use crate::output;
-use crate::render::add_counts;
-use crate::times::{show_duration_ms, show_ms};
+use crate::output::render::add_counts;
+use crate::output::{self, Listed, OutputFormat, add_fields, json_fields};
+use crate::time::{format_duration_ms, format_time_ms};
 
-/// The longest wait of a backoff, ten years: that is without a cap.
+/// The largest valid backoff cap (10 years). A queue with this cap is displayed as having no cap.
 const CAP_MS_MAX: i64 = 10 * 365 * 24 * 60 * 60 * 1000;
 
-pub fn print_list(format: Output, queues: &[Queue]) -> anyhow::Result<()> {
-    if format == Output::Json {
-        return queues.iter().try_for_each(|queue| output::line(to_json(queue)));
-    }
-    if queues.is_empty() {
-        return output::line("no queues; `dwell queue declare QUEUE` makes one");
-    }
-    let mut table = output::table(&["queue", "scheduled", "ready", "leased", "bytes", "consumers", "", "problem"]);
-    for queue in queues {
-        let counts = queue.counts.unwrap_or_default();
-        let paused = queue.settings.as_ref().is_some_and(|settings| settings.paused);
-        table.add_row([
-            queue.name.clone(),
+impl Listed<9> for Queue {
+    const COLUMNS: [&str; 9] =
+        ["queue", "scheduled", "ready", "leased", "retained", "bytes", "consumers", "status", "problems"];
+    const EMPTY: &str = "no queues; create one with `dwell queue declare QUEUE`";
+
+    fn row(&self) -> [String; 9] {
+        let counts = self.counts.unwrap_or_default();
+        let paused = self.settings.as_ref().is_some_and(|settings| settings.paused);
+        [
+            self.name.clone(),
             counts.scheduled.to_string(),
             counts.ready.to_string(),
             counts.leased.to_string(),
+            counts.retained.to_string(),
             counts.bytes.to_string(),
-            queue.consumers.to_string(),
-            if paused { "paused" } else { "" }.to_owned(),
-            queue.problems.join("; "),
-        ]);
+            self.consumers.to_string(),
+            if paused { "paused" } else { "active" }.to_owned(),
+            self.problems.join("; "),
+        ]
     }
-    output::print_table(&table)
+
+    fn to_json(&self) -> Value {
+        let mut value = json_fields! {
+            self => consumers, created_at_ms, problems, owner, declared_with, policy, operator_policy;
+            "queue": self.name,
+            "exclusive_owner": exclusive_owner_name(self),
+        };
+        add_counts(&mut value, &self.counts.unwrap_or_default());
+        add_settings(&mut value, &self.settings.clone().unwrap_or_default());
+        let totals = self.totals.unwrap_or_default();
+        value["totals"] = json_fields! {
+            totals => published, delivered, acknowledged, returned, expired, exhausted, rejected, overflowed, recalled,
+                dead_lettered, refused, deduplicated, dead_letters_lost, requeued, redriven, routed, unroutable,
+                delays_ignored
+        };
+        value
+    }
 }
 
-pub fn print_one(format: Output, queue: &Queue) -> anyhow::Result<()> {
-    match format {
-        Output::Json => output::line(to_json(queue)),
-        Output::Table => output::rows(&rows(queue)),
-    }
+pub fn print_one(format: OutputFormat, queue: &Queue) -> anyhow::Result<()> {
+    output::record(format, &rows(queue), queue.to_json())
 }
 
 fn rows(queue: &Queue) -> Vec<(&'static str, String)> {
@@ -50,13 +62,16 @@ fn rows(queue: &Queue) -> Vec<(&'static str, String)> {
         ("scheduled", counts.scheduled.to_string()),
         ("ready", counts.ready.to_string()),
         ("leased", counts.leased.to_string()),
+        ("retained", counts.retained.to_string()),
         ("bytes", counts.bytes.to_string()),
         ("consumers", queue.consumers.to_string()),
-        ("declared at", show_ms(queue.created_at_ms)),
+        ("created", format_time_ms(queue.created_at_ms)),
     ];
     rows.extend((!queue.owner.is_empty()).then(|| ("declared by", queue.owner.clone())));
     rows.extend((!queue.declared_with.is_empty()).then(|| ("declared with", queue.declared_with.clone())));
-    rows.extend(keeper_name(queue).map(|keeper| ("keeper", keeper.to_owned())));
+    rows.extend(exclusive_owner_name(queue).map(|exclusive_owner| ("exclusive owner", exclusive_owner.to_owned())));
+    rows.extend((!queue.policy.is_empty()).then(|| ("policy", queue.policy.clone())));
+    rows.extend((!queue.operator_policy.is_empty()).then(|| ("operator policy", queue.operator_policy.clone())));
     rows.extend(queue.problems.iter().map(|problem| ("problem", problem.clone())));
     rows.extend(settings_rows(&queue.settings.clone().unwrap_or_default()));
     let totals = queue.totals.unwrap_or_default();
@@ -74,31 +89,27 @@ fn rows(queue: &Queue) -> Vec<(&'static str, String)> {
         ("refused", totals.refused),
         ("deduplicated", totals.deduplicated),
         ("dead letters lost", totals.dead_letters_lost),
-        ("given back", totals.given_back),
+        ("requeued", totals.requeued),
         ("redriven", totals.redriven),
-        ("passed on", totals.passed_on),
+        ("routed", totals.routed),
         ("unroutable", totals.unroutable),
+        ("delays ignored", totals.delays_ignored),
     ];
     rows.extend(totals.into_iter().filter(|(_, count)| *count > 0).map(|(name, count)| (name, count.to_string())));
     rows
 }
 
-/// Those that are set.
+/// Returns a table row for each of the queue's active settings.
 fn settings_rows(settings: &DeclaredQueueSettings) -> Vec<(&'static str, String)> {
-    let duration = |milliseconds: i64| (milliseconds != 0).then(|| show_duration_ms(milliseconds));
+    let duration = |milliseconds: i64| (milliseconds != 0).then(|| format_duration_ms(milliseconds));
     let number = |number: u64| (number != 0).then(|| number.to_string());
     let flag = |set: bool| set.then(|| "yes".to_owned());
     let limited = settings.messages_max > 0 || settings.bytes_max > 0 || settings.ready_bytes_max > 0;
-    let attempts = match (settings.attempts_max, settings.delivery_limit) {
-        (0, 0) => "none".to_owned(),
-        // An older server tells of the delivery limit alone.
-        (0, limit) => limit.saturating_add(1).to_string(),
-        (attempts, _) => attempts.to_string(),
-    };
+    let attempts = number(settings.attempts_max.into()).unwrap_or_else(|| "unlimited".to_owned());
     let dead_letter = settings.dead_letter.as_ref().map(|dead_letter| {
         match (dead_letter.exchange.as_str(), dead_letter.routing_key.as_deref()) {
             ("", Some(queue)) => format!("queue {queue}"),
-            ("", None) => "the queue that they were published to".to_owned(),
+            ("", None) => "the queue named by their routing key".to_owned(),
             (exchange, Some(key)) => format!("exchange {exchange}, key {key}"),
             (exchange, None) => format!("exchange {exchange}"),
         }
@@ -108,28 +119,36 @@ fn settings_rows(settings: &DeclaredQueueSettings) -> Vec<(&'static str, String)
             .filter(|_| backoff.cap_ms < CAP_MS_MAX)
             .map(|cap| format!(", at most {cap}"))
             .unwrap_or_default();
-        let jitter = number(backoff.jitter_percent.into()).map(|jitter| format!(", less up to {jitter} %"));
-        let base = show_duration_ms(backoff.base_ms);
+        let jitter = number(backoff.jitter_percent.into()).map(|jitter| format!(", {jitter}% jitter"));
+        let base = format_duration_ms(backoff.base_ms);
         format!("{} from {base}{cap}{}", backoff_name(backoff.kind()), jitter.unwrap_or_default())
     });
+    let amqp = settings.amqp.unwrap_or_default();
+    // A limit of 0 is stored as a placeholder value and a flag, because 0 means unlimited.
+    let length = |limit: u64| if amqp.zero_length && limit == 1 { Some("0".to_owned()) } else { number(limit) };
+    let message_ttl = if amqp.zero_ttl { Some("0s".to_owned()) } else { duration(settings.message_ttl_ms) };
     let rows = [
+        ("queue type", queue_type_name(amqp.queue_type()).map(str::to_owned)),
         ("lease timeout", duration(settings.lease_timeout_ms)),
         ("work timeout", duration(settings.work_timeout_ms)),
-        ("attempts max", Some(attempts)),
+        ("max attempts", Some(attempts)),
         ("delivery limit", number(settings.delivery_limit.into())),
         ("backoff", backoff),
         ("dead letters to", dead_letter),
+        ("dead-letter strategy", settings.dead_letter.is_some().then(|| strategy_name(settings).to_owned())),
         ("default delay", duration(settings.default_delay_ms)),
-        ("message TTL", duration(settings.message_ttl_ms)),
+        ("message TTL", message_ttl),
         ("idle TTL", duration(settings.idle_ttl_ms)),
         ("idle discards", flag(settings.idle_discards)),
         ("auto-delete", flag(settings.auto_delete)),
-        ("messages max", number(settings.messages_max)),
-        ("limits ready", flag(settings.limits_ready)),
-        ("bytes max", number(settings.bytes_max)),
-        ("ready bytes max", number(settings.ready_bytes_max)),
+        ("max messages", length(settings.messages_max)),
+        ("limit ready only", flag(settings.limits_ready)),
+        ("max bytes", number(settings.bytes_max)),
+        ("max ready bytes", length(settings.ready_bytes_max)),
         ("overflow", limited.then(|| overflow_name(settings.overflow()).to_owned())),
-        ("priority max", settings.priority_max.filter(|max| *max < 255).map(|max| max.to_string())),
+        ("AMQP overflow", amqp_overflow_name(amqp.overflow()).map(str::to_owned)),
+        ("ignores priority", flag(amqp.ignores_priority)),
+        ("max priority", settings.priority_max.filter(|max| *max < 255).map(|max| max.to_string())),
         ("dedupe window", duration(settings.dedupe_window_ms)),
         ("aging", duration(settings.aging_ms)),
         ("single consumer", flag(settings.single_active_consumer)),
@@ -146,11 +165,11 @@ fn backoff_name(kind: BackoffKind) -> &'static str {
     }
 }
 
-fn keeper_name(queue: &Queue) -> Option<&'static str> {
-    match queue.keeper() {
-        Keeper::Unspecified => None,
-        Keeper::Attached => Some("attached"),
-        Keeper::Away => Some("away"),
+fn exclusive_owner_name(queue: &Queue) -> Option<&'static str> {
+    match queue.exclusive_owner() {
+        ExclusiveOwner::Unspecified => None,
+        ExclusiveOwner::Attached => Some("attached"),
+        ExclusiveOwner::Detached => Some("away"),
     }
 }
 
@@ -162,73 +181,56 @@ fn overflow_name(overflow: Overflow) -> &'static str {
     }
 }
 
-fn to_json(queue: &Queue) -> Value {
-    let mut value = json!({
-        "queue": queue.name,
-        "consumers": queue.consumers,
-        "created_at_ms": queue.created_at_ms,
-        "problems": queue.problems,
-        "owner": queue.owner,
-        "declared_with": queue.declared_with,
-        "keeper": keeper_name(queue),
-    });
-    add_counts(&mut value, &queue.counts.unwrap_or_default());
-    add_settings(&mut value, &queue.settings.clone().unwrap_or_default());
-    let totals = queue.totals.unwrap_or_default();
-    value["totals"] = json!({
-        "published": totals.published,
-        "delivered": totals.delivered,
-        "acknowledged": totals.acknowledged,
-        "returned": totals.returned,
-        "expired": totals.expired,
-        "exhausted": totals.exhausted,
-        "rejected": totals.rejected,
-        "overflowed": totals.overflowed,
-        "recalled": totals.recalled,
-        "dead_lettered": totals.dead_lettered,
-        "refused": totals.refused,
-        "deduplicated": totals.deduplicated,
-        "dead_letters_lost": totals.dead_letters_lost,
-        "given_back": totals.given_back,
-        "redriven": totals.redriven,
-        "passed_on": totals.passed_on,
-        "unroutable": totals.unroutable,
-    });
-    value
+/// Returns the name of the dead-letter strategy that is in effect.
+fn strategy_name(settings: &DeclaredQueueSettings) -> &'static str {
+    match (settings.dead_letter_strategy(), settings.amqp) {
+        (DeadLetterStrategy::AtLeastOnce, _) | (DeadLetterStrategy::Unspecified, None) => "at-least-once",
+        (DeadLetterStrategy::AtMostOnce, _) | (DeadLetterStrategy::Unspecified, Some(_)) => "at-most-once",
+    }
+}
+
+fn queue_type_name(queue_type: QueueType) -> Option<&'static str> {
+    match queue_type {
+        QueueType::Unspecified => None,
+        QueueType::Classic => Some("classic"),
+        QueueType::Quorum => Some("quorum"),
+    }
+}
+
+fn amqp_overflow_name(overflow: AmqpOverflow) -> Option<&'static str> {
+    match overflow {
+        AmqpOverflow::Unspecified => None,
+        AmqpOverflow::DropHead => Some("drop-head"),
+        AmqpOverflow::RejectPublish => Some("reject-publish"),
+        AmqpOverflow::RejectPublishDlx => Some("reject-publish-dlx"),
+    }
 }
 
 fn add_settings(value: &mut Value, settings: &DeclaredQueueSettings) {
-    value["lease_timeout_ms"] = json!(settings.lease_timeout_ms);
-    value["delivery_limit"] = json!(settings.delivery_limit);
-    value["attempts_max"] = json!(settings.attempts_max);
-    value["default_delay_ms"] = json!(settings.default_delay_ms);
-    value["message_ttl_ms"] = json!(settings.message_ttl_ms);
-    value["idle_ttl_ms"] = json!(settings.idle_ttl_ms);
-    value["messages_max"] = json!(settings.messages_max);
-    value["bytes_max"] = json!(settings.bytes_max);
+    add_fields!(value, settings => lease_timeout_ms, delivery_limit, attempts_max, default_delay_ms, message_ttl_ms,
+        idle_ttl_ms, messages_max, bytes_max, dedupe_window_ms, single_active_consumer, paused);
     value["overflow"] = json!(overflow_name(settings.overflow()));
     value["dead_letter"] = settings.dead_letter.as_ref().map_or(
         Value::Null,
         |dead_letter| json!({ "exchange": dead_letter.exchange, "routing_key": dead_letter.routing_key }),
     );
     value["priority_max"] = json!(settings.priority_max.unwrap_or(255));
-    value["dedupe_window_ms"] = json!(settings.dedupe_window_ms);
-    value["single_active_consumer"] = json!(settings.single_active_consumer);
-    value["paused"] = json!(settings.paused);
     value["backoff"] = settings.backoff.as_ref().map_or(Value::Null, |backoff| {
-        json!({
+        json_fields! {
+            backoff => base_ms, cap_ms, jitter_percent;
             "kind": backoff_name(backoff.kind()),
-            "base_ms": backoff.base_ms,
-            "cap_ms": backoff.cap_ms,
-            "jitter_percent": backoff.jitter_percent,
-        })
+        }
     });
-    value["aging_ms"] = json!(settings.aging_ms);
-    value["work_timeout_ms"] = json!(settings.work_timeout_ms);
-    value["auto_delete"] = json!(settings.auto_delete);
-    value["idle_discards"] = json!(settings.idle_discards);
-    value["limits_ready"] = json!(settings.limits_ready);
-    value["ready_bytes_max"] = json!(settings.ready_bytes_max);
+    add_fields!(value, settings => aging_ms, work_timeout_ms, auto_delete, idle_discards, limits_ready,
+        ready_bytes_max);
+    value["dead_letter_strategy"] = json!(strategy_name(settings));
+    value["amqp"] = settings.amqp.as_ref().map_or(Value::Null, |amqp| {
+        json_fields! {
+            amqp => ignores_priority, zero_ttl, zero_length, unlimited_deliveries;
+            "queue_type": queue_type_name(amqp.queue_type()),
+            "overflow": amqp_overflow_name(amqp.overflow()),
+        }
+    });
 }
 
 #[cfg(test)]
@@ -236,10 +238,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_queue_shows_the_settings_that_matter() {
+    fn describe_shows_the_effective_settings_of_an_amqp_queue() {
+        let amqp =
+            dwell_client::AmqpSettings { queue_type: QueueType::Quorum.into(), zero_ttl: true, ..Default::default() };
+        let settings = dwell_client::QueueSettings::default().dead_letter_queue("failed").amqp(amqp);
+        let rows = settings_rows(settings.values());
+        for (name, value) in [("queue type", "quorum"), ("message TTL", "0s"), ("dead-letter strategy", "at-most-once")]
+        {
+            assert!(rows.contains(&(name, value.to_owned())), "{rows:?}");
+        }
+    }
+
+    #[test]
+    fn describe_omits_unset_settings() {
         let settings = DeclaredQueueSettings {
             lease_timeout_ms: 30_000,
             delivery_limit: 3,
+            attempts_max: 4,
             priority_max: Some(255),
             paused: true,
             ..Default::default()
@@ -250,10 +265,10 @@ mod tests {
         assert!(rows.contains(&("problem", "its dead letters are lost".to_owned())));
         assert!(rows.contains(&("lease timeout", "30s".to_owned())));
         assert!(rows.contains(&("delivery limit", "3".to_owned())));
-        assert!(rows.contains(&("attempts max", "4".to_owned())), "also of a server that does not tell");
+        assert!(rows.contains(&("max attempts", "4".to_owned())));
         assert!(rows.contains(&("paused", "yes".to_owned())));
-        assert!(rows.iter().all(|(name, _)| !["overflow", "priority max", "backoff", "published"].contains(name)));
-        let value = to_json(&queue);
+        assert!(rows.iter().all(|(name, _)| !["overflow", "max priority", "backoff", "published"].contains(name)));
+        let value = queue.to_json();
         assert_eq!((&value["paused"], &value["backoff"]), (&json!(true), &Value::Null));
         assert_eq!(value["overflow"], "reject");
     }

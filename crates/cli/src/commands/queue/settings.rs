@@ -1,148 +1,164 @@
-//! Settings of queues on the command line.
+//! Command-line options for queue settings.
 
 use std::time::Duration;
 
 use clap::{ArgAction, Args, ValueEnum};
-use dwell_client::{Backoff, Overflow, QueueSettings};
+use dwell_client::{Backoff, DeadLetterStrategy, Overflow, QueueSettings};
 
-use crate::times::parse_duration;
+use crate::arguments::SetIfSome as _;
+use crate::time::parse_duration;
 
-/// Settings of a queue: what is not given has its default on a declaration, and stays as it is on an update.
+/// Queue settings. If a setting is omitted, `queue declare` uses the default and `queue update` leaves the setting
+/// unchanged.
 #[derive(Debug, Default, Args)]
 pub struct SettingsArguments {
-    /// How long a message that was received by a call may go unacknowledged before it returns: 100ms to 24h [server's
+    /// Redeliver a message fetched with `receive` if it is not acknowledged within this time (100ms to 24h) [server
     /// default: 30s]
-    #[arg(long, value_parser = parse_duration)]
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     lease_timeout: Option<Duration>,
-    /// How long a consumer may take over a message before it returns, also while others that it holds come first: 100ms to
-    /// 24h; 0: as long as its stream lives, the default
+    /// Redeliver a message if a streaming consumer holds it for longer than this (at least 100ms) [default: 0, unlimited]
+    ///
+    /// Includes the time that the message waits in the consumer's buffer.
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     work_timeout: Option<Duration>,
-    /// How often a message is tried, in all, before it becomes a dead letter: 1 is once; 0: without limit, the default
-    #[arg(long, value_name = "TIMES")]
+    /// Maximum delivery attempts, including the first, before a message is dead-lettered [default: 0, unlimited]
+    #[arg(long, value_name = "COUNT")]
     attempts_max: Option<u32>,
-    /// The same in other words, how often it may come back: 2 is three tries; 0: without limit
-    #[arg(long, value_name = "TIMES")]
+    /// Maximum number of redeliveries (0 for unlimited); for example, 2 is equivalent to --attempts-max 3
+    #[arg(long, value_name = "COUNT")]
     delivery_limit: Option<u32>,
-    /// Delay of messages that bring neither a delay nor a time
+    /// Default delay for messages that do not specify their own delay or delivery time
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     default_delay: Option<Duration>,
-    /// Messages expire when they have been ready for so long; 0: never, the default
+    /// Time to live for messages, measured from when they become ready for delivery [default: 0, unlimited]
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     message_ttl: Option<Duration>,
-    /// The queue is deleted when it was empty and not used for so long; 0: never, the default
+    /// Delete the queue after it has been empty and unused for this duration [default: 0, never]
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     idle_ttl: Option<Duration>,
-    /// When its idle TTL is over, what it holds goes with it, and messages that come do not keep it
+    /// With --idle-ttl, delete an idle queue even if it has messages; publishing does not reset the idle timer
     #[arg(long, action = ArgAction::Set, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     #[arg(value_name = "true|false")]
     idle_discards: Option<bool>,
-    /// The queue is deleted, with what it holds, when its last consumer has gone
+    /// Delete the queue and its messages when its last consumer unsubscribes
     #[arg(long, action = ArgAction::Set, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     #[arg(value_name = "true|false")]
     auto_delete: Option<bool>,
-    /// Most messages it holds; 0: without limit, the default
+    /// Maximum number of messages in the queue [default: 0, unlimited]
     #[arg(long, value_name = "MESSAGES")]
     messages_max: Option<u64>,
-    /// Only ready messages count for that, and not those that consumers have
+    /// Count only ready messages toward --messages-max
     #[arg(long, action = ArgAction::Set, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     #[arg(value_name = "true|false")]
     limits_ready: Option<bool>,
-    /// Most bytes that the bodies of its ready messages have together; 0: without limit, the default
+    /// Maximum total body size of ready messages [default: 0, unlimited]
     #[arg(long, value_name = "BYTES")]
     ready_bytes_max: Option<u64>,
-    /// Most bytes of bodies and headers it holds; 0: without limit, the default
+    /// Maximum total size of message bodies and headers [default: 0, unlimited]
     #[arg(long, value_name = "BYTES")]
     bytes_max: Option<u64>,
-    /// What gives way when it is full [default: reject]
+    /// Action to take when the queue is full [default: reject]
     #[arg(long, value_enum)]
     overflow: Option<OverflowArgument>,
-    /// Dead letters go to this queue, or with --dead-letter-exchange carry this key
+    /// Name of the dead-letter queue, or the routing key if --dead-letter-exchange is set
     #[arg(long, value_name = "QUEUE")]
     dead_letter_key: Option<String>,
-    /// Dead letters go to this exchange
+    /// Exchange to send dead letters to
     #[arg(long, value_name = "EXCHANGE")]
     dead_letter_exchange: Option<String>,
-    /// Dead letters are dropped: the default
+    /// Action to take when a dead letter cannot be routed [default: at-least-once, or at-most-once for a queue declared
+    /// over AMQP]
+    #[arg(long, value_enum, value_name = "STRATEGY")]
+    dead_letter_strategy: Option<StrategyArgument>,
+    /// Discard dead letters (the default)
     #[arg(long, conflicts_with_all = ["dead_letter_key", "dead_letter_exchange"])]
     no_dead_letters: bool,
-    /// Higher priorities are lowered to this; cannot be updated [default: 255]
+    /// Cap message priorities at this value; cannot be changed later [default: 255]
     #[arg(long, value_name = "PRIORITY")]
     priority_max: Option<u8>,
-    /// How long a message's dedupe id is remembered: at most 7d [server's default: 5m]
+    /// Time window for detecting duplicate messages by dedupe ID (up to 7d) [server default: 5m]
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     dedupe_window: Option<Duration>,
-    /// All messages go to one consumer until it is gone; cannot be updated
+    /// Deliver to only one consumer at a time, with failover to the next consumer; cannot be changed later
     #[arg(long, action = ArgAction::Set, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     #[arg(value_name = "true|false")]
     single_active_consumer: Option<bool>,
-    /// Nothing is delivered
+    /// Pause delivery to consumers
     #[arg(long, action = ArgAction::Set, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     #[arg(value_name = "true|false")]
     paused: Option<bool>,
-    /// How the wait of returned messages grows; `none`: they are ready at once, the default
+    /// Backoff strategy for retries [default: none]
     #[arg(long, value_enum)]
     #[arg(requires_ifs = [("fixed", "backoff_base"), ("linear", "backoff_base"), ("exponential", "backoff_base")])]
     backoff: Option<BackoffArgument>,
-    /// The first wait
+    /// Delay before the first retry
     #[arg(long, value_name = "DURATION", value_parser = parse_duration, requires = "backoff")]
     backoff_base: Option<Duration>,
-    /// The longest wait
+    /// Maximum delay between retries
     #[arg(long, value_name = "DURATION", value_parser = parse_duration, requires = "backoff")]
     backoff_cap: Option<Duration>,
-    /// Up to this share of the wait is taken off, by chance: 0 to 100
+    /// Shorten each retry delay by a random amount, up to this percentage (0 to 100)
     #[arg(long, value_name = "PERCENT", requires = "backoff")]
     backoff_jitter: Option<u32>,
-    /// A waiting message counts as one priority higher for each such time; 0: never, the default
+    /// Raise a waiting message's effective priority by one each time this interval elapses [default: 0, never]
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     aging: Option<Duration>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum OverflowArgument {
-    /// The newcomer is rejected
+    /// Reject the new message
     Reject,
-    /// The first ready message of the lowest priority is dropped
+    /// Drop the oldest ready message of the lowest priority
     DropHead,
-    /// The same, and it becomes a dead letter
+    /// Dead-letter the oldest of the lowest-priority ready messages
     DeadLetterHead,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum StrategyArgument {
+    /// Retain the dead letter in this queue until it can be routed
+    AtLeastOnce,
+    /// Drop the dead letter
+    AtMostOnce,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum BackoffArgument {
-    /// At once
+    /// Retry immediately
     None,
-    /// Always the base
+    /// Wait for the base delay before every retry
     Fixed,
-    /// One base more each time
+    /// Increase the delay linearly, adding --backoff-base for each retry
     Linear,
-    /// Twice as long each time
+    /// Double the delay with each retry
     Exponential,
 }
 
 impl SettingsArguments {
-    /// The settings that were given.
+    /// Returns the settings specified on the command line.
     pub fn settings(&self) -> QueueSettings {
-        let settings = QueueSettings::default();
-        let settings = apply(settings, self.lease_timeout, QueueSettings::lease_timeout);
-        let settings = apply(settings, self.work_timeout, QueueSettings::work_timeout);
-        let settings = apply(settings, self.attempts_max, QueueSettings::attempts_max);
-        let settings = apply(settings, self.delivery_limit, QueueSettings::delivery_limit);
-        let settings = apply(settings, self.default_delay, QueueSettings::default_delay);
-        let settings = apply(settings, self.message_ttl, QueueSettings::message_ttl);
-        let settings = apply(settings, self.idle_ttl, QueueSettings::idle_ttl);
-        let settings = apply(settings, self.idle_discards, QueueSettings::idle_discards);
-        let settings = apply(settings, self.auto_delete, QueueSettings::auto_delete);
-        let settings = apply(settings, self.messages_max, QueueSettings::messages_max);
-        let settings = apply(settings, self.limits_ready, QueueSettings::limits_ready);
-        let settings = apply(settings, self.ready_bytes_max, QueueSettings::ready_bytes_max);
-        let settings = apply(settings, self.bytes_max, QueueSettings::bytes_max);
-        let settings = apply(settings, self.overflow.map(Overflow::from), QueueSettings::overflow);
-        let settings = apply(settings, self.priority_max, QueueSettings::priority_max);
-        let settings = apply(settings, self.dedupe_window, QueueSettings::dedupe_window);
-        let settings = apply(settings, self.single_active_consumer, QueueSettings::single_active_consumer);
-        let settings = apply(settings, self.paused, QueueSettings::paused);
-        let settings = apply(settings, self.aging, QueueSettings::aging);
+        let settings = QueueSettings::default()
+            .set_if_some(self.lease_timeout, QueueSettings::lease_timeout)
+            .set_if_some(self.work_timeout, QueueSettings::work_timeout)
+            .set_if_some(self.attempts_max, QueueSettings::attempts_max)
+            .set_if_some(self.delivery_limit, QueueSettings::delivery_limit)
+            .set_if_some(self.default_delay, QueueSettings::default_delay)
+            .set_if_some(self.message_ttl, QueueSettings::message_ttl)
+            .set_if_some(self.idle_ttl, QueueSettings::idle_ttl)
+            .set_if_some(self.idle_discards, QueueSettings::idle_discards)
+            .set_if_some(self.auto_delete, QueueSettings::auto_delete)
+            .set_if_some(self.messages_max, QueueSettings::messages_max)
+            .set_if_some(self.limits_ready, QueueSettings::limits_ready)
+            .set_if_some(self.ready_bytes_max, QueueSettings::ready_bytes_max)
+            .set_if_some(self.bytes_max, QueueSettings::bytes_max)
+            .set_if_some(self.overflow.map(Overflow::from), QueueSettings::overflow)
+            .set_if_some(self.dead_letter_strategy.map(DeadLetterStrategy::from), QueueSettings::dead_letter_strategy)
+            .set_if_some(self.priority_max, QueueSettings::priority_max)
+            .set_if_some(self.dedupe_window, QueueSettings::dedupe_window)
+            .set_if_some(self.single_active_consumer, QueueSettings::single_active_consumer)
+            .set_if_some(self.paused, QueueSettings::paused)
+            .set_if_some(self.aging, QueueSettings::aging);
         self.backoff(self.dead_letters(settings))
     }
 
@@ -165,20 +181,10 @@ impl SettingsArguments {
             Some(BackoffArgument::Linear) => Backoff::linear(base),
             Some(BackoffArgument::Exponential) => Backoff::exponential(base),
         };
-        if let Some(cap) = self.backoff_cap {
-            backoff = backoff.cap(cap);
-        }
-        if let Some(percent) = self.backoff_jitter {
-            backoff = backoff.jitter_percent(percent);
-        }
+        backoff = backoff
+            .set_if_some(self.backoff_cap, Backoff::cap)
+            .set_if_some(self.backoff_jitter, Backoff::jitter_percent);
         settings.backoff(backoff)
-    }
-}
-
-fn apply<T>(settings: QueueSettings, value: Option<T>, set: fn(QueueSettings, T) -> QueueSettings) -> QueueSettings {
-    match value {
-        Some(value) => set(settings, value),
-        None => settings,
     }
 }
 
@@ -192,6 +198,15 @@ impl From<OverflowArgument> for Overflow {
     }
 }
 
+impl From<StrategyArgument> for DeadLetterStrategy {
+    fn from(strategy: StrategyArgument) -> DeadLetterStrategy {
+        match strategy {
+            StrategyArgument::AtLeastOnce => DeadLetterStrategy::AtLeastOnce,
+            StrategyArgument::AtMostOnce => DeadLetterStrategy::AtMostOnce,
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use clap::Parser;
@@ -199,23 +214,23 @@ mod tests {
     use super::*;
 
     #[derive(Debug, Parser)]
-    struct Line {
+    struct TestCommand {
         #[command(flatten)]
         settings: SettingsArguments,
     }
 
     fn parse(line: &str) -> Result<QueueSettings, clap::Error> {
-        let line = Line::try_parse_from(std::iter::once("line").chain(line.split_whitespace()))?;
+        let line = TestCommand::try_parse_from(std::iter::once("line").chain(line.split_whitespace()))?;
         Ok(line.settings.settings())
     }
 
     #[test]
-    fn nothing_given_is_nothing_set() {
+    fn omitted_flags_set_nothing() {
         assert!(parse("").unwrap().is_empty());
     }
 
     #[test]
-    fn a_retry_ladder_is_one_line() {
+    fn parses_a_complete_retry_policy() {
         let line = "--attempts-max 5 --backoff exponential --backoff-base 1s --backoff-cap 1m --backoff-jitter 20 \
                     --dead-letter-key failed";
         let backoff = Backoff::exponential(Duration::from_secs(1)).cap(Duration::from_secs(60)).jitter_percent(20);
@@ -224,7 +239,13 @@ mod tests {
     }
 
     #[test]
-    fn switches_can_be_turned_off_and_settings_taken_back() {
+    fn parses_the_dead_letter_strategy() {
+        let expected = QueueSettings::default().dead_letter_strategy(DeadLetterStrategy::AtMostOnce);
+        assert_eq!(parse("--dead-letter-strategy at-most-once").unwrap(), expected);
+    }
+
+    #[test]
+    fn settings_can_be_disabled_and_cleared() {
         assert_eq!(parse("--paused").unwrap(), QueueSettings::default().paused(true));
         assert_eq!(parse("--paused=false").unwrap(), QueueSettings::default().paused(false));
         let expected = QueueSettings::default().without_dead_letters().without_backoff();
@@ -232,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn a_backoff_needs_its_first_wait_and_dead_letters_go_one_way() {
+    fn incomplete_or_conflicting_flags_are_rejected() {
         assert!(parse("--backoff linear").is_err());
         assert!(parse("--backoff-base 1s").is_err());
         assert!(parse("--no-dead-letters --dead-letter-key failed").is_err());

@@ -1,0 +1,75 @@
+//! Options for filtering the messages in a queue.
+
+use clap::{Args, ValueEnum};
+use dwell_client::{Filter, MessageState};
+
+use super::builder::SetIfSome as _;
+use super::message::parse_header;
+use crate::time::parse_time_ms;
+
+/// The message filter options, except for `--state`. A message must match every specified option.
+#[derive(Debug, Default, Args)]
+#[group(id = "conditions", multiple = true)]
+pub struct ConditionArguments {
+    /// Select messages with this header (repeatable)
+    #[arg(long = "header", value_name = "KEY=VALUE", value_parser = parse_header)]
+    headers: Vec<(String, String)>,
+    /// Select messages whose due time or ready time is at or after TIME
+    #[arg(long, value_name = "TIME", value_parser = parse_time_ms)]
+    due_from: Option<i64>,
+    /// Select messages whose due time or ready time is before TIME
+    #[arg(long, value_name = "TIME", value_parser = parse_time_ms)]
+    due_before: Option<i64>,
+    /// Select messages with at least this priority
+    #[arg(long, value_name = "PRIORITY")]
+    priority_min: Option<u8>,
+    /// Select messages with at most this priority
+    #[arg(long, value_name = "PRIORITY")]
+    priority_max: Option<u8>,
+}
+
+impl ConditionArguments {
+    /// Returns `true` if at least one condition was specified.
+    pub fn are_given(&self) -> bool {
+        let times = [self.due_from, self.due_before];
+        let priorities = [self.priority_min, self.priority_max];
+        !self.headers.is_empty() || times.iter().any(Option::is_some) || priorities.iter().any(Option::is_some)
+    }
+
+    /// Builds a filter from the conditions.
+    pub fn filter(&self) -> Filter {
+        let mut filter = Filter::new();
+        for (key, value) in &self.headers {
+            filter = filter.header(key, value);
+        }
+        filter
+            .set_if_some(self.due_from, Filter::due_from_ms)
+            .set_if_some(self.due_before, Filter::due_before_ms)
+            .set_if_some(self.priority_min, Filter::priority_min)
+            .set_if_some(self.priority_max, Filter::priority_max)
+    }
+}
+
+/// The value of `--state`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum StateArgument {
+    /// Waiting for its due time
+    Scheduled,
+    /// Waiting for a consumer
+    Ready,
+    /// Delivered to a consumer and not yet acknowledged
+    Leased,
+    /// A dead letter that is kept in its queue until it can be routed
+    Retained,
+}
+
+impl From<StateArgument> for MessageState {
+    fn from(state: StateArgument) -> MessageState {
+        match state {
+            StateArgument::Scheduled => MessageState::Scheduled,
+            StateArgument::Ready => MessageState::Ready,
+            StateArgument::Leased => MessageState::Leased,
+            StateArgument::Retained => MessageState::Retained,
+        }
+    }
+}

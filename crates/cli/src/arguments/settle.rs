@@ -1,0 +1,46 @@
+//! Options for acknowledging, nacking or rejecting received messages.
+
+use std::time::Duration;
+
+use clap::Args;
+use dwell_client::{Delivery, Error};
+
+use crate::time::parse_duration;
+
+/// The "Exit status" help text for `dwell consume` and `dwell receive`.
+pub const EXIT_STATUS: &str = "\
+Exit status:
+  1  A printed message could not be acknowledged, requeued or rejected, and may be redelivered";
+
+/// Options that control whether received messages are acknowledged (the default), nacked or rejected.
+#[derive(Debug, Clone, Args)]
+pub struct SettleArguments {
+    /// Do not acknowledge messages
+    ///
+    /// `dwell consume` requeues the messages on exit. `dwell receive` leaves them leased until their leases expire.
+    #[arg(long, conflicts_with_all = ["nack", "reject", "reason"])]
+    pub no_ack: bool,
+    /// Requeue messages to be retried after DELAY (or after the queue's backoff, if DELAY is omitted)
+    #[arg(long, value_name = "DELAY", num_args = 0..=1, require_equals = true, value_parser = parse_duration)]
+    #[arg(group = "failure")]
+    nack: Option<Option<Duration>>,
+    /// Reject messages, sending them to the queue's dead-letter destination
+    #[arg(long, group = "failure")]
+    reject: bool,
+    /// Reason to record if --reject or --nack dead-letters a message (up to 255 bytes)
+    #[arg(long, value_name = "TEXT", requires = "failure")]
+    reason: Option<String>,
+}
+
+impl SettleArguments {
+    /// Acknowledges, nacks or rejects a delivery as the options specify. Does nothing with `--no-ack`.
+    pub async fn settle(&self, delivery: &Delivery) -> Result<(), Error> {
+        let reason = self.reason.as_deref().unwrap_or_default();
+        match self.nack {
+            _ if self.no_ack => Ok(()),
+            _ if self.reject => delivery.reject_with_reason(reason).await,
+            Some(delay) => delivery.nack_with_reason(delay, reason).await,
+            None => delivery.ack().await,
+        }
+    }
+}

@@ -1,0 +1,264 @@
+//! Defines the top-level command line and dispatches to the subcommands.
+
+use clap::{Parser, Subcommand};
+use futures::future::LocalBoxFuture;
+
+use crate::arguments::{GlobalArguments, settle};
+use crate::commands::{
+    amqp, backup, bench, binding, browse, cluster, completion, consume, dev, exchange, import, mutate, namespace,
+    permission, pod, policy, publish, queue, receive, schedule, server, time_zones, user, version,
+};
+use crate::process::logging::{self, LogFormat};
+
+/// A replicated message broker for delayed, scheduled and recallable messages
+#[derive(Debug, Parser)]
+#[command(name = "dwell", version = version::VERSION.as_str(), max_term_width = 110)]
+pub struct Arguments {
+    #[command(flatten)]
+    pub global: GlobalArguments,
+    #[command(subcommand)]
+    pub command: Command,
+}
+
+/// The top-level subcommands.
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// Run a node
+    ///
+    /// With no flags, runs a single-node cluster that stores its data in ./dwell-data.
+    ///
+    /// Flags take precedence over `DWELL_*` environment variables (such as DWELL_DATA_DIR), and both take precedence
+    /// over the configuration file.
+    Server(server::ServerArguments),
+    /// Run and manage nodes in a Kubernetes StatefulSet
+    #[command(subcommand)]
+    Pod(pod::PodCommand),
+    /// Run a local cluster for development
+    Dev(dev::DevArguments),
+    /// Run a standalone AMQP 0-9-1 gateway for RabbitMQ clients
+    ///
+    /// Nodes can also accept AMQP connections directly; see `dwell server --amqp-address`.
+    Amqp(amqp::AmqpArguments),
+    /// Manage namespaces
+    ///
+    /// Each namespace has its own queues and its own leader.
+    #[command(subcommand)]
+    Namespace(namespace::NamespaceCommand),
+    /// Manage queues
+    #[command(subcommand)]
+    Queue(queue::QueueCommand),
+    /// Manage exchanges
+    #[command(subcommand)]
+    Exchange(exchange::ExchangeCommand),
+    /// Manage bindings between exchanges and queues
+    #[command(subcommand)]
+    Binding(binding::BindingCommand),
+    /// Manage policies, which apply settings to queues and exchanges by name
+    #[command(subcommand)]
+    Policy(policy::PolicyCommand),
+    /// Publish messages
+    ///
+    /// Without --body or --file, publishes one message for each line of standard input.
+    #[command(after_help = publish::EXIT_STATUS)]
+    Publish(publish::PublishArguments),
+    /// Print and acknowledge messages as they arrive
+    #[command(after_help = settle::EXIT_STATUS)]
+    Consume(consume::ConsumeArguments),
+    /// Print and acknowledge one batch of messages, then exit
+    #[command(after_help = settle::EXIT_STATUS)]
+    Receive(receive::ReceiveArguments),
+    /// Cancel messages so that they are not delivered
+    #[command(visible_alias = "cancel", after_help = mutate::EXIT_STATUS)]
+    Recall(mutate::SelectorArguments),
+    /// Change the due time of messages
+    #[command(after_help = mutate::EXIT_STATUS)]
+    Reschedule(mutate::RescheduleArguments),
+    /// Expire messages immediately
+    #[command(after_help = mutate::EXIT_STATUS)]
+    Expire(mutate::SelectorArguments),
+    /// Move dead letters back to their original queue, or to another queue
+    Redrive(mutate::RedriveArguments),
+    /// Show a message with its state and history, without consuming it
+    Get(browse::GetArguments),
+    /// List the messages in a queue without consuming them
+    Browse(browse::BrowseArguments),
+    /// Count the messages that will become due in upcoming time windows
+    Forecast(browse::ForecastArguments),
+    /// Manage schedules that publish recurring messages
+    #[command(subcommand)]
+    Schedule(schedule::ScheduleCommand),
+    /// Manage the time zone database that schedules use
+    #[command(subcommand)]
+    #[command(alias = "zones")]
+    TimeZones(time_zones::TimeZonesCommand),
+    /// Show the status of each node (same as `dwell cluster status`)
+    Status,
+    /// Inspect and manage the cluster
+    #[command(subcommand)]
+    Cluster(cluster::ClusterCommand),
+    /// Manage users (administrators only)
+    #[command(subcommand)]
+    User(user::UserCommand),
+    /// Manage user permissions (administrators only)
+    #[command(subcommand)]
+    Permission(permission::PermissionCommand),
+    /// Import definitions and messages from another broker
+    #[command(subcommand)]
+    Import(import::ImportCommand),
+    /// Create, verify and restore backups
+    Backup(backup::BackupArguments),
+    /// Measure throughput and latency
+    ///
+    /// Fails if a confirmed message is lost or delivered early. Prints progress to standard error every second.
+    Bench(bench::arguments::BenchArguments),
+    /// Print the versions of Dwell and its built-in time zone database
+    Version,
+    /// Generate a shell completion script
+    ///
+    /// To enable completion in Bash, add `source <(dwell completion bash)` to `~/.bashrc`. Zsh works the same way.
+    Completion(completion::CompletionArguments),
+}
+
+/// Runs the command.
+pub async fn run(arguments: Arguments) -> anyhow::Result<()> {
+    let (global, without_namespace) = (&arguments.global, &arguments.global.without_namespace());
+    if !matches!(arguments.command, Command::Server(_) | Command::Pod(_)) {
+        logging::start(LogFormat::Text, "warn");
+    }
+    // Box each command's future separately, because a single future that contains all commands takes much longer to
+    // compile.
+    let running: LocalBoxFuture<'_, anyhow::Result<()>> = match arguments.command {
+        Command::Server(arguments) => Box::pin(server::run(arguments)),
+        Command::Pod(command) => Box::pin(pod::run(without_namespace, command)),
+        Command::Dev(arguments) => Box::pin(dev::run(arguments)),
+        Command::Amqp(arguments) => Box::pin(amqp::run(without_namespace, arguments)),
+        Command::Namespace(command) => Box::pin(namespace::run(without_namespace, command)),
+        Command::Queue(command) => Box::pin(queue::run(global, command)),
+        Command::Exchange(command) => Box::pin(exchange::run(global, command)),
+        Command::Binding(command) => Box::pin(binding::run(global, command)),
+        Command::Policy(command) => Box::pin(policy::run(global, command)),
+        Command::Publish(arguments) => Box::pin(publish::run(global, arguments)),
+        Command::Consume(arguments) => Box::pin(consume::run(global, arguments)),
+        Command::Receive(arguments) => Box::pin(receive::run(global, arguments)),
+        Command::Recall(arguments) => Box::pin(mutate::recall(global, arguments)),
+        Command::Reschedule(arguments) => Box::pin(mutate::reschedule(global, arguments)),
+        Command::Expire(arguments) => Box::pin(mutate::expire(global, arguments)),
+        Command::Redrive(arguments) => Box::pin(mutate::redrive(global, arguments)),
+        Command::Get(arguments) => Box::pin(browse::get(global, arguments)),
+        Command::Browse(arguments) => Box::pin(browse::browse(global, arguments)),
+        Command::Forecast(arguments) => Box::pin(browse::forecast(global, arguments)),
+        Command::Schedule(command) => Box::pin(schedule::run(global, command)),
+        Command::Version => return version::run(global.output),
+        Command::Completion(arguments) => return completion::run(&arguments),
+        Command::Status => Box::pin(cluster::run(global, cluster::ClusterCommand::Status)),
+        Command::Cluster(command) => Box::pin(cluster::run(global, command)),
+        Command::User(command) => Box::pin(user::run(global, command)),
+        Command::TimeZones(command) => Box::pin(time_zones::run(global, command)),
+        Command::Permission(command) => Box::pin(permission::run(global, command)),
+        Command::Import(arguments) => Box::pin(import::run(global, arguments)),
+        Command::Backup(arguments) => Box::pin(backup::run(global, arguments)),
+        Command::Bench(arguments) => Box::pin(bench::run(global, arguments)),
+    };
+    running.await
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory;
+
+    use super::*;
+    use crate::output::OutputFormat;
+
+    #[test]
+    fn the_command_line_is_consistent() {
+        Arguments::command().debug_assert();
+    }
+
+    #[test]
+    fn several_servers_are_separated_by_commas() {
+        let arguments = Arguments::try_parse_from(["dwell", "queue", "list", "--server", "a:1,b:2"]).unwrap();
+        assert_eq!(arguments.global.server, ["a:1", "b:2"]);
+    }
+
+    fn parse(line: &str) -> Result<Arguments, clap::Error> {
+        Arguments::try_parse_from(std::iter::once("dwell").chain(line.split_whitespace()))
+    }
+
+    #[test]
+    fn delay_conflicts_with_deliver_at() {
+        assert!(parse("publish q --delay 5s").is_ok());
+        assert!(parse("publish q --deliver-at 2030-01-01T00:00:00Z").is_ok());
+        assert!(parse("publish q --delay 5s --deliver-at 2030-01-01T00:00:00Z").is_err());
+    }
+
+    #[test]
+    fn a_message_goes_to_a_queue_or_through_an_exchange() {
+        assert!(parse("publish --exchange x --key k --mandatory --dedupe-id d --group g --priority 9").is_ok());
+        assert!(parse("publish").is_err());
+        assert!(parse("publish q --exchange x").is_err());
+        assert!(parse("publish q --key k").is_err());
+        assert!(parse("schedule declare s --every 1m --queue q --body b").is_ok());
+        assert!(parse("schedule declare s --every 1m --body b").is_err());
+        assert!(parse("binding add x q --key k.*").is_ok());
+        assert!(parse("binding add x --to-exchange y").is_ok());
+        assert!(parse("binding add x").is_err());
+    }
+
+    #[test]
+    fn membership_arguments_are_validated() {
+        assert!(parse("cluster add 4 --peer-address a:1 --client-address a:2 --wait 5m").is_ok());
+        assert!(parse("cluster add 4 --peer-address a:1").is_err());
+        assert!(parse("cluster remove").is_err());
+        assert!(parse("cluster transfer-leader").is_ok() && parse("cluster transfer-leader 2").is_ok());
+        assert!(parse("server --join --node-id 4").is_ok());
+        assert!(parse("server --join --member 1=a:1,a:2").is_err());
+    }
+
+    #[test]
+    fn the_version_includes_the_tzdb_version() {
+        let version = parse("--version").unwrap_err().to_string();
+        assert!(version.starts_with("dwell "), "{version}");
+        assert!(version.contains(&format!("(time zones {})", dwell_server::build_tzdb_version())), "{version}");
+        assert!(
+            parse("time-zones show --stale").is_ok() && parse("time-zones load there --tzdb-version 2026f").is_ok()
+        );
+        assert!(parse("time-zones load").is_err());
+    }
+
+    #[test]
+    fn backup_commands_require_a_directory() {
+        assert!(parse("backup create --to there --node 2").is_ok());
+        assert!(parse("backup create").is_err());
+        assert!(parse("backup verify there").is_ok());
+        assert!(parse("backup restore there --data-dir d --member 1=a:1,a:2 --member 2=b:1,b:2").is_ok());
+        assert!(parse("backup restore there --config dwell.toml --node-id 2").is_ok());
+        assert!(parse("backup restore").is_err());
+    }
+
+    #[test]
+    fn settle_flags_are_mutually_exclusive() {
+        for way in ["", "--no-ack", "--nack", "--nack=5s", "--reject"] {
+            assert!(parse(&format!("receive q {way}")).is_ok(), "{way}");
+            assert!(parse(&format!("consume q {way}")).is_ok(), "{way}");
+        }
+        assert!(parse("receive q --nack --reject").is_err());
+        assert!(parse("receive q --no-ack --nack").is_err());
+    }
+
+    #[test]
+    fn aliases_and_shortcuts_select_the_expected_commands() {
+        let command = |line: &str| parse(line).unwrap().command;
+        assert!(matches!(command("cancel q 7"), Command::Recall(_)));
+        assert!(matches!(command("queue create q"), Command::Queue(queue::QueueCommand::Declare { .. })));
+        assert!(matches!(command("queue purge q"), Command::Queue(queue::QueueCommand::Purge(_))));
+        assert!(matches!(command("status --namespace shop"), Command::Status));
+    }
+
+    #[test]
+    fn the_output_flag_is_global() {
+        for line in ["--output json forecast q --within 1m,10m", "forecast q --within 1m --output json"] {
+            assert_eq!(parse(line).unwrap().global.output, OutputFormat::Json);
+        }
+        assert!(parse("forecast q --within soon").is_err());
+    }
+}

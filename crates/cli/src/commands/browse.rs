@@ -1,0 +1,229 @@
+//! `dwell get`, `dwell browse` and `dwell forecast`: inspect messages without consuming them.
+
+use std::time::Duration;
+
+use clap::Args;
+use dwell_client::{BrowseOptions, Forecast, MessageState, StoredMessage};
+use futures::StreamExt;
+use serde_json::{Value, json};
+
+use crate::arguments::filter::{ConditionArguments, StateArgument};
+use crate::arguments::{GlobalArguments, ReadArguments, target};
+use crate::output::render::{add_counts, deaths_text, headers_text, state_name, stored_json, stored_rows};
+use crate::output::{self, OutputFormat};
+use crate::time::{format_duration_ms, format_time_ms, parse_duration};
+
+/// The largest page size that the API allows.
+const PAGE_MAX: usize = 1000;
+
+#[derive(Debug, Args)]
+pub struct GetArguments {
+    /// Queue name, or a message handle as printed by `dwell publish`
+    #[arg(value_name = "QUEUE|HANDLE")]
+    queue: String,
+    /// Sequence number of the message
+    sequence: Option<String>,
+    /// Show all messages with this message ID, oldest first
+    #[arg(long, value_name = "ID", conflicts_with = "sequence")]
+    message_id: Option<String>,
+    #[command(flatten)]
+    read: ReadArguments,
+}
+
+pub async fn get(global: &GlobalArguments, arguments: GetArguments) -> anyhow::Result<()> {
+    let client = arguments.read.client(global)?;
+    if let Some(message_id) = &arguments.message_id {
+        let mut messages = client.messages_by_id(&arguments.queue, message_id);
+        let mut is_first = true;
+        while let Some(stored) = messages.next().await {
+            if !is_first && global.output == OutputFormat::Table {
+                output::line("")?;
+            }
+            show(global.output, &stored?)?;
+            is_first = false;
+        }
+        return Ok(());
+    }
+    let handle = target::handle(global.namespace(), &arguments.queue, arguments.sequence.as_ref())?;
+    show(global.output, &client.get_message(&handle).await?)
+}
+
+fn show(format: OutputFormat, stored: &StoredMessage) -> anyhow::Result<()> {
+    output::record(format, &stored_rows(stored), stored_json(stored, true))
+}
+
+#[derive(Debug, Args)]
+pub struct BrowseArguments {
+    /// Queue name
+    queue: String,
+    /// Select messages in this state (repeatable) [default: all states]
+    #[arg(long = "state", value_enum)]
+    states: Vec<StateArgument>,
+    #[command(flatten)]
+    conditions: ConditionArguments,
+    /// Maximum number of messages to list
+    #[arg(long, default_value_t = 100)]
+    limit: usize,
+    /// Show message headers (always included in JSON output)
+    #[arg(long = "headers")]
+    with_headers: bool,
+    /// Show message bodies
+    #[arg(long)]
+    bodies: bool,
+    #[command(flatten)]
+    read: ReadArguments,
+}
+
+pub async fn browse(global: &GlobalArguments, arguments: BrowseArguments) -> anyhow::Result<()> {
+    let client = arguments.read.client(global)?;
+    let states = match &arguments.states[..] {
+        [] => &[StateArgument::Leased, StateArgument::Ready, StateArgument::Scheduled, StateArgument::Retained],
+        states => states,
+    };
+    let page = u32::try_from(arguments.limit.clamp(1, PAGE_MAX))?;
+    let filter = arguments.conditions.filter();
+    let options = BrowseOptions::default().page_size(page).with_bodies(arguments.bodies).filter(filter);
+    let browses = states.iter().map(|state| client.browse(&arguments.queue, (*state).into(), options.clone()));
+    let mut messages = futures::stream::iter(browses).flatten();
+    let mut shown = Vec::new();
+    let mut left = arguments.limit;
+    while left > 0 {
+        let Some(stored) = messages.next().await else { break };
+        let stored = stored?;
+        left -= 1;
+        match global.output {
+            OutputFormat::Json => output::line(stored_json(&stored, arguments.bodies))?,
+            OutputFormat::Table => shown.push(stored),
+        }
+    }
+    match global.output {
+        OutputFormat::Json => Ok(()),
+        OutputFormat::Table if shown.is_empty() => output::line("no messages found"),
+        OutputFormat::Table => {
+            output::print_table(&browse_table(&shown, arguments.with_headers, arguments.bodies))?;
+            if left == 0 { output::line("... there may be more; raise --limit to see them") } else { Ok(()) }
+        }
+    }
+}
+
+fn browse_table(messages: &[StoredMessage], headers: bool, bodies: bool) -> comfy_table::Table {
+    let mut titles = vec!["sequence", "state", "ready at", "leased until", "priority", "retries", "message id"];
+    titles.extend(["dead-lettered", "bytes"]);
+    if headers {
+        titles.push("headers");
+    }
+    if bodies {
+        titles.push("body");
+    }
+    let mut table = output::table(&titles);
+    for stored in messages {
+        let message = stored.message.clone().unwrap_or_default();
+        let sequence = stored.handle.as_ref().map_or(0, |handle| handle.sequence);
+        let leased = stored.state() == MessageState::Leased;
+        let mut row = vec![
+            sequence.to_string(),
+            state_name(stored.state()).to_owned(),
+            format_time_ms(stored.ready_at_ms),
+            if leased { format_time_ms(stored.lease_deadline_ms) } else { "-".into() },
+            message.priority.to_string(),
+            stored.delivery_count.to_string(),
+            message.message_id.clone(),
+            deaths_text(&stored.deaths),
+            stored.body_bytes.to_string(),
+        ];
+        if headers {
+            row.push(headers_text(&message));
+        }
+        if bodies {
+            row.push(output::body_text(&message.body));
+        }
+        table.add_row(row);
+    }
+    table
+}
+
+#[derive(Debug, Args)]
+pub struct ForecastArguments {
+    /// Queue name
+    queue: String,
+    /// Comma-separated list of up to 100 time windows, each measured from now
+    #[arg(long, value_name = "DURATION,...", value_delimiter = ',', value_parser = parse_duration)]
+    #[arg(default_value = "1m,10m,1h,1d")]
+    within: Vec<Duration>,
+    #[command(flatten)]
+    read: ReadArguments,
+}
+
+pub async fn forecast(global: &GlobalArguments, arguments: ForecastArguments) -> anyhow::Result<()> {
+    let forecast = arguments.read.client(global)?.forecast(&arguments.queue, &arguments.within).await?;
+    output::record(global.output, &forecast_rows(&forecast), forecast_json(&arguments.queue, &forecast))
+}
+
+fn forecast_rows(forecast: &Forecast) -> Vec<(String, String)> {
+    let counts = forecast.counts.unwrap_or_default();
+    let mut rows = vec![
+        ("leased".to_owned(), counts.leased.to_string()),
+        ("ready".to_owned(), counts.ready.to_string()),
+        ("scheduled".to_owned(), counts.scheduled.to_string()),
+    ];
+    rows.extend(forecast.due.iter().map(|due| {
+        let about = if due.exact { "" } else { "about " };
+        let of_schedules = match due.firings {
+            0 => String::new(),
+            firings => format!(", plus {firings} from schedules"),
+        };
+        (format!("due within {}", format_duration_ms(due.horizon_ms)), format!("{about}{}{of_schedules}", due.messages))
+    }));
+    rows
+}
+
+fn forecast_json(queue: &str, forecast: &Forecast) -> Value {
+    let due = forecast.due.iter().map(|due| {
+        let (messages, firings) = (due.messages, due.firings);
+        json!({ "horizon_ms": due.horizon_ms, "messages": messages, "firings": firings, "exact": due.exact })
+    });
+    let mut value = json!({ "queue": queue, "now_ms": forecast.now_ms, "due": due.collect::<Vec<_>>() });
+    add_counts(&mut value, &forecast.counts.unwrap_or_default());
+    value
+}
+
+#[cfg(test)]
+mod tests {
+    use dwell_client::{Due, Handle, Message, QueueCounts};
+
+    use super::*;
+
+    #[test]
+    fn a_forecast_marks_estimated_counts() {
+        let due = vec![
+            Due { horizon_ms: 60_000, messages: 5, exact: true, firings: 2 },
+            Due { horizon_ms: 3_600_000, messages: 100_000, exact: false, firings: 0 },
+        ];
+        let counts = QueueCounts { scheduled: 200_000, ready: 1, leased: 2, retained: 0, bytes: 3 };
+        let forecast = Forecast { counts: Some(counts), due, now_ms: 7 };
+        let rows = forecast_rows(&forecast);
+        assert_eq!(rows[3], ("due within 1m".to_owned(), "5, plus 2 from schedules".to_owned()));
+        assert_eq!(rows[4], ("due within 1h".to_owned(), "about 100000".to_owned()));
+        let value = forecast_json("q", &forecast);
+        assert_eq!((&value["due"][1]["exact"], &value["scheduled"]), (&json!(false), &json!(200_000)));
+    }
+
+    #[test]
+    fn browsed_messages_are_one_row_each() {
+        let stored = StoredMessage {
+            handle: Some(Handle { sequence: 7, ..Default::default() }),
+            state: MessageState::Ready.into(),
+            body_bytes: 5,
+            ..Default::default()
+        };
+        let table = browse_table(&[stored.clone(), stored.clone()], false, false);
+        assert_eq!(table.lines().count(), 3);
+        let header = table.lines().next().unwrap();
+        assert!(header.contains("SEQUENCE") && !header.contains("BODY") && !header.contains("HEADERS"), "{header}");
+
+        let headers = [("customer".to_owned(), "4".to_owned()), ("kind".to_owned(), "reminder".to_owned())].into();
+        let message = Some(Message { headers, ..Default::default() });
+        let table = browse_table(&[StoredMessage { message, ..stored }], true, false).to_string();
+        assert!(table.contains("HEADERS") && table.contains("customer=4, kind=reminder"), "{table}");
+    }
+}

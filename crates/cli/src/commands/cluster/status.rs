@@ -1,0 +1,132 @@
+//! `dwell cluster status`: shows the status that each node reports.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use comfy_table::Table;
+use dwell_client::{ClusterStatus, DiskSpace, Error};
+use futures::future::join_all;
+use serde_json::{Value, json};
+
+use crate::arguments::GlobalArguments;
+use crate::output::{self, OutputFormat, add_fields, bytes_text, json_fields};
+
+/// A cluster member and the status that it reported.
+struct Node {
+    address: String,
+    voter: bool,
+    status: Result<ClusterStatus, Error>,
+}
+
+pub async fn run(global: &GlobalArguments) -> anyhow::Result<()> {
+    let client = global.client()?;
+    let first = client.discover().await?;
+    if let Some(name) = global.named_namespace() {
+        let hint = "run `dwell namespace list` to see which nodes host it";
+        anyhow::ensure!(
+            !first.members.is_empty(),
+            "node {} reports no replicas of namespace `{name}`; {hint}",
+            first.node_id
+        );
+    }
+    let nodes: BTreeMap<u64, Node> = join_all(first.members.iter().map(async |member| {
+        let status = client.cluster_status(&member.client_address).await;
+        (member.node_id, Node { address: member.client_address.clone(), voter: member.voter, status })
+    }))
+    .await
+    .into_iter()
+    .collect();
+    match global.output {
+        OutputFormat::Json => nodes.iter().try_for_each(|(id, node)| output::line(to_json(*id, node))),
+        OutputFormat::Table => print(&nodes),
+    }
+}
+
+fn print(nodes: &BTreeMap<u64, Node>) -> anyhow::Result<()> {
+    let titles = [
+        "node",
+        "address",
+        "role",
+        "term",
+        "last index",
+        "committed",
+        "applied",
+        "snapshot",
+        "purged",
+        "version",
+        "format",
+        "tzdb",
+    ];
+    let clusters: BTreeSet<&str> =
+        nodes.values().flat_map(|node| &node.status).map(|status| status.cluster_id.as_str()).collect();
+    let names: Vec<&str> = clusters.into_iter().map(|id| if id.is_empty() { "(none yet)" } else { id }).collect();
+    output::line(format!("cluster {}", names.join(", ")))?;
+    let mut table = output::table(&titles);
+    for (id, node) in nodes {
+        let mut row = vec![id.to_string(), node.address.clone(), role(*id, node).to_owned()];
+        if let Ok(status) = &node.status {
+            let numbers = [
+                status.term,
+                status.last_log_index,
+                status.committed_index,
+                status.applied_index,
+                status.snapshot_index,
+                status.purged_index,
+            ];
+            row.extend(numbers.iter().map(u64::to_string));
+            row.push(status.version.clone());
+            row.push(status.command_format.to_string());
+            row.push(status.tzdb_version.clone());
+        }
+        table.add_row(row);
+    }
+    output::print_table(&table)?;
+    output::line("")?;
+    let statuses = nodes.iter().filter_map(|(id, node)| Some((*id, node.status.as_ref().ok()?.disk.as_ref()?)));
+    output::print_table(&disk_table(statuses))?;
+    for (id, node) in nodes {
+        let problems = node.status.iter().flat_map(|status| [&status.exhausted, &status.replication_fault]);
+        for problem in problems.filter(|problem| !problem.is_empty()) {
+            output::line(format!("node {id}: {problem}"))?;
+        }
+    }
+    Ok(())
+}
+
+fn role(id: u64, node: &Node) -> &'static str {
+    match &node.status {
+        Err(_) => "unreachable",
+        Ok(status) if status.leader_id == Some(id) => "leader",
+        Ok(_) if !node.voter => "learner",
+        Ok(status) if status.leader_id.is_none() => "no leader",
+        Ok(_) => "follower",
+    }
+}
+
+fn to_json(id: u64, node: &Node) -> Value {
+    let mut value = json!({ "node_id": id, "client_address": node.address, "role": role(id, node) });
+    match &node.status {
+        Ok(status) => {
+            add_fields!(value, status => leader_id, term, last_log_index, committed_index, applied_index,
+                snapshot_index, purged_index, version, cluster_id, command_format, tzdb_version, build_tzdb_version,
+                exhausted, replication_fault);
+            value["disk"] = json!(status.disk.as_ref().map(disk_json));
+        }
+        Err(error) => value["error"] = json!(error.to_string()),
+    }
+    value
+}
+
+/// Returns the disk usage, one row per node.
+fn disk_table<'a>(nodes: impl Iterator<Item = (u64, &'a DiskSpace)>) -> Table {
+    let mut table = output::table(&["node", "disk free", "log", "state", "snapshot overhead", "quarantined"]);
+    for (id, disk) in nodes {
+        let DiskSpace { free_bytes, log_bytes, state_bytes, snapshot_bytes, quarantined_bytes } = *disk;
+        let parts = [free_bytes, log_bytes, state_bytes, snapshot_bytes, quarantined_bytes];
+        table.add_row(std::iter::once(id.to_string()).chain(parts.map(bytes_text)));
+    }
+    table
+}
+
+fn disk_json(disk: &DiskSpace) -> Value {
+    json_fields!(disk => free_bytes, log_bytes, state_bytes, snapshot_bytes, quarantined_bytes)
+}

@@ -1,0 +1,386 @@
+//! Decides what an import creates, keeps and rejects, without changing the cluster.
+
+use std::collections::BTreeSet;
+use std::num::NonZeroU32;
+
+use anyhow::{Result, bail, ensure};
+use dwell_amqp::definitions::{Definitions, ImportedQueue, ImportedUser};
+use dwell_client::{
+    Binding, DEFAULT_NAMESPACE, Destination, Exchange, ExchangeKind, ExchangeSettings, NamespaceSettings, Permission,
+    Policy, Queue, QueueType,
+};
+use dwell_server::precheck::{self, POLICIES_MAX, USERS_MAX};
+
+use super::plan::{Action, Object, Plan};
+use super::state::{ClusterState, NamespaceState, grants_anything};
+
+/// The name under which write permission covers all queues.
+const DEFAULT_EXCHANGE: &str = "amq.default";
+const UPGRADE_FIRST: &str = "this requires Dwell 0.2.0; upgrade all nodes first";
+
+/// Plans the import of virtual hosts. Each planned object is added to the state, so that later decisions account for it.
+#[derive(Default)]
+pub struct Planner {
+    cluster: ClusterState,
+    replicas: Option<u32>,
+    /// The users that are already planned. A user can appear in several virtual hosts.
+    planned_users: BTreeSet<String>,
+    namespace: String,
+    state: NamespaceState,
+    plan: Plan,
+}
+
+impl Planner {
+    pub fn new(cluster: ClusterState, replicas: Option<u32>) -> Planner {
+        Planner { cluster, replicas, ..Planner::default() }
+    }
+
+    /// Plans the import of one virtual host into `namespace`, whose current contents are `state`.
+    ///
+    /// # Errors
+    /// Fails if the namespace cannot be created.
+    pub fn plan(&mut self, definitions: Definitions, namespace: &str, state: NamespaceState) -> Result<Plan> {
+        let Definitions { default_queue_type, policies, exchanges, queues, bindings, users, warnings } = definitions;
+        (self.namespace, self.state, self.plan.warnings) = (namespace.to_owned(), state, warnings);
+        self.add_namespace()?;
+        self.add_importer_permission();
+        if default_queue_type == QueueType::Quorum {
+            self.add(Object::DefaultQueueType(default_queue_type));
+        }
+        policies.into_iter().for_each(|policy| self.add(Object::Policy(Box::new(policy))));
+        exchanges.into_iter().for_each(|(name, settings)| self.add(Object::Exchange(name, settings)));
+        queues.into_iter().for_each(|queue| self.add(Object::Queue(Box::new(queue))));
+        for binding in bindings {
+            match self.missing_end(&binding) {
+                Some(reason) => self.warn(format!("{} skipped: {reason}", Object::Binding(binding))),
+                None => self.add(Object::Binding(binding)),
+            }
+        }
+        for user in users {
+            let (name, permission) = (user.name.clone(), user.permission.clone());
+            if self.planned_users.insert(name.clone()) {
+                self.add(Object::User(user));
+            }
+            if self.cluster.users.contains_key(&name) && grants_anything(&permission) {
+                self.add(Object::Permission(name, permission));
+            }
+        }
+        let mut plan = std::mem::take(&mut self.plan);
+        plan.warnings.extend(plan.steps.iter().flat_map(|(object, _)| self.target_warnings(object)));
+        Ok(plan)
+    }
+
+    fn add(&mut self, mut object: Object) {
+        let action = match &mut object {
+            Object::Namespace(_) => Ok(Action::Create),
+            Object::DefaultQueueType(queue_type) => self.default_queue_type(*queue_type),
+            Object::Policy(policy) => self.policy(policy),
+            Object::Exchange(name, settings) => self.exchange(name, settings),
+            Object::Queue(queue) => self.queue(queue),
+            Object::Binding(binding) => self.binding(binding),
+            Object::User(user) => self.user(user),
+            Object::Permission(user, permission) => self.permission(user, permission),
+        };
+        self.plan.steps.push((object, action));
+    }
+
+    fn warn(&mut self, warning: String) {
+        self.plan.warnings.push(warning);
+    }
+
+    fn add_namespace(&mut self) -> Result<()> {
+        if self.state.exists || self.namespace == DEFAULT_NAMESPACE {
+            return Ok(());
+        }
+        precheck::namespace(&self.namespace, self.replicas.unwrap_or_default())?;
+        if let Some((replicas, nodes)) = self.replicas.zip(self.cluster.nodes) {
+            ensure!(
+                replicas as usize <= nodes,
+                "--replicas must not exceed the node count of {nodes} (got {replicas})"
+            );
+        }
+        let settings = self.replicas.into_iter().fold(NamespaceSettings::default(), NamespaceSettings::replicas);
+        self.add(Object::Namespace(settings));
+        Ok(())
+    }
+
+    /// Grants the importer full access if they have none, as RabbitMQ does for the creator of a virtual host. The grant
+    /// is permanent, because draining and the dead letters of the imported queues depend on it.
+    fn add_importer_permission(&mut self) {
+        let importer = self.cluster.importer.clone();
+        if !importer.is_empty() && self.importer_permission().is_none() {
+            self.warn(format!(
+                "user {importer} runs the import and gains all permissions in namespace {}",
+                self.namespace
+            ));
+            let [configure, write, read, recall] = [".*"; 4].map(str::to_owned);
+            self.add(Object::Permission(importer, Permission { configure, write, read, recall: Some(recall) }));
+        }
+    }
+
+    fn importer_permission(&self) -> Option<&Permission> {
+        self.cluster.users.get(&self.cluster.importer)?.get(&self.namespace)
+    }
+
+    /// Checks that the importer has a permission for `name`.
+    fn require(&self, access: Access, name: &str) -> Result<()> {
+        let Some(permission) = self.importer_permission() else { return Ok(()) };
+        let (verb, pattern) = match access {
+            Access::Configure => ("configure", &permission.configure),
+            Access::Write => ("write to", &permission.write),
+            Access::Read => ("read from", &permission.read),
+        };
+        ensure!(
+            precheck::permits(pattern, name),
+            "user `{}` lacks the permission to {verb} `{name}`; grant it with `dwell permission set`",
+            self.cluster.importer
+        );
+        Ok(())
+    }
+
+    fn default_queue_type(&mut self, queue_type: QueueType) -> Result<Action> {
+        ensure!(!self.state.predates_policies, UPGRADE_FIRST);
+        match self.state.policies.default_queue_type() {
+            QueueType::Unspecified => return Ok(Action::Create),
+            current if current != queue_type => {
+                self.warn("the namespace keeps its different default queue type".into())
+            }
+            _ => {}
+        }
+        Ok(Action::Keep)
+    }
+
+    fn policy(&mut self, policy: &Policy) -> Result<Action> {
+        ensure!(!self.state.predates_policies, UPGRADE_FIRST);
+        let policies = &self.state.policies.policies;
+        if let Some(existing) = policies.iter().find(|it| it.name == policy.name && it.operator == policy.operator) {
+            if existing != policy {
+                self.warn(format!("policy {}: already exists with a different definition, which is kept", policy.name));
+            }
+            return Ok(Action::Keep);
+        }
+        precheck::policy(policy)?;
+        ensure!(policies.len() < POLICIES_MAX, "the namespace has reached the limit of {POLICIES_MAX} policies");
+        self.state.policies.policies.push(policy.clone());
+        Ok(Action::Create)
+    }
+
+    fn exchange(&mut self, name: &str, settings: &ExchangeSettings) -> Result<Action> {
+        let request = settings.clone().into_request(name);
+        precheck::exchange(&request)?;
+        let exchange = Exchange {
+            kind: request.kind,
+            alternate: request.alternate,
+            routes_when_due: request.routes_when_due,
+            hash_header: request.hash_header,
+            hash_property: request.hash_property,
+            ..Exchange::default()
+        };
+        if let Some(existing) = self.state.exchanges.get(name) {
+            let routing = |it: &Exchange| (it.kind, it.routes_when_due, it.hash_property, it.hash_header.clone());
+            ensure!(routing(existing) == routing(&exchange), "it already exists with a different type or hash source");
+            ensure!(existing.alternate == exchange.alternate, "it already exists with a different alternate exchange");
+            return Ok(Action::Keep);
+        }
+        // Standard exchanges need no permission.
+        if !name.starts_with("amq.") {
+            self.require(Access::Configure, name)?;
+        }
+        if !exchange.alternate.is_empty() {
+            self.require(Access::Write, &exchange.alternate)?;
+        }
+        if exchange.routes_when_due {
+            let holding = format!("{name}@delayed");
+            match self.state.queues.get(&holding) {
+                Some(queue) => ensure!(queue.is_holding_queue, "the name of its holding queue, {holding}, is in use"),
+                None => self.insert_queue(Queue { name: holding, is_holding_queue: true, ..Queue::default() })?,
+            }
+        }
+        self.state.exchanges.insert(name.to_owned(), exchange);
+        Ok(Action::Create)
+    }
+
+    fn queue(&mut self, queue: &ImportedQueue) -> Result<Action> {
+        let (name, settings) = (queue.name.as_str(), queue.settings.values());
+        precheck::queue(name, settings)?;
+        if let Some(existing) = self.state.queues.get(name) {
+            let Some(field) = precheck::queue_conflict(existing, settings) else { return Ok(Action::Keep) };
+            bail!("it already exists with a different `{field}`; update or delete the queue");
+        }
+        self.require(Access::Configure, name)?;
+        match settings.dead_letter.as_ref().map(|to| (to.exchange.as_str(), to.routing_key.as_deref())) {
+            None => {}
+            Some(("", key)) => {
+                let target = key.unwrap_or(name);
+                self.require(Access::Write, DEFAULT_EXCHANGE).or_else(|_| self.require(Access::Write, target))?;
+            }
+            Some((exchange, _)) => self.require(Access::Write, exchange)?,
+        }
+        self.insert_queue(Queue { name: name.to_owned(), settings: Some(settings.clone()), ..Queue::default() })?;
+        Ok(Action::Create)
+    }
+
+    fn insert_queue(&mut self, queue: Queue) -> Result<()> {
+        let quota = self.state.queues_max;
+        let has_room = quota == 0 || quota > self.state.queues.len() as u64;
+        ensure!(
+            has_room,
+            "the namespace has reached its queue quota of {quota}; raise it with `dwell namespace update`"
+        );
+        self.state.queues.insert(queue.name.clone(), queue);
+        Ok(())
+    }
+
+    /// Returns an explanation if a binding's source or destination will not exist after the import.
+    fn missing_end(&self, binding: &Binding) -> Option<String> {
+        let (end, hint) = match &binding.destination {
+            _ if !self.state.exchanges.contains_key(&binding.exchange) => {
+                (format!("exchange {}", binding.exchange), true)
+            }
+            Destination::Exchange(name) if !self.state.exchanges.contains_key(name) => {
+                (format!("exchange {name}"), true)
+            }
+            Destination::Queue(name) if !self.state.queues.contains_key(name) => (format!("queue {name}"), false),
+            _ => return None,
+        };
+        if self.plan.steps.iter().any(|(object, action)| action.is_err() && object.to_string() == end) {
+            return Some(format!("{end} is rejected"));
+        }
+        let hint = if hint { "; if it is internal, RabbitMQ does not export it, so add it to the file" } else { "" };
+        Some(format!("{end} is neither in the file nor in the namespace{hint}"))
+    }
+
+    fn binding(&mut self, binding: &Binding) -> Result<Action> {
+        if self.state.similar_bindings(binding).contains(binding) {
+            return Ok(Action::Keep);
+        }
+        precheck::binding(binding.clone().into())?;
+        if self.state.exchanges.get(&binding.exchange).is_some_and(|it| it.kind() == ExchangeKind::ConsistentHash) {
+            let key = &binding.routing_key;
+            ensure!(key.parse::<NonZeroU32>().is_ok(), "its key must be a weight from 1 to {} (got `{key}`)", u32::MAX);
+        }
+        let (Destination::Queue(destination) | Destination::Exchange(destination)) = &binding.destination;
+        self.require(Access::Read, &binding.exchange)?;
+        self.require(Access::Write, destination)?;
+        self.state.similar_bindings(binding).push(binding.clone());
+        Ok(Action::Create)
+    }
+
+    /// Plans a user, and removes the password if the cluster would not accept it.
+    fn user(&mut self, user: &mut ImportedUser) -> Result<Action> {
+        let name = user.name.clone();
+        if self.cluster.users.contains_key(&name) {
+            self.warn(format!("user {name}: already exists; password and role kept"));
+            return Ok(Action::Keep);
+        }
+        precheck::user(&name, "", "")?;
+        ensure!(self.cluster.users.len() < USERS_MAX, "the cluster has reached the limit of {USERS_MAX} users");
+        if let Err(error) = precheck::user(&name, &user.password, &user.password_hash) {
+            let reason = match user.unsupported_algorithm() {
+                Some(algorithm) => format!("{algorithm} hashes are not supported"),
+                None => error.to_string(),
+            };
+            self.warn(format!("user {name} needs a new password (`dwell user set-password {name}`): {reason}"));
+            user.password.clear();
+            user.password_hash.clear();
+        }
+        self.cluster.users.entry(name).or_default();
+        Ok(Action::Create)
+    }
+
+    fn permission(&mut self, user: &str, permission: &Permission) -> Result<Action> {
+        let granted = self.cluster.users.entry(user.to_owned()).or_default();
+        let Some(existing) = granted.get(&self.namespace) else {
+            precheck::permission(user, permission)?;
+            granted.insert(self.namespace.clone(), permission.clone());
+            return Ok(Action::Create);
+        };
+        let Permission { configure, write, read, .. } = permission;
+        if [&existing.configure, &existing.write, &existing.read] != [configure, write, read] {
+            self.warn(format!(
+                "user {user}: permissions in namespace {} differ from the file and are kept",
+                self.namespace
+            ));
+        }
+        Ok(Action::Keep)
+    }
+
+    /// Returns warnings about where an object sends dead letters and unroutable messages.
+    fn target_warnings(&self, object: &Object) -> Vec<String> {
+        let (dead_letter, key, alternate) = match object {
+            Object::Queue(queue) => {
+                let to = queue.settings.values().dead_letter.clone();
+                (to.as_ref().map(|to| to.exchange.clone()), to.and_then(|to| to.routing_key), None)
+            }
+            Object::Policy(policy) => {
+                let settings = policy.settings.clone().unwrap_or_default();
+                (settings.dead_letter_exchange, settings.dead_letter_routing_key, settings.alternate_exchange)
+            }
+            Object::Exchange(name, _) => (None, None, self.state.exchanges.get(name).map(|it| it.alternate.clone())),
+            _ => return Vec::new(),
+        };
+        let (importer, mut warnings) = (&self.cluster.importer, Vec::new());
+        match (dead_letter.as_deref(), key) {
+            (Some(""), None) if !importer.is_empty() => warnings.push(format!(
+                "{object}: a message's routing key can send its dead letter to any queue that the queue's declarer may \
+                 write to; imported queues are declared by user {importer}"
+            )),
+            (Some(""), Some(queue)) if !queue.is_empty() && !self.state.queues.contains_key(&queue) => {
+                warnings.push(format!("{object}: dead letters are unroutable until queue {queue} is declared"));
+            }
+            _ => {}
+        }
+        for (role, exchange) in [("dead-letter", dead_letter), ("alternate", alternate)] {
+            let exchange = exchange.unwrap_or_default();
+            if !exchange.is_empty() && !exchange.starts_with("amq.") && !self.state.exchanges.contains_key(&exchange) {
+                warnings.push(format!(
+                    "{object}: messages are unroutable until its {role} exchange {exchange} is declared"
+                ));
+            }
+        }
+        warnings
+    }
+}
+
+enum Access {
+    Configure,
+    Write,
+    Read,
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    /// Returns the warnings and rejections for `file`.
+    fn report(file: Value, cluster: ClusterState, state: NamespaceState) -> String {
+        let definitions = Definitions::read(&file.to_string(), "/").unwrap();
+        let plan = Planner::new(cluster, None).plan(definitions, "shop", state).unwrap();
+        [plan.rejections(), plan.warnings].concat().join("\n")
+    }
+
+    #[test]
+    fn skipped_bindings_name_the_cause() {
+        let bind = |to, kind| json!({ "source": "amq.topic", "destination": to, "destination_type": kind });
+        let file = json!({
+            "queues": [{ "name": "bad", "arguments": { "x-dead-letter-exchange": "a\tb" } }],
+            "bindings": [bind("bad", "queue"), bind("absent", "queue"), bind("hidden", "exchange")],
+        });
+        let report = report(file, ClusterState::default(), NamespaceState::default());
+        assert!(report.contains("queue bad is rejected") && report.contains("queue absent is neither"), "{report}");
+        assert_eq!(report.matches("internal").count(), 1, "{report}");
+    }
+
+    #[test]
+    fn permissions_and_quotas_are_predicted() {
+        let permission = Permission { configure: "app-.*".into(), ..Permission::default() };
+        let mut cluster = ClusterState { importer: "ada".into(), ..ClusterState::default() };
+        cluster.users.entry("ada".into()).or_default().insert("shop".into(), permission);
+        let file = json!({ "queues": [{ "name": "other" }, { "name": "app-1" }, { "name": "app-2" }] });
+        let report = report(file, cluster, NamespaceState { exists: true, queues_max: 1, ..NamespaceState::default() });
+        assert!(report.contains("to configure `other`") && report.contains("app-2 rejected"), "{report}");
+        assert!(!report.contains("app-1"), "{report}");
+    }
+}

@@ -1,0 +1,488 @@
+//! Commands that mutate stored messages: `recall`, `reschedule`, `expire`, `redrive` and `queue purge`.
+
+use std::time::Duration;
+
+use anyhow::bail;
+use clap::Args;
+use dwell_client::{
+    BulkMutation, Client, Error, Mutation, MutationOutcome, MutationProgress, MutationResult, NewTime, Selection,
+    Target,
+};
+use futures::StreamExt;
+use serde_json::Value;
+
+use crate::arguments::GlobalArguments;
+use crate::arguments::filter::{ConditionArguments, StateArgument};
+use crate::arguments::target;
+use crate::output::render::handle_text;
+use crate::output::{self, OutputFormat, json_fields};
+use crate::time::{parse_duration, parse_time_ms};
+
+/// The "Exit status" help text for `recall`, `reschedule`, `expire` and `queue purge`.
+pub const EXIT_STATUS: &str = "\
+Exit status:
+  0  The command succeeded for every selected message, or a filter matched no messages
+  1  At least one message was leased to a consumer or no longer in the queue";
+
+const REDRIVEN: &str = "redriven";
+
+/// Options that select the messages to recall, reschedule or expire.
+#[derive(Debug, Default, Args)]
+pub struct SelectorArguments {
+    /// Queue name, or a message handle as printed by `dwell publish`
+    #[arg(value_name = "QUEUE|HANDLE")]
+    queue: String,
+    /// Sequence numbers of messages in the queue, or additional message handles
+    #[arg(value_name = "SEQUENCE", conflicts_with_all = ["message_id", "all", "states", "conditions"])]
+    sequences: Vec<String>,
+    /// Select all messages with this message ID
+    #[arg(long, value_name = "ID", conflicts_with_all = ["all", "states", "conditions"])]
+    message_id: Option<String>,
+    #[command(flatten)]
+    filter: FilterArguments,
+    /// Include messages that are leased to a consumer, revoking their leases
+    #[arg(long)]
+    revoke: bool,
+    /// Count the matching messages without changing them
+    #[arg(long, conflicts_with_all = ["sequences", "message_id"])]
+    dry_run: bool,
+}
+
+#[derive(Debug, Args)]
+pub struct PurgeArguments {
+    /// Queue name
+    queue: String,
+    /// Include messages that are leased to a consumer, revoking their leases
+    #[arg(long)]
+    revoke: bool,
+    /// Count the messages without removing them
+    #[arg(long)]
+    dry_run: bool,
+}
+
+impl From<PurgeArguments> for SelectorArguments {
+    fn from(PurgeArguments { queue, revoke, dry_run }: PurgeArguments) -> SelectorArguments {
+        let filter = FilterArguments { all: true, ..FilterArguments::default() };
+        SelectorArguments { queue, filter, revoke, dry_run, ..SelectorArguments::default() }
+    }
+}
+
+/// Filter options for bulk operations. A message must match every specified option.
+#[derive(Debug, Default, Args)]
+struct FilterArguments {
+    /// Select all messages in the queue
+    #[arg(long, conflicts_with_all = ["states", "conditions"])]
+    all: bool,
+    /// Select messages in this state (repeatable)
+    ///
+    /// Without this option, only `dwell recall` includes retained dead letters.
+    #[arg(long = "state", value_enum)]
+    states: Vec<StateArgument>,
+    #[command(flatten)]
+    conditions: ConditionArguments,
+}
+
+#[derive(Debug, Args)]
+pub struct RescheduleArguments {
+    #[command(flatten)]
+    selector: SelectorArguments,
+    #[command(flatten)]
+    time: TimeArguments,
+}
+
+#[derive(Debug, Args)]
+pub struct RedriveArguments {
+    /// Queue that holds the dead letters
+    queue: String,
+    /// Destination queue [default: the queue that each message was last dead-lettered from]
+    #[arg(long, value_name = "QUEUE")]
+    to: Option<String>,
+    #[command(flatten)]
+    filter: FilterArguments,
+    /// Count the matching messages without moving them
+    #[arg(long)]
+    dry_run: bool,
+}
+
+#[derive(Debug, Args)]
+#[group(required = true, multiple = false)]
+struct TimeArguments {
+    /// Deliver after this duration, measured from now
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration, allow_hyphen_values = true)]
+    delay: Option<Duration>,
+    /// Deliver at this time (RFC 3339, such as 2030-01-01T12:00:00Z, or Unix milliseconds)
+    #[arg(long, alias = "at", value_name = "TIME", value_parser = parse_time_ms, allow_hyphen_values = true)]
+    deliver_at: Option<i64>,
+}
+
+impl TimeArguments {
+    fn time(&self) -> NewTime {
+        match self.deliver_at {
+            Some(at_ms) => NewTime::at_ms(at_ms),
+            None => NewTime::after(self.delay.unwrap_or_default()),
+        }
+    }
+}
+
+/// The messages selected on the command line.
+#[derive(Debug, PartialEq)]
+enum Selector {
+    Named(Target),
+    Matching(Selection),
+}
+
+impl SelectorArguments {
+    fn selector(&self, namespace: &str) -> anyhow::Result<Selector> {
+        if let Some(message_id) = &self.message_id {
+            return Ok(Selector::Named(self.revoking(Target::message_id(&self.queue, message_id), Target::revoke)));
+        }
+        if let Some(selection) = self.filter.selection(&self.queue) {
+            let selection = self.revoking(selection, Selection::revoke);
+            return Ok(Selector::Matching(if self.dry_run { selection.count_only() } else { selection }));
+        }
+        if self.dry_run {
+            bail!("--dry-run requires --all or a filter such as --header KEY=VALUE");
+        }
+        let (queue, sequences) = target::sequences(namespace, &self.queue, &self.sequences)?;
+        Ok(Selector::Named(self.revoking(Target::sequences(queue, sequences), Target::revoke)))
+    }
+
+    fn revoking<T>(&self, selector: T, revoke: fn(T) -> T) -> T {
+        if self.revoke { revoke(selector) } else { selector }
+    }
+}
+
+impl FilterArguments {
+    /// Returns the message selection, or `None` if neither `--all` nor a filter was specified. If the resulting filter
+    /// has no conditions, the server rejects it.
+    fn selection(&self, queue: &str) -> Option<Selection> {
+        if self.all {
+            return Some(Selection::all(queue));
+        }
+        let is_given = !self.states.is_empty() || self.conditions.are_given();
+        let filter = self.states.iter().fold(self.conditions.filter(), |filter, state| filter.state((*state).into()));
+        is_given.then(|| Selection::matching(queue, filter))
+    }
+}
+
+/// The mutation to apply to the selected messages.
+#[derive(Debug, Clone, Copy)]
+enum Change {
+    Recall,
+    Reschedule(NewTime),
+    Expire,
+}
+
+impl Change {
+    async fn named(self, client: &Client, target: Target) -> Result<Mutation, Error> {
+        match self {
+            Change::Recall => client.recall(target).await,
+            Change::Reschedule(time) => client.reschedule(target, time).await,
+            Change::Expire => client.expire_now(target).await,
+        }
+    }
+
+    async fn matching(self, client: &Client, selection: Selection) -> Result<BulkMutation, Error> {
+        match self {
+            Change::Recall => client.recall_matching(selection).await,
+            Change::Reschedule(time) => client.reschedule_matching(selection, time).await,
+            Change::Expire => client.expire_matching(selection).await,
+        }
+    }
+
+    fn done(self) -> &'static str {
+        match self {
+            Change::Recall => "recalled",
+            Change::Reschedule(_) => "rescheduled",
+            Change::Expire => "expired",
+        }
+    }
+}
+
+pub async fn recall(global: &GlobalArguments, arguments: SelectorArguments) -> anyhow::Result<()> {
+    run(global, &arguments, Change::Recall).await
+}
+
+pub async fn expire(global: &GlobalArguments, arguments: SelectorArguments) -> anyhow::Result<()> {
+    run(global, &arguments, Change::Expire).await
+}
+
+pub async fn reschedule(global: &GlobalArguments, arguments: RescheduleArguments) -> anyhow::Result<()> {
+    run(global, &arguments.selector, Change::Reschedule(arguments.time.time())).await
+}
+
+pub async fn redrive(global: &GlobalArguments, arguments: RedriveArguments) -> anyhow::Result<()> {
+    let RedriveArguments { queue, to, filter, dry_run } = arguments;
+    let Some(selection) = filter.selection(&queue) else {
+        bail!("no messages selected; pass --all to select all ready messages, or a filter such as --header KEY=VALUE");
+    };
+    let selection = if dry_run { selection.count_only() } else { selection };
+    let client = global.client()?;
+    let steps = client.redrive_matching(selection, to.as_deref()).await?;
+    let last = report(global.output, steps, REDRIVEN, dry_run).await?;
+    let not_redriven = last.without_origin + last.queue_missing + last.queue_full;
+    if not_redriven > 0 && !dry_run {
+        // The reason for skipping each message has already been printed.
+        bail!("{} could not be moved out of queue `{queue}`; see above", output::plural(not_redriven, "message"));
+    }
+    Ok(())
+}
+
+async fn run(global: &GlobalArguments, selector: &SelectorArguments, change: Change) -> anyhow::Result<()> {
+    let (selector, dry_run) = (selector.selector(global.namespace())?, selector.dry_run);
+    let client = global.client()?;
+    match selector {
+        Selector::Named(target) => mutate_named(global.output, &client, target, change).await,
+        Selector::Matching(selection) => mutate_matching(global.output, &client, selection, change, dry_run).await,
+    }
+}
+
+async fn mutate_named(format: OutputFormat, client: &Client, mut target: Target, change: Change) -> anyhow::Result<()> {
+    let (mut named, mut done) = (0_usize, 0_usize);
+    loop {
+        let mutation = change.named(client, target.clone()).await?;
+        if mutation.mutated.iter().all(is_unknown_id) {
+            // The message ID is unknown, or the previous page was the last one.
+            break;
+        }
+        mutation.mutated.iter().try_for_each(|mutated| print(format, mutated, change))?;
+        named += mutation.mutated.len();
+        done += mutation.mutated.iter().filter(|mutated| mutated.outcome == MutationOutcome::Done).count();
+        // A message ID can match many messages, so the results are paginated.
+        match mutation.mutated.last() {
+            Some(last) if mutation.has_more => target = target.after(last.handle.sequence),
+            _ => break,
+        }
+    }
+    if named == 0 {
+        bail!("message not found in the queue or its recent history; run `dwell browse QUEUE` to list messages");
+    }
+    if done < named {
+        // The reason for each failure has already been printed.
+        bail!("{} of {} could not be {}", named - done, output::plural(named, "message"), change.done());
+    }
+    Ok(())
+}
+
+async fn mutate_matching(
+    format: OutputFormat,
+    client: &Client,
+    selection: Selection,
+    change: Change,
+    dry_run: bool,
+) -> anyhow::Result<()> {
+    let steps = change.matching(client, selection).await?;
+    let last = report(format, steps, change.done(), dry_run).await?;
+    if last.leased > 0 && !dry_run {
+        // Some messages were skipped because consumers are still processing them. Exit with an error, so that scripts
+        // do not assume that every message was changed.
+        bail!("{} could not be {}", output::plural(last.leased, "leased message"), change.done());
+    }
+    Ok(())
+}
+
+/// Prints each progress update of a bulk operation and returns the final totals.
+async fn report(
+    format: OutputFormat,
+    mut steps: BulkMutation,
+    done: &'static str,
+    dry_run: bool,
+) -> anyhow::Result<MutationProgress> {
+    let mut last = MutationProgress::default();
+    while let Some(progress) = steps.next().await {
+        last = progress?;
+        let text = if dry_run { counted_text(&last, done) } else { progress_text(&last, done) };
+        output::print(format, text, progress_json(&last, dry_run))?;
+    }
+    Ok(last)
+}
+
+fn is_unknown_id(mutated: &MutationResult) -> bool {
+    mutated.outcome == MutationOutcome::Unknown && mutated.handle.sequence == 0
+}
+
+fn print(format: OutputFormat, mutated: &MutationResult, change: Change) -> anyhow::Result<()> {
+    let (name, text) = match mutated.outcome {
+        MutationOutcome::Done => ("done", change.done()),
+        MutationOutcome::Leased => ("leased", "skipped: leased to a consumer (use --revoke to include it)"),
+        MutationOutcome::Gone => ("gone", "no longer in the queue (reason unknown)"),
+        MutationOutcome::Unknown => ("unknown", "not found in the queue or its recent history"),
+        MutationOutcome::Recalled => ("recalled", "already recalled"),
+        MutationOutcome::Acknowledged => ("acknowledged", "already acknowledged by a consumer"),
+        MutationOutcome::Expired => ("expired", "already expired"),
+        MutationOutcome::Discarded => ("discarded", "already discarded (rejected, delivery limit or overflow)"),
+        MutationOutcome::DoneOrGone => {
+            ("done_or_gone", "no longer in the queue (possibly removed by this command, whose first response was lost)")
+        }
+    };
+    let handle = &mutated.handle;
+    let value = json_fields! {
+        handle => namespace, queue, sequence;
+        "outcome": name,
+    };
+    output::print(format, format!("{}  {text}", handle_text(handle)), value)
+}
+
+fn progress_text(progress: &MutationProgress, done: &str) -> String {
+    let (examined, leased) = (output::plural(progress.examined, "message"), leased_text(progress, done));
+    let (unchanged, not_redriven) = (unchanged_text(progress), not_redriven_text(progress));
+    let end = if progress.done { "; done" } else { " ..." };
+    format!("{examined} checked, {} {done}{unchanged}{leased}{not_redriven}{end}", progress.mutated)
+}
+
+fn counted_text(progress: &MutationProgress, done: &str) -> String {
+    let (examined, leased) = (output::plural(progress.examined, "message"), leased_text(progress, done));
+    let not_redriven = progress.leased + progress.without_origin + progress.queue_missing;
+    let would_be = progress.matched.saturating_sub(not_redriven);
+    let (unchanged, not_redriven) = (unchanged_text(progress), not_redriven_text(progress));
+    let end = if progress.done { "; nothing was changed" } else { " ..." };
+    format!("{examined} checked, {would_be} would be {done}{unchanged}{leased}{not_redriven}{end}")
+}
+
+/// Describes how many messages already had the requested due time. The count is not final until the operation finishes.
+fn unchanged_text(progress: &MutationProgress) -> String {
+    match progress.unchanged {
+        0 => String::new(),
+        unchanged => format!(", {unchanged} already had that due time"),
+    }
+}
+
+/// Describes how many messages were skipped because they are leased. Suggests `--revoke`, except for `dwell redrive`,
+/// which does not have that flag.
+fn leased_text(progress: &MutationProgress, done: &str) -> String {
+    match progress.leased {
+        0 => String::new(),
+        leased if done == REDRIVEN => format!(", {leased} skipped (leased)"),
+        leased => format!(", {leased} skipped (leased; use --revoke to include)"),
+    }
+}
+
+/// Describes the messages that a redrive skipped, grouped by reason.
+fn not_redriven_text(progress: &MutationProgress) -> String {
+    let reasons = [
+        (progress.without_origin, "no original queue; use --to"),
+        (progress.queue_missing, "original queue no longer exists; use --to"),
+        (progress.queue_full, "destination queue is full"),
+    ];
+    let stay = reasons.into_iter().filter(|(messages, _)| *messages > 0);
+    stay.map(|(messages, reason)| format!(", {messages} skipped ({reason})")).collect()
+}
+
+fn progress_json(progress: &MutationProgress, dry_run: bool) -> Value {
+    json_fields! {
+        progress => examined, matched, mutated, leased, unchanged, without_origin, queue_missing, queue_full, done;
+        "dry_run": dry_run,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+    use dwell_client::{Filter, MessageState};
+    use serde_json::json;
+
+    use super::*;
+
+    #[derive(Debug, Parser)]
+    struct TestCommand {
+        #[command(flatten)]
+        reschedule: RescheduleArguments,
+    }
+
+    fn parse(line: &str) -> anyhow::Result<Selector> {
+        let words = ["line", "--delay", "5s"].into_iter().chain(line.split_whitespace());
+        TestCommand::try_parse_from(words)?.reschedule.selector.selector("default")
+    }
+
+    #[test]
+    fn messages_are_selected_by_sequence_id_or_filter() {
+        assert_eq!(parse("q 7 8").unwrap(), Selector::Named(Target::sequences("q", [7, 8])));
+        assert_eq!(parse("default/q/7 --revoke").unwrap(), Selector::Named(Target::sequences("q", [7]).revoke()));
+        assert_eq!(parse("q --message-id m").unwrap(), Selector::Named(Target::message_id("q", "m")));
+        let filter = Filter::new().state(MessageState::Ready).header("k", "v").due_before_ms(9);
+        let selection = Selection::matching("q", filter);
+        assert_eq!(parse("q --state ready --header k=v --due-before 9").unwrap(), Selector::Matching(selection));
+        assert_eq!(parse("q --all --revoke").unwrap(), Selector::Matching(Selection::all("q").revoke()));
+        // The server rejects this filter because it would match every message.
+        let everything = Selection::matching("q", Filter::new());
+        assert_eq!(parse("q --priority-min 0").unwrap(), Selector::Matching(everything));
+    }
+
+    #[test]
+    fn exactly_one_selector_is_required() {
+        assert!(parse("q").is_err());
+        assert!(parse("q --revoke").is_err());
+        assert!(parse("q 7 --all").is_err());
+        for condition in ["--state ready", "--header k=v", "--due-from 5", "--due-before 5", "--priority-min 1"] {
+            assert!(parse(&format!("q --all {condition}")).is_err(), "{condition}");
+        }
+        assert!(parse("q --message-id m --state ready").is_err());
+        assert!(parse("q --message-id m --header k=v").is_err());
+        assert!(parse("q 7 --header k=v").is_err());
+        assert!(parse("q 7 --message-id m").is_err());
+    }
+
+    #[test]
+    fn purge_is_equivalent_to_recall_all() {
+        for (revoke, dry_run, line) in
+            [(false, false, "q --all"), (true, false, "q --all --revoke"), (false, true, "q --all --dry-run")]
+        {
+            let purge = SelectorArguments::from(PurgeArguments { queue: "q".into(), revoke, dry_run });
+            assert_eq!(purge.selector("default").unwrap(), parse(line).unwrap(), "{line}");
+        }
+    }
+
+    #[test]
+    fn filters_support_dry_run() {
+        let selection = Selection::all("q").revoke().count_only();
+        assert_eq!(parse("q --all --revoke --dry-run").unwrap(), Selector::Matching(selection));
+        assert!(parse("q 7 --dry-run").is_err());
+        assert!(parse("q --message-id m --dry-run").is_err());
+        assert!(parse("q --dry-run").unwrap_err().to_string().contains("--header"));
+        let counted = MutationProgress { examined: 10, leased: 2, matched: 5, done: true, ..Default::default() };
+        let text = counted_text(&counted, "recalled");
+        assert!(text.starts_with("10 messages checked, 3 would be recalled, 2 skipped"), "{text}");
+        assert!(text.ends_with("; nothing was changed"), "{text}");
+        let value = progress_json(&counted, true);
+        assert_eq!((&value["dry_run"], &value["matched"], &value["mutated"]), (&json!(true), &json!(5), &json!(0)));
+    }
+
+    #[test]
+    fn reschedule_requires_exactly_one_new_time() {
+        let parse =
+            |line: &str| TestCommand::try_parse_from(["line", "q", "7"].into_iter().chain(line.split_whitespace()));
+        assert!(parse("").is_err());
+        assert!(parse("--delay 1s --deliver-at 5").is_err());
+        assert_eq!(parse("--deliver-at 5").unwrap().reschedule.time.time(), NewTime::at_ms(5));
+        let delay = Duration::from_secs(1);
+        assert_eq!(parse("--delay 1s").unwrap().reschedule.time.time(), NewTime::after(delay));
+    }
+
+    #[test]
+    fn progress_reports_completion() {
+        let progress = MutationProgress { examined: 4000, mutated: 10, leased: 2, matched: 12, ..Default::default() };
+        let text = progress_text(&progress, "recalled");
+        assert!(text.starts_with("4000 messages checked, 10 recalled, 2 skipped"), "{text}");
+        assert!(text.ends_with("..."));
+        assert!(progress_text(&MutationProgress { done: true, ..progress }, "expired").ends_with("done"));
+        assert_eq!(progress_json(&progress, false)["mutated"], 10);
+    }
+
+    #[test]
+    fn redrive_explains_skipped_messages() {
+        let progress = MutationProgress {
+            examined: 9,
+            mutated: 3,
+            leased: 1,
+            without_origin: 2,
+            queue_full: 3,
+            matched: 9,
+            done: true,
+            ..Default::default()
+        };
+        let text = progress_text(&progress, REDRIVEN);
+        assert!(text.contains("3 redriven, 1 skipped (leased), 2 skipped (no original queue"), "{text}");
+        assert!(text.ends_with("3 skipped (destination queue is full); done"), "{text}");
+        assert!(counted_text(&progress, REDRIVEN).contains("6 would be redriven"));
+    }
+}

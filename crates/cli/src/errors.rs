@@ -1,0 +1,6 @@
+//! Error reporting.
+
+pub mod suggestions;
+mod flags;
+mod hint;
+pub mod report;

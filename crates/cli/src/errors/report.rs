@@ -1,0 +1,169 @@
+//! Prints errors as text or JSON.
+
+use clap::error::ErrorKind;
+use dwell_client::Error;
+use serde_json::{Value, json};
+
+use super::flags;
+use super::hint;
+use super::suggestions;
+use crate::arguments::GlobalArguments;
+use crate::output::OutputFormat;
+
+const UPGRADE_REQUIRED: &str =
+    "the server does not support this command; upgrade the server to a newer version of Dwell";
+
+/// Prints an error to standard error, with suggestions and a hint.
+pub async fn print_error(global: &GlobalArguments, error: &anyhow::Error) {
+    let similar = suggestions::names(global, error).await;
+    let hint = hint::next_step(error);
+    match global.output {
+        OutputFormat::Json => eprintln!("{}", to_json(error, &similar, hint)),
+        OutputFormat::Table => eprintln!("{}", to_text(error, &similar, hint)),
+    }
+}
+
+/// Prints a usage error or the requested help. Returns the exit code.
+pub fn print_usage_error(error: &clap::Error) -> u8 {
+    let is_error = !matches!(error.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayVersion);
+    if is_error && wants_json(std::env::args()) {
+        let text = error.to_string();
+        let text = text.strip_prefix("error: ").unwrap_or(&text).trim_end();
+        eprintln!("{}", json!({ "error": text, "kind": "usage" }));
+    } else {
+        // Ignore write errors, such as a closed pipe.
+        let _ = error.print();
+    }
+    u8::try_from(error.exit_code()).unwrap_or(1)
+}
+
+/// Detects `--output json` in a command line that failed to parse.
+fn wants_json(words: impl Iterator<Item = String>) -> bool {
+    let words: Vec<String> = words.collect();
+    words.iter().any(|word| word == "--output=json")
+        || words.windows(2).any(|pair| pair[0] == "--output" && pair[1] == "json")
+}
+
+fn to_text(error: &anyhow::Error, similar: &[String], hint: Option<&str>) -> String {
+    let meant = suggestions::did_you_mean(similar).map(|did_you_mean| format!("; {did_you_mean}")).unwrap_or_default();
+    let hint = hint.map(|hint| format!("\n{hint}")).unwrap_or_default();
+    format!("error: {}{meant}{hint}", describe(error, &command_line()))
+}
+
+fn command_line() -> Vec<String> {
+    std::env::args_os().map(|word| word.to_string_lossy().into_owned()).collect()
+}
+
+/// Formats an error for the user, replacing API field names with the matching command-line flags from `words`.
+fn describe(error: &anyhow::Error, words: &[String]) -> String {
+    let text = with_causes(error);
+    match error.downcast_ref::<Error>() {
+        Some(Error::InvalidArgument(message) | Error::AlreadyExists(message)) => {
+            text.replace(message.as_str(), &flags::replace_fields(message, words))
+        }
+        // A server that is too old to support the RPC returns UNIMPLEMENTED with an empty message.
+        Some(cause @ Error::Server { message, .. }) if cause.is_unimplemented() && message.is_empty() => {
+            text.replace(&cause.to_string(), UPGRADE_REQUIRED)
+        }
+        _ => text,
+    }
+}
+
+/// Formats an error and its chain of causes. A cause is skipped if the preceding message already ends with its text.
+fn with_causes(error: &anyhow::Error) -> String {
+    let causes = error.chain().skip(1).map(|cause| format!(": {cause}"));
+    causes.fold(error.to_string(), |text, cause| if text.ends_with(&cause) { text } else { text + &cause })
+}
+
+fn to_json(error: &anyhow::Error, similar: &[String], hint: Option<&str>) -> Value {
+    let mut value = json!({ "error": describe(error, &command_line()), "kind": kind(error) });
+    if let Some(hint) = hint {
+        value["hint"] = json!(hint);
+    }
+    if !similar.is_empty() {
+        value["similar"] = json!(similar);
+    }
+    value
+}
+
+/// Returns the machine-readable error category for JSON output.
+fn kind(error: &anyhow::Error) -> &'static str {
+    match error.downcast_ref::<Error>() {
+        Some(Error::NotFound(_)) => "not_found",
+        Some(Error::InvalidArgument(_) | Error::Address { .. }) => "invalid_argument",
+        Some(Error::AlreadyExists(_)) => "already_exists",
+        Some(Error::FailedPrecondition(_)) => "failed_precondition",
+        Some(Error::ResourceExhausted(_)) => "resource_exhausted",
+        Some(Error::Unauthenticated(_)) => "unauthenticated",
+        Some(Error::PermissionDenied(_)) => "permission_denied",
+        Some(Error::Unroutable(_)) => "unroutable",
+        Some(Error::Rejected { .. }) => "rejected",
+        Some(Error::NotAllStored { .. }) => "not_all_stored",
+        Some(Error::LeaseLost) => "lease_lost",
+        Some(Error::Displaced) => "displaced",
+        Some(Error::Unavailable { .. }) => "unavailable",
+        Some(Error::Timeout { .. }) => "timeout",
+        Some(Error::Unknown(_)) => "outcome_unknown",
+        Some(Error::Tls(_)) => "tls",
+        _ => "other",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use anyhow::Context as _;
+
+    use super::*;
+
+    #[test]
+    fn a_failure_is_one_json_value_with_its_kind() {
+        let error = Err::<(), _>(Error::NotFound("queue `q` does not exist".into())).context("publishing").unwrap_err();
+        let value = to_json(&error, &["queue".into()], Some("look"));
+        let expected = json!({
+            "error": "publishing: queue `q` does not exist",
+            "kind": "not_found",
+            "hint": "look",
+            "similar": ["queue"],
+        });
+        assert_eq!(value, expected);
+        assert_eq!(to_json(&anyhow::anyhow!("no"), &[], None), json!({ "error": "no", "kind": "other" }));
+    }
+
+    #[test]
+    fn errors_suggest_similar_names() {
+        let error = anyhow::Error::from(Error::NotFound("queue `remindres` does not exist".into()));
+        let text = to_text(&error, &["reminders".into()], Some("look"));
+        assert_eq!(text, "error: queue `remindres` does not exist; did you mean `reminders`?\nlook");
+        assert_eq!(to_text(&anyhow::anyhow!("no"), &[], None), "error: no");
+    }
+
+    #[test]
+    fn usage_errors_honor_json_output() {
+        let wants = |line: &str| wants_json(line.split_whitespace().map(str::to_owned));
+        assert!(wants("dwell --output json nonsense") && wants("dwell nonsense --output=json"));
+        assert!(!wants("dwell nonsense --output table") && !wants("dwell publish json"));
+    }
+
+    #[test]
+    fn invalid_arguments_name_the_flag() {
+        let error = anyhow::Error::from(Error::InvalidArgument("`time.delay_ms` is too large".into()));
+        assert_eq!(describe(&error.context("failed"), &["--delay".to_owned()]), "failed: `--delay` is too large");
+    }
+
+    #[test]
+    fn an_empty_unimplemented_status_suggests_an_upgrade() {
+        let text = |code: tonic::Code, message: &str| {
+            describe(&anyhow::Error::from(Error::Server { code, message: message.to_owned() }), &[])
+        };
+        assert_eq!(text(tonic::Code::Unimplemented, ""), UPGRADE_REQUIRED);
+        assert!(text(tonic::Code::Unimplemented, "disabled").contains("disabled"));
+        assert_ne!(text(tonic::Code::Internal, ""), UPGRADE_REQUIRED);
+    }
+
+    #[test]
+    fn causes_are_not_repeated() {
+        let error = anyhow::anyhow!("in use").context("cannot listen: in use").context("stopped");
+        assert_eq!(to_text(&error, &[], None), "error: stopped: cannot listen: in use");
+        assert_eq!(to_json(&error, &[], None)["error"], "stopped: cannot listen: in use");
+    }
+}

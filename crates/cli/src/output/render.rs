@@ -1,0 +1,180 @@
+//! Text and JSON representations that several commands share.
+
+use dwell_client::{Death, DeathReason, Handle, Message, MessageState, Move, QueueCounts, StoredMessage};
+use serde_json::Value;
+
+use crate::output::{self, add_fields, json_fields};
+use crate::time::format_time_ms;
+
+/// Formats a handle as `NAMESPACE/QUEUE/SEQUENCE`, the form that commands accept.
+pub fn handle_text(handle: &Handle) -> String {
+    format!("{}/{}/{}", handle.namespace, handle.queue, handle.sequence)
+}
+
+/// Returns the display name of a message state.
+pub fn state_name(state: MessageState) -> &'static str {
+    match state {
+        MessageState::Scheduled => "scheduled",
+        MessageState::Ready => "ready",
+        MessageState::Leased => "leased",
+        MessageState::Retained => "retained",
+        MessageState::Unspecified => "unknown",
+    }
+}
+
+/// Returns the name of a dead-letter reason, as used in message headers.
+pub fn reason_name(reason: DeathReason) -> &'static str {
+    match reason {
+        DeathReason::Expired => "expired",
+        DeathReason::Rejected => "rejected",
+        DeathReason::DeliveryLimit => "delivery-limit",
+        DeathReason::Overflow => "overflow",
+        DeathReason::Unspecified => "unknown",
+    }
+}
+
+/// Formats a message's headers on one line. Returns an empty string if there are none.
+pub fn headers_text(message: &Message) -> String {
+    message.headers.iter().map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>().join(", ")
+}
+
+/// Formats a dead-letter history on one line. Returns an empty string if the history is empty.
+pub fn deaths_text(deaths: &[Death]) -> String {
+    let death = |death: &Death| {
+        let times = if death.count > 1 { format!(", {} times", death.count) } else { String::new() };
+        let explanation =
+            if death.explanation.is_empty() { String::new() } else { format!(" ({})", death.explanation) };
+        format!("{} in {}{times}{explanation}", reason_name(death.reason()), death.queue)
+    };
+    deaths.iter().map(death).collect::<Vec<_>>().join("; ")
+}
+
+/// Converts a dead-letter history to JSON.
+pub fn deaths_json(deaths: &[Death]) -> Value {
+    deaths
+        .iter()
+        .map(|death| {
+            json_fields! {
+                death => queue, exchange, routing_key, count, first_at_ms, last_at_ms, explanation, redriven;
+                "reason": reason_name(death.reason()),
+            }
+        })
+        .collect()
+}
+
+/// Adds a message's application-defined properties to a JSON object. The body is not included.
+pub fn add_message(value: &mut Value, message: &Message) {
+    add_fields!(value, message => priority, headers, content_type, correlation_id, reply_to, message_id);
+}
+
+/// Converts a stored message and its state to JSON.
+pub fn stored_json(stored: &StoredMessage, with_body: bool) -> Value {
+    let handle = stored.handle.clone().unwrap_or_default();
+    let mut value = json_fields! {
+        stored => body_bytes, delivery_count, published_at_ms, ready_at_ms, expires_at_ms, lease_deadline_ms,
+            consumer_id, exchange, routing_key, group;
+        "namespace": handle.namespace,
+        "queue": handle.queue,
+        "sequence": handle.sequence,
+        "state": state_name(stored.state()),
+        "deaths": deaths_json(&stored.deaths),
+    };
+    let message = stored.message.clone().unwrap_or_default();
+    add_message(&mut value, &message);
+    if with_body {
+        value["body"] = output::body_json(&message.body);
+    }
+    value
+}
+
+/// Returns the non-empty fields of a stored message as name-value pairs.
+pub fn stored_rows(stored: &StoredMessage) -> Vec<(&'static str, String)> {
+    let message = stored.message.clone().unwrap_or_default();
+    let time = |at_ms| if at_ms == 0 { String::new() } else { format_time_ms(at_ms) };
+    let mut rows = vec![
+        ("handle", handle_text(&stored.handle.clone().unwrap_or_default())),
+        ("state", state_name(stored.state()).to_owned()),
+        ("published at", time(stored.published_at_ms)),
+        ("ready at", time(stored.ready_at_ms)),
+        ("expires at", time(stored.expires_at_ms)),
+        ("leased until", time(stored.lease_deadline_ms)),
+        ("consumer", stored.consumer_id.clone()),
+        ("retries", stored.delivery_count.to_string()),
+        ("priority", message.priority.to_string()),
+        ("exchange", stored.exchange.clone()),
+        ("routing key", stored.routing_key.clone()),
+        ("group", stored.group.clone()),
+        ("message ID", message.message_id.clone()),
+        ("correlation ID", message.correlation_id.clone()),
+        ("reply to", message.reply_to.clone()),
+        ("content type", message.content_type.clone()),
+        ("headers", headers_text(&message)),
+        ("dead-lettered", deaths_text(&stored.deaths)),
+        ("body bytes", stored.body_bytes.to_string()),
+        ("body", output::body_text(&message.body)),
+    ];
+    rows.retain(|(_, value)| !value.is_empty());
+    rows
+}
+
+/// Adds a queue's message and byte counts to a JSON object.
+pub fn add_counts(value: &mut Value, counts: &QueueCounts) {
+    add_fields!(value, counts => scheduled, ready, leased, retained, bytes);
+}
+
+/// Formats node IDs as a comma-separated list.
+pub fn nodes_text(node_ids: &[u64]) -> String {
+    if node_ids.is_empty() {
+        return "none".to_owned();
+    }
+    node_ids.iter().map(u64::to_string).collect::<Vec<_>>().join(", ")
+}
+
+/// Formats a namespace usage statistic. `amount` is `None` if the namespace's leader has not reported a value. This is
+/// shown as "unknown", because 0 would suggest that the namespace is empty and safe to delete.
+pub fn amount_text(amount: Option<u64>, show: fn(u64) -> String) -> String {
+    amount.map_or("unknown".to_owned(), show)
+}
+
+/// Converts a replica move to JSON.
+pub fn move_json(moved: &Move) -> Value {
+    json_fields!(moved => namespace, from_node_ids, to_node_ids, started_at_ms, bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    fn death(reason: DeathReason, queue: &str, count: u64) -> Death {
+        Death { queue: queue.into(), reason: reason.into(), count, ..Default::default() }
+    }
+
+    #[test]
+    fn a_history_is_one_line() {
+        let deaths = [death(DeathReason::DeliveryLimit, "orders", 2), death(DeathReason::Expired, "incoming", 1)];
+        assert_eq!(deaths_text(&deaths), "delivery-limit in orders, 2 times; expired in incoming");
+        let rejected = Death { explanation: "no order in it".into(), ..death(DeathReason::Rejected, "orders", 1) };
+        assert_eq!(deaths_text(&[rejected]), "rejected in orders (no order in it)");
+        assert_eq!(deaths_text(&[]), "");
+        assert_eq!(deaths_json(&deaths)[0]["reason"], "delivery-limit");
+    }
+
+    #[test]
+    fn empty_fields_of_a_stored_message_are_omitted() {
+        let stored = StoredMessage {
+            handle: Some(Handle { namespace: "default".into(), queue: "q".into(), sequence: 7 }),
+            state: MessageState::Scheduled.into(),
+            message: Some(Message { body: "hello".into(), ..Default::default() }),
+            ready_at_ms: 1500,
+            ..Default::default()
+        };
+        let rows = stored_rows(&stored);
+        assert_eq!(rows[0], ("handle", "default/q/7".to_owned()));
+        assert!(rows.contains(&("ready at", "1970-01-01T00:00:01.500Z".to_owned())));
+        assert!(rows.iter().all(|(name, _)| *name != "leased until" && *name != "dead-lettered"));
+        let value = stored_json(&stored, false);
+        assert_eq!((&value["state"], value.get("body")), (&json!("scheduled"), None));
+        assert_eq!(stored_json(&stored, true)["body"], json!({ "text": "hello" }));
+    }
+}

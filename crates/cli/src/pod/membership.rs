@@ -1,0 +1,139 @@
+//! Updates cluster membership when a pod starts, stops or is removed by a scale-down.
+
+use std::time::Duration;
+
+use dwell_client::{Client, ClusterStatus, Error};
+
+use super::topology::{HostTemplate, Topology};
+use crate::arguments::GlobalArguments;
+use crate::replica_moves::drain;
+use crate::replica_moves::timeout::MoveTimeout;
+
+/// The maximum time that each join attempt waits for this node to catch up with the leader.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(600);
+/// The default time to wait if a node cannot be drained because other nodes are unreachable. It is long enough for a
+/// pod to restart.
+const BLOCKED_DRAIN_TIMEOUT: Duration = Duration::from_secs(120);
+/// The delay between attempts to join.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Ensures that this pod's node is a voting member and is registered with its current addresses. Retries until
+/// successful. The node may be new, or may have been removed while it was down.
+pub async fn ensure_member(client: &Client, topology: &Topology, node_id: u64) {
+    while let Err(error) = try_ensure_member(client, topology, node_id).await {
+        tracing::warn!(%error, "failed to register this node as a voting member; retrying");
+        tokio::time::sleep(RETRY_INTERVAL).await;
+    }
+}
+
+async fn try_ensure_member(client: &Client, topology: &Topology, node_id: u64) -> Result<(), Error> {
+    let (peer, address) = (topology.peer_address(topology.ordinal), topology.client_address(topology.ordinal));
+    let status = client.leader_status().await?;
+    let own = status.members.iter().find(|member| member.node_id == node_id);
+    if own.is_some_and(|own| own.voter && own.peer_address == peer && own.client_address == address) {
+        return Ok(());
+    }
+    tracing::info!(node_id, "requesting to join the cluster as a voting member");
+    client.add_member(node_id, peer, address, CATCH_UP_TIMEOUT).await?;
+    tracing::info!(node_id, "this node is a voting member");
+    Ok(())
+}
+
+/// Transfers leadership away from the node at `address`. Returns the new leader's ID, or `None` if that node was not
+/// the leader.
+pub async fn transfer_leadership(client: &Client, address: &str) -> Result<Option<u64>, Error> {
+    let status = client.cluster_status(address).await?;
+    if status.leader_id != Some(status.node_id) {
+        return Ok(None);
+    }
+    client.transfer_leader_from(status.node_id).await.map(Some)
+}
+
+/// A member that was removed.
+#[derive(Debug)]
+pub struct Removed {
+    /// The ordinal of the member's pod.
+    pub ordinal: u32,
+    /// The member's node ID.
+    pub node_id: u64,
+}
+
+/// Drains and removes the members whose pod ordinal is `replicas` or higher, starting with the highest ordinal. Members
+/// that do not belong to the StatefulSet are left unchanged.
+pub async fn prune(
+    client: &Client,
+    hosts: &HostTemplate,
+    replicas: u32,
+    global: &GlobalArguments,
+    mut on_removed: impl FnMut(Removed) -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
+    let leaving = leaving(&client.leader_status().await?, hosts, replicas);
+    let node_ids: Vec<u64> = leaving.iter().map(|(_, node_id)| *node_id).collect();
+    drain(client, &node_ids, global).await?;
+    for (ordinal, node_id) in leaving {
+        client.remove_member(node_id).await?;
+        on_removed(Removed { ordinal, node_id })?;
+    }
+    Ok(())
+}
+
+/// Drains the given nodes and waits for their replicas to move. If any drain fails to start, cancels the drains started
+/// so far.
+async fn drain(client: &Client, node_ids: &[u64], global: &GlobalArguments) -> anyhow::Result<()> {
+    let nodes = match client.placement().await {
+        Ok(placement) => placement.nodes,
+        Err(error) if error.is_unimplemented() => return Ok(()),
+        Err(error) => return Err(error.into()),
+    };
+    // Some members may run a version that does not support draining, so skip the drain if there are no replicas to
+    // move.
+    if nodes.iter().all(|node| node.replicas == 0) {
+        return Ok(());
+    }
+    // Start draining all of the nodes before waiting for any of them, so that no replica is moved to a node that is
+    // also being removed.
+    let to_drain: Vec<u64> = nodes
+        .iter()
+        .filter(|node| node_ids.contains(&node.node_id) && !node.draining)
+        .map(|node| node.node_id)
+        .collect();
+    for (done, node_id) in to_drain.iter().enumerate() {
+        if let Err(error) = client.drain_node(*node_id).await {
+            for node_id in &to_drain[..done] {
+                client.cancel_drain(*node_id).await?;
+            }
+            return Err(error.into());
+        }
+    }
+    for node_id in node_ids {
+        let timeout = MoveTimeout::new(global.timeout.or(Some(BLOCKED_DRAIN_TIMEOUT)));
+        drain::wait(client, *node_id, global.output, timeout).await?;
+    }
+    Ok(())
+}
+
+fn leaving(status: &ClusterStatus, hosts: &HostTemplate, replicas: u32) -> Vec<(u32, u64)> {
+    let pods = status.members.iter().filter_map(|member| Some((hosts.ordinal(&member.peer_address)?, member.node_id)));
+    let mut leaving: Vec<(u32, u64)> = pods.filter(|(ordinal, _)| *ordinal >= replicas).collect();
+    leaving.sort_unstable_by(|a, b| b.cmp(a));
+    leaving
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn highest_ordinals_leave_first_and_external_members_stay() {
+        let mut status = ClusterStatus::default();
+        for (node_id, peer_address) in
+            [(1, "d-0.p:7601"), (2, "d-1.p:7601"), (9_003, "d-2.p:7601"), (5_004, "d-3.p:7601"), (7, "10.0.0.1:7601")]
+        {
+            let member = dwell_client::Member { node_id, peer_address: peer_address.into(), ..Default::default() };
+            status.members.push(member);
+        }
+        let hosts = "d-{ordinal}.p".parse().unwrap();
+        assert_eq!(leaving(&status, &hosts, 2), [(3, 5_004), (2, 9_003)]);
+        assert_eq!(leaving(&status, &hosts, 4), []);
+    }
+}

@@ -1,0 +1,135 @@
+//! Assigns a node ID to a pod and persists the ID before the server starts.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::time::Duration;
+
+use dwell_client::{Client, ClientOptions, Error};
+use dwell_storage::data_directory::enrolment::{Enrolment, EnrolmentError, Phase};
+use futures::future::join_all;
+
+use super::bootstrap::{Decision, PeerPhase, decide};
+use super::status_server::{StatusServer, probe};
+use super::topology::Topology;
+
+/// The interval between probes of the other pods.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// A new node ID is `random * ID_STRIDE + ordinal + 1`, so its last three digits identify the pod.
+const ID_STRIDE: u64 = 1000;
+/// The number of random bits in a new node ID. IDs appear in metrics and JSON, so they must be small enough for an
+/// `f64` to represent exactly.
+const ID_BITS: u32 = 40;
+
+/// An error while assigning a node ID to a pod.
+#[derive(Debug, thiserror::Error)]
+pub enum EnrolError {
+    /// The ID could not be read from or written to the data directory.
+    #[error(transparent)]
+    Enrolment(#[from] EnrolmentError),
+    /// Failed to bind the HTTP port on which this pod reports its status to other pods.
+    #[error("cannot listen for HTTP connections on {address}: {source}")]
+    Listen {
+        /// The configured HTTP address.
+        address: SocketAddr,
+        /// The underlying I/O error.
+        source: std::io::Error,
+    },
+}
+
+/// Determines and persists this pod's node ID. Polls the other pods until this pod can safely bootstrap or join a
+/// cluster.
+pub async fn enrol(
+    topology: &Topology,
+    data_directory: &Path,
+    http_address: SocketAddr,
+    options: &ClientOptions,
+) -> Result<Enrolment, EnrolError> {
+    let mut own = Enrolment::read(data_directory)?;
+    if let Some(started) = own.filter(|own| own.phase == Phase::Started) {
+        return Ok(started);
+    }
+    let server = StatusServer::listen(http_address)
+        .await
+        .map_err(|source| EnrolError::Listen { address: http_address, source })?;
+    loop {
+        let phase = own.map(|own| own.phase);
+        let answers = probe_peers(topology).await;
+        match decide(phase, topology.ordinal, topology.bootstrap_nodes, &answers) {
+            Decision::Bootstrap => {
+                let bootstrap_node = bootstrap_node(topology, Phase::Bootstrap);
+                bootstrap_node.write(data_directory)?;
+                own = Some(bootstrap_node);
+                server.set_status(Some(Phase::Bootstrap), "ready to bootstrap a cluster");
+                continue;
+            }
+            Decision::Start => {
+                let started =
+                    Enrolment { phase: Phase::Started, ..own.unwrap_or(bootstrap_node(topology, Phase::Started)) };
+                started.write(data_directory)?;
+                tracing::info!(node_id = started.node_id, "starting as a bootstrap node");
+                server.stop().await;
+                return Ok(started);
+            }
+            Decision::Join => match remove_stale_member(topology, &answers, options).await {
+                Ok(()) => {
+                    let node_id = new_id(topology.ordinal);
+                    let joiner = Enrolment { node_id, is_bootstrap_node: false, phase: Phase::Started };
+                    joiner.write(data_directory)?;
+                    tracing::info!(node_id, "joining an existing cluster");
+                    server.stop().await;
+                    return Ok(joiner);
+                }
+                Err(error) => server.set_status(phase, &format!("waiting to join the cluster: {error}")),
+            },
+            Decision::Wait(reason) => server.set_status(phase, &reason),
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+fn bootstrap_node(topology: &Topology, phase: Phase) -> Enrolment {
+    Enrolment { node_id: u64::from(topology.ordinal) + 1, is_bootstrap_node: true, phase }
+}
+
+async fn probe_peers(topology: &Topology) -> BTreeMap<u32, PeerPhase> {
+    let asked = topology.others().map(async |ordinal| (ordinal, probe(&topology.http_address(ordinal)).await));
+    join_all(asked).await.into_iter().filter_map(|(ordinal, answer)| Some((ordinal, answer?))).collect()
+}
+
+/// Checks that the cluster has a leader, and removes any member that uses this pod's peer address. Such a member is a
+/// stale entry from before the pod lost its data.
+async fn remove_stale_member(
+    topology: &Topology,
+    answers: &BTreeMap<u32, PeerPhase>,
+    options: &ClientOptions,
+) -> Result<(), Error> {
+    let started = answers.iter().filter(|(_, answer)| **answer == PeerPhase::Started);
+    let client = Client::connect_with(started.map(|(ordinal, _)| topology.client_address(*ordinal)), options.clone())?;
+    let status = client.leader_status().await?;
+    let own_address = topology.peer_address(topology.ordinal);
+    if let Some(lost) = status.members.iter().find(|member| member.peer_address == own_address) {
+        tracing::warn!(node_id = lost.node_id, "local data was lost; removing the old node ID from the cluster");
+        client.remove_lost_member(lost.node_id).await?;
+    }
+    Ok(())
+}
+
+/// Generates a random node ID. A pod cannot list all previously used IDs, so it relies on randomness to avoid reusing
+/// one.
+fn new_id(ordinal: u32) -> u64 {
+    let generation = rand::random_range(1..1_u64 << ID_BITS);
+    generation * ID_STRIDE + u64::from(ordinal) % ID_STRIDE + 1
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn new_ids_are_unique_and_encode_the_pod_ordinal() {
+        let ids: std::collections::BTreeSet<u64> = (0..1000).map(|_| new_id(3)).collect();
+        assert_eq!(ids.len(), 1000);
+        assert!(ids.iter().all(|id| id % ID_STRIDE == 4 && *id > ID_STRIDE && *id < 1 << 53));
+    }
+}

@@ -1,0 +1,31 @@
+//! Structured logging to standard error.
+
+use std::io::IsTerminal as _;
+
+use clap::ValueEnum;
+use tracing_subscriber::EnvFilter;
+
+/// The default log filter for a node. It suppresses openraft's warnings, because openraft warns about an unreachable
+/// member on every heartbeat (16 times per second). Dwell logs its own message once instead.
+pub const SERVER_LEVELS: &str = "info,openraft=error,raft_engine=warn";
+
+/// The value of `--log-format`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum LogFormat {
+    /// Human-readable text
+    Text,
+    /// One JSON object per line
+    Json,
+}
+
+/// Initializes logging with the filter in `RUST_LOG`, falling back to `default_levels`.
+pub fn start(format: LogFormat, default_levels: &str) {
+    let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new(default_levels));
+    let colors = std::io::stderr().is_terminal();
+    let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).with_ansi(colors);
+    // This fails only if logging is already initialized, which happens in tests.
+    let _ = match format {
+        LogFormat::Text => builder.try_init(),
+        LogFormat::Json => builder.json().try_init(),
+    };
+}

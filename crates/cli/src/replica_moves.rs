@@ -1,0 +1,4 @@
+//! Helpers that wait for replicas to move between nodes.
+
+pub mod timeout;
+pub mod drain;

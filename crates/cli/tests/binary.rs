@@ -1,0 +1,12 @@
+//! Smoke test of the `dwell` binary.
+//!
+//! `cargo test` builds a package's binaries only if the package has an integration test, so this file also ensures that
+//! the server is built for the end-to-end tests in `tests/`.
+
+use std::process::Command;
+
+#[test]
+fn the_binary_reports_its_version() {
+    let output = Command::new(env!("CARGO_BIN_EXE_dwell")).arg("--version").output().unwrap();
+    assert!(String::from_utf8_lossy(&output.stdout).contains(env!("CARGO_PKG_VERSION")), "{output:?}");
+}

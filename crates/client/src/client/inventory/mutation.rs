@@ -1,0 +1,320 @@
+//! Mutations: recalling, rescheduling and expiring stored messages.
+
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use dwell_broker::{MessageStream, Operation};
+use dwell_proto::v1;
+use futures::{Stream, StreamExt};
+use tokio::time::Instant;
+
+use super::selection::{NewTime, Selection, Target};
+use crate::client::Client;
+use crate::connection::retry::{Outcome, Policy};
+use crate::types::error::{Error, is_transient};
+
+/// The result of a recall, reschedule or expire call.
+#[derive(Debug, Clone, PartialEq)]
+#[non_exhaustive]
+pub struct Mutation {
+    /// One result per targeted message, in order.
+    ///
+    /// If the target is a message ID, the list covers all queued messages with that ID, oldest first. If there are
+    /// none, it covers recently removed messages with that ID. If the queue has no record of the ID at all, the list
+    /// contains a single [`MutationOutcome::Unknown`] result.
+    pub mutated: Vec<MutationResult>,
+    /// Whether there are more messages with the requested ID. To continue, call again with [`Target::after`] set to the
+    /// sequence number of the last result.
+    pub has_more: bool,
+}
+
+/// The result of recalling, rescheduling or expiring one message.
+#[derive(Debug, Clone, PartialEq)]
+#[non_exhaustive]
+pub struct MutationResult {
+    /// The message's handle. Empty if the message ID is unknown.
+    pub handle: v1::Handle,
+    /// The outcome for this message.
+    pub outcome: MutationOutcome,
+}
+
+/// The outcome of an attempt to recall, reschedule or expire a message.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum MutationOutcome {
+    /// The message was recalled, rescheduled or expired. A recalled message is guaranteed not to be delivered.
+    Done,
+    /// The message is leased to a consumer and was not changed.
+    Leased,
+    /// The message is no longer in the queue, and there is no record of why.
+    Gone,
+    /// The sequence number has never been assigned, or the queue has no record of the message ID.
+    Unknown,
+    /// The message was already recalled by another call.
+    Recalled,
+    /// The message was already acknowledged by a consumer.
+    Acknowledged,
+    /// The message had already expired before this call.
+    Expired,
+    /// The message was rejected, exceeded the delivery limit, or was dropped from a full queue.
+    Discarded,
+    /// The message is no longer in the queue. An earlier attempt of this call may have removed it, but the response to
+    /// that attempt was lost. This outcome occurs only if the server rejected the call's producer sequence number and
+    /// therefore could not deduplicate retries.
+    DoneOrGone,
+}
+
+/// Methods for recalling, rescheduling and expiring unleased messages.
+///
+/// If a response is lost, the client retries the call. The server recognizes the retry by its sequence number and
+/// returns the original result.
+impl Client {
+    /// Recalls messages. Those with the outcome [`MutationOutcome::Done`] will not be delivered.
+    ///
+    /// # Errors
+    ///
+    /// - [`Error::NotFound`] if the queue does not exist.
+    /// - [`Error::Timeout`] if the call timed out. It may still have taken effect.
+    /// - [`Error::Unknown`] if the response was lost and the retry could not be deduplicated. This happens only after
+    ///   the server has rejected the call's producer sequence number.
+    pub async fn recall(&self, target: Target) -> Result<Mutation, Error> {
+        let message = v1::RecallRequest {
+            namespace: self.core.scope.field(),
+            target: Some(target.into_proto(&self.core.scope)?),
+            producer: None,
+        };
+        self.mutate(|producer| v1::RecallRequest { producer, ..message.clone() }).await
+    }
+
+    /// Changes the due time of messages.
+    ///
+    /// # Errors
+    ///
+    /// Returns the same errors as [`Client::recall`].
+    pub async fn reschedule(&self, target: Target, time: NewTime) -> Result<Mutation, Error> {
+        let message = v1::RescheduleRequest {
+            namespace: self.core.scope.field(),
+            target: Some(target.into_proto(&self.core.scope)?),
+            time: Some(time.into_proto()),
+            producer: None,
+        };
+        self.mutate(|producer| v1::RescheduleRequest { producer, ..message.clone() }).await
+    }
+
+    /// Expires messages immediately.
+    ///
+    /// # Errors
+    ///
+    /// Returns the same errors as [`Client::recall`].
+    pub async fn expire_now(&self, target: Target) -> Result<Mutation, Error> {
+        let message = v1::ExpireNowRequest {
+            namespace: self.core.scope.field(),
+            target: Some(target.into_proto(&self.core.scope)?),
+            producer: None,
+        };
+        self.mutate(|producer| v1::ExpireNowRequest { producer, ..message.clone() }).await
+    }
+
+    /// Sends a recall, reschedule or expire request. The request carries a producer sequence number, so that the server
+    /// can deduplicate retries.
+    async fn mutate<O>(&self, request: impl Fn(Option<v1::ProducerSequence>) -> O) -> Result<Mutation, Error>
+    where
+        O: Operation<Response = v1::MutationResponse> + Clone,
+    {
+        let mut producer = self.producers.take(Instant::now());
+        producer.sequence += 1;
+        let idempotent = self.core.call(Policy::WRITE, request(Some(producer.clone()))).await;
+        match &idempotent.result {
+            // The server expected a different producer sequence number, for example because the cluster was restored
+            // from a backup. The request had no effect.
+            Err(Error::FailedPrecondition(reason)) => {
+                tracing::debug!(reason, "retrying mutation without a sequence number");
+                let mut outcome = self.core.call(Policy::WRITE, request(None)).await;
+                outcome.repeated |= idempotent.repeated;
+                mutation(outcome)
+            }
+            result => {
+                if result.is_ok() {
+                    self.producers.release(producer, Instant::now());
+                }
+                mutation(idempotent)
+            }
+        }
+    }
+
+    /// Recalls all selected messages in batches, and returns a stream that reports progress after each batch.
+    ///
+    /// Dropping the stream stops the operation after the current batch. Use [`Selection::count_only`] for a dry run.
+    ///
+    /// # Errors
+    ///
+    /// - [`Error::NotFound`] if the queue does not exist.
+    /// - [`Error::InvalidArgument`] if the filter is empty and the selection is not `Selection::all`.
+    pub async fn recall_matching(&self, selection: Selection) -> Result<BulkMutation, Error> {
+        let (selection, count_only) = selection.into_proto();
+        let message = v1::RecallMatchingRequest { namespace: self.core.scope.field(), selection, count_only };
+        self.core.call(Policy::WRITE, message).await.result.map(BulkMutation::new)
+    }
+
+    /// Changes the due time of all selected messages. See [`Client::recall_matching`] for progress and errors.
+    pub async fn reschedule_matching(&self, selection: Selection, time: NewTime) -> Result<BulkMutation, Error> {
+        let (selection, count_only) = selection.into_proto();
+        let time = Some(time.into_proto());
+        let message = v1::RescheduleMatchingRequest { namespace: self.core.scope.field(), selection, time, count_only };
+        self.core.call(Policy::WRITE, message).await.result.map(BulkMutation::new)
+    }
+
+    /// Expires all selected messages immediately. See [`Client::recall_matching`] for progress and errors.
+    pub async fn expire_matching(&self, selection: Selection) -> Result<BulkMutation, Error> {
+        let (selection, count_only) = selection.into_proto();
+        let message = v1::ExpireMatchingRequest { namespace: self.core.scope.field(), selection, count_only };
+        self.core.call(Policy::WRITE, message).await.result.map(BulkMutation::new)
+    }
+}
+
+/// Methods that move dead-lettered messages back to a queue for another attempt.
+impl Client {
+    /// Moves each selected message back to the queue that last dead-lettered it, or to the queue `to` if given.
+    ///
+    /// Only ready messages are selected unless the filter specifies states. Messages keep their content, priority,
+    /// group and history, and their attempt count is reset. Messages that cannot be moved stay in place and are counted
+    /// by reason in [`MutationProgress`](crate::MutationProgress).
+    ///
+    /// Runs in batches like [`Client::recall_matching`]. Use [`Selection::count_only`] for a dry run.
+    ///
+    /// # Errors
+    ///
+    /// Returns the same errors as [`Client::recall_matching`], and [`Error::NotFound`] if `to` does not exist.
+    pub async fn redrive_matching(&self, selection: Selection, to: Option<&str>) -> Result<BulkMutation, Error> {
+        let (selection, count_only) = selection.into_proto();
+        let to_queue = to.unwrap_or_default().to_owned();
+        let message =
+            v1::RedriveMatchingRequest { namespace: self.core.scope.field(), selection, count_only, to_queue };
+        self.core.call(Policy::WRITE, message).await.result.map(BulkMutation::new)
+    }
+}
+
+/// Converts the server's response into a `Mutation`. If the call was retried, the result reflects that an earlier
+/// attempt may already have taken effect.
+fn mutation(outcome: Outcome<v1::MutationResponse>) -> Result<Mutation, Error> {
+    let response = outcome.result?;
+    // Unless the server deduplicated the retry, an earlier attempt may have removed the messages.
+    let is_in_doubt = outcome.repeated && !response.idempotent;
+    // An empty result after a retry is ambiguous, because an earlier attempt may have removed the targeted messages.
+    // There is no need to check `idempotent`: a server that deduplicates retries never returns an empty result.
+    if outcome.repeated && response.mutated.is_empty() {
+        let reason = "the response was lost and the retry found no such message; either an earlier attempt \
+                      succeeded or the message did not exist";
+        return Err(Error::Unknown(reason.into()));
+    }
+    let mutated = response.mutated.into_iter().map(|mutated| {
+        let result = match mutated.outcome() {
+            v1::MutationOutcome::Done => MutationOutcome::Done,
+            v1::MutationOutcome::Leased => MutationOutcome::Leased,
+            v1::MutationOutcome::Gone | v1::MutationOutcome::Recalled | v1::MutationOutcome::Expired if is_in_doubt => {
+                MutationOutcome::DoneOrGone
+            }
+            v1::MutationOutcome::Gone => MutationOutcome::Gone,
+            v1::MutationOutcome::Recalled => MutationOutcome::Recalled,
+            v1::MutationOutcome::Acknowledged => MutationOutcome::Acknowledged,
+            v1::MutationOutcome::Expired => MutationOutcome::Expired,
+            v1::MutationOutcome::Discarded => MutationOutcome::Discarded,
+            v1::MutationOutcome::Unknown | v1::MutationOutcome::Unspecified => MutationOutcome::Unknown,
+        };
+        MutationResult { handle: mutated.handle.unwrap_or_default(), outcome: result }
+    });
+    Ok(Mutation { mutated: mutated.collect(), has_more: response.has_more })
+}
+
+/// A bulk recall, reschedule, expiry or redrive that is in progress.
+///
+/// This stream yields the cumulative progress after each batch, and ends after an item with `done` set or after an
+/// error. Completed batches are not rolled back; repeat the call to process the remaining messages.
+#[derive(Debug)]
+#[must_use = "dropping a `BulkMutation` stops the operation"]
+pub struct BulkMutation {
+    /// The progress stream, or `None` once it has ended.
+    steps: Option<MessageStream<v1::MutationProgress>>,
+}
+
+impl BulkMutation {
+    /// Waits for the mutation to complete and returns the final totals.
+    pub async fn finish(mut self) -> Result<v1::MutationProgress, Error> {
+        let mut last = v1::MutationProgress::default();
+        while let Some(progress) = self.next().await {
+            last = progress?;
+        }
+        Ok(last)
+    }
+
+    fn new(steps: MessageStream<v1::MutationProgress>) -> BulkMutation {
+        BulkMutation { steps: Some(steps) }
+    }
+}
+
+impl Stream for BulkMutation {
+    type Item = Result<v1::MutationProgress, Error>;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        let Some(steps) = &mut self.steps else { return Poll::Ready(None) };
+        let step = std::task::ready!(steps.poll_next_unpin(context));
+        let item = match step {
+            Some(Ok(progress)) => {
+                if progress.done {
+                    self.steps = None;
+                }
+                return Poll::Ready(Some(Ok(progress)));
+            }
+            Some(Err(status)) if is_transient(&status) => {
+                Error::Unknown(format!("the operation was interrupted and can be retried: {}", status.message()))
+            }
+            Some(Err(status)) => Error::from_status(&status),
+            None => Error::Unknown("the operation was interrupted and can be retried: the stream ended early".into()),
+        };
+        self.steps = None;
+        Poll::Ready(Some(Err(item)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn answer(outcomes: &[v1::MutationOutcome], repeated: bool) -> Result<Mutation, Error> {
+        let mutated = |outcome: &v1::MutationOutcome| v1::MutationResult { handle: None, outcome: (*outcome).into() };
+        let mutated = outcomes.iter().map(mutated).collect();
+        answered(mutated, repeated, false)
+    }
+
+    fn answered(mutated: Vec<v1::MutationResult>, repeated: bool, idempotent: bool) -> Result<Mutation, Error> {
+        let response = v1::MutationResponse { mutated, idempotent, ..Default::default() };
+        mutation(Outcome { result: Ok(response), repeated })
+    }
+
+    #[test]
+    fn a_sequenced_recall_is_never_in_doubt() {
+        let outcome = |outcome: v1::MutationOutcome, idempotent| {
+            let mutated = vec![v1::MutationResult { handle: None, outcome: outcome.into() }];
+            answered(mutated, true, idempotent).unwrap().mutated[0].outcome
+        };
+        use v1::MutationOutcome::{Acknowledged, Done, Gone, Recalled};
+        assert_eq!(outcome(Done, true), MutationOutcome::Done);
+        assert_eq!(outcome(Gone, true), MutationOutcome::Gone, "already gone before the first attempt");
+        assert_eq!(outcome(Recalled, true), MutationOutcome::Recalled, "recalled by another call");
+        assert_eq!(outcome(Recalled, false), MutationOutcome::DoneOrGone);
+        assert_eq!(outcome(Acknowledged, false), MutationOutcome::Acknowledged);
+    }
+
+    #[test]
+    fn gone_is_ambiguous_after_a_retry() {
+        let outcomes = [v1::MutationOutcome::Done, v1::MutationOutcome::Gone];
+        let outcome = |repeated| answer(&outcomes, repeated).unwrap().mutated[1].outcome;
+        assert_eq!(outcome(false), MutationOutcome::Gone);
+        assert_eq!(outcome(true), MutationOutcome::DoneOrGone);
+    }
+
+    #[test]
+    fn empty_result_is_ambiguous_after_a_retry() {
+        assert_eq!(answer(&[], false).unwrap().mutated, []);
+        assert!(matches!(answer(&[], true), Err(Error::Unknown(_))));
+    }
+}

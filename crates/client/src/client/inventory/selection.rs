@@ -1,0 +1,189 @@
+//! Types that select the messages to recall, reschedule or expire.
+
+use std::time::{Duration, SystemTime};
+
+use dwell_proto::v1;
+use dwell_proto::v1::new_time::Visible;
+use dwell_proto::v1::target::By;
+
+use crate::connection::scope::Scope;
+use crate::types::error::Error;
+use crate::types::message::{milliseconds, since_epoch_ms};
+
+/// Specific messages in a queue, identified by handle, sequence number or message ID.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Target {
+    target: v1::Target,
+    /// The namespace from the message handle. Empty unless the target was created with `Target::handle`.
+    namespace: String,
+}
+
+impl Target {
+    /// Targets the message with the given handle. The handle must belong to the client's namespace.
+    pub fn handle(handle: &v1::Handle) -> Target {
+        Target { namespace: handle.namespace.clone(), ..Target::sequences(handle.queue.clone(), [handle.sequence]) }
+    }
+
+    /// Selects messages by the sequence numbers in their handles. Accepts 1 to 1000 sequence numbers.
+    pub fn sequences(queue: impl Into<String>, sequences: impl IntoIterator<Item = u64>) -> Target {
+        let sequences = v1::Sequences { sequences: sequences.into_iter().collect() };
+        Target::new(queue.into(), By::Sequences(sequences))
+    }
+
+    /// Targets all messages with the given [`PublishMessage::message_id`](crate::PublishMessage::message_id), up to
+    /// 1000 per call.
+    pub fn message_id(queue: impl Into<String>, message_id: impl Into<String>) -> Target {
+        Target::new(queue.into(), By::MessageId(message_id.into()))
+    }
+
+    fn new(queue: String, by: By) -> Target {
+        Target { target: v1::Target { queue, by: Some(by), revoke: false, after: 0 }, namespace: String::new() }
+    }
+
+    /// Also targets leased messages, and revokes their leases. A consumer that later acknowledges such a message is
+    /// notified that the lease was lost.
+    pub fn revoke(mut self) -> Target {
+        self.target.revoke = true;
+        self
+    }
+
+    /// Skips messages with sequence numbers up to and including `sequence`. Applies only if the target is a message ID.
+    ///
+    /// Use this for paging: if a result has [`has_more`](super::Mutation::has_more) set, pass the sequence number of
+    /// the last message in that result.
+    pub fn after(mut self, sequence: u64) -> Target {
+        self.target.after = sequence;
+        self
+    }
+
+    pub(super) fn into_proto(self, scope: &Scope) -> Result<v1::Target, Error> {
+        scope.check_handle(&self.namespace)?;
+        Ok(self.target)
+    }
+}
+
+/// A message filter. A message matches if it satisfies every condition, so an empty filter matches all messages.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct Filter(v1::Filter);
+
+impl Filter {
+    /// Creates an empty filter.
+    pub fn new() -> Filter {
+        Filter::default()
+    }
+
+    /// Matches messages in `state`. Call this repeatedly to match any of several states.
+    ///
+    /// Bulk mutations other than a recall skip retained dead letters unless their state is named.
+    pub fn state(mut self, state: v1::MessageState) -> Filter {
+        self.0.states.push(state.into());
+        self
+    }
+
+    /// Matches messages whose header `key` equals `value`.
+    pub fn header(mut self, key: impl Into<String>, value: impl Into<String>) -> Filter {
+        self.0.headers.insert(key.into(), value.into());
+        self
+    }
+
+    /// Matches messages whose due time, or the time they became ready, is `at_ms` or later (in milliseconds since the
+    /// Unix epoch).
+    pub fn due_from_ms(mut self, at_ms: i64) -> Filter {
+        self.0.due_from_ms = Some(at_ms);
+        self
+    }
+
+    /// Matches messages whose due time or ready time is before `at_ms` (milliseconds since the Unix epoch).
+    pub fn due_before_ms(mut self, at_ms: i64) -> Filter {
+        self.0.due_before_ms = Some(at_ms);
+        self
+    }
+
+    /// Matches messages with at least this priority.
+    pub fn priority_min(mut self, priority: u8) -> Filter {
+        self.0.priority_min = priority.into();
+        self
+    }
+
+    /// Matches messages with at most this priority.
+    pub fn priority_max(mut self, priority: u8) -> Filter {
+        self.0.priority_max = Some(priority.into());
+        self
+    }
+
+    pub(super) fn into_proto(self) -> v1::Filter {
+        self.0
+    }
+}
+
+/// The messages that a bulk mutation applies to: either those that match a filter, or a whole queue.
+///
+/// The server rejects an empty filter with [`Error::InvalidArgument`](crate::Error::InvalidArgument), to prevent
+/// selecting every message by accident. Use `Selection::all` to select a whole queue.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Selection {
+    queue: String,
+    filter: Filter,
+    revoke: bool,
+    all: bool,
+    count_only: bool,
+}
+
+impl Selection {
+    /// Selects every message in a queue.
+    pub fn all(queue: impl Into<String>) -> Selection {
+        Selection { all: true, ..Selection::matching(queue, Filter::new()) }
+    }
+
+    /// Selects the messages in a queue that match `filter`, which must not be empty.
+    pub fn matching(queue: impl Into<String>, filter: Filter) -> Selection {
+        Selection { queue: queue.into(), filter, revoke: false, all: false, count_only: false }
+    }
+
+    /// Also selects leased messages, and revokes their leases.
+    pub fn revoke(mut self) -> Selection {
+        self.revoke = true;
+        self
+    }
+
+    /// Makes this a dry run. Matching messages are counted in
+    /// [`MutationProgress::matched`](crate::MutationProgress::matched) but not changed.
+    pub fn count_only(mut self) -> Selection {
+        self.count_only = true;
+        self
+    }
+
+    /// Returns the request's `selection` and `count_only` fields, exactly one of which is set.
+    pub(super) fn into_proto(self) -> (Option<v1::Selection>, Option<v1::Selection>) {
+        let filter = Some(self.filter.into_proto());
+        let selection = v1::Selection { queue: self.queue, filter, revoke: self.revoke, all: self.all };
+        if self.count_only { (None, Some(selection)) } else { (Some(selection), None) }
+    }
+}
+
+/// The new due time of a rescheduled message.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub struct NewTime(Visible);
+
+impl NewTime {
+    /// Reschedules the message with the given delay, counted from when the change is committed. The delay has
+    /// millisecond resolution and must be at most ten years.
+    pub fn after(delay: Duration) -> NewTime {
+        NewTime(Visible::DelayMs(milliseconds(delay)))
+    }
+
+    /// Reschedules the message for the time `at`, which must be within ten years of now. A time in the past makes the
+    /// message due immediately.
+    pub fn at(at: SystemTime) -> NewTime {
+        NewTime::at_ms(since_epoch_ms(at))
+    }
+
+    /// Reschedules the message for `at_ms`, in milliseconds since the Unix epoch.
+    pub fn at_ms(at_ms: i64) -> NewTime {
+        NewTime(Visible::DeliverAtMs(at_ms))
+    }
+
+    pub(super) fn into_proto(self) -> v1::NewTime {
+        v1::NewTime { visible: Some(self.0) }
+    }
+}

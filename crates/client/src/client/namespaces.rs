@@ -1,0 +1,263 @@
+//! Namespaces and their placement on nodes. Changes require administrator rights.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use dwell_broker::MessageStream;
+use dwell_proto::v1::restore_namespace_request::Part;
+use dwell_proto::{DEFAULT_NAMESPACE, v1};
+use futures::{Stream, StreamExt as _, stream};
+
+use crate::client::{Client, PAGE};
+use crate::connection::retry::Policy;
+use crate::types::error::Error;
+
+/// The time allowed for a new namespace to elect a leader.
+const CREATE_WAIT: Duration = Duration::from_secs(20);
+/// The minimum throughput assumed when computing the timeout for a restore.
+const RESTORED_BYTES_PER_SECOND_MIN: u64 = 256 << 10;
+
+/// Settings for creating or updating a namespace.
+///
+/// When creating a namespace, unset fields use their defaults. When updating a namespace, they are left unchanged.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct NamespaceSettings {
+    /// The number of replicas: 1, 3 or 5. Defaults to 3, or to 1 if the cluster has fewer than three nodes.
+    pub replicas: Option<u32>,
+    /// The zones in which replicas may be placed. Defaults to all zones, and cannot be changed after the namespace is
+    /// created.
+    pub zones: Vec<String>,
+    /// The maximum number of queues. The default, 0, means unlimited.
+    pub queues_max: Option<u64>,
+    /// The maximum number of messages in all states. The default is 0, which means no limit.
+    pub messages_max: Option<u64>,
+    /// The maximum total size of bodies and headers, in bytes. The default, 0, means unlimited.
+    pub bytes_max: Option<u64>,
+    /// The maximum number of AMQP connections per node. The default, 0, means unlimited.
+    pub connections_max: Option<u64>,
+}
+
+impl NamespaceSettings {
+    /// Sets [`NamespaceSettings::replicas`].
+    pub fn replicas(mut self, replicas: u32) -> NamespaceSettings {
+        self.replicas = Some(replicas);
+        self
+    }
+
+    /// Adds a zone to [`NamespaceSettings::zones`].
+    pub fn zone(mut self, zone: impl Into<String>) -> NamespaceSettings {
+        self.zones.push(zone.into());
+        self
+    }
+
+    /// Sets [`NamespaceSettings::queues_max`].
+    pub fn queues_max(mut self, queues: u64) -> NamespaceSettings {
+        self.queues_max = Some(queues);
+        self
+    }
+
+    /// Sets [`NamespaceSettings::messages_max`].
+    pub fn messages_max(mut self, messages: u64) -> NamespaceSettings {
+        self.messages_max = Some(messages);
+        self
+    }
+
+    /// Sets [`NamespaceSettings::bytes_max`].
+    pub fn bytes_max(mut self, bytes: u64) -> NamespaceSettings {
+        self.bytes_max = Some(bytes);
+        self
+    }
+
+    /// Sets [`NamespaceSettings::connections_max`].
+    pub fn connections_max(mut self, connections: u64) -> NamespaceSettings {
+        self.connections_max = Some(connections);
+        self
+    }
+
+    fn creation(self, name: String) -> v1::CreateNamespaceRequest {
+        let quotas = v1::Quotas {
+            queues: self.queues_max.unwrap_or_default(),
+            messages: self.messages_max.unwrap_or_default(),
+            bytes: self.bytes_max.unwrap_or_default(),
+            connections: self.connections_max.unwrap_or_default(),
+        };
+        v1::CreateNamespaceRequest {
+            name,
+            replicas: self.replicas.unwrap_or_default(),
+            zones: self.zones,
+            quotas: Some(quotas),
+        }
+    }
+}
+
+/// Namespace administration. These calls are cluster-wide and do not depend on the client's namespace.
+///
+/// If the server does not support namespaces, every method except [`Client::create_namespace`] fails with an
+/// "unimplemented" error (see [`Error::is_unimplemented`]).
+impl Client {
+    /// Creates a namespace and waits until it accepts requests.
+    ///
+    /// Also succeeds if the namespace already exists with the same replica count and zones.
+    ///
+    /// # Errors
+    ///
+    /// - [`Error::AlreadyExists`] if the namespace exists, but its replica count or zones differ.
+    /// - [`Error::FailedPrecondition`] if there are fewer nodes than replicas, a zone has no nodes, or a member is too
+    ///   old to support namespaces.
+    /// - [`Error::InvalidArgument`] if the name or settings are invalid.
+    pub async fn create_namespace(
+        &self,
+        name: impl Into<String>,
+        settings: NamespaceSettings,
+    ) -> Result<v1::CreateNamespaceResponse, Error> {
+        let message = settings.creation(name.into());
+        match self.core.call(Policy { server_wait: CREATE_WAIT, ..Policy::DECLARE }, message).await.result {
+            // During a rolling upgrade, the leader may be too old to support namespaces. Replace its bare UNIMPLEMENTED
+            // status with a descriptive error.
+            Err(error) if error.is_unimplemented() => {
+                Err(Error::FailedPrecondition("a node is too old for namespaces: upgrade all members first".into()))
+            }
+            created => created,
+        }
+    }
+
+    /// Creates a namespace from a backup.
+    ///
+    /// `manifest` comes from the backup's [`v1::BackupBegin`], and `bytes` is the total size of the backup's chunks.
+    /// Each call to `chunks` must return a stream of the entire backup. This method completes once the namespace
+    /// accepts requests on one node; the other replicas are added afterward.
+    ///
+    /// # Errors
+    ///
+    /// - [`Error::AlreadyExists`] if the namespace exists, regardless of its settings.
+    /// - [`Error::InvalidArgument`] if the backup is incomplete or corrupt.
+    /// - [`Error::Unknown`] if the call was interrupted. It is not retried.
+    /// - Any other error from [`Client::create_namespace`].
+    pub async fn restore_namespace<S: Stream<Item = v1::BackupChunk> + Send + 'static>(
+        &self,
+        name: impl Into<String>,
+        settings: NamespaceSettings,
+        (manifest, bytes): (Bytes, u64),
+        chunks: impl Fn() -> S,
+    ) -> Result<v1::Namespace, Error> {
+        let begin = v1::RestoreBegin { namespace: Some(settings.creation(name.into())), manifest };
+        // The restore request is never retried, so first make a retryable call to locate the leader.
+        self.describe_namespace(DEFAULT_NAMESPACE).await?;
+        let server_wait = CREATE_WAIT + Duration::from_secs(bytes / RESTORED_BYTES_PER_SECOND_MIN);
+        let outcome = self.core.call_with(Policy { server_wait, ..Policy::ONCE }, || {
+            let parts = stream::iter([Part::Begin(begin.clone())]).chain(chunks().map(Part::Chunk));
+            tonic::Request::new(MessageStream::new(
+                parts.map(|part| Ok(v1::RestoreNamespaceRequest { part: Some(part) })),
+            ))
+        });
+        Ok(outcome.await.result?.namespace.unwrap_or_default())
+    }
+
+    /// Updates a namespace's settings. Any value that is not specified in `settings` is left unchanged.
+    ///
+    /// Replicas are added or removed in the background.
+    ///
+    /// # Errors
+    ///
+    /// - [`Error::NotFound`] if the namespace does not exist.
+    /// - [`Error::FailedPrecondition`] for the `default` namespace, or if there are fewer nodes than replicas.
+    /// - [`Error::InvalidArgument`] if `zones` is set.
+    pub async fn update_namespace(
+        &self,
+        name: impl Into<String>,
+        settings: NamespaceSettings,
+    ) -> Result<v1::Namespace, Error> {
+        let NamespaceSettings { replicas, zones, queues_max, messages_max, bytes_max, connections_max } = settings;
+        if !zones.is_empty() {
+            return Err(Error::InvalidArgument("`zones` cannot be changed after a namespace is created".into()));
+        }
+        let name = name.into();
+        let message =
+            v1::UpdateNamespaceRequest { name, replicas, queues_max, messages_max, bytes_max, connections_max };
+        Ok(self.core.call(Policy::WRITE, message).await.result?.namespace.unwrap_or_default())
+    }
+
+    /// Deletes a namespace, including its contents and permissions.
+    ///
+    /// Returns `false` if the namespace did not exist. This can also happen when a successful deletion is retried
+    /// because its response was lost.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::FailedPrecondition`] for the `default` namespace.
+    pub async fn delete_namespace(&self, name: impl Into<String>) -> Result<bool, Error> {
+        let message = v1::DeleteNamespaceRequest { name: name.into() };
+        Ok(self.core.call(Policy::REVOKE, message).await.result?.deleted)
+    }
+
+    /// Returns a namespace's settings, placement and usage.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::NotFound`] if the namespace does not exist.
+    pub async fn describe_namespace(&self, name: impl Into<String>) -> Result<v1::Namespace, Error> {
+        let message = v1::DescribeNamespaceRequest { name: name.into() };
+        Ok(self.read(message).await?.namespace.unwrap_or_default())
+    }
+
+    /// Returns all namespaces, including `default`, sorted by name.
+    pub async fn list_namespaces(&self) -> Result<Vec<v1::Namespace>, Error> {
+        let mut message = v1::ListNamespacesRequest { page_size: PAGE, ..Default::default() };
+        let mut found = Vec::new();
+        loop {
+            let page = self.read(message.clone()).await?;
+            found.extend(page.namespaces);
+            if page.next_page_token.is_empty() {
+                return Ok(found);
+            }
+            message.page_token = page.next_page_token;
+        }
+    }
+
+    /// Starts moving all replicas off a node and stops placing new ones on it.
+    ///
+    /// Returns immediately with the number of replicas still on the node, excluding the `default` namespace.
+    ///
+    /// # Errors
+    ///
+    /// - [`Error::NotFound`] if the node is not a member.
+    /// - [`Error::FailedPrecondition`] if a namespace would be left with too few nodes.
+    pub async fn drain_node(&self, node_id: u64) -> Result<u32, Error> {
+        self.drain(v1::DrainNodeRequest { node_id, cancel: false }).await
+    }
+
+    /// Allows replicas to be placed on a drained node again. Returns the number of replicas on it.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::NotFound`] if the node is not a member.
+    pub async fn cancel_drain(&self, node_id: u64) -> Result<u32, Error> {
+        self.drain(v1::DrainNodeRequest { node_id, cancel: true }).await
+    }
+
+    async fn drain(&self, message: v1::DrainNodeRequest) -> Result<u32, Error> {
+        Ok(self.core.call(Policy::WRITE, message).await.result?.replicas)
+    }
+
+    /// Returns how replicas are distributed across the nodes, along with any replica moves in progress.
+    pub async fn placement(&self) -> Result<v1::GetPlacementResponse, Error> {
+        self.read(v1::GetPlacementRequest {}).await
+    }
+
+    /// Checks that the client's namespace exists. Success also proves that all cluster members support namespaces.
+    ///
+    /// Call this before sending a request that has no namespace field. A server without namespace support would apply
+    /// such a request to the `default` namespace.
+    pub(crate) async fn check_namespace(&self) -> Result<(), Error> {
+        if self.core.scope.is_default() {
+            return Ok(());
+        }
+        match self.describe_namespace(self.namespace()).await {
+            Err(error) if error.is_unimplemented() => {
+                Err(Error::FailedPrecondition("the server is too old for namespaces".into()))
+            }
+            described => described.map(drop),
+        }
+    }
+}

@@ -1,0 +1,141 @@
+//! Administration of users and permissions.
+
+use dwell_proto::v1;
+
+use crate::client::{Client, PAGE};
+use crate::connection::retry::Policy;
+use crate::types::error::Error;
+
+impl Client {
+    /// Creates a cluster-wide user and grants it `permission` in this client's namespace.
+    ///
+    /// If `password` is `None`, the user cannot log in with a password. If `auth_methods` is `None`, all other
+    /// authentication methods are allowed.
+    ///
+    /// # Errors
+    ///
+    /// - [`Error::AlreadyExists`] if the user exists.
+    /// - [`Error::Unknown`] if the response was lost.
+    pub async fn add_user(
+        &self,
+        user: impl Into<String>,
+        password: Option<String>,
+        administrator: bool,
+        permission: v1::Permission,
+        auth_methods: Option<v1::AuthMethods>,
+    ) -> Result<(), Error> {
+        self.add(v1::AddUserRequest {
+            user: user.into(),
+            password: password.unwrap_or_default(),
+            administrator,
+            permission: Some(permission),
+            auth_methods,
+            rabbitmq_password_hash: String::new(),
+        })
+        .await
+    }
+
+    /// Creates a user from a password hash exported by RabbitMQ, so that the existing password keeps working.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::InvalidArgument`] if the hash is not a salted SHA-256 hash. The other errors are the same as
+    /// for [`Client::add_user`].
+    pub async fn import_user(
+        &self,
+        user: impl Into<String>,
+        rabbitmq_password_hash: impl Into<String>,
+        administrator: bool,
+        permission: v1::Permission,
+    ) -> Result<(), Error> {
+        self.add(v1::AddUserRequest {
+            user: user.into(),
+            rabbitmq_password_hash: rabbitmq_password_hash.into(),
+            administrator,
+            permission: Some(permission),
+            ..Default::default()
+        })
+        .await
+    }
+
+    async fn add(&self, mut message: v1::AddUserRequest) -> Result<(), Error> {
+        // The request has no namespace field, so the server could grant the permission in the `default` namespace. If
+        // the client uses a different namespace, send the permission in a separate request.
+        let permission = message.permission.take_if(|_| !self.core.scope.is_default());
+        let permission = permission.filter(|permission| *permission != v1::Permission::default());
+        if permission.is_some() {
+            self.check_namespace().await?;
+        }
+        self.core
+            .call(Policy { server_wait: Policy::REVOKE.server_wait, ..Policy::ONCE }, message.clone())
+            .await
+            .result?;
+        match permission {
+            Some(permission) => self.set_permission(message.user, permission).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Removes a user and closes the user's streams and sessions. Resources that the user declared are not deleted. The
+    /// response reports the number of such resources.
+    ///
+    /// # Errors
+    ///
+    /// - [`Error::NotFound`] if the user does not exist.
+    /// - [`Error::FailedPrecondition`] if the user is the last administrator.
+    /// - [`Error::Unknown`] if a response was lost and the user no longer existed when the call was retried.
+    pub async fn remove_user(&self, user: impl Into<String>) -> Result<v1::RemoveUserResponse, Error> {
+        let message = v1::RemoveUserRequest { user: user.into() };
+        self.core.call(Policy::REVOKE, message).await.deleted()
+    }
+
+    /// Changes a user's password and closes the user's open streams.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::NotFound`] if the user does not exist.
+    pub async fn set_password(&self, user: impl Into<String>, password: impl Into<String>) -> Result<(), Error> {
+        let message = v1::SetPasswordRequest { user: user.into(), password: password.into() };
+        self.core.call(Policy::REVOKE, message).await.result.map(drop)
+    }
+
+    /// Replaces a user's permissions in this client's namespace.
+    ///
+    /// # Errors
+    ///
+    /// - [`Error::NotFound`] if the user does not exist.
+    /// - [`Error::InvalidArgument`] if a pattern is invalid.
+    pub async fn set_permission(&self, user: impl Into<String>, permission: v1::Permission) -> Result<(), Error> {
+        let message = v1::SetPermissionRequest {
+            namespace: self.core.scope.field(),
+            user: user.into(),
+            permission: Some(permission),
+        };
+        self.core.call(Policy::REVOKE, message).await.result.map(drop)
+    }
+
+    /// Sets the authentication methods that a user may use.
+    ///
+    /// # Errors
+    ///
+    /// - [`Error::NotFound`] if the user does not exist.
+    /// - [`Error::InvalidArgument`] if no method is enabled.
+    pub async fn set_auth_methods(&self, user: impl Into<String>, auth_methods: v1::AuthMethods) -> Result<(), Error> {
+        let message = v1::SetAuthMethodsRequest { user: user.into(), auth_methods: Some(auth_methods) };
+        self.core.call(Policy::REVOKE, message).await.result.map(drop)
+    }
+
+    /// Returns all users and their permissions, sorted by name.
+    pub async fn list_users(&self) -> Result<Vec<v1::User>, Error> {
+        let mut message = v1::ListUsersRequest { page_size: PAGE, ..Default::default() };
+        let mut found = Vec::new();
+        loop {
+            let page = self.read(message.clone()).await?;
+            found.extend(page.users);
+            if page.next_page_token.is_empty() {
+                return Ok(found);
+            }
+            message.page_token = page.next_page_token;
+        }
+    }
+}

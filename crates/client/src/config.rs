@@ -1,0 +1,4 @@
+//! Client options and credentials.
+
+pub(crate) mod login;
+pub(crate) mod options;

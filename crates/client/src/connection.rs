@@ -1,0 +1,8 @@
+//! Connections to the cluster: node selection, leader discovery and retries.
+
+pub(crate) mod backoff;
+pub(crate) mod channel;
+pub(crate) mod directory;
+pub(crate) mod pool;
+pub(crate) mod retry;
+pub(crate) mod scope;

@@ -1,0 +1,211 @@
+//! The connection pool. Each address has one connection, opened on first use and shared by all calls and streams.
+
+use std::collections::HashMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use dwell_broker::Broker;
+use dwell_transport::{FRAME_BYTES_MAX, Transport};
+use futures::TryFutureExt as _;
+use parking_lot::Mutex;
+use tonic::transport::Endpoint;
+use tower::ServiceExt as _;
+
+use crate::config::login::Authorization;
+use crate::config::options::ClientOptions;
+use crate::connection::channel::Channel;
+use crate::connection::scope::{CallMetadata, Scope};
+use crate::types::error::{Error, root_cause};
+
+/// The HTTP/2 flow control window per stream, large enough to saturate a fast network.
+const STREAM_WINDOW_BYTES: u32 = 4 * 1024 * 1024;
+/// The HTTP/2 flow control window per connection.
+const CONNECTION_WINDOW_BYTES: u32 = 16 * 1024 * 1024;
+/// The interval between keepalive pings. Pings are needed because a hung node or a network partition does not close the
+/// connection.
+const PING_INTERVAL: Duration = Duration::from_millis(300);
+
+/// An open connection to one node.
+#[derive(Debug, Clone)]
+pub(crate) struct Connection {
+    pub(crate) address: String,
+    pub(crate) channel: Channel,
+    /// An ID that distinguishes successive connections to the same address.
+    id: u64,
+    /// Whether the node has been verified to belong to the expected cluster.
+    is_verified: Arc<AtomicBool>,
+}
+
+impl Connection {
+    /// Returns `true` if `self` and `other` are the same connection, not just two connections to the same address.
+    pub(crate) fn is_same(&self, other: &Connection) -> bool {
+        self.id == other.id
+    }
+
+    /// Returns `true` if the node has been verified to belong to the expected cluster.
+    pub(crate) fn is_verified(&self) -> bool {
+        self.is_verified.load(Ordering::Relaxed)
+    }
+
+    /// Records that the node belongs to the expected cluster.
+    pub(crate) fn set_verified(&self) {
+        self.is_verified.store(true, Ordering::Relaxed);
+    }
+}
+
+/// The open connections of a client.
+#[derive(Debug)]
+pub(crate) struct Connections {
+    transport: Arc<dyn Transport>,
+    /// If set, all calls go to this broker and no network connections are opened.
+    broker: Option<Arc<dyn Broker>>,
+    connect_timeout: Duration,
+    /// The timeout for a ping response, 700 ms by default. A busy host can take several hundred milliseconds to
+    /// respond. A shorter timeout would not speed up failover, because the cluster needs about as long to detect and
+    /// replace a failed leader.
+    ping_timeout: Duration,
+    metadata: CallMetadata,
+    /// Whether credentials would be sent unencrypted even though the user has not explicitly allowed it.
+    exposes_credentials: bool,
+    open: Mutex<HashMap<String, Connection>>,
+    next_id: AtomicU64,
+}
+
+impl Connections {
+    pub(crate) fn new(options: &ClientOptions, broker: Option<Arc<dyn Broker>>) -> Result<Connections, Error> {
+        let authorization = Authorization::new(options.login.as_ref())?;
+        let metadata = CallMetadata { authorization, scope: Scope::new(&options.namespace) };
+        let exposes_credentials =
+            options.login.is_some() && !options.transport.is_secure() && !options.login_without_tls;
+        let (transport, connect_timeout) = (options.transport.clone(), options.connect_timeout);
+        let (open, next_id) = (Mutex::default(), AtomicU64::new(1));
+        let ping_timeout = options.silence_max() / 2 - PING_INTERVAL;
+        Ok(Connections {
+            transport,
+            broker,
+            connect_timeout,
+            ping_timeout,
+            metadata,
+            exposes_credentials,
+            open,
+            next_id,
+        })
+    }
+
+    /// Creates an empty pool for another namespace, with the same configuration as this pool.
+    pub(crate) fn within(&self, scope: Scope) -> Connections {
+        Connections {
+            transport: self.transport.clone(),
+            broker: self.broker.clone(),
+            metadata: CallMetadata { authorization: self.metadata.authorization.clone(), scope },
+            open: Mutex::default(),
+            next_id: AtomicU64::new(1),
+            ..*self
+        }
+    }
+
+    /// Returns the endpoint for `address`.
+    ///
+    /// # Errors
+    ///
+    /// - [`Error::Address`] if the address is invalid.
+    /// - [`Error::Tls`] if credentials would be sent to a remote host in plain text.
+    pub(crate) fn endpoint(&self, address: &str) -> Result<Endpoint, Error> {
+        let endpoint = endpoint(address, self.connect_timeout)?.keep_alive_timeout(self.ping_timeout);
+        if self.exposes_credentials && !is_loopback(&endpoint) {
+            return Err(Error::Tls(format!(
+                "refusing to send credentials to {address} in plain text; use TLS, or allow this with \
+                 `--login-without-tls` or `ClientOptions::login_without_tls`"
+            )));
+        }
+        Ok(endpoint)
+    }
+
+    /// Returns the connection to `address`, opening one if needed. If this fails, no request has been sent.
+    pub(crate) async fn get(&self, address: &str) -> Result<Connection, String> {
+        if let Some(connection) = self.open.lock().get(address) {
+            return Ok(connection.clone());
+        }
+        let channel = Channel { broker: self.connect(address).await?, metadata: self.metadata.clone() };
+        let (id, is_verified) = (self.next_id.fetch_add(1, Ordering::Relaxed), Arc::default());
+        let connection = Connection { address: address.to_owned(), channel, id, is_verified };
+        self.open.lock().insert(address.to_owned(), connection.clone());
+        Ok(connection)
+    }
+
+    async fn connect(&self, address: &str) -> Result<Arc<dyn Broker>, String> {
+        if let Some(broker) = &self.broker {
+            return Ok(broker.clone());
+        }
+        let endpoint = self.endpoint(address).map_err(|error| error.to_string())?;
+        let channel = tokio::time::timeout(self.connect_timeout, dwell_transport::connect(&endpoint, &self.transport))
+            .await
+            .map_err(|_| format!("{address}: no connection within {:?}", self.connect_timeout))?;
+        let channel = channel.map_err(|error| format!("{address}: {}", root_cause(&error)))?;
+        Ok(dwell_broker::over_grpc(Arc::new(move |request| Box::pin(channel.clone().oneshot(request).err_into()))))
+    }
+
+    /// Removes a broken connection from the pool, unless a newer one has already replaced it.
+    pub(crate) fn forget(&self, connection: &Connection) {
+        let mut open = self.open.lock();
+        if open.get(&connection.address).is_some_and(|current| current.id == connection.id) {
+            open.remove(&connection.address);
+        }
+    }
+}
+
+/// Builds the endpoint for a `host:port` address. An `http://` or `https://` prefix is ignored, because the transport
+/// determines whether TLS is used.
+fn endpoint(address: &str, connect_timeout: Duration) -> Result<Endpoint, Error> {
+    let refuse = |reason: String| Error::Address { address: address.to_owned(), reason };
+    let authority = ["http://", "https://"].iter().find_map(|scheme| address.strip_prefix(scheme)).unwrap_or(address);
+    let endpoint = Endpoint::from_shared(format!("http://{authority}")).map_err(|error| refuse(root_cause(&error)))?;
+    if endpoint.uri().port().is_none() {
+        return Err(refuse("the port is missing".into()));
+    }
+    Ok(endpoint
+        .connect_timeout(connect_timeout)
+        .initial_stream_window_size(STREAM_WINDOW_BYTES)
+        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+        .max_frame_size(FRAME_BYTES_MAX)
+        // Disable the limit on HTTP/2 stream resets, which defaults to 1024 per connection. Frames that arrive for a
+        // cancelled call count toward the limit, so repeated timeouts would eventually close the connection.
+        .http2_max_local_error_reset_streams(None)
+        .http2_keep_alive_interval(PING_INTERVAL)
+        .keep_alive_while_idle(true))
+}
+
+/// Returns `true` if the endpoint is `localhost` or a loopback address.
+fn is_loopback(endpoint: &Endpoint) -> bool {
+    let host = endpoint.uri().host().unwrap_or_default().trim_matches(['[', ']']);
+    host == "localhost" || host.parse().is_ok_and(|address: IpAddr| address.is_loopback())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_address_without_a_port_is_refused() {
+        let refused = |address: &str| endpoint(address, Duration::from_secs(1)).is_err();
+        assert!(refused("localhost"));
+        assert!(refused("not an address"));
+        assert!(!refused("localhost:7600"));
+        assert!(!refused("http://[::1]:7600"));
+        assert!(!refused("https://dwell.example:7600"));
+    }
+
+    #[test]
+    fn remote_plaintext_login_requires_opt_in() {
+        let is_refused = |options: &ClientOptions, address| {
+            matches!(Connections::new(options, None).unwrap().endpoint(address), Err(Error::Tls(_)))
+        };
+        let options = ClientOptions::default().login("ada", "her password");
+        assert!(is_refused(&options, "dwell.example:7600") && is_refused(&options, "10.0.0.1:7600"));
+        assert!(!is_refused(&options.clone().login_without_tls(), "dwell.example:7600"));
+        assert!(!is_refused(&options, "127.0.0.1:7600") && !is_refused(&options, "http://[::1]:7600"));
+        assert!(!is_refused(&ClientOptions::default(), "dwell.example:7600"));
+    }
+}

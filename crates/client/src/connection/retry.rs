@@ -1,0 +1,292 @@
+//! Retry policies and the retry loop.
+
+use std::time::Duration;
+
+use dwell_broker::Operation;
+use dwell_proto::{metadata, v1};
+use tokio::time::Instant;
+use tonic::metadata::MetadataMap;
+use tonic::{Code, Request, Status};
+
+use crate::config::login::Login;
+use crate::config::options::ClientOptions;
+use crate::connection::backoff::Backoff;
+use crate::connection::directory::Directory;
+use crate::connection::pool::{Connection, Connections};
+use crate::connection::scope::Scope;
+use crate::types::error::{Error, is_broken_connection, is_refused_without_tls, is_transient, root_cause, tls_problem};
+
+/// The maximum delay that a node adds to a password check after failed login attempts.
+const PASSWORD_WAIT: Duration = Duration::from_secs(5);
+
+/// The state that all handles and tasks of a client share: options, known nodes and connections.
+#[derive(Debug)]
+pub(crate) struct Core {
+    pub(crate) options: ClientOptions,
+    pub(crate) scope: Scope,
+    pub(crate) directory: Directory,
+    pub(crate) connections: Connections,
+}
+
+/// The retry policy of a call.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Policy {
+    /// Whether to retry on `RESOURCE_EXHAUSTED`, treating it as backpressure rather than a permanent failure.
+    pub(crate) wait_when_exhausted: bool,
+    /// Whether to retry on `ABORTED`, which the server returns while another cluster change is in progress.
+    pub(crate) wait_when_aborted: bool,
+    /// Whether the call is read-only. A read has no side effects, so a lost response is not reported as an unknown
+    /// outcome.
+    pub(crate) only_reads: bool,
+    /// If `true`, the call is not idempotent and is never retried after an attempt that may have taken effect.
+    pub(crate) only_once: bool,
+    /// The extra time that the server may need to respond. It extends both the attempt timeout and the retry deadline.
+    pub(crate) server_wait: Duration,
+}
+
+impl Policy {
+    /// The policy for reads.
+    pub(crate) const READ: Policy = Policy { only_reads: true, ..Policy::WRITE };
+    /// The policy for writes that are safe to retry.
+    pub(crate) const WRITE: Policy = Policy {
+        wait_when_exhausted: true,
+        wait_when_aborted: false,
+        only_reads: false,
+        only_once: false,
+        server_wait: Duration::ZERO,
+    };
+    /// The retry policy for cluster changes. The server runs only one change at a time, so this policy retries while
+    /// another change is in progress.
+    pub(crate) const CHANGE: Policy = Policy { wait_when_aborted: true, ..Policy::WRITE };
+    /// The retry policy for declarations. `RESOURCE_EXHAUSTED` is not retried, because it means that a fixed limit was
+    /// reached.
+    pub(crate) const DECLARE: Policy = Policy { wait_when_exhausted: false, ..Policy::WRITE };
+    /// The retry policy for changes to users and namespaces.
+    ///
+    /// Each node caches users and namespaces under a lease. If a node is unreachable, a change may have to wait for
+    /// that node's lease to expire, so this policy allows extra time.
+    pub(crate) const REVOKE: Policy = Policy { server_wait: Duration::from_secs(7), ..Policy::WRITE };
+    /// The policy for calls that are not idempotent.
+    pub(crate) const ONCE: Policy = Policy { wait_when_exhausted: false, only_once: true, ..Policy::WRITE };
+}
+
+/// The result of a call after all retries.
+pub(crate) struct Outcome<T> {
+    pub(crate) result: Result<T, Error>,
+    /// Whether an earlier attempt may have taken effect.
+    pub(crate) repeated: bool,
+}
+
+impl<T> Outcome<T> {
+    pub(crate) fn map<U>(self, map: impl FnOnce(T) -> U) -> Outcome<U> {
+        Outcome { result: self.result.map(map), repeated: self.repeated }
+    }
+
+    /// Returns the result of a deletion. `NotFound` becomes `Unknown` if an earlier attempt may have deleted the
+    /// resource.
+    pub(crate) fn deleted(self) -> Result<T, Error> {
+        match self.result {
+            Err(Error::NotFound(reason)) if self.repeated => {
+                Err(Error::Unknown(format!("{reason}; an earlier attempt to delete it may have succeeded")))
+            }
+            result => result,
+        }
+    }
+}
+
+impl Core {
+    /// Sends `request`, retrying until it succeeds, fails permanently or reaches the retry deadline.
+    pub(crate) async fn call<O: Operation + Clone>(&self, policy: Policy, request: O) -> Outcome<O::Response> {
+        self.call_with(policy, move || Request::new(request.clone())).await
+    }
+
+    /// Like [`Self::call`], but calls the `request` closure to build a new request for each attempt.
+    pub(crate) async fn call_with<O: Operation>(
+        &self,
+        policy: Policy,
+        mut request: impl FnMut() -> Request<O>,
+    ) -> Outcome<O::Response> {
+        let deadline = Instant::now() + self.options.retry_deadline + policy.server_wait;
+        let mut backoff = Backoff::default();
+        let mut repeated = false;
+        loop {
+            let (reason, hint) = match self.attempt(policy, request()).await {
+                Attempt::Answered(result) => return Outcome { result, repeated },
+                Attempt::NotSent(reason) => (reason, None),
+                Attempt::Failed(reason, _) if policy.only_once => {
+                    return Outcome { result: Err(Error::Unknown(reason)), repeated };
+                }
+                Attempt::Failed(reason, hint) => {
+                    repeated = !policy.only_reads;
+                    (reason, hint)
+                }
+            };
+            let delay = backoff.next_delay(hint);
+            if Instant::now() + delay >= deadline {
+                return Outcome { result: Err(self.deadline_error(repeated, reason)), repeated };
+            }
+            tokio::time::sleep(delay).await;
+        }
+    }
+
+    async fn attempt<O: Operation>(&self, policy: Policy, request: Request<O>) -> Attempt<O::Response> {
+        let address = self.directory.choose();
+        let connection = match self.connect(&address).await {
+            Ok(connection) => connection,
+            Err(reason) => return Attempt::NotSent(reason),
+        };
+        let max_wait = self.options.attempt_timeout + policy.server_wait;
+        match tokio::time::timeout(max_wait, connection.channel.clone().send(request)).await {
+            Ok(Ok(response)) => {
+                self.directory.observe(response.metadata());
+                Attempt::Answered(Ok(response.into_inner()))
+            }
+            Ok(Err(status)) => {
+                let exhausted = policy.wait_when_exhausted && status.code() == Code::ResourceExhausted;
+                let aborted = policy.wait_when_aborted && status.code() == Code::Aborted;
+                if is_transient(&status) || exhausted || aborted {
+                    self.failed(&connection, &status);
+                    if is_refused_without_tls(&status) {
+                        return Attempt::NotSent(describe(&address, &status));
+                    }
+                    return Attempt::Failed(describe(&address, &status), retry_after(status.metadata()));
+                }
+                self.directory.observe(status.metadata());
+                Attempt::Answered(Err(Error::from_status(&status)))
+            }
+            Err(_) => {
+                self.directory.unreachable(&address);
+                Attempt::Failed(format!("{address}: no response within {max_wait:?}"), None)
+            }
+        }
+    }
+
+    /// Updates the connection pool and the list of known nodes after a transient failure on `connection`.
+    pub(crate) fn failed(&self, connection: &Connection, status: &Status) {
+        if is_broken_connection(status) {
+            self.connections.forget(connection);
+            self.directory.unreachable(&connection.address);
+        } else {
+            self.directory.not_ready(&connection.address);
+        }
+        self.directory.observe(status.metadata());
+    }
+
+    /// Returns a connection on which to open a stream, discovering the leader first if needed. An error guarantees that
+    /// the caller's request was not sent.
+    pub(crate) async fn connect_for_stream(&self) -> Result<Connection, String> {
+        if self.options.follow_leader && self.directory.leader().is_none() {
+            let address = self.directory.choose();
+            let connection = self.connect(&address).await?;
+            match self.status(&connection).await {
+                Ok(status) => {
+                    // Query a different node next time. Both this node and the node that it believes to be the leader
+                    // may be partitioned from the rest of the cluster.
+                    self.directory.not_ready(&address);
+                    self.learn(&status);
+                }
+                Err(status) if is_broken_connection(&status) => {
+                    self.failed(&connection, &status);
+                    return Err(describe(&address, &status));
+                }
+                // The status request failed, but the node is reachable and may still accept the stream.
+                Err(_) => return Ok(connection),
+            }
+        }
+        self.connect(&self.directory.choose()).await
+    }
+
+    /// Connects to `address` and checks that the node belongs to the expected cluster. If this fails, the caller's
+    /// request has definitely not been sent.
+    async fn connect(&self, address: &str) -> Result<Connection, String> {
+        let connection = self.connections.get(address).await;
+        let connection = connection.inspect_err(|_| self.directory.unreachable(address))?;
+        if !connection.is_verified() {
+            self.check_cluster(&connection).await?;
+            connection.set_verified();
+        }
+        Ok(connection)
+    }
+
+    /// Checks that the node at a discovered address still belongs to this cluster. A former member that lost its data
+    /// may have bootstrapped a new cluster at the same address.
+    async fn check_cluster(&self, connection: &Connection) -> Result<(), String> {
+        let address = &connection.address;
+        let Some(expected) = self.directory.cluster_at(address) else { return Ok(()) };
+        match self.status(connection).await {
+            Ok(status) if !status.cluster_id.is_empty() && status.cluster_id != expected => {
+                self.connections.forget(connection);
+                self.directory.forget_learned();
+                Err(format!("{address}: node belongs to cluster {}, expected {expected}", status.cluster_id))
+            }
+            Err(status) if is_broken_connection(&status) => {
+                self.failed(connection, &status);
+                Err(describe(address, &status))
+            }
+            // Also accept a node that reports no cluster ID. The node may run an older version, or this user may not be
+            // allowed to see the ID.
+            _ => Ok(()),
+        }
+    }
+
+    /// Makes a single attempt to fetch the cluster status, with a short timeout. The caller is responsible for retries.
+    async fn status(&self, connection: &Connection) -> Result<v1::GetClusterStatusResponse, Status> {
+        let answer = connection.channel.clone().call(v1::GetClusterStatusRequest {});
+        let max_wait = self.options.connect_timeout + self.login_wait();
+        match tokio::time::timeout(max_wait, answer).await {
+            Ok(response) => response,
+            Err(_) => {
+                let reason = format!("no status within {max_wait:?}");
+                // Use `Status::from_error` so that callers treat a hung node like a broken connection.
+                Err(Status::from_error(reason.into()))
+            }
+        }
+    }
+
+    /// Returns the extra time that the first call may need for authentication. Keepalive pings still detect a hung node
+    /// during this time.
+    pub(crate) fn login_wait(&self) -> Duration {
+        if matches!(self.options.login, Some(Login::Password { .. })) { PASSWORD_WAIT } else { Duration::ZERO }
+    }
+
+    /// Updates the known members and leader from a cluster status.
+    pub(crate) fn learn(&self, status: &v1::GetClusterStatusResponse) {
+        let members = status.members.iter().map(|member| member.client_address.as_str());
+        self.directory.learn_members(&status.cluster_id, members);
+        let leader = status.members.iter().find(|member| Some(member.node_id) == status.leader_id);
+        if let Some(leader) = leader {
+            self.directory.learn_leader(&leader.client_address);
+        }
+    }
+
+    /// Returns the error to report when the retry deadline expires.
+    pub(crate) fn deadline_error(&self, sent: bool, reason: String) -> Error {
+        let deadline = self.options.retry_deadline;
+        if let Some(problem) = tls_problem(&reason).filter(|_| !sent) {
+            return Error::Tls(problem);
+        }
+        if sent { Error::Timeout { deadline, reason } } else { Error::Unavailable { deadline, reason } }
+    }
+}
+
+enum Attempt<T> {
+    Answered(Result<T, Error>),
+    /// The attempt failed and had no effect.
+    NotSent(String),
+    /// The attempt failed, but may have taken effect.
+    Failed(String, Option<Duration>),
+}
+
+/// Formats a failed attempt for an error message.
+pub(crate) fn describe(address: &str, status: &Status) -> String {
+    if is_broken_connection(status) {
+        return format!("{address}: {}", root_cause(status));
+    }
+    format!("{address}: {}: {}", status.code(), status.message())
+}
+
+/// Returns the server's retry-after hint, if any.
+pub(crate) fn retry_after(response: &MetadataMap) -> Option<Duration> {
+    let value = response.get(metadata::RETRY_AFTER_MS)?.to_str().ok()?;
+    value.parse().ok().map(Duration::from_millis)
+}

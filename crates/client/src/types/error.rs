@@ -1,0 +1,280 @@
+//! The client's error type, and helpers that decide whether a gRPC error can be retried.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use dwell_proto::v1::Failure;
+use tonic::{Code, Status};
+
+use crate::types::published::{PublishOutcome, Published};
+
+/// An error returned by the client.
+///
+/// When the server rejects a request, the error contains the server's message. That message identifies any invalid
+/// field and the applicable limit.
+#[derive(Debug, Clone, thiserror::Error)]
+#[non_exhaustive]
+pub enum Error {
+    /// The namespace, queue, exchange, schedule or message does not exist.
+    #[error("{0}")]
+    NotFound(String),
+    /// An argument is invalid or exceeds a limit.
+    #[error("{0}")]
+    InvalidArgument(String),
+    /// The queue, exchange or schedule already exists with different settings.
+    #[error("{0}")]
+    AlreadyExists(String),
+    /// A precondition of the request is not met.
+    #[error("{0}")]
+    FailedPrecondition(String),
+    /// A cluster limit was reached. For temporary conditions, this error is returned only after retries have failed.
+    #[error("{0}")]
+    ResourceExhausted(String),
+    /// The cluster requires authentication, and the credentials are missing or invalid.
+    #[error("{0}")]
+    Unauthenticated(String),
+    /// The user lacks permission for this operation.
+    #[error("{0}")]
+    PermissionDenied(String),
+    /// The message was not routed to any queue and was not stored. If it was mandatory, the whole request failed.
+    #[error("{0}")]
+    Unroutable(String),
+    /// A destination queue is full, so the message was not stored in any queue.
+    #[error("queue `{queue}` is full and rejected the message")]
+    Rejected {
+        /// The queue that is full.
+        queue: String,
+    },
+    /// One or more messages in a batch were not stored.
+    #[error("{} of {} messages not stored: {}", not_stored(.outcomes).count(), .outcomes.len(), reasons(.outcomes))]
+    NotAllStored {
+        /// The outcome of each message, in order.
+        outcomes: Vec<PublishOutcome>,
+    },
+    /// The lease timed out or the message was already settled. The operation had no effect.
+    #[error("lease lost: the lease expired or the message was already settled")]
+    LeaseLost,
+    /// This consumer was replaced by another consumer that attached with the same consumer ID.
+    #[error("another consumer attached with the same consumer ID")]
+    Displaced,
+    /// No node could serve the call within the deadline. The operation had no effect.
+    #[error("no node could serve the call within {deadline:?}: {reason}")]
+    Unavailable {
+        /// The retry deadline that was exceeded.
+        deadline: Duration,
+        /// The error from the last attempt.
+        reason: String,
+    },
+    /// The request was sent, but no response arrived within the deadline. It may have taken effect, or may still do so.
+    #[error("request timed out after {deadline:?} and may have taken effect: {reason}")]
+    Timeout {
+        /// The retry time limit that was exceeded.
+        deadline: Duration,
+        /// The error from the last attempt.
+        reason: String,
+    },
+    /// A response was lost, and the client cannot determine whether the request took effect.
+    #[error("request outcome unknown: {0}")]
+    Unknown(String),
+    /// The publisher or consumer was closed, or its runtime shut down, before a response arrived.
+    #[error("the publisher or consumer was closed before a response was received")]
+    Closed,
+    /// An address is not of the form `host:port`.
+    #[error("invalid address `{address}` (expected host:port): {reason}")]
+    Address {
+        /// The invalid address.
+        address: String,
+        /// The reason why the address is invalid.
+        reason: String,
+    },
+    /// TLS is misconfigured. Either a certificate, key or CA is invalid or missing, or TLS is enabled on only one side
+    /// of the connection. The operation had no effect.
+    #[error("TLS error: {0}")]
+    Tls(String),
+    /// The server at the address does not provide the Dwell gRPC API. Either it is not a gRPC server, or the address
+    /// refers to a node's peer port.
+    #[error("{0}")]
+    NoServer(String),
+    /// Any other error status from the server.
+    #[error("{code}: {message}")]
+    Server {
+        /// The gRPC status code.
+        code: Code,
+        /// The server's message.
+        message: String,
+    },
+}
+
+impl Error {
+    /// Converts the gRPC status of a failed call into an `Error`.
+    pub(crate) fn from_status(status: &Status) -> Error {
+        // tonic generates this error text when the server responds with plain HTTP instead of gRPC.
+        if let Some((_, code)) =
+            status.message().split_once("grpc-status header missing, mapped from HTTP status code ")
+        {
+            return Error::NoServer(format!("the address is not a gRPC server: it returned HTTP {code}"));
+        }
+        if status.message().starts_with(dwell_proto::PEER_PORT) {
+            return Error::NoServer(status.message().to_owned());
+        }
+        Error::from_code(status.code(), status.message().to_owned())
+    }
+
+    /// Converts the failure of a single request on a stream into an `Error`.
+    pub(crate) fn from_failure(failure: Failure) -> Error {
+        Error::from_code(Code::from_i32(failure.code), failure.message)
+    }
+
+    fn from_code(code: Code, message: String) -> Error {
+        match code {
+            Code::NotFound => Error::NotFound(message),
+            Code::InvalidArgument => Error::InvalidArgument(message),
+            Code::AlreadyExists => Error::AlreadyExists(message),
+            Code::FailedPrecondition => Error::FailedPrecondition(message),
+            Code::ResourceExhausted => Error::ResourceExhausted(message),
+            Code::Unauthenticated => Error::Unauthenticated(message),
+            Code::PermissionDenied => Error::PermissionDenied(message),
+            Code::Aborted => Error::Displaced,
+            code => Error::Server { code, message },
+        }
+    }
+
+    /// Returns `true` if the namespace does not exist. Returns `false` if only a resource within the namespace is
+    /// missing.
+    pub fn is_namespace_not_found(&self) -> bool {
+        // A missing namespace and a missing resource have the same status code, so check the error text.
+        matches!(self, Error::NotFound(message) if message.starts_with("there is no namespace "))
+    }
+
+    /// Returns `true` if the server is too old to support the call.
+    pub fn is_unimplemented(&self) -> bool {
+        matches!(self, Error::Server { code: Code::Unimplemented, .. })
+    }
+
+    /// Returns `true` if the request may have taken effect despite the error.
+    pub fn is_outcome_unknown(&self) -> bool {
+        matches!(self, Error::Timeout { .. } | Error::Unknown(_) | Error::Closed)
+    }
+}
+
+impl PublishOutcome {
+    /// Returns the details of the stored message. For a duplicate, these refer to the original message.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::Unroutable`] or [`Error::Rejected`] if the message was not stored.
+    pub fn stored(self) -> Result<Published, Error> {
+        match self {
+            PublishOutcome::Stored(published) | PublishOutcome::Duplicate(published) => Ok(published),
+            PublishOutcome::Unroutable => Err(Error::Unroutable("no queue matched the message".into())),
+            PublishOutcome::Rejected { queue } => Err(Error::Rejected { queue }),
+        }
+    }
+}
+
+/// Returns the published messages if all were stored. Otherwise, fails with `NotAllStored`, or with the message's own
+/// error if there was only one message.
+pub(crate) fn all_stored(outcomes: Vec<PublishOutcome>) -> Result<Vec<Published>, Error> {
+    if outcomes.len() > 1 && !outcomes.iter().all(PublishOutcome::is_stored) {
+        return Err(Error::NotAllStored { outcomes });
+    }
+    outcomes.into_iter().map(PublishOutcome::stored).collect()
+}
+
+fn not_stored(outcomes: &[PublishOutcome]) -> impl Iterator<Item = &PublishOutcome> {
+    outcomes.iter().filter(|outcome| !outcome.is_stored())
+}
+
+/// Formats the errors for the messages that were not stored, omitting duplicate errors.
+fn reasons(outcomes: &[PublishOutcome]) -> String {
+    let errors = not_stored(outcomes).filter_map(|outcome| outcome.clone().stored().err());
+    errors.map(|error| error.to_string()).collect::<BTreeSet<_>>().into_iter().collect::<Vec<_>>().join("; ")
+}
+
+/// Returns `true` if `code` indicates a problem with the node or the network rather than the request.
+pub(crate) fn is_transient_code(code: Code) -> bool {
+    matches!(code, Code::Unavailable | Code::Cancelled | Code::DeadlineExceeded | Code::Unknown)
+}
+
+/// The text of the HTTP/2 `INADEQUATE_SECURITY` error, which a TLS port returns to plaintext clients.
+const INADEQUATE_SECURITY: &str = "security properties do not meet minimum requirements";
+
+/// Returns `true` if a node rejected the connection because it requires TLS. In that case, the node did not process any
+/// request.
+pub(crate) fn is_refused_without_tls(status: &Status) -> bool {
+    is_broken_connection(status) && root_cause(status).contains(INADEQUATE_SECURITY)
+}
+
+/// Returns a description of the TLS failure if `reason` indicates one.
+pub(crate) fn tls_problem(reason: &str) -> Option<String> {
+    if reason.contains(INADEQUATE_SECURITY) {
+        return Some(format!("the node requires TLS, but the client connected without it ({reason})"));
+    }
+    let is_about_tls = reason.contains(dwell_transport::SPEAKS_NO_TLS) || reason.contains("invalid peer certificate");
+    is_about_tls.then(|| reason.to_owned())
+}
+
+/// Returns the message of the innermost source error, which is usually the most informative.
+pub(crate) fn root_cause(error: &dyn std::error::Error) -> String {
+    let mut cause = error;
+    while let Some(source) = cause.source() {
+        cause = source;
+    }
+    cause.to_string()
+}
+
+/// Returns `true` if `status` was caused by a broken connection. Such a status wraps an underlying error, whereas a
+/// status sent by the server does not.
+pub(crate) fn is_broken_connection(status: &Status) -> bool {
+    std::error::Error::source(status).is_some()
+}
+
+/// Returns `true` if the same request may succeed later or on another node.
+pub(crate) fn is_transient(status: &Status) -> bool {
+    is_transient_code(status.code()) || is_broken_connection(status)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_documented_status_has_its_own_error() {
+        let map = |code: Code| Error::from_status(&Status::new(code, "reason"));
+        assert!(matches!(map(Code::NotFound), Error::NotFound(message) if message == "reason"));
+        assert!(matches!(map(Code::InvalidArgument), Error::InvalidArgument(_)));
+        assert!(matches!(map(Code::AlreadyExists), Error::AlreadyExists(_)));
+        assert!(matches!(map(Code::FailedPrecondition), Error::FailedPrecondition(_)));
+        assert!(matches!(map(Code::ResourceExhausted), Error::ResourceExhausted(_)));
+        assert!(matches!(map(Code::Unauthenticated), Error::Unauthenticated(_)));
+        assert!(matches!(map(Code::PermissionDenied), Error::PermissionDenied(_)));
+        assert!(matches!(map(Code::Aborted), Error::Displaced));
+        assert!(matches!(map(Code::Internal), Error::Server { code: Code::Internal, .. }));
+    }
+
+    #[test]
+    fn an_http_port_is_reported_as_not_grpc() {
+        let answer = Status::unimplemented("grpc-status header missing, mapped from HTTP status code 404");
+        let error = Error::from_status(&answer);
+        assert!(matches!(&error, Error::NoServer(_)), "{error:?}");
+        assert_eq!(error.to_string(), "the address is not a gRPC server: it returned HTTP 404");
+    }
+
+    #[test]
+    fn not_all_stored_lists_each_reason_once() {
+        let rejected = PublishOutcome::Rejected { queue: "full".into() };
+        let outcomes = vec![rejected.clone(), PublishOutcome::Unroutable, rejected];
+        let text = Error::NotAllStored { outcomes }.to_string();
+        assert_eq!(
+            text,
+            "3 of 3 messages not stored: no queue matched the message; queue `full` is full and rejected the message"
+        );
+    }
+
+    #[test]
+    fn a_refusal_is_not_transient_and_an_absent_leader_is() {
+        assert!(is_transient(&Status::unavailable("no leader")));
+        assert!(!is_transient(&Status::not_found("queue")));
+        assert!(is_transient(&Status::from_error("connection reset".into())));
+    }
+}
