@@ -22,7 +22,8 @@ pytest_plugins = ["dwell.testing"]
 HERE = Path(__file__).parent
 
 _results = tempfile.TemporaryDirectory(prefix="dwell-test-")
-# `rpc://` cannot do chords. The tests' modules read it when they are imported.
+# Use the file result backend, because `rpc://` does not support Celery chords. Test modules read this variable on
+# import.
 os.environ["RESULTS"] = f"file://{_results.name}"
 
 
@@ -30,7 +31,7 @@ os.environ["RESULTS"] = f"file://{_results.name}"
 def worker(
     *options: str, queues: str = "celery,notes", results: str = os.environ["RESULTS"]
 ) -> Iterator[subprocess.Popen[bytes]]:
-    """Killed with all of its processes at the end, if it has not ended by then."""
+    """Runs a Celery worker. If the worker is still running when the block exits, kills its process group."""
     command = [
         sys.executable,
         "-m",
@@ -64,9 +65,9 @@ def client(dwell_server: DevServer) -> Iterator[dwell.Client]:
 
 @pytest.fixture(scope="session")
 def running(client: dwell.Client) -> Iterator[None]:
-    """A worker for all tests that do not harm it."""
+    """Runs a shared worker. Tests that disrupt a worker must start their own."""
     with worker("--concurrency", "2", "--hostname", "shared@test", "--task-events"):
-        from tasks import add  # Not before `RESULTS` is set.
+        from tasks import add  # Must be imported after `RESULTS` is set.
 
         add.delay(0, 0).get(interval=0.05)
         yield

@@ -1,4 +1,4 @@
-"""What the tests' workers do. The queue `noted` tells the tests of it."""
+"""Celery tasks for the test workers. Tasks report their progress by publishing to the queue named `noted`."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ import dwell
 
 app = Celery("tests", broker="dwell://", backend=os.environ.get("RESULTS", "rpc://"))
 app.conf.update(
-    task_routes={"tasks.note": {"queue": "notes"}},
+    task_routes={"tasks.record": {"queue": "notes"}},
     broker_transport_options={"session_timeout": os.environ.get("SESSION_TIMEOUT", "30s")},
     broker_connection_retry_on_startup=True,
     result_extended=True,
@@ -42,13 +42,13 @@ def noted() -> dwell.Queue:
 
 
 @app.task
-def note(what: Any) -> Any:
+def record(what: Any) -> Any:
     noted().publish([what])
     return what
 
 
 class Due(Request):
-    """The worker does not look at its own clock, so a test can end a long wait in the broker."""
+    """A request that ignores its ETA, so that a test can run a task early by rescheduling it in the broker."""
 
     eta = None
 
@@ -60,13 +60,13 @@ def write_when_delivered(what: int, path: str) -> None:
 
 
 @app.task(bind=True)
-def note_id(self: Task) -> None:
+def record_id(self: Task) -> None:
     with dwell.connect() as client:
         client.queue("ids").publish([self.request.id])
 
 
 @app.task(bind=True, max_retries=3)
-def third_time_lucky(self: Task) -> int:
+def succeed_on_third_attempt(self: Task) -> int:
     if self.request.retries < 2:
         raise self.retry(countdown=0.2)
     return int(self.request.retries)
@@ -74,8 +74,8 @@ def third_time_lucky(self: Task) -> int:
 
 @app.task(acks_late=True)
 def work_long(what: Any) -> Any:
-    """Until the test lets it go on."""
-    note(what)
+    """Blocks until the test publishes to the task's `go-on-*` queue."""
+    record(what)
     with dwell.connect() as client, next(client.queue(f"go-on-{what}").declare().consume()):
         pass
     return what

@@ -3,7 +3,7 @@ from __future__ import annotations
 import pytest
 from kombu import Connection
 
-from dwell_celery.address import address_of, without_password
+from dwell_celery.address import parse_address, redact_password
 
 
 @pytest.mark.parametrize(
@@ -16,30 +16,30 @@ from dwell_celery.address import address_of, without_password
         ("dwells://host", ("https://host:7600",)),
     ],
 )
-def test_a_url_names_one_server_or_more(url: str, servers: tuple[str, ...]) -> None:
-    assert address_of(Connection(url)).servers == servers
+def test_url_accepts_multiple_servers(url: str, servers: tuple[str, ...]) -> None:
+    assert parse_address(Connection(url)).servers == servers
 
 
 @pytest.mark.parametrize(
     ("path", "namespace"),
     [("", None), ("/", None), ("//", None), ("/%2f", None), ("/shop", "shop"), ("/shop/", "shop")],
 )
-def test_the_path_of_a_url_is_its_namespace(path: str, namespace: str | None) -> None:
+def test_url_path_selects_namespace(path: str, namespace: str | None) -> None:
     connection = Connection([f"dwell://a:1{path}", f"dwell://b:2{path}"])
-    assert dict(address_of(connection).options).get("namespace") == namespace
+    assert dict(parse_address(connection).options).get("namespace") == namespace
     connection.switch(f"dwell://b:2{path}")
-    assert dict(address_of(connection).options).get("namespace") == namespace
+    assert dict(parse_address(connection).options).get("namespace") == namespace
 
 
-def test_a_login_is_taken_from_the_url_and_not_shown() -> None:
+def test_url_credentials_are_used_and_redacted() -> None:
     url = "dwell://ada:p%40ss@host"
-    address = address_of(Connection(url))
+    address = parse_address(Connection(url))
     assert dict(address.options) == {"user": "ada", "password": "p@ss"}
     assert "p@ss" not in repr(address)
-    assert without_password(url, "**") == Connection(url).as_uri() == "dwell://ada:**@host"
+    assert redact_password(url, "**") == Connection(url).as_uri() == "dwell://ada:**@host"
 
 
-def test_the_next_url_of_a_list_means_the_same_as_the_first() -> None:
+def test_failover_url_parses_like_the_first() -> None:
     connection = Connection(["dwell://a:1", "dwells://ada:secret@b:2"])
     connection.switch("dwells://ada:secret@b:2")
-    assert address_of(connection) == address_of(Connection("dwells://ada:secret@b:2"))
+    assert parse_address(connection) == parse_address(Connection("dwells://ada:secret@b:2"))

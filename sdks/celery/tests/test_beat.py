@@ -16,11 +16,11 @@ SOON_S = 30
 
 
 class Sunset(BaseSchedule):
-    """Stands for Celery's `solar`, which needs a library for the stars."""
+    """A stand-in for Celery's `solar` schedule, which requires an astronomy library."""
 
 
 def start_beat(app: Celery = app, /, **entries: dict[str, Any]) -> None:
-    """And end it again."""
+    """Starts beat with the given entries, then stops it."""
     app.conf.beat_schedule = entries
     Service(app, scheduler_cls="dwell").get_scheduler().close()
 
@@ -30,21 +30,21 @@ def kept(client: dwell.Client, app: Celery = app) -> dict[str, dwell.ScheduleInf
 
 
 @pytest.mark.usefixtures("running")
-def test_tasks_go_out_though_no_beat_runs_until_their_entry_is_removed(client: dwell.Client) -> None:
+def test_schedule_fires_without_beat_until_entry_is_removed(client: dwell.Client) -> None:
     ids = client.queue("ids").declare()
-    often = {"task": "tasks.note_id", "schedule": timedelta(milliseconds=200)}
+    often = {"task": "tasks.record_id", "schedule": timedelta(milliseconds=200)}
     start_beat(often=often)
     messages = [ids.receive(wait=SOON_S) for _ in range(3)]
     assert len({message.json()[0] for message in messages if message}) == 3
     definition = kept(client)["often"].definition
-    start_beat(often=often, rarely={"task": "tasks.note_id", "schedule": 3600})
+    start_beat(often=often, rarely={"task": "tasks.record_id", "schedule": 3600})
     assert kept(client)["often"].definition == definition
     assert kept(client)["often"].fired >= 3
-    start_beat(rarely={"task": "tasks.note_id", "schedule": 3600})
+    start_beat(rarely={"task": "tasks.record_id", "schedule": 3600})
     assert "often" not in kept(client)
 
 
-def test_a_crontab_is_due_when_celery_says_so(client: dwell.Client) -> None:
+def test_crontab_due_times_match_celery(client: dwell.Client) -> None:
     viennese = Celery("viennese", broker="dwell://", set_as_current=False)
     viennese.conf.timezone = "Europe/Vienna"
     start_beat(
@@ -60,7 +60,7 @@ def test_a_crontab_is_due_when_celery_says_so(client: dwell.Client) -> None:
     }
 
 
-def test_options_count_from_the_firing(client: dwell.Client) -> None:
+def test_time_options_are_relative_to_firing(client: dwell.Client) -> None:
     options = {"queue": "notes", "expires": 60, "countdown": 5, "priority": 3}
     start_beat(one={"task": "tasks.add", "schedule": 3600, "args": (1, 2), "options": options})
     message = kept(client)["one"].definition.message
@@ -69,16 +69,16 @@ def test_options_count_from_the_firing(client: dwell.Client) -> None:
     start_beat()
 
 
-def test_what_the_broker_cannot_keep_is_named_and_nothing_is_changed(client: dwell.Client) -> None:
-    start_beat(one={"task": "tasks.note_id", "schedule": 3600})
-    for impossible in (Sunset(), crontab(0, 0, day_of_month=13, day_of_week="fri"), 0.05):
+def test_unsupported_entries_are_reported_without_changes(client: dwell.Client) -> None:
+    start_beat(one={"task": "tasks.record_id", "schedule": 3600})
+    for unsupported in (Sunset(), crontab(0, 0, day_of_month=13, day_of_week="fri"), 0.05):
         with pytest.raises(ImproperlyConfigured, match="'evening'"):
-            start_beat(evening={"task": "tasks.note_id", "schedule": impossible})
+            start_beat(evening={"task": "tasks.record_id", "schedule": unsupported})
         assert "one" in kept(client)
     start_beat()
 
 
 @pytest.mark.usefixtures("client")
-def test_an_application_without_a_name_is_refused() -> None:
+def test_unnamed_application_is_rejected() -> None:
     with pytest.raises(ImproperlyConfigured, match="a name"):
         start_beat(Celery(broker="dwell://", set_as_current=False))

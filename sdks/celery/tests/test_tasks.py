@@ -8,11 +8,11 @@ from celery import chain, chord, group
 from celery.exceptions import TaskRevokedError
 
 import dwell
-from tasks import add, app, note, now, third_time_lucky, total
+from tasks import add, app, now, record, succeed_on_third_attempt, total
 
 pytestmark = pytest.mark.usefixtures("running")
 SOON_S = 60
-"""Far longer than anything here takes."""
+"""A generous timeout, in seconds. All operations in these tests should finish much sooner."""
 
 
 def noted(client: dwell.Client) -> object:
@@ -22,11 +22,11 @@ def noted(client: dwell.Client) -> object:
     return message.json()[0]
 
 
-def test_a_task_runs_and_its_result_comes_back() -> None:
+def test_task_runs_and_returns_result() -> None:
     assert add.delay(1, 2).get(timeout=SOON_S) == 3
 
 
-def test_tasks_are_due_in_the_order_of_their_times_to_the_millisecond(client: dwell.Client) -> None:
+def test_tasks_are_ordered_by_eta_to_the_millisecond(client: dwell.Client) -> None:
     tomorrow = datetime.now(timezone.utc).replace(microsecond=0) + timedelta(days=1)
     times = [tomorrow + timedelta(milliseconds=later) for later in (1200, 701, 700)]
     sent = [(now.apply_async(eta=eta, queue="tomorrow").id, eta) for eta in times]
@@ -47,10 +47,10 @@ def test_a_task_waits_in_the_broker_and_not_in_the_worker(client: dwell.Client) 
 
 
 def test_a_task_is_retried_until_it_succeeds() -> None:
-    assert third_time_lucky.delay().get(timeout=SOON_S) == 2
+    assert succeed_on_third_attempt.delay().get(timeout=SOON_S) == 2
 
 
-def test_a_chain_hands_results_on() -> None:
+def test_chain_propagates_results() -> None:
     assert chain(add.s(1, 2), add.s(3), add.s(4)).apply_async().get(timeout=SOON_S) == 10
 
 
@@ -59,25 +59,25 @@ def test_a_group_and_a_chord_wait_for_all_of_their_tasks() -> None:
     assert chord([add.s(n, n) for n in range(5)], total.s()).apply_async().get(timeout=SOON_S) == 20
 
 
-def test_a_revoked_task_is_thrown_away_at_once_and_not_when_it_is_due(client: dwell.Client) -> None:
+def test_revoked_task_is_discarded_immediately(client: dwell.Client) -> None:
     task = add.apply_async((1, 2), countdown=3600)
     task.revoke()
     with pytest.raises(TaskRevokedError):
         task.get(timeout=SOON_S)
-    # Its worker has told the result, and takes it out of the queue beside that.
+    # Poll for the acknowledgement, because the worker may store the result before the message is acknowledged.
     until = time.monotonic() + SOON_S
     while client.queue("celery").describe().scheduled:
         assert time.monotonic() < until
 
 
-def test_a_task_that_expires_before_its_time_never_runs(client: dwell.Client) -> None:
-    note.apply_async(("late",), countdown=3600, expires=0.1)
-    note.apply_async(("in time",), countdown=0.6, expires=3600)
+def test_task_expiring_before_eta_never_runs(client: dwell.Client) -> None:
+    record.apply_async(("late",), countdown=3600, expires=0.1)
+    record.apply_async(("in time",), countdown=0.6, expires=3600)
     assert noted(client) == "in time"
     assert client.queue("notes").describe().totals.expired == 1
 
 
-def test_workers_answer_to_control_commands() -> None:
+def test_workers_respond_to_control_commands() -> None:
     assert app.control.ping(timeout=SOON_S, destination=["shared@test"]) == [{"shared@test": {"ok": "pong"}}]
 
 
@@ -87,7 +87,7 @@ def test_workers_publish_events() -> None:
 
     def finish(event: dict[str, str]) -> None:
         finished.append(event["uuid"])
-        receiver.should_stop = event["uuid"] in sent  # That of an earlier test may come late.
+        receiver.should_stop = event["uuid"] in sent  # Events from earlier tests may arrive late.
 
     with app.connection() as connection:
         receiver = app.events.Receiver(connection, handlers={"task-succeeded": finish})

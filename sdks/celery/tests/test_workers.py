@@ -11,20 +11,20 @@ from celery import Celery
 
 import dwell
 from conftest import worker
-from tasks import note, work_long, write_when_delivered
+from tasks import record, work_long, write_when_delivered
 
 SOON_S = 60
 
 
 @pytest.fixture
-def notes(client: dwell.Client) -> dwell.Queue:
+def records(client: dwell.Client) -> dwell.Queue:
     client.queue("noted").recall_matching(everything=True)
     return client.queue("noted")
 
 
-def take(notes: dwell.Queue, many: int) -> list[object]:
+def take(records: dwell.Queue, many: int) -> list[object]:
     taken = []
-    with notes.consume() as consumer:
+    with records.consume() as consumer:
         for _ in range(many):
             message = consumer.next(timeout=SOON_S)
             assert message
@@ -34,12 +34,12 @@ def take(notes: dwell.Queue, many: int) -> list[object]:
 
 
 def test_no_pending_task_is_lost_or_run_twice_when_its_worker_is_killed(
-    client: dwell.Client, notes: dwell.Queue, tmp_path: Path
+    client: dwell.Client, records: dwell.Queue, tmp_path: Path
 ) -> None:
     waiting, written = client.queue("waiting").declare(), tmp_path / "written"
     with worker("--concurrency", "2", "--hostname", "killed@test", queues="waiting") as killed:
-        note.apply_async(("begun",), queue="waiting")
-        assert take(notes, 1) == ["begun"]
+        record.apply_async(("begun",), queue="waiting")
+        assert take(records, 1) == ["begun"]
         while waiting.describe().leased:
             pass
         with ThreadPoolExecutor(10) as threads:
@@ -56,67 +56,67 @@ def test_no_pending_task_is_lost_or_run_twice_when_its_worker_is_killed(
     ) as following:
         waiting.reschedule_matching(everything=True, delay=0)
         while waiting.describe().totals.acknowledged < 1001:
-            # Nothing is to come here again.
-            assert notes.receive(wait="100ms") is None
-        # What it has begun is finished, so that nothing can come after this.
+            # The first task must not be redelivered.
+            assert records.receive(wait="100ms") is None
+        # A graceful shutdown waits for running tasks, so the output file is complete once the worker exits.
         following.terminate()
         assert following.wait(SOON_S) == 0
     assert Counter(map(int, written.read_text().split())) == Counter(range(1000))
-    assert notes.describe().ready == 0
+    assert records.describe().ready == 0
     info = waiting.describe()
     assert (info.scheduled, info.ready, info.leased) == (0, 0, 0)
 
 
-def test_a_task_that_is_acknowledged_late_goes_to_another_worker_only_if_its_own_is_gone(
-    client: dwell.Client, notes: dwell.Queue, monkeypatch: pytest.MonkeyPatch
+def test_acks_late_task_is_redelivered_only_after_worker_loss(
+    client: dwell.Client, records: dwell.Queue, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("SESSION_TIMEOUT", "6s")
     with worker("--concurrency", "1", "--hostname", "first@test", queues="long") as first:
         result = work_long.apply_async(("alive",), queue="long")
-        assert take(notes, 1) == ["alive"]
+        assert take(records, 1) == ["alive"]
         assert client.queue("long").receive(wait="7s") is None
         client.queue("go-on-alive").declare().publish(b"")
         assert result.get(timeout=SOON_S) == "alive"
         while client.queue("long").describe().leased:
             pass
         work_long.apply_async(("dead",), queue="long")
-        assert take(notes, 1) == ["dead"]
+        assert take(records, 1) == ["dead"]
         os.killpg(first.pid, signal.SIGKILL)
         first.wait()
     with worker("--concurrency", "1", "--hostname", "second@test", queues="long"):
-        assert take(notes, 1) == ["dead"]
+        assert take(records, 1) == ["dead"]
 
 
-def test_urgent_tasks_overtake_others(client: dwell.Client, notes: dwell.Queue) -> None:
+def test_high_priority_tasks_run_first(client: dwell.Client, records: dwell.Queue) -> None:
     client.queue("mixed").declare()
     for priority in (0, 5, 9):
-        note.apply_async((priority,), queue="mixed", priority=priority)
+        record.apply_async((priority,), queue="mixed", priority=priority)
     with worker("--concurrency", "1", "--hostname", "mixed@test", queues="mixed"):
-        assert take(notes, 3) == [9, 5, 0]
+        assert take(records, 3) == [9, 5, 0]
 
 
-def test_results_come_by_rpc_also_from_processes_that_were_forked_later(client: dwell.Client) -> None:
+def test_rpc_results_work_in_forked_processes(client: dwell.Client) -> None:
     asking = Celery("asking", broker="dwell://", backend="rpc://", set_as_current=False)
     with worker("--concurrency", "2", "--max-tasks-per-child", "1", queues="asked", results="rpc://"):
         asked = [asking.send_task("tasks.add", (number, 1), queue="asked") for number in range(4)]
         assert [result.get(timeout=SOON_S) for result in asked] == [1, 2, 3, 4]
 
 
-def test_tasks_call_dwell_also_in_processes_that_were_forked_later(notes: dwell.Queue) -> None:
+def test_tasks_can_use_client_in_forked_processes(records: dwell.Queue) -> None:
     with worker("--concurrency", "1", "--max-tasks-per-child", "1", "--hostname", "forks@test", queues="forks"):
         for number in range(2):
-            note.apply_async((number,), queue="forks")
-        assert take(notes, 2) == [0, 1]
+            record.apply_async((number,), queue="forks")
+        assert take(records, 2) == [0, 1]
 
 
-def test_a_task_that_is_revoked_while_no_worker_is_there_is_recalled(client: dwell.Client) -> None:
-    *revoked, kept = (note.apply_async((0,), queue="deserted", countdown=wait) for wait in (None, 3600, 3600))
+def test_task_revoked_without_workers_is_recalled(client: dwell.Client) -> None:
+    *revoked, kept = (record.apply_async((0,), queue="deserted", countdown=wait) for wait in (None, 3600, 3600))
     for task in revoked:
         task.revoke()
     assert [message.id for message in client.queue("deserted").browse()] == [kept.id]
 
 
-def test_a_worker_with_greenlets_ends_and_says_why(client: dwell.Client, capfd: pytest.CaptureFixture[str]) -> None:
+def test_greenlet_worker_exits_with_error(client: dwell.Client, capfd: pytest.CaptureFixture[str]) -> None:
     with worker("--pool", "gevent", queues="green") as green:
         assert green.wait(SOON_S) != 0
     assert "--pool threads" in capfd.readouterr().err

@@ -1,4 +1,4 @@
-"""Keeps all that the cluster has stored in a folder, and makes sure that it can be read. The command line does it."""
+"""Backs up the cluster to a directory and verifies the backup, using the CLI."""
 
 import subprocess
 import sys

@@ -1,4 +1,4 @@
-"""Asyncio: ten thousand orders, many at a time. Each is stored once, through any failover, and if the import runs again."""
+"""Imports 10,000 orders concurrently with asyncio. No order is stored twice, even after a failover or a second run."""
 
 import asyncio
 

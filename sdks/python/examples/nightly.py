@@ -1,4 +1,4 @@
-"""A job for each night, by the clock on the wall of Berlin."""
+"""Schedules a nightly job at 02:30 Berlin time."""
 
 import dwell
 
@@ -11,4 +11,4 @@ with dwell.connect() as client:
     nightly.pause()
     print("next:", nightly.describe().next_due)
     nightly.resume()
-    print("now, besides:", nightly.trigger().outcome)
+    print("triggered manually:", nightly.trigger().outcome)

@@ -1,4 +1,7 @@
-"""An order that is not paid in time is cancelled. The payment recalls the timer, and knows whether it was in time."""
+"""Cancels orders that are not paid in time.
+
+When an order is paid, its timeout message is recalled. The result of the recall shows whether the payment was on time.
+"""
 
 import dwell
 
@@ -8,7 +11,7 @@ with dwell.connect() as client:
     timeouts.publish({"order": 8}, id="order-8", delay="1s")
 
     if timeouts.recall(id="order-7"):
-        print("order 7 is paid, and shipped")
+        print("order 7 is paid and shipped")
 
     with next(timeouts.consume()) as timeout:
         print(f"order {timeout.json()['order']} is cancelled")

@@ -1,6 +1,6 @@
-"""A pool of workers. What fails is tried again, each time later; what is hopeless becomes a dead letter, with the reason.
+"""Runs a worker pool that retries failed jobs with backoff and dead-letters invalid ones.
 
-Start it as often as you like, and kill one: the others do its work.
+Start several copies and kill one: the others take over its jobs.
 """
 
 import dwell
@@ -10,10 +10,10 @@ import dwell
 def handle(message: dwell.Message) -> None:
     job = message.json()
     if "to" not in job:
-        raise dwell.Reject("nobody to send it to")
+        raise dwell.Reject("missing recipient")
     if job["to"] == "ben" and message.attempt < 3:
         raise ConnectionError("ben's server is down")
-    print(f"sent to {job['to']} at attempt {message.attempt}", flush=True)
+    print(f"sent to {job['to']} on attempt {message.attempt}", flush=True)
 
 
 with dwell.connect() as client:

@@ -1,4 +1,4 @@
-"""Requests and replies, and news to whom they concern, the urgent ones first."""
+"""Demonstrates request/reply, topic routing and priorities."""
 
 import threading
 
@@ -20,7 +20,7 @@ with dwell.connect() as client:
     news.bind(fruit, "fruit.*")
     news.bind(everything, "#")
     news.publish("pears are cheap", "fruit.pear")
-    news.publish("the market burns", "market.fire", priority=9)
+    news.publish("the market is on fire", "market.fire", priority=9)
     for queue in fruit, everything:
         while message := queue.receive():
             with message:

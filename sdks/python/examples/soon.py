@@ -1,4 +1,4 @@
-"""How much work is due within ten minutes: to have the machines ready."""
+"""Forecasts the work due in the next ten minutes, for example to scale up workers in advance."""
 
 import dwell
 
@@ -8,4 +8,4 @@ with dwell.connect() as client:
     client.schedule("hello").declare(dwell.every("2m"), reminders, "hello", replace=True)
 
     forecast = reminders.forecast("10m")
-    print(f"{forecast.due} timers, and {forecast.firings} messages of schedules")
+    print(f"{forecast.due} timers and {forecast.firings} messages from schedules")

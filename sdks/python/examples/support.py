@@ -1,4 +1,4 @@
-"""What support does for a customer: look at the reminders, move one, and withdraw the rest."""
+"""Lists a customer's reminders, reschedules one, and then recalls them all."""
 
 import dwell
 
@@ -11,7 +11,7 @@ with dwell.connect() as client:
         print(f"{message.id}: {message.text()!r}, {message.state}")
 
     if reminders.reschedule(id="r0", delay="1d"):
-        print("r0 is moved to this time tomorrow")
+        print("r0 rescheduled to this time tomorrow")
 
-    print("would be gone:", reminders.recall_matching(headers={"customer": "42"}, dry_run=True).matched)
-    print("are gone:", reminders.recall_matching(headers={"customer": "42"}).revised)
+    print("would recall:", reminders.recall_matching(headers={"customer": "42"}, dry_run=True).matched)
+    print("recalled:", reminders.recall_matching(headers={"customer": "42"}).mutated)

@@ -1,4 +1,4 @@
-"""What to keep an eye on, beside the metrics that each node serves for Prometheus."""
+"""Prints queue depths and configuration problems, as a complement to the Prometheus metrics."""
 
 import dwell
 

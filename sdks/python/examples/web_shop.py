@@ -1,4 +1,4 @@
-"""A user that may publish orders, and nothing else. An administrator makes it; the cluster has TLS and users."""
+"""Creates a user that can only publish orders. Requires a cluster with TLS and authentication."""
 
 import dwell
 

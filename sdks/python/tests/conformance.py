@@ -1,6 +1,6 @@
-"""Does what it is told with the Python client: a line of JSON for each operation, and one for its answer.
+"""The conformance runner for the Python client. Reads operations and writes results as JSON lines.
 
-`sdks/conformance/README.md` says which operations there are, and who tells.
+See `sdks/conformance/README.md` for the protocol.
 """
 
 from __future__ import annotations
@@ -20,19 +20,19 @@ import dwell
 from dwell.blocking.loop import LOOP
 
 _HEX = "hex:"
-"""Begins a body that is no text."""
+"""The prefix of a hex-encoded binary body."""
 
 
 class Runner:
-    """What the operations of one scenario share."""
+    """The state shared by the operations of one scenario."""
 
     def __init__(self) -> None:
         self._clients: dict[str, dwell.Client] = {}
         self._kept: dict[str, Any] = {}
-        """Messages, consumers and what `publish` returned, by the names that the scenario gives them."""
+        """Messages, consumers and publish results, keyed by their names in the scenario."""
 
     def do(self, operation: dict[str, Any]) -> Any:
-        """Answers as JSON has it. Errors: those of the client."""
+        """Runs an operation and returns its result as a JSON value. Client errors propagate."""
         kind, _, method = operation.pop("do").partition(".")
         if kind == "reset":
             return self._reset()
@@ -57,7 +57,7 @@ class Runner:
         return _as_json(result)
 
     def _reset(self) -> None:
-        """The scenario is over."""
+        """Closes all clients and clears the state at the end of a scenario."""
         self._kept.clear()
         while self._clients:
             self._clients.popitem()[1].close()
@@ -74,8 +74,8 @@ class Runner:
         @dwell.aio.worker(queue)
         async def work(message: dwell.aio.Message) -> None:
             match (verdicts or {}).get(message.text()):
-                case {"until_given_back": many}:
-                    while (await client._behind.queue(queue).describe()).totals.given_back < many:
+                case {"until_requeued": many}:
+                    while (await client._inner.queue(queue).describe()).totals.requeued < many:
                         pass
                 case {"fail": reason}:
                     raise RuntimeError(reason)
@@ -87,7 +87,7 @@ class Runner:
         async def run() -> None:
             self._kept[worker] = asyncio.current_task()
             with contextlib.suppress(asyncio.CancelledError):
-                await dwell.aio.run(work, client=client._behind, signals=False)
+                await dwell.aio.run(work, client=client._inner, signals=False)
 
         LOOP.run(run())
 
@@ -95,7 +95,7 @@ class Runner:
         LOOP.loop().call_soon_threadsafe(self._kept[worker].cancel)
 
     def _arguments(self, operation: dict[str, Any]) -> dict[str, Any]:
-        """As the client has them."""
+        """Converts JSON arguments to the client's types."""
         for name, value in operation.items():
             if name == "at":
                 operation[name] = datetime.fromtimestamp(value / 1000, timezone.utc)
@@ -123,8 +123,8 @@ def _as_json(result: Any) -> Any:
     match result:
         case dwell.Published():
             queues = [handle.queue for handle in result.handles]
-            return {"queues": queues, "duplicate": result.duplicate, "first_state": result.first_state}
-        case dwell.Received() | dwell.Standing():
+            return {"queues": queues, "duplicate": result.duplicate, "original_state": result.original_state}
+        case dwell.Received() | dwell.StoredMessage():
             names = ("id", "headers", "priority", "content_type", "correlation_id", "reply_to", "group")
             more = ("attempt", "exchange", "key") if isinstance(result, dwell.Received) else ("state", "attempts")
             return {
@@ -136,7 +136,7 @@ def _as_json(result: Any) -> Any:
                 ],
                 **{name: getattr(result, name) for name in names + more},
             }
-        case dwell.Revision():
+        case dwell.Mutation():
             return {"outcome": result.outcome, "outcomes": [outcome for _, outcome in result.outcomes]}
         case dwell.QueueInfo():
             return {name: getattr(result, name) for name in ("scheduled", "ready", "leased")}
@@ -154,19 +154,19 @@ def _as_json(result: Any) -> Any:
 
 
 def main() -> None:
-    """Until its input ends. Operations may be under way at the same time: each has a thread."""
+    """Runs each operation in its own thread until stdin is closed."""
     runner, writing = Runner(), threading.Lock()
-    # What the client warns of is what scenarios bring about.
+    # Scenarios cause failures on purpose, so the client's warnings are expected.
     logging.disable()
 
     def answer(operation: dict[str, Any]) -> None:
         number = operation.pop("number")
         try:
-            said = {"answer": runner.do(operation)}
+            output = {"answer": runner.do(operation)}
         except Exception as error:
-            said = {"error": type(error).__name__, "text": str(error)}
+            output = {"error": type(error).__name__, "text": str(error)}
         with writing:
-            print(json.dumps({"number": number, **said}), flush=True)
+            print(json.dumps({"number": number, **output}), flush=True)
 
     for line in sys.stdin:
         threading.Thread(target=answer, args=(json.loads(line),), daemon=True).start()

@@ -20,7 +20,10 @@ _numbers = itertools.count(1)
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
-    """What a test says of a real server holds for the fake, too, unless it is marked `real`."""
+    """Runs each test that uses `client` against both a real server and a `FakeServer`.
+
+    Tests marked `real` run only against the real server.
+    """
     if "client" in metafunc.fixturenames:
         is_real = metafunc.definition.get_closest_marker("real")
         metafunc.parametrize("client", ["real"] if is_real else ["real", "fake"], indirect=True)
@@ -37,7 +40,7 @@ def client(request: pytest.FixtureRequest, real_client: dwell.Client) -> Iterato
     if request.param == "real":
         yield real_client
     else:
-        from dwell.testing import FakeServer  # Pytest wants to load it itself.
+        from dwell.testing import FakeServer  # Imported late so that pytest loads the plugin first.
 
         with FakeServer() as server, ticking(server), dwell.connect() as client:
             yield client
@@ -45,13 +48,13 @@ def client(request: pytest.FixtureRequest, real_client: dwell.Client) -> Iterato
 
 @contextmanager
 def ticking(server: FakeServer) -> Iterator[None]:
-    """Time passes there as it does here."""
+    """Advances the fake server's clock to keep pace with real time."""
     ended = threading.Event()
 
     def tick() -> None:
-        begun, advanced_ms = time.monotonic(), 0
+        started, advanced_ms = time.monotonic(), 0
         while not ended.wait(0.005):
-            passed_ms = int((time.monotonic() - begun) * 1000)
+            passed_ms = int((time.monotonic() - started) * 1000)
             server.advance((passed_ms - advanced_ms) / 1000)
             advanced_ms = passed_ms
 
@@ -66,5 +69,5 @@ def ticking(server: FakeServer) -> Iterator[None]:
 
 @pytest.fixture
 def queue(client: dwell.Client) -> dwell.Queue:
-    """Of one test alone."""
+    """Provides a new queue for each test."""
     return client.queue(f"test-{next(_numbers)}").declare()

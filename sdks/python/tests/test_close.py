@@ -1,4 +1,4 @@
-"""Clients that are closed, and calls that are given up, while something is under way."""
+"""Tests for closing clients and cancelling calls while operations are in flight."""
 
 import asyncio
 
@@ -7,7 +7,7 @@ import pytest
 import dwell
 
 
-def test_calls_that_wait_for_a_reply_end_with_their_client(queue: dwell.Queue) -> None:
+def test_close_fails_pending_calls(queue: dwell.Queue) -> None:
     async def close() -> list[object]:
         client = dwell.aio.connect()
         asked = client.queue(queue.name)
@@ -21,7 +21,7 @@ def test_calls_that_wait_for_a_reply_end_with_their_client(queue: dwell.Queue) -
     assert {type(error) for error in asyncio.run(close())} == {dwell.OutcomeUnknown}
 
 
-def test_a_call_ends_with_its_client_before_there_is_anywhere_to_reply_to(queue: dwell.Queue) -> None:
+def test_close_fails_call_before_reply_queue_exists(queue: dwell.Queue) -> None:
     async def close() -> object:
         client = dwell.aio.connect()
         asking = asyncio.create_task(client.queue(queue.name).call(b"", timeout="1h"))
@@ -33,7 +33,7 @@ def test_a_call_ends_with_its_client_before_there_is_anywhere_to_reply_to(queue:
     assert isinstance(asyncio.run(close()), dwell.DwellError)
 
 
-def test_a_client_says_that_it_belongs_to_another_event_loop(queue: dwell.Queue) -> None:
+def test_client_rejects_another_event_loop(queue: dwell.Queue) -> None:
     client = dwell.aio.connect()
 
     async def publish() -> None:
@@ -44,13 +44,11 @@ def test_a_client_says_that_it_belongs_to_another_event_loop(queue: dwell.Queue)
         asyncio.run(publish())
 
 
-def test_a_message_that_was_on_its_way_to_somebody_who_gave_up_goes_back(
-    queue: dwell.Queue, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr("dwell.aio.queue._ON_ITS_WAY_S", 30)
+def test_cancelled_receive_requeues_message(queue: dwell.Queue, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("dwell.aio.queue._CANCEL_GRACE_S", 30)
 
     async def give_up(pause_s: float) -> None:
-        """The pause moves the moment at which it gives up: the outcome is the same for all."""
+        """Cancels a receive after `pause_s`. The outcome must not depend on the timing."""
         async with dwell.aio.connect() as client:
             asked = client.queue(queue.name)
             receiving = asyncio.create_task(asked.receive(wait="30s"))
@@ -61,9 +59,9 @@ def test_a_message_that_was_on_its_way_to_somebody_who_gave_up_goes_back(
             await publishing
             (message,) = await asyncio.gather(receiving, return_exceptions=True)
             if isinstance(message, dwell.aio.Message):
-                await message.give_back()
+                await message.requeue()
             again = await asked.receive(wait="30s")
-            assert again, "it is leased to nobody"
+            assert again, "the cancelled receive did not requeue its message"
             assert again.attempt == 1
             await again.ack()
 
@@ -71,7 +69,7 @@ def test_a_message_that_was_on_its_way_to_somebody_who_gave_up_goes_back(
         asyncio.run(give_up(milliseconds / 2000))
 
 
-def test_an_acknowledgement_is_made_also_if_nobody_waits_for_it_any_more(queue: dwell.Queue) -> None:
+def test_ack_completes_after_caller_is_cancelled(queue: dwell.Queue) -> None:
     async def give_up() -> None:
         async with dwell.aio.connect() as client:
             message = await client.queue(queue.name).receive(wait="30s")

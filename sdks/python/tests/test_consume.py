@@ -5,7 +5,7 @@ import pytest
 import dwell
 
 
-def test_messages_come_in_order_and_are_gone_when_acknowledged(queue: dwell.Queue) -> None:
+def test_messages_are_delivered_in_order_and_removed_on_ack(queue: dwell.Queue) -> None:
     queue.publish_all(str(number) for number in range(250))
     with queue.consume(prefetch=7) as consumer:
         for expected, message in enumerate(consumer):
@@ -17,7 +17,7 @@ def test_messages_come_in_order_and_are_gone_when_acknowledged(queue: dwell.Queu
     assert (info.ready, info.leased, info.totals.acknowledged) == (0, 0, 250)
 
 
-def test_what_was_not_begun_goes_back_untried(queue: dwell.Queue) -> None:
+def test_prefetched_messages_are_requeued_without_counting_an_attempt(queue: dwell.Queue) -> None:
     queue.publish_all(["a", "b", "c"])
     with queue.consume() as consumer:
         taken = next(consumer)
@@ -28,7 +28,7 @@ def test_what_was_not_begun_goes_back_untried(queue: dwell.Queue) -> None:
     assert (again.text(), again.attempt) == ("a", 1)
 
 
-def test_a_loop_that_is_left_gives_back_what_it_did_not_begin(queue: dwell.Queue) -> None:
+def test_leaving_the_loop_requeues_prefetched_messages(queue: dwell.Queue) -> None:
     queue.publish_all(["a", "b"])
     for message in queue.consume():
         first = message
@@ -41,7 +41,7 @@ def test_a_loop_that_is_left_gives_back_what_it_did_not_begin(queue: dwell.Queue
     assert queue.describe().totals.acknowledged == 1
 
 
-def test_a_block_that_raises_returns_its_message(queue: dwell.Queue) -> None:
+def test_exception_in_with_block_nacks_message(queue: dwell.Queue) -> None:
     queue.publish(b"")
     with queue.consume() as consumer:
         with pytest.raises(ZeroDivisionError), next(consumer):
@@ -54,7 +54,7 @@ def test_a_block_that_raises_returns_its_message(queue: dwell.Queue) -> None:
             assert last.attempt == 3
 
 
-def test_a_rejected_message_is_a_dead_letter_with_its_reason(client: dwell.Client) -> None:
+def test_rejected_message_is_dead_lettered_with_reason(client: dwell.Client) -> None:
     dead = client.queue("rejected").declare()
     queue = client.queue("rejecting").declare(dead_letters=dead)
     queue.publish({"order": None})
@@ -75,12 +75,12 @@ def test_dead_letters_can_be_redriven(client: dwell.Client) -> None:
     message = queue.receive(wait="30s")
     assert message
     message.nack()
-    assert dead.redrive(everything=True).revised == 1
+    assert dead.redrive(everything=True).mutated == 1
     assert queue.describe().ready == 1
 
 
 @pytest.mark.parametrize("delete", [False, True])
-def test_a_consumer_ends_with_an_error_when_there_is_no_queue(client: dwell.Client, delete: bool) -> None:
+def test_consuming_missing_queue_fails(client: dwell.Client, delete: bool) -> None:
     queue = client.queue("to-be-deleted")
     if delete:
         queue.declare().publish(b"")
@@ -89,12 +89,12 @@ def test_a_consumer_ends_with_an_error_when_there_is_no_queue(client: dwell.Clie
             queue.delete()
 
 
-def test_received_messages_are_settled_by_calls(queue: dwell.Queue) -> None:
+def test_received_messages_are_settled_by_unary_calls(queue: dwell.Queue) -> None:
     assert queue.receive() is None
     queue.publish(b"")
     message = queue.receive(wait="30s")
     assert message
-    message.give_back()
+    message.requeue()
     with pytest.raises(dwell.LeaseLost):
         message.ack()
     again = queue.receive(wait="30s")
@@ -104,7 +104,7 @@ def test_received_messages_are_settled_by_calls(queue: dwell.Queue) -> None:
     assert queue.describe().scheduled == 1
 
 
-def test_asyncio_has_the_same_names(queue: dwell.Queue) -> None:
+def test_asyncio_api_matches_blocking_api(queue: dwell.Queue) -> None:
     async def consume() -> list[str]:
         texts = []
         async with dwell.aio.connect() as client:
@@ -121,19 +121,19 @@ def test_asyncio_has_the_same_names(queue: dwell.Queue) -> None:
     assert queue.describe().totals.acknowledged == 3
 
 
-def test_a_coroutine_that_would_wait_for_itself_is_told(queue: dwell.Queue, client: dwell.Client) -> None:
+def test_blocking_call_on_loop_thread_raises(queue: dwell.Queue, client: dwell.Client) -> None:
     with pytest.raises(dwell.DwellError, match=r"dwell\.aio"):
         client.queue(queue.name).recall_matching(everything=True, on_progress=lambda _: queue.describe())
 
 
-def test_a_message_that_is_forgotten_is_tried_again(queue: dwell.Queue, caplog: pytest.LogCaptureFixture) -> None:
+def test_dropped_message_is_redelivered(queue: dwell.Queue, caplog: pytest.LogCaptureFixture) -> None:
     queue.publish_all(["a", "b"])
     with queue.consume(prefetch=1) as consumer:
         assert [next(consumer).text() for _ in range(3)] == ["a", "b", "a"]
     assert "neither acknowledged nor returned" in caplog.text
 
 
-def test_who_collects_messages_need_not_wait_for_ever(queue: dwell.Queue) -> None:
+def test_waiting_for_messages_can_time_out(queue: dwell.Queue) -> None:
     queue.publish_all(["a", "b"])
     with queue.consume() as consumer:
         collected = [next(consumer), next(consumer)]
@@ -143,9 +143,7 @@ def test_who_collects_messages_need_not_wait_for_ever(queue: dwell.Queue) -> Non
     assert queue.describe().totals.acknowledged == 2
 
 
-def test_nobody_is_warned_of_messages_whose_queue_is_deleted(
-    queue: dwell.Queue, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_no_warning_for_messages_of_deleted_queue(queue: dwell.Queue, caplog: pytest.LogCaptureFixture) -> None:
     queue.publish_all(str(number) for number in range(100))
     consumer = queue.consume()
     taken = [next(consumer) for _ in range(100)]
@@ -154,5 +152,5 @@ def test_nobody_is_warned_of_messages_whose_queue_is_deleted(
         with message:
             pass
     consumer.close()
-    # That one tells of a machine that stood still.
-    assert not [record for record in caplog.records if "no node serves" not in record.getMessage()]
+    # Ignore the retry warning, which a stalled test host can trigger.
+    assert not [record for record in caplog.records if "no node is available" not in record.getMessage()]

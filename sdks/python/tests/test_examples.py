@@ -1,4 +1,4 @@
-"""The programs in `examples`, run as a user would."""
+"""Runs the programs in `examples` as a user would."""
 
 import os
 import subprocess
@@ -21,55 +21,58 @@ def start(name: str, *arguments: str) -> "subprocess.Popen[str]":
 
 def run(name: str, *arguments: str) -> str:
     with start(name, *arguments) as process:
-        said, complaints = process.communicate()
-    assert process.returncode == 0, complaints
-    return said
+        output, error_messages = process.communicate()
+    assert process.returncode == 0, error_messages
+    return output
 
 
 @pytest.mark.usefixtures("dwell_server")
 @pytest.mark.parametrize(
     ("name", "expected"),
     [
-        ("order_timeout.py", ["order 7 is paid, and shipped", "order 8 is cancelled"]),
-        ("nightly.py", ["at 02:30", "next: None", "now, besides: stored"]),
-        ("soon.py", ["30 timers, and 5 messages"]),
-        ("support.py", ["r2: 'reminder 2', scheduled", "r0 is moved", "would be gone: 3", "are gone: 3"]),
-        ("prices.py", ["a pear costs 4", "fruit: pears are cheap", "everything: the market burns\neverything: pears"]),
+        ("order_timeout.py", ["order 7 is paid and shipped", "order 8 is cancelled"]),
+        ("nightly.py", ["at 02:30", "next: None", "triggered manually: stored"]),
+        ("soon.py", ["30 timers and 5 messages"]),
+        ("support.py", ["r2: 'reminder 2', scheduled", "r0 rescheduled", "would recall: 3", "recalled: 3"]),
+        (
+            "prices.py",
+            ["a pear costs 4", "fruit: pears are cheap", "everything: the market is on fire\neverything: pears"],
+        ),
         ("watch.py", ["watched: 1 ready", "problem: "]),
     ],
 )
-def test_an_example_says_what_it_should(name: str, expected: list[str]) -> None:
-    said = run(name)
+def test_example_prints_expected_output(name: str, expected: list[str]) -> None:
+    output = run(name)
     for words in expected:
-        assert words in said
+        assert words in output
 
 
 @pytest.mark.usefixtures("dwell_server")
-def test_an_import_that_runs_again_stores_nothing_and_ends() -> None:
+def test_import_example_is_idempotent() -> None:
     assert run("import_orders.py") == "10000 are new\nthe sum is 49995000\n"
     assert run("import_orders.py") == "0 are new\nthe sum is 0\n"
 
 
 @pytest.mark.usefixtures("dwell_server")
-def test_the_pool_works_until_it_is_told_to_end() -> None:
+def test_pool_example_runs_until_signalled() -> None:
     with start("pool.py") as process:
         assert process.stdout
         sent = {process.stdout.readline() for _ in range(2)}
         process.terminate()
         letters, _ = process.communicate()
-    assert sent == {"sent to ada at attempt 1\n", "sent to ben at attempt 3\n"}
-    assert (process.returncode, letters) == (0, "nobody to send it to\n")
+    assert sent == {"sent to ada on attempt 1\n", "sent to ben on attempt 3\n"}
+    assert (process.returncode, letters) == (0, "missing recipient\n")
 
 
 @pytest.mark.usefixtures("dwell_server")
-def test_a_backup_is_whole(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_backup_example_is_complete(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     if binary := os.environ.get("DWELL_BINARY"):
         (tmp_path / "dwell").symlink_to(Path(binary).resolve())
         monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
-    assert "whole" in run("backup.py", str(tmp_path / "backup"))
+    assert "written" in run("backup.py", str(tmp_path / "backup"))
 
 
-def test_a_shop_may_only_publish() -> None:
+def test_web_shop_user_can_only_publish() -> None:
     with DevServer(tls=True, users=True):
         assert "stored as" in run("web_shop.py")
         with dwell.connect(user="shop", password="correct horse") as shop:

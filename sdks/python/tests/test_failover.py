@@ -1,4 +1,4 @@
-"""Three servers, whose leader fails under publishes and a consumer."""
+"""Tests for leader failure in a three-node cluster while clients publish and consume."""
 
 import asyncio
 import os
@@ -21,7 +21,7 @@ def servers() -> Iterator[DevServer]:
 
 
 async def leader(client: dwell.aio.Client, servers: DevServer) -> int:
-    """The process that the client takes for the leader."""
+    """Returns the process ID of the node that the client considers the leader."""
     while not (address := client.session.cluster.directory.leader):
         await anext(client.queues())
     return servers.processes[address]
@@ -51,8 +51,8 @@ async def publish_and_consume_while(servers: DevServer, name: str, fault: signal
                     os.kill(await leader(client, servers), fault)
 
         await asyncio.gather(consume(), *(publish(worker) for worker in range(20)))
-        # Nothing is lost, and nothing is stored twice: there are as many messages as were published, each gone by one ack, or
-        # by one recall that said so.
+        # No message may be lost or duplicated: each is stored once and removed by exactly one acknowledgement or
+        # successful recall.
         info = await queue.describe()
         assert len({handle.sequence for handle in stored.values()}) == _MESSAGES
         assert (info.totals.acknowledged, info.totals.recalled) == (_MESSAGES, _MESSAGES // 10)
@@ -60,7 +60,7 @@ async def publish_and_consume_while(servers: DevServer, name: str, fault: signal
         assert seen.keys() == stored.keys()
 
 
-def test_a_frozen_leader_loses_nothing_and_doubles_nothing(servers: DevServer) -> None:
+def test_frozen_leader_causes_no_loss_or_duplicates(servers: DevServer) -> None:
     try:
         asyncio.run(publish_and_consume_while(servers, "frozen", signal.SIGSTOP))
     finally:
@@ -68,11 +68,11 @@ def test_a_frozen_leader_loses_nothing_and_doubles_nothing(servers: DevServer) -
             os.kill(process, signal.SIGCONT)
 
 
-def test_a_killed_leader_loses_nothing_and_doubles_nothing(servers: DevServer) -> None:
+def test_killed_leader_causes_no_loss_or_duplicates(servers: DevServer) -> None:
     asyncio.run(publish_and_consume_while(servers, "killed", signal.SIGKILL))
 
 
-def test_time_passes_also_right_after_the_leader_is_killed(servers: DevServer) -> None:
+def test_advance_works_during_failover(servers: DevServer) -> None:
     async def wait() -> None:
         async with dwell.aio.connect() as client:
             queue = await client.queue("timers").declare()

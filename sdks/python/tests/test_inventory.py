@@ -3,7 +3,7 @@ import pytest
 import dwell
 
 
-def test_a_recall_is_true_only_if_nobody_will_see_the_message(queue: dwell.Queue) -> None:
+def test_recall_is_truthy_only_if_delivery_is_prevented(queue: dwell.Queue) -> None:
     order = queue.publish(b"", id="order-7", delay="1h")
     assert queue.recall(id="order-7")
     assert queue.recall(order).outcome == "recalled"
@@ -17,15 +17,15 @@ def test_a_recall_is_true_only_if_nobody_will_see_the_message(queue: dwell.Queue
         taken.ack()
 
 
-def test_a_recall_names_one_message_of_its_queue(queue: dwell.Queue, client: dwell.Client) -> None:
+def test_recall_targets_one_message_of_its_queue(queue: dwell.Queue, client: dwell.Client) -> None:
     published = queue.publish(b"")
-    with pytest.raises(dwell.InvalidArgument, match="name the message"):
+    with pytest.raises(dwell.InvalidArgument, match="either `message`"):
         queue.recall()
     with pytest.raises(dwell.InvalidArgument, match=queue.name):
         client.queue("another").recall(published)
 
 
-def test_plans_change(queue: dwell.Queue) -> None:
+def test_messages_can_be_rescheduled_and_expired(queue: dwell.Queue) -> None:
     timer = queue.publish(b"", id="timer", delay="1h")
     assert queue.forecast("30m").due == 0
     assert queue.reschedule(timer, delay="10m")
@@ -36,7 +36,7 @@ def test_plans_change(queue: dwell.Queue) -> None:
     assert queue.recall(timer).outcome == "expired"
 
 
-def test_a_filter_needs_a_condition_and_can_be_tried(queue: dwell.Queue) -> None:
+def test_filter_requires_condition_and_supports_dry_run(queue: dwell.Queue) -> None:
     for customer in ("42", "42", "7"):
         queue.publish(b"", delay="1h", headers={"customer": customer})
     with pytest.raises(dwell.InvalidArgument):
@@ -46,11 +46,11 @@ def test_a_filter_needs_a_condition_and_can_be_tried(queue: dwell.Queue) -> None
     assert queue.recall_matching(headers={"customer": "42"}, dry_run=True).matched == 2
     assert len(list(queue.browse(headers={"customer": "42"}))) == 2
     steps: list[dwell.Progress] = []
-    assert queue.recall_matching(headers={"customer": "42"}, on_progress=steps.append).revised == 2
+    assert queue.recall_matching(headers={"customer": "42"}, on_progress=steps.append).mutated == 2
     assert steps[-1].matched == 2
-    assert queue.reschedule_matching(delay=0, everything=True).revised == 1
+    assert queue.reschedule_matching(delay=0, everything=True).mutated == 1
     assert [message.state for message in queue.browse()] == ["ready"]
-    assert queue.expire_matching(state="ready").revised == 1
+    assert queue.expire_matching(state="ready").mutated == 1
     assert list(queue.browse()) == []
 
 
@@ -73,6 +73,6 @@ def test_queues_are_declared_changed_listed_and_deleted(client: dwell.Client) ->
 
 
 @pytest.mark.real
-def test_a_declaration_tells_what_loses_messages(client: dwell.Client, caplog: pytest.LogCaptureFixture) -> None:
+def test_declare_warns_about_message_loss(client: dwell.Client, caplog: pytest.LogCaptureFixture) -> None:
     client.queue("letters").declare(dead_letters="lettres")
     assert "lettres" in caplog.text

@@ -11,7 +11,7 @@ def command(*words: str) -> None:
     subprocess.run([os.environ.get("DWELL_BINARY", "dwell"), *words], check=True, capture_output=True)
 
 
-def test_a_namespace_has_queues_and_permissions_of_its_own(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_namespaces_isolate_queues_and_permissions(monkeypatch: pytest.MonkeyPatch) -> None:
     with DevServer(users=True), dwell.connect() as default:
         outside = default.queue("orders").declare().publish(b"outside")
         command("namespace", "create", "shop")
@@ -46,6 +46,6 @@ def test_the_fake_serves_a_client_of_any_namespace() -> None:
         assert queue.recall(published)
 
 
-def test_a_name_that_no_namespace_can_have_is_refused() -> None:
-    with pytest.raises(dwell.InvalidArgument, match="no namespace"):
+def test_invalid_namespace_name_is_rejected() -> None:
+    with pytest.raises(dwell.InvalidArgument, match="`namespace` must be"):
         dwell.connect(namespace="a shop")

@@ -8,7 +8,7 @@ import dwell
 from dwell.testing import DevServer
 
 _TIMEOUTS_S = (1.5, 5, 30)
-"""On a busy machine a short one may be over before the client has found out anything."""
+"""Increasing timeouts to try. On a busy host, a short timeout may expire before the client sees the expected error."""
 
 
 @pytest.fixture
@@ -20,12 +20,12 @@ def environment(monkeypatch: pytest.MonkeyPatch) -> pytest.MonkeyPatch:
 
 @pytest.mark.usefixtures("environment")
 @pytest.mark.parametrize("address", ["localhost", "localhost:", ":7600", "a b"])
-def test_an_address_without_host_and_port_is_refused(address: str) -> None:
+def test_address_requires_host_and_port(address: str) -> None:
     with pytest.raises(dwell.InvalidArgument, match="host:port"):
         dwell.connect(address)
 
 
-def test_a_login_is_not_sent_to_other_machines_in_plain_text(environment: pytest.MonkeyPatch) -> None:
+def test_credentials_are_not_sent_to_remote_hosts_in_plaintext(environment: pytest.MonkeyPatch) -> None:
     environment.setenv("DWELL_SERVER", "127.0.0.1:7600,[::1]:7600,localhost:7600")
     dwell.connect(user="ada", password="her password")
     with pytest.raises(dwell.InvalidArgument, match="plain text"):
@@ -33,16 +33,16 @@ def test_a_login_is_not_sent_to_other_machines_in_plain_text(environment: pytest
     dwell.connect("dwell.example:7600", user="ada", password="her password", login_without_tls=True)
 
 
-def test_a_password_is_asked_for_and_a_token_is_not_shown(environment: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_password_is_required_and_token_is_redacted(environment: pytest.MonkeyPatch, tmp_path: Path) -> None:
     with pytest.raises(dwell.InvalidArgument, match="DWELL_PASSWORD"):
         dwell.connect(user="ada")
     token = tmp_path / "token"
     token.write_text("abc.def\n")
     environment.setenv("DWELL_TOKEN_FILE", str(token))
-    assert "abc" not in repr(vars(dwell.connect()._behind.session.cluster))
+    assert "abc" not in repr(vars(dwell.connect()._inner.session.cluster))
 
 
-def test_by_tls_and_as_a_user() -> None:
+def test_tls_with_authentication() -> None:
     with DevServer(tls=True, users=True):
         with dwell.connect() as client:
             queue = client.queue("secrets").declare()
@@ -53,35 +53,35 @@ def test_by_tls_and_as_a_user() -> None:
             client.queue("secrets").publish(b"")
 
 
-def complaint(address: str, timeout_s: float) -> str:
+def error_message(address: str, timeout_s: float) -> str:
     with dwell.connect(address, timeout=timeout_s) as client, pytest.raises(dwell.Unavailable) as error:
         client.queue("any").publish(b"")
     return str(error.value)
 
 
-def test_who_comes_without_tls_is_told_what_is_missing() -> None:
+def test_plaintext_connection_to_tls_server_gives_hint() -> None:
     with DevServer(tls=True) as server:
         (address,) = server.processes
         os.environ.pop("DWELL_TLS_CA")
-        assert any("tls_ca" in complaint(address, timeout_s) for timeout_s in _TIMEOUTS_S)
+        assert any("tls_ca" in error_message(address, timeout_s) for timeout_s in _TIMEOUTS_S)
 
 
 @pytest.mark.usefixtures("environment")
-def test_servers_are_given_as_the_variable_has_them() -> None:
+def test_servers_accept_environment_variable_syntax() -> None:
     client = dwell.connect("a:7600, b:7600", "c:7600")
-    assert client._behind.session.cluster.directory._given == ("a:7600", "b:7600", "c:7600")
+    assert client._inner.session.cluster.directory._seeds == ("a:7600", "b:7600", "c:7600")
 
 
 @pytest.mark.usefixtures("environment")
-def test_who_reaches_nobody_is_told_what_may_be_wrong(caplog: pytest.LogCaptureFixture) -> None:
+def test_unreachable_cluster_gives_hint(caplog: pytest.LogCaptureFixture) -> None:
     assert any(
-        re.search(r":1: .*DWELL_SERVER", complaint("127.0.0.1:1", timeout_s)) and "DWELL_SERVER" in caplog.text
+        re.search(r":1: .*DWELL_SERVER", error_message("127.0.0.1:1", timeout_s)) and "DWELL_SERVER" in caplog.text
         for timeout_s in _TIMEOUTS_S
     )
 
 
 @pytest.mark.usefixtures("environment")
-def test_a_renewed_token_goes_with_the_next_call_and_the_old_one_until_then(tmp_path: Path) -> None:
+def test_token_file_is_reloaded_when_renewed(tmp_path: Path) -> None:
     token = tmp_path / "token"
     token.write_text("old")
     login = dwell.aio.connect(token_file=token).session.cluster._connections._options.login

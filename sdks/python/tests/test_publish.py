@@ -25,7 +25,7 @@ def test_a_body_is_bytes_text_or_json(queue: dwell.Queue) -> None:
     assert message.content_type == "application/json"
 
 
-def test_what_is_said_about_a_message_comes_with_it(queue: dwell.Queue) -> None:
+def test_message_options_round_trip(queue: dwell.Queue) -> None:
     at = datetime.now(timezone.utc) - timedelta(seconds=1)
     queue.publish(b"", id="a", at=at, priority=9, group="g", headers={"customer": "42"}, content_type="x/y", ttl="1h")
     message = received(queue)
@@ -35,7 +35,7 @@ def test_what_is_said_about_a_message_comes_with_it(queue: dwell.Queue) -> None:
     assert message.queue == queue.name
 
 
-def test_a_delayed_message_lets_others_pass(queue: dwell.Queue) -> None:
+def test_delayed_message_does_not_block_others(queue: dwell.Queue) -> None:
     queue.publish(b"late", delay="1h")
     queue.publish(b"soon")
     assert received(queue).body == b"soon"
@@ -44,15 +44,15 @@ def test_a_delayed_message_lets_others_pass(queue: dwell.Queue) -> None:
     assert message.due_at - message.published_at == timedelta(milliseconds=70)
 
 
-def test_a_second_message_with_its_dedupe_id_is_told_and_not_stored(queue: dwell.Queue) -> None:
+def test_repeated_dedupe_id_is_reported_as_duplicate(queue: dwell.Queue) -> None:
     first = queue.publish(b"one", dedupe_id="same")
     second = queue.publish(b"two", dedupe_id="same")
-    assert (first.duplicate, second.duplicate, second.first_state) == (False, True, "ready")
+    assert (first.duplicate, second.duplicate, second.original_state) == (False, True, "ready")
     assert first.handle == second.handle
     assert queue.describe().ready == 1
 
 
-def test_what_is_not_stored_is_an_error(client: dwell.Client) -> None:
+def test_unstored_message_raises(client: dwell.Client) -> None:
     with pytest.raises(dwell.NotFound, match="no-such-queue"):
         client.queue("no-such-queue").publish(b"")
     full = client.queue("full").declare(messages_max=1)
@@ -64,16 +64,16 @@ def test_what_is_not_stored_is_an_error(client: dwell.Client) -> None:
         full.publish_all({"order": 7})
     with pytest.raises(dwell.InvalidArgument, match="customer"):
         full.publish(b"", headers={"customer": 42})  # type: ignore[dict-item]
-    with pytest.raises(dwell.InvalidArgument, match="id must be a str, not 7"):
+    with pytest.raises(dwell.InvalidArgument, match=r"`id` must be a str \(got 7\)"):
         full.publish(b"", id=7)  # type: ignore[arg-type]
-    with pytest.raises(dwell.InvalidArgument, match="id must be a str, not 7"):
+    with pytest.raises(dwell.InvalidArgument, match=r"`id` must be a str \(got 7\)"):
         full.recall(id=7)  # type: ignore[arg-type]
     with pytest.raises(TypeError, match="dely"):
         full.publish(b"", dely="15m")  # type: ignore[call-arg]
 
 
 @pytest.mark.real
-def test_messages_that_travel_together_fail_by_themselves(queue: dwell.Queue, client: dwell.Client) -> None:
+def test_batched_messages_fail_independently(queue: dwell.Queue, client: dwell.Client) -> None:
     async def publish_many() -> list[object]:
         async with dwell.aio.connect() as own:
             one = own.queue(queue.name)
@@ -91,9 +91,7 @@ def test_messages_that_travel_together_fail_by_themselves(queue: dwell.Queue, cl
 
 
 @pytest.mark.real
-def test_an_exchange_that_makes_too_many_copies_of_a_batch_gets_smaller_ones(
-    client: dwell.Client, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_batch_shrinks_when_fanout_exceeds_limit(client: dwell.Client, monkeypatch: pytest.MonkeyPatch) -> None:
     everybody = client.exchange("everybody").declare("fanout")
     for number in range(25):
         everybody.bind(client.queue(f"somebody-{number}").declare())
@@ -114,7 +112,7 @@ def test_an_exchange_that_makes_too_many_copies_of_a_batch_gets_smaller_ones(
     assert [size for size in sizes if size > 250] == [1000, 500, 500]
 
 
-def test_a_body_may_be_larger_than_what_grpc_takes_by_itself(queue: dwell.Queue) -> None:
+def test_body_may_exceed_default_grpc_limit(queue: dwell.Queue) -> None:
     body = bytes(5 * 1024 * 1024)
     queue.publish(body)
     assert received(queue).body == body
@@ -133,7 +131,7 @@ def test_an_exchange_routes_by_key(client: dwell.Client) -> None:
 
 
 @pytest.mark.real
-def test_a_body_that_is_too_large_is_refused_at_once(queue: dwell.Queue) -> None:
+def test_oversized_body_is_rejected_immediately(queue: dwell.Queue) -> None:
     for mebibytes in (20, 65):
         with pytest.raises(dwell.InvalidArgument):
             queue.publish(bytes(mebibytes * 1024 * 1024))
@@ -145,7 +143,7 @@ def test_many_threads_share_a_client(queue: dwell.Queue) -> None:
     assert len({one.handle for one in stored}) == 500
 
 
-def test_an_iterator_that_raises_leaves_nothing_behind(queue: dwell.Queue, recwarn: pytest.WarningsRecorder) -> None:
+def test_publish_all_cleans_up_when_iterator_raises(queue: dwell.Queue, recwarn: pytest.WarningsRecorder) -> None:
     def bodies() -> Iterator[str]:
         yield "a"
         raise LookupError
@@ -156,13 +154,13 @@ def test_an_iterator_that_raises_leaves_nothing_behind(queue: dwell.Queue, recwa
     assert not recwarn.list
 
 
-def test_bodies_may_come_from_another_queue(queue: dwell.Queue, client: dwell.Client) -> None:
+def test_publish_all_can_read_from_another_queue(queue: dwell.Queue, client: dwell.Client) -> None:
     other = client.queue("origin-of-bodies").declare()
     other.publish_all(["a", "b"])
     assert len(queue.publish_all(message.body for message in other.browse(with_bodies=True))) == 2
 
 
-def test_large_bodies_are_not_all_in_memory(queue: dwell.Queue) -> None:
+def test_publish_all_bounds_memory(queue: dwell.Queue) -> None:
     stored_before = []
 
     def bodies() -> Iterator[bytes]:

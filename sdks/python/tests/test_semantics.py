@@ -1,4 +1,4 @@
-"""What queues do beyond the plain case, so that the fake does it as servers do."""
+"""Checks that advanced queue features behave the same on `FakeServer` and on a real server."""
 
 import pytest
 
@@ -6,14 +6,14 @@ import dwell
 
 
 def taken(queue: dwell.Queue) -> list[str]:
-    """All that is ready, in its order."""
+    """Receives all ready messages and returns their bodies in delivery order."""
     texts = []
     while message := queue.receive():
         texts.append(message.text())
     return texts
 
 
-def test_the_highest_priority_goes_first_and_none_is_above_the_maximum_of_the_queue(client: dwell.Client) -> None:
+def test_priorities_are_ordered_and_capped(client: dwell.Client) -> None:
     queue = client.queue("priorities").declare(priority_max=5)
     for priority in (0, 5, 9, 3):
         queue.publish(str(priority), priority=priority)
@@ -22,7 +22,7 @@ def test_the_highest_priority_goes_first_and_none_is_above_the_maximum_of_the_qu
     assert taken(queue) == ["5", "9", "3", "0"]
 
 
-def test_one_message_of_a_group_is_under_way_at_a_time(queue: dwell.Queue) -> None:
+def test_ordering_group_has_one_message_in_flight(queue: dwell.Queue) -> None:
     for text, group in (("a1", "a"), ("a2", "a"), ("b1", "b"), ("free", "")):
         queue.publish(text, group=group)
     first = queue.receive()
@@ -34,14 +34,14 @@ def test_one_message_of_a_group_is_under_way_at_a_time(queue: dwell.Queue) -> No
     assert taken(queue) == ["a2"]
 
 
-def test_an_id_that_is_unique_is_free_again_when_its_message_is_gone(queue: dwell.Queue) -> None:
+def test_unique_id_is_reusable_after_message_is_removed(queue: dwell.Queue) -> None:
     published = [queue.publish(b"", dedupe_id="once", unique=True) for _ in range(2)]
     message = queue.receive()
     assert message
     published.append(queue.publish(b"", dedupe_id="once", unique=True))
     message.ack()
     published.append(queue.publish(b"", dedupe_id="once", unique=True))
-    assert [(one.duplicate, one.first_state) for one in published] == [
+    assert [(one.duplicate, one.original_state) for one in published] == [
         (False, ""),
         (True, "ready"),
         (True, "leased"),
@@ -49,14 +49,14 @@ def test_an_id_that_is_unique_is_free_again_when_its_message_is_gone(queue: dwel
     ]
 
 
-def test_a_recall_forgets_the_id_and_an_acknowledgement_does_not(queue: dwell.Queue) -> None:
+def test_recall_clears_dedupe_id_but_ack_does_not(queue: dwell.Queue) -> None:
     queue.publish(b"", id="7", dedupe_id="7")
     assert queue.recall(id="7")
     assert not queue.publish(b"", id="7", dedupe_id="7").duplicate
     message = queue.receive()
     assert message
     message.ack()
-    assert queue.publish(b"", dedupe_id="7").first_state == "gone"
+    assert queue.publish(b"", dedupe_id="7").original_state == "gone"
     assert [outcome for _, outcome in queue.recall(id="7").outcomes] == ["recalled", "acknowledged"]
 
 
@@ -81,7 +81,7 @@ def test_a_recall_forgets_the_id_and_an_acknowledgement_does_not(queue: dwell.Qu
         ),
     ],
 )
-def test_an_exchange_passes_on_what_matches_and_the_rest_to_its_alternate(
+def test_exchange_routes_unmatched_messages_to_alternate(
     client: dwell.Client,
     queue: dwell.Queue,
     kind: str,
@@ -97,20 +97,53 @@ def test_an_exchange_passes_on_what_matches_and_the_rest_to_its_alternate(
     assert [handle.queue for handle in exchange.publish(b"", **other).handles] == [rest.name]  # type: ignore[arg-type]
 
 
-def test_dead_letters_go_around_only_if_a_consumer_sends_them(client: dwell.Client) -> None:
+def test_unroutable_dead_letter_is_retained_until_its_target_exists(client: dwell.Client) -> None:
+    queue = client.queue("retaining").declare(dead_letters="declared-later")
+    queue.publish("kept")
+    assert queue.expire_matching(everything=True).mutated == 1
+    assert (queue.describe().retained, [message.state for message in queue.browse()]) == (1, ["retained"])
+    assert taken(queue) == []
+    letter = client.queue("declared-later").declare().receive(wait="10s")
+    assert letter
+    assert (letter.text(), queue.describe().retained) == ("kept", 0)
+
+
+def test_at_most_once_drops_an_unroutable_dead_letter(client: dwell.Client) -> None:
+    queue = client.queue("dropping").declare(dead_letters="never-declared", dead_letter_strategy="at_most_once")
+    queue.publish("lost")
+    assert queue.expire_matching(everything=True).mutated == 1
+    info = queue.describe()
+    assert (info.retained, info.totals.dead_letters_lost) == (0, 1)
+
+
+def test_consistent_hash_exchange_partitions_by_header(client: dwell.Client, queue: dwell.Queue) -> None:
+    other = client.queue(f"other-{queue.name}").declare()
+    exchange = client.exchange(queue.name).declare("consistent_hash", hash_header="user")
+    with pytest.raises(dwell.InvalidArgument, match="weight"):
+        exchange.bind(queue, "0")
+    exchange.bind(queue, "1")
+    exchange.bind(other, "1")
+    first, second = (
+        [exchange.publish(b"", key, headers={"user": str(user)}).handle.queue for user in range(40)] for key in "ab"
+    )
+    assert first == second
+    assert set(first) == {queue.name, other.name}
+
+
+def test_dead_letter_cycle_requires_a_rejection(client: dwell.Client) -> None:
     client.queue("work").declare(dead_letters="wait")
     client.queue("wait").declare(dead_letters="work")
     work, wait = client.queue("work"), client.queue("wait")
     work.publish("expires", ttl="1h")
-    assert work.expire_matching(everything=True).revised == 1
-    assert wait.expire_matching(everything=True).revised == 1
-    assert (work.describe().ready, wait.describe().totals.dead_letters_lost) == (0, 1)
+    assert work.expire_matching(everything=True).mutated == 1
+    assert wait.expire_matching(everything=True).mutated == 1
+    assert (work.describe().ready, wait.describe().retained) == (0, 1)
     work.publish("rejected")
     for _ in range(2):
         message = work.receive()
         assert message
         message.reject("later")
-        assert wait.expire_matching(everything=True).revised == 1
+        assert wait.expire_matching(everything=True).mutated == 1
     (letter,) = work.browse()
     assert [(death.queue, death.reason, death.count) for death in letter.deaths] == [
         ("wait", "expired", 2),
@@ -128,7 +161,7 @@ def test_dead_letters_go_around_only_if_a_consumer_sends_them(client: dwell.Clie
     }
 
 
-def test_a_forecast_counts_what_schedules_will_publish(client: dwell.Client, queue: dwell.Queue) -> None:
+def test_forecast_includes_schedule_firings(client: dwell.Client, queue: dwell.Queue) -> None:
     queue.publish(b"", delay="1h")
     client.schedule(queue.name).declare(dwell.every("10m"), queue, b"")
     forecast = queue.forecast("1h 5m")
@@ -138,9 +171,7 @@ def test_a_forecast_counts_what_schedules_will_publish(client: dwell.Client, que
     assert client.schedule(queue.name).describe().next_due is None
 
 
-def test_a_schedule_gets_another_definition_only_if_it_is_to_be_replaced(
-    client: dwell.Client, queue: dwell.Queue
-) -> None:
+def test_redefining_schedule_requires_replace(client: dwell.Client, queue: dwell.Queue) -> None:
     schedule = client.schedule(queue.name).declare(dwell.every("1h"), queue, "old")
     schedule.declare(dwell.every("60m"), queue, "old")
     with pytest.raises(dwell.AlreadyExists):
@@ -153,7 +184,7 @@ def test_a_schedule_gets_another_definition_only_if_it_is_to_be_replaced(
     assert message.headers == {"dwell-schedule": queue.name}
 
 
-def test_a_queue_that_is_deleted_takes_its_bindings_along(client: dwell.Client, queue: dwell.Queue) -> None:
+def test_deleting_queue_deletes_its_bindings(client: dwell.Client, queue: dwell.Queue) -> None:
     exchange = client.exchange(f"to-{queue.name}").declare("fanout")
     exchange.bind(queue)
     queue.delete()
@@ -169,7 +200,7 @@ def test_a_queue_that_is_deleted_takes_its_bindings_along(client: dwell.Client, 
         exchange.publish(b"")
 
 
-def test_an_exchange_may_go_with_its_last_binding(client: dwell.Client, queue: dwell.Queue) -> None:
+def test_auto_delete_exchange_is_deleted_with_last_binding(client: dwell.Client, queue: dwell.Queue) -> None:
     exchange = client.exchange(f"news-{queue.name}").declare("direct", auto_delete=True)
     for key in ("a", "b"):
         exchange.bind(queue, key)

@@ -15,7 +15,7 @@ either = pytest.mark.parametrize("kind", [DevServer, FakeServer])
 
 
 @either
-def test_time_passes_when_a_test_says_so(kind: type[DevServer | FakeServer]) -> None:
+def test_advance_moves_time_forward(kind: type[DevServer | FakeServer]) -> None:
     before = os.environ.get("DWELL_SERVER")
     with kind() as server, dwell.connect() as client:
         assert os.environ["DWELL_SERVER"] != before
@@ -34,7 +34,7 @@ def test_time_passes_when_a_test_says_so(kind: type[DevServer | FakeServer]) -> 
 
 
 @either
-def test_a_failure_is_tried_again_after_its_backoff_and_is_a_dead_letter_in_the_end(
+def test_failure_is_retried_with_backoff_then_dead_lettered(
     kind: type[DevServer | FakeServer],
 ) -> None:
     with kind() as server, dwell.connect() as client:
@@ -56,7 +56,7 @@ def test_a_failure_is_tried_again_after_its_backoff_and_is_a_dead_letter_in_the_
         assert dead.recall(letter).outcome == "expired"
 
 
-def test_in_the_fake_all_happens_at_its_time_and_in_its_order() -> None:
+def test_fake_processes_events_in_time_order() -> None:
     monday = datetime(2030, 3, 25, tzinfo=ZoneInfo("Europe/Vienna"))
     with FakeServer(now=monday) as server, dwell.connect() as client:
         queue = client.queue("all").declare()
@@ -86,14 +86,14 @@ def test_in_the_fake_all_happens_at_its_time_and_in_its_order() -> None:
         "@monthly",
     ],
 )
-def test_a_cron_expression_means_the_same_to_the_fake(real_client: dwell.Client, expression: str) -> None:
+def test_fake_cron_matches_server(real_client: dwell.Client, expression: str) -> None:
     when = dwell.cron(expression, "Europe/Vienna")
     first, *others = real_client.schedule("any").preview(when, 1000)
     with FakeServer(now=first), dwell.connect() as client:
         assert client.schedule("any").preview(when, 999) == others
 
 
-def test_a_worker_of_asyncio_gets_what_the_fake_has_when_it_is_due(fake_dwell_server: FakeServer) -> None:
+def test_fake_delivers_due_messages_to_asyncio_worker(fake_dwell_server: FakeServer) -> None:
     async def work() -> None:
         worked: asyncio.Queue[str] = asyncio.Queue()
 
@@ -116,7 +116,7 @@ def test_a_worker_of_asyncio_gets_what_the_fake_has_when_it_is_due(fake_dwell_se
     asyncio.run(work())
 
 
-def test_the_fake_says_what_it_does_not_know(fake_dwell_server: FakeServer) -> None:
+def test_fake_rejects_unsupported_features(fake_dwell_server: FakeServer) -> None:
     with dwell.connect() as client:
         with pytest.raises(dwell.ServerError, match="Users/AddUser"):
             client.user("ada").add()
@@ -125,7 +125,7 @@ def test_the_fake_says_what_it_does_not_know(fake_dwell_server: FakeServer) -> N
 
 
 @pytest.mark.parametrize("group", ["", "all in one"])
-def test_a_message_costs_the_fake_no_more_among_many_than_among_few(group: str) -> None:
+def test_fake_cost_is_independent_of_backlog(group: str) -> None:
     async def work(server: FakeServer, many: int) -> None:
         async with dwell.aio.connect() as client:
             queue = await client.queue("many").declare(bytes_max=1_000_000)

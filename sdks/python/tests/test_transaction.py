@@ -5,7 +5,7 @@ import pytest
 import dwell
 
 
-def test_a_transaction_does_all_of_it_or_nothing(queue: dwell.Queue, client: dwell.Client) -> None:
+def test_transaction_is_atomic(queue: dwell.Queue, client: dwell.Client) -> None:
     invoices = client.queue("invoices").declare()
     queue.publish(b"order")
     message = queue.receive(wait="30s")
@@ -37,8 +37,8 @@ def test_a_consumed_message_may_be_acknowledged_by_a_transaction(queue: dwell.Qu
 
 def test_a_request_gets_its_reply(queue: dwell.Queue) -> None:
     def answer() -> None:
-        with queue.consume() as consumer, next(consumer) as question:
-            question.reply({"price": len(question.body)})
+        with queue.consume() as consumer, next(consumer) as request:
+            request.reply({"price": len(request.body)})
 
     answering = threading.Thread(target=answer)
     answering.start()
@@ -46,6 +46,6 @@ def test_a_request_gets_its_reply(queue: dwell.Queue) -> None:
     answering.join()
 
 
-def test_a_request_that_nobody_answers_ends_in_time(queue: dwell.Queue) -> None:
+def test_unanswered_request_times_out(queue: dwell.Queue) -> None:
     with pytest.raises(dwell.NoReply):
         queue.call(b"", timeout="100ms")

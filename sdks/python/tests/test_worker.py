@@ -13,16 +13,16 @@ import dwell
 
 
 def run_until(worker: dwell.Worker[Any], client: dwell.Client, done: threading.Event) -> None:
-    """Runs it until it is done, and tells the program to end as an operator would."""
+    """Runs a worker until `done` is set, then stops it with SIGTERM."""
 
-    def tell() -> None:
+    def send_signal() -> None:
         assert done.wait(60)
         os.kill(os.getpid(), signal.SIGTERM)
 
-    telling = threading.Thread(target=tell)
-    telling.start()
+    sender = threading.Thread(target=send_signal)
+    sender.start()
     dwell.run(worker, client=client)
-    telling.join()
+    sender.join()
 
 
 async def until(queue: dwell.Queue, holds: Callable[[dwell.QueueInfo], bool]) -> None:
@@ -30,7 +30,7 @@ async def until(queue: dwell.Queue, holds: Callable[[dwell.QueueInfo], bool]) ->
         pass
 
 
-def test_what_a_handler_does_decides_what_becomes_of_its_message(client: dwell.Client) -> None:
+def test_handler_outcome_determines_settlement(client: dwell.Client) -> None:
     dead = client.queue("worker-dead").declare()
     queue = client.queue("worker").declare(attempts=2, dead_letters=dead, backoff=dwell.fixed("10ms"))
     queue.publish_all(["return", "reject", "retry", "raise"])
@@ -55,46 +55,44 @@ def test_what_a_handler_does_decides_what_becomes_of_its_message(client: dwell.C
     assert queue.describe().totals.acknowledged == 2
 
 
-def test_at_the_end_what_is_begun_is_finished_and_the_rest_goes_back_untried(
-    queue: dwell.Queue, client: dwell.Client
-) -> None:
+def test_shutdown_finishes_started_messages_and_requeues_the_rest(queue: dwell.Queue, client: dwell.Client) -> None:
     queue.publish_all(str(number) for number in range(20))
-    begun = threading.Event()
+    started = threading.Event()
 
     @dwell.worker(queue, concurrency=2, prefetch=10)
     def handle(message: dwell.Message) -> None:
-        while (info := queue.describe()).leased < 10 and not info.totals.given_back:
+        while (info := queue.describe()).leased < 10 and not info.totals.requeued:
             pass
-        begun.set()
-        # The worker has heard of the signal when it gives back what waits.
-        while not queue.describe().totals.given_back:
+        started.set()
+        # Wait for the worker to requeue its prefetched messages, which shows that it has received the signal.
+        while not queue.describe().totals.requeued:
             pass
 
-    run_until(handle, client, begun)
+    run_until(handle, client, started)
     info = queue.describe()
     assert (info.leased, info.ready + info.totals.acknowledged) == (0, 20)
     assert info.totals.acknowledged in (1, 2)
     assert all(message.attempts == 0 for message in queue.browse())
 
 
-def test_a_signal_is_heeded_that_another_thread_gets(queue: dwell.Queue, client: dwell.Client) -> None:
+def test_signal_delivered_to_another_thread_is_handled(queue: dwell.Queue, client: dwell.Client) -> None:
     queue.publish(b"")
-    begun = threading.Event()
-    worker = dwell.worker(queue)(lambda message: begun.set())
+    started = threading.Event()
+    worker = dwell.worker(queue)(lambda message: started.set())
     before = signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGTERM})
     try:
-        run_until(worker, client, begun)
+        run_until(worker, client, started)
     finally:
         signal.pthread_sigmask(signal.SIG_SETMASK, before)
 
 
-def test_a_worker_of_a_queue_that_is_not_there_ends_with_that(client: dwell.Client) -> None:
+def test_worker_fails_on_missing_queue(client: dwell.Client) -> None:
     worker = dwell.worker("no-such-queue")(lambda message: None)
     with pytest.raises(dwell.NotFound):
         dwell.run(worker, client=client)
 
 
-def test_coroutines_are_handlers_in_asyncio(queue: dwell.Queue) -> None:
+def test_asyncio_worker_accepts_coroutine_handlers(queue: dwell.Queue) -> None:
     queue.publish_all(["a", "b"])
     seen = []
 
@@ -110,7 +108,7 @@ def test_coroutines_are_handlers_in_asyncio(queue: dwell.Queue) -> None:
 
 
 @pytest.mark.real
-def test_a_program_that_is_told_twice_ends_at_once(queue: dwell.Queue) -> None:
+def test_second_signal_exits_immediately(queue: dwell.Queue) -> None:
     queue.publish(b"")
     program = f"""
 import signal, time, dwell
@@ -129,12 +127,12 @@ dwell.run(handle)
         assert process.stdout.readline() == "begun\n"
         process.terminate()
         assert process.stdout.readline() == "told\n"
-        assert "told once more, it ends at once" in process.stdout.readline()
+        assert "signal again to exit immediately" in process.stdout.readline()
         process.terminate()
         assert process.wait(60) == -signal.SIGTERM
 
 
-def test_a_handler_that_exits_or_runs_out_of_an_iterator_has_failed(queue: dwell.Queue, client: dwell.Client) -> None:
+def test_system_exit_and_stop_iteration_are_handler_failures(queue: dwell.Queue, client: dwell.Client) -> None:
     queue.update(attempts=3, backoff=dwell.fixed("10ms"))
     queue.publish(b"")
     done = threading.Event()
@@ -154,22 +152,20 @@ def test_a_handler_that_exits_or_runs_out_of_an_iterator_has_failed(queue: dwell
 
 
 @pytest.mark.parametrize("raised", [asyncio.CancelledError, SystemExit])
-def test_a_coroutine_that_ends_as_if_it_was_told_to_does_not_spin(
-    queue: dwell.Queue, raised: type[BaseException]
-) -> None:
+def test_handler_raising_cancellation_does_not_spin(queue: dwell.Queue, raised: type[BaseException]) -> None:
     queue.update(backoff=dwell.fixed("1h"))
     queue.publish(b"")
-    attempts, begun = [], asyncio.Event()
+    attempts, started = [], asyncio.Event()
 
     async def work() -> None:
         @dwell.aio.worker(queue)
         async def handle(message: dwell.aio.Message) -> None:
             attempts.append(message.attempt)
-            begun.set()
+            started.set()
             raise raised
 
         running = asyncio.create_task(dwell.aio.run(handle, signals=False))
-        await begun.wait()
+        await started.wait()
         running.cancel()
         await asyncio.wait([running])
 
@@ -178,21 +174,21 @@ def test_a_coroutine_that_ends_as_if_it_was_told_to_does_not_spin(
     assert [(message.state, message.attempts) for message in queue.browse()] == [("scheduled", 1)]
 
 
-def test_a_worker_that_is_cancelled_finishes_what_is_begun_and_takes_nothing_more(queue: dwell.Queue) -> None:
+def test_cancelled_worker_drains_started_messages(queue: dwell.Queue) -> None:
     queue.publish_all(["first", "second"])
-    begun, seen = asyncio.Event(), []
+    started, seen = asyncio.Event(), []
 
     @dwell.aio.worker(queue)
     async def handle(message: dwell.aio.Message) -> None:
-        begun.set()
-        await until(queue, lambda info: info.totals.given_back == 1)
+        started.set()
+        await until(queue, lambda info: info.totals.requeued == 1)
         seen.append(message.text())
 
     async def serve() -> None:
         before = signal.getsignal(signal.SIGTERM)
         async with dwell.aio.connect() as client:
             working = asyncio.create_task(dwell.aio.run(handle, client=client, signals=False))
-            await begun.wait()
+            await started.wait()
             await until(queue, lambda info: info.leased == 2)
             assert signal.getsignal(signal.SIGTERM) is before
             working.cancel()
@@ -206,21 +202,21 @@ def test_a_worker_that_is_cancelled_finishes_what_is_begun_and_takes_nothing_mor
     assert queue.describe().totals.acknowledged == 1
 
 
-def test_a_worker_that_is_cancelled_twice_ends_at_once(queue: dwell.Queue) -> None:
+def test_second_cancellation_stops_worker_immediately(queue: dwell.Queue) -> None:
     queue.publish_all(["begun", "waits"])
-    begun = asyncio.Event()
+    started = asyncio.Event()
 
     @dwell.aio.worker(queue)
     async def handle(message: dwell.aio.Message) -> None:
-        begun.set()
+        started.set()
         await asyncio.sleep(3600)
 
     async def serve() -> None:
         working = asyncio.create_task(dwell.aio.run(handle, signals=False))
-        await begun.wait()
+        await started.wait()
         await until(queue, lambda info: info.leased == 2)
         working.cancel()
-        await until(queue, lambda info: info.totals.given_back == 1)
+        await until(queue, lambda info: info.totals.requeued == 1)
         working.cancel()
         await asyncio.wait([working], timeout=30)
         assert working.cancelled()
@@ -229,7 +225,7 @@ def test_a_worker_that_is_cancelled_twice_ends_at_once(queue: dwell.Queue) -> No
     assert [message.attempts for message in queue.browse()] == [0, 0]
 
 
-def test_what_is_no_worker_is_refused_before_messages_are_lost(queue: dwell.Queue, client: dwell.Client) -> None:
+def test_invalid_worker_is_rejected_before_consuming(queue: dwell.Queue, client: dwell.Client) -> None:
     async def coroutine(message: dwell.Message) -> None: ...
 
     with pytest.raises(TypeError, match=r"dwell\.aio"):
@@ -242,7 +238,7 @@ def test_what_is_no_worker_is_refused_before_messages_are_lost(queue: dwell.Queu
         dwell.worker(queue, concurrency=4, prefetch=1)(lambda message: None)
 
 
-def test_a_verdict_that_is_none_is_a_failure_and_an_exception_is_a_reason(client: dwell.Client) -> None:
+def test_invalid_disposition_fails_and_exception_is_accepted_as_reason(client: dwell.Client) -> None:
     dead = client.queue("verdicts-dead").declare()
     queue = client.queue("verdicts").declare(dead_letters=dead, backoff=dwell.fixed("10ms"))
     queue.publish(b"")
@@ -263,14 +259,14 @@ def test_a_verdict_that_is_none_is_a_failure_and_an_exception_is_a_reason(client
     assert [letter.deaths[0].explanation for letter in dead.browse()] == ["no order in it"]
 
 
-def test_a_worker_that_finds_no_server_ends_when_it_is_told(queue: dwell.Queue) -> None:
-    begun = threading.Event()
+def test_worker_without_server_stops_on_signal(queue: dwell.Queue) -> None:
+    started = threading.Event()
 
     def watch() -> None:
         while signal.getsignal(signal.SIGTERM) is signal.SIG_DFL:
             threading.Event().wait(0.01)
-        begun.set()
+        started.set()
 
     threading.Thread(target=watch).start()
     with dwell.connect("127.0.0.1:1", timeout="1h") as client:
-        run_until(dwell.worker(queue)(lambda message: None), client, begun)
+        run_until(dwell.worker(queue)(lambda message: None), client, started)

@@ -1,7 +1,7 @@
-"""Celery on Dwell: `broker_url = "dwell://host:7600"`.
+"""Celery transport for Dwell: `broker_url = "dwell://host:7600"`.
 
-Nothing has to be imported for that: Celery finds this package where it is installed. Programs that use kombu without Celery
-import it.
+Once installed, this package is loaded automatically by Celery. Programs that use kombu without Celery must import
+the package explicitly.
 """
 
 from __future__ import annotations
@@ -10,6 +10,8 @@ from kombu.transport import TRANSPORT_ALIASES
 
 TRANSPORT_ALIASES["dwell"] = TRANSPORT_ALIASES["dwells"] = "dwell_celery.transport:Transport"
 
-FOUND_BY_KOMBU = (None, None, "application/x-dwell")
-"""Kombu has no entry points for transports, but loads those of serializers when it is imported, and so this module. What it
-finds here is a serializer that can do nothing, under a name that no message has."""
+KOMBU_ENTRY_POINT = (None, None, "application/x-dwell")
+"""A placeholder serializer whose only purpose is to make kombu import this module.
+
+Kombu has no entry points for transports, but it loads serializer entry points on import.
+"""

@@ -1,4 +1,4 @@
-"""Which cluster a URL names, and how it is reached."""
+"""Parsing of broker URLs and transport options."""
 
 from __future__ import annotations
 
@@ -20,32 +20,35 @@ _CONNECT_OPTIONS = (
     "follow_leader",
     "timeout",
 )
-"""Those of `dwell.connect` that may stand among Celery's `broker_transport_options`."""
+"""The `dwell.connect` arguments that are accepted in Celery's `broker_transport_options`."""
 
 
 @dataclass(frozen=True)
 class Address:
-    """Arguments for `dwell.connect`. Two that are equal share a client."""
+    """Arguments for `dwell.connect`. Connections with equal addresses share a client."""
 
     servers: tuple[str, ...]
     options: tuple[tuple[str, Any], ...] = field(repr=False)
 
 
-def address_of(connection: Any) -> Address:
-    """Of a connection of kombu: `dwell://user:password@host:port,host:port/namespace`, all of which may be left out. Then the
-    `DWELL_*` variables count. `dwells://` asks for TLS."""
+def parse_address(connection: Any) -> Address:
+    """Parses the URL and transport options of a kombu connection.
+
+    The format is `dwell://user:password@host:port,host:port/namespace`. Any part that is omitted is read from the
+    corresponding `DWELL_*` environment variable. Use `dwells://` to enable TLS.
+    """
     scheme, separator, rest = (connection.hostname or "").rpartition("://")
     authority, _, path = rest.partition("/")
     login, _, hosts = authority.rpartition("@")
     user, _, password = (unquote(part) for part in login.partition(":"))
     if not separator:
-        # Kombu takes URLs apart itself when it goes to the next one of a list.
+        # Kombu has already parsed the URL. This happens when it fails over to the next URL in a list.
         scheme, user, password = connection.transport_cls, connection.userid, connection.password
         path = connection.virtual_host or ""
         hosts = f"{hosts}:{connection.port}" if hosts and connection.port else hosts
     transport_options = connection.transport_options or {}
     options = {name: transport_options[name] for name in _CONNECT_OPTIONS if name in transport_options}
-    # As with RabbitMQ's URLs, `/`, `//` and `/%2f` name none.
+    # As in RabbitMQ URLs, the paths `/`, `//` and `/%2f` select the default namespace.
     if namespace := unquote(path.partition("?")[0]).strip("/"):
         options["namespace"] = namespace
     if user:
@@ -55,8 +58,8 @@ def address_of(connection: Any) -> Address:
     return Address(servers, tuple(sorted(options.items())))
 
 
-def without_password(url: str, mask: str) -> str:
-    """For logs."""
+def redact_password(url: str, mask: str) -> str:
+    """Returns `url` with its password replaced by `mask`."""
     scheme, separator, rest = url.rpartition("://")
     login, at, hosts = rest.rpartition("@")
     user, colon, _ = login.partition(":")

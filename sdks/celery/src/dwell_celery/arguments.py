@@ -1,4 +1,4 @@
-"""The arguments that queues are declared with for RabbitMQ, as Dwell's settings."""
+"""Conversion of RabbitMQ queue arguments to Dwell queue settings."""
 
 from __future__ import annotations
 
@@ -26,27 +26,28 @@ _SETTINGS: dict[str, tuple[str, Callable[[Any], Any]]] = {
     "x-max-length-bytes": ("bytes_max", int),
     "x-max-priority": ("priority_max", int),
     "x-delivery-limit": ("attempts", _attempts),
+    "x-dead-letter-strategy": ("dead_letter_strategy", lambda strategy: strategy.replace("-", "_")),
     "x-single-active-consumer": ("single_active_consumer", bool),
 }
-_NOT_NEEDED = {
+_IGNORED = {
     "x-queue-type",
     "x-queue-mode",
     "x-queue-version",
     "x-queue-leader-locator",
     "x-quorum-initial-group-size",
 }
-_WITH_OTHERS = {"x-dead-letter-exchange", "x-dead-letter-routing-key", "x-overflow", "x-dead-letter-strategy"}
+_COMBINED = {"x-dead-letter-exchange", "x-dead-letter-routing-key", "x-overflow"}
 
 
 def settings(arguments: Mapping[str, Any], *, auto_delete: bool) -> dwell.QueueSettings:
-    """What Dwell does not know is left out, with a warning."""
+    """Converts queue arguments to settings. Logs a warning for each unsupported argument."""
     found: dict[str, Any] = {}
     for argument, value in arguments.items():
         if argument in _SETTINGS:
             setting, convert = _SETTINGS[argument]
             found[setting] = convert(value)
-        elif argument not in _NOT_NEEDED | _WITH_OTHERS:
-            _log.warning("queues of Dwell have nothing like %s: it is left out", argument)
+        elif argument not in _IGNORED | _COMBINED:
+            _log.warning("ignoring queue argument %s, which Dwell does not support", argument)
     if auto_delete:
         found["auto_delete"] = True
     if "idle_ttl" in found:

@@ -1,4 +1,4 @@
-"""Celery beat's schedule as schedules of Dwell, which fire whether a beat runs or not."""
+"""A Celery beat scheduler that stores its entries as Dwell schedules, which fire even if beat is not running."""
 
 from __future__ import annotations
 
@@ -14,21 +14,21 @@ import dwell
 from dwell.schedules import Recurrence
 from dwell_celery.channel import Channel
 from dwell_celery.connection import Connection
-from dwell_celery.envelope import Letter, Plan
+from dwell_celery.envelope import OutgoingMessage, ScheduleSpec
 
 _WEEK = 7
 _INTERVAL_MIN = timedelta(milliseconds=100)
 
 
 class Scheduler(beat.Scheduler):
-    """For `beat_scheduler = "dwell"`. When beat starts, the schedules in the broker become those of `beat_schedule`. After that
-    it has nothing to do.
+    """The scheduler selected by `beat_scheduler = "dwell"`.
 
-    Errors: `ImproperlyConfigured` names an entry that the broker cannot keep; then nothing is changed.
+    Synchronizes the broker's schedules with `beat_schedule` at startup, then stays idle. If any entry is unsupported,
+    raises `ImproperlyConfigured` and leaves all schedules unchanged.
     """
 
     def setup_schedule(self) -> None:
-        """Called once, when beat starts."""
+        """Synchronizes the broker's schedules with `beat_schedule`. Called once, when beat starts."""
         self.merge_inplace(self.app.conf.beat_schedule)
         self.install_default_entries(self.schedule)
         connection = self._ensure_connected().connection
@@ -36,83 +36,87 @@ class Scheduler(beat.Scheduler):
             raise ImproperlyConfigured('beat_scheduler = "dwell" needs a broker_url with dwell://')
         if not self.app.main:
             raise ImproperlyConfigured(
-                'beat_scheduler = "dwell" needs an application with a name, as in Celery("shop"): by it the schedules are told '
-                "from those of others"
+                'beat_scheduler = "dwell" requires an application with a name, such as Celery("shop"), to keep its '
+                "schedules separate from those of other applications"
             )
         prefix = f"celery-beat/{self.app.main}/"
-        mould = _Mould(connection)
-        plans = {prefix + entry.name: self._plan(prefix + entry.name, entry, mould) for entry in self.schedule.values()}
-        connection.broker.keep_schedules(prefix, plans)
+        capturing = _CapturingChannel(connection)
+        specs = {
+            prefix + entry.name: self._schedule_spec(prefix + entry.name, entry, capturing)
+            for entry in self.schedule.values()
+        }
+        connection.broker.sync_schedules(prefix, specs)
 
-    def _plan(self, name: str, entry: Any, mould: _Mould) -> Plan:
+    def _schedule_spec(self, name: str, entry: Any, capturing: _CapturingChannel) -> ScheduleSpec:
         when = _recurrence(entry)
         task = self.app.tasks.get(entry.task)
         expires_s = entry.options.get("expires", getattr(task, "expires", None))
         delay_s = entry.options.get("countdown") or 0
         if entry.options.get("eta") or not isinstance(expires_s, int | float | None):
-            raise _impossible(
-                entry, "it names a date, which would pass: `countdown` and `expires` in seconds are possible"
-            )
+            raise _unsupported(entry, "it uses an absolute time; specify `countdown` and `expires` in seconds instead")
         if any(isinstance(value, beat.BeatLazyFunc) for value in (*(entry.args or ()), *entry.kwargs.values())):
-            raise _impossible(entry, "its arguments are to be made anew each time")
-        # The same each time that beat starts: otherwise the schedule would be another one, and begin anew.
+            raise _unsupported(entry, "the broker cannot evaluate `BeatLazyFunc` arguments")
+        # Keep these values stable across restarts of Celery beat. Otherwise each restart would replace the schedule and
+        # reset its timing.
         same = {"task_id": str(uuid.uuid5(uuid.NAMESPACE_URL, name)), "reply_to": "celery-beat"}
         relative = {"expires": None, "countdown": None}
         entry = copy.copy(entry)
         entry.options = entry.options | same | relative
-        self.apply_async(entry, producer=self.Producer(mould, auto_declare=False), advance=False)
-        exchange, key, letter = mould.cast
-        letter.headers["origin"] = "celery-beat"
+        self.apply_async(entry, producer=self.Producer(capturing, auto_declare=False), advance=False)
+        exchange, key, outgoing = capturing.captured
+        outgoing.headers["origin"] = "celery-beat"
         if expires_s is not None:
-            # To Dwell it is the time after the delay.
-            letter.properties["expiration"] = round((expires_s - delay_s) * 1000)
-        return Plan(when, exchange, key, letter, delay_s)
+            # Subtract the delay, because Dwell measures the TTL from the time that the message becomes ready.
+            outgoing.properties["expiration"] = round((expires_s - delay_s) * 1000)
+        return ScheduleSpec(when, exchange, key, outgoing, delay_s)
 
     def tick(self, *_: Any, **__: Any) -> float:
-        """The broker does it."""
+        """Returns the maximum sleep interval. Does not send any tasks, because the broker fires the schedules."""
         return float(self.max_interval)
 
     @property
     def info(self) -> str:
-        """For beat's banner."""
-        return "    . schedules -> in the broker, which needs no beat for them"
+        """The line that describes this scheduler in the Celery beat startup banner."""
+        return "    . schedules -> stored in the broker (they fire even if beat is not running)"
 
 
-class _Mould(Channel):
-    """Keeps the task that is published, in place of publishing it."""
+class _CapturingChannel(Channel):
+    """A channel that captures a task instead of publishing it."""
 
-    cast: tuple[str, str, Letter]
+    captured: tuple[str, str, OutgoingMessage]
 
     def basic_publish(
-        self, message: Letter, exchange: str = "", routing_key: str = "", mandatory: bool = False, **_: Any
+        self, message: OutgoingMessage, exchange: str = "", routing_key: str = "", mandatory: bool = False, **_: Any
     ) -> None:
-        """Not to the broker."""
+        """Stores the message in `captured` if it is a task."""
         if message.is_task:
-            self.cast = exchange or "", routing_key or "", message
+            self.captured = exchange or "", routing_key or "", message
 
 
 def _recurrence(entry: Any) -> Recurrence:
     when = entry.schedule
     if getattr(when, "nowfun", None):
-        raise _impossible(entry, "it has a clock of its own")
+        raise _unsupported(entry, "the broker cannot use a custom `nowfun`")
     if isinstance(when, schedules.crontab):
         return dwell.cron(_expression(entry), str(when.tz))
     if type(when) is schedules.schedule:
         if when.run_every < _INTERVAL_MIN:
-            raise _impossible(entry, "the shortest interval is 100 ms")
+            raise _unsupported(entry, f"the interval must be at least 100ms (got {when.run_every.total_seconds():g}s)")
         return dwell.every(when.run_every)
-    raise _impossible(entry, f"the broker knows crontabs and intervals, and no {type(when).__name__} schedules")
+    raise _unsupported(entry, f"the schedule must be a crontab or an interval (got {type(when).__name__})")
 
 
 def _expression(entry: Any) -> str:
     when = entry.schedule
     days, weekdays = _field(when.day_of_month, 31), _field(when.day_of_week, 7)
     if "*" not in (days, weekdays):
-        # To Celery a day has to match both, and to cron one of them: but cron has the second Monday.
+        # Celery requires both the day of the month and the weekday to match, whereas cron requires only one of them. If
+        # `day_of_month` covers whole weeks, the schedule can be expressed with cron's `#` syntax instead. For example,
+        # `1#2` is the second Monday of the month.
         weeks = {(day - 1) // _WEEK for day in when.day_of_month}
         if when.day_of_month != {week * _WEEK + day for week in weeks for day in range(1, _WEEK + 1)}:
-            raise _impossible(
-                entry, "of dates with days of the week the broker knows whole weeks: 1-7, 8-14, 15-21, 22-28"
+            raise _unsupported(
+                entry, "if `day_of_week` is set, `day_of_month` must cover whole weeks (1-7, 8-14, 15-21, 22-28)"
             )
         days = "*"
         weekdays = ",".join(f"{day}#{week + 1}" for day in sorted(when.day_of_week) for week in sorted(weeks))
@@ -123,5 +127,5 @@ def _field(values: set[int], many: int) -> str:
     return "*" if len(values) == many else ",".join(str(value) for value in sorted(values))
 
 
-def _impossible(entry: Any, reason: str) -> ImproperlyConfigured:
-    return ImproperlyConfigured(f"beat_schedule[{entry.name!r}] cannot be kept in the broker: {reason}")
+def _unsupported(entry: Any, reason: str) -> ImproperlyConfigured:
+    return ImproperlyConfigured(f"beat_schedule[{entry.name!r}] is not supported by Dwell: {reason}")

@@ -1,4 +1,4 @@
-"""What kombu calls a channel: its consumers, and the messages that they have."""
+"""The kombu channel, which tracks consumers and their unsettled messages."""
 
 from __future__ import annotations
 
@@ -12,8 +12,8 @@ from amqp.protocol import queue_declare_ok_t
 from kombu.transport import base
 
 from dwell_celery import arguments as queue_arguments
-from dwell_celery.envelope import Delivery, Letter
-from dwell_celery.recalling import recall_revoked
+from dwell_celery.envelope import Delivery, OutgoingMessage
+from dwell_celery.revoke_offline import recall_revoked
 
 if TYPE_CHECKING:
     from dwell_celery.connection import Connection
@@ -30,7 +30,7 @@ class _Consumer:
 
 
 class Channel(base.StdChannel):
-    """Has the methods of AMQP's channels that kombu calls, with their names and arguments."""
+    """An implementation of the AMQP channel methods that kombu calls."""
 
     def __init__(self, connection: Connection) -> None:
         self.connection: Connection | None = connection
@@ -41,13 +41,13 @@ class Channel(base.StdChannel):
         self._consumers: dict[str, _Consumer] = {}
         self._cancelled: list[int] = []
         self._prefetch = 0
-        # In the order of their delivery.
+        # The delivery tags of unsettled messages. The dict serves as an ordered set, in delivery order.
         self._unsettled: dict[int, None] = {}
 
     # Queues and exchanges
 
     def prepare_queue_arguments(self, arguments: Mapping[str, Any] | None, **options: Any) -> Any:
-        """Kombu's own names for some arguments, as RabbitMQ has them."""
+        """Converts kombu's queue options to RabbitMQ queue arguments."""
         return base.to_rabbitmq_queue_arguments(arguments or {}, **options)
 
     def queue_declare(
@@ -58,7 +58,7 @@ class Channel(base.StdChannel):
         arguments: Mapping[str, Any] | None = None,
         **_: Any,
     ) -> queue_declare_ok_t:
-        """Counts messages and consumers only if it is `passive`: that is what it is called for then."""
+        """Declares a queue. Only a `passive` declaration returns the actual message and consumer counts."""
         if passive:
             return queue_declare_ok_t(queue, *self._broker.count(queue))
         name = queue or f"celery-{uuid.uuid4()}"
@@ -66,21 +66,21 @@ class Channel(base.StdChannel):
         return queue_declare_ok_t(name, 0, 0)
 
     def queue_delete(self, queue: str, if_unused: bool = False, if_empty: bool = False, **_: Any) -> int:
-        """Says how many messages went with it."""
+        """Deletes a queue and returns the number of messages deleted."""
         return self._broker.delete_queue(queue, if_unused, if_empty)
 
     def queue_purge(self, queue: str, **_: Any) -> int:
-        """Says how many messages are gone."""
+        """Purges a queue and returns the number of messages removed."""
         return self._broker.purge(queue)
 
     def exchange_declare(
         self, exchange: str, type: str = "direct", arguments: Mapping[str, Any] | None = None, **_: Any
     ) -> None:
-        """All exchanges are durable."""
+        """Declares an exchange. All exchanges are durable."""
         self._broker.declare_exchange(exchange, type, (arguments or {}).get("alternate-exchange", ""))
 
     def exchange_delete(self, exchange: str, if_unused: bool = False, **_: Any) -> None:
-        """With its bindings."""
+        """Deletes an exchange and its bindings."""
         self._broker.delete_exchange(exchange, if_unused)
 
     def queue_bind(
@@ -91,7 +91,7 @@ class Channel(base.StdChannel):
         arguments: Mapping[str, Any] | None = None,
         **_: Any,
     ) -> None:
-        """The exchange without a name has all queues by itself."""
+        """Binds a queue to an exchange. Every queue is implicitly bound to the default exchange."""
         if exchange:
             self._broker.bind(exchange, queue, routing_key or "", *_conditions(arguments))
 
@@ -103,11 +103,11 @@ class Channel(base.StdChannel):
         arguments: Mapping[str, Any] | None = None,
         **_: Any,
     ) -> None:
-        """As it was bound."""
+        """Removes the binding that was created with the same arguments."""
         if exchange:
             self._broker.unbind(exchange, queue, routing_key or "", *_conditions(arguments))
 
-    # What goes out
+    # Publishing
 
     def prepare_message(
         self,
@@ -117,9 +117,9 @@ class Channel(base.StdChannel):
         content_encoding: str | None = None,
         headers: dict[str, Any] | None = None,
         properties: dict[str, Any] | None = None,
-    ) -> Letter:
-        """For `basic_publish`."""
-        return Letter(
+    ) -> OutgoingMessage:
+        """Builds a message for `basic_publish`."""
+        return OutgoingMessage(
             body=body.encode() if isinstance(body, str) else bytes(body),
             headers=dict(headers or {}),
             properties=dict(properties or {}),
@@ -129,16 +129,16 @@ class Channel(base.StdChannel):
         )
 
     def basic_publish(
-        self, message: Letter, exchange: str = "", routing_key: str = "", mandatory: bool = False, **_: Any
+        self, message: OutgoingMessage, exchange: str = "", routing_key: str = "", mandatory: bool = False, **_: Any
     ) -> None:
-        """Returns when it is stored."""
+        """Publishes a message and waits until it is stored."""
         self._broker.publish(exchange or "", routing_key or "", message, mandatory)
         recall_revoked(self._broker, exchange or "", message)
 
-    # What comes in
+    # Consuming
 
     def basic_qos(self, prefetch_size: int = 0, prefetch_count: int = 0, apply_global: bool = False) -> None:
-        """For the consumers that begin after it, each for itself."""
+        """Sets the per-consumer prefetch limit for consumers started after this call."""
         self._prefetch = prefetch_count
 
     def basic_consume(
@@ -149,7 +149,7 @@ class Channel(base.StdChannel):
         consumer_tag: str = "",
         **_: Any,
     ) -> str:
-        """`callback` gets the messages when somebody drains the connection."""
+        """Starts a consumer and returns its tag. `drain_events` passes each message to `callback`."""
         tag = consumer_tag or uuid.uuid4().hex
         prefetch = min(self._prefetch or _PREFETCH_MAX, _PREFETCH_MAX)
         number = self._broker.consume(queue, prefetch, self._session_timeout)
@@ -167,22 +167,25 @@ class Channel(base.StdChannel):
             self._inbox.put((self, tag, error))
 
     def deliver(self, tag: str, message: Delivery | Exception) -> None:
-        """To the consumer that it came for, if that is not cancelled. Errors: what ended the consumer."""
+        """Passes a message to its consumer, or requeues it if the consumer was cancelled.
+
+        If `message` is an exception and the consumer is still active, the exception is raised.
+        """
         consumer = self._consumers.get(tag)
         if isinstance(message, Exception):
             if consumer:
                 raise message
         elif consumer is None:
-            self._broker.settle(message.tag, "untried")
+            self._broker.settle(message.tag, "requeue")
         elif consumer.no_ack:
-            self._broker.settle(message.tag, "done")
+            self._broker.settle(message.tag, "ack")
             consumer.callback(message)
         else:
             self._unsettled[message.tag] = None
             consumer.callback(message)
 
     def message_to_python(self, message: Delivery) -> base.Message:
-        """As kombu's consumers want it."""
+        """Converts a delivery to a kombu message."""
         return base.Message(
             body=message.body,
             channel=self,
@@ -199,7 +202,7 @@ class Channel(base.StdChannel):
         )
 
     def basic_cancel(self, consumer_tag: str, **_: Any) -> None:
-        """What it has delivered can still be settled."""
+        """Cancels a consumer. Messages already delivered can still be settled."""
         consumer = self._consumers.pop(consumer_tag, None)
         if consumer is None:
             return
@@ -208,46 +211,46 @@ class Channel(base.StdChannel):
         self._cancelled.append(consumer.number)
         for _channel, _tag, message in self._inbox.remove(lambda item: item[:2] == (self, consumer_tag)):
             if isinstance(message, Delivery):
-                self._broker.settle(message.tag, "untried")
+                self._broker.settle(message.tag, "requeue")
         if not self._unsettled:
             self._close_cancelled()
 
     def basic_get(self, queue: str, no_ack: bool = False, **_: Any) -> Delivery | None:
-        """One message, if one is ready."""
+        """Returns the next ready message, or None if there is none."""
         message = self._broker.fetch(queue)
         if message and no_ack:
-            self._broker.settle(message.tag, "done")
+            self._broker.settle(message.tag, "ack")
         elif message:
             self._unsettled[message.tag] = None
         return message
 
     def basic_ack(self, delivery_tag: int, multiple: bool = False) -> None:
-        """With `multiple` all that came before it, too."""
+        """Acknowledges a message and, if `multiple` is set, all earlier messages."""
         tags = [tag for tag in list(self._unsettled) if tag <= delivery_tag] if multiple else [delivery_tag]
         for tag in tags:
             self._unsettled.pop(tag, None)
-            self._broker.settle(tag, "done")
+            self._broker.settle(tag, "ack")
 
     def basic_reject(self, delivery_tag: int, requeue: bool = False) -> None:
-        """Without `requeue` it becomes a dead letter."""
+        """Returns a message to its queue if `requeue` is set, and dead-letters it otherwise."""
         self._unsettled.pop(delivery_tag, None)
-        self._broker.settle(delivery_tag, "again" if requeue else "never")
+        self._broker.settle(delivery_tag, "nack" if requeue else "reject")
 
     def basic_recover(self, requeue: bool = False) -> None:
-        """Returns all that is not settled."""
+        """Returns all unsettled messages to their queues."""
         for tag in list(self._unsettled):
             self.basic_reject(tag, requeue=True)
 
     def close(self) -> None:
-        """Gives back all that is not settled, as if it had never been delivered."""
+        """Closes the channel and requeues its unsettled messages without counting a delivery attempt."""
         if self.connection is None:
             return
-        self.connection.forget(self)
+        self.connection.remove_channel(self)
         self.connection = None
         for tag in list(self._consumers):
             self.basic_cancel(tag)
         for message in list(self._unsettled):
-            self._broker.settle(message, "untried")
+            self._broker.settle(message, "requeue")
         self._unsettled.clear()
         self._close_cancelled()
 
@@ -257,6 +260,6 @@ class Channel(base.StdChannel):
 
 
 def _conditions(arguments: Mapping[str, Any] | None) -> tuple[dict[str, str], bool]:
-    """Of a binding to a headers exchange."""
+    """Returns the headers and the `match_any` flag for a binding to a headers exchange."""
     headers = {name: str(value) for name, value in (arguments or {}).items()}
     return headers, headers.pop("x-match", "all") == "any"

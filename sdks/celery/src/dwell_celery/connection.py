@@ -1,4 +1,4 @@
-"""What kombu calls a connection: channels that are drained together."""
+"""The kombu connection: a group of channels that share one queue of incoming messages."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ from dwell_celery.inbox import Inbox
 
 
 class Connection:
-    """Many of them share one client of Dwell."""
+    """A logical connection. Many connections share one Dwell client."""
 
     def __init__(self, client: Any, broker: Broker, session_timeout: Any) -> None:
         self.client = client
-        """Kombu's own connection, which it wants to find here."""
+        """The `kombu.Connection` that owns this connection. Kombu requires this attribute."""
         self.broker = broker
         self.session_timeout = session_timeout
         self.inbox: Inbox[tuple[Channel, str, Delivery | Exception]] = Inbox()
@@ -23,23 +23,26 @@ class Connection:
         self._channels: list[Channel] = []
 
     def channel(self) -> Channel:
-        """A new one."""
+        """Opens a new channel."""
         channel = Channel(self)
         self._channels.append(channel)
         return channel
 
     def drain_events(self, timeout: float | None = None) -> None:
-        """Delivers one message. Errors: `TimeoutError` if none comes in time; what ended a consumer."""
+        """Passes one message to its consumer's callback.
+
+        Raises `TimeoutError` if no message arrives in time. If a consumer has failed, raises that consumer's error.
+        """
         channel, tag, message = self.inbox.take(timeout)
         channel.deliver(tag, message)
 
-    def forget(self, channel: Channel) -> None:
-        """It is closed."""
+    def remove_channel(self, channel: Channel) -> None:
+        """Stops tracking a closed channel."""
         if channel in self._channels:
             self._channels.remove(channel)
 
     def close(self) -> None:
-        """With all channels."""
+        """Closes the connection and all its channels."""
         if self.connected:
             self.connected = False
             for channel in list(self._channels):

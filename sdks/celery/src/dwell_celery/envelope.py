@@ -1,7 +1,7 @@
-"""Kombu's messages as Dwell's, and back.
+"""Conversion between kombu and Dwell messages.
 
-Texts among the headers stay headers, so that tasks can be found by them (`task`, `id`, `root_id`). All else that kombu has
-beside the body, and Dwell does not, travels as JSON in one more header.
+String-valued headers become Dwell headers, so that tasks can be filtered by `task`, `id` or `root_id`. Metadata with no
+Dwell equivalent is stored as JSON in one extra header.
 """
 
 from __future__ import annotations
@@ -17,17 +17,20 @@ from kombu.utils.json import dumps, loads
 import dwell
 from dwell.schedules import Recurrence
 
-_REST = "kombu"
-"""The header with the JSON."""
+_METADATA_HEADER = "kombu"
+"""The header that holds the JSON-encoded metadata."""
 _PROPERTIES = {"delivery_mode", "timestamp", "type", "user_id", "app_id"}
-"""AMQP's, without those that Dwell has itself. Kombu passes on whatever a caller gives it, and AMQP leaves the rest out."""
+"""The AMQP properties with no Dwell equivalent.
+
+Kombu forwards arbitrary properties; as in AMQP, unknown ones are dropped.
+"""
 _EXPIRY_MAX = timedelta(days=3650)
-"""Dwell refuses what is further away, as a mistake of units."""
+"""How far in the future an expiry time may be. Dwell rejects later times, which usually indicate a unit error."""
 
 
 @dataclass(frozen=True, slots=True)
-class Letter:
-    """A message as kombu gives it away."""
+class OutgoingMessage:
+    """A message published by kombu."""
 
     body: bytes
     headers: dict[str, Any]
@@ -38,16 +41,16 @@ class Letter:
 
     @property
     def is_task(self) -> bool:
-        """Others are results, events, and what workers are told."""
+        """True for a task, as opposed to a result, an event or a control command."""
         return "task" in self.headers and "id" in self.headers
 
 
 @dataclass(frozen=True, slots=True)
 class Delivery:
-    """A message as it comes, without anything that ties it to this process."""
+    """A received message, in a form that can be sent to another process."""
 
     tag: int
-    """Names it when it is settled."""
+    """The delivery tag used to settle the message."""
     body: bytes
     headers: dict[str, Any]
     properties: dict[str, Any]
@@ -59,53 +62,56 @@ class Delivery:
 
 
 @dataclass(frozen=True, slots=True)
-class Plan:
-    """What the broker is to publish, and when."""
+class ScheduleSpec:
+    """The message and recurrence of a schedule."""
 
     when: Recurrence
     exchange: str
     key: str
-    letter: Letter
+    outgoing: OutgoingMessage
     delay_s: float
 
 
-def options(letter: Letter) -> dwell.MessageOptions:
-    """What to tell Dwell about a message beside its body."""
-    properties = dict(letter.properties)
-    texts = {name: value for name, value in letter.headers.items() if isinstance(value, str) and name != _REST}
-    others = {name: value for name, value in letter.headers.items() if name not in texts}
+def options(outgoing: OutgoingMessage) -> dwell.MessageOptions:
+    """Returns the Dwell publish options for a kombu message."""
+    properties = dict(outgoing.properties)
+    texts = {
+        name: value for name, value in outgoing.headers.items() if isinstance(value, str) and name != _METADATA_HEADER
+    }
+    others = {name: value for name, value in outgoing.headers.items() if name not in texts}
     found: dwell.MessageOptions = {
-        "content_type": letter.content_type,
-        "priority": letter.priority,
+        "content_type": outgoing.content_type,
+        "priority": outgoing.priority,
         "correlation_id": properties.pop("correlation_id", None) or "",
         "reply_to": properties.pop("reply_to", None) or "",
-        "id": properties.pop("message_id", None) or (letter.headers["id"] if letter.is_task else ""),
+        "id": properties.pop("message_id", None) or (outgoing.headers["id"] if outgoing.is_task else ""),
     }
     expiration_ms = properties.pop("expiration", None)
-    expires = _time(letter.headers.get("expires")) if letter.is_task else None
+    expires = _time(outgoing.headers.get("expires")) if outgoing.is_task else None
     if expires:
-        # Any other is left to the worker, which looks, too.
+        # Omit an expiry time that is outside Dwell's range. The Celery worker still enforces it.
         if abs(expires - datetime.now(timezone.utc)) < _EXPIRY_MAX:
             found["expire_at"] = expires
     elif expiration_ms is not None:
         found["ttl"] = max(int(expiration_ms), 1) / 1000
-    eta = _time(letter.headers.get("eta")) if letter.is_task else None
-    # One that has passed means nothing, and one that passed long ago is refused.
+    eta = _time(outgoing.headers.get("eta")) if outgoing.is_task else None
+    # Omit an ETA in the past. It would have no effect, and the server rejects times that are too far in the past.
     if eta and eta > datetime.now(timezone.utc):
         found["at"] = eta
     kept = {name: value for name, value in properties.items() if name in _PROPERTIES}
-    rest = {"headers": others, "properties": kept, "encoding": letter.content_encoding}
-    found["headers"] = texts | {_REST: dumps(rest)}
+    rest = {"headers": others, "properties": kept, "encoding": outgoing.content_encoding}
+    found["headers"] = texts | {_METADATA_HEADER: dumps(rest)}
     return found
 
 
 def delivery(tag: int, message: dwell.Message) -> Delivery:
-    """Of a message that kombu is to get. It may also come from a program that knows nothing of kombu."""
+    """Converts a Dwell message for kombu. The message need not have been published by kombu."""
     headers: dict[str, Any] = message.headers
-    rest = loads(headers.pop(_REST, "{}"))
+    rest = loads(headers.pop(_METADATA_HEADER, "{}"))
     correlation_id = message.correlation_id
     if "id" in headers and headers.pop("dwell-schedule", None):
-        # All firings of a schedule are the same message, and each is a task of its own. A retry of it is no firing.
+        # A schedule publishes the same message every time it fires, but each run needs its own task ID. Remove the
+        # schedule headers, so that a retry of the task is not mistaken for a new run.
         headers.pop("dwell-schedule-due-ms", None)
         firing = f"{headers['id']} {message.published_at} {message.sequence}"
         correlation_id = headers["id"] = headers["root_id"] = str(uuid5(NAMESPACE_OID, firing))
@@ -129,7 +135,7 @@ def delivery(tag: int, message: dwell.Message) -> Delivery:
 
 
 def _time(text: Any) -> datetime | None:
-    """As workers read it: without a zone it is UTC."""
+    """Parses an ISO 8601 time. As in Celery workers, the time zone defaults to UTC."""
     if not text:
         return None
     time: datetime = maybe_iso8601(text)

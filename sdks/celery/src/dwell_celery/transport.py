@@ -1,4 +1,4 @@
-"""The way in for kombu."""
+"""The kombu entry point."""
 
 from __future__ import annotations
 
@@ -7,16 +7,16 @@ from typing import Any
 from kombu.transport import base
 
 import dwell
-from dwell_celery import address, revoking
-from dwell_celery.brokers import broker_at
+from dwell_celery import address, revoke_scheduled
 from dwell_celery.channel import Channel
 from dwell_celery.connection import Connection
+from dwell_celery.registry import get_broker
 
-revoking.prepare()
+revoke_scheduled.prepare()
 
 
 class Transport(base.Transport):
-    """What kombu asks of a broker, see `kombu.transport.base.Transport`."""
+    """The kombu transport for Dwell. See `kombu.transport.base.Transport`."""
 
     can_parse_url = True
     default_port = address.DEFAULT_PORT
@@ -24,51 +24,54 @@ class Transport(base.Transport):
     driver_name = "dwell"
 
     connection_errors = (dwell.DwellError, *base.Transport.connection_errors, OSError)
-    # Kombu does again what ends with these: only what is sure not to have been done.
+    # Kombu retries after these errors, so each of them must guarantee that the operation had no effect.
     recoverable_connection_errors = (dwell.Unavailable,)
     recoverable_channel_errors = ()
 
     implements = base.Transport.implements.extend(asynchronous=True)
 
     def establish_connection(self) -> Connection:
-        """Errors: `dwell.Unavailable` if no node serves within kombu's `connect_timeout`."""
-        broker = broker_at(address.address_of(self.client))
+        """Connects to the cluster. Raises `dwell.Unavailable` if no node responds within `connect_timeout`."""
+        broker = get_broker(address.parse_address(self.client))
         broker.check(self.client.connect_timeout or 5)
         return Connection(self.client, broker, (self.client.transport_options or {}).get("session_timeout", 0))
 
     def verify_connection(self, connection: Connection) -> bool:
-        """Whether it is open. Dwell's client sees to the rest."""
+        """Returns whether the connection is open. The Dwell client reconnects automatically."""
         return connection.connected
 
     def close_connection(self, connection: Connection) -> None:
-        """With all channels."""
+        """Closes the connection and all its channels."""
         connection.close()
 
     def create_channel(self, connection: Connection) -> Channel:
-        """A new one."""
+        """Opens a new channel."""
         return connection.channel()
 
     def close_channel(self, channel: Channel) -> None:
-        """Gives back what it holds."""
+        """Closes a channel and requeues its unsettled messages."""
         channel.close()
 
     def drain_events(self, connection: Connection, **arguments: Any) -> None:
-        """Delivers one message."""
+        """Waits for one message and passes it to its consumer's callback."""
         connection.drain_events(**arguments)
 
     def register_with_event_loop(self, connection: Connection, loop: Any) -> None:
-        """It drains the connection when something has come."""
+        """Makes `loop` drain the connection whenever a message arrives."""
         loop.add_reader(connection.inbox.socket, self.on_readable, connection, loop)
 
     def _collect(self, connection: Connection) -> None:
-        """Kombu forgets a connection that its parent process had. It is the parent's, and stays open."""
+        """Does nothing, because the parent process still needs the connection.
+
+        Kombu calls this method to discard a connection that was inherited through a fork.
+        """
 
     def driver_version(self) -> str:
-        """For `celery report`."""
+        """Returns the client version shown by `celery report`."""
         from importlib.metadata import version
 
         return version("dwell")
 
     def as_uri(self, uri: str, include_password: bool = False, mask: str = "**") -> str:
-        """For logs."""
-        return uri if include_password else address.without_password(uri, mask)
+        """Returns the URL, with the password masked unless `include_password` is set."""
+        return uri if include_password else address.redact_password(uri, mask)

@@ -1,9 +1,9 @@
-"""Client of Dwell, the message broker for messages whose time matters.
+"""Python client for Dwell, a message broker for delayed, scheduled and recallable messages.
 
     with dwell.connect() as client:
         client.queue("mails").publish({"to": "ada"}, delay="15m")
 
-For asyncio there are the same names in `dwell.aio`.
+`dwell.aio` provides the same API for asyncio.
 """
 
 from dwell import aio
@@ -12,11 +12,13 @@ from dwell.blocking.client import Client, connect
 from dwell.blocking.consumer import Consumer
 from dwell.blocking.exchange import Exchange
 from dwell.blocking.message import Message
+from dwell.blocking.policy import Policy
 from dwell.blocking.queue import Queue
 from dwell.blocking.schedule import Schedule
 from dwell.blocking.transaction import Transaction
 from dwell.blocking.user import User
 from dwell.blocking.worker import Worker, run, worker
+from dwell.dispositions import Reject, Retry
 from dwell.errors import (
     AlreadyExists,
     Displaced,
@@ -35,20 +37,19 @@ from dwell.errors import (
     Unavailable,
     Unroutable,
 )
-from dwell.outcomes import Progress, Published, Revision
+from dwell.outcomes import Mutation, Progress, Published
 from dwell.outgoing import MessageOptions
-from dwell.received import Death, Handle, Received, Standing
+from dwell.policies import PolicyInfo
+from dwell.received import Death, Handle, Received, StoredMessage
 from dwell.schedules import Firing, ScheduleInfo, cron, dates, every
-from dwell.selection import Conditions
+from dwell.selection import Filter
 from dwell.settings import Backoff, DeadLetters, QueueInfo, QueueSettings, exponential, fixed, linear
 from dwell.users import UserInfo
-from dwell.verdicts import Reject, Retry
 
 __all__ = [
     "AlreadyExists",
     "Backoff",
     "Client",
-    "Conditions",
     "Consumer",
     "DeadLetters",
     "Death",
@@ -56,6 +57,7 @@ __all__ = [
     "DwellError",
     "Exchange",
     "FailedPrecondition",
+    "Filter",
     "Firing",
     "Forecast",
     "Handle",
@@ -63,10 +65,13 @@ __all__ = [
     "LeaseLost",
     "Message",
     "MessageOptions",
+    "Mutation",
     "NoReply",
     "NotFound",
     "OutcomeUnknown",
     "PermissionDenied",
+    "Policy",
+    "PolicyInfo",
     "Progress",
     "Published",
     "Queue",
@@ -77,11 +82,10 @@ __all__ = [
     "Reject",
     "ResourceExhausted",
     "Retry",
-    "Revision",
     "Schedule",
     "ScheduleInfo",
     "ServerError",
-    "Standing",
+    "StoredMessage",
     "Transaction",
     "Unauthenticated",
     "Unavailable",

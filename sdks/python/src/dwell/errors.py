@@ -1,6 +1,8 @@
-"""What can go wrong, and how the answers of servers map to it: the only place that does."""
+"""Exception types and the conversion of gRPC statuses to exceptions."""
 
 from __future__ import annotations
+
+import re
 
 import grpc
 
@@ -8,7 +10,7 @@ from dwell.v1 import messages_pb2
 
 
 class DwellError(Exception):
-    """What all errors of this package have in common. The text of a refusal is the server's, and names field and limit."""
+    """The base class of all errors in this package."""
 
 
 class NotFound(DwellError):
@@ -16,63 +18,63 @@ class NotFound(DwellError):
 
 
 class InvalidArgument(DwellError, ValueError):
-    """A value breaks a limit."""
+    """An argument is invalid or out of range."""
 
 
 class AlreadyExists(DwellError):
-    """The queue, exchange or schedule exists with other settings."""
+    """The queue, exchange or schedule already exists with different settings."""
 
 
 class FailedPrecondition(DwellError):
-    """A condition of the request does not hold."""
+    """A precondition of the request is not met."""
 
 
 class ResourceExhausted(DwellError):
-    """A limit of the cluster is reached. Where waiting can help, the client has waited already."""
+    """A cluster limit was reached. If the condition may be temporary, the client retries before raising this error."""
 
 
 class Unauthenticated(DwellError):
-    """The cluster takes calls from users only, and the login is missing or wrong."""
+    """The cluster requires authentication, and the credentials are missing or invalid."""
 
 
 class PermissionDenied(DwellError):
-    """The user may not do this."""
+    """The user does not have permission to perform the operation."""
 
 
 class Unroutable(DwellError):
-    """No queue wanted the message: it is not stored."""
+    """The message was not stored because it matched no queue."""
 
 
 class QueueFull(DwellError):
-    """A queue that the message goes to is full: it is stored in none."""
+    """A destination queue is full, so the message was not stored in any queue."""
 
     def __init__(self, queue: str) -> None:
-        super().__init__(f"queue {queue} is full and rejects the message")
+        super().__init__(f"queue {queue} is full; the message was not stored")
         self.queue = queue
 
 
 class LeaseLost(DwellError):
-    """The message is not held any more: its lease timed out, or it was settled before. Nothing was done."""
+    """The request had no effect, because the lease expired or the message was already acked, nacked or rejected."""
 
 
 class Displaced(DwellError):
-    """Another consumer came with the same id and took this one's place."""
+    """The consumer was replaced by another consumer with the same ID."""
 
 
 class Unavailable(DwellError):
-    """No node could serve the call in time. Nothing was done."""
+    """No node could serve the request before the timeout. The request had no effect."""
 
 
 class OutcomeUnknown(DwellError):
-    """The call was sent, and nobody can tell whether it took effect: no answer came, or one that fits both."""
+    """The response was lost or ambiguous, so the request may or may not have taken effect."""
 
 
 class NoReply(DwellError, TimeoutError):
-    """Nobody answered a request in time."""
+    """No reply to `Queue.call` arrived before the timeout."""
 
 
 class ServerError(DwellError):
-    """Any other answer of a server."""
+    """A server error that has no more specific type."""
 
 
 _BY_CODE: dict[int, type[DwellError]] = {
@@ -96,35 +98,63 @@ _TRANSIENT = {
     )
 }
 
-_BROKEN_BELOW = ("Stream removed", "Internal error from Core", 'Failed "execute_batch"')
-"""What grpcio says when a connection breaks under a call. Its status is INTERNAL, as of a fault of the server."""
+_TRANSPORT_ERRORS = ("Stream removed", "Internal error from Core", 'Failed "execute_batch"')
+"""The error messages that grpcio reports for a broken connection.
+
+The text must be checked because these errors have the same status code (INTERNAL) as server errors.
+"""
+
+_FIELD_PATH = re.compile(r"`(?:[\w\[\]]+\.)*(\w+)`")
+"""The protobuf field path at the start of a validation error, such as `messages[0].timing.deliver_at_ms`."""
+
+_PARAMETERS = {
+    "anchor_ms": "anchor",
+    "attempts_max": "attempts",
+    "credit": "prefetch",
+    "deliver_at_ms": "at",
+    "due_before_ms": "due_before",
+    "due_from_ms": "due_from",
+    "end_at_ms": "end",
+    "expire_at_ms": "expire_at",
+    "message_id": "id",
+    "next_max": "count",
+    "start_at_ms": "start",
+    "time_zone": "zone",
+} | {
+    name: name
+    for name in ("body", "content_type", "correlation_id", "dedupe_id", "group", "headers", "priority", "reply_to")
+}
+"""Maps protobuf field names in the server's validation errors to the corresponding Python parameter names."""
 
 RESOURCE_EXHAUSTED: int = grpc.StatusCode.RESOURCE_EXHAUSTED.value[0]
 ABORTED: int = grpc.StatusCode.ABORTED.value[0]
 
 
-def code_of(error: grpc.aio.AioRpcError) -> int:
-    """The number of the status that ended a call."""
+def status_code(error: grpc.aio.AioRpcError) -> int:
+    """Returns the numeric gRPC status code of a failed call."""
     return int(error.code().value[0])
 
 
 def is_transient(code: int, text: str) -> bool:
-    """True if a status speaks of the node or the way to it, not of the request."""
-    return code in _TRANSIENT or "RST_STREAM" in text or text.startswith(_BROKEN_BELOW)
+    """Returns whether a status indicates a node or network failure rather than a problem with the request."""
+    return code in _TRANSIENT or "RST_STREAM" in text or text.startswith(_TRANSPORT_ERRORS)
 
 
 def is_too_large(text: str) -> bool:
-    """True if grpcio itself refuses a message, with the status of a cluster that is short of something."""
+    """Returns whether an error means that a message exceeded grpcio's size limit (reported as RESOURCE_EXHAUSTED)."""
     return "message larger than max" in text
 
 
 def from_status(code: int, text: str) -> DwellError:
-    """The error for a status that ends a call."""
+    """Converts the status of a failed call to an exception."""
     if is_too_large(text):
         return InvalidArgument(text)
-    return _BY_CODE.get(code, ServerError)(text)
+    kind = _BY_CODE.get(code, ServerError)
+    if kind is InvalidArgument and (path := _FIELD_PATH.match(text)) and path[1] in _PARAMETERS:
+        text = f"`{_PARAMETERS[path[1]]}`{text[path.end() :]}"
+    return kind(text)
 
 
 def from_failure(failure: messages_pb2.Failure) -> DwellError:
-    """The error for a refusal inside a stream that goes on."""
+    """Converts a failure reported within an open stream to an exception."""
     return from_status(failure.code, failure.message)

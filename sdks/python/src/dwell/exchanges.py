@@ -1,4 +1,4 @@
-"""What exchanges say of themselves."""
+"""Types that describe exchanges."""
 
 from __future__ import annotations
 
@@ -6,32 +6,40 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import Literal, TypeAlias, cast
 
+from dwell.enums import word
 from dwell.times import from_epoch_milliseconds
 from dwell.v1 import exchanges_pb2
-from dwell.words import word
 
-ExchangeKind: TypeAlias = Literal["direct", "topic", "fanout", "headers"]
-"""Routes to bindings whose key is the message's; whose pattern matches it; to all; or whose headers the message has."""
+ExchangeKind: TypeAlias = Literal["direct", "topic", "fanout", "headers", "consistent_hash"]
+"""The exchange type. Exchanges route by exact key, key pattern, headers or hash, or broadcast to all bindings."""
+
+HashProperty: TypeAlias = Literal["message_id", "correlation_id", "timestamp"]
+"""A property that a consistent-hash exchange can hash. Only messages published over AMQP have a timestamp."""
 
 
 @dataclass(frozen=True, slots=True)
 class ExchangeInfo:
-    """An exchange, as it was when it was asked for."""
+    """A snapshot of an exchange's state."""
 
     name: str
     kind: ExchangeKind
     alternate: str
-    """Gets what this one routes nowhere; empty: none."""
+    """The exchange that receives unroutable messages, or empty if there is none."""
     auto_delete: bool
-    """It goes with the last binding from it."""
+    """True if the exchange is deleted when its last outgoing binding is removed."""
     bindings: int
     created_at: datetime
     problems: tuple[str, ...]
-    """Why messages are lost as things are, for people to read."""
+    """Human-readable descriptions of configuration problems that cause message loss."""
+    hash_header: str = ""
+    """The header that a consistent-hash exchange hashes instead of the routing key, or empty if there is none."""
+    hash_property: HashProperty | None = None
+    """The property that a consistent-hash exchange hashes instead of the routing key."""
 
 
 def exchange_info(exchange: exchanges_pb2.Exchange) -> ExchangeInfo:
-    """From the answer of a server."""
+    """Converts a protobuf exchange to an `ExchangeInfo`."""
+    hash_property = cast(HashProperty, word(exchanges_pb2.HashProperty, exchange.hash_property))
     return ExchangeInfo(
         name=exchange.name,
         kind=cast(ExchangeKind, word(exchanges_pb2.ExchangeKind, exchange.kind)),
@@ -40,4 +48,6 @@ def exchange_info(exchange: exchanges_pb2.Exchange) -> ExchangeInfo:
         bindings=exchange.bindings,
         created_at=from_epoch_milliseconds(exchange.created_at_ms),
         problems=tuple(exchange.problems),
+        hash_header=exchange.hash_header,
+        hash_property=hash_property if exchange.hash_property else None,
     )

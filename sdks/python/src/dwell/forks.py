@@ -1,4 +1,4 @@
-"""A fork copies all that a client has, but not its threads."""
+"""Fork support. A child process inherits a client's state but not its threads."""
 
 from __future__ import annotations
 
@@ -6,14 +6,17 @@ import os
 from collections.abc import Callable
 
 
-def after_fork(begin_anew: Callable[[], None]) -> None:
-    """Has it called in each new process, on systems that fork."""
+def after_fork(callback: Callable[[], None]) -> None:
+    """Registers `callback` to run in each child process, on platforms that support forking."""
     if hasattr(os, "register_at_fork"):
-        os.register_at_fork(after_in_child=begin_anew)
+        os.register_at_fork(after_in_child=callback)
 
 
-def leave_alone(*inherited: object) -> None:
-    """Keeps what is the parent's from being cleaned up, even at exit: that would end its calls, or wait for its threads."""
-    import ctypes  # Most programs never need it.
+def leak(*inherited: object) -> None:
+    """Prevents objects inherited from the parent process from being finalized, even at exit.
+
+    Finalizing them would cancel the parent's calls or wait for threads that do not exist in the child.
+    """
+    import ctypes  # Imported lazily because most programs never fork.
 
     ctypes.pythonapi.Py_IncRef(ctypes.py_object(inherited))

@@ -1,4 +1,4 @@
-"""Where the cluster is, whose the calls are, and how long they are tried: from arguments, or else `DWELL_*` variables."""
+"""Connection options, taken from arguments or the `DWELL_*` environment variables."""
 
 from __future__ import annotations
 
@@ -16,14 +16,14 @@ from dwell.errors import InvalidArgument
 from dwell.times import Duration, seconds
 
 Login = Callable[[], str]
-"""Says who calls, in the words of HTTP's `authorization`."""
+"""A function that returns the value of the `authorization` header."""
 
 DEFAULT_NAMESPACE = "default"
 
 
 @dataclass(frozen=True, repr=False)
 class Tls:
-    """Whom a client trusts, and what it shows, in PEM."""
+    """The trusted CA certificates and the client's key and certificate, in PEM format."""
 
     authorities: bytes | None
     key: bytes | None
@@ -32,22 +32,22 @@ class Tls:
 
 @dataclass(frozen=True)
 class Options:
-    """How a client reaches its cluster."""
+    """The resolved connection options of a client."""
 
     servers: tuple[str, ...]
-    """`host:port` of each."""
+    """The seed addresses, as `host:port`."""
     namespace: str
     timeout_s: float
-    """For how long a call is tried."""
+    """The total time allowed for a call, including retries."""
     follow_leader: bool
     login: Login | None = field(repr=False)
     tls: Tls | None
-    login_stays_here: bool
-    """It would be sent in plain text: not to other machines."""
+    login_loopback_only: bool
+    """Whether credentials may be sent only to loopback addresses. This restriction never applies with TLS."""
 
     def accepts(self, address: str) -> bool:
-        """Whether the login may be sent there."""
-        return not self.login_stays_here or _is_loopback(address)
+        """Returns whether credentials may be sent to `address`."""
+        return not self.login_loopback_only or _is_loopback(address)
 
 
 def options(
@@ -64,15 +64,17 @@ def options(
     follow_leader: bool,
     timeout: Duration,
 ) -> Options:
-    """What is None comes from the environment: see `connect`. Errors: `InvalidArgument` names what is missing or wrong;
-    `OSError` for a file that cannot be read."""
+    """Resolves the arguments of `connect`, reading omitted ones from the environment.
+
+    Raises `InvalidArgument` if an option is missing or invalid, and `OSError` if a file cannot be read.
+    """
     environment = os.environ
     named = (",".join(servers) or environment.get("DWELL_SERVER", "127.0.0.1:7600")).split(",")
     ca = tls_ca or environment.get("DWELL_TLS_CA")
     certificate = tls_certificate or environment.get("DWELL_TLS_CERTIFICATE")
     key = tls_key or environment.get("DWELL_TLS_KEY")
     if bool(certificate) != bool(key):
-        raise InvalidArgument("a certificate needs its key, and a key its certificate: tls_certificate and tls_key")
+        raise InvalidArgument("`tls_certificate` and `tls_key` must be set together")
     is_secure = bool(ca or certificate) or any(server.startswith("https://") for server in named)
     addresses = tuple(_address(server) for server in named)
     if not (user or token_file):
@@ -83,17 +85,17 @@ def options(
     made = Options(
         servers=addresses,
         namespace=_namespace(namespace or environment.get("DWELL_NAMESPACE") or DEFAULT_NAMESPACE),
-        timeout_s=seconds(timeout),
+        timeout_s=seconds(timeout, "timeout"),
         follow_leader=follow_leader,
         login=login,
         tls=_tls(ca, certificate, key, is_secure),
-        login_stays_here=login is not None and not is_secure and not login_without_tls,
+        login_loopback_only=login is not None and not is_secure and not login_without_tls,
     )
     for address in addresses:
         if not made.accepts(address):
             raise InvalidArgument(
-                f"the login would be sent to {address} in plain text, for everybody on the way to read: "
-                "use TLS (tls_ca), or insist (login_without_tls=True)"
+                f"refusing to send credentials to {address} in plain text; "
+                "enable TLS with `tls_ca`, or set `login_without_tls=True`"
             )
     return made
 
@@ -102,14 +104,15 @@ def _address(server: str) -> str:
     address = server.strip().removeprefix("http://").removeprefix("https://").rstrip("/")
     host, separator, port = address.rpartition(":")
     if not host or not separator or not port.isdigit():
-        raise InvalidArgument(f"{server!r} is no address: write host:port, for instance 127.0.0.1:7600")
+        raise InvalidArgument(f"invalid server address {server!r}: expected host:port, such as 127.0.0.1:7600")
     return address
 
 
 def _namespace(name: str) -> str:
     if not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9._-]{0,62}", name):
         raise InvalidArgument(
-            f"{name!r} is no namespace: 1 to 63 letters, digits and - _ ., the first a letter or a digit"
+            "`namespace` must be 1 to 63 letters, digits, '-', '_' or '.', starting with a letter or digit "
+            f"(got {name!r})"
         )
     return name
 
@@ -124,7 +127,7 @@ def _is_loopback(address: str) -> bool:
 
 def _login(user: str | None, password: str | None, token_file: str | os.PathLike[str] | None) -> Login | None:
     if user and token_file:
-        raise InvalidArgument("a user logs in by a password or by a token, not both")
+        raise InvalidArgument("`user` and `token_file` cannot be used together")
     if token_file:
         return _TokenFile(Path(token_file))
     if not user:
@@ -134,13 +137,16 @@ def _login(user: str | None, password: str | None, token_file: str | os.PathLike
     if password is None and (file := os.environ.get("DWELL_PASSWORD_FILE")):
         password = Path(file).read_text().partition("\n")[0].rstrip("\r")
     if password is None:
-        raise InvalidArgument(f"the password of {user} is missing: password=, DWELL_PASSWORD or DWELL_PASSWORD_FILE")
+        raise InvalidArgument(f"no password for user {user}; set `password`, DWELL_PASSWORD or DWELL_PASSWORD_FILE")
     basic = "Basic " + base64.b64encode(f"{user}:{password}".encode()).decode()
     return lambda: basic
 
 
 class _TokenFile:
-    """Tokens expire, and something renews them: the file is read for each call, which costs little beside the call."""
+    """A token source that rereads the token file on every RPC to pick up renewed tokens.
+
+    Reading the file is cheap compared to the RPC.
+    """
 
     def __init__(self, file: Path) -> None:
         self._file = file.absolute()
@@ -150,7 +156,7 @@ class _TokenFile:
         return self._file.read_bytes().decode().strip()
 
     def __call__(self) -> str:
-        # While it is renewed, the file may be empty or missing for a moment.
+        # The token file may be briefly empty or missing while the token is being renewed.
         with contextlib.suppress(FileNotFoundError):
             self._token = self._read() or self._token
         return f"Bearer {self._token}"
@@ -164,7 +170,7 @@ def _tls(
 ) -> Tls | None:
     if not is_secure:
         return None
-    # grpcio brings authorities of its own; those of this machine are what its administrator means.
+    # Prefer the system's CA certificates to the ones bundled with grpcio.
     authorities = ca or ssl.get_default_verify_paths().cafile
     return Tls(
         authorities=Path(authorities).read_bytes() if authorities else None,

@@ -1,4 +1,4 @@
-"""What became of messages that were published, or whose plans were changed."""
+"""Results of publishing, recalling, rescheduling and expiring messages."""
 
 from __future__ import annotations
 
@@ -6,103 +6,114 @@ from collections.abc import Sequence
 from dataclasses import dataclass, fields
 from typing import Literal, TypeAlias, cast
 
+from dwell.enums import word
 from dwell.errors import QueueFull, Unroutable
-from dwell.received import Handle, handle_of
+from dwell.received import Handle, handle_from_proto
 from dwell.v1 import inventory_pb2, messages_pb2
-from dwell.words import word
 
 Outcome: TypeAlias = Literal[
     "done", "leased", "gone", "unknown", "recalled", "acknowledged", "expired", "discarded", "unspecified"
 ]
-"""What a recall found: it is "done"; a consumer has the message ("leased"); it never was ("unknown"); or what became of it
-before, with "gone" for what the queue does not remember any more."""
+"""The outcome of recalling, rescheduling or expiring one message.
+
+- "done": the operation succeeded.
+- "leased": a consumer holds the message.
+- "unknown": there is no record of the message.
+- "recalled", "acknowledged", "expired", "discarded": the message was already removed for this reason.
+- "gone": the message was already removed, and the reason is no longer recorded.
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class Published:
-    """A message that is stored."""
+    """The result of a successful publish."""
 
     handles: tuple[Handle, ...]
-    """One for each queue that it went to. None only if no queue wanted it, and that was no error."""
+    """Identifies the message in each destination queue. Empty only if a non-mandatory message was unroutable."""
     duplicate: bool = False
-    """It is not this one that is stored: one with the same `dedupe_id` came before, and `handles` are that one's."""
-    first_state: str = ""
-    """If so, where that one stands: "scheduled", "ready", "leased" or "gone"."""
+    """True if the message was dropped as a duplicate (same `dedupe_id`). `handles` then refers to the original."""
+    original_state: str = ""
+    """If the message is a duplicate, the state of the original message: "scheduled", "ready", "leased" or "gone"."""
 
     @property
     def handle(self) -> Handle:
-        """The first of them."""
+        """The identifier of the message in its first destination queue."""
         return self.handles[0]
 
 
 def published(result: messages_pb2.PublishResult, *, mandatory: bool = True) -> Published:
-    """Errors: `QueueFull`; `Unroutable`, if the message is mandatory."""
+    """Converts a protobuf publish result.
+
+    Raises `QueueFull` if the message was rejected, and `Unroutable` if it is mandatory and matched no queue.
+    """
     if result.outcome == messages_pb2.PUBLISH_OUTCOME_REJECTED:
         raise QueueFull(result.rejected_by)
-    # A handle is what makes the difference, whatever a server says beside it.
+    # A result without a handle means that nothing was stored, regardless of the reported outcome.
     if result.outcome == messages_pb2.PUBLISH_OUTCOME_UNROUTABLE or not result.HasField("handle"):
         if mandatory:
-            raise Unroutable("no queue wanted the message: it is not stored")
+            raise Unroutable("message not stored: it matched no queue; check the exchange's bindings")
         return Published(())
-    handles: tuple[Handle, ...] = (handle_of(result.handle),)
-    if further := result.further:
-        handles += tuple(handle_of(copy.handle) for copy in further)
+    handles: tuple[Handle, ...] = (handle_from_proto(result.handle),)
+    if additional := result.additional:
+        handles += tuple(handle_from_proto(copy.handle) for copy in additional)
     if result.outcome == messages_pb2.PUBLISH_OUTCOME_DUPLICATE:
-        return Published(handles, duplicate=True, first_state=word(messages_pb2.FirstState, result.first_state))
+        return Published(
+            handles, duplicate=True, original_state=word(messages_pb2.OriginalState, result.original_state)
+        )
     return Published(handles)
 
 
 @dataclass(frozen=True, slots=True)
-class Revision:
-    """What a recall, a rescheduling or an expiry came to. It is true only if all that it named is done."""
+class Mutation:
+    """The result of `recall`, `reschedule` or `expire`. Truthy only if the operation succeeded for every message."""
 
     outcomes: tuple[tuple[Handle | None, Outcome], ...]
-    """One for each message, the oldest first. There is at least one; it has no handle if the id is not known."""
+    """The outcome for each message, oldest first. An unknown ID yields a single entry with no handle."""
 
     def __bool__(self) -> bool:
         return self.outcome == "done"
 
     @property
     def outcome(self) -> Outcome:
-        """Of the first message that is not done; "done" if there is none."""
+        """The outcome of the first message for which the operation failed, or "done" if there were no failures."""
         return next((outcome for _, outcome in self.outcomes if outcome != "done"), "done")
 
 
-def revision(revised: Sequence[inventory_pb2.Revised]) -> Revision:
-    """From the answers of a server."""
-    return Revision(
+def mutation(mutated: Sequence[inventory_pb2.MutationResult]) -> Mutation:
+    """Converts protobuf mutation results to a `Mutation`."""
+    return Mutation(
         tuple(
             (
-                handle_of(one.handle) if one.HasField("handle") else None,
-                cast(Outcome, word(inventory_pb2.RevisionOutcome, one.outcome)),
+                handle_from_proto(one.handle) if one.HasField("handle") else None,
+                cast(Outcome, word(inventory_pb2.MutationOutcome, one.outcome)),
             )
-            for one in revised
+            for one in mutated
         )
     )
 
 
 @dataclass(frozen=True, slots=True)
 class Progress:
-    """How far a call has come that changes all messages that match."""
+    """The progress of a bulk operation such as `recall_matching`."""
 
     examined: int = 0
-    """Messages looked at."""
+    """The number of messages scanned."""
     matched: int = 0
-    """Messages that match: `revised` and `leased`, or what would be in a dry run."""
-    revised: int = 0
-    """Messages recalled, rescheduled, expired or redriven. 0 in a dry run."""
+    """The number of messages that match the filter (`mutated` plus `leased`). A dry run also reports this count."""
+    mutated: int = 0
+    """The number of messages that were recalled, rescheduled, expired or redriven. Always 0 in a dry run."""
     leased: int = 0
-    """Messages that match and were left alone, because a consumer has them."""
+    """The number of matching messages that were skipped because they are leased to a consumer."""
     unchanged: int = 0
-    """Of a rescheduling: messages that had the new time already."""
+    """The number of messages that were not rescheduled because they were already due at the requested time."""
     without_origin: int = 0
-    """Of a redrive: messages that stay, because they came from no other queue."""
+    """The number of messages that could not be redriven because no original queue is recorded for them."""
     queue_missing: int = 0
-    """Of a redrive: messages that stay, because the queue that they came from is gone."""
+    """The number of messages that could not be redriven because their original queue no longer exists."""
     queue_full: int = 0
-    """Of a redrive: messages that stay, because the queue that they were to go to is full."""
+    """The number of messages that could not be redriven because the destination queue is full."""
 
 
-def progress(step: inventory_pb2.ReviseProgress) -> Progress:
-    """From the answer of a server."""
+def progress(step: inventory_pb2.MutationProgress) -> Progress:
+    """Converts a protobuf progress report to a `Progress`."""
     return Progress(**{field.name: getattr(step, field.name) for field in fields(Progress)})

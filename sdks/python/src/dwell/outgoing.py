@@ -1,4 +1,4 @@
-"""Messages on their way in: what a caller may say about one, and how the API has it."""
+"""Options and encoding for outgoing messages."""
 
 from __future__ import annotations
 
@@ -8,58 +8,61 @@ from datetime import datetime
 from typing import Any, Protocol, TypeAlias, TypedDict
 
 from dwell.errors import InvalidArgument
-from dwell.times import Duration, epoch_milliseconds, milliseconds
+from dwell.times import POSITIVE, Duration, epoch_milliseconds, milliseconds
 from dwell.v1 import messages_pb2
 
 Body: TypeAlias = Any
-"""`bytes` go as they are, a `str` as UTF-8, and anything else as JSON."""
+"""A message body. `bytes` are sent unchanged, `str` as UTF-8, and anything else as JSON."""
 
 
-_PART_MESSAGES_MAX = 1000
-_PART_BYTES = 16 * 1024 * 1024
+_CHUNK_MESSAGES_MAX = 1000
+_CHUNK_BYTES = 16 * 1024 * 1024
 
 
 class Named(Protocol):
-    """A queue or an exchange, which may stand wherever its name may."""
+    """A queue or exchange handle, accepted wherever a name is expected."""
 
     @property
     def name(self) -> str:
-        """By which the server knows it."""
+        """The name of the queue or exchange."""
 
 
 class MessageOptions(TypedDict, total=False):
-    """What may be said about a message beside its body. All of it may be left out."""
+    """Optional arguments for publishing a message."""
 
     id: str
-    """Your own id of the message, to recall it by. It need not be unique. At most 255 bytes."""
+    """An application-defined ID for recalling the message. It need not be unique. At most 255 bytes."""
     delay: Duration
-    """Ready this long after it is stored: up to 10 years. 0: at once, whatever the queue's default delay."""
+    """The delay until the message is ready, at most 10 years.
+
+    A delay of 0 makes the message ready immediately, even if the queue has a default delay.
+    """
     at: datetime
-    """Ready at this time, which needs a time zone. Not together with `delay`."""
+    """The time at which the message becomes ready. Must be timezone-aware. Cannot be combined with `delay`."""
     ttl: Duration
-    """It expires when it has been ready for this long."""
+    """The time to live, measured from when the message becomes ready."""
     expire_at: datetime
-    """It expires at this time, whether it is ready by then or not."""
+    """The time at which the message expires, even if it is not ready yet."""
     priority: int
-    """0 to 255; the highest is delivered first."""
+    """The priority, from 0 to 255. Higher priorities are delivered first."""
     group: str
-    """Messages of one group are delivered in order, one at a time. At most 255 bytes."""
+    """The ordering group. Messages in a group are delivered in order, one at a time. At most 255 bytes."""
     headers: Mapping[str, str]
-    """Up to 256, of 64 KiB together. Messages are found by them: see `Queue.recall_matching`."""
+    """Up to 256 headers, totaling at most 64 KiB. Methods such as `Queue.recall_matching` can filter by them."""
     dedupe_id: str
-    """A second message with this id is not stored while the queue remembers the first: for its `dedupe_window`."""
+    """The deduplication ID. The queue drops the message if it has seen the same ID within its `dedupe_window`."""
     unique: bool
-    """The `dedupe_id` holds for as long as the first message is in the queue, and no longer."""
+    """If true, other messages with the same `dedupe_id` are dropped for as long as this message is in the queue."""
     content_type: str
-    """MIME type of the body. Unset: by the kind of the body."""
+    """The MIME type of the body. By default, it is inferred from the body's Python type."""
     correlation_id: str
-    """Ties a reply to its request."""
+    """An ID that matches a reply to its request."""
     reply_to: str
-    """The queue that a reply should go to."""
+    """The queue to send a reply to."""
 
 
 def encode(body: Body) -> tuple[bytes, str]:
-    """The body's bytes and their MIME type. Errors: `TypeError` for what is no JSON either."""
+    """Returns the encoded body and its MIME type. Raises `TypeError` if the body cannot be serialized."""
     if isinstance(body, (bytes, bytearray, memoryview)):
         return bytes(body), ""
     if isinstance(body, str):
@@ -67,17 +70,23 @@ def encode(body: Body) -> tuple[bytes, str]:
     return json.dumps(body, separators=(",", ":")).encode(), "application/json"
 
 
-def parts(bodies: Iterable[Body]) -> Iterator[list[Body]]:
-    """Parts of many bodies that are published at once: as many as travel together, and fewer if they are large, since all of a
-    part is in memory. Errors: `InvalidArgument` for a single body, whose characters or keys would be messages."""
+def chunks(bodies: Iterable[Body]) -> Iterator[list[Body]]:
+    """Splits `bodies` into batches. To bound memory use, batches are limited in both message count and total size.
+
+    Raises `InvalidArgument` if `bodies` is a single string, bytes object or mapping, because iterating over it would
+    publish one message per character, byte or key.
+    """
     if isinstance(bodies, str | bytes | Mapping):
-        raise InvalidArgument(f"this is one body, and `publish` takes it: {bodies!r:.50}")
+        raise InvalidArgument(
+            f"`bodies` must be an iterable of message bodies (got {type(bodies).__name__}); "
+            "use `publish` to send just one body"
+        )
     part: list[Body] = []
     size = 0
     for body in bodies:
         part.append(body)
         size += len(body) if isinstance(body, (bytes, bytearray, str)) else 0
-        if len(part) == _PART_MESSAGES_MAX or size >= _PART_BYTES:
+        if len(part) == _CHUNK_MESSAGES_MAX or size >= _CHUNK_BYTES:
             yield part
             part, size = [], 0
     if part:
@@ -104,11 +113,11 @@ def outgoing(
     correlation_id: str = "",
     reply_to: str = "",
 ) -> messages_pb2.PublishMessage:
-    """A message for an exchange, or with an empty one for the queue that the key names."""
+    """Builds a protobuf message for `exchange`, or for the queue named `key` if `exchange` is empty."""
     content, kind = encode(body)
     if delay is not None and at is not None:
-        raise InvalidArgument("a message has a `delay` or a time `at` which it is ready, not both")
-    # Only what is said is set, and in place: each field costs, and so does each copy.
+        raise InvalidArgument("`delay` and `at` cannot be used together")
+    # Protobuf assignments and copies are slow, so build the message in place and skip fields that were not given.
     made = messages_pb2.PublishMessage(routing_key=key)
     message = made.message
     message.body = content
@@ -129,35 +138,41 @@ def outgoing(
     if content_type or kind:
         message.content_type = content_type or kind
     if priority:
+        if priority < 0:
+            raise InvalidArgument(f"`priority` must not be negative (got {priority})")
         message.priority = priority
     if headers := checked(headers):
         message.headers.update(headers)
     if delay is not None:
-        made.timing.delay_ms = milliseconds(delay)
+        made.timing.delay_ms = milliseconds(delay, "delay")
     if at is not None:
-        made.timing.deliver_at_ms = epoch_milliseconds(at)
+        made.timing.deliver_at_ms = epoch_milliseconds(at, "at")
     if ttl is not None:
-        made.timing.ttl_ms = milliseconds(ttl)
+        made.timing.ttl_ms = milliseconds(ttl, "ttl", POSITIVE)
     if expire_at is not None:
-        made.timing.expire_at_ms = epoch_milliseconds(expire_at)
+        made.timing.expire_at_ms = epoch_milliseconds(expire_at, "expire_at")
     return made
 
 
 def checked(headers: Mapping[str, str] | None) -> Mapping[str, str] | None:
-    """Errors: as `require_text`."""
+    """Returns `headers`. Raises `InvalidArgument` if a name or value is not a string."""
     for key, value in (headers or {}).items():
-        require_text("the name of a header", key)
-        require_text(f"header {key!r}", value)
+        if not isinstance(key, str):
+            raise InvalidArgument(f"`headers` keys must be strings (got {key!r})")
+        require_text(f"headers[{key!r}]", value)
     return headers
 
 
 def require_text(name: str, value: object) -> str:
-    """Errors: `InvalidArgument` says what is no text. Protobuf would only say that something is none."""
+    """Returns `value` if it is a string.
+
+    Otherwise, raises `InvalidArgument` with the parameter's name. Protobuf's own error would omit the name.
+    """
     if not isinstance(value, str):
-        raise InvalidArgument(f"{name} must be a str, not {value!r}")
+        raise InvalidArgument(f"`{name}` must be a str (got {value!r})")
     return value
 
 
 def name_of(place: str | Named) -> str:
-    """The name of a queue or an exchange."""
+    """Returns the name of a queue or exchange."""
     return place if isinstance(place, str) else place.name

@@ -1,4 +1,4 @@
-"""Messages on their way out, as both faces of the client show them."""
+"""Read-only message types shared by the blocking and asyncio clients."""
 
 from __future__ import annotations
 
@@ -7,42 +7,42 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import Any
 
+from dwell.enums import word
 from dwell.options import DEFAULT_NAMESPACE
 from dwell.times import from_epoch_milliseconds, optional_time
 from dwell.v1 import inventory_pb2, message_pb2
-from dwell.words import word
 
 
 @dataclass(frozen=True, slots=True)
 class Handle:
-    """Names one stored message for ever."""
+    """The permanent, unique identifier of a stored message."""
 
     queue: str
     sequence: int
     namespace: str = DEFAULT_NAMESPACE
 
 
-def handle_of(handle: message_pb2.Handle) -> Handle:
-    """From the answer of a server."""
+def handle_from_proto(handle: message_pb2.Handle) -> Handle:
+    """Converts a protobuf handle to a `Handle`."""
     return Handle(handle.queue, handle.sequence, handle.namespace or DEFAULT_NAMESPACE)
 
 
 @dataclass(frozen=True, slots=True)
 class Death:
-    """How a message became a dead letter in one queue, for one reason."""
+    """An entry in a message's dead-letter history. There is one entry for each combination of queue and reason."""
 
     queue: str
     reason: str
-    """"expired", "rejected", "delivery_limit" or "overflow"."""
+    """One of "expired", "rejected", "delivery_limit" or "overflow"."""
     explanation: str
-    """What the consumer said that rejected it last."""
+    """The reason given by the consumer that last rejected the message."""
     count: int
     first_at: datetime
     last_at: datetime
 
 
 class Content:
-    """What a message carries."""
+    """The body and properties of a message."""
 
     __slots__ = ("_content",)
 
@@ -55,46 +55,46 @@ class Content:
         return self._content.body
 
     def text(self) -> str:
-        """The body as UTF-8. Errors: `UnicodeDecodeError`."""
+        """Decodes the body as UTF-8. Raises `UnicodeDecodeError` if it is invalid."""
         return self._content.body.decode()
 
     def json(self) -> Any:
-        """What the body's JSON means. Errors: `json.JSONDecodeError`."""
+        """Parses the body as JSON. Raises `json.JSONDecodeError` if it is invalid."""
         return json.loads(self._content.body)
 
     @property
     def headers(self) -> dict[str, str]:
-        """The application's, and those that tell of the deaths of a dead letter."""
+        """The application's headers, plus any added by dead-lettering."""
         return dict(self._content.headers)
 
     @property
     def id(self) -> str:
-        """The application's own; empty: none."""
+        """The application-defined message ID, or empty if unset."""
         return self._content.message_id
 
     @property
     def priority(self) -> int:
-        """0 to 255."""
+        """The priority, from 0 to 255."""
         return self._content.priority
 
     @property
     def content_type(self) -> str:
-        """MIME type of the body; empty: unknown."""
+        """The MIME type of the body, or empty if unknown."""
         return self._content.content_type
 
     @property
     def correlation_id(self) -> str:
-        """Ties a reply to its request; empty: none."""
+        """The ID that matches a reply to its request, or empty if unset."""
         return self._content.correlation_id
 
     @property
     def reply_to(self) -> str:
-        """The queue that a reply should go to; empty: none."""
+        """The queue to send a reply to, or empty if unset."""
         return self._content.reply_to
 
 
 class Received(Content):
-    """A message that this program has: nobody else gets it meanwhile."""
+    """A message delivered to this client. No other consumer receives it while it is leased."""
 
     __slots__ = ("_delivery",)
 
@@ -107,57 +107,57 @@ class Received(Content):
 
     @property
     def handle(self) -> Handle:
-        """Names the message."""
-        return handle_of(self._delivery.handle)
+        """The handle that uniquely identifies the message."""
+        return handle_from_proto(self._delivery.handle)
 
     @property
     def queue(self) -> str:
-        """The name of the queue that it came from."""
+        """The name of the queue that delivered the message."""
         return self._delivery.handle.queue
 
     @property
     def sequence(self) -> int:
-        """Its place in the order of arrival."""
+        """The sequence number, which increases in order of arrival."""
         return self._delivery.handle.sequence
 
     @property
     def attempt(self) -> int:
-        """1 when it is tried for the first time."""
+        """The number of this delivery attempt, starting at 1."""
         return self._delivery.delivery_count + 1
 
     @property
     def published_at(self) -> datetime:
-        """When it was stored, in UTC."""
+        """The time at which the message was stored, in UTC."""
         return from_epoch_milliseconds(self._delivery.published_at_ms)
 
     @property
     def due_at(self) -> datetime:
-        """When it was to be ready, in UTC."""
+        """The time at which the message was due, in UTC."""
         return from_epoch_milliseconds(self._delivery.ready_at_ms)
 
     @property
     def exchange(self) -> str:
-        """The exchange that it was published to; empty: straight to its queue."""
+        """The exchange that the message was published to, or empty if it was published directly to a queue."""
         return self._delivery.exchange
 
     @property
     def key(self) -> str:
-        """The routing key that it was published with."""
+        """The routing key that the message was published with."""
         return self._delivery.routing_key
 
     @property
     def group(self) -> str:
-        """Its ordering group; empty: none."""
+        """The ordering group, or empty if unset."""
         return self._delivery.group
 
     @property
     def deaths(self) -> list[Death]:
-        """How it came to be a dead letter, the newest first."""
+        """The dead-letter history, newest first."""
         return [_death(death) for death in self._delivery.deaths]
 
 
-class Standing(Content):
-    """A message where it stands, looked at without taking it."""
+class StoredMessage(Content):
+    """A view of a message that is still in its queue, returned by `Queue.browse` and `Queue.get`."""
 
     __slots__ = ("_stored",)
 
@@ -170,47 +170,47 @@ class Standing(Content):
 
     @property
     def handle(self) -> Handle:
-        """Names the message."""
-        return handle_of(self._stored.handle)
+        """The handle that uniquely identifies the message."""
+        return handle_from_proto(self._stored.handle)
 
     @property
     def state(self) -> str:
-        """ "scheduled", "ready" or "leased"."""
+        """One of "scheduled", "ready", "leased" or "retained"."""
         return word(message_pb2.MessageState, self._stored.state)
 
     @property
     def body_bytes(self) -> int:
-        """The size of the body, also of one that was not asked for."""
+        """The size of the body in bytes, even if the body was not fetched."""
         return self._stored.body_bytes
 
     @property
     def attempts(self) -> int:
-        """How often it was tried and came back."""
+        """The number of failed delivery attempts."""
         return self._stored.delivery_count
 
     @property
     def published_at(self) -> datetime:
-        """When it was stored, in UTC."""
+        """The time at which the message was stored, in UTC."""
         return from_epoch_milliseconds(self._stored.published_at_ms)
 
     @property
     def due_at(self) -> datetime:
-        """When it becomes, or became, ready, in UTC."""
+        """The time at which the message is or was due, in UTC."""
         return from_epoch_milliseconds(self._stored.ready_at_ms)
 
     @property
     def expires_at(self) -> datetime | None:
-        """In UTC; None: never."""
+        """The expiry time in UTC, or None if the message never expires."""
         return optional_time(self._stored.expires_at_ms)
 
     @property
     def group(self) -> str:
-        """Its ordering group; empty: none."""
+        """The ordering group, or empty if unset."""
         return self._stored.group
 
     @property
     def deaths(self) -> list[Death]:
-        """How it came to be a dead letter, the newest first."""
+        """The dead-letter history, newest first."""
         return [_death(death) for death in self._stored.deaths]
 
 

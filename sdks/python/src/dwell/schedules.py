@@ -1,4 +1,4 @@
-"""What schedules are made of, and what they say of themselves."""
+"""Types that define and describe schedules."""
 
 from __future__ import annotations
 
@@ -7,41 +7,54 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import Literal, TypeAlias
 
+from dwell.enums import number, word
 from dwell.errors import InvalidArgument
-from dwell.times import Duration, epoch_milliseconds, from_epoch_milliseconds, milliseconds, optional_time
+from dwell.times import (
+    INTERVAL,
+    UP_TO_A_DAY,
+    Duration,
+    epoch_milliseconds,
+    from_epoch_milliseconds,
+    milliseconds,
+    optional_time,
+)
 from dwell.v1 import schedules_pb2
-from dwell.words import number, word
 
 Misfire: TypeAlias = Literal["skip", "once", "all"]
-"""What becomes of due times that passed while no node could fire them: none fires, the first one, or all."""
+"""How to handle runs missed during an outage: skip them all, run only the first, or run them all."""
 
 
 @dataclass(frozen=True, slots=True)
 class Recurrence:
-    """When a schedule is due. Made by `cron`, `every` or `dates`."""
+    """The rule that determines a schedule's due times. Created by `cron`, `every` or `dates`."""
 
     definition: schedules_pb2.ScheduleDefinition
 
 
 def cron(expression: str, zone: str = "UTC") -> Recurrence:
-    """When the clock on the wall of a time zone says so: minute, hour, day of month, month, day of week, or six fields with
-    the second in front."""
+    """Returns a recurrence that follows a cron expression in the time zone `zone`.
+
+    The fields are minute, hour, day of month, month and day of week, with an optional leading seconds field.
+    """
     return Recurrence(schedules_pb2.ScheduleDefinition(cron=schedules_pb2.Cron(expression=expression, time_zone=zone)))
 
 
 def every(interval: Duration, *, anchor: datetime | None = None) -> Recurrence:
-    """At whole intervals (100 ms to 10 years) from a time, or from the declaration."""
-    anchor_ms = None if anchor is None else epoch_milliseconds(anchor)
+    """Returns a recurrence with a fixed `interval` (100 ms to 10 years).
+
+    Intervals are counted from `anchor`, which defaults to the time at which the schedule is declared.
+    """
+    anchor_ms = None if anchor is None else epoch_milliseconds(anchor, "anchor")
     return Recurrence(
         schedules_pb2.ScheduleDefinition(
-            interval=schedules_pb2.Interval(every_ms=milliseconds(interval), anchor_ms=anchor_ms)
+            interval=schedules_pb2.Interval(every_ms=milliseconds(interval, "interval", INTERVAL), anchor_ms=anchor_ms)
         )
     )
 
 
 def dates(times: Sequence[datetime]) -> Recurrence:
-    """At these times, up to 1000."""
-    at_ms = sorted(epoch_milliseconds(time) for time in times)
+    """Returns a recurrence that is due at each of the given times (at most 1000)."""
+    at_ms = sorted(epoch_milliseconds(time, f"times[{index}]") for index, time in enumerate(times))
     return Recurrence(schedules_pb2.ScheduleDefinition(dates=schedules_pb2.Dates(at_ms=at_ms)))
 
 
@@ -55,15 +68,15 @@ def definition(
     misfire_after: Duration = 0,
     misfires_max: int = 0,
 ) -> schedules_pb2.ScheduleDefinition:
-    """As the API has it, without the message."""
+    """Builds a protobuf schedule definition, leaving the message to publish unset."""
     if misfire == "all" and not misfires_max:
-        raise InvalidArgument("say how many missed due times may fire at most: misfires_max, 1 to 1000")
+        raise InvalidArgument('`misfires_max` (1 to 1000) is required when `misfire` is "all"')
     made = schedules_pb2.ScheduleDefinition(
-        start_at_ms=None if start is None else epoch_milliseconds(start),
-        end_at_ms=None if end is None else epoch_milliseconds(end),
-        jitter_ms=milliseconds(jitter),
-        misfire=number(schedules_pb2.Misfire, misfire),  # type: ignore[arg-type]
-        misfire_after_ms=milliseconds(misfire_after),
+        start_at_ms=None if start is None else epoch_milliseconds(start, "start"),
+        end_at_ms=None if end is None else epoch_milliseconds(end, "end"),
+        jitter_ms=milliseconds(jitter, "jitter", UP_TO_A_DAY),
+        misfire=number(schedules_pb2.Misfire, misfire, "misfire"),  # type: ignore[arg-type]
+        misfire_after_ms=milliseconds(misfire_after, "misfire_after", UP_TO_A_DAY),
         misfires_max=misfires_max,
     )
     made.MergeFrom(when.definition)
@@ -72,21 +85,21 @@ def definition(
 
 @dataclass(frozen=True, slots=True)
 class Firing:
-    """One publication of a schedule."""
+    """A record of a single run of a schedule."""
 
     due_at: datetime | None
-    """None: it was triggered."""
+    """The due time, or None for a manual trigger."""
     fired_at: datetime
     outcome: str
-    """"stored", "duplicate", "unroutable", "rejected" or "skipped"."""
+    """One of "stored", "duplicate", "unroutable", "rejected" or "skipped"."""
     problem: str
-    """What kept it from being stored; empty: nothing did."""
+    """The reason the message was not stored, or empty if there was no problem."""
     sequences: tuple[int, ...]
-    """Of the messages that were stored."""
+    """The sequence numbers of the stored messages."""
 
 
 def firing(fired: schedules_pb2.Firing) -> Firing:
-    """From the answer of a server."""
+    """Converts a protobuf firing to a `Firing`."""
     return Firing(
         due_at=optional_time(fired.due_ms),
         fired_at=from_epoch_milliseconds(fired.fired_ms),
@@ -98,24 +111,24 @@ def firing(fired: schedules_pb2.Firing) -> Firing:
 
 @dataclass(frozen=True, slots=True)
 class ScheduleInfo:
-    """A schedule, as it was when it was asked for."""
+    """A snapshot of a schedule's state."""
 
     name: str
     paused: bool
     next_due: datetime | None
-    """In UTC. None: it is paused, or over."""
+    """The next due time in UTC, or None if the schedule is paused or finished."""
     fired: int
-    """How often."""
+    """The number of times the schedule has fired."""
     problems: tuple[str, ...]
-    """Why it does nothing as things are, for people to read."""
+    """Human-readable descriptions of problems that keep the schedule from working."""
     definition: schedules_pb2.ScheduleDefinition
-    """As the API has it."""
+    """The definition in protobuf form."""
     history: tuple[Firing, ...] = ()
-    """The last 20 firings, the newest last. Empty in lists."""
+    """The schedule's last 20 runs, oldest first. Empty in the results of `Client.schedules`."""
 
 
 def schedule_info(schedule: schedules_pb2.Schedule, history: Sequence[schedules_pb2.Firing] = ()) -> ScheduleInfo:
-    """From the answer of a server."""
+    """Converts a protobuf schedule to a `ScheduleInfo`."""
     return ScheduleInfo(
         name=schedule.name,
         paused=schedule.paused,

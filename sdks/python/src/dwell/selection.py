@@ -1,4 +1,4 @@
-"""Which messages of a queue are meant."""
+"""Selection of messages by handle, ID or filter."""
 
 from __future__ import annotations
 
@@ -6,36 +6,39 @@ from collections.abc import Mapping
 from datetime import datetime
 from typing import Literal, TypeAlias, TypedDict
 
+from dwell.enums import number
 from dwell.errors import InvalidArgument
 from dwell.outcomes import Published
 from dwell.outgoing import checked, require_text
-from dwell.received import Handle, Received, Standing
+from dwell.received import Handle, Received, StoredMessage
 from dwell.times import epoch_milliseconds
 from dwell.v1 import inventory_pb2, message_pb2
-from dwell.words import number
 
-State: TypeAlias = Literal["scheduled", "ready", "leased"]
-"""It waits for its time; it waits for a consumer; a consumer has it."""
+State: TypeAlias = Literal["scheduled", "ready", "leased", "retained"]
+"""The state of a message: not yet due, waiting for a consumer, held by a consumer, or an unroutable dead letter."""
 
-Located: TypeAlias = Handle | Published | Standing | Received
-"""What says where a message is."""
+MessageRef: TypeAlias = Handle | Published | StoredMessage | Received
+"""Any object that identifies a stored message."""
 
 
-class Conditions(TypedDict, total=False):
-    """What messages must have to be meant: all of it."""
+class Filter(TypedDict, total=False):
+    """Conditions for selecting messages. A message must match all of them."""
 
     state: State
-    """Left out: any."""
+    """The required state. By default, any state matches.
+
+    Bulk operations other than a recall skip "retained" messages unless that state is named.
+    """
     headers: Mapping[str, str]
-    """All of these, with exactly these values."""
+    """Headers that must all be present with exactly these values."""
     due_from: datetime
-    """Ready at this time or later."""
+    """The lower bound of the due time, inclusive."""
     due_before: datetime
-    """Ready before this time."""
+    """The upper bound of the due time, exclusive."""
     priority_min: int
-    """Of this priority or a higher one."""
+    """The minimum priority, inclusive."""
     priority_max: int
-    """Of this priority or a lower one."""
+    """The maximum priority, inclusive."""
 
 
 def message_filter(
@@ -47,29 +50,38 @@ def message_filter(
     priority_min: int = 0,
     priority_max: int | None = None,
 ) -> inventory_pb2.Filter:
-    """As the API has the conditions."""
+    """Builds a protobuf filter."""
     return inventory_pb2.Filter(
-        states=[] if state is None else [number(message_pb2.MessageState, state)],  # type: ignore[list-item]
+        states=[] if state is None else [number(message_pb2.MessageState, state, "state")],  # type: ignore[list-item]
         headers=checked(headers),
-        due_from_ms=None if due_from is None else epoch_milliseconds(due_from),
-        due_before_ms=None if due_before is None else epoch_milliseconds(due_before),
+        due_from_ms=None if due_from is None else epoch_milliseconds(due_from, "due_from"),
+        due_before_ms=None if due_before is None else epoch_milliseconds(due_before, "due_before"),
         priority_min=priority_min,
         priority_max=priority_max,
     )
 
 
 def require_namespace(namespace: str, handle: Handle) -> None:
-    """Errors: `InvalidArgument` if it is of another one: its sequence names another message here."""
+    """Raises `InvalidArgument` if `handle` belongs to another namespace.
+
+    Without this check, the handle's sequence number would select an unrelated message in this namespace.
+    """
     if handle.namespace != namespace:
-        raise InvalidArgument(f"the message is of namespace {handle.namespace}, and the client of {namespace}")
+        raise InvalidArgument(f"the message belongs to namespace {handle.namespace}, but the client uses {namespace}")
 
 
-def target(namespace: str, queue: str, message: Located | None, id: str | None, revoke: bool) -> inventory_pb2.Target:
-    """Certain messages of a queue. Errors: `InvalidArgument` if none is named, or one of another queue or namespace."""
+def target(
+    namespace: str, queue: str, message: MessageRef | None, id: str | None, revoke: bool
+) -> inventory_pb2.Target:
+    """Builds the protobuf target for a message or message ID.
+
+    Raises `InvalidArgument` unless exactly one of `message` and `id` is given. Also raises it if the message belongs
+    to another queue or namespace.
+    """
     if isinstance(message, str):
-        raise InvalidArgument(f"an id is named as such: id={message!r}")
+        raise InvalidArgument(f"a message ID must be passed as a keyword argument: id={message!r}")
     if (message is None) == (id is None):
-        raise InvalidArgument("name the message: by what `publish` returned, or by its `id`")
+        raise InvalidArgument("specify either `message` (such as the result of `publish`) or `id`, but not both")
     if message is None:
         require_text("id", id)
         return inventory_pb2.Target(queue=queue, message_id=id, revoke=revoke)
@@ -79,5 +91,5 @@ def target(namespace: str, queue: str, message: Located | None, id: str | None, 
         require_namespace(namespace, handle)
     sequences = [handle.sequence for handle in located if handle.queue == queue]
     if not sequences:
-        raise InvalidArgument(f"the message is not in queue {queue}, but in {', '.join(one.queue for one in located)}")
+        raise InvalidArgument(f"the message belongs to queue {', '.join(one.queue for one in located)}, not {queue}")
     return inventory_pb2.Target(queue=queue, sequences=inventory_pb2.Sequences(sequences=sequences), revoke=revoke)

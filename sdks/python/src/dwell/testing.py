@@ -1,8 +1,7 @@
-"""Servers for tests: real ones on free ports of this machine, and fakes in memory, which need no program. All begin empty and
-leave nothing behind.
+"""Test servers: `DevServer` runs real nodes on free local ports, and `FakeServer` runs in memory.
 
-With pytest, say `pytest_plugins = ["dwell.testing"]` in the top `conftest.py`, and take the fixture `dwell_server`, or
-`fake_dwell_server`.
+Both start empty and clean up on exit. With pytest, add `pytest_plugins = ["dwell.testing"]` to the top-level
+`conftest.py` and use the `dwell_server` or `fake_dwell_server` fixture.
 """
 
 from __future__ import annotations
@@ -26,23 +25,24 @@ from dwell.blocking.client import connect
 from dwell.blocking.loop import LOOP
 from dwell.errors import DwellError
 from dwell.fake.server import FakeServer
-from dwell.times import Duration, milliseconds
+from dwell.times import UNLIMITED, Duration, milliseconds
 from dwell.v1 import cluster_pb2, time_pb2
-from dwell.wire.cluster import Cluster, Effect
+from dwell.wire.cluster import Cluster, Idempotency
 from dwell.wire.methods import CLUSTER_STATUS, SET_TIME
 
 __all__ = ["DevServer", "FakeServer", "dwell_server", "fake_dwell_server"]
 
 _PORTS = range(20000, 30000)
-"""Below those that Linux gives to connections."""
+"""Candidate ports, below the Linux ephemeral port range."""
 
 
 class DevServer:
-    """A cluster of `dwell dev`, for as long as its `with` block lasts.
+    """A context manager that runs a `dwell dev` cluster.
 
-    The program is the one that the variable `DWELL_BINARY` names, or else `dwell` on the PATH. Within the block the variables
-    `DWELL_SERVER` and so on lead to it: `dwell.connect()` finds it. Errors: `DwellError` if it does not start, with what it
-    said.
+    Uses the binary in `DWELL_BINARY`, or `dwell` from the PATH. Inside the `with` block, the `DWELL_*` environment
+    variables point to the cluster, so `dwell.connect()` needs no arguments.
+
+    If the server fails to start, raises a `DwellError` that includes the server's output.
     """
 
     def __init__(self, *, nodes: int = 1, tls: bool = False, users: bool = False) -> None:
@@ -50,7 +50,7 @@ class DevServer:
         self._nodes = nodes
         self._variables = pytest.MonkeyPatch()
         self.processes: dict[str, int] = {}
-        """The process id of each node, by its address for clients."""
+        """The process ID of each node, by client address."""
 
     def __enter__(self) -> Self:
         with ExitStack() as held:
@@ -62,18 +62,18 @@ class DevServer:
     def _start(self, port: str) -> None:
         program = os.environ.get("DWELL_BINARY") or shutil.which("dwell")
         if not program:
-            raise DwellError("there is no `dwell` on the PATH, and DWELL_BINARY names none")
+            raise DwellError("cannot find the `dwell` binary; add it to the PATH or set DWELL_BINARY")
         command = [program, "dev", "--nodes", str(self._nodes), "--port", port, "--data-dir", str(self._data)]
-        # What is set for the cluster that somebody works with is not meant for this one.
+        # Ignore environment variables that are meant for the developer's own cluster.
         others = [name for name in os.environ if name.startswith("DWELL_") and name != "DWELL_BINARY"]
         environment = {name: value for name, value in os.environ.items() if name not in others}
         self._process = subprocess.Popen(
             [*command, *self._options], env=environment, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True
         )
         assert self._process.stdout
-        said: list[str] = []
+        output: list[str] = []
         for line in self._process.stdout:
-            said.append(line)
+            output.append(line)
             words = shlex.split(line) if line.startswith("export ") else line.split()
             if line.startswith("export "):
                 exported = dict(word.split("=", 1) for word in words[1:])
@@ -82,42 +82,47 @@ class DevServer:
             elif " leads " in line:
                 break
         else:
-            raise DwellError(f"{program} dev ended with status {self._process.wait()}: {''.join(said)}")
+            raise DwellError(f"{program} dev exited with status {self._process.wait()}: {''.join(output)}")
         for name in others:
             self._variables.delenv(name)
         for name, value in exported.items():
             self._variables.setenv(name, value)
 
     def advance(self, by: Duration) -> None:
-        """Lets time pass for the servers, and for them alone: what is due by then comes at once, so that a test of a delay of
-        an hour takes no longer than others. Not for a server that tests share: its clock stays ahead of theirs."""
+        """Advances cluster time, so that a test does not have to wait for long delays.
+
+        Do not use this on a server shared between tests, because cluster time stays ahead of the system clock.
+        """
         with connect() as client:
-            # Waits for a leader, which the call that sets the time cannot.
+            # Wait for a leader first, because the call that sets the time cannot be retried.
             next(client.queues(), None)
-            LOOP.run(_advance(client._behind.session.cluster, milliseconds(by)))
+            LOOP.run(_advance(client._inner.session.cluster, milliseconds(by, "by", UNLIMITED)))
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
         self._variables.undo()
         self._process.terminate()
-        # It waits for its nodes.
+        # Waiting for `dwell dev` is enough, because it exits only after its nodes have stopped.
         self._process.communicate()
         self._held.close()
 
 
 async def _advance(cluster: Cluster, by_ms: int) -> None:
-    status = (await cluster.call(CLUSTER_STATUS, cluster_pb2.GetClusterStatusRequest(), Effect.NONE)).response
-    now_ms = status.clock.machine_time_us // 1000
-    request = time_pb2.SetMachineTimeRequest(
-        machine_time_ms=now_ms + by_ms, expected_machine_time_ms=now_ms, expected_settings=status.clock.settings
+    status = (await cluster.call(CLUSTER_STATUS, cluster_pb2.GetClusterStatusRequest(), Idempotency.READ_ONLY)).response
+    now_ms = status.clock.cluster_time_us // 1000
+    request = time_pb2.SetClusterTimeRequest(
+        cluster_time_ms=now_ms + by_ms, expected_cluster_time_ms=now_ms, expected_epoch=status.clock.epoch
     )
-    await cluster.call(SET_TIME, request, Effect.ONCE)
+    await cluster.call(SET_TIME, request, Idempotency.NOT_IDEMPOTENT)
 
 
 def _claim_ports(nodes: int, held: ExitStack) -> int:
-    """The first of those that the nodes will take: each has four, and the next one's are ten higher. The last of each ten
-    is held, so that tests which run side by side choose others."""
+    """Reserves a block of ten ports per node and returns the first port.
+
+    Each node uses the first four ports of its block. The tenth port is kept bound to mark the block as taken, so that
+    concurrent tests choose other blocks.
+    """
     while True:
         first = random.randrange(_PORTS.start, _PORTS.stop, 10)
         with suppress(OSError), ExitStack() as claims:
@@ -131,13 +136,13 @@ def _claim_ports(nodes: int, held: ExitStack) -> int:
 
 @pytest.fixture(scope="session")
 def dwell_server() -> Iterator[DevServer]:
-    """A server for all tests of a run, that `dwell.connect()` finds. Queues of other names keep tests apart."""
+    """Provides a real server for the whole test session. Use distinct queue names to isolate tests."""
     with DevServer() as server:
         yield server
 
 
 @pytest.fixture
 def fake_dwell_server() -> Iterator[FakeServer]:
-    """A fake for one test, that `dwell.connect()` finds."""
+    """Provides a fresh `FakeServer` for one test."""
     with FakeServer() as server:
         yield server

@@ -1,15 +1,16 @@
-"""Durations and times, as Python has them and as the API does."""
+"""Validates durations and times, and converts them to and from the millisecond values that the API uses."""
 
 from __future__ import annotations
 
+import math
 import re
 from datetime import datetime, timedelta, timezone
-from typing import TypeAlias
+from typing import NamedTuple, TypeAlias
 
 from dwell.errors import InvalidArgument
 
 Duration: TypeAlias = timedelta | str | float
-"""How long: a `timedelta`, a number of seconds, or text such as "250ms", "15m" or "1h 30m" (units: ms, s, m, h, d, w)."""
+"""A `timedelta`, a number of seconds, or a string such as "250ms", "15m" or "1h 30m" (units: ms, s, m, h, d, w)."""
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
 _MILLISECOND = timedelta(milliseconds=1)
@@ -17,50 +18,94 @@ _UNITS_MS = {"ms": 1, "s": 1_000, "m": 60_000, "h": 3_600_000, "d": 86_400_000, 
 _PART = re.compile(r"\s*(\d+(?:\.\d+)?)\s*(ms|s|m|h|d|w)")
 
 
-def milliseconds(duration: Duration) -> int:
-    """In whole milliseconds; a shorter time than one counts as one. Errors: `InvalidArgument` for text that is none, and
-    for less than nothing."""
+class Limits(NamedTuple):
+    """The range that the server accepts for a duration. See docs/reference/limits.md."""
+
+    max_ms: float
+    max_text: str
+    """The maximum value, formatted for error messages."""
+    min_ms: int = 0
+    allows_zero: bool = False
+    """True if 0 is also accepted, even though it is below `min_ms`. A value of 0 selects the default."""
+
+
+UNLIMITED = Limits(math.inf, "")
+DELAY = Limits(3650 * _UNITS_MS["d"], "10 years")
+POSITIVE = DELAY._replace(min_ms=1)
+INTERVAL = DELAY._replace(min_ms=100)
+AGING = INTERVAL._replace(allows_zero=True)
+UP_TO_A_WEEK = Limits(_UNITS_MS["w"], "7 days")
+UP_TO_A_DAY = Limits(_UNITS_MS["d"], "24 hours")
+TIMEOUT = UP_TO_A_DAY._replace(min_ms=100, allows_zero=True)
+WAIT = Limits(_UNITS_MS["m"], "60 seconds")
+
+
+def milliseconds(duration: Duration, parameter: str, limits: Limits = DELAY) -> int:
+    """Converts a duration to whole milliseconds. A positive duration is never rounded down to 0.
+
+    Raises `InvalidArgument` if the duration is malformed or outside `limits`. `parameter` is the name to use in the
+    error message.
+    """
     if isinstance(duration, str):
-        exact = _parse(duration)
+        exact = _parse(duration, parameter)
     elif isinstance(duration, timedelta):
         exact = duration / _MILLISECOND
     else:
         exact = duration * 1_000
-    if not exact >= 0:
-        raise InvalidArgument(f"{duration!r} is no duration: it is less than nothing")
-    return 1 if 0 < exact < 1 else round(exact)
+    if not math.isfinite(exact):
+        raise InvalidArgument(f"`{parameter}` must be finite (got {duration})")
+    if exact < 0:
+        raise _out_of_range(parameter, "must not be negative", duration)
+    rounded = 1 if 0 < exact < 1 else round(exact)
+    if rounded > limits.max_ms:
+        raise _out_of_range(parameter, f"must be at most {limits.max_text}", duration)
+    if rounded < limits.min_ms and not (rounded == 0 and limits.allows_zero):
+        raise _out_of_range(parameter, f"must be at least {limits.min_ms}ms", duration)
+    return rounded
 
 
-def seconds(duration: Duration) -> float:
-    """The same in seconds."""
-    return milliseconds(duration) / 1_000
+def seconds(duration: Duration, parameter: str) -> float:
+    """Converts a client-side timeout to seconds. No upper limit is enforced. See `milliseconds`."""
+    return milliseconds(duration, parameter, UNLIMITED) / 1_000
 
 
-def _parse(text: str) -> float:
+def _out_of_range(parameter: str, requirement: str, duration: Duration) -> InvalidArgument:
+    if isinstance(duration, timedelta):
+        duration = duration.total_seconds()
+    value = duration if isinstance(duration, str) else f"{duration:.15g}s"
+    return InvalidArgument(f"`{parameter}` {requirement} (got {value})")
+
+
+def _parse(text: str, parameter: str) -> float:
+    # Accept a leading minus sign here, so that "-5s" is reported as negative rather than malformed.
+    unsigned = text.removeprefix("-")
     total, position = 0.0, 0
-    while part := _PART.match(text, position):
+    while part := _PART.match(unsigned, position):
         total += float(part[1]) * _UNITS_MS[part[2]]
         position = part.end()
-    if not position or text[position:].strip():
-        raise InvalidArgument(f"{text!r} is no duration: write for instance '250ms', '15m' or '1h 30m'")
-    return total
+    if not position or unsigned[position:].strip():
+        raise InvalidArgument(f"`{parameter}` must be a duration such as '250ms', '15m' or '1h 30m' (got {text!r})")
+    return total if unsigned == text else -total
 
 
-def epoch_milliseconds(time: datetime) -> int:
-    """Since the Unix epoch. Errors: `InvalidArgument` for a time without a zone, which would mean another one elsewhere,
-    and for text, which has many formats."""
+def epoch_milliseconds(time: datetime, parameter: str) -> int:
+    """Converts a datetime to Unix milliseconds.
+
+    Raises `InvalidArgument` for naive datetimes and strings, because both are ambiguous. `parameter` is the name to use
+    in the error message.
+    """
     if not isinstance(time, datetime):
-        raise InvalidArgument(f"{time!r} is no datetime")
+        raise InvalidArgument(f"`{parameter}` must be a datetime (got {time!r})")
     if time.utcoffset() is None:
-        raise InvalidArgument(f"{time} has no time zone: give it one, for instance tzinfo=ZoneInfo('Europe/Vienna')")
+        raise InvalidArgument(f"`{parameter}` must have a time zone, such as tzinfo=timezone.utc (got {time})")
     return (time - _EPOCH) // _MILLISECOND
 
 
 def from_epoch_milliseconds(time_ms: int, utc_offset_s: int = 0) -> datetime:
-    """The time as a clock shows it that is so far ahead of UTC."""
+    """Converts Unix milliseconds to a datetime with the given UTC offset."""
     return (_EPOCH + timedelta(milliseconds=time_ms)).astimezone(timezone(timedelta(seconds=utc_offset_s)))
 
 
 def optional_time(time_ms: int) -> datetime | None:
-    """The API says 0 where there is none."""
+    """Converts Unix milliseconds to a datetime. Returns None for 0, which the API uses for an unset time."""
     return from_epoch_milliseconds(time_ms) if time_ms else None

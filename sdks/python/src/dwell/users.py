@@ -1,4 +1,4 @@
-"""What users may do."""
+"""Types that describe users and their permissions."""
 
 from __future__ import annotations
 
@@ -10,28 +10,28 @@ from dwell.v1 import users_pb2
 
 @dataclass(frozen=True, slots=True)
 class UserInfo:
-    """A user, as it was when it was asked for."""
+    """A description of a user. Each permission is a regular expression that must match a whole resource name."""
 
     name: str
     administrator: bool
     has_password: bool
     configure: str
-    """What it may declare, change and delete, as `write` and the others a regular expression for whole names."""
+    """The pattern for resources that the user can declare, update and delete."""
     write: str
-    """Where it may publish."""
+    """The pattern for resources that the user can publish to."""
     read: str
-    """Where it may consume, and look at messages."""
+    """The pattern for queues that the user can consume and browse."""
     recall: str
-    """Where it may recall, reschedule, expire and redrive messages."""
+    """A pattern selecting the queues in which the user can recall, reschedule, expire and redrive messages."""
 
 
 def permission(configure: str, write: str, read: str, recall: str) -> users_pb2.Permission:
-    """As the API has it."""
+    """Builds a protobuf permission."""
     return users_pb2.Permission(configure=configure, write=write, read=read, recall=recall)
 
 
 def user_info(user: users_pb2.User, namespace: str) -> UserInfo:
-    """From the answer of a server."""
+    """Converts a protobuf user to a `UserInfo` with the permissions for `namespace`."""
     may = user.permission if namespace == DEFAULT_NAMESPACE else user.namespaces[namespace]
     return UserInfo(
         name=user.name,
@@ -40,6 +40,6 @@ def user_info(user: users_pb2.User, namespace: str) -> UserInfo:
         configure=may.configure,
         write=may.write,
         read=may.read,
-        # Before recalling had a pattern of its own it went with publishing.
+        # An unset recall permission defaults to the write permission.
         recall=may.recall if may.HasField("recall") else may.write,
     )

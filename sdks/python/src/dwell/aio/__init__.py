@@ -1,11 +1,12 @@
-"""The client for asyncio. Its names are those of `dwell`; what asks the cluster is awaited."""
+"""The asyncio client. It has the same API as `dwell`, except that calls to the cluster must be awaited."""
 
 from dwell.aio.client import Client, connect
 from dwell.aio.consumer import Consumer
 from dwell.aio.exchange import Exchange
 from dwell.aio.message import Message
-from dwell.aio.program import run
+from dwell.aio.policy import Policy
 from dwell.aio.queue import Queue
+from dwell.aio.runner import run
 from dwell.aio.schedule import Schedule
 from dwell.aio.transaction import Transaction
 from dwell.aio.user import User
@@ -16,6 +17,7 @@ __all__ = [
     "Consumer",
     "Exchange",
     "Message",
+    "Policy",
     "Queue",
     "Schedule",
     "Transaction",

@@ -1,98 +1,125 @@
-"""The client: the way to everything else."""
+"""The client, which provides access to queues, exchanges, schedules and users."""
 
 from __future__ import annotations
 
 import os
 from collections.abc import AsyncIterator
 from types import TracebackType
-from typing import Any
+from typing import Any, Literal
 
 from typing_extensions import Self
 
 from dwell.aio.exchange import Exchange
+from dwell.aio.policy import Policy
 from dwell.aio.queue import Queue
 from dwell.aio.schedule import Schedule
 from dwell.aio.transaction import Transaction
 from dwell.aio.user import User
+from dwell.enums import number
 from dwell.exchanges import ExchangeInfo, exchange_info
-from dwell.greenlets import refuse_greenlets
+from dwell.greenlets import reject_greenlets
 from dwell.options import Options, options
+from dwell.policies import PolicyInfo, policy_info
 from dwell.schedules import ScheduleInfo, schedule_info
 from dwell.settings import QueueInfo, queue_info
 from dwell.times import Duration
 from dwell.users import UserInfo, user_info
-from dwell.v1 import exchanges_pb2, queues_pb2, schedules_pb2, users_pb2
+from dwell.v1 import exchanges_pb2, policies_pb2, queues_pb2, schedules_pb2, users_pb2
 from dwell.wire import methods
-from dwell.wire.cluster import Effect
+from dwell.wire.cluster import Idempotency
 from dwell.wire.session import Session
 
-_PAGE = 1000
+_PAGE_SIZE = 1000
 
 
 class Client:
-    """A client of one namespace, for one event loop. Made by `connect`. Nothing is connected before the first call."""
+    """A client for one namespace, created by `connect`. It connects on first use and is bound to one event loop."""
 
     def __init__(self, options: Options) -> None:
         self.session = Session(options)
-        """What it shares with its queues and all else. Not for users: it may change at any time."""
+        """Internal state shared with objects such as `Queue` and `Exchange`. Not part of the public API."""
 
     def queue(self, name: str) -> Queue:
-        """A queue by its name. Nothing is asked or made."""
+        """Returns a handle to the named queue without contacting the server."""
         return Queue(self.session, name)
 
     def exchange(self, name: str) -> Exchange:
-        """An exchange by its name. Nothing is asked or made."""
+        """Returns a handle to the named exchange without contacting the server."""
         return Exchange(self.session, name)
 
     def schedule(self, name: str) -> Schedule:
-        """A schedule by its name. Nothing is asked or made."""
+        """Returns a handle to the named schedule without contacting the server."""
         return Schedule(self.session, name)
 
+    def policy(self, name: str, *, operator: bool = False) -> Policy:
+        """Returns a handle to the named policy or operator policy without contacting the server."""
+        return Policy(self.session, name, operator=operator)
+
     def user(self, name: str) -> User:
-        """A user by its name. Nothing is asked or made."""
+        """Returns a handle to the named user without contacting the server."""
         return User(self.session, name)
 
     def transaction(self) -> Transaction:
-        """Acknowledges and publishes at the end of an `async with` block: all of it, or nothing."""
+        """Returns a transaction that acknowledges and publishes atomically at the end of an `async with` block."""
         return Transaction(self.session)
 
     async def queues(self, prefix: str = "") -> AsyncIterator[QueueInfo]:
-        """All queues whose names begin so, by name."""
-        request = queues_pb2.ListQueuesRequest(prefix=prefix, page_size=_PAGE)
+        """Yields the queues whose names start with `prefix`, sorted by name."""
+        request = queues_pb2.ListQueuesRequest(prefix=prefix, page_size=_PAGE_SIZE)
         async for page in self._pages(methods.LIST_QUEUES, request):
             for queue in page.queues:
                 yield queue_info(queue)
 
     async def exchanges(self, prefix: str = "") -> AsyncIterator[ExchangeInfo]:
-        """All exchanges whose names begin so, by name."""
-        request = exchanges_pb2.ListExchangesRequest(prefix=prefix, page_size=_PAGE)
+        """Yields the exchanges whose names start with `prefix`, sorted by name."""
+        request = exchanges_pb2.ListExchangesRequest(prefix=prefix, page_size=_PAGE_SIZE)
         async for page in self._pages(methods.LIST_EXCHANGES, request):
             for exchange in page.exchanges:
                 yield exchange_info(exchange)
 
     async def schedules(self, prefix: str = "") -> AsyncIterator[ScheduleInfo]:
-        """All schedules whose names begin so, by name."""
-        request = schedules_pb2.ListSchedulesRequest(prefix=prefix, page_size=_PAGE)
+        """Yields the schedules whose names start with `prefix`, sorted by name."""
+        request = schedules_pb2.ListSchedulesRequest(prefix=prefix, page_size=_PAGE_SIZE)
         async for page in self._pages(methods.LIST_SCHEDULES, request):
             for schedule in page.schedules:
                 yield schedule_info(schedule)
 
     async def users(self) -> AsyncIterator[UserInfo]:
-        """All users of the cluster, by name, with what they may do in this namespace. For administrators."""
-        async for page in self._pages(methods.LIST_USERS, users_pb2.ListUsersRequest(page_size=_PAGE)):
+        """Yields all users, sorted by name, with their permissions in this namespace. Administrators only."""
+        async for page in self._pages(methods.LIST_USERS, users_pb2.ListUsersRequest(page_size=_PAGE_SIZE)):
             for user in page.users:
                 yield user_info(user, self.session.cluster.namespace)
 
+    async def policies(self) -> AsyncIterator[PolicyInfo]:
+        """Yields the regular policies and then the operator policies, each in order of precedence."""
+        for policy in (await self._list_policies()).policies:
+            yield policy_info(policy)
+
+    async def default_queue_type(self) -> Literal["classic", "quorum"]:
+        """Returns the type of durable AMQP queues that are declared without `x-queue-type`."""
+        response = await self._list_policies()
+        return "quorum" if response.default_queue_type == queues_pb2.QUEUE_TYPE_QUORUM else "classic"
+
+    async def set_default_queue_type(self, queue_type: Literal["classic", "quorum"]) -> None:
+        """Sets the type of durable AMQP queues that are later declared without `x-queue-type`. Administrators only."""
+        value: Any = number(queues_pb2.QueueType, queue_type, "queue_type")
+        request = policies_pb2.SetDefaultQueueTypeRequest(queue_type=value)
+        await self.session.cluster.call(methods.SET_DEFAULT_QUEUE_TYPE, request, Idempotency.IDEMPOTENT)
+
+    async def _list_policies(self) -> policies_pb2.ListPoliciesResponse:
+        request = policies_pb2.ListPoliciesRequest()
+        return (await self.session.cluster.call(methods.LIST_POLICIES, request, Idempotency.READ_ONLY)).response
+
     async def _pages(self, method: Any, request: Any) -> AsyncIterator[Any]:
         while True:
-            page = (await self.session.cluster.call(method, request, Effect.NONE)).response
+            page = (await self.session.cluster.call(method, request, Idempotency.READ_ONLY)).response
             yield page
             if not page.next_page_token:
                 return
             request.page_token = page.next_page_token
 
     async def close(self) -> None:
-        """Finishes the settlements that are under way, gives back what consumers hold, and ends all else."""
+        """Waits for pending acks and nacks, requeues the consumers' remaining messages, and closes all connections."""
         await self.session.close()
 
     async def __aenter__(self) -> Self:
@@ -117,27 +144,26 @@ def connect(
     follow_leader: bool = True,
     timeout: Duration = 30,
 ) -> Client:
-    """A client of the cluster whose nodes, or some of them, are `servers` (`host:port`).
+    """Returns a client for a cluster. `servers` lists one or more of its nodes as `host:port`.
 
-    What is not given is taken from the variables that the command line knows: `DWELL_SERVER` (several with commas between; else
+    Omitted arguments are read from the same environment variables as the CLI: `DWELL_SERVER` (comma-separated; default
     127.0.0.1:7600), `DWELL_USER` with `DWELL_PASSWORD` or `DWELL_PASSWORD_FILE`, `DWELL_TOKEN_FILE`, `DWELL_TLS_CA`,
-    `DWELL_TLS_CERTIFICATE`, `DWELL_TLS_KEY`, `DWELL_LOGIN_WITHOUT_TLS`, `DWELL_NAMESPACE`.
+    `DWELL_TLS_CERTIFICATE`, `DWELL_TLS_KEY`, `DWELL_LOGIN_WITHOUT_TLS` and `DWELL_NAMESPACE`.
 
-    - `namespace`: whose queues, exchanges, schedules and permissions are meant; else `default`. If there is none of this name,
-      calls raise `NotFound`.
-    - `token_file`: holds a token (JWT), and is read again as it is renewed.
-    - `tls_ca`: the authorities that signed the nodes' certificates, in PEM. It asks for TLS, as `https://` before a server
-      does, which goes by the authorities that this machine trusts.
-    - `tls_certificate`, `tls_key`: to show to nodes that want one, in PEM.
-    - `login_without_tls`: send the login to other machines in plain text, for everybody on the way to read.
-    - `follow_leader`: call the leader directly. Switch it off behind a load balancer, if the nodes' own addresses cannot be
-      reached.
-    - `timeout`: for how long a call is tried, and a consumer comes back, while no node serves.
+    - `namespace`: the namespace to use, or `default` if omitted. Calls raise `NotFound` if it does not exist.
+    - `token_file`: a file that contains a JWT. A renewed token is picked up automatically.
+    - `tls_ca`: a PEM file of CA certificates for verifying the nodes. Enables TLS. To use the system's trusted CAs
+      instead, prefix a server with `https://`.
+    - `tls_certificate`, `tls_key`: the PEM client certificate and key for mutual TLS.
+    - `login_without_tls`: allow sending credentials to remote hosts in plain text. This is insecure.
+    - `follow_leader`: send calls directly to the leader. Disable this if the nodes are reachable only through a load
+      balancer.
+    - `timeout`: how long calls are retried and consumers try to reconnect while no node is available.
 
-    Errors: `InvalidArgument` names what is missing or wrong; `OSError` for a file that cannot be read; `RuntimeError` under
-    gevent or eventlet.
+    Raises `InvalidArgument` if an argument is missing or invalid, `OSError` if a file cannot be read, and
+    `RuntimeError` under gevent or eventlet.
     """
-    refuse_greenlets()
+    reject_greenlets()
     return Client(
         options(
             servers,

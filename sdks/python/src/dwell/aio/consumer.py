@@ -1,4 +1,4 @@
-"""Consuming a queue."""
+"""Streaming consumers."""
 
 from __future__ import annotations
 
@@ -12,42 +12,49 @@ from typing_extensions import Self
 
 from dwell.aio.message import Message
 from dwell.times import Duration, seconds
-from dwell.wire.feed import Feed
 from dwell.wire.session import Session
-from dwell.wire.settlement import Lease, Settlement, Told
+from dwell.wire.settlement import Completion, Lease, Settlement
+from dwell.wire.subscription import Subscription
 
 
 class Consumer:
-    """Yields the messages of a queue as they come: `async for message in consumer`.
+    """An iterator over a queue's messages: `async for message in consumer`.
 
-    What it holds stays leased to it for as long as it lives, however long the work takes. It comes back by itself when a
-    node fails. It ends with the error that ended it: `NotFound` if there is no such queue, or it is deleted;
-    `PermissionDenied`; `Unavailable` if no node could be reached for the client's `timeout`.
+    Messages stay leased for as long as the consumer is alive, however long processing takes. The consumer reconnects
+    automatically if a node fails.
+
+    Iteration raises `NotFound` if the queue is missing or deleted, `PermissionDenied` if the user cannot read it, and
+    `Unavailable` if no node is reachable within the client's `timeout`.
     """
 
-    def __init__(self, session: Session, feed: Feed) -> None:
+    def __init__(self, session: Session, subscription: Subscription) -> None:
         self._session = session
-        self._feed = feed
-        self._tether = _Tether(feed)
+        self._subscription = subscription
+        self._settler = _StreamSettler(subscription)
 
     async def next(self, *, timeout: Duration | None = None) -> Message | None:
-        """The next message; None if there is none within `timeout`, or after `stop` or `close`. Errors: what ended the
-        consumer."""
-        delivery = await self._feed.next(None if timeout is None else seconds(timeout))
-        return Message(self._session, delivery, self._tether) if delivery else None
+        """Returns the next message. Returns None if `timeout` elapses or the consumer is stopped or closed.
 
-    def next_now(self) -> Message | None:
-        """The next message, if one is here already. Any thread may ask."""
-        delivery = self._feed.next_now()
-        return Message(self._session, delivery, self._tether) if delivery else None
+        If the consumer has failed, raises the error that caused the failure.
+        """
+        delivery = await self._subscription.next(None if timeout is None else seconds(timeout, "timeout"))
+        return Message(self._session, delivery, self._settler) if delivery else None
+
+    def next_nowait(self) -> Message | None:
+        """Returns the next prefetched message, or None if there is none. Thread-safe."""
+        delivery = self._subscription.next_nowait()
+        return Message(self._session, delivery, self._settler) if delivery else None
 
     def stop(self) -> None:
-        """Nothing more comes, and what was not begun goes back untried. What was taken can still be settled."""
-        self._feed.stop()
+        """Stops deliveries and requeues prefetched messages without counting a delivery attempt.
+
+        Messages already returned by `next` can still be settled.
+        """
+        self._subscription.stop()
 
     async def close(self) -> None:
-        """Finishes the settlements that are under way, and gives back all else that it holds. That is no attempt."""
-        await self._feed.close()
+        """Waits for pending acks and nacks, then requeues unsettled messages without counting a delivery attempt."""
+        await self._subscription.close()
 
     def __aiter__(self) -> Self:
         return self
@@ -58,7 +65,7 @@ class Consumer:
         raise StopAsyncIteration
 
     async def __aenter__(self) -> Self:
-        await self._feed.attached()
+        await self._subscription.attached()
         return self
 
     async def __aexit__(
@@ -67,36 +74,38 @@ class Consumer:
         await self.close()
 
     def __del__(self) -> None:
-        # A loop that was left by `break` forgets its consumer: what was not begun is not to wait for that.
-        self._tether.tell(self._feed.stop)
+        # Leaving a loop with `break` drops the consumer without closing it, so requeue its prefetched messages.
+        self._settler.call_soon(self._subscription.stop)
 
 
-class _Tether:
-    """Between a consumer's stream and those who need it: the consumer, and the messages that were taken from it. When all of
-    them are gone, so is the stream."""
+class _StreamSettler:
+    """A reference to a stream, shared by a consumer and its messages.
 
-    def __init__(self, feed: Feed) -> None:
-        self._feed = feed
+    The stream is closed once the consumer and all of its messages have been garbage collected.
+    """
+
+    def __init__(self, subscription: Subscription) -> None:
+        self._subscription = subscription
         self._loop = asyncio.get_running_loop()
 
-    def settle(self, lease: Lease, settlement: Settlement, told: Told) -> None:
+    def settle(self, lease: Lease, settlement: Settlement, completion: Completion) -> None:
         """See `Settler`."""
-        self._feed.settle(lease, settlement, told)
+        self._subscription.settle(lease, settlement, completion)
 
-    def settled_elsewhere(self, lease: Lease) -> None:
+    def mark_settled(self, lease: Lease) -> None:
         """See `Settler`."""
-        self._feed.settled_elsewhere(lease)
+        self._subscription.mark_settled(lease)
 
     def dropped(self, lease: Lease) -> None:
         """See `Settler`."""
-        self.tell(lambda: self._feed.dropped(lease))
+        self.call_soon(lambda: self._subscription.dropped(lease))
 
-    def tell(self, what: Callable[[], None]) -> None:
-        """From any thread: Python forgets objects where it likes."""
+    def call_soon(self, what: Callable[[], None]) -> None:
+        """Schedules a callback on the event loop. Thread-safe, because finalizers can run on any thread."""
         if sys.is_finalizing():
             return
-        with contextlib.suppress(RuntimeError):  # The loop is closed, and all is over.
+        with contextlib.suppress(RuntimeError):  # The event loop is already closed.
             self._loop.call_soon_threadsafe(what)
 
     def __del__(self) -> None:
-        self.tell(self._feed.abandon)
+        self.call_soon(self._subscription.abandon)

@@ -1,4 +1,4 @@
-"""A message that this program has, and how it ends."""
+"""Delivered messages and the methods that acknowledge, requeue or reject them."""
 
 from __future__ import annotations
 
@@ -10,37 +10,37 @@ from typing import Protocol
 
 from typing_extensions import Self, Unpack
 
+from dwell.dispositions import Reject, Retry
 from dwell.errors import InvalidArgument, NotFound, OutcomeUnknown
 from dwell.outcomes import published
 from dwell.outgoing import Body, MessageOptions, outgoing
 from dwell.received import Received
 from dwell.times import Duration, milliseconds
 from dwell.v1 import message_pb2
-from dwell.verdicts import Reject, Retry
 from dwell.wire.session import Session
-from dwell.wire.settlement import ACK, GIVE_BACK, Lease, Settlement, Told, lease_of
+from dwell.wire.settlement import ACK, REQUEUE, Completion, Lease, Settlement, lease_of
 
 _log = logging.getLogger("dwell")
 
 
 class Settler(Protocol):
-    """Where a message came from: a consumer's stream, or a single call."""
+    """An interface for settling messages, either over a consumer's stream or with unary calls."""
 
-    def settle(self, lease: Lease, settlement: Settlement, told: Told) -> None:
-        """Does not wait: `told` hears how it went."""
+    def settle(self, lease: Lease, settlement: Settlement, completion: Completion) -> None:
+        """Sends an ack, nack or reject in the background, and later calls `completion` with the result."""
 
-    def settled_elsewhere(self, lease: Lease) -> None:
-        """A transaction has acknowledged it."""
+    def mark_settled(self, lease: Lease) -> None:
+        """Records that a transaction has acknowledged the message."""
 
     def dropped(self, lease: Lease) -> None:
-        """The program has lost the message without settling it. Called from any thread."""
+        """Handles a message that was garbage collected without being settled. Thread-safe."""
 
 
 class Message(Received):
-    """It is yours until you acknowledge it or give it back.
+    """A delivered message, which is leased to this client until it is acknowledged, requeued or rejected.
 
-    `async with message:` acknowledges it at the end of the block, and returns it if the block raises. The settlement is sent
-    then, and not waited for: the consumer, or the client, sees to it before it closes.
+    `async with message:` acknowledges the message when the block ends, or returns it to the queue if the block raises.
+    The ack or nack is sent in the background. Closing the consumer or client waits for that request to complete.
     """
 
     __slots__ = ("_session", "_settler", "settled")
@@ -50,29 +50,43 @@ class Message(Received):
         self._session = session
         self._settler = settler
         self.settled = False
-        """It was acknowledged, returned or rejected here."""
+        """True once this client has acknowledged, requeued or rejected the message."""
 
     async def ack(self) -> None:
-        """It is done: it will not be delivered again. Errors: `LeaseLost`, `OutcomeUnknown`."""
+        """Acknowledges the message, so that it is not delivered again.
+
+        Raises `LeaseLost` if the message is no longer leased, and `OutcomeUnknown` if the response was lost.
+        """
         await self._settle(ACK)
 
     async def nack(self, *, delay: Duration | None = None) -> None:
-        """Returns it to its queue, to be tried again after `delay`, or else after the queue's backoff. Errors: as `ack`."""
-        await self._settle(Settlement(delay_ms=None if delay is None else milliseconds(delay)))
+        """Requeues the message, to be retried after `delay`. If `delay` is omitted, the queue's backoff applies.
+
+        Raises the same errors as `ack`.
+        """
+        await self._settle(Settlement(delay_ms=None if delay is None else milliseconds(delay, "delay")))
 
     async def reject(self, reason: str = "") -> None:
-        """It is not to be tried again: it goes to the dead letters, with a reason of at most 255 bytes. Errors: as `ack`."""
+        """Dead-letters the message without retrying it. `reason` is truncated to 255 bytes.
+
+        Raises the same errors as `ack`.
+        """
         await self._settle(rejection(reason))
 
-    async def give_back(self) -> None:
-        """Returns it untried: at once, to its old place, and that does not count as an attempt. Errors: as `ack`."""
-        await self._settle(GIVE_BACK)
+    async def requeue(self) -> None:
+        """Requeues the message immediately at its original position, without counting a delivery attempt.
+
+        Raises the same errors as `ack`.
+        """
+        await self._settle(REQUEUE)
 
     async def reply(self, body: Body, **options: Unpack[MessageOptions]) -> None:
-        """Answers who sent it with `Queue.call`. Errors: `InvalidArgument` if nobody waits for an answer; `NotFound` if he
-        has gone."""
+        """Replies to a request sent with `Queue.call`.
+
+        Raises `InvalidArgument` if the message has no `reply_to`, and `NotFound` if the reply queue no longer exists.
+        """
         if not self.reply_to:
-            raise InvalidArgument("the message asks for no reply: it has no `reply_to`")
+            raise InvalidArgument("cannot reply to a message that has no `reply_to`")
         options.setdefault("correlation_id", self.correlation_id)
         published(await self._session.publisher.publish(outgoing("", self.reply_to, body, **options)))
 
@@ -80,40 +94,45 @@ class Message(Received):
         self.settled = True
         answer: asyncio.Future[Exception | None] = asyncio.get_running_loop().create_future()
 
-        def told(error: Exception | None) -> None:
-            # Who gives up waiting has done the work even so.
+        def completion(error: Exception | None) -> None:
+            # Cancelling the calling task cancels `answer`, but the ack or nack still completes.
             if not answer.cancelled():
                 answer.set_result(error)
 
-        self._settler.settle(lease_of(self._delivery), settlement, told)
+        self._settler.settle(lease_of(self._delivery), settlement, completion)
         if error := await answer:
             raise error
 
     @property
     def lease(self) -> message_pb2.Lease:
-        """The right to settle it, as the API has it."""
+        """The message's lease in protobuf form."""
         return message_pb2.Lease(sequence=self.sequence, token=self._delivery.token)
 
-    def settled_elsewhere(self) -> None:
-        """A transaction has acknowledged it."""
+    def mark_settled(self) -> None:
+        """Records that a transaction has acknowledged the message."""
         self.settled = True
-        self._settler.settled_elsewhere(lease_of(self._delivery))
+        self._settler.mark_settled(lease_of(self._delivery))
 
-    def conclude(self, error: BaseException | None, backoff: Callable[[int], Duration] | None = None) -> None:
-        """Settles it by how the work on it ended, without waiting, unless that has been done. `backoff` says how long to
-        wait after so many attempts, where the queue does not."""
+    def auto_settle(self, error: BaseException | None, backoff: Callable[[int], Duration] | None = None) -> None:
+        """Acks, nacks or rejects the message in the background, depending on the handler's outcome.
+
+        Does nothing if the message is already settled.
+
+        `backoff` maps the attempt number to a retry delay. It is meant for queues with no backoff setting of their own.
+        """
         if self.settled:
             return
         self.settled = True
-        settlement = ACK if error is None else _verdict(error, self.attempt, backoff)
-        self._settler.settle(lease_of(self._delivery), settlement, self._concluded)
+        settlement = ACK if error is None else _settlement_for(error, self.attempt, backoff)
+        self._settler.settle(lease_of(self._delivery), settlement, self._on_auto_settled)
 
-    def _concluded(self, error: Exception | None) -> None:
-        # If the queue is gone, so is the message.
+    def _on_auto_settled(self, error: Exception | None) -> None:
+        # Do not warn about redelivery after `NotFound`, because the message was deleted along with its queue.
         if error and not isinstance(error, NotFound):
-            # After a failover that is likely to be its own doing.
+            # Log an unknown outcome at a lower level, because it usually means that the request succeeded just before a
+            # failover.
             level = logging.INFO if isinstance(error, OutcomeUnknown) else logging.WARNING
-            _log.log(level, "message %d of %s may be delivered again: %s", self.sequence, self.queue, error)
+            _log.log(level, "message %d in queue %s may be redelivered: %s", self.sequence, self.queue, error)
 
     def __del__(self) -> None:
         if not self.settled:
@@ -125,23 +144,23 @@ class Message(Received):
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> bool:
-        self.conclude(error)
+        self.auto_settle(error)
         return error is not None and isinstance(error, Reject | Retry)
 
 
-def _verdict(error: BaseException, attempt: int, backoff: Callable[[int], Duration] | None) -> Settlement:
+def _settlement_for(error: BaseException, attempt: int, backoff: Callable[[int], Duration] | None) -> Settlement:
     match error:
         case Reject():
             return rejection(error.reason)
         case Retry():
             return Settlement(delay_ms=error.delay_ms)
         case Exception():
-            return Settlement(delay_ms=milliseconds(backoff(attempt)) if backoff else None)
+            return Settlement(delay_ms=milliseconds(backoff(attempt), "backoff") if backoff else None)
         case _:
-            # The program ends, or the task: the message is not to blame.
-            return GIVE_BACK
+            # The program is exiting or the task was cancelled. Neither case should count as a failed delivery attempt.
+            return REQUEUE
 
 
 def rejection(reason: str) -> Settlement:
-    """The server takes 255 bytes of it."""
+    """Returns a rejection with `reason` truncated to the server's limit of 255 bytes."""
     return Settlement(reject=True, reason=reason.encode()[:255].decode(errors="ignore"))

@@ -1,4 +1,4 @@
-"""One queue: what goes in, what comes out, and what stands in it."""
+"""Operations on queues: publishing, consuming, and managing stored messages."""
 
 from __future__ import annotations
 
@@ -12,39 +12,39 @@ from typing_extensions import Self, Unpack
 
 from dwell.aio.consumer import Consumer
 from dwell.aio.message import Message
-from dwell.errors import InvalidArgument, OutcomeUnknown
-from dwell.outcomes import Progress, Published, Revision, progress, published, revision
-from dwell.outgoing import Body, MessageOptions, Named, name_of, outgoing, parts
-from dwell.received import Received, Standing
-from dwell.selection import Conditions, Located, message_filter, target
-from dwell.settings import QueueInfo, QueueSettings, queue_info, queue_settings, tell
-from dwell.times import Duration, epoch_milliseconds, milliseconds, seconds
+from dwell.errors import InvalidArgument
+from dwell.outcomes import Mutation, Progress, Published, mutation, progress, published
+from dwell.outgoing import Body, MessageOptions, Named, chunks, name_of, outgoing
+from dwell.received import Received, StoredMessage
+from dwell.selection import Filter, MessageRef, message_filter, target
+from dwell.settings import QueueInfo, QueueSettings, log_warnings, queue_info, queue_settings
+from dwell.times import POSITIVE, TIMEOUT, UNLIMITED, WAIT, Duration, epoch_milliseconds, milliseconds
 from dwell.v1 import inventory_pb2, messages_pb2, queues_pb2
 from dwell.wire import methods
-from dwell.wire.cluster import Effect
+from dwell.wire.cluster import Idempotency
 from dwell.wire.session import Session
 
-_ON_ITS_WAY_S = 1.0
-"""For so long a call that was given up may still bring a message."""
+_CANCEL_GRACE_S = 1.0
+"""Grace period before a cancelled `receive` request is aborted, so that a message in transit can be requeued."""
 
 
 @dataclass(frozen=True, slots=True)
 class Forecast:
-    """What a queue will have to do."""
+    """The number of messages that will become ready within a period."""
 
     due: int
-    """Scheduled messages that are ready by then."""
+    """The number of scheduled messages that will become ready within the forecast period."""
     firings: int
-    """Messages that schedules will have published to the queue by then, besides."""
+    """The number of additional messages that schedules will publish to the queue."""
     exact: bool
-    """False if there are so many that a part is estimated."""
+    """Whether the counts are exact. They are partly estimated if there are too many messages to count."""
 
 
 class Queue:
-    """A queue by its name, whether it exists or not. Made by `Client.queue`.
+    """A handle to a queue, which may not exist yet. Created by `Client.queue`.
 
-    Calls are repeated through a failover for the client's `timeout`, and done once. Those that change something may raise
-    `OutcomeUnknown`, if the time is over and no answer came; all may raise `Unavailable`, with nothing done.
+    Calls are retried across failovers for up to the client's `timeout` and take effect at most once. Any call can raise
+    `Unavailable`, which means that it had no effect. A write that times out without a response raises `OutcomeUnknown`.
     """
 
     def __init__(self, session: Session, name: str) -> None:
@@ -54,79 +54,110 @@ class Queue:
     def __repr__(self) -> str:
         return f"<Queue {self.name}>"
 
-    # The queue itself
+    # Queue management
 
     async def declare(self, **settings: Unpack[QueueSettings]) -> Self:
-        """Makes the queue, if there is none, as `QueueSettings` say. Errors: `AlreadyExists` if it has other settings."""
+        """Creates the queue if it does not exist. See `QueueSettings` for the options.
+
+        Raises `AlreadyExists` if the queue exists with different settings.
+        """
         fields, _ = queue_settings(settings)
         request = queues_pb2.DeclareQueueRequest(queue=self.name, settings=fields)
-        response = (await self._session.cluster.call(methods.DECLARE_QUEUE, request, Effect.LIMITED)).response
-        tell("queue", self.name, response.warnings)
+        response = (
+            await self._session.cluster.call(methods.DECLARE_QUEUE, request, Idempotency.IDEMPOTENT_CREATE)
+        ).response
+        log_warnings("queue", self.name, response.warnings)
         return self
 
     async def update(self, **settings: Unpack[QueueSettings]) -> None:
-        """Changes the settings that are named. Errors: `NotFound`; `FailedPrecondition` for those that stay as declared."""
+        """Updates the given settings.
+
+        Raises `NotFound` if the queue does not exist, and `FailedPrecondition` if a setting is immutable.
+        """
         fields, names = queue_settings(settings)
         request = queues_pb2.UpdateQueueRequest(queue=self.name, settings=fields, fields=names)
-        response = (await self._session.cluster.call(methods.UPDATE_QUEUE, request, Effect.SAME)).response
-        tell("queue", self.name, response.warnings)
+        response = (await self._session.cluster.call(methods.UPDATE_QUEUE, request, Idempotency.IDEMPOTENT)).response
+        log_warnings("queue", self.name, response.warnings)
 
     async def delete(self, *, if_empty: bool = False, if_unused: bool = False) -> int:
-        """Deletes the queue, and says how many messages went with it. Errors: `NotFound`; `FailedPrecondition` if it is not
-        empty, or has a consumer, and was not to have."""
+        """Deletes the queue and returns the number of messages deleted.
+
+        Raises `NotFound` if the queue does not exist. Raises `FailedPrecondition` if `if_empty` is set and the queue
+        has messages, or if `if_unused` is set and the queue has consumers.
+        """
         request = queues_pb2.DeleteQueueRequest(queue=self.name, if_empty=if_empty, if_unused=if_unused)
-        return (await self._session.cluster.call(methods.DELETE_QUEUE, request, Effect.REMOVAL)).response.messages
+        return (
+            await self._session.cluster.call(methods.DELETE_QUEUE, request, Idempotency.IDEMPOTENT_DELETE)
+        ).response.messages
 
     async def describe(self) -> QueueInfo:
-        """Its settings, and how many messages it holds. Errors: `NotFound`."""
+        """Returns the queue's settings and message counts. Raises `NotFound` if the queue does not exist."""
         request = queues_pb2.DescribeQueueRequest(queue=self.name)
         return queue_info(
-            (await self._session.cluster.call(methods.DESCRIBE_QUEUE, request, Effect.NONE)).response.queue
+            (await self._session.cluster.call(methods.DESCRIBE_QUEUE, request, Idempotency.READ_ONLY)).response.queue
         )
 
-    # What goes in
+    # Publishing
 
     async def publish(self, body: Body, **options: Unpack[MessageOptions]) -> Published:
-        """Stores a message: once, also if the call has to be repeated. It is on the disks of a majority of nodes then.
+        """Publishes a message and waits until a majority of nodes have it on disk.
 
-        `bytes` go as they are, a `str` as UTF-8, anything else as JSON. `MessageOptions` has the options: `delay`, `at`, `ttl`,
-        `priority`, `headers` and so on. Many that are awaited together travel together.
-        Errors: `QueueFull`; `NotFound` if there is no such queue; `InvalidArgument`.
+        `bytes` are sent unchanged, `str` as UTF-8, and anything else as JSON. See `MessageOptions` for options such as
+        `delay`, `at`, `ttl`, `priority` and `headers`. Concurrent publishes are batched, and automatic retries never
+        create duplicates.
+
+        Raises `QueueFull` if the queue is full, `NotFound` if it does not exist, and `InvalidArgument` if the message
+        is invalid.
         """
         return published(await self._session.publisher.publish(outgoing("", self.name, body, **options)))
 
     async def publish_all(self, bodies: Iterable[Body], **options: Unpack[MessageOptions]) -> list[Published]:
-        """Stores a message for each body, up to a thousand at a time, in their order. After an error the earlier thousands are
-        stored, and some of the last one may be: `Client.transaction` is all or nothing."""
+        """Publishes one message per body, in order, in batches of up to 1000.
+
+        After an error, earlier batches remain stored and the last batch may be partly stored. Use `Client.transaction`
+        to publish atomically.
+        """
         stored: list[Published] = []
-        for some in parts(bodies):
+        for some in chunks(bodies):
             messages = [outgoing("", self.name, body, **options) for body in some]
             stored += map(published, await self._session.publisher.publish_all(messages))
         return stored
 
     async def call(self, body: Body, *, timeout: Duration = 10, **options: Unpack[MessageOptions]) -> Received:
-        """Sends a request, and returns the reply that its consumer gives by `Message.reply`. A request that nobody takes in
-        time expires. Errors: `NoReply`; those of `publish`."""
+        """Publishes a request and returns the reply, which the consumer sends with `Message.reply`.
+
+        The request expires if it is not consumed in time. Raises `NoReply` if no reply arrives within `timeout`. Can
+        also raise the same errors as `publish`.
+        """
+        # If no `ttl` is given, `timeout` is also used as the message's TTL, so it must be within the valid TTL range.
+        timeout_ms = milliseconds(timeout, "timeout", UNLIMITED if "ttl" in options else POSITIVE)
         options.setdefault("ttl", timeout)
         request = outgoing("", self.name, body, **options)
-        return Received(await self._session.replies.call(request, seconds(timeout)))
+        return Received(await self._session.replies.call(request, timeout_ms / 1000))
 
-    # What comes out
+    # Consuming
 
     def consume(self, *, prefetch: int = 100, session_timeout: Duration = 0) -> Consumer:
-        """Takes messages as they come, up to `prefetch` (1 to 10000) at a time; what was not begun costs no attempt.
+        """Starts a consumer that holds up to `prefetch` (1 to 10000) messages at a time.
 
-        If this program dies, others get what it held after `session_timeout` (100 ms to 24 h; 0: 30 s).
+        Prefetching a message does not count as a delivery attempt. If this process dies, its messages are redelivered
+        after `session_timeout` (100 ms to 24 hours; 0 means 30 seconds).
         """
-        return Consumer(self._session, self._session.feed(self.name, prefetch, milliseconds(session_timeout)))
+        session_timeout_ms = milliseconds(session_timeout, "session_timeout", TIMEOUT)
+        return Consumer(self._session, self._session.subscription(self.name, prefetch, session_timeout_ms))
 
     async def receive(self, *, wait: Duration = 0) -> Message | None:
-        """Takes one message; None if none is ready for so long (up to 60 s). It comes back after the queue's `lease_timeout`
-        unless it is settled by then. For a program that goes on, `consume` is the better way. Errors: `NotFound`."""
-        wait_ms = milliseconds(wait)
+        """Returns one message, or None if none is ready within `wait` (at most 60 seconds).
+
+        The message is redelivered unless it is settled within the queue's `lease_timeout`. Long-running programs should
+        use `consume` instead.
+
+        Raises `NotFound` if the queue does not exist.
+        """
+        wait_ms = milliseconds(wait, "wait", WAIT)
         request = messages_pb2.ReceiveRequest(queue=self.name, messages_max=1, wait_ms=wait_ms)
         receiving = asyncio.create_task(
-            self._session.cluster.call(methods.RECEIVE, request, Effect.SAME, patience_s=wait_ms / 1000)
+            self._session.cluster.call(methods.RECEIVE, request, Idempotency.IDEMPOTENT, extra_timeout_s=wait_ms / 1000)
         )
 
         def received() -> Message | None:
@@ -134,64 +165,74 @@ class Queue:
                 return Message(self._session, delivery, self._session.settler(self.name))
             return None
 
-        def give_back(_: object) -> None:
+        def requeue(_: object) -> None:
             if not receiving.cancelled() and not receiving.exception() and (message := received()):
-                message.conclude(asyncio.CancelledError())
+                message.auto_settle(asyncio.CancelledError())
 
         try:
             await asyncio.shield(receiving)
         except asyncio.CancelledError:
-            # A message that is on its way already would be leased to nobody.
-            receiving.add_done_callback(give_back)
-            asyncio.get_running_loop().call_later(_ON_ITS_WAY_S, receiving.cancel)
+            # Requeue any message that is already in transit. Otherwise it would be unavailable until its lease expires.
+            receiving.add_done_callback(requeue)
+            asyncio.get_running_loop().call_later(_CANCEL_GRACE_S, receiving.cancel)
             raise
         return received()
 
-    # What stands in it
+    # Stored messages
 
-    async def recall(self, message: Located | None = None, *, id: str | None = None, revoke: bool = False) -> Revision:
-        """Withdraws a message, or all with this `id`. True only if nobody will ever see it; `outcome` says more.
+    async def recall(
+        self, message: MessageRef | None = None, *, id: str | None = None, revoke: bool = False
+    ) -> Mutation:
+        """Recalls (cancels) a message, or all messages with the given `id`.
 
-        With `revoke` also from a consumer that has it. Errors: `NotFound` for the queue.
+        The result is truthy only if the messages will never be delivered; see its `outcome` for details. With `revoke`,
+        leased messages are recalled too.
+
+        Raises `NotFound` if the queue does not exist.
         """
-        return await self._revise(methods.RECALL, self._target(message, id, revoke))
+        return await self._mutate(methods.RECALL, self._target(message, id, revoke))
 
     async def reschedule(
         self,
-        message: Located | None = None,
+        message: MessageRef | None = None,
         *,
         id: str | None = None,
         delay: Duration | None = None,
         at: datetime | None = None,
         revoke: bool = False,
-    ) -> Revision:
-        """Gives a message, or all with this `id`, another time: `delay` from now, or `at`. True only if that is done."""
-        return await self._revise(methods.RESCHEDULE, self._target(message, id, revoke), time=_new_time(delay, at))
+    ) -> Mutation:
+        """Reschedules a message, or all messages with the given `id`.
 
-    async def expire(self, message: Located | None = None, *, id: str | None = None, revoke: bool = False) -> Revision:
-        """Lets a message, or all with this `id`, expire now: it becomes a dead letter. True only if that is done."""
-        return await self._revise(methods.EXPIRE, self._target(message, id, revoke))
+        Specify either `delay` (from now) or `at`. The result is truthy only on success.
+        """
+        return await self._mutate(methods.RESCHEDULE, self._target(message, id, revoke), time=_new_time(delay, at))
 
-    def _target(self, message: Located | None, id: str | None, revoke: bool) -> inventory_pb2.Target:
+    async def expire(
+        self, message: MessageRef | None = None, *, id: str | None = None, revoke: bool = False
+    ) -> Mutation:
+        """Expires and dead-letters a message, or all messages with the given `id`.
+
+        The result is truthy only on success.
+        """
+        return await self._mutate(methods.EXPIRE, self._target(message, id, revoke))
+
+    def _target(self, message: MessageRef | None, id: str | None, revoke: bool) -> inventory_pb2.Target:
         return target(self._session.cluster.namespace, self.name, message, id, revoke)
 
-    async def _revise(self, method: Any, target: inventory_pb2.Target, **more: Any) -> Revision:
-        revised: list[inventory_pb2.Revised] = []
+    async def _mutate(self, method: Any, target: inventory_pb2.Target, **more: Any) -> Mutation:
+        mutated: list[inventory_pb2.MutationResult] = []
         while True:
 
             async def call(producer: messages_pb2.ProducerSequence) -> Any:
                 request = method.request(target=target, producer=producer, **more)
-                return await self._session.cluster.call(method, request, Effect.SAME)
+                return await self._session.cluster.call(method, request, Idempotency.IDEMPOTENT)
 
             answer = await self._session.producers.number(call)
             response = answer.response
-            # A server that does not heed numbers finds its own first attempt done, and cannot tell.
-            if answer.repeated and not response.numbered and not revision(response.revised):
-                raise OutcomeUnknown(f"the first answer was lost, and now it is: {revision(response.revised).outcome}")
-            revised.extend(response.revised)
+            mutated.extend(response.mutated)
             if not response.has_more:
-                return revision(revised)
-            target.after = response.revised[-1].handle.sequence
+                return mutation(mutated)
+            target.after = response.mutated[-1].handle.sequence
 
     async def recall_matching(
         self,
@@ -200,14 +241,20 @@ class Queue:
         dry_run: bool = False,
         revoke: bool = False,
         on_progress: Callable[[Progress], object] | None = None,
-        **conditions: Unpack[Conditions],
+        **conditions: Unpack[Filter],
     ) -> Progress:
-        """Withdraws all messages that meet the conditions, or `everything`. With `dry_run` it only counts them.
+        """Recalls all messages that match the conditions, or all messages if `everything` is set.
 
-        It goes in steps, after each of which `on_progress` is told. Errors: `InvalidArgument` without a condition;
-        `NotFound`; `OutcomeUnknown` if it broke off: what was done stays done, and to call again does the rest.
+        With `dry_run`, the messages are only counted. The operation runs in batches and calls `on_progress` after each
+        batch.
+
+        Raises `InvalidArgument` if no condition is given, `NotFound` if the queue does not exist, and `OutcomeUnknown`
+        if the operation is interrupted. Completed batches are not rolled back, so call this method again to process the
+        remaining messages.
         """
-        return await self._sweep(methods.RECALL_MATCHING, everything, dry_run, revoke, on_progress, conditions)
+        return await self._mutate_matching(
+            methods.RECALL_MATCHING, everything, dry_run, revoke, on_progress, conditions
+        )
 
     async def reschedule_matching(
         self,
@@ -218,11 +265,11 @@ class Queue:
         dry_run: bool = False,
         revoke: bool = False,
         on_progress: Callable[[Progress], object] | None = None,
-        **conditions: Unpack[Conditions],
+        **conditions: Unpack[Filter],
     ) -> Progress:
-        """Gives all messages that meet the conditions another time, as `recall_matching` withdraws them."""
+        """Reschedules all messages that match the conditions. See `recall_matching`."""
         time = _new_time(delay, at)
-        return await self._sweep(
+        return await self._mutate_matching(
             methods.RESCHEDULE_MATCHING, everything, dry_run, revoke, on_progress, conditions, time=time
         )
 
@@ -233,10 +280,12 @@ class Queue:
         dry_run: bool = False,
         revoke: bool = False,
         on_progress: Callable[[Progress], object] | None = None,
-        **conditions: Unpack[Conditions],
+        **conditions: Unpack[Filter],
     ) -> Progress:
-        """Lets all messages that meet the conditions expire now, as `recall_matching` withdraws them."""
-        return await self._sweep(methods.EXPIRE_MATCHING, everything, dry_run, revoke, on_progress, conditions)
+        """Immediately expires all messages that match the conditions. See `recall_matching`."""
+        return await self._mutate_matching(
+            methods.EXPIRE_MATCHING, everything, dry_run, revoke, on_progress, conditions
+        )
 
     async def redrive(
         self,
@@ -245,22 +294,25 @@ class Queue:
         everything: bool = False,
         dry_run: bool = False,
         on_progress: Callable[[Progress], object] | None = None,
-        **conditions: Unpack[Conditions],
+        **conditions: Unpack[Filter],
     ) -> Progress:
-        """Moves dead letters back to the queues that they died in, or all to another one, to be tried anew: those that meet
-        the conditions, or `everything`. Those that cannot go stay, and are counted. Errors: as `recall_matching`."""
-        return await self._sweep(
+        """Moves matching dead letters back to their original queues, or to the queue `to`, for another try.
+
+        Messages that cannot be moved stay in place and are counted in the result. See `recall_matching` for the other
+        arguments and the errors.
+        """
+        return await self._mutate_matching(
             methods.REDRIVE_MATCHING, everything, dry_run, False, on_progress, conditions, to_queue=name_of(to)
         )
 
-    async def _sweep(
+    async def _mutate_matching(
         self,
         method: Any,
         everything: bool,
         dry_run: bool,
         revoke: bool,
         on_progress: Callable[[Progress], object] | None,
-        conditions: Conditions,
+        conditions: Filter,
         **more: Any,
     ) -> Progress:
         selection = inventory_pb2.Selection(
@@ -274,48 +326,58 @@ class Queue:
                 on_progress(last)
         return last
 
-    async def browse(self, *, with_bodies: bool = False, **conditions: Unpack[Conditions]) -> AsyncIterator[Standing]:
-        """Shows the messages that meet the conditions, or all, without taking them: scheduled ones by their time, then ready
-        ones in the order of delivery, then leased ones. One whose state changes meanwhile may be shown twice. Errors:
-        `NotFound`."""
+    async def browse(self, *, with_bodies: bool = False, **conditions: Unpack[Filter]) -> AsyncIterator[StoredMessage]:
+        """Yields the messages that match the conditions (all by default) without consuming them.
+
+        Scheduled messages are yielded first (by due time), followed by ready messages (in delivery order), leased
+        messages and retained dead letters. A message that changes state during iteration may appear twice.
+
+        Raises `NotFound` if the queue does not exist.
+        """
         state = conditions.pop("state", None)
-        for one_state in (state,) if state else ("scheduled", "ready", "leased"):
+        for one_state in (state,) if state else ("scheduled", "ready", "leased", "retained"):
             conditions["state"] = one_state
             request = inventory_pb2.BrowseMessagesRequest(
                 queue=self.name, filter=message_filter(**conditions), with_bodies=with_bodies
             )
             while True:
-                page = (await self._session.cluster.call(methods.BROWSE, request, Effect.NONE)).response
+                page = (await self._session.cluster.call(methods.BROWSE, request, Idempotency.READ_ONLY)).response
                 for stored in page.messages:
-                    yield Standing(stored)
+                    yield StoredMessage(stored)
                 if not page.next_page_token:
                     break
                 request.page_token = page.next_page_token
 
-    async def get(self, message: Located | None = None, *, id: str | None = None) -> list[Standing]:
-        """Shows a message, or all with this `id`, the oldest first, with their bodies. Errors: `NotFound` if there is none."""
+    async def get(self, message: MessageRef | None = None, *, id: str | None = None) -> list[StoredMessage]:
+        """Returns a message, or all messages with the given `id` (oldest first). Message bodies are included.
+
+        Raises `NotFound` if no message matches.
+        """
         wanted = self._target(message, id, False)
         sequence = wanted.sequences.sequences[0] if wanted.HasField("sequences") else 0
         request = inventory_pb2.GetMessageRequest(queue=self.name, sequence=sequence, message_id=wanted.message_id)
-        found: list[Standing] = []
+        found: list[StoredMessage] = []
         while True:
-            response = (await self._session.cluster.call(methods.GET, request, Effect.NONE)).response
-            found.extend(Standing(stored) for stored in (response.message, *response.further))
+            response = (await self._session.cluster.call(methods.GET, request, Idempotency.READ_ONLY)).response
+            found.extend(StoredMessage(stored) for stored in (response.message, *response.additional))
             if not response.has_more:
                 return found
             request.after = found[-1].handle.sequence
 
     async def forecast(self, within: Duration) -> Forecast:
-        """How many messages become ready within a time from now. Errors: `NotFound`."""
-        request = inventory_pb2.ForecastRequest(queue=self.name, horizons_ms=[milliseconds(within)])
-        due = (await self._session.cluster.call(methods.FORECAST, request, Effect.NONE)).response.due[0]
+        """Counts the messages that become ready `within` the given time.
+
+        Raises `NotFound` if the queue does not exist.
+        """
+        request = inventory_pb2.ForecastRequest(queue=self.name, horizons_ms=[milliseconds(within, "within")])
+        due = (await self._session.cluster.call(methods.FORECAST, request, Idempotency.READ_ONLY)).response.due[0]
         return Forecast(due=due.messages, firings=due.firings, exact=due.exact)
 
 
 def _new_time(delay: Duration | None, at: datetime | None) -> inventory_pb2.NewTime:
     if (delay is None) == (at is None):
-        raise InvalidArgument("say when: a `delay` from now, or a time `at`")
+        raise InvalidArgument("specify exactly one of `delay` and `at`")
     if delay is not None:
-        return inventory_pb2.NewTime(delay_ms=milliseconds(delay))
+        return inventory_pb2.NewTime(delay_ms=milliseconds(delay, "delay"))
     assert at is not None
-    return inventory_pb2.NewTime(deliver_at_ms=epoch_milliseconds(at))
+    return inventory_pb2.NewTime(deliver_at_ms=epoch_milliseconds(at, "at"))

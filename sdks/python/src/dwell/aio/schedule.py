@@ -1,4 +1,4 @@
-"""One schedule, which publishes a message again and again."""
+"""Operations on schedules, which publish a message repeatedly."""
 
 from __future__ import annotations
 
@@ -10,16 +10,19 @@ from typing_extensions import Self, Unpack
 
 from dwell.outgoing import Body, MessageOptions, Named, name_of, outgoing
 from dwell.schedules import Firing, Misfire, Recurrence, ScheduleInfo, definition, firing, schedule_info
-from dwell.settings import tell
+from dwell.settings import log_warnings
 from dwell.times import Duration, from_epoch_milliseconds
 from dwell.v1 import schedules_pb2
 from dwell.wire import methods
-from dwell.wire.cluster import Effect
+from dwell.wire.cluster import Idempotency
 from dwell.wire.session import Session
 
 
 class Schedule:
-    """A schedule by its name, whether it exists or not. Made by `Client.schedule`. Each due time fires once."""
+    """A handle to a schedule, which publishes a message once at each due time.
+
+    Created by `Client.schedule`. The schedule does not have to exist yet.
+    """
 
     def __init__(self, session: Session, name: str) -> None:
         self._session = session
@@ -44,13 +47,17 @@ class Schedule:
         replace: bool = False,
         **options: Unpack[MessageOptions],
     ) -> Self:
-        """Publishes `body` to a queue, or with an exchange under a key, when `cron`, `every` or `dates` say.
+        """Creates a schedule that publishes `body` at the times given by `cron`, `every` or `dates`.
 
-        - `start`, `end`: due times are from the one, and before the other.
-        - `jitter`: each comes up to so much later (at most 24 h), by a lot that is always the same for it.
-        - `misfire`: what becomes of due times that no node could fire for `misfire_after` (0: a minute); with "all" up to
-          `misfires_max` fire.
-        - `replace`: change one that exists. Errors without it: `AlreadyExists` if it is another one.
+        - `to`: the queue, or the routing key if `exchange` is set.
+        - `start`, `end`: the range of due times. `start` is inclusive and `end` is exclusive.
+        - `jitter`: the maximum pseudorandom delay added to each due time (at most 24 hours). The delay is
+          deterministic.
+        - `misfire`: the policy for due times that are missed by more than `misfire_after` (0 means one minute). With
+          "all", the schedule fires once for each missed time, up to `misfires_max` times.
+        - `replace`: overwrite an existing schedule.
+
+        Raises `AlreadyExists` if the schedule exists with a different definition and `replace` is not set.
         """
         made = definition(
             when,
@@ -63,51 +70,68 @@ class Schedule:
         )
         made.message.CopyFrom(outgoing(name_of(exchange), name_of(to), body, **options))
         request = schedules_pb2.DeclareScheduleRequest(schedule=self.name, definition=made, replace=replace)
-        response = (await self._session.cluster.call(methods.DECLARE_SCHEDULE, request, Effect.LIMITED)).response
-        tell("schedule", self.name, response.warnings)
+        response = (
+            await self._session.cluster.call(methods.DECLARE_SCHEDULE, request, Idempotency.IDEMPOTENT_CREATE)
+        ).response
+        log_warnings("schedule", self.name, response.warnings)
         return self
 
     async def delete(self) -> None:
-        """Errors: `NotFound`."""
+        """Deletes the schedule. Raises `NotFound` if it does not exist."""
         request = schedules_pb2.DeleteScheduleRequest(schedule=self.name)
-        await self._session.cluster.call(methods.DELETE_SCHEDULE, request, Effect.REMOVAL)
+        await self._session.cluster.call(methods.DELETE_SCHEDULE, request, Idempotency.IDEMPOTENT_DELETE)
 
     async def pause(self) -> None:
-        """Stops it from firing until it is resumed. Errors: `NotFound`."""
+        """Stops the schedule from firing until it is resumed. Raises `NotFound` if the schedule does not exist."""
         request = schedules_pb2.PauseScheduleRequest(schedule=self.name)
-        await self._session.cluster.call(methods.PAUSE_SCHEDULE, request, Effect.SAME)
+        await self._session.cluster.call(methods.PAUSE_SCHEDULE, request, Idempotency.IDEMPOTENT)
 
     async def resume(self) -> None:
-        """Lets it fire again, from the next due time on. Errors: `NotFound`."""
+        """Resumes the schedule from its next due time. Raises `NotFound` if it does not exist."""
         request = schedules_pb2.ResumeScheduleRequest(schedule=self.name)
-        await self._session.cluster.call(methods.RESUME_SCHEDULE, request, Effect.SAME)
+        await self._session.cluster.call(methods.RESUME_SCHEDULE, request, Idempotency.IDEMPOTENT)
 
     async def trigger(self) -> Firing:
-        """Publishes the message now, besides its due times. Look at the `outcome`. Errors: `NotFound`; `OutcomeUnknown` if no
-        answer came: it is not repeated."""
+        """Triggers the schedule immediately, in addition to its regular runs.
+
+        Check the `outcome` of the result to see whether the message was stored.
+
+        Raises `NotFound` if the schedule does not exist. If the response is lost, raises `OutcomeUnknown` instead of
+        retrying.
+        """
         request = schedules_pb2.TriggerScheduleRequest(schedule=self.name)
         return firing(
-            (await self._session.cluster.call(methods.TRIGGER_SCHEDULE, request, Effect.ONCE)).response.firing
+            (
+                await self._session.cluster.call(methods.TRIGGER_SCHEDULE, request, Idempotency.NOT_IDEMPOTENT)
+            ).response.firing
         )
 
     async def describe(self) -> ScheduleInfo:
-        """What it does, and did. Errors: `NotFound`."""
+        """Returns the schedule's definition, status and history. Raises `NotFound` if it does not exist."""
         response = await self._describe(0)
         return schedule_info(response.schedule, response.history)
 
     async def next(self, count: int = 1) -> list[datetime]:
-        """Its next due times, up to 1000, as a clock on the wall of its time zone shows them. Errors: `NotFound`."""
+        """Returns the next `count` due times (at most 1000) in the schedule's time zone.
+
+        Raises `NotFound` if the schedule does not exist.
+        """
         return _times((await self._describe(count)).next_due)
 
     async def _describe(self, next_max: int) -> schedules_pb2.DescribeScheduleResponse:
         request = schedules_pb2.DescribeScheduleRequest(schedule=self.name, next_max=next_max)
-        return (await self._session.cluster.call(methods.DESCRIBE_SCHEDULE, request, Effect.NONE)).response
+        return (await self._session.cluster.call(methods.DESCRIBE_SCHEDULE, request, Idempotency.READ_ONLY)).response
 
     async def preview(self, when: Recurrence, count: int = 1) -> list[datetime]:
-        """When it would be due, without declaring it. Errors: `InvalidArgument` says what is wrong with an expression."""
+        """Returns the next `count` due times of `when` without declaring a schedule.
+
+        Raises `InvalidArgument` if the expression is invalid.
+        """
         request = schedules_pb2.PreviewScheduleRequest(definition=definition(when), next_max=count)
         return _times(
-            (await self._session.cluster.call(methods.PREVIEW_SCHEDULE, request, Effect.NONE)).response.next_due
+            (
+                await self._session.cluster.call(methods.PREVIEW_SCHEDULE, request, Idempotency.READ_ONLY)
+            ).response.next_due
         )
 
 

@@ -1,4 +1,4 @@
-"""Consume, work, publish: all of it, or nothing."""
+"""Transactions, which acknowledge and publish messages atomically."""
 
 from __future__ import annotations
 
@@ -11,18 +11,19 @@ from dwell.aio.message import Message
 from dwell.outcomes import Published, published
 from dwell.outgoing import Body, MessageOptions, Named, name_of, outgoing
 from dwell.selection import require_namespace
-from dwell.traces import trace
+from dwell.tracing import trace
 from dwell.v1 import message_pb2, messages_pb2
-from dwell.wire.cluster import Effect
+from dwell.wire.cluster import Idempotency
 from dwell.wire.methods import TRANSACT
 from dwell.wire.session import Session
 
 
 class Transaction:
-    """What is said in its `async with` block is done at the end of it, in one step, unless the block raises.
+    """A set of operations that commits atomically when its `async with` block exits, unless the block raises.
 
-    Errors at the end, with nothing done: `FailedPrecondition` if a message is not held any more, or no queue wants one;
-    `NotFound`; `ResourceExhausted` if a queue is full. `OutcomeUnknown`, if no answer came.
+    The commit raises `FailedPrecondition` if a lease was lost or a message is unroutable, `NotFound` if a destination
+    does not exist, and `ResourceExhausted` if a queue is full. In these cases, the transaction has no effect. The
+    commit raises `OutcomeUnknown` if no response arrives.
     """
 
     def __init__(self, session: Session) -> None:
@@ -30,17 +31,20 @@ class Transaction:
         self._acknowledged: list[Message] = []
         self._messages: list[messages_pb2.PublishMessage] = []
         self.published: list[Published] = []
-        """Afterwards: what was stored, in the order of `publish`."""
+        """The stored messages, in the order of the `publish` calls. Available after the commit."""
 
     def ack(self, message: Message) -> None:
-        """To be acknowledged: up to 10000 messages of 100 queues."""
+        """Acknowledges `message` on commit. A transaction can acknowledge up to 10000 messages across 100 queues."""
         require_namespace(self._session.cluster.namespace, message.handle)
         self._acknowledged.append(message)
 
     def publish(
         self, to: str | Named, body: Body, *, exchange: str | Named = "", **options: Unpack[MessageOptions]
     ) -> None:
-        """To be stored: up to 1000 messages. `to` is the queue, or with an exchange the key."""
+        """Adds a message to be published when the transaction commits.
+
+        `to` is the queue, or the routing key if `exchange` is set. The limit is 1000 messages per transaction.
+        """
         message = outgoing(name_of(exchange), name_of(to), body, mandatory=True, **options)
         trace(message.message.headers)
         self._messages.append(message)
@@ -62,10 +66,10 @@ class Transaction:
 
         async def call(producer: messages_pb2.ProducerSequence) -> messages_pb2.TransactResponse:
             request = messages_pb2.TransactRequest(acks=acks, messages=self._messages, producer=producer)
-            # A queue that has no room may have none for long.
-            return (await self._session.cluster.call(TRANSACT, request, Effect.LIMITED)).response
+            # Fail instead of retrying if a queue is full, because the queue may stay full for a long time.
+            return (await self._session.cluster.call(TRANSACT, request, Idempotency.IDEMPOTENT_CREATE)).response
 
         response = await self._session.producers.number(call)
         for message in self._acknowledged:
-            message.settled_elsewhere()
+            message.mark_settled()
         self.published = [published(result) for result in response.results]

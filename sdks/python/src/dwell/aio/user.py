@@ -1,4 +1,4 @@
-"""One user of the cluster, and what it may do. For administrators."""
+"""User and permission management. Requires administrator access."""
 
 from __future__ import annotations
 
@@ -8,16 +8,20 @@ from dwell.options import DEFAULT_NAMESPACE
 from dwell.users import permission
 from dwell.v1 import users_pb2
 from dwell.wire import methods
-from dwell.wire.cluster import Effect
+from dwell.wire.cluster import Idempotency
 from dwell.wire.session import Session
 
 
 class User:
-    """A user by its name, whether it exists or not. Made by `Client.user`.
+    """A handle to a user, who may not exist yet. Created by `Client.user`.
 
-    What it may do is said by regular expressions, each for the whole name of a queue, exchange or schedule; an empty one
-    allows nothing. `configure`: declare, change and delete; `write`: publish; `read`: consume, and look at messages;
-    `recall`: recall, reschedule, expire and redrive messages, whoever published them. They hold in the client's namespace.
+    Each permission is a regular expression that must match the entire name of a queue, exchange or schedule in the
+    client's namespace. An empty pattern allows nothing.
+
+    - `configure`: declare, update and delete.
+    - `write`: publish.
+    - `read`: consume and browse.
+    - `recall`: recall, reschedule, expire and redrive messages from any publisher.
     """
 
     def __init__(self, session: Session, name: str) -> None:
@@ -37,9 +41,15 @@ class User:
         read: str = "",
         recall: str = "",
     ) -> Self:
-        """Makes the user, who logs in by this password (8 to 1024 bytes; empty: not by one). An administrator may change the
-        cluster and its users. Errors: `AlreadyExists`."""
-        # The request has no field for a namespace: its permission could come to hold in `default`.
+        """Creates the user.
+
+        `password` must be 8 to 1024 bytes, or empty to disable password login. An administrator can manage the cluster
+        and its users.
+
+        Raises `AlreadyExists` if the user exists.
+        """
+        # `AddUserRequest` has no namespace field, so its permissions could be applied to the `default` namespace by
+        # mistake. For any other namespace, set the permissions in a separate call.
         is_default = self._session.cluster.namespace == DEFAULT_NAMESPACE
         request = users_pb2.AddUserRequest(
             user=self.name,
@@ -47,24 +57,28 @@ class User:
             administrator=administrator,
             permission=permission(configure, write, read, recall) if is_default else None,
         )
-        await self._session.cluster.call(methods.ADD_USER, request, Effect.ONCE)
+        await self._session.cluster.call(methods.ADD_USER, request, Idempotency.NOT_IDEMPOTENT)
         if not is_default and (configure or write or read or recall):
-            await self.permit(configure=configure, write=write, read=read, recall=recall)
+            await self.set_permission(configure=configure, write=write, read=read, recall=recall)
         return self
 
-    async def permit(self, *, configure: str = "", write: str = "", read: str = "", recall: str = "") -> None:
-        """Says what it may do, instead of what it might before. Errors: `NotFound`."""
+    async def set_permission(self, *, configure: str = "", write: str = "", read: str = "", recall: str = "") -> None:
+        """Replaces the user's permissions. Raises `NotFound` if the user does not exist."""
         allowed = permission(configure, write, read, recall)
         request = users_pb2.SetPermissionRequest(user=self.name, permission=allowed)
-        await self._session.cluster.call(methods.SET_PERMISSION, request, Effect.SAME)
+        await self._session.cluster.call(methods.SET_PERMISSION, request, Idempotency.IDEMPOTENT)
 
     async def set_password(self, password: str) -> None:
-        """Gives it another password. Errors: `NotFound`."""
+        """Changes the user's password. Raises `NotFound` if the user does not exist."""
         request = users_pb2.SetPasswordRequest(user=self.name, password=password)
-        await self._session.cluster.call(methods.SET_PASSWORD, request, Effect.SAME)
+        await self._session.cluster.call(methods.SET_PASSWORD, request, Idempotency.IDEMPOTENT)
 
     async def remove(self) -> None:
-        """Its schedules do not fire until somebody else declares them; all else that it declared stays. Errors: `NotFound`;
-        `FailedPrecondition` if it is the last administrator."""
+        """Removes the user.
+
+        The user's schedules stop firing until another user declares them. Other resources are unaffected.
+
+        Raises `NotFound` if the user does not exist, and `FailedPrecondition` if the user is the last administrator.
+        """
         request = users_pb2.RemoveUserRequest(user=self.name)
-        await self._session.cluster.call(methods.REMOVE_USER, request, Effect.REMOVAL)
+        await self._session.cluster.call(methods.REMOVE_USER, request, Idempotency.IDEMPOTENT_DELETE)

@@ -1,4 +1,4 @@
-"""Handlers of messages."""
+"""The `worker` decorator for asyncio message handlers."""
 
 from __future__ import annotations
 
@@ -14,13 +14,13 @@ HandlerType = TypeVar("HandlerType", bound=Callable[..., object])
 
 
 class Worker(Generic[HandlerType]):
-    """A function with the queue that it works on. Called, it is that function, for tests. Made by `worker`."""
+    """A message handler bound to a queue. Created by the `worker` decorator."""
 
     def __init__(self, handler: HandlerType, queue: str, prefetch: int, concurrency: int) -> None:
         if concurrency < 1 or prefetch < concurrency:
             raise InvalidArgument(
-                f"a worker does 1 message at a time or more, and has as many here: not concurrency={concurrency} with "
-                f"prefetch={prefetch}"
+                "`concurrency` must be at least 1 and at most `prefetch` "
+                f"(got concurrency={concurrency}, prefetch={prefetch})"
             )
         self.handler = handler
         self.queue = queue
@@ -29,27 +29,29 @@ class Worker(Generic[HandlerType]):
         self.__doc__ = handler.__doc__
 
     def __call__(self, message: object) -> object:
-        """For tests: nothing is settled."""
+        """Calls the handler directly, without acknowledging or retrying the message. Useful in tests."""
         return self.handler(message)
 
 
 def worker(
     queue: str | Named, *, concurrency: int = 1, prefetch: int | None = None
 ) -> Callable[[Handler], Worker[Handler]]:
-    """Makes a coroutine function the handler of a queue's messages, up to `concurrency` at a time.
+    """Turns a coroutine function into a worker that handles up to `concurrency` messages at a time.
 
-    What it returns does not matter: the message is acknowledged. If it raises, the message is tried again after the queue's
-    backoff, or else after 1 s, 2 s, and so on up to a minute. `Reject(reason)` sends it to the dead letters, `Retry(after)`
-    says when to try again. `prefetch` messages (twice `concurrency`, unless it says otherwise) are here at a time; waiting
-    costs them nothing.
+    If the handler returns, the message is acknowledged. If the handler raises, the message is retried after the queue's
+    backoff. If the queue has no backoff, the delay starts at one second and doubles up to a minute. Raise
+    `Reject(reason)` to dead-letter the message, or `Retry(after)` to choose the delay.
+
+    The worker holds up to `prefetch` messages (default: twice `concurrency`). Prefetching a message does not count as
+    a delivery attempt.
     """
     return lambda handler: Worker(handler, name_of(queue), prefetch or 2 * concurrency, concurrency)
 
 
 def check_workers(workers: tuple[object, ...]) -> None:
-    """Errors: `TypeError` for what is no worker, or if there is none."""
+    """Raises `TypeError` if `workers` is empty or contains anything other than a `Worker`."""
     if not workers:
-        raise TypeError("there is no worker to run: it is a function under @worker(queue)")
+        raise TypeError("no workers to run; pass at least one function decorated with @worker(queue)")
     for worker in workers:
         if not isinstance(worker, Worker):
-            raise TypeError(f"{worker!r} is no worker: write @worker(queue) above the function")
+            raise TypeError(f"{worker!r} is not a worker; decorate it with @worker(queue)")

@@ -1,1 +1,1 @@
-"""The client for programs without asyncio: each class stands before its namesake in `dwell.aio`, and waits for it."""
+"""The blocking client. Each class wraps the class of the same name in `dwell.aio`."""

@@ -1,4 +1,4 @@
-"""The client: the way to everything else."""
+"""The client, which provides access to queues, exchanges, schedules and users."""
 
 from __future__ import annotations
 
@@ -14,6 +14,7 @@ from typing_extensions import Self
 from dwell import aio
 from dwell.blocking.exchange import Exchange
 from dwell.blocking.loop import LOOP, blocking, blocking_iterator
+from dwell.blocking.policy import Policy
 from dwell.blocking.queue import Queue
 from dwell.blocking.schedule import Schedule
 from dwell.blocking.transaction import Transaction
@@ -22,49 +23,60 @@ from dwell.wire.session import Session
 
 Parameters = ParamSpec("Parameters")
 
-_BEHIND: weakref.WeakSet[Session] = weakref.WeakSet()
-"""Not the clients: a program may keep a queue, and forget its client."""
+_ASYNC_CLIENTS: weakref.WeakSet[Session] = weakref.WeakSet()
+"""The sessions to close at exit.
+
+Sessions are tracked instead of clients because a queue handle can outlive its client.
+"""
 
 
 @atexit.register
 def _close_all() -> None:
-    """What a program leaves open when it ends: others would wait for its messages, and get those again that are done."""
-    # Without a call nothing is open, and Python starts no thread by now.
+    """Closes open sessions at exit, which requeues unprocessed messages and sends pending acknowledgements."""
+    # If the event loop thread never started, there is nothing to close. Do not start the thread now, because Python
+    # cannot start threads during shutdown.
     if LOOP.is_running:
-        for session in list(_BEHIND):
+        for session in list(_ASYNC_CLIENTS):
             LOOP.run(session.close())
 
 
 class Client:
-    """A client of one cluster, for any number of threads. Made by `connect`. Nothing is connected before the first call."""
+    """A thread-safe client for one namespace. Use `connect` to create it. The connection is opened on first use."""
 
-    def __init__(self, behind: aio.Client) -> None:
-        self._behind = behind
+    def __init__(self, inner: aio.Client) -> None:
+        self._inner = inner
 
     def queue(self, name: str) -> Queue:
-        """A queue by its name. Nothing is asked or made."""
-        return Queue(self._behind.queue(name))
+        """Returns a handle to the named queue without contacting the server."""
+        return Queue(self._inner.queue(name))
 
     def exchange(self, name: str) -> Exchange:
-        """An exchange by its name. Nothing is asked or made."""
-        return Exchange(self._behind.exchange(name))
+        """Returns a handle to the named exchange without contacting the server."""
+        return Exchange(self._inner.exchange(name))
 
     def schedule(self, name: str) -> Schedule:
-        """A schedule by its name. Nothing is asked or made."""
-        return Schedule(self._behind.schedule(name))
+        """Returns a handle to the named schedule without contacting the server."""
+        return Schedule(self._inner.schedule(name))
+
+    def policy(self, name: str, *, operator: bool = False) -> Policy:
+        """Returns a handle to the named policy or operator policy without contacting the server."""
+        return Policy(self._inner.policy(name, operator=operator))
 
     def user(self, name: str) -> User:
-        """A user by its name. Nothing is asked or made."""
-        return User(self._behind.user(name))
+        """Returns a handle to the named user without contacting the server."""
+        return User(self._inner.user(name))
 
     def transaction(self) -> Transaction:
-        """Acknowledges and publishes at the end of a `with` block: all of it, or nothing."""
-        return Transaction(self._behind.transaction())
+        """Returns a transaction that acknowledges and publishes atomically at the end of a `with` block."""
+        return Transaction(self._inner.transaction())
 
     queues = blocking_iterator(aio.Client.queues)
     exchanges = blocking_iterator(aio.Client.exchanges)
     schedules = blocking_iterator(aio.Client.schedules)
     users = blocking_iterator(aio.Client.users)
+    policies = blocking_iterator(aio.Client.policies)
+    default_queue_type = blocking(aio.Client.default_queue_type)
+    set_default_queue_type = blocking(aio.Client.set_default_queue_type)
     close = blocking(aio.Client.close)
 
     def __enter__(self) -> Self:
@@ -76,14 +88,14 @@ class Client:
         self.close()
 
 
-def _with_its_arguments(connect: Callable[Parameters, aio.Client]) -> Callable[Parameters, Client]:
+def _with_signature_of(connect: Callable[Parameters, aio.Client]) -> Callable[Parameters, Client]:
     @functools.wraps(connect)
     def connecting(*arguments: Parameters.args, **named: Parameters.kwargs) -> Client:
-        behind = connect(*arguments, **named)
-        _BEHIND.add(behind.session)
-        return Client(behind)
+        inner = connect(*arguments, **named)
+        _ASYNC_CLIENTS.add(inner.session)
+        return Client(inner)
 
     return connecting
 
 
-connect = _with_its_arguments(aio.connect)
+connect = _with_signature_of(aio.connect)

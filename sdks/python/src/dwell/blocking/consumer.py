@@ -1,4 +1,4 @@
-"""Consuming a queue."""
+"""Streaming consumers."""
 
 from __future__ import annotations
 
@@ -9,38 +9,42 @@ from types import TracebackType
 from typing_extensions import Self
 
 from dwell import aio
-from dwell.blocking.loop import LOOP, SIGNALS_S, blocking, plain
+from dwell.blocking.loop import LOOP, SIGNAL_POLL_INTERVAL_S, blocking, on_loop
 from dwell.blocking.message import Message
 from dwell.times import Duration, seconds
 
 
 class Consumer:
-    """Yields the messages of a queue as they come: `for message in consumer`.
+    """An iterator over a queue's messages: `for message in consumer`.
 
-    What it holds stays leased to it for as long as it lives, however long the work takes. It comes back by itself when a
-    node fails. It ends with the error that ended it: `NotFound` if there is no such queue, or it is deleted;
-    `PermissionDenied`; `Unavailable` if no node could be reached for the client's `timeout`.
+    Messages stay leased while the consumer is alive, no matter how long processing takes. The consumer reconnects
+    automatically if a node fails.
+
+    Iteration raises `NotFound` if the queue is missing or deleted, `PermissionDenied` if the user cannot read it, and
+    `Unavailable` if no node is reachable within the client's `timeout`.
     """
 
-    def __init__(self, behind: aio.Consumer) -> None:
-        self._behind = behind
+    def __init__(self, inner: aio.Consumer) -> None:
+        self._inner = inner
 
     def next(self, *, timeout: Duration | None = None) -> Message | None:
-        """The next message; None if there is none within `timeout`, or after `stop` or `close`. Errors: what ended the
-        consumer."""
-        # To ask the loop's thread takes longer than most work does.
-        message = self._behind.next_now() or self._wait(math.inf if timeout is None else seconds(timeout))
+        """Returns the next message, or None after `timeout` or once the consumer is stopped or closed.
+
+        Raises the consumer's error if it has failed.
+        """
+        # Avoid a round trip to the event loop thread, which takes longer than processing a typical message.
+        message = self._inner.next_nowait() or self._wait(math.inf if timeout is None else seconds(timeout, "timeout"))
         return Message(message) if message else None
 
     def _wait(self, timeout_s: float) -> aio.Message | None:
-        feed, deadline = self._behind._feed, time.monotonic() + timeout_s
-        while not (feed.is_over or LOOP.is_here):
-            feed.wait_here(min(deadline - time.monotonic(), SIGNALS_S))
-            if (message := self._behind.next_now()) or time.monotonic() >= deadline:
+        subscription, deadline = self._inner._subscription, time.monotonic() + timeout_s
+        while not (subscription.is_finished or LOOP.is_current_thread):
+            subscription.wait_blocking(min(deadline - time.monotonic(), SIGNAL_POLL_INTERVAL_S))
+            if (message := self._inner.next_nowait()) or time.monotonic() >= deadline:
                 return message
-        return LOOP.run(self._behind.next())
+        return LOOP.run(self._inner.next())
 
-    stop = plain(aio.Consumer.stop)
+    stop = on_loop(aio.Consumer.stop)
     close = blocking(aio.Consumer.close)
 
     def __iter__(self) -> Self:
@@ -52,7 +56,7 @@ class Consumer:
         raise StopIteration
 
     def __enter__(self) -> Self:
-        LOOP.run(self._behind.__aenter__())
+        LOOP.run(self._inner.__aenter__())
         return self
 
     def __exit__(

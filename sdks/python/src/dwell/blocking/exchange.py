@@ -1,24 +1,24 @@
-"""One exchange, which routes messages to queues."""
+"""Operations on exchanges, which route messages to queues."""
 
 from __future__ import annotations
 
 from typing_extensions import Unpack
 
 from dwell import aio
+from dwell.blocking.direct_publish import publish
 from dwell.blocking.loop import blocking, blocking_chain, documented_as
-from dwell.blocking.publishing import publish
 from dwell.outcomes import Published, published
 from dwell.outgoing import Body, MessageOptions, outgoing
 
 
 class Exchange:
-    """An exchange by its name, whether it exists or not. Made by `Client.exchange`."""
+    """A handle to an exchange, which may not exist yet. Created by `Client.exchange`."""
 
-    binding_end = aio.Exchange.binding_end
+    binding_field = aio.Exchange.binding_field
 
-    def __init__(self, behind: aio.Exchange) -> None:
-        self._behind = behind
-        self.name = behind.name
+    def __init__(self, inner: aio.Exchange) -> None:
+        self._inner = inner
+        self.name = inner.name
 
     def __repr__(self) -> str:
         return f"<Exchange {self.name}>"
@@ -32,5 +32,5 @@ class Exchange:
     def publish(
         self, body: Body, key: str = "", *, mandatory: bool = True, **options: Unpack[MessageOptions]
     ) -> Published:
-        """Stores a message in all queues that it is routed to. See `dwell.aio.Exchange.publish`."""
-        return published(publish(self._behind._session, outgoing(self.name, key, body, **options)), mandatory=mandatory)
+        """Publishes a message to all matching queues. See `dwell.aio.Exchange.publish`."""
+        return published(publish(self._inner._session, outgoing(self.name, key, body, **options)), mandatory=mandatory)

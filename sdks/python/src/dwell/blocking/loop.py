@@ -1,4 +1,4 @@
-"""Where asyncio runs for programs that do without: one thread for the whole process."""
+"""The background event loop thread shared by all blocking clients in a process."""
 
 from __future__ import annotations
 
@@ -12,81 +12,92 @@ from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 from typing import Any, Concatenate, ParamSpec, TypeVar
 
 from dwell.errors import DwellError
-from dwell.forks import after_fork, leave_alone
-from dwell.greenlets import refuse_greenlets
+from dwell.forks import after_fork, leak
+from dwell.greenlets import reject_greenlets
 
 Parameters = ParamSpec("Parameters")
 Result = TypeVar("Result")
-Itself = TypeVar("Itself")
+SelfT = TypeVar("SelfT")
 
-SIGNALS_S = 0.5
-"""Python handles signals in the main thread, between two steps. One that another thread gets, or that comes when this one
-begins to wait, would be handled when the waiting is over: after so long, therefore, it looks up."""
+SIGNAL_POLL_INTERVAL_S = 0.5
+"""The interval at which a blocked thread wakes up to handle signals.
+
+Python runs signal handlers only in the main thread, between bytecode instructions. Without polling, a signal that is
+delivered to another thread, or just before a wait, would not be handled until the wait ends.
+"""
 
 
 class _LoopThread:
-    """Started when it is first needed, and ends with the process."""
+    """An event loop thread that starts on first use and runs until the process exits."""
 
     def __init__(self) -> None:
         self._starting = threading.Lock()
         self._loop: asyncio.AbstractEventLoop | None = None
         self._thread: threading.Thread | None = None
-        self._told: deque[tuple[Callable[[Any], None], Any]] = deque()
-        # By `within_s`: not empty while the loop is woken for what it was told, and has not begun with it.
+        self._callbacks: deque[tuple[Callable[[Any], None], Any]] = deque()
+        # Tracks pending event loop wakeups, keyed by their delay in seconds. Each list acts as a mutable flag that is
+        # non-empty until the wakeup runs.
         self._woken: dict[float, list[bool]] = {}
 
     @property
     def is_running(self) -> bool:
-        """It was needed in this process."""
+        """True if the thread has been started in this process."""
         return self._loop is not None
 
-    def forked(self) -> None:
-        """The new process starts a thread of its own."""
+    def reset_after_fork(self) -> None:
+        """Discards the state inherited from the parent process, so that the child starts its own event loop thread."""
         if self._loop:
-            leave_alone(*vars(self).values())
+            leak(*vars(self).values())
         _LoopThread.__init__(self)
 
     @property
-    def is_here(self) -> bool:
-        """This is its thread, where nothing may wait."""
+    def is_current_thread(self) -> bool:
+        """True if the caller is on the event loop thread, where blocking is not allowed."""
         return threading.current_thread() is self._thread
 
-    def tell(self, call: Callable[[Result], None], argument: Result, within_s: float = 0) -> None:
-        """Has it called there, before any work that is run after this. Many calls wake the loop once; `within_s` lets
-        more of them gather."""
-        self._told.append((call, argument))
+    def call_soon(self, call: Callable[[Result], None], argument: Result, within_s: float = 0) -> None:
+        """Schedules `call(argument)` on the loop, ahead of any work submitted later.
+
+        All pending callbacks run in a single wakeup of the loop. The wakeup is delayed by `within_s` seconds so that
+        more callbacks can be batched.
+        """
+        self._callbacks.append((call, argument))
         if not self._woken.get(within_s):
-            # Noted only afterwards: another thread or Ctrl-C in between can wake it twice, but never leave it asleep.
+            # Mark the wakeup as pending only after scheduling it. A race or Ctrl-C can then cause an extra wakeup, but
+            # never a missed one.
             loop, woken = self.loop(), [True]
             if within_s:
-                loop.call_soon_threadsafe(loop.call_at, loop.time() + within_s, self._hear, woken)
+                loop.call_soon_threadsafe(loop.call_at, loop.time() + within_s, self._run_callbacks, woken)
             else:
-                loop.call_soon_threadsafe(self._hear, woken)
+                loop.call_soon_threadsafe(self._run_callbacks, woken)
             self._woken[within_s] = woken
 
-    def _hear(self, woken: list[bool]) -> None:
+    def _run_callbacks(self, woken: list[bool]) -> None:
         woken.clear()
-        while self._told:
-            call, argument = self._told.popleft()
+        while self._callbacks:
+            call, argument = self._callbacks.popleft()
             call(argument)
 
     def run(self, work: Coroutine[Any, Any, Result]) -> Result:
-        """Waits for the work. It is given up if the waiting is interrupted, for instance by Ctrl-C."""
-        if self.is_here:
+        """Runs a coroutine on the loop and waits for its result.
+
+        Cancels the coroutine if the wait is interrupted, for example by Ctrl-C.
+        """
+        if self.is_current_thread:
             work.close()
-            raise DwellError("this would wait for itself: a coroutine uses `dwell.aio`")
+            raise DwellError("a blocking call on the client's event loop thread would deadlock; use `dwell.aio`")
         try:
             loop = self.loop()
         except RuntimeError:
             work.close()
             raise
-        if self._told:
-            loop.call_soon_threadsafe(self._hear, [])
+        if self._callbacks:
+            loop.call_soon_threadsafe(self._run_callbacks, [])
         future = asyncio.run_coroutine_threadsafe(work, loop)
         try:
             while True:
                 try:
-                    return future.result(SIGNALS_S)
+                    return future.result(SIGNAL_POLL_INTERVAL_S)
                 except (TimeoutError, concurrent.futures.TimeoutError):
                     if future.done():
                         return future.result()
@@ -95,31 +106,31 @@ class _LoopThread:
             raise
 
     def loop(self) -> asyncio.AbstractEventLoop:
-        """Errors: `RuntimeError` under gevent or eventlet."""
+        """Returns the event loop, starting it if necessary. Raises `RuntimeError` under gevent or eventlet."""
         if self._loop is None:
-            refuse_greenlets()
+            reject_greenlets()
             with self._starting:
                 if self._loop is None:
                     loop = asyncio.new_event_loop()
                     self._thread = threading.Thread(target=loop.run_forever, name="dwell", daemon=True)
                     self._thread.start()
-                    # Last: other threads take it for a sign that all is there.
+                    # Assign `_loop` last, because other threads assume that initialization is complete once it is set.
                     self._loop = loop
         return self._loop
 
 
 LOOP = _LoopThread()
-after_fork(LOOP.forked)
+after_fork(LOOP.reset_after_fork)
 
 
 def documented_as(
     method: Callable[..., Any],
 ) -> Callable[[Callable[Parameters, Result]], Callable[Parameters, Result]]:
-    """Gives a method the documentation and the signature of its namesake."""
+    """Returns a decorator that copies the docstring and signature of `method`."""
 
     def document(waiting: Callable[Parameters, Result]) -> Callable[Parameters, Result]:
         functools.update_wrapper(waiting, method)
-        # Who looks at the method behind it would take this one for a coroutine function.
+        # Tools that follow `__wrapped__` would mistake the wrapper for a coroutine function.
         del waiting.__wrapped__  # type: ignore[attr-defined]
         waiting.__signature__ = inspect.signature(method)  # type: ignore[attr-defined]
         return waiting
@@ -130,23 +141,23 @@ def documented_as(
 def blocking(
     method: Callable[Concatenate[Any, Parameters], Coroutine[Any, Any, Result]],
 ) -> Callable[Concatenate[Any, Parameters], Result]:
-    """The same method, for those who wait for it: with the same arguments and the same documentation."""
+    """Wraps a coroutine method in a blocking method with the same signature and docstring."""
 
     @documented_as(method)
     def waiting(self: Any, /, *arguments: Parameters.args, **named: Parameters.kwargs) -> Result:
-        return LOOP.run(method(self._behind, *arguments, **named))
+        return LOOP.run(method(self._inner, *arguments, **named))
 
     return waiting
 
 
 def blocking_chain(
     method: Callable[Concatenate[Any, Parameters], Coroutine[Any, Any, object]],
-) -> Callable[Concatenate[Itself, Parameters], Itself]:
-    """The same for a method that returns its own object."""
+) -> Callable[Concatenate[SelfT, Parameters], SelfT]:
+    """Wraps a coroutine method that returns `self` in a blocking method that also returns `self`."""
 
     @documented_as(method)
-    def waiting(self: Itself, /, *arguments: Parameters.args, **named: Parameters.kwargs) -> Itself:
-        LOOP.run(method(self._behind, *arguments, **named))  # type: ignore[attr-defined]
+    def waiting(self: SelfT, /, *arguments: Parameters.args, **named: Parameters.kwargs) -> SelfT:
+        LOOP.run(method(self._inner, *arguments, **named))  # type: ignore[attr-defined]
         return self
 
     return waiting
@@ -155,14 +166,14 @@ def blocking_chain(
 def blocking_iterator(
     method: Callable[Concatenate[Any, Parameters], AsyncIterator[Result]],
 ) -> Callable[Concatenate[Any, Parameters], Iterator[Result]]:
-    """The same for a method that yields."""
+    """Wraps an async generator method in a blocking generator."""
 
     @documented_as(method)
     def yielding(self: Any, /, *arguments: Parameters.args, **named: Parameters.kwargs) -> Iterator[Result]:
-        items = method(self._behind, *arguments, **named)
+        items = method(self._inner, *arguments, **named)
 
         async def following() -> tuple[Result] | None:
-            # A StopAsyncIteration does not pass through a future.
+            # Signal the end with None, because `StopAsyncIteration` cannot be propagated through a future.
             async for item in items:
                 return (item,)
             return None
@@ -173,28 +184,28 @@ def blocking_iterator(
     return yielding
 
 
-def plain(
+def on_loop(
     method: Callable[Concatenate[Any, Parameters], Result],
 ) -> Callable[Concatenate[Any, Parameters], Result]:
-    """The same for a method that does not wait, but belongs to the loop's thread."""
+    """Wraps a synchronous method that must run on the event loop thread."""
 
     @documented_as(method)
     def calling(self: Any, /, *arguments: Parameters.args, **named: Parameters.kwargs) -> Result:
         async def call() -> Result:
-            return method(self._behind, *arguments, **named)
+            return method(self._inner, *arguments, **named)
 
         return LOOP.run(call())
 
     return calling
 
 
-def here(
+def thread_safe(
     method: Callable[Concatenate[Any, Parameters], Result],
 ) -> Callable[Concatenate[Any, Parameters], Result]:
-    """The same for a method that any thread may call."""
+    """Wraps a synchronous method that is safe to call from any thread."""
 
     @documented_as(method)
     def calling(self: Any, /, *arguments: Parameters.args, **named: Parameters.kwargs) -> Result:
-        return method(self._behind, *arguments, **named)
+        return method(self._inner, *arguments, **named)
 
     return calling

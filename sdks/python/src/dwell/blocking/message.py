@@ -1,4 +1,4 @@
-"""A message that this program has, and how it ends."""
+"""Delivered messages and the methods that acknowledge, retry or reject them."""
 
 from __future__ import annotations
 
@@ -8,27 +8,27 @@ from typing_extensions import Self
 
 from dwell import aio
 from dwell.blocking.loop import LOOP, blocking
+from dwell.dispositions import Reject, Retry
 from dwell.received import Received
-from dwell.verdicts import Reject, Retry
 
 
 class Message(Received):
-    """It is yours until you acknowledge it or give it back.
+    """A message that is leased to this client until it is acknowledged, returned to the queue or rejected.
 
-    `with message:` acknowledges it at the end of the block, and returns it if the block raises. The settlement is sent then,
-    and not waited for: the consumer, or the client, sees to it before it closes.
+    `with message:` acknowledges the message when the block exits, or returns it to the queue if the block raises. The
+    request is sent in the background. Closing the consumer or client waits for the request to complete.
     """
 
-    __slots__ = ("_behind",)
+    __slots__ = ("_inner",)
 
-    def __init__(self, behind: aio.Message) -> None:
-        super().__init__(behind._delivery)
-        self._behind = behind
+    def __init__(self, inner: aio.Message) -> None:
+        super().__init__(inner._delivery)
+        self._inner = inner
 
     ack = blocking(aio.Message.ack)
     nack = blocking(aio.Message.nack)
     reject = blocking(aio.Message.reject)
-    give_back = blocking(aio.Message.give_back)
+    requeue = blocking(aio.Message.requeue)
     reply = blocking(aio.Message.reply)
 
     def __enter__(self) -> Self:
@@ -37,5 +37,5 @@ class Message(Received):
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> bool:
-        LOOP.tell(self._behind.conclude, error)
+        LOOP.call_soon(self._inner.auto_settle, error)
         return error is not None and isinstance(error, Reject | Retry)

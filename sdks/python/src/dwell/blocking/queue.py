@@ -1,4 +1,4 @@
-"""One queue: what goes in, what comes out, and what stands in it."""
+"""Operations on queues: publishing, consuming, and managing stored messages."""
 
 from __future__ import annotations
 
@@ -9,24 +9,24 @@ from typing_extensions import Unpack
 
 from dwell import aio
 from dwell.blocking.consumer import Consumer
+from dwell.blocking.direct_publish import publish
 from dwell.blocking.loop import LOOP, blocking, blocking_chain, blocking_iterator, documented_as
 from dwell.blocking.message import Message
-from dwell.blocking.publishing import publish
 from dwell.outcomes import Published, published
-from dwell.outgoing import Body, MessageOptions, outgoing, parts
+from dwell.outgoing import Body, MessageOptions, chunks, outgoing
 from dwell.times import Duration
 
 
 class Queue:
-    """A queue by its name, whether it exists or not. Made by `Client.queue`.
+    """A handle to a queue, which may not exist yet. Created by `Client.queue`.
 
-    Calls are repeated through a failover for the client's `timeout`, and done once. Those that change something may raise
-    `OutcomeUnknown`, if the time is over and no answer came; all may raise `Unavailable`, with nothing done.
+    Calls are retried across failovers for up to the client's `timeout` and take effect at most once. Any call can raise
+    `Unavailable`, which means that it had no effect. A write that times out without a response raises `OutcomeUnknown`.
     """
 
-    def __init__(self, behind: aio.Queue) -> None:
-        self._behind = behind
-        self.name = behind.name
+    def __init__(self, inner: aio.Queue) -> None:
+        self._inner = inner
+        self.name = inner.name
 
     def __repr__(self) -> str:
         return f"<Queue {self.name}>"
@@ -38,33 +38,42 @@ class Queue:
 
     @documented_as(aio.Queue.publish)
     def publish(self, body: Body, **options: Unpack[MessageOptions]) -> Published:
-        """Stores a message, once. See `dwell.aio.Queue.publish`."""
-        return published(publish(self._behind._session, outgoing("", self.name, body, **options)))
+        """Publishes a message. See `dwell.aio.Queue.publish`."""
+        return published(publish(self._inner._session, outgoing("", self.name, body, **options)))
 
     def publish_all(self, bodies: Iterable[Body], **options: Unpack[MessageOptions]) -> list[Published]:
-        """Stores a message for each body, up to a thousand at a time, in their order. After an error the earlier thousands are
-        stored, and some of the last one may be: `Client.transaction` is all or nothing."""
-        # Here, not in the loop's thread: where the bodies come from may take its time, or be another queue.
-        stored = (LOOP.run(self._behind.publish_all(part, **options)) for part in parts(bodies))
+        """Publishes one message per body, in order, in batches of up to 1000.
+
+        After an error, earlier batches remain stored and the last batch may be partly stored. Use `Client.transaction`
+        to publish atomically.
+        """
+        # Iterate on the calling thread, because `bodies` may block or read from another queue.
+        stored = (LOOP.run(self._inner.publish_all(part, **options)) for part in chunks(bodies))
         return list(chain.from_iterable(stored))
 
     call = blocking(aio.Queue.call)
 
     def consume(self, *, prefetch: int = 100, session_timeout: Duration = 0) -> Consumer:
-        """Takes messages as they come, up to `prefetch` (1 to 10000) at a time; what was not begun costs no attempt.
+        """Starts a consumer that holds up to `prefetch` (1 to 10000) messages at a time.
 
-        If this program dies, others get what it held after `session_timeout` (100 ms to 24 h; 0: 30 s).
+        Prefetching a message does not count as a delivery attempt. If this process dies, its messages are redelivered
+        after `session_timeout` (100 ms to 24 hours; 0 means 30 seconds).
         """
 
         async def consume() -> aio.Consumer:
-            return self._behind.consume(prefetch=prefetch, session_timeout=session_timeout)
+            return self._inner.consume(prefetch=prefetch, session_timeout=session_timeout)
 
         return Consumer(LOOP.run(consume()))
 
     def receive(self, *, wait: Duration = 0) -> Message | None:
-        """Takes one message; None if none is ready for so long (up to 60 s). It comes back after the queue's `lease_timeout`
-        unless it is settled by then. For a program that goes on, `consume` is the better way. Errors: `NotFound`."""
-        message = LOOP.run(self._behind.receive(wait=wait))
+        """Returns one message, or None if none is ready within `wait` (at most 60 seconds).
+
+        The message is redelivered unless it is settled within the queue's `lease_timeout`. Long-running programs should
+        use `consume` instead.
+
+        Raises `NotFound` if the queue does not exist.
+        """
+        message = LOOP.run(self._inner.receive(wait=wait))
         return Message(message) if message else None
 
     recall = blocking(aio.Queue.recall)

@@ -1,4 +1,4 @@
-"""One schedule, which publishes a message again and again."""
+"""Operations on schedules, which publish a message repeatedly."""
 
 from __future__ import annotations
 
@@ -7,11 +7,14 @@ from dwell.blocking.loop import blocking, blocking_chain
 
 
 class Schedule:
-    """A schedule by its name, whether it exists or not. Made by `Client.schedule`. Each due time fires once."""
+    """A handle to a schedule, which publishes a message once at each due time.
 
-    def __init__(self, behind: aio.Schedule) -> None:
-        self._behind = behind
-        self.name = behind.name
+    Created by `Client.schedule`. The schedule does not have to exist yet.
+    """
+
+    def __init__(self, inner: aio.Schedule) -> None:
+        self._inner = inner
+        self.name = inner.name
 
     def __repr__(self) -> str:
         return f"<Schedule {self.name}>"

@@ -1,4 +1,4 @@
-"""Consume, work, publish: all of it, or nothing."""
+"""Transactions, which acknowledge and publish messages atomically."""
 
 from __future__ import annotations
 
@@ -7,31 +7,32 @@ from types import TracebackType
 from typing_extensions import Self
 
 from dwell import aio
-from dwell.blocking.loop import LOOP, here
+from dwell.blocking.loop import LOOP, thread_safe
 from dwell.blocking.message import Message
 from dwell.outcomes import Published
 
 
 class Transaction:
-    """What is said in its `with` block is done at the end of it, in one step, unless the block raises.
+    """A set of operations that commits atomically when its `with` block exits, unless the block raises.
 
-    Errors at the end, with nothing done: `FailedPrecondition` if a message is not held any more, or no queue wants one;
-    `NotFound`; `ResourceExhausted` if a queue is full. `OutcomeUnknown`, if no answer came.
+    The commit raises `FailedPrecondition` if a lease was lost or a message is unroutable, `NotFound` if a destination
+    does not exist, and `ResourceExhausted` if a queue is full. In these cases, the transaction has no effect. The
+    commit raises `OutcomeUnknown` if no response arrives.
     """
 
-    def __init__(self, behind: aio.Transaction) -> None:
-        self._behind = behind
+    def __init__(self, inner: aio.Transaction) -> None:
+        self._inner = inner
 
     @property
     def published(self) -> list[Published]:
-        """Afterwards: what was stored, in the order of `publish`."""
-        return self._behind.published
+        """The stored messages, in the order of the `publish` calls. Available after the commit."""
+        return self._inner.published
 
     def ack(self, message: Message) -> None:
-        """To be acknowledged: up to 10000 messages of 100 queues."""
-        self._behind.ack(message._behind)
+        """Acknowledges `message` on commit. A transaction can acknowledge up to 10000 messages across 100 queues."""
+        self._inner.ack(message._inner)
 
-    publish = here(aio.Transaction.publish)
+    publish = thread_safe(aio.Transaction.publish)
 
     def __enter__(self) -> Self:
         return self
@@ -39,4 +40,4 @@ class Transaction:
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
-        LOOP.run(self._behind.__aexit__(kind, error, traceback))
+        LOOP.run(self._inner.__aexit__(kind, error, traceback))

@@ -1,4 +1,4 @@
-"""One user of the cluster, and what it may do. For administrators."""
+"""Management of users and permissions. Administrators only."""
 
 from __future__ import annotations
 
@@ -7,21 +7,25 @@ from dwell.blocking.loop import blocking, blocking_chain
 
 
 class User:
-    """A user by its name, whether it exists or not. Made by `Client.user`.
+    """A handle to a user, who may not exist yet. Created by `Client.user`.
 
-    What it may do is said by regular expressions, each for the whole name of a queue, exchange or schedule; an empty one
-    allows nothing. `configure`: declare, change and delete; `write`: publish; `read`: consume, and look at messages;
-    `recall`: recall, reschedule, expire and redrive messages, whoever published them.
+    Each permission is a regular expression that must match the entire name of a queue, exchange or schedule in the
+    client's namespace. An empty pattern allows nothing.
+
+    - `configure`: declare, update and delete.
+    - `write`: publish.
+    - `read`: consume and browse.
+    - `recall`: recall, reschedule, expire and redrive messages from any publisher.
     """
 
-    def __init__(self, behind: aio.User) -> None:
-        self._behind = behind
-        self.name = behind.name
+    def __init__(self, inner: aio.User) -> None:
+        self._inner = inner
+        self.name = inner.name
 
     def __repr__(self) -> str:
         return f"<User {self.name}>"
 
     add = blocking_chain(aio.User.add)
-    permit = blocking(aio.User.permit)
+    set_permission = blocking(aio.User.set_permission)
     set_password = blocking(aio.User.set_password)
     remove = blocking(aio.User.remove)

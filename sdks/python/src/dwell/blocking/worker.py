@@ -1,4 +1,4 @@
-"""Handlers of messages, and the program around them."""
+"""Workers that run message handlers in a thread pool."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 
 from dwell import aio
-from dwell.aio.program import told_to_end, work
+from dwell.aio.runner import shutdown_signals, work
 from dwell.aio.worker import Handler as AsyncHandler
 from dwell.aio.worker import Worker, check_workers
 from dwell.blocking.client import Client, connect
@@ -25,35 +25,39 @@ Handler = Callable[[Message], object]
 def worker(
     queue: str | Named, *, concurrency: int = 1, prefetch: int | None = None
 ) -> Callable[[Handler], Worker[Handler]]:
-    """Makes a function the handler of a queue's messages, in `concurrency` threads.
+    """Turns a function into a worker that handles a queue's messages in `concurrency` threads.
 
-    What it returns does not matter: the message is acknowledged. If it raises, the message is tried again after the queue's
-    backoff, or else after 1 s, 2 s, and so on up to a minute. `Reject(reason)` sends it to the dead letters, `Retry(after)`
-    says when to try again. `prefetch` messages (twice `concurrency`, unless it says otherwise) are here at a time; waiting
-    costs them nothing.
+    If the handler returns, the message is acknowledged. If the handler raises, the message is retried after the queue's
+    backoff. If the queue has no backoff, the delay starts at one second and doubles up to a minute. Raise
+    `Reject(reason)` to dead-letter the message, or `Retry(after)` to choose the delay.
+
+    The worker holds up to `prefetch` messages (default: twice `concurrency`). Prefetching a message does not count as
+    a delivery attempt.
     """
     return lambda handler: Worker(handler, name_of(queue), prefetch or 2 * concurrency, concurrency)
 
 
 def run(*workers: Worker[Handler], client: Client | None = None) -> None:
-    """Works until the program is told to end (SIGTERM, or Ctrl-C): then it finishes what is begun, and gives the rest back
-    untried. A second signal ends it at once. To be called in the main thread.
+    """Runs workers until SIGTERM or Ctrl-C. Must be called from the main thread.
 
-    Without a client it connects as the `DWELL_*` variables say. Errors: what ended a consumer, for instance `NotFound`.
+    On shutdown, waits for running handlers and requeues the remaining messages without counting a delivery attempt. A
+    second signal terminates the process. Without `client`, connects using the `DWELL_*` environment variables.
+
+    If a worker's consumer fails, its error (such as `NotFound`) is propagated to the caller.
     """
     check_workers(workers)
     for worker in workers:
         if inspect.iscoroutinefunction(worker.handler):
-            raise TypeError(f"{worker.handler!r} is a coroutine function: use the `worker` and `run` of `dwell.aio`")
+            raise TypeError(f"{worker.handler!r} is a coroutine function; use `dwell.aio.worker` and `dwell.aio.run`")
     if client is None:
         with connect() as client:
             return run(*workers, client=client)
     stop = asyncio.Event()
     with (
-        told_to_end(stop, LOOP.loop()),
+        shutdown_signals(stop, LOOP.loop()),
         ThreadPoolExecutor(sum(worker.concurrency for worker in workers), "dwell-worker") as threads,
     ):
-        LOOP.run(work(client._behind, tuple(_in_threads(worker, threads) for worker in workers), stop))
+        LOOP.run(work(client._inner, tuple(_in_threads(worker, threads) for worker in workers), stop))
     return None
 
 
@@ -64,7 +68,8 @@ def _in_threads(worker: Worker[Handler], threads: ThreadPoolExecutor) -> Worker[
         except BaseException as error:
             if isinstance(error, Exception) and not isinstance(error, StopIteration):
                 raise
-            # A coroutine cannot raise StopIteration, and what ends programs (`sys.exit`) would end the loop's thread alone.
+            # Wrap the exception, because a coroutine cannot raise `StopIteration`, and `SystemExit` would terminate
+            # only the event loop thread.
             raise RuntimeError(f"the handler raised {error!r}") from error
 
     async def handle(message: aio.Message) -> None:

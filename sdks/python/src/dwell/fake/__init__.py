@@ -1,1 +1,1 @@
-"""A broker in the memory of a test, behind the real client. Not for users, who find it as `dwell.testing.FakeServer`."""
+"""An in-memory broker for tests. This package is internal; use `dwell.testing.FakeServer`."""

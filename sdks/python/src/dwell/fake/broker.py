@@ -1,4 +1,4 @@
-"""What happens to messages: by commands, and by time, which stands still until it is told to pass."""
+"""The message lifecycle in the fake broker, driven by requests and a manually advanced clock."""
 
 from __future__ import annotations
 
@@ -9,11 +9,11 @@ from typing import Any, TypeAlias
 
 import grpc
 
+from dwell.enums import word
 from dwell.fake.exchange import Exchange, route
-from dwell.fake.queue import LEASED, READY, SCHEDULED, Consumer, Message, Queue, Refused, size_of
+from dwell.fake.queue import LEASED, READY, RETAINED, SCHEDULED, Consumer, Message, Queue, RequestError, size_of
 from dwell.fake.schedule import Schedule
 from dwell.v1 import inventory_pb2, message_pb2, messages_pb2, queues_pb2
-from dwell.words import word
 
 _RECEIVE_MS = 30_000
 _DEDUPE_MS = 5 * 60_000
@@ -21,11 +21,11 @@ _YEARS_MS = 10 * 365 * 24 * 60 * 60_000
 
 EXPIRED = message_pb2.DEATH_REASON_EXPIRED
 REJECTED = message_pb2.DEATH_REASON_REJECTED
-TRIED_TOO_OFTEN = message_pb2.DEATH_REASON_DELIVERY_LIMIT
+DELIVERY_LIMIT = message_pb2.DEATH_REASON_DELIVERY_LIMIT
 
 
 class Broker:
-    """Its rules are those of docs/semantics.md, in the plainest form."""
+    """A minimal implementation of docs/reference/semantics.md."""
 
     def __init__(self, now_ms: int) -> None:
         self.now_ms = now_ms
@@ -34,26 +34,26 @@ class Broker:
         self.schedules: dict[str, Schedule] = {}
         self.last_sequence = 0
         self._last_token = 0
-        # A heap: when something is to happen to a message, unless its plans have changed since.
+        # A heap of message timers. Stale entries are skipped when they are popped.
         self._timers: list[tuple[int, int, Message]] = []
 
     def find(self, name: str) -> Queue:
-        """Errors: `Refused`."""
+        """Returns the named queue. Raises `RequestError` if it does not exist."""
         if name not in self.queues:
-            raise Refused(grpc.StatusCode.NOT_FOUND, f"queue `{name}` does not exist")
+            raise RequestError(grpc.StatusCode.NOT_FOUND, f"queue `{name}` does not exist")
         return self.queues[name]
 
     # Time
 
     def advance(self, by_ms: int) -> None:
-        """Lets all happen that is due by then, each at its time."""
+        """Advances the clock, processing each timer and schedule at its due time."""
         end_ms = self.now_ms + by_ms
         while (next_ms := self._next_change_ms()) and next_ms <= end_ms:
             self.now_ms = max(next_ms, self.now_ms)
             while self._timers and self._timers[0][0] <= self.now_ms:
                 time_ms, sequence, message = heappop(self._timers)
-                is_there = sequence in message.queue.messages and self.queues.get(message.queue.name) is message.queue
-                if is_there and message.next_change_ms() == time_ms:
+                is_present = sequence in message.queue.messages and self.queues.get(message.queue.name) is message.queue
+                if is_present and message.next_change_ms() == time_ms:
                     self._change(message)
             for schedule in list(self.schedules.values()):
                 if 0 < schedule.next_due_ms <= self.now_ms:
@@ -68,9 +68,9 @@ class Broker:
 
     def _change(self, message: Message) -> None:
         if message.state == LEASED:
-            self.give_back(message)
+            self.requeue(message)
         elif message.expires_at_ms and message.expires_at_ms <= self.now_ms:
-            self.die(message, EXPIRED)
+            self.dead_letter(message, EXPIRED)
         else:
             message.state = READY
             self._changed(message)
@@ -84,31 +84,36 @@ class Broker:
             heappush(self._timers, (time_ms, message.sequence, message))
         message.queue.changed(message)
 
-    # What goes in
+    # Publishing
 
     def publish(self, messages: Iterable[messages_pb2.PublishMessage]) -> list[messages_pb2.PublishResult]:
-        """All of them, or none if one is refused."""
+        """Publishes a batch of messages. If routing fails for any message, the whole batch is rejected."""
         routed = [(message, self.route(message)) for message in messages]
         return [self._store(message, queues) for message, queues in routed]
 
     def reached(self, message: messages_pb2.PublishMessage) -> list[Queue]:
-        """The queues that it would go to now, if any."""
+        """Returns the destination queues of a message, or an empty list if routing fails."""
         try:
             return self.route(message)
-        except Refused:
+        except RequestError:
             return []
 
     def route(self, message: messages_pb2.PublishMessage) -> list[Queue]:
-        """Errors: `Refused` if it names what does not exist, or is mandatory and reaches nothing."""
+        """Returns the destination queues of a message.
+
+        Raises `RequestError` if the queue or exchange does not exist, or if a mandatory message is unroutable.
+        """
         if not message.exchange:
             return [self.find(message.routing_key)]
-        names = route(self.exchanges, message.exchange, message.routing_key, message.message.headers)
+        names = route(self.exchanges, message.exchange, message.routing_key, message.message)
         if message.mandatory and not names:
-            raise Refused(grpc.StatusCode.FAILED_PRECONDITION, f"exchange `{message.exchange}` has no queue for it")
+            raise RequestError(
+                grpc.StatusCode.FAILED_PRECONDITION, f"exchange `{message.exchange}` has no matching queue"
+            )
         return [queue for name, queue in self.queues.items() if name in names]
 
     def _store(self, message: messages_pb2.PublishMessage, queues: list[Queue]) -> messages_pb2.PublishResult:
-        known = {queue: queue.find_known(message.dedupe_id, self.now_ms) for queue in queues if message.dedupe_id}
+        known = {queue: queue.find_duplicate(message.dedupe_id, self.now_ms) for queue in queues if message.dedupe_id}
         for queue in queues:
             if not known.get(queue) and is_full(queue, 1, size_of(message)):
                 queue.totals.refused += 1
@@ -117,8 +122,8 @@ class Broker:
         for queue in queues:
             if first := known.get(queue):
                 queue.totals.deduplicated += 1
-                state: Any = first.state if first.sequence in queue.messages else messages_pb2.FIRST_STATE_GONE
-                copies.append(messages_pb2.PublishCopy(handle=first.handle(), duplicate=True, first_state=state))
+                state: Any = first.state if first.sequence in queue.messages else messages_pb2.ORIGINAL_STATE_GONE
+                copies.append(messages_pb2.PublishCopy(handle=first.handle(), duplicate=True, original_state=state))
                 continue
             timing, delay_ms = message.timing, queue.settings.default_delay_ms
             if timing.HasField("delay_ms"):
@@ -135,8 +140,8 @@ class Broker:
         return messages_pb2.PublishResult(
             handle=copies[0].handle,
             duplicate=copies[0].duplicate,
-            first_state=copies[0].first_state,
-            further=copies[1:],
+            original_state=copies[0].original_state,
+            additional=copies[1:],
             outcome=messages_pb2.PUBLISH_OUTCOME_DUPLICATE if is_known else messages_pb2.PUBLISH_OUTCOME_STORED,
         )
 
@@ -151,7 +156,7 @@ class Broker:
         deaths: Iterable[message_pb2.Death] = (),
         first_death: message_pb2.Death | None = None,
     ) -> Message:
-        """A new message, whether there is room or not."""
+        """Adds a message to a queue without checking the queue's limits."""
         self.last_sequence += 1
         ttls_ms = [one for one in (ttl_ms, queue.settings.message_ttl_ms) if one]
         message = Message(
@@ -176,15 +181,16 @@ class Broker:
         return message
 
     def place(self, message: Message, due_ms: int) -> None:
-        """Gives a message that nobody has its time."""
+        """Schedules an unleased message for `due_ms`."""
+        message.queue.retained.pop(message.sequence, None)
         message.state = SCHEDULED
         message.set_ready_at(due_ms)
         self._changed(message)
 
-    # What comes out
+    # Delivery
 
     def deliver(self) -> None:
-        """To consumers that have credit left, in turn."""
+        """Delivers ready messages round-robin to consumers that have not reached their prefetch limit."""
         for queue in self.queues.values():
             while free := next((one for one in queue.consumers if len(one.held) < one.credit), None):
                 if not (message := queue.next_ready()):
@@ -195,12 +201,12 @@ class Broker:
                 free.answers.append(messages_pb2.ConsumeResponse(deliveries=deliveries))
 
     def lease(self, message: Message, consumer: Consumer | None = None) -> message_pb2.Delivery:
-        """To a consumer, or for the queue's `lease_timeout`."""
+        """Leases a message to `consumer`. Without a consumer, the lease expires after the queue's `lease_timeout`."""
         self._last_token += 1
         message.state, message.token, message.consumer = LEASED, self._last_token, consumer
         message.queue.totals.delivered += 1
         if message.published.group:
-            message.queue.turns[message.published.group] = message
+            message.queue.group_heads[message.published.group] = message
         if consumer:
             consumer.held.add(message)
         else:
@@ -210,8 +216,8 @@ class Broker:
             handle=message.handle(),
             token=message.token,
             message=message.published.message,
-            delivery_count=message.tries,
-            given_back_count=message.given_back,
+            delivery_count=message.attempts,
+            requeued_count=message.requeued,
             published_at_ms=message.published_at_ms,
             ready_at_ms=message.ready_at_ms,
             lease_deadline_ms=message.lease_ends_at_ms,
@@ -224,7 +230,7 @@ class Broker:
     def settle(
         self, queue: Queue, leases: Iterable[message_pb2.Lease], end: Callable[[Message], None]
     ) -> list[message_pb2.Lease]:
-        """Ends leases, and returns those that are not held any more."""
+        """Invokes the `end` callback on each message whose lease is still valid. Returns the invalid leases."""
         lost = []
         for lease in leases:
             if message := held(queue, lease):
@@ -234,117 +240,146 @@ class Broker:
         return lost
 
     def acknowledge(self, message: Message) -> None:
-        """It is done."""
+        """Acknowledges a message and removes it from its queue."""
         message.queue.totals.acknowledged += 1
-        self.remove(message, inventory_pb2.REVISION_OUTCOME_ACKNOWLEDGED)
+        self.remove(message, inventory_pb2.MUTATION_OUTCOME_ACKNOWLEDGED)
 
-    def give_back(
-        self, message: Message, delay_ms: int | None = None, *, untried: bool = False, explanation: str = ""
+    def requeue(
+        self, message: Message, delay_ms: int | None = None, *, skip_delivery_count: bool = False, explanation: str = ""
     ) -> None:
-        """To its queue; after its backoff, if there is no delay."""
+        """Requeues a message after `delay_ms`. The delay defaults to the queue's backoff."""
         settings, totals = message.queue.settings, message.queue.totals
         self.release(message)
         totals.returned += 1
-        if untried:
-            totals.given_back += 1
-            message.given_back += 1
+        if skip_delivery_count:
+            totals.requeued += 1
+            message.requeued += 1
             delay_ms = 0
         else:
-            message.tries += 1
-            tries_max = settings.attempts_max or (settings.delivery_limit and settings.delivery_limit + 1)
-            if tries_max and message.tries >= tries_max:
+            message.attempts += 1
+            attempts_max = settings.attempts_max or (settings.delivery_limit and settings.delivery_limit + 1)
+            if attempts_max and message.attempts >= attempts_max:
                 totals.exhausted += 1
-                self.die(message, TRIED_TOO_OFTEN, explanation)
+                self.dead_letter(message, DELIVERY_LIMIT, explanation)
                 return
-            delay_ms = _wait_ms(settings, message.tries) if delay_ms is None else delay_ms
+            delay_ms = _wait_ms(settings, message.attempts) if delay_ms is None else delay_ms
         message.state = SCHEDULED
         if delay_ms:
             message.ready_at_ms = self.now_ms + delay_ms
         self._changed(message)
 
     def release(self, message: Message) -> None:
-        """Nobody has it any more."""
+        """Clears a message's lease."""
         if message.consumer:
             message.consumer.held.discard(message)
         message.consumer, message.lease_ends_at_ms = None, 0
 
-    def remove(self, message: Message, ending: inventory_pb2.RevisionOutcome) -> None:
-        """It is gone."""
+    def remove(self, message: Message, ending: inventory_pb2.MutationOutcome) -> None:
+        """Removes a message and records its final outcome."""
         self.release(message)
         queue = message.queue
         del queue.messages[message.sequence]
-        queue.endings[message.sequence] = ending
+        queue.retained.pop(message.sequence, None)
+        queue.final_outcomes[message.sequence] = ending
         queue.bytes -= size_of(message.published)
-        queue.give_up_turn(message)
+        queue.release_group(message)
         queue.changed(message)
 
     # Dead letters
 
-    def die(self, message: Message, reason: message_pb2.DeathReason, explanation: str = "") -> None:
-        """It goes where its queue's dead letters go."""
+    def dead_letter(self, message: Message, reason: message_pb2.DeathReason, explanation: str = "") -> None:
+        """Records the death of a message and routes it to the queue's dead-letter destination, if any."""
         queue, totals = message.queue, message.queue.totals
         totals.expired += reason == EXPIRED
         totals.rejected += reason == REJECTED
-        is_expired = reason == EXPIRED
-        ending = inventory_pb2.REVISION_OUTCOME_EXPIRED if is_expired else inventory_pb2.REVISION_OUTCOME_DISCARDED
-        self.remove(message, ending)
-        if not queue.settings.HasField("dead_letter"):
-            return
-        came_with = message.published.routing_key if message.published.exchange else queue.name
+        original_key = message.published.routing_key if message.published.exchange else queue.name
         death = message_pb2.Death(
             queue=queue.name,
             reason=reason,
             exchange=message.published.exchange,
-            routing_key=came_with,
+            routing_key=original_key,
             count=1,
             first_at_ms=self.now_ms,
             last_at_ms=self.now_ms,
             explanation=explanation,
         )
-        before = [one for one in message.deaths if (one.queue, one.reason) == (queue.name, reason)]
-        for one in before:
-            death.count += one.count
-            death.first_at_ms = one.first_at_ms
-        deaths = [death, *(one for one in message.deaths if one not in before)]
+        for before in message.deaths:
+            if (before.queue, before.reason) == (queue.name, reason):
+                death.count += before.count
+                death.first_at_ms = before.first_at_ms
+        if not queue.settings.HasField("dead_letter"):
+            self.remove(message, _outcome_of(death))
+        elif not self._route_dead_letter(message, death):
+            self._retain(message, death)
+
+    def route_retained(self) -> None:
+        """Routes the retained dead letters that now have a destination."""
+        for queue in self.queues.values():
+            if queue.settings.HasField("dead_letter"):
+                for sequence, death in sorted(queue.retained.items()):
+                    self._route_dead_letter(queue.messages[sequence], death)
+
+    def _route_dead_letter(self, message: Message, death: message_pb2.Death) -> bool:
+        """Moves a dead letter to its destinations. Returns False, changing nothing, if it must be retained."""
+        queue, totals = message.queue, message.queue.totals
+        deaths = [death, *(one for one in message.deaths if (one.queue, one.reason) != (death.queue, death.reason))]
         first = message.first_death or death
         to = queue.settings.dead_letter
-        key = to.routing_key if to.HasField("routing_key") else came_with if to.exchange else queue.name
+        key = to.routing_key if to.HasField("routing_key") else death.routing_key
         letter = messages_pb2.PublishMessage(
             exchange=to.exchange, routing_key=key, message=message.published.message, group=message.published.group
         )
-        _tell_deaths(letter.message.headers, first, deaths)
-        # What no consumer has looked at would go around for ever.
-        by_themselves = takewhile(lambda one: one.reason == EXPIRED, deaths)
-        circle = {one.queue for one in by_themselves}
-        queues = [target for target in self.reached(letter) if target.name not in circle]
+        _set_death_headers(letter.message.headers, first, deaths)
+        # Break dead-letter cycles. Otherwise, an expiring message could move through the same queues forever.
+        expirations = takewhile(lambda one: one.reason == EXPIRED, deaths)
+        cycle = {one.queue for one in expirations}
+        queues = [target for target in self.reached(letter) if target.name not in cycle]
+        if not queues and queue.settings.dead_letter_strategy != queues_pb2.DEAD_LETTER_STRATEGY_AT_MOST_ONCE:
+            return False
+        self.remove(message, _outcome_of(death))
         totals.dead_lettered += bool(queues)
         totals.dead_letters_lost += not queues
         for target in queues:
             due_ms = self.now_ms + target.settings.default_delay_ms
             self.add(target, letter, due_ms, deaths=deaths, first_death=first)
+        return True
+
+    def _retain(self, message: Message, death: message_pb2.Death) -> None:
+        self.release(message)
+        message.state, message.ready_at_ms, message.expires_at_ms = RETAINED, self.now_ms, 0
+        message.queue.retained[message.sequence] = death
+        message.queue.release_group(message)
+        self._changed(message)
 
 
 def held(queue: Queue, lease: message_pb2.Lease) -> Message | None:
-    """The message, if the lease is its present one."""
+    """Returns the leased message, or None if the lease is no longer valid."""
     message = queue.messages.get(lease.sequence)
     return message if message and message.state == LEASED and message.token == lease.token else None
 
 
 def is_full(queue: Queue, messages: int, size: int) -> bool:
-    """True if so much more does not fit."""
-    most, most_bytes = queue.settings.messages_max, queue.settings.bytes_max
-    is_over = bool(most) and len(queue.messages) + messages > most
-    return is_over or (bool(most_bytes) and queue.bytes + size > most_bytes)
+    """Returns whether adding the given number of messages and bytes would exceed the queue's limits."""
+    most, bytes_limit = queue.settings.messages_max, queue.settings.bytes_max
+    has_too_many = bool(most) and len(queue.messages) + messages > most
+    return has_too_many or (bool(bytes_limit) and queue.bytes + size > bytes_limit)
 
 
-def _wait_ms(settings: queues_pb2.QueueSettings, tries: int) -> int:
+def _outcome_of(death: message_pb2.Death) -> inventory_pb2.MutationOutcome:
+    is_expired = death.reason == EXPIRED
+    return inventory_pb2.MUTATION_OUTCOME_EXPIRED if is_expired else inventory_pb2.MUTATION_OUTCOME_DISCARDED
+
+
+def _wait_ms(settings: queues_pb2.QueueSettings, attempts: int) -> int:
     if not settings.HasField("backoff"):
         return 0
-    factors = {queues_pb2.BACKOFF_KIND_LINEAR: tries, queues_pb2.BACKOFF_KIND_EXPONENTIAL: 2 ** (tries - 1)}
+    factors = {queues_pb2.BACKOFF_KIND_LINEAR: attempts, queues_pb2.BACKOFF_KIND_EXPONENTIAL: 2 ** (attempts - 1)}
     return min(settings.backoff.base_ms * factors.get(settings.backoff.kind, 1), settings.backoff.cap_ms or _YEARS_MS)
 
 
-def _tell_deaths(headers: MutableMapping[str, str], first: message_pb2.Death, deaths: list[message_pb2.Death]) -> None:
+def _set_death_headers(
+    headers: MutableMapping[str, str], first: message_pb2.Death, deaths: list[message_pb2.Death]
+) -> None:
     for which, death in (("first", first), ("last", deaths[0])):
         headers[f"x-{which}-death-queue"] = death.queue
         headers[f"x-{which}-death-reason"] = word(message_pb2.DeathReason, death.reason).replace("_", "-")
@@ -356,4 +391,4 @@ def _tell_deaths(headers: MutableMapping[str, str], first: message_pb2.Death, de
 
 
 Calls: TypeAlias = dict[str, Callable[[Broker, Any], Any]]
-"""What answers calls, by their paths. Errors: `Refused`."""
+"""RPC handlers by method path. A handler raises `RequestError` to reject a request."""

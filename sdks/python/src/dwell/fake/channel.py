@@ -1,4 +1,4 @@
-"""What stands where the real client has a connection of gRPC."""
+"""An in-memory replacement for the client's gRPC channel."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ import grpc.aio
 
 from dwell.fake import exchange_calls, inventory_calls, message_calls, queue_calls, schedule_calls
 from dwell.fake.broker import Broker, Calls
-from dwell.fake.queue import Consumer, Refused
+from dwell.fake.queue import Consumer, RequestError
 from dwell.v1 import cluster_pb2, messages_pb2
 from dwell.wire import methods
 
 _HEARTBEAT_S = 1.0
-"""Clients take a stream for dead that is silent for longer than three."""
+"""The heartbeat interval. Clients consider a stream dead after three seconds without a response."""
 
 _CALLS: Calls = {
     **message_calls.CALLS,
@@ -31,8 +31,8 @@ _CALLS: Calls = {
 Found = TypeVar("Found")
 
 
-class Shared:
-    """A broker, for the threads of a test and its clients."""
+class SharedBroker:
+    """A thread-safe wrapper for a broker, shared by a test and its clients."""
 
     def __init__(self, address: str, now_ms: int) -> None:
         self.address = address
@@ -41,24 +41,25 @@ class Shared:
         self._waiting: list[tuple[asyncio.AbstractEventLoop, asyncio.Event]] = []
 
     def do(self, work: Callable[[Broker], Found]) -> Found:
-        """One thing after the other. Whoever waits looks again."""
+        """Runs `work` under the lock, then delivers messages and wakes all waiters."""
         with self._lock:
             try:
                 return work(self._broker)
             finally:
+                self._broker.route_retained()
                 self._broker.deliver()
                 for loop, changed in self._waiting:
                     with contextlib.suppress(RuntimeError):  # The loop is closed.
                         loop.call_soon_threadsafe(changed.set)
                 self._waiting.clear()
 
-    async def until(self, look: Callable[[Broker], Found | None], timeout_s: float) -> Found | None:
-        """What `look` finds, now or after a change; None: nothing, for so long by the clock on the wall."""
+    async def until(self, probe: Callable[[Broker], Found | None], timeout_s: float) -> Found | None:
+        """Waits for `probe` to produce a value and returns that value, or None after `timeout_s` of real time."""
         loop, changed = asyncio.get_running_loop(), asyncio.Event()
         deadline = loop.time() + timeout_s
         while True:
             with self._lock:
-                if (found := look(self._broker)) is not None:
+                if (found := probe(self._broker)) is not None:
                     return found
                 changed.clear()
                 self._waiting.append((loop, changed))
@@ -69,25 +70,25 @@ class Shared:
 
 
 class Channel:
-    """Has the methods of `grpc.aio.Channel` that the client calls."""
+    """The subset of `grpc.aio.Channel` that the client uses."""
 
-    def __init__(self, shared: Shared) -> None:
+    def __init__(self, shared: SharedBroker) -> None:
         self._shared = shared
 
     def unary_unary(self, path: str, **_: Any) -> Callable[..., Any]:
-        """One request, one answer."""
+        """Returns a stub for a unary call."""
         return lambda request, **_: _Call(self._answer(path, request))
 
     def unary_stream(self, path: str, **_: Any) -> Callable[..., Any]:
-        """One request, and answers of which there is only one here."""
-        return lambda request, **_: _Steps(self._answer(path, request))
+        """Returns a stub for a server-streaming call. The fake server always sends a single response."""
+        return lambda request, **_: _ResponseStream(self._answer(path, request))
 
     def stream_stream(self, path: str, **_: Any) -> Callable[..., Any]:
-        """A consumer: there is no other."""
+        """Returns a stub for `Consume`, the only bidirectional stream that the client uses."""
         return lambda **_: _Stream(self._shared)
 
     async def close(self) -> None:
-        """There is nothing to close."""
+        """Does nothing, because the channel holds no resources."""
 
     async def _answer(self, path: str, request: Any) -> Any:
         shared = self._shared
@@ -96,7 +97,7 @@ class Channel:
             return cluster_pb2.GetClusterStatusResponse(cluster_id=shared.address, leader_id=1, members=[member])
         if path not in _CALLS:
             call = path.rpartition(".")[2]
-            raise _status(Refused(grpc.StatusCode.UNIMPLEMENTED, f"the fake does not know the call {call}"))
+            raise _status(RequestError(grpc.StatusCode.UNIMPLEMENTED, f"FakeServer does not support {call}"))
         try:
             if path != methods.RECEIVE.path:
                 return shared.do(lambda broker: _CALLS[path](broker, request))
@@ -106,7 +107,7 @@ class Channel:
                 return response if response.deliveries else None
 
             return await shared.until(receive, request.wait_ms / 1000) or messages_pb2.ReceiveResponse()
-        except Refused as refusal:
+        except RequestError as refusal:
             raise _status(refusal) from None
 
 
@@ -121,7 +122,7 @@ class _Call:
         return ()
 
 
-class _Steps:
+class _ResponseStream:
     def __init__(self, work: Coroutine[Any, Any, Any]) -> None:
         self._work = work
 
@@ -133,29 +134,29 @@ class _Steps:
 
 
 class _Stream:
-    def __init__(self, shared: Shared) -> None:
+    def __init__(self, shared: SharedBroker) -> None:
         self._shared = shared
         self._consumer: Consumer | None = None
-        self._refusal: Refused | None = None
+        self._refusal: RequestError | None = None
 
     async def write(self, request: messages_pb2.ConsumeRequest) -> None:
-        def hear(broker: Broker) -> None:
+        def handle_request(broker: Broker) -> None:
             if self._consumer:
-                message_calls.hear(broker, self._consumer, request)
+                message_calls.handle_request(broker, self._consumer, request)
             else:
                 self._consumer = message_calls.attach(broker, request.attach)
 
         try:
-            self._shared.do(hear)
-        except Refused as refusal:
+            self._shared.do(handle_request)
+        except RequestError as refusal:
             self._refusal = refusal
 
     async def read(self) -> Any:
-        def look(_: Broker) -> Any:
+        def probe(_: Broker) -> Any:
             return self._consumer.answers.popleft() if self._consumer and self._consumer.answers else self._refusal
 
-        answer = await self._shared.until(look, _HEARTBEAT_S)
-        if isinstance(answer, Refused):
+        answer = await self._shared.until(probe, _HEARTBEAT_S)
+        if isinstance(answer, RequestError):
             raise _status(answer)
         return answer or messages_pb2.ConsumeResponse(heartbeat=messages_pb2.Heartbeat())
 
@@ -164,6 +165,6 @@ class _Stream:
             self._shared.do(lambda broker: message_calls.detach(broker, consumer))
 
 
-def _status(refusal: Refused) -> grpc.aio.AioRpcError:
+def _status(refusal: RequestError) -> grpc.aio.AioRpcError:
     nothing = grpc.aio.Metadata()
     return grpc.aio.AioRpcError(refusal.code, nothing, nothing, details=str(refusal))

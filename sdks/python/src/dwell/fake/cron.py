@@ -1,4 +1,4 @@
-"""When cron expressions are due."""
+"""Cron expression parsing and evaluation."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from zoneinfo import ZoneInfo
 
 import grpc
 
-from dwell.fake.queue import Refused
+from dwell.fake.queue import RequestError
 
 _MONTHS = ["JAN", "FEB", "MAR", "APR", "MAY", "JUN", "JUL", "AUG", "SEP", "OCT", "NOV", "DEC"]
 _DAYS = ["SUN", "MON", "TUE", "WED", "THU", "FRI", "SAT"]
@@ -27,18 +27,21 @@ _SHORTHANDS = {
     "@hourly": "0 * * * *",
 }
 _DAYS_MAX = 366 * 8
-"""So long at most lies between two leap days."""
+"""The number of days to search for a due time. Leap days can be up to eight years apart."""
 
 
 class Cron:
-    """Five fields, or six with the second in front: numbers, names of three letters, `*`, lists, ranges and steps."""
+    """A cron expression with five fields and an optional leading seconds field.
+
+    Supports numbers, three-letter names, `*`, lists, ranges and steps.
+    """
 
     def __init__(self, expression: str, zone: str) -> None:
-        """Errors: `Refused` names the field."""
+        """Parses an expression. Raises `RequestError` if it is invalid."""
         fields = _SHORTHANDS.get(expression, expression).split()
         fields = ["0", *fields] if len(fields) == 5 else fields
         if len(fields) != 6:
-            raise _wrong(f"`{expression}` does not have five fields, or six")
+            raise _syntax_error(f"cron expression `{expression}` must have five or six fields")
         parsed = [_values(text, *about) for text, about in zip(fields, _FIELDS, strict=True)]
         self._seconds, self._minutes, self._hours, self._days, self._months, weekdays = parsed
         self._weekdays = {day % 7 for day in weekdays}
@@ -47,7 +50,7 @@ class Cron:
         self.zone = ZoneInfo(zone or "UTC")
 
     def next_after(self, after_ms: int) -> int:
-        """In ms since the Unix epoch; 0: never."""
+        """Returns the first due time after `after_ms` in Unix milliseconds, or 0 if there is none."""
         after = datetime.fromtimestamp(after_ms / 1000, timezone.utc)
         first = after.astimezone(self.zone).date()
         for number in range(_DAYS_MAX):
@@ -64,7 +67,8 @@ class Cron:
     def _due_on(self, day: date) -> set[datetime]:
         due = set()
         for at in (time(h, m, s) for h in self._hours for m in self._minutes for s in self._seconds):
-            # A time that comes twice is due twice only if the expression goes on in real time.
+            # When daylight saving time ends, some local times occur twice. The schedule fires on both occurrences only
+            # if the hour field starts with `*`.
             for fold in (0,) if self._by_wall else (0, 1):
                 moment = datetime.combine(day, at, self.zone).replace(fold=fold).astimezone(timezone.utc)
                 exists = moment.astimezone(self.zone).time() == at
@@ -73,7 +77,7 @@ class Cron:
         return due
 
     def _end_of_gap(self, moment: datetime) -> datetime:
-        """The clock jumped over the time: when it did."""
+        """Returns the end of the daylight saving time gap that contains the nonexistent local time `moment`."""
         moment, minute = moment.replace(second=0), timedelta(minutes=1)
         offset = moment.astimezone(self.zone).utcoffset()
         while (moment - minute).astimezone(self.zone).utcoffset() == offset:
@@ -91,19 +95,19 @@ def _values(text: str, field: str, low: int, high: int, names: list[str]) -> set
             end = _number(last, low, names) if dash else min(high, 6 if names is _DAYS else high)
             every = int(step or 1)
         except ValueError:
-            raise _wrong(f"{field}: the fake does not know what `{item}` means") from None
-        # Only the first day of the month may be named by a step beyond the field.
+            raise _syntax_error(f"{field}: `{item}` is invalid or not supported by FakeServer") from None
+        # Only the day-of-month field accepts a step larger than its range. For example, `*/100` matches only day 1.
         steps_max = 100 if field == "day of month" else high
         is_within = low <= start <= high and low <= end <= high and 0 < every <= steps_max
         has_steps_of_one = bool(step) and span == first != "*"
         if has_steps_of_one or not is_within:
-            raise _wrong(f"{field}: `{item}` does not fit into {low}-{high}")
+            raise _syntax_error(f"{field}: `{item}` is not a valid value, range or step within {low}-{high}")
         if first != "*" and not dash:
             values.add(start)
         elif start <= end:
             values.update(range(start, end + 1, every))
         else:
-            # Round the end of the field.
+            # The range wraps around, as in `22-2`.
             size = high - low + (not names or names is _MONTHS)
             values.update((one - low) % size + low for one in range(start, end + size + 1, every))
     return values
@@ -113,5 +117,5 @@ def _number(text: str, low: int, names: list[str]) -> int:
     return names.index(text) + low if text in names else int(text)
 
 
-def _wrong(text: str) -> Refused:
-    return Refused(grpc.StatusCode.INVALID_ARGUMENT, text)
+def _syntax_error(text: str) -> RequestError:
+    return RequestError(grpc.StatusCode.INVALID_ARGUMENT, text)

@@ -1,60 +1,100 @@
-"""Where exchanges route a message."""
+"""Exchange routing for the fake broker."""
 
 from __future__ import annotations
 
+import random
+import re
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 
 import grpc
 
-from dwell.fake.queue import Refused
-from dwell.v1 import exchanges_pb2
+from dwell.fake.queue import RequestError
+from dwell.v1 import exchanges_pb2, message_pb2
 
 
 @dataclass(slots=True)
 class Exchange:
-    """With its bindings."""
+    """An exchange and its bindings."""
 
-    shown: exchanges_pb2.Exchange
+    proto: exchanges_pb2.Exchange
     bindings: list[exchanges_pb2.Binding] = field(default_factory=list)
 
 
-def unbind(exchanges: dict[str, Exchange], is_going: Callable[[exchanges_pb2.Binding], bool]) -> bool:
-    """Takes bindings away, and exchanges that go with their last one. Returns whether there were any."""
-    affected = [exchange for exchange in exchanges.values() if any(map(is_going, exchange.bindings))]
+def unbind(exchanges: dict[str, Exchange], matches: Callable[[exchanges_pb2.Binding], bool]) -> bool:
+    """Removes the matching bindings and returns whether there were any.
+
+    Also deletes each auto-delete exchange that loses its last binding.
+    """
+    affected = [exchange for exchange in exchanges.values() if any(map(matches, exchange.bindings))]
     for exchange in affected:
-        exchange.bindings = [binding for binding in exchange.bindings if not is_going(binding)]
-        if exchange.shown.auto_delete and not exchange.bindings:
-            remove(exchanges, exchange.shown.name)
+        exchange.bindings = [binding for binding in exchange.bindings if not matches(binding)]
+        if exchange.proto.auto_delete and not exchange.bindings:
+            remove(exchanges, exchange.proto.name)
     return bool(affected)
 
 
 def remove(exchanges: dict[str, Exchange], name: str) -> None:
-    """With the bindings from and to it."""
+    """Removes an exchange and all bindings from or to it."""
     exchanges.pop(name, None)
     unbind(exchanges, lambda binding: binding.to_exchange == name)
 
 
-def route(exchanges: Mapping[str, Exchange], name: str, key: str, headers: Mapping[str, str]) -> set[str]:
-    """The names of the queues that want a message. Errors: `Refused` if there is no such exchange."""
+def route(exchanges: Mapping[str, Exchange], name: str, key: str, message: message_pb2.Message) -> set[str]:
+    """Returns the names of the matching queues. Raises `RequestError` if the exchange does not exist."""
     find(exchanges, name)
     queues, passed, ahead = set(), set(), [name]
     while ahead:
         exchange = exchanges.get(ahead.pop())
-        if not exchange or exchange.shown.name in passed:
+        if not exchange or exchange.proto.name in passed:
             continue
-        passed.add(exchange.shown.name)
-        bindings = [one for one in exchange.bindings if _matches(exchange.shown.kind, one, key, headers)]
+        passed.add(exchange.proto.name)
+        if exchange.proto.kind == exchanges_pb2.EXCHANGE_KIND_CONSISTENT_HASH:
+            bindings = _select(exchange.bindings, _hash_key(exchange.proto, key, message))
+        else:
+            bindings = [one for one in exchange.bindings if _matches(exchange.proto.kind, one, key, message.headers)]
         queues |= {one.queue for one in bindings if one.queue}
-        ahead += [one.to_exchange for one in bindings if one.to_exchange] if bindings else [exchange.shown.alternate]
+        ahead += [one.to_exchange for one in bindings if one.to_exchange] if bindings else [exchange.proto.alternate]
     return queues
 
 
 def find(exchanges: Mapping[str, Exchange], name: str) -> Exchange:
-    """Errors: `Refused`."""
+    """Returns the named exchange. Raises `RequestError` if it does not exist."""
     if name not in exchanges:
-        raise Refused(grpc.StatusCode.NOT_FOUND, f"exchange `{name}` does not exist")
+        raise RequestError(grpc.StatusCode.NOT_FOUND, f"exchange `{name}` does not exist")
     return exchanges[name]
+
+
+def weight(binding: exchanges_pb2.Binding) -> int:
+    """Returns the weight of a consistent-hash binding. Raises `RequestError` if its key is not a valid weight."""
+    key, limit = binding.routing_key, 2**32 - 1
+    if not re.fullmatch(r"\+?[0-9]+", key) or not 1 <= int(key) <= limit:
+        raise RequestError(
+            grpc.StatusCode.INVALID_ARGUMENT,
+            f"the binding key must be an integer weight between 1 and {limit} (got `{key}`)",
+        )
+    return int(key)
+
+
+def _hash_key(exchange: exchanges_pb2.Exchange, key: str, message: message_pb2.Message) -> str:
+    match exchange.hash_property:
+        case exchanges_pb2.HASH_PROPERTY_MESSAGE_ID:
+            return message.message_id
+        case exchanges_pb2.HASH_PROPERTY_CORRELATION_ID:
+            return message.correlation_id
+        case exchanges_pb2.HASH_PROPERTY_TIMESTAMP:
+            return ""
+    return message.headers.get(exchange.hash_header, "") if exchange.hash_header else key
+
+
+def _select(bindings: list[exchanges_pb2.Binding], key: str) -> list[exchanges_pb2.Binding]:
+    """Selects at most one binding by weighted rendezvous hashing. The hash function differs from the server's."""
+
+    def score(binding: exchanges_pb2.Binding) -> float:
+        return random.Random(repr((binding.queue, binding.to_exchange, key))).expovariate(weight(binding))
+
+    oldest = {(one.queue, one.to_exchange): one for one in reversed(bindings)}
+    return sorted(oldest.values(), key=score)[:1]
 
 
 def _matches(

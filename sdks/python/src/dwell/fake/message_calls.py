@@ -1,4 +1,4 @@
-"""The calls that publish, receive and settle, and the streams of consumers."""
+"""RPC handlers that publish, receive, consume and settle messages."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Any
 import grpc
 
 from dwell.fake.broker import REJECTED, Broker, Calls, held, is_full
-from dwell.fake.queue import Consumer, Message, Queue, Refused
+from dwell.fake.queue import Consumer, Message, Queue, RequestError
 from dwell.fake.queue_calls import remove
 from dwell.v1 import message_pb2, messages_pb2
 from dwell.wire import methods
@@ -37,10 +37,10 @@ def _nack(broker: Broker, request: messages_pb2.NackRequest) -> Any:
 def _returned(broker: Broker, queue: Queue, nack: Any) -> list[message_pb2.Lease]:
     def end(message: Message) -> None:
         if nack.reject:
-            broker.die(message, REJECTED, nack.reason)
+            broker.dead_letter(message, REJECTED, nack.reason)
         else:
             delay_ms = nack.delay_ms if nack.HasField("delay_ms") else None
-            broker.give_back(message, delay_ms, untried=nack.untried, explanation=nack.reason)
+            broker.requeue(message, delay_ms, skip_delivery_count=nack.skip_delivery_count, explanation=nack.reason)
 
     return broker.settle(queue, nack.leases, end)
 
@@ -49,13 +49,13 @@ def _transact(broker: Broker, request: messages_pb2.TransactRequest) -> Any:
     acks = [(broker.find(of_queue.queue), lease) for of_queue in request.acks for lease in of_queue.leases]
     for queue, lease in acks:
         if not held(queue, lease):
-            text = f"message {lease.sequence} of queue `{queue.name}` is not held any more"
-            raise Refused(grpc.StatusCode.FAILED_PRECONDITION, text)
+            text = f"message {lease.sequence} in queue `{queue.name}` is no longer leased"
+            raise RequestError(grpc.StatusCode.FAILED_PRECONDITION, text)
     coming = Counter(queue for message in request.messages for queue in broker.route(message))
     going = Counter(queue for queue, _ in acks)
     for queue, many in coming.items():
         if is_full(queue, many - going[queue], 0):
-            raise Refused(grpc.StatusCode.RESOURCE_EXHAUSTED, f"queue `{queue.name}` is full")
+            raise RequestError(grpc.StatusCode.RESOURCE_EXHAUSTED, f"queue `{queue.name}` is full")
     for queue, lease in acks:
         broker.acknowledge(queue.messages[lease.sequence])
     return messages_pb2.TransactResponse(results=broker.publish(request.messages))
@@ -74,7 +74,12 @@ CALLS: Calls = {
 
 
 def attach(broker: Broker, request: messages_pb2.Attach) -> Consumer:
-    """A new one. Its stream never breaks, so none comes back. Errors: `Refused`."""
+    """Attaches a new consumer.
+
+    Resuming a consumer is not supported, because the fake server's streams never disconnect.
+
+    Raises `RequestError` if the queue does not exist.
+    """
     consumer = Consumer(broker.find(request.queue), request.credit)
     consumer.queue.consumers.append(consumer)
     consumer.answers.append(
@@ -83,33 +88,33 @@ def attach(broker: Broker, request: messages_pb2.Attach) -> Consumer:
     return consumer
 
 
-def hear(broker: Broker, consumer: Consumer, request: messages_pb2.ConsumeRequest) -> None:
-    """What it says after that."""
+def handle_request(broker: Broker, consumer: Consumer, request: messages_pb2.ConsumeRequest) -> None:
+    """Handles a request from an attached consumer."""
     match request.WhichOneof("request"):
         case "credit":
-            consumer.credit = 0 if request.credit.no_more else request.credit.credit
+            consumer.credit = 0 if request.credit.pause else request.credit.credit
         case "ack":
             lost = broker.settle(consumer.queue, request.ack.leases, broker.acknowledge)
-            _tell_settled(consumer, request.ack.request_id, lost)
+            _send_settled(consumer, request.ack.request_id, lost)
         case "nack":
-            _tell_settled(consumer, request.nack.request_id, _returned(broker, consumer.queue, request.nack))
+            _send_settled(consumer, request.nack.request_id, _returned(broker, consumer.queue, request.nack))
         case "close":
             detach(broker, consumer)
             consumer.answers.append(messages_pb2.ConsumeResponse(ended=messages_pb2.ConsumerEnded()))
 
 
-def _tell_settled(consumer: Consumer, request_id: int, lost: list[message_pb2.Lease]) -> None:
+def _send_settled(consumer: Consumer, request_id: int, lost: list[message_pb2.Lease]) -> None:
     settled = messages_pb2.Settled(request_id=request_id, lost=lost)
     consumer.answers.append(messages_pb2.ConsumeResponse(settled=settled))
 
 
 def detach(broker: Broker, consumer: Consumer) -> None:
-    """What it holds goes back at once, untried."""
+    """Removes a consumer and immediately requeues its messages without counting a delivery attempt."""
     queue = consumer.queue
     if consumer not in queue.consumers:
         return
     queue.consumers.remove(consumer)
     for message in sorted(consumer.held, key=Message.place):
-        broker.give_back(message, untried=True)
+        broker.requeue(message, skip_delivery_count=True)
     if queue.settings.auto_delete and not queue.consumers and queue.name in broker.queues:
         remove(broker, queue)

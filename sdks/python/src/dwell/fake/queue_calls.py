@@ -1,4 +1,4 @@
-"""The calls that make, change and show queues."""
+"""RPC handlers for queue management."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import grpc
 
 from dwell.fake.broker import Broker, Calls
 from dwell.fake.exchange import unbind
-from dwell.fake.queue import Queue, Refused
+from dwell.fake.queue import Queue, RequestError
 from dwell.v1 import queues_pb2
 from dwell.wire import methods
 
@@ -20,14 +20,17 @@ def _checked(settings: queues_pb2.QueueSettings) -> queues_pb2.QueueSettings:
     if settings.overflow > queues_pb2.OVERFLOW_REJECT:
         unknown.append("overflow")
     if unknown:
-        raise Refused(grpc.StatusCode.UNIMPLEMENTED, f"the fake does not know the setting {unknown[0]} of queues")
+        setting = unknown[0].removesuffix("_ms")
+        raise RequestError(grpc.StatusCode.UNIMPLEMENTED, f"FakeServer does not support the queue setting `{setting}`")
     return settings
 
 
 def _declare(broker: Broker, request: queues_pb2.DeclareQueueRequest) -> Any:
     existing = broker.queues.get(request.queue)
     if existing and request.settings not in (existing.settings, existing.declared):
-        raise Refused(grpc.StatusCode.ALREADY_EXISTS, f"queue `{request.queue}` exists with other settings")
+        raise RequestError(
+            grpc.StatusCode.ALREADY_EXISTS, f"queue `{request.queue}` already exists with different settings"
+        )
     if not existing:
         broker.queues[request.queue] = Queue(
             request.namespace, request.queue, _checked(request.settings), broker.now_ms
@@ -40,7 +43,7 @@ def _update(broker: Broker, request: queues_pb2.UpdateQueueRequest) -> Any:
     _checked(request.settings)
     for name in request.fields:
         if name == "priority_max":
-            raise Refused(grpc.StatusCode.FAILED_PRECONDITION, f"{name} stays as it was declared")
+            raise RequestError(grpc.StatusCode.FAILED_PRECONDITION, f"`{name}` cannot be changed on an existing queue")
         queue.settings.ClearField(name)
     changed = {field.name: value for field, value in request.settings.ListFields() if field.name in request.fields}
     queue.settings.MergeFrom(queues_pb2.QueueSettings(**changed))
@@ -50,17 +53,17 @@ def _update(broker: Broker, request: queues_pb2.UpdateQueueRequest) -> Any:
 def _delete(broker: Broker, request: queues_pb2.DeleteQueueRequest) -> Any:
     queue = broker.find(request.queue)
     if (request.if_empty and queue.messages) or (request.if_unused and queue.consumers):
-        raise Refused(grpc.StatusCode.FAILED_PRECONDITION, f"queue `{queue.name}` is in use")
+        raise RequestError(grpc.StatusCode.FAILED_PRECONDITION, f"queue `{queue.name}` is in use")
     remove(broker, queue)
     return queues_pb2.DeleteQueueResponse(messages=len(queue.messages))
 
 
 def remove(broker: Broker, queue: Queue) -> None:
-    """With its bindings and consumers."""
+    """Removes a queue and its bindings, and sends an error to the queue's consumers."""
     del broker.queues[queue.name]
     unbind(broker.exchanges, lambda binding: binding.queue == queue.name)
     for consumer in queue.consumers:
-        consumer.answers.append(Refused(grpc.StatusCode.NOT_FOUND, f"queue `{queue.name}` was deleted"))
+        consumer.answers.append(RequestError(grpc.StatusCode.NOT_FOUND, f"queue `{queue.name}` was deleted"))
 
 
 def _show(queue: Queue) -> queues_pb2.Queue:

@@ -1,4 +1,4 @@
-"""A schedule: when it is due, and what became of it."""
+"""Schedule evaluation for the fake broker."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from itertools import islice
 from typing import Any
 
 from dwell.fake.cron import Cron
-from dwell.fake.queue import Refused
+from dwell.fake.queue import RequestError
 from dwell.times import from_epoch_milliseconds
 from dwell.v1 import messages_pb2, schedules_pb2
 
@@ -17,7 +17,7 @@ Publish = Callable[[Iterable[messages_pb2.PublishMessage]], list[messages_pb2.Pu
 
 
 class Schedule:
-    """One schedule, and what became of it."""
+    """A schedule and its firing history."""
 
     def __init__(self, name: str, definition: schedules_pb2.ScheduleDefinition, now_ms: int) -> None:
         self.name = name
@@ -27,10 +27,10 @@ class Schedule:
         self.fired = 0
         self.history: list[schedules_pb2.Firing] = []
         self.next_due_ms = self.next_after(now_ms)
-        """0: never, or it is paused."""
+        """The next due time, or 0 if the schedule is paused or finished."""
 
     def next_after(self, after_ms: int) -> int:
-        """The first due time after this one; 0: there is none."""
+        """Returns the first due time after `after_ms`, or 0 if there is none."""
         definition = self.definition
         if definition.HasField("start_at_ms"):
             after_ms = max(after_ms, definition.start_at_ms - 1)
@@ -46,16 +46,16 @@ class Schedule:
                 due_ms = max(anchor_ms + ((after_ms - anchor_ms) // every_ms + 1) * every_ms, anchor_ms)
             case _:
                 due_ms = min((at_ms for at_ms in definition.dates.at_ms if at_ms > after_ms), default=0)
-        is_over = definition.HasField("end_at_ms") and due_ms >= definition.end_at_ms
-        return 0 if is_over else due_ms
+        is_finished = definition.HasField("end_at_ms") and due_ms >= definition.end_at_ms
+        return 0 if is_finished else due_ms
 
     def due_after(self, after_ms: int) -> Iterator[int]:
-        """All due times after this one."""
+        """Yields all due times after `after_ms`."""
         while after_ms := self.next_after(after_ms):
             yield after_ms
 
     def fire(self, due_ms: int, now_ms: int, publish: Publish) -> schedules_pb2.Firing:
-        """Publishes its message; a `due_ms` of 0 is none of its due times."""
+        """Publishes the schedule's message. `due_ms` is 0 for a manual trigger."""
         message = messages_pb2.PublishMessage()
         message.CopyFrom(self.definition.message)
         message.message.headers["dwell-schedule"] = self.name
@@ -70,18 +70,18 @@ class Schedule:
                 messages_pb2.PUBLISH_OUTCOME_DUPLICATE: schedules_pb2.FIRING_OUTCOME_DUPLICATE,
                 messages_pb2.PUBLISH_OUTCOME_REJECTED: schedules_pb2.FIRING_OUTCOME_REJECTED,
             }.get(result.outcome, schedules_pb2.FIRING_OUTCOME_UNROUTABLE)
-            copies: list[Any] = [result, *result.further]
+            copies: list[Any] = [result, *result.additional]
             firing.sequences.extend(
                 one.handle.sequence for one in copies if one.HasField("handle") and not one.duplicate
             )
-        except Refused as refusal:
+        except RequestError as refusal:
             firing.outcome, firing.problem = schedules_pb2.FIRING_OUTCOME_UNROUTABLE, str(refusal)
         self.fired += 1
         self.history = [*self.history, firing][-_HISTORY_MAX:]
         return firing
 
-    def shown(self) -> schedules_pb2.Schedule:
-        """As the API has it."""
+    def to_proto(self) -> schedules_pb2.Schedule:
+        """Converts the schedule to its protobuf form."""
         return schedules_pb2.Schedule(
             name=self.name,
             definition=self.definition,
@@ -92,7 +92,7 @@ class Schedule:
         )
 
     def due_times(self, after_ms: int, count: int) -> list[schedules_pb2.DueTime]:
-        """The next ones, with what a clock on the wall shows."""
+        """Returns the next `count` due times with their UTC offsets."""
         times = []
         for due_ms in islice(self.due_after(after_ms), count):
             offset = None

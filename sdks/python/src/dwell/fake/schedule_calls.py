@@ -1,4 +1,4 @@
-"""The calls that make schedules and show them."""
+"""RPC handlers for schedules."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import Any
 import grpc
 
 from dwell.fake.broker import Broker, Calls
-from dwell.fake.queue import Refused
+from dwell.fake.queue import RequestError
 from dwell.fake.schedule import Schedule
 from dwell.v1 import schedules_pb2
 from dwell.wire import methods
@@ -15,7 +15,7 @@ from dwell.wire import methods
 
 def _find(broker: Broker, name: str) -> Schedule:
     if name not in broker.schedules:
-        raise Refused(grpc.StatusCode.NOT_FOUND, f"schedule `{name}` does not exist")
+        raise RequestError(grpc.StatusCode.NOT_FOUND, f"schedule `{name}` does not exist")
     return broker.schedules[name]
 
 
@@ -24,7 +24,9 @@ def _declare(broker: Broker, request: schedules_pb2.DeclareScheduleRequest) -> A
     if existing and existing.definition == request.definition:
         return schedules_pb2.DeclareScheduleResponse()
     if existing and not request.replace:
-        raise Refused(grpc.StatusCode.ALREADY_EXISTS, f"schedule `{request.schedule}` exists and is another one")
+        raise RequestError(
+            grpc.StatusCode.ALREADY_EXISTS, f"schedule `{request.schedule}` already exists with a different definition"
+        )
     broker.schedules[request.schedule] = Schedule(request.schedule, request.definition, broker.now_ms)
     return schedules_pb2.DeclareScheduleResponse(created=not existing)
 
@@ -55,14 +57,14 @@ def _trigger(broker: Broker, request: schedules_pb2.TriggerScheduleRequest) -> A
 def _describe(broker: Broker, request: schedules_pb2.DescribeScheduleRequest) -> Any:
     schedule = _find(broker, request.schedule)
     return schedules_pb2.DescribeScheduleResponse(
-        schedule=schedule.shown(),
+        schedule=schedule.to_proto(),
         history=schedule.history,
         next_due=schedule.due_times(broker.now_ms, request.next_max),
     )
 
 
 def _list(broker: Broker, request: schedules_pb2.ListSchedulesRequest) -> Any:
-    found = [one.shown() for name, one in sorted(broker.schedules.items()) if name.startswith(request.prefix)]
+    found = [one.to_proto() for name, one in sorted(broker.schedules.items()) if name.startswith(request.prefix)]
     return schedules_pb2.ListSchedulesResponse(schedules=found)
 
 

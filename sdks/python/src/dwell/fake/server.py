@@ -1,4 +1,4 @@
-"""The fake as tests have it."""
+"""`FakeServer`, the public interface of the in-memory test broker."""
 
 from __future__ import annotations
 
@@ -10,29 +10,34 @@ from types import TracebackType
 import pytest
 from typing_extensions import Self
 
-from dwell.fake.channel import Channel, Shared
-from dwell.times import Duration, epoch_milliseconds, from_epoch_milliseconds, milliseconds
+from dwell.fake.channel import Channel, SharedBroker
+from dwell.times import UNLIMITED, Duration, epoch_milliseconds, from_epoch_milliseconds, milliseconds
 from dwell.wire.connections import CHANNELS
 
 _ports = itertools.count(100_000)
-"""Beyond those that there are."""
+"""Port numbers above the valid range, so that a fake address never collides with a real one."""
 
 
 class FakeServer:
-    """Queues in the memory of this process, for as long as its `with` block lasts, and no server program.
+    """An in-memory broker for tests, used as a context manager. It needs no server binary.
 
-    Within the block the variable `DWELL_SERVER` leads to it: `dwell.connect()` and `dwell.aio.connect()` find it. The client is
-    the real one. Time stands still until `advance`; it begins `now`, or at the time that it is.
+    Inside the `with` block, `DWELL_SERVER` points to the fake server, so `dwell.connect()` and `dwell.aio.connect()`
+    return real clients that are connected to it. The server's clock starts at `now` (default: the current time) and
+    moves only when you call `advance`.
 
-    It has no users, and no limits but `messages_max` and `bytes_max`. Its streams never break, and a consumer that ends holds
-    nothing. It does not know redriving, the settings `aging`, `work_timeout` and `single_active_consumer`, an `overflow` that
-    lets the head go, nor `L`, `W` and `#` in cron expressions: these raise errors that say so. It accepts `idle_ttl` and
-    `jitter`, and does nothing about them, and it warns of nothing. Every namespace is there, and all are the same one.
+    Differences from a real server:
+
+    - There are no users, policies or warnings. The only server-side limits are `messages_max` and `bytes_max`.
+    - Streams never disconnect, and a consumer's messages are requeued as soon as the consumer stops.
+    - These features raise an error: redrive, `aging`, `work_timeout`, `single_active_consumer`, any `overflow` other
+      than "reject", and `L`, `W` and `#` in cron expressions.
+    - `idle_ttl` and `jitter` are accepted but ignored.
+    - Every namespace exists, and all namespaces share the same state.
     """
 
     def __init__(self, *, now: datetime | None = None) -> None:
-        now_ms = epoch_milliseconds(now or datetime.now(timezone.utc))
-        self._shared = Shared(f"localhost:{next(_ports)}", now_ms)
+        now_ms = epoch_milliseconds(now or datetime.now(timezone.utc), "now")
+        self._shared = SharedBroker(f"localhost:{next(_ports)}", now_ms)
         self._variables = pytest.MonkeyPatch()
 
     def __enter__(self) -> Self:
@@ -44,13 +49,15 @@ class FakeServer:
 
     @property
     def now(self) -> datetime:
-        """The time that it is there, in UTC."""
+        """The current time on the fake server's clock, in UTC."""
         return from_epoch_milliseconds(self._shared.do(lambda broker: broker.now_ms))
 
     def advance(self, by: Duration) -> None:
-        """Lets time pass: all that is due by then happens in its order, each at its time, before this returns. Programs that
-        consume find the clock at its end."""
-        by_ms = milliseconds(by)
+        """Advances the clock and processes all due events in order before returning.
+
+        From a consumer's point of view, the clock jumps directly to the new time.
+        """
+        by_ms = milliseconds(by, "by", UNLIMITED)
         self._shared.do(lambda broker: broker.advance(by_ms))
 
     def __exit__(

@@ -1,4 +1,6 @@
-"""gRPC for a process that was forked after a call, where grpcio does not work: a helper process makes its calls.
+"""Relays gRPC calls through a helper process.
 
-The helper passes bytes on and decides nothing. Numbers, retries and leases stay with the client.
+The relay is needed because grpcio does not work in a forked child process if the parent has already used it.
+
+The helper only forwards bytes. The client still handles sequence numbers, retries and leases.
 """

@@ -1,4 +1,4 @@
-"""What stands in a forked process where others have a channel of grpcio."""
+"""A replacement for the gRPC channel in forked processes."""
 
 from __future__ import annotations
 
@@ -19,18 +19,23 @@ _numbers = itertools.count()
 
 
 class RelayedChannel:
-    """Has the methods of `grpc.aio.Channel` that the client calls. A helper that dies is a connection that breaks."""
+    """The subset of `grpc.aio.Channel` that the client uses, relayed through a helper process.
+
+    If the helper process crashes, the client sees a broken connection.
+    """
 
     def __init__(self, address: str, tls: Tls | None) -> None:
         self._to = address, tls
-        self._line = _Line(*self._to)
+        self._connection = _HelperConnection(*self._to)
 
     def _method(self, kind: str, path: str, request_serializer: Any, response_deserializer: Any) -> Callable[..., Any]:
         def begin(*requests: object, **options: Any) -> _Call:
-            if self._line.failure:
-                self._line = _Line(*self._to)
-            call = _Call(self._line, request_serializer, response_deserializer, options.get("timeout"))
-            self._line.tell("begin", call.number, kind, path, [request_serializer(one) for one in requests], options)
+            if self._connection.failure:
+                self._connection = _HelperConnection(*self._to)
+            call = _Call(self._connection, request_serializer, response_deserializer, options.get("timeout"))
+            self._connection.notify(
+                "begin", call.number, kind, path, [request_serializer(one) for one in requests], options
+            )
             return call
 
         return begin
@@ -40,39 +45,39 @@ class RelayedChannel:
     stream_stream = functools.partialmethod(_method, "stream_stream")
 
     async def close(self) -> None:
-        """Ends the calls that are under way."""
-        await self._line.close()
+        """Closes the connection and cancels in-flight calls."""
+        await self._connection.close()
 
 
-class _Line:
-    """To one channel of the helper."""
+class _HelperConnection:
+    """A connection to one gRPC channel in the helper process."""
 
     def __init__(self, address: str, tls: Tls | None) -> None:
         self.failure = ""
         self._early: list[tuple[object, ...]] = [(address, tls)]
         self._writer: asyncio.StreamWriter | None = None
-        self._questions: dict[int, asyncio.Future[Any]] = {}
+        self._pending: dict[int, asyncio.Future[Any]] = {}
         self._task = asyncio.create_task(self._listen())
 
-    def tell(self, *values: object) -> None:
+    def notify(self, *values: object) -> None:
         if self._writer:
             send(self._writer, *values)
         else:
             self._early.append(values)
 
-    def ask(self, verb: str, call: int, request: bytes) -> asyncio.Future[Any]:
-        """The result is the answer, or an error."""
+    def send_request(self, verb: str, call: int, request: bytes) -> asyncio.Future[Any]:
+        """Sends a request and returns a future whose result is the response or an exception object."""
         if self.failure:
             raise _status(grpc.StatusCode.UNAVAILABLE, self.failure)
-        question = next(_numbers)
-        answer = self._questions[question] = asyncio.get_running_loop().create_future()
-        answer.add_done_callback(lambda _: self._questions.pop(question))
-        self.tell(verb, call, question, request)
+        request_number = next(_numbers)
+        answer = self._pending[request_number] = asyncio.get_running_loop().create_future()
+        answer.add_done_callback(lambda _: self._pending.pop(request_number))
+        self.notify(verb, call, request_number, request)
         return answer
 
     async def close(self) -> None:
         self.failure = "the client is closed"
-        for answer in self._questions.values():
+        for answer in self._pending.values():
             answer.cancel()
         self._task.cancel()
         await asyncio.wait([self._task])
@@ -81,34 +86,34 @@ class _Line:
         try:
             reader, self._writer = await asyncio.open_connection(sock=HELPER.connect())
             while self._early:
-                self.tell(*self._early.pop(0))
-            async for question, answer in received(reader):
-                self._answered(question, answer)
+                self.notify(*self._early.pop(0))
+            async for request_number, answer in received(reader):
+                self._on_response(request_number, answer)
         except OSError as error:
             if not self._writer:
-                self.failure = f"failed to connect to the helper of this forked process: {error}"
+                self.failure = f"failed to connect to the gRPC helper process: {error}"
         finally:
-            self.failure = self.failure or "the helper of this forked process has ended"
-            for question in self._questions:
-                self._answered(question, _status(grpc.StatusCode.UNAVAILABLE, self.failure))
+            self.failure = self.failure or "the gRPC helper process exited"
+            for request_number in self._pending:
+                self._on_response(request_number, _status(grpc.StatusCode.UNAVAILABLE, self.failure))
             if self._writer:
                 self._writer.close()
 
-    def _answered(self, question: int, answer: object) -> None:
-        if (waiting := self._questions.get(question)) and not waiting.done():
+    def _on_response(self, request_number: int, answer: object) -> None:
+        if (waiting := self._pending.get(request_number)) and not waiting.done():
             waiting.set_result(answer)
 
 
 class _Call:
-    """Of any of the three kinds."""
+    """A relayed unary, server-streaming or bidirectional call."""
 
-    def __init__(self, line: _Line, encode: Any, decode: Any, timeout_s: float | None) -> None:
+    def __init__(self, connection: _HelperConnection, encode: Any, decode: Any, timeout_s: float | None) -> None:
         self.number = next(_numbers)
-        self._line = line
+        self._connection = connection
         self._encode, self._decode = encode, decode
         self._timeout_s = timeout_s
         self._metadata: object = ()
-        self._asked: dict[str, asyncio.Future[Any]] = {}
+        self._requested: dict[str, asyncio.Future[Any]] = {}
         self._ended = False
 
     def __await__(self) -> Generator[Any, None, Any]:
@@ -116,7 +121,7 @@ class _Call:
 
     async def _result(self) -> Any:
         try:
-            response, self._metadata = await asyncio.wait_for(self._ask("result"), self._timeout_s)
+            response, self._metadata = await asyncio.wait_for(self._send_request("result"), self._timeout_s)
         except asyncio.TimeoutError:
             raise _status(grpc.StatusCode.DEADLINE_EXCEEDED, "Deadline Exceeded") from None
         finally:
@@ -127,10 +132,10 @@ class _Call:
         return self._metadata
 
     async def write(self, request: object) -> None:
-        await self._ask("write", self._encode(request))
+        await self._send_request("write", self._encode(request))
 
     async def read(self) -> Any:
-        response = await self._ask("read")
+        response = await self._send_request("read")
         return grpc.aio.EOF if response is None else self._decode(response)
 
     async def __aiter__(self) -> AsyncIterator[Any]:
@@ -140,15 +145,15 @@ class _Call:
     def cancel(self) -> None:
         if not self._ended:
             self._ended = True
-            self._line.tell("end", self.number)
-            for answer in self._asked.values():
+            self._connection.notify("end", self.number)
+            for answer in self._requested.values():
                 answer.cancel()
 
-    async def _ask(self, verb: str, request: bytes = b"") -> Any:
+    async def _send_request(self, verb: str, request: bytes = b"") -> Any:
         if self._ended:
             raise asyncio.CancelledError
-        self._asked[verb] = self._line.ask(verb, self.number, request)
-        if isinstance(answer := await self._asked[verb], Exception):
+        self._requested[verb] = self._connection.send_request(verb, self.number, request)
+        if isinstance(answer := await self._requested[verb], Exception):
             raise answer
         return answer
 

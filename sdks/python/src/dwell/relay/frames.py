@@ -1,4 +1,4 @@
-"""How a process and its helper talk, over a pair of sockets that nobody else has."""
+"""Length-prefixed pickle frames, exchanged with the helper process over a private socket pair."""
 
 from __future__ import annotations
 
@@ -10,14 +10,17 @@ from typing import Any
 
 
 def send(writer: asyncio.StreamWriter, *values: object) -> None:
-    """Does not wait. What piles up is bounded, since each question waits for its answer."""
+    """Writes a frame without waiting for the write buffer to drain.
+
+    The buffer cannot grow without limit, because the sender of each request waits for the response.
+    """
     if not writer.is_closing():
         frame = pickle.dumps(values)
         writer.write(len(frame).to_bytes(8, "big") + frame)
 
 
 async def received(reader: asyncio.StreamReader) -> AsyncIterator[Any]:
-    """Until the other side is gone."""
+    """Yields frames until the peer disconnects."""
     with contextlib.suppress(asyncio.IncompleteReadError, ConnectionError):
         while True:
             size = int.from_bytes(await reader.readexactly(8), "big")

@@ -1,4 +1,4 @@
-"""The helper's program. It gets a socket for each channel by its standard input, and ends when that is closed."""
+"""The helper process that relays gRPC calls. It receives one socket per channel over stdin and exits on EOF."""
 
 from __future__ import annotations
 
@@ -15,8 +15,8 @@ from dwell.wire.channels import open_channel
 
 
 def main() -> None:
-    """Does not return."""
-    # What it has inherited, such as a web server's port, is not to stay open for its sake.
+    """Serves channels until stdin is closed, then exits the process."""
+    # Close inherited descriptors, such as a web server's listening socket, so that the helper does not keep them open.
     os.closerange(3, max(map(int, os.listdir("/dev/fd"))) + 1)
     control, loop = socket.socket(fileno=0), asyncio.new_event_loop()
     threading.Thread(target=loop.run_forever, daemon=True).start()
@@ -27,8 +27,8 @@ def main() -> None:
     os._exit(0)
 
 
-async def _serve(line: socket.socket) -> None:
-    reader, writer = await asyncio.open_connection(sock=line)
+async def _serve(connection: socket.socket) -> None:
+    reader, writer = await asyncio.open_connection(sock=connection)
     frames = received(reader)
     calls: dict[int, Any] = {}
     answering: set[asyncio.Task[None]] = set()
@@ -40,9 +40,9 @@ async def _serve(line: socket.socket) -> None:
                         calls[call] = getattr(channel, kind)(path)(*requests, **options)
                     case "end", call:
                         calls.pop(call).cancel()
-                    case verb, call, question, request:
+                    case verb, call, request_number, request:
                         answering.add(
-                            task := asyncio.create_task(_answer(writer, question, calls[call], verb, request))
+                            task := asyncio.create_task(_answer(writer, request_number, calls[call], verb, request))
                         )
                         task.add_done_callback(answering.discard)
     finally:
@@ -51,7 +51,7 @@ async def _serve(line: socket.socket) -> None:
         writer.close()
 
 
-async def _answer(writer: asyncio.StreamWriter, question: int, call: Any, verb: str, request: bytes) -> None:
+async def _answer(writer: asyncio.StreamWriter, request_number: int, call: Any, verb: str, request: bytes) -> None:
     answer: object = None
     try:
         if verb == "result":
@@ -62,4 +62,4 @@ async def _answer(writer: asyncio.StreamWriter, question: int, call: Any, verb: 
             answer = response
     except Exception as error:
         answer = error
-    send(writer, question, answer)
+    send(writer, request_number, answer)

@@ -1,4 +1,4 @@
-"""The helper of this process: started when it is first needed, and again if it has died."""
+"""Management of the helper process, which is started on first use and restarted if it dies."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ class _Helper:
         self._control: socket.socket | None = None
 
     def connect(self) -> socket.socket:
-        """A line for one channel. Errors: `OSError`; the next call starts another helper then."""
+        """Returns a socket for a new gRPC channel. After an `OSError`, the next call starts a new helper process."""
         with self._lock:
             self._control = self._control or _start()
             ours, theirs = socket.socketpair()
@@ -35,13 +35,13 @@ class _Helper:
             return ours
 
     def leave(self) -> None:
-        """It ends when all have left it."""
+        """Closes the control socket. The helper process exits once all processes sharing the socket have closed it."""
         if self._control:
             self._control.close()
         self._control = None
 
-    def forked(self) -> None:
-        """The new process gets one of its own."""
+    def reset_after_fork(self) -> None:
+        """Detaches from the parent's helper process after a fork, so that the child starts its own helper."""
         self._lock = threading.Lock()
         self.leave()
 
@@ -55,7 +55,8 @@ def _start() -> socket.socket:
             [sys.executable, "-c", _PROGRAM, *sys.path],
             os.environ,
             file_actions=[(os.POSIX_SPAWN_DUP2, theirs.fileno(), 0)],
-            # A program that is told to end still needs it, to finish its work.
+            # Block termination signals in the helper process, because the client still needs the helper during a
+            # graceful shutdown.
             setsigmask=[signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT],
         )
     threading.Thread(target=_reap, args=(process,), name="dwell helper", daemon=True).start()
@@ -68,5 +69,5 @@ def _reap(process: int) -> None:
 
 
 HELPER = _Helper()
-after_fork(HELPER.forked)
+after_fork(HELPER.reset_after_fork)
 atexit.register(HELPER.leave)

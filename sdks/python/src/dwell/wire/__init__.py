@@ -1,1 +1,1 @@
-"""How calls and streams reach the cluster: through failovers, once each. Not for users: it may change at any time."""
+"""The transport layer: connections, failover and idempotent retries. Not part of the public API."""

@@ -1,4 +1,4 @@
-"""The channels of grpcio, with its traps set right."""
+"""Creation and configuration of gRPC channels."""
 
 from __future__ import annotations
 
@@ -10,24 +10,25 @@ import grpc.aio
 
 from dwell.options import Tls
 
-# grpcio writes a line to the terminal for each connection that does not come about, unless it is told otherwise. What matters
-# of that is in the errors and the log.
+# Silence the line that grpcio prints by default for every failed connection attempt. The client's own errors and logs
+# already report these failures.
 os.environ.setdefault("GRPC_VERBOSITY", "ERROR")
 
 
 _MESSAGE_BYTES_MAX = 64 * 1024 * 1024
-"""grpcio takes 4 MiB otherwise, and bodies may be larger."""
+"""The maximum gRPC message size. Bodies can exceed grpcio's default of 4 MiB."""
 
 _CHANNEL_OPTIONS = [
     ("grpc.max_receive_message_length", _MESSAGE_BYTES_MAX),
     ("grpc.max_send_message_length", _MESSAGE_BYTES_MAX),
-    # A node that is frozen, or cut off, breaks no connection: unanswered pings do, after two to three seconds.
+    # A frozen or partitioned node does not close its connections. Keepalive pings detect such a node in two to three
+    # seconds.
     ("grpc.keepalive_time_ms", 1000),
     ("grpc.keepalive_timeout_ms", 1500),
     ("grpc.http2.ping_timeout_ms", 1500),
     ("grpc.http2.max_pings_without_data", 0),
-    # An election takes less than a second. grpcio would wait for up to two minutes before it connects again, and for 20
-    # seconds for a connection.
+    # Reconnect quickly, because a leader election takes less than a second. By default, grpcio backs off for up to two
+    # minutes and waits 20 seconds for a connection.
     ("grpc.initial_reconnect_backoff_ms", 100),
     ("grpc.min_reconnect_backoff_ms", 1000),
     ("grpc.max_reconnect_backoff_ms", 1000),
@@ -35,18 +36,21 @@ _CHANNEL_OPTIONS = [
 
 
 _opened_by: int | None = None
-"""The process that has opened the first channel."""
+"""The ID of the process that opened the first channel."""
 
 
 def can_open() -> bool:
-    """False in a process that was forked from one with channels: grpcio's threads have stayed behind."""
+    """Returns whether this process can open a gRPC channel.
+
+    Returns False if the process was forked after its parent opened a channel: grpcio's threads do not survive a fork.
+    """
     return _opened_by in (None, os.getpid())
 
 
 def open_channel(address: str, tls: Tls | None, *, blocking: bool = False) -> Any:
-    """It connects when it is used. Those to the same address share their connection."""
+    """Opens a channel that connects on first use. Channels to the same address share a connection."""
     global _opened_by
-    # Otherwise grpcio starts threads in forked processes, which can crash them.
+    # Disable grpcio's fork support, because it starts threads that can crash the child process.
     os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
     _opened_by = os.getpid()
     kind = grpc if blocking else grpc.aio

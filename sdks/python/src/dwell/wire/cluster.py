@@ -1,4 +1,4 @@
-"""One call from beginning to end: which node, how often, until when."""
+"""RPC execution: node selection, retries and deadlines."""
 
 from __future__ import annotations
 
@@ -21,195 +21,209 @@ from dwell.errors import (
     OutcomeUnknown,
     ResourceExhausted,
     Unavailable,
-    code_of,
     from_status,
     is_too_large,
     is_transient,
+    status_code,
 )
 from dwell.options import Options
 from dwell.v1 import cluster_pb2
-from dwell.wire.connections import Connection, Connections
-from dwell.wire.directory import Directory
+from dwell.wire.connections import Connection, ConnectionPool
+from dwell.wire.directory import NodeDirectory
 from dwell.wire.methods import CLUSTER_STATUS, Method, Request, Response
 
 _log = logging.getLogger("dwell")
 
-ATTEMPT_S = 5.0
-"""So long one node may take over an answer before another one is asked."""
+ATTEMPT_TIMEOUT_S = 5.0
+"""The time to wait for one node's response before trying another node."""
 _ATTEMPT_MIN_S = 0.1
-"""The last attempt before a call's time is over gets no less."""
+"""The minimum timeout for one attempt. It applies even if less time remains before the call's deadline."""
 _STATUS_S = 1.0
-"""The same for who leads, which a node answers by itself."""
-_PAUSE_FIRST_S, _PAUSE_GROWTH, _PAUSE_LONGEST_S = 0.01, 1.25, 0.1
-_PAUSE_HINT_LONGEST_S = 5.0
-_TELL_AFTER_S, _TELL_EACH_S = 1.0, 10.0
-"""An election is over after a second: whoever looks at the log should know, and once for all that wait."""
+"""The timeout for a leader discovery request. It is short because a node responds from its local state."""
+_BACKOFF_INITIAL_S, _BACKOFF_MULTIPLIER, _BACKOFF_MAX_S = 0.01, 1.25, 0.1
+_RETRY_AFTER_MAX_S = 5.0
+_WARN_AFTER_S, _WARN_INTERVAL_S = 1.0, 10.0
+"""The delay before the first warning about retries, and the minimum interval between later warnings.
+
+The initial delay is long enough for a leader election to finish.
+"""
 
 
-class Effect(Enum):
-    """What a call does, which decides how it is repeated."""
+class Idempotency(Enum):
+    """The idempotency of a request, which determines how it is retried."""
 
-    NONE = auto()
-    """It only looks."""
-    SAME = auto()
-    """Done twice, it does what it does once: by its nature, or because it is numbered."""
-    LIMITED = auto()
-    """The same, of something of which there may be no more than so many: waiting does not help then."""
-    REMOVAL = auto()
-    """The same, but that there may be nothing left for the second attempt to find."""
-    ONCE = auto()
-    """It would be done twice: it is not repeated once it may have been done."""
+    READ_ONLY = auto()
+    """The request has no side effects."""
+    IDEMPOTENT = auto()
+    """The request is safe to retry. It is either idempotent or deduplicated by its producer sequence number."""
+    IDEMPOTENT_CREATE = auto()
+    """The request is safe to retry. Resource limit errors are not retried, because waiting would not help."""
+    IDEMPOTENT_DELETE = auto()
+    """The request is safe to retry, but a retry may fail with `NotFound` if an earlier attempt succeeded."""
+    NOT_IDEMPOTENT = auto()
+    """The request is retried only if the previous attempt definitely had no effect."""
 
 
 @dataclass(frozen=True, slots=True)
-class Answer(Generic[Response]):
-    """What a call came to."""
+class CallResult(Generic[Response]):
+    """The result of a successful call."""
 
     response: Response
     repeated: bool
-    """An earlier attempt may have taken effect."""
+    """True if an earlier attempt may have taken effect."""
 
 
-class Pauses:
-    """Growing waits between attempts, spread so that many clients do not come back together."""
+class RetryBackoff:
+    """Exponential backoff with jitter, so that clients do not all retry at the same time."""
 
     def __init__(self) -> None:
-        self._next_s = _PAUSE_FIRST_S
+        self._next_s = _BACKOFF_INITIAL_S
 
     def reset(self) -> None:
-        """Something worked: the next failure starts anew."""
-        self._next_s = _PAUSE_FIRST_S
+        """Resets the delay after a success."""
+        self._next_s = _BACKOFF_INITIAL_S
 
     def next_s(self, hint_s: float = 0.0) -> float:
-        """At least as long as a server asked for."""
+        """Returns the next delay, honoring the server's retry hint up to `_RETRY_AFTER_MAX_S`."""
         chosen = self._next_s * random.uniform(0.5, 1.5)
-        self._next_s = min(self._next_s * _PAUSE_GROWTH, _PAUSE_LONGEST_S)
-        return max(chosen, min(hint_s, _PAUSE_HINT_LONGEST_S) * random.uniform(1.0, 1.25))
+        self._next_s = min(self._next_s * _BACKOFF_MULTIPLIER, _BACKOFF_MAX_S)
+        return max(chosen, min(hint_s, _RETRY_AFTER_MAX_S) * random.uniform(1.0, 1.25))
 
 
 class Failure(Exception):
-    """An attempt failed for want of a node, and another one may succeed."""
+    """Raised when an attempt fails with a retryable error."""
 
     def __init__(self, reason: str, *, sent: bool, hint_s: float = 0.0, exhausted: bool = False) -> None:
         super().__init__(reason)
         self.sent = sent
-        """The node may have done something."""
+        """True if the request may have taken effect."""
         self.hint_s = hint_s
-        """It asked to be left alone for so long."""
+        """The retry delay requested by the server."""
         self.exhausted = exhausted
-        """The cluster is short of something."""
+        """True if the cluster reached a resource limit."""
 
 
 class Cluster:
-    """The nodes, as one client knows and reaches them."""
+    """A client's view of the cluster and its connections to the nodes."""
 
     def __init__(self, options: Options) -> None:
         self.namespace = options.namespace
         self.timeout_s = options.timeout_s
-        self.directory = Directory(options.servers, options.follow_leader, options.accepts)
-        self._connections = Connections(options)
-        self._told_at = -_TELL_EACH_S
+        self.directory = NodeDirectory(options.servers, options.follow_leader, options.accepts)
+        self._connections = ConnectionPool(options)
+        self._warned_at = -_WARN_INTERVAL_S
 
     @property
     def closed(self) -> bool:
-        """No call is made any more."""
+        """True once the client has been closed."""
         return self._connections.closed
 
     async def close(self) -> None:
-        """Ends all calls."""
+        """Closes all connections and cancels in-flight calls."""
         await self._connections.close()
 
     async def call(
         self,
         method: Method[Request, Response],
         request: Request,
-        effect: Effect,
+        idempotency: Idempotency,
         *,
-        patience_s: float = 0.0,
+        extra_timeout_s: float = 0.0,
         deadline: float | None = None,
         first: tuple[Connection, grpc.RpcError] | None = None,
-    ) -> Answer[Response]:
-        """Repeats a call until it has an answer, or its time is over.
+    ) -> CallResult[Response]:
+        """Retries a call until it gets a response or reaches its deadline.
 
-        `patience_s` is how long the server may rightly stay silent beyond the usual; `deadline` is by `time.monotonic`.
-        `first` is an attempt that the caller has made itself, and how it failed.
-        Errors: what the server refuses; `Unavailable`, if nothing was done; `OutcomeUnknown`.
+        `extra_timeout_s` allows additional time for long polling. `deadline` is a `time.monotonic` value. If the caller
+        has already made a failed attempt, `first` holds that attempt's connection and error.
+
+        Raises the error that the server returned, if any. Otherwise, raises `Unavailable` if the call had no effect, or
+        `OutcomeUnknown` if it may have taken effect.
         """
-        begun = deadline - self.timeout_s if first and deadline else time.monotonic()
-        deadline = deadline or begun + self.timeout_s + patience_s
-        pauses, repeated = Pauses(), False
+        started = deadline - self.timeout_s if first and deadline else time.monotonic()
+        deadline = deadline or started + self.timeout_s + extra_timeout_s
+        backoff, repeated = RetryBackoff(), False
         while True:
             left_s = max(deadline - time.monotonic(), _ATTEMPT_MIN_S)
             try:
                 if first:
                     tried, first = first, None
-                    raise self.failed(*tried, waits_for_room=effect is not Effect.LIMITED)
-                attempt_s = min(ATTEMPT_S + patience_s, left_s)
-                return Answer(await self._attempt(method, request, effect, attempt_s), repeated)
+                    raise self.failed(*tried, wait_for_capacity=idempotency is not Idempotency.IDEMPOTENT_CREATE)
+                attempt_s = min(ATTEMPT_TIMEOUT_S + extra_timeout_s, left_s)
+                return CallResult(await self._attempt(method, request, idempotency, attempt_s), repeated)
             except Unavailable:
                 if repeated:
-                    raise OutcomeUnknown("the client was closed before the answer came") from None
+                    raise OutcomeUnknown("the client was closed before the response arrived") from None
                 raise
             except NotFound as error:
-                if repeated and effect is Effect.REMOVAL:
-                    raise OutcomeUnknown(f"{error} now: an earlier attempt of this call may have deleted it") from None
+                if repeated and idempotency is Idempotency.IDEMPOTENT_DELETE:
+                    raise OutcomeUnknown(f"{error}; an earlier delete attempt may have succeeded") from None
                 raise
             except Failure as failure:
-                if failure.sent and effect is Effect.ONCE:
+                if failure.sent and idempotency is Idempotency.NOT_IDEMPOTENT:
                     raise OutcomeUnknown(str(failure)) from None
-                repeated = repeated or (failure.sent and effect is not Effect.NONE)
-                pause_s, now = pauses.next_s(failure.hint_s), time.monotonic()
+                repeated = repeated or (failure.sent and idempotency is not Idempotency.READ_ONLY)
+                pause_s, now = backoff.next_s(failure.hint_s), time.monotonic()
                 if now + pause_s >= deadline:
-                    raise gave_up(failure, repeated, now - begun) from None
-                if now - begun > _TELL_AFTER_S and now - self._told_at > _TELL_EACH_S:
-                    self._told_at = now
-                    _log.warning("no node serves calls yet, they are tried for %.0f s: %s", deadline - begun, failure)
+                    raise deadline_error(failure, repeated, now - started) from None
+                if now - started > _WARN_AFTER_S and now - self._warned_at > _WARN_INTERVAL_S:
+                    self._warned_at = now
+                    _log.warning("no node is available; retrying for up to %.0f s: %s", deadline - started, failure)
             await asyncio.sleep(pause_s)
 
     async def _attempt(
-        self, method: Method[Request, Response], request: Request, effect: Effect, timeout_s: float
+        self, method: Method[Request, Response], request: Request, idempotency: Idempotency, timeout_s: float
     ) -> Response:
         connection = await self.connection()
         call = connection.call(method, request, timeout_s)
         try:
             response: Response = await call
         except grpc.aio.AioRpcError as error:
-            raise self.failed(connection, error, waits_for_room=effect is not Effect.LIMITED) from None
+            raise self.failed(
+                connection, error, wait_for_capacity=idempotency is not Idempotency.IDEMPOTENT_CREATE
+            ) from None
         except asyncio.CancelledError:
             if self._connections.closed:
-                raise OutcomeUnknown("the client was closed before the answer came") from None
+                raise OutcomeUnknown("the client was closed before the response arrived") from None
             raise
         self.observe(await call.initial_metadata())
         return response
 
-    def connection_now(self) -> Connection | None:
-        """The one for the next call, if it is known and open. Any thread may ask."""
-        return None if self.directory.asks_for_leader else self._connections.open_to(self.directory.choose())
+    def cached_connection(self) -> Connection | None:
+        """Returns the connection for the next request, if that connection is already open. Thread-safe.
+
+        Returns None if the client must first discover the leader or connect to a node.
+        """
+        return None if self.directory.needs_leader_discovery else self._connections.get_if_open(self.directory.choose())
 
     async def connection(self) -> Connection:
-        """To the leader, if anybody knows who that is. Errors: `Failure`, with nothing sent."""
+        """Returns a connection to the leader, or to another node if the leader is unknown.
+
+        Raises `Failure` with `sent=False` if leader discovery fails.
+        """
         connection = self._connections.to(self.directory.choose())
-        if not self.directory.asks_for_leader:
+        if not self.directory.needs_leader_discovery:
             return connection
         try:
             status = await connection.call(CLUSTER_STATUS, cluster_pb2.GetClusterStatusRequest(), _STATUS_S)
         except grpc.aio.AioRpcError as error:
-            if not is_transient(code_of(error), error.details() or ""):
-                # It is there, and tells this user nothing: it may serve the call even so.
+            if not is_transient(status_code(error), error.details() or ""):
+                # The node rejected the leader discovery request, but it is reachable and may still accept the caller's
+                # request.
                 return connection
             self.directory.failed(connection.address)
             raise Failure(_describe(connection, error), sent=False) from None
         members = {member.node_id: member.client_address for member in status.members if member.client_address}
-        if not self.directory.learn_members(connection.address, status.cluster_id, members.values()):
-            raise Failure(f"{connection.address} belongs to another cluster now", sent=False)
+        if not self.directory.update_members(connection.address, status.cluster_id, members.values()):
+            raise Failure(f"{connection.address} now belongs to a different cluster", sent=False)
         if leader := members.get(status.leader_id):
-            self.directory.learn_leader(leader)
+            self.directory.update_leader(leader)
         return self._connections.to(self.directory.choose())
 
-    def failed(self, connection: Connection, error: grpc.aio.AioRpcError, *, waits_for_room: bool) -> Exception:
-        """What the end of a call means: a `Failure`, or the error to tell the caller."""
-        code, text = code_of(error), error.details() or ""
-        exhausted = code == RESOURCE_EXHAUSTED and waits_for_room and not is_too_large(text)
+    def failed(self, connection: Connection, error: grpc.aio.AioRpcError, *, wait_for_capacity: bool) -> Exception:
+        """Converts a retryable gRPC error to a `Failure`, and any other gRPC error to the exception to raise."""
+        code, text = status_code(error), error.details() or ""
+        exhausted = code == RESOURCE_EXHAUSTED and wait_for_capacity and not is_too_large(text)
         if not exhausted and not is_transient(code, text):
             return from_status(code, text)
         self.directory.failed(connection.address)
@@ -220,63 +234,67 @@ class Cluster:
         return Failure(_describe(connection, error), sent=sent, hint_s=hint_s, exhausted=exhausted)
 
     def observe(self, metadata: object) -> None:
-        """Heeds what an answer says about the leader. From any thread."""
+        """Updates the known leader from response metadata. Thread-safe."""
         for key, value in metadata or ():  # type: ignore[attr-defined]
             if key == "dwell-leader" and value:
-                self.directory.learn_leader(value)
+                self.directory.update_leader(value)
 
     async def read(self, method: Method[Request, Response], request: Request) -> AsyncIterator[Response]:
-        """The answers of a call that goes on in steps, each of which may have changed something. It is repeated until the
-        first one. Errors: as `call`; `OutcomeUnknown` if it breaks off."""
-        begun, pauses = time.monotonic(), Pauses()
+        """Yields the responses of a server-streaming call, retrying only until the first response arrives.
+
+        Retrying later would be unsafe, because each response may report changes that the server has already made.
+
+        Raises the same errors as `call`, and `OutcomeUnknown` if the stream is interrupted.
+        """
+        started, backoff = time.monotonic(), RetryBackoff()
         while True:
             try:
                 connection = await self.connection()
-                steps, any_came = connection.read(method, request), False
+                steps, received_any = connection.read(method, request), False
                 try:
                     async for step in steps:
-                        any_came = True
+                        received_any = True
                         yield step
                     return
                 except grpc.aio.AioRpcError as error:
-                    failure = self.failed(connection, error, waits_for_room=True)
-                    if any_came and isinstance(failure, Failure):
+                    failure = self.failed(connection, error, wait_for_capacity=True)
+                    if received_any and isinstance(failure, Failure):
                         raise OutcomeUnknown(
-                            f"the call broke off, and can be repeated for the rest: {failure}"
+                            f"request interrupted: {failure}; retry to process the remaining messages"
                         ) from None
                     raise failure from None
                 finally:
                     steps.cancel()
             except Failure as failure:
-                pause_s, now = pauses.next_s(failure.hint_s), time.monotonic()
-                if now + pause_s >= begun + self.timeout_s:
-                    raise gave_up(failure, failure.sent, now - begun) from None
+                pause_s, now = backoff.next_s(failure.hint_s), time.monotonic()
+                if now + pause_s >= started + self.timeout_s:
+                    raise deadline_error(failure, failure.sent, now - started) from None
             await asyncio.sleep(pause_s)
 
 
-def gave_up(failure: Failure, sent: bool, tried_s: float) -> DwellError:
-    """The error when the time is over."""
+def deadline_error(failure: Failure, sent: bool, tried_s: float) -> DwellError:
+    """Returns the error for a call that has reached its deadline."""
     if failure.exhausted and not sent:
         return ResourceExhausted(str(failure))
     if sent:
-        return OutcomeUnknown(f"no answer within {tried_s:.1f} s, and the call may have taken effect: {failure}")
+        return OutcomeUnknown(f"no response within {tried_s:.1f} s; the call may have taken effect: {failure}")
     return Unavailable(f"no node could serve the call within {tried_s:.1f} s: {failure}")
 
 
-def _advice(reason: str) -> str:
+def _hint(reason: str) -> str:
     if "WRONG_VERSION_NUMBER" in reason:
-        return ". The node does without TLS, and this client asks for it"
+        return ". The client uses TLS, but the node does not"
     if "GOAWAY received; Error code: 12" in reason:
-        return ". The node wants TLS, and this client comes without (`tls_ca`)"
+        return ". The node requires TLS; set `tls_ca`"
     if "CERTIFICATE_VERIFY_FAILED" in reason:
-        return ". The node's certificate is by nobody whom this client trusts (`tls_ca`)"
+        return ". The node's certificate is not signed by a trusted CA; check `tls_ca`"
     if "Connection refused" in reason:
-        return ". Is a node running there? `DWELL_SERVER` says where nodes are"
+        return ". Check that a node is running at this address, or set `DWELL_SERVER`"
     if "Socket closed" in reason:
-        return ". Somebody is there, and hangs up: is it the port for clients?"
+        return ". The server closed the connection; check that this is the node's client port"
     return ""
 
 
 def _describe(connection: Connection, error: grpc.aio.AioRpcError) -> str:
     details = error.details() or ""
-    return f"{connection.address}: {error.code().name}: {details}{_advice(details)}"
+    return f"{connection.address}: {error.code().name}: {details}{_hint(details)}"

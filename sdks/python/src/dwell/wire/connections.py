@@ -1,4 +1,4 @@
-"""Connections to the nodes: one for each address, opened when it is first needed, shared by all calls and streams."""
+"""A connection pool. Each address has one connection, opened on first use and shared by all calls and streams."""
 
 from __future__ import annotations
 
@@ -14,11 +14,11 @@ from dwell.wire.channels import can_open, open_channel
 from dwell.wire.methods import PUBLISH, Method, Request, Response
 
 CHANNELS: dict[str, Callable[[], Any]] = {}
-"""Addresses where no node is, but a fake in this process, and what to use there in place of gRPC's channels."""
+"""Channel factories for in-process fake servers, by address."""
 
 
 class Connection:
-    """To one node."""
+    """A connection to one node."""
 
     def __init__(self, address: str, options: Options) -> None:
         self.address = address
@@ -27,32 +27,35 @@ class Connection:
         self._routing = (("dwell-namespace", self._namespace),) if self._namespace else ()
         self._calls: dict[str, Any] = {}
         self._blocking: Any = None
-        self._publish_here: Any = None
+        self._publish_blocking: Any = None
         if address in CHANNELS:
             self._channel = CHANNELS[address]()
         elif can_open():
             self._channel = open_channel(address, options.tls)
             self._blocking = open_channel(address, options.tls, blocking=True)
-            self._publish_here = _bound(self._blocking.unary_unary, PUBLISH)
+            self._publish_blocking = _bound(self._blocking.unary_unary, PUBLISH)
         else:
             self._channel = RelayedChannel(address, options.tls)
 
     def call(self, method: Method[Request, Response], request: Request, timeout_s: float) -> Any:
-        """One request, one answer."""
-        self.name_namespace(request)
-        return self._made(self._channel.unary_unary, method)(request, timeout=timeout_s, metadata=self._metadata())
+        """Starts a unary call."""
+        self.set_namespace(request)
+        return self._stub(self._channel.unary_unary, method)(request, timeout=timeout_s, metadata=self._metadata())
 
     @property
-    def serves_threads(self) -> bool:
-        """It has `publish_here`."""
+    def supports_blocking(self) -> bool:
+        """True if `publish_blocking` is available on this connection."""
         return self._blocking is not None
 
-    def publish_here(self, request: PublishRequest, timeout_s: float) -> tuple[PublishResponse, Any]:
-        """The answer and its metadata, for a thread that waits. Errors: `grpc.RpcError`; `Unavailable` once closed."""
-        self.name_namespace(request)
+    def publish_blocking(self, request: PublishRequest, timeout_s: float) -> tuple[PublishResponse, Any]:
+        """Publishes synchronously and returns the response and its metadata.
+
+        Raises `grpc.RpcError` if the call fails, and `Unavailable` if the client is closed.
+        """
+        self.set_namespace(request)
         metadata = self._metadata()
         try:
-            response, call = self._publish_here.with_call(request, timeout_s, metadata)
+            response, call = self._publish_blocking.with_call(request, timeout_s, metadata)
         except ValueError as error:
             if "Channel closed" in str(error) or "closed channel" in str(error):
                 raise Unavailable("the client is closed") from None
@@ -60,26 +63,30 @@ class Connection:
         return response, call.initial_metadata()
 
     def read(self, method: Method[Request, Response], request: Request) -> Any:
-        """One request, a stream of answers."""
-        self.name_namespace(request)
-        return self._made(self._channel.unary_stream, method)(request, metadata=self._metadata())
+        """Starts a server-streaming call."""
+        self.set_namespace(request)
+        return self._stub(self._channel.unary_stream, method)(request, metadata=self._metadata())
 
     def stream(self, method: Method[Request, Response]) -> Any:
-        """Streams both ways."""
-        return self._made(self._channel.stream_stream, method)(metadata=self._metadata())
+        """Opens a bidirectional stream."""
+        return self._stub(self._channel.stream_stream, method)(metadata=self._metadata())
 
-    def name_namespace(self, request: Any) -> None:
-        """A server of before namespaces overlooks the metadata, and refuses this: so nothing lands in `default` by mistake."""
+    def set_namespace(self, request: Any) -> None:
+        """Sets the request's namespace field, if it has one.
+
+        A server without namespace support would ignore the namespace in the gRPC metadata and apply the request to
+        `default`. Setting this field makes such a server reject the request instead.
+        """
         if self._namespace and hasattr(request, "namespace"):
             request.namespace = self._namespace
 
     async def close(self) -> None:
-        """Ends the calls that are under way."""
+        """Closes the connection and cancels in-flight calls."""
         if self._blocking:
             self._blocking.close()
         await self._channel.close()
 
-    def _made(self, kind: Any, method: Method[Request, Response]) -> Any:
+    def _stub(self, kind: Any, method: Method[Request, Response]) -> Any:
         if (made := self._calls.get(method.path)) is None:
             made = self._calls[method.path] = _bound(kind, method)
         return made
@@ -96,8 +103,8 @@ def _bound(kind: Any, method: Method[Request, Response]) -> Any:
     )
 
 
-class Connections:
-    """Those that are open."""
+class ConnectionPool:
+    """The open connections of a client, by address."""
 
     def __init__(self, options: Options) -> None:
         self._options = options
@@ -105,25 +112,28 @@ class Connections:
         self._loop: asyncio.AbstractEventLoop | None = None
         self.closed = False
 
-    def open_to(self, address: str) -> Connection | None:
-        """Any thread may ask."""
+    def get_if_open(self, address: str) -> Connection | None:
+        """Returns the open connection to `address`, if any. Thread-safe."""
         return self._open.get(address)
 
     def to(self, address: str) -> Connection:
-        """The connection to an address. Whether anybody is there shows when it is used. Errors: `Unavailable` once closed;
-        `DwellError` in another event loop than before, where grpcio's connections do not work."""
+        """Returns the connection to `address`, creating it if necessary. Does not check that the node is reachable.
+
+        Raises `Unavailable` if the pool is closed. Raises `DwellError` if called from a different event loop than
+        before, because grpcio channels are bound to one loop.
+        """
         if self.closed:
             raise Unavailable("the client is closed")
         loop = asyncio.get_running_loop()
         if self._loop not in (None, loop):
-            raise DwellError("this client belongs to another event loop: connect within each `asyncio.run`")
+            raise DwellError("this client belongs to another event loop; create a new client in each `asyncio.run`")
         self._loop = loop
         if (connection := self._open.get(address)) is None:
             connection = self._open[address] = Connection(address, self._options)
         return connection
 
     async def close(self) -> None:
-        """Ends all calls."""
+        """Closes all connections and cancels in-flight calls."""
         self.closed = True
         while self._open:
             await self._open.popitem()[1].close()

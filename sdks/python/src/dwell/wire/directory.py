@@ -1,4 +1,4 @@
-"""Whom to address: the given servers, the members that these name, and who leads as far as is known."""
+"""Node selection, based on the seed addresses, discovered members and the last known leader."""
 
 from __future__ import annotations
 
@@ -6,68 +6,73 @@ import random
 import time
 from collections.abc import Callable, Iterable, Sequence
 
-_SHUN_S = 0.3
-"""For so long an address that failed is passed over, and not believed to lead: the others name a dead leader until they
-have another one."""
-_LEARNED_MAX = 32
+_FAILURE_COOLDOWN_S = 0.3
+"""The cooldown during which the client avoids a failed node, even if other nodes report it as the leader.
+
+Nodes keep reporting a dead leader until they elect a new one.
+"""
+_DISCOVERED_MAX = 32
 
 
-class Directory:
-    """What a client knows of the nodes."""
+class NodeDirectory:
+    """The node addresses known to a client."""
 
     def __init__(self, given: Sequence[str], follow_leader: bool, accepts: Callable[[str], bool]) -> None:
-        self._given = tuple(given)
-        self._learned: tuple[str, ...] = ()
+        self._seeds = tuple(given)
+        self._discovered: tuple[str, ...] = ()
         self._cluster_id = ""
         self._follows = follow_leader
         self._accepts = accepts
         self._failed_at: dict[str, float] = {}
-        # Many clients with one list should not all begin with its first node.
-        self._next = random.randrange(len(self._given))
+        # Start at a random node, so that clients with the same seed list spread their load.
+        self._next = random.randrange(len(self._seeds))
         self.leader: str | None = None
 
     @property
-    def asks_for_leader(self) -> bool:
-        """Somebody is to be asked who leads."""
+    def needs_leader_discovery(self) -> bool:
+        """True if the client is configured to connect to the leader but does not have the leader's address."""
         return self._follows and self.leader is None
 
     def choose(self) -> str:
-        """The address for the next attempt: the leader's, or else one that has not just failed."""
+        """Returns the address to try next: the leader if known, and otherwise a node that has not failed recently."""
         if leader := self.leader:
             return leader
-        addresses = self._given + self._learned
-        turns = [addresses[(self._next + step) % len(addresses)] for step in range(len(addresses))]
-        return next((address for address in turns if not self._has_failed(address)), turns[0])
+        addresses = self._seeds + self._discovered
+        candidates = [addresses[(self._next + step) % len(addresses)] for step in range(len(addresses))]
+        return next((address for address in candidates if not self._has_failed(address)), candidates[0])
 
     def failed(self, address: str) -> None:
-        """The address could not be reached, or serves nobody now."""
+        """Records that the node at `address` is unreachable or unavailable."""
         self._failed_at[address] = time.monotonic()
         if self.leader == address:
             self.leader = None
         self._next += 1
         self._failed_at = {address: at for address, at in self._failed_at.items() if self._has_failed(address)}
 
-    def learn_leader(self, address: str) -> None:
-        """Somebody names this address as the leader's."""
+    def update_leader(self, address: str) -> None:
+        """Records a leader address reported by a node."""
         if not self._accepts(address):
-            # The given nodes pass calls on to it.
+            # It is unsafe to send credentials to the leader's address, so rely on the seed nodes to forward calls.
             self._follows = False
         elif self._follows and not self._has_failed(address):
             self.leader = address
 
-    def learn_members(self, teller: str, cluster_id: str, members: Iterable[str]) -> bool:
-        """Takes a cluster's members by the account of one. False if that is of another cluster than the one that named it:
-        nodes that lost their data may have begun a new one where a member was."""
+    def update_members(self, source: str, cluster_id: str, members: Iterable[str]) -> bool:
+        """Records the member list reported by `source`.
+
+        Returns False if `source` is a discovered node that now belongs to a different cluster. This can happen when
+        nodes lose their data and bootstrap a new cluster at the same address.
+        """
         if not self._follows:
             return True
-        if teller not in self._given and self._cluster_id and cluster_id != self._cluster_id:
-            self._learned, self._cluster_id, self.leader = (), "", None
+        if source not in self._seeds and self._cluster_id and cluster_id != self._cluster_id:
+            self._discovered, self._cluster_id, self.leader = (), "", None
             return False
         self._cluster_id = cluster_id
-        others = (member for member in members if member not in self._given and self._accepts(member))
-        self._learned = tuple(others)[:_LEARNED_MAX]
+        others = (member for member in members if member not in self._seeds and self._accepts(member))
+        self._discovered = tuple(others)[:_DISCOVERED_MAX]
         return True
 
     def _has_failed(self, address: str) -> bool:
         at = self._failed_at.get(address)
-        return at is not None and time.monotonic() - at < _SHUN_S
+        return at is not None and time.monotonic() - at < _FAILURE_COOLDOWN_S

@@ -1,4 +1,4 @@
-"""The calls of the API that this client makes."""
+"""The gRPC methods that the client uses."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ from dwell.v1 import (
     exchanges_pb2,
     inventory_pb2,
     messages_pb2,
+    policies_pb2,
     queues_pb2,
     schedules_pb2,
     time_pb2,
@@ -24,7 +25,7 @@ Response = TypeVar("Response", bound=Message)
 
 @dataclass(frozen=True)
 class Method(Generic[Request, Response]):
-    """One call: its name, and what goes and comes."""
+    """The path, request type and response type of a gRPC method."""
 
     path: str
     request: type[Request]
@@ -43,16 +44,20 @@ NACK = _method("Messages/Nack", messages_pb2.NackRequest, messages_pb2.NackRespo
 EXTEND = _method("Messages/Extend", messages_pb2.ExtendRequest, messages_pb2.ExtendResponse)
 TRANSACT = _method("Messages/Transact", messages_pb2.TransactRequest, messages_pb2.TransactResponse)
 
-RECALL = _method("Inventory/Recall", inventory_pb2.RecallRequest, inventory_pb2.ReviseResponse)
-RESCHEDULE = _method("Inventory/Reschedule", inventory_pb2.RescheduleRequest, inventory_pb2.ReviseResponse)
-EXPIRE = _method("Inventory/ExpireNow", inventory_pb2.ExpireNowRequest, inventory_pb2.ReviseResponse)
-RECALL_MATCHING = _method("Inventory/RecallMatching", inventory_pb2.RecallMatchingRequest, inventory_pb2.ReviseProgress)
-RESCHEDULE_MATCHING = _method(
-    "Inventory/RescheduleMatching", inventory_pb2.RescheduleMatchingRequest, inventory_pb2.ReviseProgress
+RECALL = _method("Inventory/Recall", inventory_pb2.RecallRequest, inventory_pb2.MutationResponse)
+RESCHEDULE = _method("Inventory/Reschedule", inventory_pb2.RescheduleRequest, inventory_pb2.MutationResponse)
+EXPIRE = _method("Inventory/ExpireNow", inventory_pb2.ExpireNowRequest, inventory_pb2.MutationResponse)
+RECALL_MATCHING = _method(
+    "Inventory/RecallMatching", inventory_pb2.RecallMatchingRequest, inventory_pb2.MutationProgress
 )
-EXPIRE_MATCHING = _method("Inventory/ExpireMatching", inventory_pb2.ExpireMatchingRequest, inventory_pb2.ReviseProgress)
+RESCHEDULE_MATCHING = _method(
+    "Inventory/RescheduleMatching", inventory_pb2.RescheduleMatchingRequest, inventory_pb2.MutationProgress
+)
+EXPIRE_MATCHING = _method(
+    "Inventory/ExpireMatching", inventory_pb2.ExpireMatchingRequest, inventory_pb2.MutationProgress
+)
 REDRIVE_MATCHING = _method(
-    "Inventory/RedriveMatching", inventory_pb2.RedriveMatchingRequest, inventory_pb2.ReviseProgress
+    "Inventory/RedriveMatching", inventory_pb2.RedriveMatchingRequest, inventory_pb2.MutationProgress
 )
 GET = _method("Inventory/GetMessage", inventory_pb2.GetMessageRequest, inventory_pb2.GetMessageResponse)
 BROWSE = _method("Inventory/BrowseMessages", inventory_pb2.BrowseMessagesRequest, inventory_pb2.BrowseMessagesResponse)
@@ -75,6 +80,13 @@ LIST_EXCHANGES = _method(
 )
 BIND = _method("Exchanges/Bind", exchanges_pb2.BindRequest, exchanges_pb2.BindResponse)
 UNBIND = _method("Exchanges/Unbind", exchanges_pb2.UnbindRequest, exchanges_pb2.UnbindResponse)
+
+SET_POLICY = _method("Policies/SetPolicy", policies_pb2.SetPolicyRequest, policies_pb2.SetPolicyResponse)
+DELETE_POLICY = _method("Policies/DeletePolicy", policies_pb2.DeletePolicyRequest, policies_pb2.DeletePolicyResponse)
+LIST_POLICIES = _method("Policies/ListPolicies", policies_pb2.ListPoliciesRequest, policies_pb2.ListPoliciesResponse)
+SET_DEFAULT_QUEUE_TYPE = _method(
+    "Policies/SetDefaultQueueType", policies_pb2.SetDefaultQueueTypeRequest, policies_pb2.SetDefaultQueueTypeResponse
+)
 
 DECLARE_SCHEDULE = _method(
     "Schedules/DeclareSchedule", schedules_pb2.DeclareScheduleRequest, schedules_pb2.DeclareScheduleResponse
@@ -110,4 +122,4 @@ LIST_USERS = _method("Users/ListUsers", users_pb2.ListUsersRequest, users_pb2.Li
 CLUSTER_STATUS = _method(
     "Cluster/GetClusterStatus", cluster_pb2.GetClusterStatusRequest, cluster_pb2.GetClusterStatusResponse
 )
-SET_TIME = _method("Time/SetMachineTime", time_pb2.SetMachineTimeRequest, time_pb2.SetMachineTimeResponse)
+SET_TIME = _method("Time/SetClusterTime", time_pb2.SetClusterTimeRequest, time_pb2.SetClusterTimeResponse)

@@ -1,4 +1,4 @@
-"""Numbers under which calls are done once, however often they are sent."""
+"""Producer IDs and sequence numbers, which make retries idempotent."""
 
 from __future__ import annotations
 
@@ -11,31 +11,31 @@ from typing import TypeVar
 from dwell.v1 import messages_pb2
 
 _IDLE_MAX_S = 12 * 60 * 60
-"""A producer that was not used for so long is not used again: servers forget it after 24 h."""
-_KEPT_MAX = 64
+"""How long a producer ID may be idle before the client discards it. Servers expire producer IDs after 24 hours."""
+_POOL_SIZE_MAX = 64
 
 T = TypeVar("T")
 
 
-class Producers:
-    """Each numbers its calls one after the other, so that there are as many as calls are under way at a time."""
+class ProducerPool:
+    """A pool of producer IDs. Each ID is used by one request at a time, so the pool grows with concurrency."""
 
     def __init__(self) -> None:
         self._idle: list[tuple[messages_pb2.ProducerSequence, float]] = []
 
     async def number(self, call: Callable[[messages_pb2.ProducerSequence], Awaitable[T]]) -> T:
-        """Makes a call under the next number of a producer that nobody else uses."""
+        """Reserves an idle producer and passes its next sequence number to `call`."""
         with self.next() as producer:
             return await call(producer)
 
     @contextmanager
     def next(self) -> Iterator[messages_pb2.ProducerSequence]:
-        """The same for the call in a block."""
+        """Reserves a producer for the duration of the block and yields its next sequence number."""
         producer = self._take()
         producer.sequence += 1
-        # After anything but an answer nobody knows whether the number is used: such a producer is left behind.
+        # If the block raises, the sequence number may or may not have been used, so the producer is discarded.
         yield producer
-        if len(self._idle) < _KEPT_MAX:
+        if len(self._idle) < _POOL_SIZE_MAX:
             self._idle.append((producer, time.monotonic()))
 
     def _take(self) -> messages_pb2.ProducerSequence:

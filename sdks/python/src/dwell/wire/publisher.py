@@ -1,4 +1,4 @@
-"""Publishing: what is on its way to one queue, or one exchange, at the same time travels together."""
+"""Batching of concurrent publishes to the same queue or exchange."""
 
 from __future__ import annotations
 
@@ -17,27 +17,31 @@ from dwell.errors import (
     Unauthenticated,
     Unavailable,
 )
-from dwell.traces import trace
+from dwell.tracing import trace
 from dwell.v1 import messages_pb2
-from dwell.wire.cluster import Cluster, Effect
+from dwell.wire.cluster import Cluster, Idempotency
 from dwell.wire.methods import PUBLISH
-from dwell.wire.producers import Producers
+from dwell.wire.producers import ProducerPool
 
 _BATCH_MESSAGES_MAX = 1000
-"""By the API."""
+"""The API's limit on messages per request."""
 _BATCH_BYTES_MAX = 1024 * 1024
-"""A larger message goes by itself."""
-_TOO_MUCH = "publish fewer at a time"
-"""What servers say of a request that is too much work, whichever limit it is over."""
-_PORTION_KEPT_S = 60 * 60
-"""Bindings change. But not sooner: each refusal leaves a producer behind, whose outcomes the cluster keeps for a day."""
+"""The maximum batch size. A larger message is sent in a request of its own."""
+_BATCH_TOO_LARGE = "publish fewer at a time"
+"""The substring that identifies the server's error for a batch that is too expensive to process."""
+_BATCH_LIMIT_TTL_S = 60 * 60
+"""How long the batch size limit stays reduced after the server rejects a batch as too expensive.
 
-_SAME_FOR_EACH = (NotFound, Unavailable, OutcomeUnknown, ResourceExhausted, Unauthenticated, PermissionDenied)
-"""Errors that no single message of a batch is to blame for."""
+The reduction is temporary because the exchange's bindings may change. It lasts a long time because each rejected batch
+wastes a producer ID, and the cluster retains the results for that ID for a day.
+"""
+
+_BATCH_WIDE_ERRORS = (NotFound, Unavailable, OutcomeUnknown, ResourceExhausted, Unauthenticated, PermissionDenied)
+"""Errors that apply to a whole batch rather than to one of its messages."""
 
 
 @dataclass(slots=True)
-class _Waiting:
+class _PendingMessage:
     message: messages_pb2.PublishMessage
     bytes: int
     deadline: float
@@ -45,31 +49,38 @@ class _Waiting:
 
 
 class Publisher:
-    """Sends one batch at a time to each destination, while the next one gathers: so messages keep their order, and batches
-    are as large as the cluster is busy. What waits here has somebody who awaits it, and is bounded by that."""
+    """A publisher that keeps one batch in flight per destination while the next batch accumulates.
 
-    def __init__(self, cluster: Cluster, producers: Producers) -> None:
+    This preserves message order and makes batches grow with load. The backlog is bounded because callers wait until
+    their messages are stored.
+    """
+
+    def __init__(self, cluster: Cluster, producers: ProducerPool) -> None:
         self._cluster = cluster
         self._producers = producers
-        self._lanes: dict[tuple[str, str], deque[_Waiting]] = {}
+        self._lanes: dict[tuple[str, str], deque[_PendingMessage]] = {}
         self._tasks: set[asyncio.Task[None]] = set()
-        self._portions: dict[str, tuple[int, float]] = {}
-        """Of exchanges for which a batch was too much work: how many messages they get at a time, and until when."""
+        self._batch_limits: dict[str, tuple[int, float]] = {}
+        """Temporary batch size limits and their expiry times, for exchanges that rejected a batch as too costly."""
 
     @property
     def is_idle(self) -> bool:
-        """Nothing is under way."""
+        """True if no publish is in flight."""
         return not self._lanes
 
     def publish(self, message: messages_pb2.PublishMessage) -> asyncio.Future[messages_pb2.PublishResult]:
-        """Answers when a majority of nodes has the message on disk, or says why it is not stored."""
+        """Queues a message for publishing.
+
+        The returned future completes when a majority of nodes have the message on disk, or when the publish fails.
+        """
         trace(message.message.headers)
-        # An exchange takes all its keys together, the default one is as many destinations as there are queues.
+        # Messages for a named exchange are batched together, regardless of routing key. Messages for the default
+        # exchange are batched per queue.
         exchange = message.exchange
         destination = (exchange, "" if exchange else message.routing_key)
         stored: asyncio.Future[messages_pb2.PublishResult] = asyncio.get_running_loop().create_future()
         deadline = time.monotonic() + self._cluster.timeout_s
-        waiting = _Waiting(message, message.ByteSize(), deadline, stored)
+        waiting = _PendingMessage(message, message.ByteSize(), deadline, stored)
         if (lane := self._lanes.get(destination)) is not None:
             lane.append(waiting)
         else:
@@ -80,51 +91,56 @@ class Publisher:
         return stored
 
     async def publish_all(self, messages: list[messages_pb2.PublishMessage]) -> list[messages_pb2.PublishResult]:
-        """For one destination. Errors: the first, when all have their answers."""
+        """Publishes messages to one destination. Waits for all results, then raises the first error, if any."""
         answers = [self.publish(message) for message in messages]
         try:
-            # They are answered in their order.
+            # Results arrive in order, so waiting for the last one is enough.
             await asyncio.wait(answers[-1:])
             return [answer.result() for answer in answers]
         finally:
-            # Withdraws what still waits, and keeps Python from complaining of errors that nobody has looked at.
+            # Cancel unsent messages and suppress asyncio's warnings about unretrieved exceptions.
             for answer in answers:
                 answer.cancel()
 
     async def _serve(self, destination: tuple[str, str]) -> None:
         lane = self._lanes[destination]
         try:
-            while batch := _next_batch(lane, self._portion(destination[0])):
+            while batch := _next_batch(lane, self._batch_limit(destination[0])):
                 await self._store(batch)
         finally:
             del self._lanes[destination]
             for waiting in lane:
                 waiting.stored.cancel()
 
-    def _portion(self, exchange: str) -> int:
-        messages, until = self._portions.get(exchange, (0, 0.0))
+    def _batch_limit(self, exchange: str) -> int:
+        messages, until = self._batch_limits.get(exchange, (0, 0.0))
         return messages if time.monotonic() < until else _BATCH_MESSAGES_MAX
 
-    def _lower_portion(self, exchange: str, messages: int) -> None:
+    def _lower_batch_limit(self, exchange: str, messages: int) -> None:
         now = time.monotonic()
-        self._portions = {name: portion for name, portion in self._portions.items() if now < portion[1]}
-        self._portions[exchange] = (min(messages, self._portion(exchange)), now + _PORTION_KEPT_S)
+        self._batch_limits = {
+            name: batch_limit for name, batch_limit in self._batch_limits.items() if now < batch_limit[1]
+        }
+        self._batch_limits[exchange] = (min(messages, self._batch_limit(exchange)), now + _BATCH_LIMIT_TTL_S)
 
-    async def _store(self, batch: list[_Waiting]) -> None:
+    async def _store(self, batch: list[_PendingMessage]) -> None:
         messages = [waiting.message for waiting in batch]
 
         async def call(producer: messages_pb2.ProducerSequence) -> messages_pb2.PublishResponse:
             request = messages_pb2.PublishRequest(messages=messages, producer=producer)
-            return (await self._cluster.call(PUBLISH, request, Effect.SAME, deadline=batch[-1].deadline)).response
+            return (
+                await self._cluster.call(PUBLISH, request, Idempotency.IDEMPOTENT, deadline=batch[-1].deadline)
+            ).response
 
         try:
             results = (await self._producers.number(call)).results
         except DwellError as error:
-            if len(batch) > 1 and not isinstance(error, _SAME_FOR_EACH):
-                # One of the messages is to blame, or their number, and all were refused for it.
+            if len(batch) > 1 and not isinstance(error, _BATCH_WIDE_ERRORS):
+                # The batch was rejected because it is too large or contains an invalid message, so retry each half
+                # separately.
                 middle = len(batch) // 2
-                if isinstance(error, InvalidArgument) and _TOO_MUCH in str(error):
-                    self._lower_portion(messages[0].exchange, middle)
+                if isinstance(error, InvalidArgument) and _BATCH_TOO_LARGE in str(error):
+                    self._lower_batch_limit(messages[0].exchange, middle)
                 await self._store(batch[:middle])
                 await self._store(batch[middle:])
                 return
@@ -141,12 +157,12 @@ class Publisher:
                     waiting.stored.set_result(result)
 
 
-def _next_batch(lane: deque[_Waiting], messages_max: int) -> list[_Waiting]:
-    batch: list[_Waiting] = []
+def _next_batch(lane: deque[_PendingMessage], messages_max: int) -> list[_PendingMessage]:
+    batch: list[_PendingMessage] = []
     size = 0
     while lane and len(batch) < messages_max and (not batch or size + lane[0].bytes <= _BATCH_BYTES_MAX):
         waiting = lane.popleft()
-        # Who gave up awaiting it does not want it any more.
+        # Skip messages whose caller was cancelled.
         if not waiting.stored.done():
             batch.append(waiting)
             size += waiting.bytes

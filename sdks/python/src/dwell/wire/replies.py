@@ -1,4 +1,4 @@
-"""Requests that wait for a reply."""
+"""The client side of request/reply."""
 
 from __future__ import annotations
 
@@ -10,19 +10,19 @@ from typing import Any
 from dwell.errors import NoReply, OutcomeUnknown
 from dwell.outcomes import published
 from dwell.v1 import message_pb2, messages_pb2, queues_pb2
-from dwell.wire.cluster import Cluster, Effect
-from dwell.wire.feed import Feed
+from dwell.wire.cluster import Cluster, Idempotency
 from dwell.wire.methods import DECLARE_QUEUE
 from dwell.wire.publisher import Publisher
 from dwell.wire.settlement import ACK, lease_of
+from dwell.wire.subscription import Subscription
 
-_AT_ONCE = 1000
+_PREFETCH = 1000
 _ABANDONED_MS = 60 * 60 * 1000
-"""If this program dies before it consumes, the queue goes after so long."""
+"""The reply queue's idle TTL, which ensures cleanup even if the process dies before it attaches a consumer."""
 
 
-class Replies:
-    """One queue for all replies to a client, made with the first request. It goes with its consumer."""
+class ReplyQueue:
+    """An auto-delete queue that receives all replies for a client. It is declared on the first request."""
 
     def __init__(self, cluster: Cluster, publisher: Publisher) -> None:
         self._cluster = cluster
@@ -32,7 +32,7 @@ class Replies:
         self._opened: asyncio.Future[str] | None = None
 
     async def call(self, request: messages_pb2.PublishMessage, timeout_s: float) -> message_pb2.Delivery:
-        """Publishes a request, and returns its reply. Errors: `NoReply`; those of a publish."""
+        """Publishes a request and returns the reply. Raises `NoReply` on timeout. Publish errors are propagated."""
         request_id = uuid.uuid4().hex
         reply: asyncio.Future[message_pb2.Delivery] = asyncio.get_running_loop().create_future()
         self._waiting[request_id] = reply
@@ -42,7 +42,7 @@ class Replies:
             published(await self._publisher.publish(request))
             return await asyncio.wait_for(reply, timeout_s)
         except asyncio.TimeoutError:
-            raise NoReply(f"nobody at queue {request.routing_key} replied within {timeout_s:g} s") from None
+            raise NoReply(f"no reply from queue {request.routing_key} within {timeout_s:g} s") from None
         finally:
             del self._waiting[request_id]
 
@@ -58,34 +58,34 @@ class Replies:
             queue = f"replies-{uuid.uuid4().hex}"
             settings = queues_pb2.QueueSettings(auto_delete=True, idle_ttl_ms=_ABANDONED_MS, idle_discards=True)
             request = queues_pb2.DeclareQueueRequest(queue=queue, settings=settings)
-            await self._cluster.call(DECLARE_QUEUE, request, Effect.LIMITED)
-            feed = Feed(self._cluster, queue, _AT_ONCE, 0, lambda _: None)
+            await self._cluster.call(DECLARE_QUEUE, request, Idempotency.IDEMPOTENT_CREATE)
+            subscription = Subscription(self._cluster, queue, _PREFETCH, 0, lambda _: None)
             try:
-                await feed.attached()
+                await subscription.attached()
                 opened.set_result(queue)
-                while delivery := await feed.next():
-                    feed.settle_unheard(lease_of(delivery), ACK)
+                while delivery := await subscription.next():
+                    subscription.settle_nowait(lease_of(delivery), ACK)
                     reply = self._waiting.get(delivery.message.correlation_id)
-                    # Who asked may have given up.
+                    # The caller may have timed out or been cancelled.
                     if reply and not reply.done():
                         reply.set_result(delivery)
             finally:
-                await feed.close()
+                await subscription.close()
         except Exception as error:
             if not opened.done():
                 opened.set_exception(error)
         except asyncio.CancelledError:
-            closed = OutcomeUnknown("the client was closed before a reply came")
+            closed = OutcomeUnknown("the client was closed before a reply arrived")
             futures: list[asyncio.Future[Any]] = [opened, *self._waiting.values()]
             for future in futures:
                 if not future.done():
                     future.set_exception(closed)
-                    # Python would complain of one that nobody awaits by now.
+                    # Retrieve the exception, so that asyncio does not warn if the future is never awaited.
                     future.exception()
             raise
 
     async def close(self) -> None:
-        """Nobody replies any more."""
+        """Stops consuming replies and fails all pending requests."""
         if self._reader:
             self._reader.cancel()
             with contextlib.suppress(asyncio.CancelledError):

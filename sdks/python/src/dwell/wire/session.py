@@ -1,4 +1,4 @@
-"""What all that belongs to one client shares."""
+"""State shared by a client and the queue, exchange, schedule and user objects that it creates."""
 
 from __future__ import annotations
 
@@ -6,56 +6,56 @@ import asyncio
 import threading
 import weakref
 
-from dwell.forks import after_fork, leave_alone
+from dwell.forks import after_fork, leak
 from dwell.options import Options
 from dwell.wire.cluster import Cluster
-from dwell.wire.feed import Feed
-from dwell.wire.producers import Producers
+from dwell.wire.producers import ProducerPool
 from dwell.wire.publisher import Publisher
-from dwell.wire.replies import Replies
-from dwell.wire.settler import CallSettler
+from dwell.wire.replies import ReplyQueue
+from dwell.wire.settler import UnarySettler
+from dwell.wire.subscription import Subscription
 
 
 class Session:
-    """The cluster, and what is under way there."""
+    """A client's connections and in-flight operations."""
 
     def __init__(self, options: Options) -> None:
         self._options = options
         self._begin()
         _SESSIONS.add(self)
 
-    def forked(self) -> None:
-        """The new process has connections, numbers and replies of its own. Consumers stay with the parent."""
-        leave_alone(*vars(self).values())
-        for feed in self._feeds:
-            feed.forked()
+    def reset_after_fork(self) -> None:
+        """Gives a forked child process its own connections, producers and reply queue. Consumers stay in the parent."""
+        leak(*vars(self).values())
+        for subscription in self._subscriptions:
+            subscription.reset_after_fork()
         self._begin()
 
     def _begin(self) -> None:
         self.cluster = Cluster(self._options)
-        self.producers = Producers()
-        self.alone = threading.Lock()
-        """Held by the one thread that publishes without the loop, under the numbers of `producers_alone`."""
-        self.producers_alone = Producers()
+        self.producers = ProducerPool()
+        self.direct_publish_lock = threading.Lock()
+        """The lock that guards `direct_producers`. A thread holds it while publishing outside the event loop."""
+        self.direct_producers = ProducerPool()
         self.publisher = Publisher(self.cluster, self.producers)
-        self.replies = Replies(self.cluster, self.publisher)
+        self.replies = ReplyQueue(self.cluster, self.publisher)
         self._settling: set[asyncio.Future[None]] = set()
-        self._feeds: set[Feed] = set()
+        self._subscriptions: set[Subscription] = set()
 
-    def feed(self, queue: str, prefetch: int, session_timeout_ms: int) -> Feed:
-        """The stream behind a consumer."""
-        feed = Feed(self.cluster, queue, prefetch, session_timeout_ms, self._feeds.discard)
-        self._feeds.add(feed)
-        return feed
+    def subscription(self, queue: str, prefetch: int, session_timeout_ms: int) -> Subscription:
+        """Opens the stream for a new consumer."""
+        subscription = Subscription(self.cluster, queue, prefetch, session_timeout_ms, self._subscriptions.discard)
+        self._subscriptions.add(subscription)
+        return subscription
 
-    def settler(self, queue: str) -> CallSettler:
-        """Settles messages of a queue that no stream brought."""
-        return CallSettler(self.cluster, queue, self._settling)
+    def settler(self, queue: str) -> UnarySettler:
+        """Returns an object that sends acks, nacks and rejects for messages obtained with `receive`."""
+        return UnarySettler(self.cluster, queue, self._settling)
 
     async def close(self) -> None:
-        """Finishes the settlements that are under way, gives back what consumers hold, and ends all else."""
+        """Waits for pending acks, nacks and rejects, requeues the consumers' messages, and closes all connections."""
         await self.replies.close()
-        await asyncio.gather(*(feed.close() for feed in self._feeds))
+        await asyncio.gather(*(subscription.close() for subscription in self._subscriptions))
         if self._settling:
             await asyncio.wait(self._settling)
         await self.cluster.close()
@@ -64,12 +64,12 @@ class Session:
 _SESSIONS: weakref.WeakSet[Session] = weakref.WeakSet()
 
 
-def _forked() -> None:
+def _reset_after_fork() -> None:
     for session in _SESSIONS:
         if session.cluster.closed:
-            leave_alone(session)
+            leak(session)
         else:
-            session.forked()
+            session.reset_after_fork()
 
 
-after_fork(_forked)
+after_fork(_reset_after_fork)

@@ -1,4 +1,4 @@
-"""What becomes of a delivery."""
+"""Types for settling (acknowledging, returning or rejecting) deliveries."""
 
 from __future__ import annotations
 
@@ -9,34 +9,40 @@ from dwell.errors import DwellError, LeaseLost, OutcomeUnknown
 from dwell.v1 import message_pb2
 
 Lease: TypeAlias = tuple[int, int]
-"""The right to settle a message: its sequence, and the token of its delivery. The API's type is slow to make."""
+"""A message's sequence number and delivery token. A tuple is faster to create than the protobuf type."""
 
-Told: TypeAlias = Callable[[Exception | None], None]
-"""Hears that the server has confirmed a settlement, or the error: `LeaseLost`, `OutcomeUnknown`."""
+Completion: TypeAlias = Callable[[Exception | None], None]
+"""The completion callback for an ack, nack or reject.
+
+It receives None on success, or an error such as `LeaseLost` or `OutcomeUnknown`.
+"""
 
 
 class Settlement(NamedTuple):
-    """How a lease ends."""
+    """An ack, nack or reject, which releases a consumer's lease on a message."""
 
     ack: bool = False
     delay_ms: int | None = None
-    """Of a return; None: after the queue's backoff."""
+    """The delay before redelivery, or None to use the queue's backoff."""
     reject: bool = False
     reason: str = ""
-    untried: bool = False
+    skip_delivery_count: bool = False
 
 
 ACK = Settlement(ack=True)
-GIVE_BACK = Settlement(untried=True)
+REQUEUE = Settlement(skip_delivery_count=True)
 
 
 def lease_of(delivery: message_pb2.Delivery) -> Lease:
-    """That came with it."""
+    """Returns the lease of a delivery."""
     return delivery.handle.sequence, delivery.token
 
 
 def lease_lost(sequence: int, repeated: bool) -> DwellError:
-    """What a lease means that is gone when it is to be settled, perhaps not for the first time."""
+    """Returns the error to raise when a message is acked, nacked or rejected after its lease was lost.
+
+    `repeated` means that an earlier attempt at the same request may have succeeded.
+    """
     if repeated:
-        return OutcomeUnknown(f"message {sequence} was settled, or its lease is lost: the first answer did not come")
-    return LeaseLost(f"message {sequence} is not held any more: its time was over, or it was settled before")
+        return OutcomeUnknown(f"message {sequence} may or may not have been settled because the response was lost")
+    return LeaseLost(f"message {sequence} is no longer leased: its lease expired or it was already settled")

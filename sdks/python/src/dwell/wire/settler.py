@@ -1,4 +1,4 @@
-"""Settling messages that no stream brought, each by a call of its own."""
+"""Sends acks, nacks and rejects for messages obtained with `receive`, using one unary call per message."""
 
 from __future__ import annotations
 
@@ -6,46 +6,49 @@ import asyncio
 from typing import Any
 
 from dwell.v1 import message_pb2, messages_pb2
-from dwell.wire.cluster import Cluster, Effect
+from dwell.wire.cluster import Cluster, Idempotency
 from dwell.wire.methods import ACK, NACK
-from dwell.wire.settlement import Lease, Settlement, Told, lease_lost
+from dwell.wire.settlement import Completion, Lease, Settlement, lease_lost
 
 
-class CallSettler:
-    """Of one queue. What is under way stands in a set that its client looks at before it closes."""
+class UnarySettler:
+    """Sends acks, nacks and rejects for one queue.
 
-    def __init__(self, cluster: Cluster, queue: str, under_way: set[asyncio.Future[None]]) -> None:
+    Pending calls are tracked in `in_flight`, so that the client can wait for them before it closes.
+    """
+
+    def __init__(self, cluster: Cluster, queue: str, in_flight: set[asyncio.Future[None]]) -> None:
         self._cluster = cluster
         self._queue = queue
-        self._under_way = under_way
+        self._in_flight = in_flight
 
-    def settle(self, lease: Lease, settlement: Settlement, told: Told) -> None:
-        """See `Settler`."""
+    def settle(self, lease: Lease, settlement: Settlement, completion: Completion) -> None:
+        """Sends an ack, nack or reject in the background, and calls `completion` with the result."""
         sequence, token = lease
 
         async def settle() -> None:
             try:
                 await self._settle(message_pb2.Lease(sequence=sequence, token=token), settlement)
             except Exception as error:
-                told(error)
+                completion(error)
             else:
-                told(None)
+                completion(None)
 
         settling = asyncio.create_task(settle())
-        self._under_way.add(settling)
-        settling.add_done_callback(self._under_way.discard)
+        self._in_flight.add(settling)
+        settling.add_done_callback(self._in_flight.discard)
 
-    def settled_elsewhere(self, lease: Lease) -> None:
-        """Nobody keeps count of them here."""
+    def mark_settled(self, lease: Lease) -> None:
+        """Does nothing, because this class does not track leases."""
 
     def dropped(self, lease: Lease) -> None:
-        """It comes back by itself, when its time is over."""
+        """Does nothing, because the message is redelivered when its lease expires."""
 
     async def _settle(self, lease: message_pb2.Lease, settlement: Settlement) -> None:
         answer: Any
         if settlement.ack:
             ack = messages_pb2.AckRequest(queue=self._queue, leases=[lease])
-            answer = await self._cluster.call(ACK, ack, Effect.SAME)
+            answer = await self._cluster.call(ACK, ack, Idempotency.IDEMPOTENT)
         else:
             nack = messages_pb2.NackRequest(
                 queue=self._queue,
@@ -53,8 +56,8 @@ class CallSettler:
                 delay_ms=settlement.delay_ms,
                 reject=settlement.reject,
                 reason=settlement.reason,
-                untried=settlement.untried,
+                skip_delivery_count=settlement.skip_delivery_count,
             )
-            answer = await self._cluster.call(NACK, nack, Effect.SAME)
+            answer = await self._cluster.call(NACK, nack, Idempotency.IDEMPOTENT)
         if answer.response.lost:
             raise lease_lost(lease.sequence, answer.repeated)

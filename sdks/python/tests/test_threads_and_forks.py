@@ -1,4 +1,4 @@
-"""What only shows in a program of its own: how it begins, forks and ends."""
+"""Tests for startup, forking and exit, each of which needs a separate process."""
 
 import subprocess
 import sys
@@ -10,16 +10,16 @@ from dwell.testing import DevServer
 
 
 def run(program: str) -> str:
-    """What it says, which has to be all that Python says, too."""
-    # Warnings in the log tell of a slow machine.
+    """Runs a program and returns its combined stdout and stderr, including interpreter warnings."""
+    # A slow host can trigger log warnings, which would change the output.
     program = f"import logging; logging.disable(logging.WARNING)\n{program}"
-    # Newer versions of Python warn of each fork.
+    # Newer Python versions emit a `DeprecationWarning` on each fork.
     command = [sys.executable, "-X", "dev", "-W", "ignore::DeprecationWarning", "-c", program]
     return subprocess.run(command, text=True, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, timeout=120).stdout
 
 
 @pytest.mark.usefixtures("dwell_server")
-def test_many_threads_make_the_first_call() -> None:
+def test_first_call_is_thread_safe() -> None:
     assert (
         run("""
 import sys, threading
@@ -38,8 +38,8 @@ for thread in threads: thread.join()
 
 
 @pytest.mark.real
-def test_a_client_goes_on_in_both_processes_after_a_fork_and_its_consumers_in_the_parent(queue: dwell.Queue) -> None:
-    said = run(f"""
+def test_client_survives_fork_and_consumers_stay_in_parent(queue: dwell.Queue) -> None:
+    output = run(f"""
 import os, sys
 import dwell
 queue = dwell.connect().queue({queue.name!r})
@@ -61,14 +61,14 @@ with queue.consume(prefetch=2) as consumer:
     next(consumer).ack()
 queue.publish("the same")
 """)
-    assert said == "refused\nrefused\nthe same\n0\n"
+    assert output == "refused\nrefused\nthe same\n0\n"
     totals = queue.describe().totals
     assert (totals.published, totals.delivered, totals.acknowledged) == (4, 3, 3)
 
 
 def test_a_forked_process_outlives_its_parent_and_its_helper() -> None:
     with DevServer(tls=True, users=True):
-        said = run("""
+        output = run("""
 import os, signal
 import dwell
 helpers, spawn = [], os.posix_spawn
@@ -81,17 +81,17 @@ if not os.fork():
         os.kill(helpers[0], signal.SIGKILL)
         queue.publish("later", delay="1h")
         message.ack()
-    print(len(message.body), queue.recall_matching(everything=True).revised, queue.delete(), len(helpers))
+    print(len(message.body), queue.recall_matching(everything=True).mutated, queue.delete(), len(helpers))
     try:
         queue.describe()
     except dwell.NotFound:
         print("gone")
 """)
-    assert said == "5000000 1 0 2\ngone\n"
+    assert output == "5000000 1 0 2\ngone\n"
 
 
 @pytest.mark.real
-def test_processes_that_make_their_first_call_after_the_fork_share_a_client(queue: dwell.Queue) -> None:
+def test_client_unused_before_fork_works_in_children(queue: dwell.Queue) -> None:
     assert (
         run(f"""
 import multiprocessing
@@ -108,8 +108,8 @@ queue.publish("of the parent")
 
 
 @pytest.mark.parametrize("patch", ["gevent.monkey.patch_all", "eventlet.monkey_patch"])
-def test_a_program_whose_threads_are_greenlets_is_told_at_once(patch: str) -> None:
-    said = run(f"""
+def test_greenlets_are_rejected_immediately(patch: str) -> None:
+    output = run(f"""
 import dwell, {patch.rpartition(".")[0]}
 before = dwell.connect("127.0.0.1:1").queue("any")
 {patch}()
@@ -119,4 +119,4 @@ for attempt in (dwell.connect, before.describe):
     except RuntimeError as error:
         print(error)
 """)
-    assert said.count(f"{patch.partition('.')[0]} has patched threads") == 2
+    assert output.count(f"{patch.partition('.')[0]} has patched threads") == 2

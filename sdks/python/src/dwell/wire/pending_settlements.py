@@ -1,4 +1,4 @@
-"""Settlements that wait for their answer, and the requests that say them: many that wait together travel in few."""
+"""Tracks and batches settlements (acks, nacks and rejects) until the server confirms them."""
 
 from __future__ import annotations
 
@@ -8,42 +8,42 @@ from dataclasses import dataclass
 
 from dwell.errors import RESOURCE_EXHAUSTED, from_failure, is_transient
 from dwell.v1 import message_pb2, messages_pb2
-from dwell.wire.settlement import Lease, Settlement, Told, lease_lost
+from dwell.wire.settlement import Completion, Lease, Settlement, lease_lost
 
 _LEASES_MAX = 10_000
-"""In one request, by the API."""
+"""The API's limit on leases per request."""
 
 
 @dataclass(slots=True)
-class OpenSettlement:
-    """A lease that is to end, and who waits for that."""
+class PendingSettlement:
+    """An ack, nack or reject awaiting confirmation from the server. Includes the callback to run on completion."""
 
     lease: Lease
     settlement: Settlement
-    told: Told
-    perhaps_done: bool = False
-    """It was sent on a stream that broke before the answer."""
+    completion: Completion
+    maybe_applied: bool = False
+    """True if the request was sent, but the stream disconnected before the response arrived."""
 
 
-class OpenSettlements:
-    """All settlements of a consumer that have no answer. They are as many as it holds messages."""
+class PendingSettlements:
+    """A consumer's unconfirmed acks, nacks and rejects. Their number is bounded by the number of leased messages."""
 
     def __init__(self, ended: Callable[[Lease], None]) -> None:
         self._ended = ended
-        self._waiting: list[OpenSettlement] = []
-        self._sent: dict[int, list[OpenSettlement]] = {}
+        self._waiting: list[PendingSettlement] = []
+        self._sent: dict[int, list[PendingSettlement]] = {}
         self._last_request_id = 0
 
     def __bool__(self) -> bool:
         return bool(self._waiting or self._sent)
 
-    def add(self, one: OpenSettlement) -> None:
-        """To be sent with the next requests."""
+    def add(self, one: PendingSettlement) -> None:
+        """Queues an ack, nack or reject for the next batch."""
         self._waiting.append(one)
 
     def requests(self) -> list[messages_pb2.ConsumeRequest]:
-        """For all that waits: one for all that end alike. All count as sent from now on."""
-        alike: dict[Settlement, list[OpenSettlement]] = defaultdict(list)
+        """Batches the queued acks, nacks and rejects into requests, grouped by action, and marks them as sent."""
+        alike: dict[Settlement, list[PendingSettlement]] = defaultdict(list)
         for one in self._waiting:
             alike[one.settlement].append(one)
         self._waiting.clear()
@@ -56,7 +56,10 @@ class OpenSettlements:
         return requests
 
     def settled(self, answer: messages_pb2.Settled) -> str | None:
-        """Takes an answer. If it returns a reason, the stream is of no use, and all is to be sent again on another one."""
+        """Handles the server's response to a batch of acks, nacks or rejects.
+
+        Returns an error message on a retryable failure. The caller must then reconnect and resend all pending requests.
+        """
         batch = self._sent.get(answer.request_id, [])
         if answer.HasField("refused"):
             refused = answer.refused
@@ -74,18 +77,18 @@ class OpenSettlements:
         self._sent.pop(answer.request_id, None)
         return None
 
-    def stream_broke(self) -> None:
-        """What was sent on it may or may not have been done, and is to be sent again, first."""
+    def on_disconnect(self) -> None:
+        """Marks the in-flight acks, nacks and rejects as possibly applied, and queues them to be resent first."""
         sent = [one for batch in self._sent.values() for one in batch]
         for one in sent:
-            one.perhaps_done = True
+            one.maybe_applied = True
         self._sent.clear()
         self._waiting[:0] = sent
 
     def lost(self, leases: Iterable[message_pb2.Lease]) -> None:
-        """The consumer came back, and does not hold these any more."""
+        """Fails the pending acks, nacks and rejects for leases that the server reported as lost after a reconnect."""
         lost = {(lease.sequence, lease.token) for lease in leases}
-        kept: list[OpenSettlement] = []
+        kept: list[PendingSettlement] = []
         for one in self._waiting:
             if one.lease in lost:
                 self._lose(one)
@@ -94,19 +97,19 @@ class OpenSettlements:
         self._waiting = kept
 
     def fail(self, error: Exception) -> None:
-        """The consumer has ended: nothing more is sent."""
+        """Fails all pending acks, nacks and rejects with `error`. Called after the consumer has terminated."""
         for one in [one for batch in self._sent.values() for one in batch] + self._waiting:
             self._finish(one, error)
         self._sent.clear()
         self._waiting.clear()
 
-    def _finish(self, one: OpenSettlement, error: Exception | None) -> None:
+    def _finish(self, one: PendingSettlement, error: Exception | None) -> None:
         self._ended(one.lease)
-        one.told(error)
+        one.completion(error)
 
-    def _lose(self, one: OpenSettlement) -> None:
+    def _lose(self, one: PendingSettlement) -> None:
         sequence, _ = one.lease
-        self._finish(one, lease_lost(sequence, one.perhaps_done))
+        self._finish(one, lease_lost(sequence, one.maybe_applied))
 
 
 def _request(request_id: int, settlement: Settlement, leases: list[Lease]) -> messages_pb2.ConsumeRequest:
@@ -118,7 +121,7 @@ def _request(request_id: int, settlement: Settlement, leases: list[Lease]) -> me
             delay_ms=settlement.delay_ms,
             reject=settlement.reject,
             reason=settlement.reason,
-            untried=settlement.untried,
+            skip_delivery_count=settlement.skip_delivery_count,
         )
         request = messages_pb2.ConsumeRequest(nack=nack)
     add = (request.ack if settlement.ack else request.nack).leases.add

@@ -7,12 +7,12 @@ from opentelemetry.trace import NonRecordingSpan, SpanContext, TraceFlags
 import dwell
 
 
-def test_a_trace_goes_with_a_message_to_its_handler(queue: dwell.Queue, client: dwell.Client) -> None:
+def test_trace_context_propagates_to_handler(queue: dwell.Queue, client: dwell.Client) -> None:
     context = SpanContext(trace_id=7, span_id=8, is_remote=False, trace_flags=TraceFlags(TraceFlags.SAMPLED))
     with trace.use_span(NonRecordingSpan(context)):
         queue.publish(b"", delay="10ms")
         schedule = client.schedule("traced").declare(dwell.every("1d"), queue, b"")
-        assert not schedule.describe().definition.message.message.headers, "it would be another one each time"
+        assert not schedule.describe().definition.message.message.headers, "schedules must not capture trace context"
     seen = []
 
     @dwell.worker(queue)

@@ -1,4 +1,4 @@
-"""The API's enumerations as words: `MESSAGE_STATE_READY` is "ready"."""
+"""Conversion between protobuf enum values and strings, such as `MESSAGE_STATE_READY` and "ready"."""
 
 from __future__ import annotations
 
@@ -8,18 +8,21 @@ from dwell.errors import InvalidArgument
 
 
 def word(enumeration: Any, number: int) -> str:
-    """The word for a value; "unspecified" for one that this version does not know."""
+    """Returns the string for an enum value, or "unspecified" if the value is unknown."""
     names: dict[int, str] = {value: name for name, value in enumeration.items()}
     return names.get(number, names[0]).removeprefix(_prefix(enumeration)).lower()
 
 
-def number(enumeration: Any, word: str) -> int:
-    """The value for a word. Errors: `InvalidArgument` names the words that there are."""
+def number(enumeration: Any, word: str, parameter: str) -> int:
+    """Returns the enum value for a string.
+
+    Raises `InvalidArgument` if the string is not recognized. `parameter` is the name to use in the error message.
+    """
     values: dict[str, int] = dict(enumeration.items())
     prefix = _prefix(enumeration)
     if (value := values.get(prefix + word.upper())) is None:
         known = ", ".join(repr(name.removeprefix(prefix).lower()) for name, value in values.items() if value)
-        raise InvalidArgument(f"{word!r} is none of {known}")
+        raise InvalidArgument(f"`{parameter}` must be one of {known} (got {word!r})")
     return value
 
 

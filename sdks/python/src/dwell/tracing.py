@@ -1,4 +1,4 @@
-"""OpenTelemetry's traces go with a message from publisher to consumer, through any delay, because headers do."""
+"""Propagation of OpenTelemetry trace context from publisher to consumer in message headers."""
 
 from __future__ import annotations
 
@@ -11,15 +11,15 @@ _HEADER = "traceparent"
 
 
 def trace(headers: MutableMapping[str, str]) -> None:
-    """Puts the current span into the headers, unless the application has put one there itself."""
+    """Injects the current trace context into `headers`, unless the application has already set one."""
     propagator = _propagator()
     if propagator is not None and _HEADER not in headers:
         propagator.inject(headers)
 
 
 @contextlib.contextmanager
-def continued(headers: Mapping[str, str]) -> Iterator[None]:
-    """Within the block, the span that a message came with is the current one."""
+def continue_trace(headers: Mapping[str, str]) -> Iterator[None]:
+    """Makes the trace context in `headers` current for the duration of the block."""
     propagator = _propagator()
     if propagator is None or _HEADER not in headers:
         yield
@@ -34,7 +34,7 @@ def continued(headers: Mapping[str, str]) -> Iterator[None]:
 
 
 def _propagator() -> Any:
-    # A program that has no tracer has not imported it, and is not made to.
+    # Avoid importing OpenTelemetry if the application does not use it.
     if "opentelemetry.trace" not in sys.modules:
         return None
     from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator

@@ -1,0 +1,54 @@
+"""The fast path for publishing when no other publish is in flight.
+
+The request is sent from the calling thread, because going through the event loop thread would double the cost.
+"""
+
+from __future__ import annotations
+
+import time
+
+import grpc
+
+from dwell.blocking.loop import LOOP
+from dwell.tracing import trace
+from dwell.v1.messages_pb2 import PublishMessage, PublishRequest, PublishResult
+from dwell.wire.cluster import ATTEMPT_TIMEOUT_S, Idempotency
+from dwell.wire.connections import Connection
+from dwell.wire.methods import PUBLISH
+from dwell.wire.session import Session
+
+
+def publish(session: Session, message: PublishMessage) -> PublishResult:
+    """Publishes from the calling thread if no other publish is in flight. Otherwise, uses the batching `Publisher`."""
+    connection = (
+        session.cluster.cached_connection() if session.publisher.is_idle and not LOOP.is_current_thread else None
+    )
+    if connection and connection.supports_blocking and session.direct_publish_lock.acquire(blocking=False):
+        try:
+            return _publish_direct(session, connection, message)
+        finally:
+            session.direct_publish_lock.release()
+    return LOOP.run(_publish_batched(session, message))
+
+
+async def _publish_batched(session: Session, message: PublishMessage) -> PublishResult:
+    return await session.publisher.publish(message)
+
+
+def _publish_direct(session: Session, connection: Connection, message: PublishMessage) -> PublishResult:
+    cluster = session.cluster
+    deadline = time.monotonic() + cluster.timeout_s
+    trace(message.message.headers)
+    with session.direct_producers.next() as producer:
+        request = PublishRequest(messages=[message], producer=producer)
+        try:
+            response, metadata = connection.publish_blocking(request, min(ATTEMPT_TIMEOUT_S, cluster.timeout_s))
+        except grpc.RpcError as error:
+            first = connection, error
+        else:
+            cluster.observe(metadata)
+            return response.results[0]
+        # Retry on the event loop thread. Reusing the producer sequence number lets the server detect a duplicate.
+        return LOOP.run(
+            cluster.call(PUBLISH, request, Idempotency.IDEMPOTENT, deadline=deadline, first=first)
+        ).response.results[0]

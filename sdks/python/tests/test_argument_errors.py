@@ -1,0 +1,68 @@
+"""Checks that errors name the caller's parameter rather than a protobuf field."""
+
+from collections.abc import Callable, Iterator
+from datetime import datetime, timedelta, timezone
+
+import grpc
+import pytest
+
+import dwell
+from dwell.errors import from_status
+from dwell.testing import FakeServer
+
+_CASES: list[tuple[Callable[[dwell.Queue], object], str]] = [
+    (lambda queue: queue.publish(b"", delay=-5), "`delay` must not be negative (got -5s)"),
+    (lambda queue: queue.publish(b"", delay="-5s"), "`delay` must not be negative (got -5s)"),
+    (lambda queue: queue.publish(b"", delay=timedelta(seconds=-5)), "`delay` must not be negative (got -5s)"),
+    (lambda queue: queue.publish(b"", delay="3650d 1ms"), "`delay` must be at most 10 years (got 3650d 1ms)"),
+    (lambda queue: queue.publish(b"", delay=float("nan")), "`delay` must be finite (got nan)"),
+    (lambda queue: queue.publish(b"", delay=float("inf")), "`delay` must be finite (got inf)"),
+    (lambda queue: queue.publish(b"", ttl=0), "`ttl` must be at least 1ms (got 0s)"),
+    (lambda queue: queue.reschedule(id="a", delay=4e9), "`delay` must be at most 10 years (got 4000000000s)"),
+    (lambda queue: queue.call(b"", timeout=0), "`timeout` must be at least 1ms (got 0s)"),
+    (lambda queue: queue.receive(wait="2m"), "`wait` must be at most 60 seconds (got 2m)"),
+    (lambda queue: queue.consume(session_timeout="2d"), "`session_timeout` must be at most 24 hours (got 2d)"),
+    (lambda queue: queue.update(lease_timeout="99ms"), "`lease_timeout` must be at least 100ms (got 99ms)"),
+    (lambda queue: queue.update(dedupe_window="8d"), "`dedupe_window` must be at most 7 days (got 8d)"),
+    (lambda queue: queue.update(backoff=dwell.linear(0)), "`first` must be at least 1ms (got 0s)"),
+    (lambda _: dwell.every(0), "`interval` must be at least 100ms (got 0s)"),
+    (lambda _: dwell.Retry(after=-1.5), "`after` must not be negative (got -1.5s)"),
+]
+
+
+@pytest.fixture
+def fake_queue() -> Iterator[dwell.Queue]:
+    with FakeServer(), dwell.connect() as client:
+        yield client.queue("arguments").declare()
+
+
+@pytest.mark.parametrize(("call", "expected"), _CASES)
+def test_duration_error_names_parameter(
+    fake_queue: dwell.Queue, call: Callable[[dwell.Queue], object], expected: str
+) -> None:
+    with pytest.raises(dwell.InvalidArgument) as error:
+        call(fake_queue)
+    assert str(error.value) == expected
+
+
+def test_durations_at_the_limit_are_accepted(queue: dwell.Queue) -> None:
+    queue.update(lease_timeout="100ms", work_timeout=0, aging=0, dedupe_window="7d")
+    queue.publish(b"", delay="3650d", ttl="1ms")
+    assert queue.forecast("3650d").due == 1
+
+
+@pytest.mark.parametrize(
+    ("field", "expected"),
+    [("messages[3].timing.deliver_at_ms", "at"), ("attach.credit", "prefetch"), ("some.other", "some.other")],
+)
+def test_known_field_paths_are_replaced_with_parameter_names(field: str, expected: str) -> None:
+    error = from_status(grpc.StatusCode.INVALID_ARGUMENT.value[0], f"`{field}` is invalid")
+    assert str(error) == f"`{expected}` is invalid"
+
+
+@pytest.mark.real
+def test_server_error_names_parameter(queue: dwell.Queue) -> None:
+    with pytest.raises(dwell.InvalidArgument, match=r"^`at` "):
+        queue.publish(b"", at=datetime(2999, 1, 1, tzinfo=timezone.utc))
+    with pytest.raises(dwell.InvalidArgument, match=r"^`priority` "):
+        queue.publish(b"", priority=256)
