@@ -1,11 +1,14 @@
 #!/usr/bin/env python3
-"""What features cost those who do not use them: their share of the counted instructions of `publish-and-consume`.
+"""Estimates the overhead of unused features, as a fraction of the instruction count of `publish-and-consume`.
 
     bench/features.py target/release/dwell-bench
 
-It needs valgrind and LLVM's addr2line (that of binutils takes many minutes), and is run from the top of the tree that the program was built from. An instruction counts for a feature
-if it is compiled from one of its files, or from a line elsewhere that names it; with what libraries do for such a line. It is an estimate:
-a line counts whole, whatever else it does; and it does not see what a feature costs in code that all share, or by making a struct larger.
+Run it from the root of the source tree that the binary was built from. Requires valgrind and llvm-addr2line (the
+binutils addr2line takes many minutes).
+
+An instruction is attributed to a feature if it comes from one of the feature's files, from another line that mentions
+the feature, or from library code that those lines call. The result is an estimate: each line counts in full even if it
+also does other work, and the costs of shared code and larger structs are not included.
 """
 
 import collections
@@ -16,20 +19,24 @@ import subprocess
 import sys
 import tempfile
 
-# Its files, and the words by which other files speak of it.
+# Each feature has two patterns: one matches its source files, and the other matches references to it in other files.
 FEATURES = {
-    "users": (r"src/(access/|asker|user|owner|login)", r"caller|asker|user|owner|holder"),
+    "users": (r"src/(access/|principal|user|owner|login)", r"caller|principal|user|owner|holder"),
     "traces": (r"src/trace", r"trace|publishing\b"),
     "priorities": (r"$^", r"(?i)priority|lanes|aging"),
     "dedupe": (r"src/dedupe", r"(?i)dedupe|unique|duplicate"),
 }
-# Two runs, as for `make instructions`: what they have in common goes out of the difference.
+# The benchmark runs twice, with these numbers of rounds. Subtracting the two instruction counts cancels out fixed costs
+# such as startup.
 ROUNDS = (1, 3)
 ENVIRONMENT = {"GLIBC_TUNABLES": "glibc.cpu.hwcaps=-ERMS", "MIMALLOC_PURGE_DELAY": "-1"}
 
 
 def profile(program, rounds):
-    """All instructions; and of the program's addresses what each took itself, and what the calls from there took, by their targets."""
+    """Runs the program under callgrind to count its instructions.
+
+    Returns the total count, the count per address (excluding callees), and the count per (call site, callee) pair.
+    """
     own, calls, total = collections.Counter(), collections.Counter(), 0
     with tempfile.NamedTemporaryFile("r") as output:
         options = ["--dump-instr=yes", "--compress-pos=no", "--compress-strings=no", "--fair-sched=yes", "--quiet"]
@@ -54,7 +61,7 @@ def profile(program, rounds):
 
 
 def places(program, addresses):
-    """The lines of this tree that each address is compiled from, the innermost first."""
+    """Maps each address to source lines in this repository, starting with the innermost inlined frame."""
     answer = subprocess.run(["llvm-addr2line", "-a", "-i", "-e", program], input="\n".join(addresses), text=True, capture_output=True, check=True)
     found = re.split(r"(?m)^0x[0-9a-f]+\n", answer.stdout)[1:]
     return {address: re.findall(r"(?m)/(crates/[^/]+/src/.*):(\d+)", lines) for address, lines in zip(addresses, found)}
@@ -82,7 +89,8 @@ def main():
         for address in counted:
             by_line[place[address][0]] += own[address]
         for (address, target), instructions in calls.items():
-            # Code of this tree counts by its own lines, or what a gate lets through would count for the gate.
+            # Count only calls into libraries. Otherwise, a wrapper such as a permission check would be charged for all
+            # the Dwell code that it calls.
             if address in counted and not place[target]:
                 by_line[place[address][0]] += instructions
         print(f"{100 * by_line.total() / total:5.2f} %  {name}")

@@ -1,15 +1,18 @@
 #!/usr/bin/env python3
-"""Dwell's Python client and Celery on it, beside RabbitMQ's clients with quorum queues: one node each, started here.
+"""Compares Dwell's Python client and Celery transport with RabbitMQ's clients on quorum queues.
 
-    apt-get install rabbitmq-server          its service need not run; `epmd` has to be on the PATH
+The script starts one node of each broker.
+
+    apt-get install rabbitmq-server          # the service need not run, but `epmd` must be on the PATH
     pip install sdks/python sdks/celery pytest pika==1.5.2 aio-pika==10.2.1
-    DWELL_BINARY=target/release/dwell bench/python_clients.py [--rabbitmq DIRECTORY] [--rounds 3] [WORDS OF A ROW ...]
+    DWELL_BINARY=target/release/dwell bench/python_clients.py [--rabbitmq DIRECTORY] [--rounds 3] [ROW_FILTER ...]
 
-Producer and consumer are a process each. The time runs from when both are connected until the consumer has had all messages and is
-closed. Prints the medians of the rounds: messages a second, and the processor time that the two take for a message.
+The producer and the consumer run in separate processes. Timing starts when both are connected, and ends when the
+consumer has received every message and closed. The output shows medians across rounds: messages per second, and the
+combined CPU time of both processes per message.
 
-"import and connect" is in new processes, five a round: from before the import to the answer of a first call. Python's own start is not
-counted.
+The "import and connect" case starts five new processes per round. It measures the time to import the client and
+receive the first response, excluding interpreter startup.
 """
 
 from __future__ import annotations
@@ -52,19 +55,19 @@ print(time.perf_counter() - begun, time.process_time() - before)
 
 
 class Row(NamedTuple):
-    """Producer and consumer are functions of `python_programs.py`."""
+    """A benchmark case. `producer` and `consumer` name functions in `python_programs.py`."""
 
     name: str
     producer: str
     consumer: str
     messages: int
     backlog: bool = False
-    """The producer has ended when the time begins."""
+    """Whether the producer finishes before timing starts."""
 
 
 ROWS = [
-    Row("asyncio, 256 under way", "{}_publish_aio", "{}_consume_aio", 6000),
-    Row("sync, 256 under way", "{}_publish_many", "{}_consume", 12_800),
+    Row("asyncio, 256 in flight", "{}_publish_aio", "{}_consume_aio", 6000),
+    Row("sync, 256 in flight", "{}_publish_many", "{}_consume", 12_800),
     Row("sync, one publish at a time", "{}_publish", "{}_consume", 600),
     Row("sync, a backlog", "{}_publish_many", "{}_consume", 12_800, backlog=True),
     Row("Celery, one thread sends", "celery_send", "celery_work", 500),
@@ -83,12 +86,12 @@ def running(command: list[str], **variables: str) -> Iterator[subprocess.Popen[s
             os.killpg(one.pid, signal.SIGKILL)
 
 
-def hear(process: subprocess.Popen[str], word: str) -> str:
-    """Waits until it says the word, and returns the rest of that line."""
+def wait_for_output(process: subprocess.Popen[str], word: str) -> str:
+    """Waits until the process prints `word`, and returns the rest of that line."""
     for line in process.stdout:
         if word in line:
             return line.partition(word)[2]
-    raise SystemExit(f"{process.args} has failed")
+    raise SystemExit(f"{process.args} exited before printing {word!r}")
 
 
 @contextmanager
@@ -112,7 +115,7 @@ def rabbitmq(scripts: Path) -> Iterator[None]:
             RABBITMQ_ENABLED_PLUGINS_FILE=f"{home}/plugins",
         ) as server,
     ):
-        hear(server, "completed with")
+        wait_for_output(server, "completed with")
         os.environ["AMQP_URL"] = f"amqp://127.0.0.1:{port}"
         yield
 
@@ -130,7 +133,10 @@ def new_queue(broker: str, kind: str = "quorum") -> str:
 
 @contextmanager
 def programs(broker: str, queue: str, messages: int, *names: str) -> Iterator[list[subprocess.Popen[str]]]:
-    """They are connected, and wait for `finish`."""
+    """Starts the named programs, waits for them to connect, and yields their processes.
+
+    The programs do not run their workloads until `finish` is called.
+    """
     command = [
         sys.executable,
         "-Wignore",
@@ -142,28 +148,28 @@ def programs(broker: str, queue: str, messages: int, *names: str) -> Iterator[li
     with ExitStack() as stack:
         started = [stack.enter_context(running([*command, name.format(broker)])) for name in names]
         for one in started:
-            hear(one, "READY")
+            wait_for_output(one, "READY")
         yield started
 
 
 def finish(*processes: subprocess.Popen[str]) -> float:
-    """Lets them work, and returns the processor time that it took them, in seconds."""
+    """Signals the processes to start, waits until they are done, and returns their total CPU time in seconds."""
     for process in processes:
         print(file=process.stdin, flush=True)
-    return sum(float(hear(process, "DONE")) for process in processes)
+    return sum(float(wait_for_output(process, "DONE")) for process in processes)
 
 
 def speed(row: Row, broker: str) -> tuple[float, float]:
     with programs(broker, new_queue(broker), row.messages, row.producer, row.consumer) as both:
         if row.backlog:
             finish(both.pop(0))
-        begun = time.perf_counter()
+        started = time.perf_counter()
         processor_s = finish(*both)
-        return row.messages / (time.perf_counter() - begun), processor_s / row.messages * 1e6
+        return row.messages / (time.perf_counter() - started), processor_s / row.messages * 1e6
 
 
 def start_ms(broker: str, times: int) -> tuple[float, float]:
-    """The medians of the time, and of the processor time."""
+    """Returns the median wall-clock and CPU times needed to import the client and complete one request."""
     command = [sys.executable, "-Wignore", "-c", TIMED.format(FIRST_CALLS[broker]), new_queue(broker)]
     starts = [map(float, subprocess.check_output(command).split()) for _ in range(times)]
     time_s, processor_s = map(median, zip(*starts, strict=True))
@@ -175,20 +181,23 @@ def resident_kib(process: subprocess.Popen[str]) -> int:
 
 
 def memory_kib(broker: str) -> int:
-    """What a worker grows by, with a classic queue and no limit to its prefetch."""
+    """Returns how much a Celery worker's memory grows while delayed (ETA) tasks are pending.
+
+    The worker uses a classic queue and has no prefetch limit.
+    """
     queue = new_queue(broker, "classic")
     with programs(broker, queue, 100, "celery_take_all", "celery_send", "celery_send") as (worker, first, last):
         finish(worker, first)
         before = resident_kib(worker)
         with programs(broker, queue, ETA_TASKS, "celery_send_for_later") as (sender,):
             finish(sender)
-        # When these are done, the worker has seen all that came before them.
+        # Run a final batch of immediate tasks. When they finish, the worker has received all earlier deliveries.
         finish(worker, last)
         return resident_kib(worker) - before
 
 
 def lateness() -> str:
-    """A worker is killed while a thousand tasks wait for their time, and another one does them."""
+    """Kills a Celery worker while 1000 delayed tasks are pending, and reports how late a second worker runs them."""
     queue = new_queue("dwell")
     with programs("dwell", queue, 1000, "celery_work", "celery_work", "celery_send_for_soon") as (
         killed,
@@ -199,23 +208,23 @@ def lateness() -> str:
             print(file=worker.stdin, flush=True)
         finish(sender)
         os.killpg(killed.pid, signal.SIGKILL)
-        ran = [hear(other, "RAN").split() for _ in range(1000)]
+        ran = [wait_for_output(other, "RAN").split() for _ in range(1000)]
     late_ms = [float(late_s) * 1000 for _, late_s in ran]
     return f"{len(dict(ran))} different tasks in 1000 runs, {min(late_ms):.0f} to {max(late_ms):.0f} ms late"
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
-    parser.add_argument("--rabbitmq", type=Path, default="/usr/lib/rabbitmq/bin", help="the directory of its scripts")
+    parser.add_argument("--rabbitmq", type=Path, default="/usr/lib/rabbitmq/bin", help="RabbitMQ script directory")
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("rows", nargs="*", default=[""])
     arguments = parser.parse_args()
     if not (arguments.rabbitmq / "rabbitmq-server").is_file():
-        parser.error(f"there is no rabbitmq-server in {arguments.rabbitmq}: --rabbitmq says where it is")
+        parser.error(f"rabbitmq-server not found in {arguments.rabbitmq}; set --rabbitmq to its directory")
     warnings.filterwarnings("ignore", "BlockingConnection")
-    print(f"load before: {os.getloadavg()[0]:.1f}")
+    print(f"initial load average: {os.getloadavg()[0]:.1f}")
     with DevServer(), rabbitmq(arguments.rabbitmq):
-        print(f"{'':30} {'Dwell':>18} {'RabbitMQ':>18}  ratio (of each round)")
+        print(f"{'':30} {'Dwell':>18} {'RabbitMQ':>18}  ratio (per round)")
         if any(words in START for words in arguments.rows):
             starts = (start_ms(broker, STARTS_A_ROUND * arguments.rounds) for broker in BROKERS)
             figures = " ".join(f"{time_ms:7.0f} ms {processor_ms:4.0f} ms" for time_ms, processor_ms in starts)

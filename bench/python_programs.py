@@ -1,4 +1,4 @@
-"""The producers and consumers that `python_clients.py` measures. Each imports its own library, and no other."""
+"""The producers and consumers that `python_clients.py` measures. Each imports only the library that it uses."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from typing import Any
 BROKER, QUEUE, MESSAGES, PROGRAM = sys.argv[1], sys.argv[2], int(sys.argv[3]), sys.argv[4]
 AMQP_URL = os.environ["AMQP_URL"]
 BODY = b"x" * 1024
-UNDER_WAY = 256
+IN_FLIGHT = 256
 THREADS = 16
 
 processor_before_s = 0.0
@@ -33,7 +33,7 @@ def done() -> None:
     os.write(1, f"DONE {time.process_time() - processor_before_s}\n".encode())
 
 
-# With asyncio
+# Asyncio clients
 
 
 async def publish_all(publish: Callable[[], Awaitable[object]]) -> None:
@@ -44,7 +44,7 @@ async def publish_all(publish: Callable[[], Awaitable[object]]) -> None:
             await publish()
 
     ready()
-    await asyncio.gather(*(one_after_the_other() for _ in range(UNDER_WAY)))
+    await asyncio.gather(*(one_after_the_other() for _ in range(IN_FLIGHT)))
 
 
 async def dwell_publish_aio() -> None:
@@ -61,7 +61,7 @@ async def dwell_consume_aio() -> None:
     async with dwell.aio.connect() as client:
         queue = await client.queue(QUEUE).declare()
         ready()
-        async with queue.consume(prefetch=UNDER_WAY) as messages:
+        async with queue.consume(prefetch=IN_FLIGHT) as messages:
             for _ in range(MESSAGES):
                 async with await anext(messages) as message:
                     assert message.body == BODY
@@ -81,7 +81,7 @@ async def rabbitmq_consume_aio() -> None:
 
     async with await aio_pika.connect(AMQP_URL) as connection:
         channel = await connection.channel()
-        await channel.set_qos(UNDER_WAY)
+        await channel.set_qos(IN_FLIGHT)
         queue = await channel.get_queue(QUEUE)
         ready()
         async with queue.iterator() as messages:
@@ -91,7 +91,7 @@ async def rabbitmq_consume_aio() -> None:
                 await message.ack()
 
 
-# Without
+# Synchronous clients
 
 
 def dwell_queue() -> Any:
@@ -110,12 +110,12 @@ def dwell_publish() -> None:
 
 def dwell_publish_many() -> None:
     queue = dwell_queue()
-    for _ in range(MESSAGES // UNDER_WAY):
-        queue.publish_all([BODY] * UNDER_WAY)
+    for _ in range(MESSAGES // IN_FLIGHT):
+        queue.publish_all([BODY] * IN_FLIGHT)
 
 
 def dwell_consume() -> None:
-    with dwell_queue().consume(prefetch=UNDER_WAY) as messages:
+    with dwell_queue().consume(prefetch=IN_FLIGHT) as messages:
         for message in islice(messages, MESSAGES):
             with message:
                 assert message.body == BODY
@@ -132,7 +132,7 @@ def rabbitmq_publish() -> None:
 
 
 def rabbitmq_publish_many() -> None:
-    """By callbacks: pika's blocking connection waits for each confirm."""
+    """Publishes with callbacks, because pika's blocking connection waits for each confirm."""
     import pika
 
     left, properties = iter(range(1, MESSAGES + 1)), pika.BasicProperties(delivery_mode=2)
@@ -140,7 +140,7 @@ def rabbitmq_publish_many() -> None:
 
     def opened(channel: Any) -> None:
         def publish(_: object = None) -> None:
-            for number in islice(left, UNDER_WAY - len(unconfirmed)):
+            for number in islice(left, IN_FLIGHT - len(unconfirmed)):
                 channel.basic_publish("", QUEUE, BODY, properties)
                 unconfirmed.add(number)
             if not unconfirmed:
@@ -163,7 +163,7 @@ def rabbitmq_consume() -> None:
 
     with pika.BlockingConnection(pika.URLParameters(AMQP_URL)) as connection:
         channel = connection.channel()
-        channel.basic_qos(prefetch_count=UNDER_WAY)
+        channel.basic_qos(prefetch_count=IN_FLIGHT)
         ready()
         for delivery, _, body in islice(channel.consume(QUEUE), MESSAGES):
             assert body == BODY
@@ -208,18 +208,18 @@ def celery_send_for_later() -> None:
 
 
 def celery_send_for_soon() -> None:
-    """Due within five seconds, from ten seconds on."""
+    """Sends tasks that are due 10 to 15 seconds from now."""
     app = celery_app()
     ready()
     first = datetime.now(timezone.utc) + timedelta(seconds=10)
     times = [first + timedelta(seconds=5) * number / MESSAGES for number in range(MESSAGES)]
     with ThreadPoolExecutor(THREADS) as pool:
         list(pool.map(lambda eta: app.send_task("tell", [eta.timestamp()], eta=eta), times))
-    assert datetime.now(timezone.utc) < first, "this machine is too busy"
+    assert datetime.now(timezone.utc) < first, "tasks were due before all were sent; the machine is too busy"
 
 
 def celery_work(prefetch_each: int = 64) -> None:
-    """A pool of two processes, whose processor time is not counted. It goes on until it is killed."""
+    """Runs a worker until it is killed. The CPU time of its two pool processes is not counted."""
     from celery.signals import worker_ready
 
     app, counted, enough = celery_app(), multiprocessing.Value("i"), multiprocessing.Semaphore(0)
@@ -250,7 +250,11 @@ def celery_work(prefetch_each: int = 64) -> None:
 
 
 def celery_take_all() -> None:
-    """With RabbitMQ 4, Celery cannot raise its prefetch for tasks that wait: once they fill it, the worker stands still."""
+    """Runs a worker with no prefetch limit.
+
+    With RabbitMQ 4, Celery cannot raise the prefetch limit to make room for delayed (ETA) tasks. A worker with a limit
+    would stall once those tasks filled its prefetch window.
+    """
     celery_work(prefetch_each=0)
 
 

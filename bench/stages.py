@@ -1,11 +1,12 @@
 #!/usr/bin/env python3
-"""Where a server's processor time goes, by stage: reads what `perf script` prints of its samples.
+"""Breaks down a server's CPU time by stage, using the output of `perf script`.
 
     perf record -F 499 --call-graph dwarf,24576 -p PID -- sleep 4
     perf script --no-inline -F comm,tid,ip,sym | bench/stages.py MICROSECONDS
 
-MICROSECONDS is what a message takes in that server: its processor time (fields 14 and 15 of /proc/PID/stat) by the messages
-acknowledged meanwhile (`dwell_queue_acknowledged_total`). A sample counts for the first stage of which it holds a frame.
+MICROSECONDS is the server's CPU time per message: its CPU time (fields 14 and 15 of /proc/PID/stat) divided by the
+number of messages acknowledged in the same period (`dwell_queue_acknowledged_total`). Each sample is attributed to the
+first stage that matches one of its stack frames.
 """
 
 import collections
@@ -20,7 +21,7 @@ STAGES = [
     ("sync", r"fdatasync|fsync|sync_file"),
     ("append to the log", r"raft_engine|dwell_storage::log|log_store"),
     ("rows to RocksDB", r"rocksdb"),
-    ("effects: deliveries to their streams", r"dwell_server::hub"),
+    ("effects: deliveries to their streams", r"dwell_server::broker::dispatcher"),
     ("publish stream: check, confirm", r"publish_stream|validate::publish"),
     ("consume stream: deliver, settle", r"services::consume|services::deliveries"),
     ("replicate", r"dwell_consensus::peer|replication"),
@@ -31,7 +32,7 @@ STAGES = [
 
 
 def samples(lines):
-    """The frames of each sample, with its thread's name."""
+    """Yields the thread name and stack frames of each sample."""
     thread, frames = None, []
     for line in lines:
         if not line.strip():

@@ -1,12 +1,14 @@
 #!/usr/bin/env bash
-# aio-pika 10.2.1 (PyPI, https://pypi.org/project/aio-pika/10.2.1) with pamqp 4.0.1, beside pika 1.5.2 and amqp 5.4.2, Celery's client.
+# aio-pika 10.2.1 (PyPI, https://pypi.org/project/aio-pika/10.2.1) with pamqp 4.0.1, compared with pika 1.5.2 and amqp
+# 5.4.2 (Celery's client).
 #
-# A header may be a float, and a Python float has 64 bits. pika and amqp write it as AMQP's `d`, with all of them. aio-pika writes it as
-# `f`, with 32, and says nothing. Of a price that is a few digits; of a time, as `time.time()` gives it, it is up to 64 seconds: in this
-# century such a number can only be a multiple of 128. So a deadline, or the time of sending, in a header comes out up to a minute
-# earlier or later than it went in. Whole numbers and datetimes are kept.
+# aio-pika silently loses precision in float headers. A Python float has 64 bits, and pika and amqp encode it as the
+# 64-bit AMQP type `d`. aio-pika encodes it as the 32-bit type `f`. A price loses a few digits, but a current
+# `time.time()` value is rounded to a multiple of 128 seconds. A deadline or send time in a header therefore shifts by
+# up to 64 seconds in either direction. Integers and datetimes are preserved.
 #
-# Needs python3 with venv, and PyPI; no broker. Prints what it saw, and fails if that is not so any more.
+# Requires python3 with venv and access to PyPI, but no broker. Prints the observed behavior, and fails if it has
+# changed.
 set -euo pipefail
 folder=$(mktemp -d)
 trap 'rm -rf "$folder"' EXIT

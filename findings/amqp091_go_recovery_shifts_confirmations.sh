@@ -1,13 +1,16 @@
 #!/usr/bin/env bash
-# amqp091-go 1.17.0 (Go module github.com/rabbitmq/amqp091-go), with its automatic recovery: channel.go, `openChannelSession`.
+# amqp091-go 1.17.0 (Go module github.com/rabbitmq/amqp091-go) with automatic recovery: channel.go,
+# `openChannelSession`.
 #
-# After a reconnect a channel gets back its prefetch count first, and its confirms then. A message that is published between the two is
-# sent, and the client counts it as the first to be confirmed; the server counts from the next one. From then on each answer is taken for
-# one to the message before: a message that the server refused is said to be confirmed as soon as the next one is, and the latest has no
-# answer, so that `Wait` does not return. The documentation wants programs to wait for the end of a recovery before calls of the
-# connection, such as `Channel()`. That publishing has to wait too is said only in a comment on a function inside, and nothing refuses it.
+# After a reconnect, a channel restores its prefetch count before it re-enables publisher confirms. If a message is
+# published between the two steps, the client counts it as the first message to be confirmed, but the server starts
+# counting at the next one. From then on, every confirm is attributed to the previous message. A message that the server
+# rejected is reported as confirmed as soon as the next one is, and the last message gets no confirm, so `Wait` never
+# returns. The documentation requires applications to wait for recovery before they call connection methods such as
+# `Channel()`. Only a comment on an internal function mentions that publishing must wait too, and nothing enforces it.
 #
-# Needs go, and its module proxy; no broker: a few lines here play one. Prints what it saw, and fails if that is not so any more.
+# Requires go and its module proxy. The script includes a stub broker. Prints the observed behavior, and fails if it has
+# changed.
 set -euo pipefail
 folder=$(mktemp -d)
 trap 'rm -rf "$folder"' EXIT
@@ -27,7 +30,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 )
 
-// A method is its class and its number in that class.
+// A method is an AMQP class ID and method ID.
 type method [2]uint16
 
 var (
@@ -40,7 +43,7 @@ var (
 	confirmSelect   = method{85, 10}
 )
 
-// What is answered to a method at once: the method that follows it, and its arguments.
+// answers maps each request method to the method and arguments of its reply.
 var answers = map[method]struct {
 	method    method
 	arguments []byte
@@ -60,8 +63,8 @@ func send(connection net.Conn, channel uint16, name method, arguments []byte) {
 	connection.Write(append(append(frame, arguments...), 0xCE))
 }
 
-// playBroker serves one connection until it ends. It confirms messages as RabbitMQ does: numbered from 1 since confirms were asked for,
-// and refuses those that say "refuse". beforeQos is called before a prefetch count is granted.
+// playBroker serves one connection until it closes. Like RabbitMQ, it numbers messages from 1 once confirms are
+// enabled. It nacks messages whose body is "refuse", and calls beforeQos before it replies to basic.qos.
 func playBroker(connection net.Conn, beforeQos func()) {
 	stream := bufio.NewReader(connection)
 	io.CopyN(io.Discard, stream, 8)
@@ -146,7 +149,7 @@ func main() {
 		}
 	}
 	refused, taken := publish("refuse"), publish("take")
-	// Its answer comes after those to the messages.
+	// This call is a barrier, because its reply follows the confirms for the messages.
 	check(channel.Qos(10, 0, false))
 	for _, message := range []struct {
 		name         string
@@ -164,7 +167,7 @@ PROGRAM
 go mod init finding
 go get github.com/rabbitmq/amqp091-go@v1.17.0
 go build -o finding .
-# A client that makes publishing wait for the end of recovery would wait for ever here.
+# The timeout is needed because a client that blocks publishing during recovery would hang here.
 seen=$(timeout 300 ./finding || echo "ended with $?")
 echo "$seen"
 expected="published during recovery: confirmed false

@@ -1,12 +1,13 @@
 #!/usr/bin/env bash
 # AMQPStorm 3.1.4 (PyPI): amqpstorm/basic.py, `Basic._create_content_body`.
 #
-# The frames of a body have 8 bytes more than client and server agreed on: `frame_max` is for a whole frame, and AMQPStorm cuts bodies
-# into pieces of that size before it puts the seven bytes of a frame's head and the one of its end around them. A server that holds it to
-# what was agreed closes the connection as soon as a body is as large as a frame; RabbitMQ lets frames be 8 bytes too large, so that
-# nobody notices there.
+# Body frames exceed the negotiated size by 8 bytes. `frame_max` limits the whole frame, but AMQPStorm splits a body
+# into chunks of that size and then adds the 7-byte frame header and the end byte. A server that enforces the limit
+# closes the connection as soon as a body fills a frame. The bug goes unnoticed with RabbitMQ, which tolerates 8 extra
+# bytes.
 #
-# Needs python3 with venv, and PyPI; no broker: a few lines here play one. Prints what it saw, and fails if that is not so any more.
+# Requires python3 with venv and access to PyPI. The script includes a stub broker. Prints the observed behavior, and
+# fails if it has changed.
 set -euo pipefail
 folder=$(mktemp -d)
 trap 'rm -rf "$folder"' EXIT

@@ -1,15 +1,18 @@
 #!/usr/bin/env bash
 # AMQPStorm 3.1.4 (PyPI): amqpstorm/connection.py, `Connection.open`.
 #
-# When a server goes away without a word, as one does that is killed, AMQPStorm's reader sees the end of the connection at once, and
-# logs it. The program is not told: the connection is still open, `check_for_errors` finds nothing, and messages are published to nobody
-# without an error, until heartbeats are missed, which takes a minute or more by default. The reader and the writer put their errors
-# into a list that `open` has replaced by another.
+# A server can disconnect without a close handshake, for example when it is killed. AMQPStorm's reader detects and logs
+# the disconnect immediately, but the application is not notified. The connection still appears open, and
+# `check_for_errors` raises nothing. Published messages are silently lost until the heartbeat timeout, which is a minute
+# or more by default. The cause is that `open` replaces the list of errors, while the reader and the writer keep
+# appending to the old list.
 #
-# Even then a loop over a channel's messages ends without an error, as if the program had closed the connection. The changelog of 3.1
-# says that it raises when the network was the cause; but `check_for_errors` calls `close` first, which is taken for the program's own.
+# Even after the timeout, a loop over a channel's messages ends without an error, as if the application had closed the
+# connection. According to the 3.1 changelog, the loop should raise an exception after a network failure. However,
+# `check_for_errors` calls `close` first, which makes the failure look like a deliberate close.
 #
-# Needs python3 with venv, and PyPI; no broker: a few lines here play one. Prints what it saw, and fails if that is not so any more.
+# Requires python3 with venv and access to PyPI. The script includes a stub broker. Prints the observed behavior, and
+# fails if it has changed.
 set -euo pipefail
 folder=$(mktemp -d)
 trap 'rm -rf "$folder"' EXIT
@@ -66,7 +69,7 @@ for _ in range(3):
     channel.basic.publish("to nobody", "queue")
 connection.check_for_errors()
 print("published after the end: 3; connection is open:", connection.is_open)
-# Waits for messages, and looks for errors meanwhile.
+# This call checks for errors while it waits for messages.
 print("messages that came, without an error:", len(list(channel.build_inbound_messages())))
 try:
     connection.check_for_errors()

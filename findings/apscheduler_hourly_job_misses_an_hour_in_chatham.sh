@@ -1,12 +1,13 @@
 #!/usr/bin/env bash
 # APScheduler 3.11.3 (PyPI, https://pypi.org/project/APScheduler/3.11.3), with tzdata 2026.6.
 #
-# A job that is due each hour, at some minute, runs each hour also when clocks are put back: the hour that comes twice has the job
-# twice. On the Chatham Islands, 45 minutes off the others, clocks go back from 3:45 to 2:45, in the midst of an hour. There a job of
-# the minutes 45 to 59 is left out once, and two hours lie between its runs. Those of the minutes before are not, nor is any in Auckland, at
-# the same moment: the trigger goes on from the beginning of the next hour, which is past the repeated minutes.
+# An hourly job normally keeps running every hour when daylight saving time ends, so it runs twice in the repeated hour.
+# On the Chatham Islands, whose UTC offset includes 45 minutes, clocks go back in the middle of an hour, from 3:45 to
+# 2:45. There, a job scheduled for minute 45 to 59 is skipped once, which leaves two hours between runs. Jobs at earlier
+# minutes are unaffected, as are jobs in Auckland, where clocks change at the same instant. The cause is that the
+# trigger resumes its search at the start of the next hour, which is after the repeated minutes.
 #
-# Needs python3 with venv, and PyPI. Prints what it saw, and fails if that is not so any more.
+# Requires python3 with venv and access to PyPI. Prints the observed behavior, and fails if it has changed.
 set -euo pipefail
 folder=$(mktemp -d)
 trap 'rm -rf "$folder"' EXIT
@@ -21,7 +22,7 @@ from apscheduler.triggers.cron import CronTrigger
 for name, minute in [("Pacific/Chatham", 44), ("Pacific/Chatham", 50), ("Pacific/Auckland", 50)]:
     zone = ZoneInfo(name)
     trigger = CronTrigger(minute=minute, timezone=zone)
-    # As the scheduler asks: what comes after the last run, a moment after it.
+    # Ask for the next fire time immediately after each run, as the scheduler does.
     last, now, runs = None, datetime(2026, 4, 4, 12, tzinfo=timezone.utc), []
     while len(runs) < 5:
         last = trigger.get_next_fire_time(last, now.astimezone(zone))
@@ -29,7 +30,7 @@ for name, minute in [("Pacific/Chatham", 44), ("Pacific/Chatham", 50), ("Pacific
         runs.append(last)
     print(f"{name}, minute {minute}:", ", ".join(f"{run:%H:%M%z}" for run in runs))
 PROGRAM
-# The zones of the package, and not those of the system.
+# Use the time zones from the tzdata package instead of the system's.
 seen=$(PYTHONTZPATH="" "$folder/python/bin/python" "$folder/runs.py")
 echo "$seen"
 expected="Pacific/Chatham, minute 44: 02:44+1345, 03:44+1345, 03:44+1245, 04:44+1245, 05:44+1245

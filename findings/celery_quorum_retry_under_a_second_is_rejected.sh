@@ -1,14 +1,15 @@
 #!/usr/bin/env bash
-# celery 5.7.0 with kombu 5.7.0 (PyPI): celery/app/base.py, `Celery.send_task`; kombu/transport/native_delayed_delivery.py,
-# `calculate_routing_key`; celery/app/task.py, `Task.retry`.
+# Found in celery 5.7.0 with kombu 5.7.0 (PyPI). The bug involves `Celery.send_task` in celery/app/base.py,
+# `calculate_routing_key` in kombu/transport/native_delayed_delivery.py, and `Task.retry` in celery/app/task.py.
 #
-# With a quorum queue behind a topic exchange, a countdown may be zero, negative, or a second and more, but not half a second: that
-# raises "countdown must be a positive number". Celery sees that it is above zero and then cuts it to a whole number, and kombu refuses
-# the zero. An ETA does the same during the last second before it. In `retry` the error becomes a `Reject` without requeueing: the
-# retry is never sent. With a classic queue all of these are sent, so a change of the queue's type breaks code that worked.
+# With a quorum queue bound to a topic exchange, a countdown of half a second raises "countdown must be a positive
+# number". Countdowns that are zero, negative or at least one second are accepted. Celery checks that the countdown is
+# positive and then truncates it to an integer, which yields a zero that kombu rejects. An ETA less than a second away
+# fails in the same way. In `retry`, the error becomes a `Reject` without requeueing, so the retry is never sent. All of
+# these cases work with a classic queue, so changing the queue type breaks working code.
 #
-# Needs python3 with venv, and PyPI; no broker: the last step, the publishing, is replaced by a list, and the app's clock stands still.
-# Prints what it saw, and fails if that is not so any more.
+# Requires python3 with venv and access to PyPI, but no broker: the script stubs out publishing and freezes the app's
+# clock. Prints the observed behavior, and fails if it has changed.
 set -euo pipefail
 folder=$(mktemp -d)
 trap 'rm -rf "$folder"' EXIT
@@ -51,7 +52,7 @@ for kind in ("classic", "quorum"):
     for seconds in (-0.5, 0, 0.5, 1):
         show(f"countdown {seconds}", lambda: job.apply_async(countdown=seconds))
     show("ETA in 0.9 s", lambda: job.apply_async(eta=NOW + timedelta(seconds=0.9)))
-    # As within a worker that runs the task.
+    # Simulate the request context of a worker that is running the task.
     job.push_request(id="1", args=(), kwargs={}, called_directly=False, delivery_info={"exchange": "", "routing_key": "jobs"})
     for seconds in (0.5, 1):
         show(f"retry in {seconds} s", lambda: job.retry(countdown=seconds))

@@ -1,13 +1,14 @@
 #!/usr/bin/env bash
 # celery 5.6.3 with kombu 5.7.0 (PyPI): celery/backends/asynchronous.py, `Drainer.drain_events_until`, with the result backend rpc://.
 #
-# A result that has long come costs a whole second, if its task was sent before one whose result was asked for earlier. While the
-# client waits for one result, it keeps those of other tasks that come by; asked for one of these, it first waits up to a second for
-# some further event of its connection, and only then looks whether the result is there. So `[result.get() for result in results]`
-# takes a second for each task that was overtaken by a later one, which is what several workers, retries and priorities do.
+# Fetching results out of order takes a full second per result, even if they arrived long ago. While the client waits
+# for one result, it buffers any others that arrive. When a buffered result is requested, the client first waits up to a
+# second for another event on its connection, and only then checks the buffer. As a result, `[result.get() for result in
+# results]` takes a second for every task that was overtaken by a later one, which happens with multiple workers,
+# retries and priorities.
 #
-# Needs python3 with venv, and PyPI; no broker: the transport is kombu's in memory. Prints what it saw, and fails if that is not so
-# any more.
+# Requires python3 with venv and access to PyPI, but no broker: the script uses kombu's in-memory transport. Prints the
+# observed behavior, and fails if it has changed.
 set -euo pipefail
 folder=$(mktemp -d)
 trap 'rm -rf "$folder"' EXIT
@@ -31,7 +32,7 @@ def same(number):
 with start_worker(app, pool="solo", perform_ping_check=False, loglevel="error"):
     for order in ([0, 1, 2, 3], [3, 2, 1, 0], [3, 0, 1, 2]):
         results = [same.delay(number) for number in range(4)]
-        # All are done long before anybody asks.
+        # Let all tasks finish before any result is requested.
         time.sleep(2)
         print("asked for", *order, end=":")
         for number in order:

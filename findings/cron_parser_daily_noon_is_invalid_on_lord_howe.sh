@@ -1,12 +1,13 @@
 #!/usr/bin/env bash
-# cron-parser 5.10.7 with luxon 3.7.2 (npm): dist/CronDate.js, `addHour`, called for `#matchHour` of dist/CronExpression.js.
+# cron-parser 5.10.7 with luxon 3.7.2 (npm): dist/CronDate.js, `addHour`, reached from `#matchHour` in dist/CronExpression.js.
 #
-# On Lord Howe Island clocks go back by half an hour in April, from 2:00 to 1:30. There `0 12 * * *`, each day at noon, far from that
-# change, has no next time on that day: `next` raises "Invalid expression, loop limit exceeded", and `take` ends its list early without
-# an error. On a day of a change the search goes hour by hour, and a step is to add an hour and go to the start of that hour. From 1:00
-# that is the second 1:30, and then the same 1:00 again. In Sydney, where clocks go back a whole hour that night, all is well.
+# On Lord Howe Island, daylight saving time ends in April with a half-hour change from 2:00 to 1:30. On that day, `0 12
+# * * *` (daily at noon, far from the transition) has no next occurrence: `next` throws "Invalid expression, loop limit
+# exceeded", and `take` silently returns a short list. On a transition day, the search advances by adding an hour and
+# rounding down to the start of the hour. From 1:00, that leads to the second 1:30 and then back to the same 1:00.
+# Sydney, where clocks go back a full hour that night, is unaffected.
 #
-# Needs node with npm, and its registry. Prints what it saw, and fails if that is not so any more.
+# Requires node, npm and access to the npm registry. Prints the observed behavior, and fails if it has changed.
 set -euo pipefail
 folder=$(mktemp -d)
 trap 'rm -rf "$folder"' EXIT

@@ -1,12 +1,12 @@
 #!/usr/bin/env bash
 # croner 4.0.3 (crates.io, https://crates.io/crates/croner/4.0.3), with chrono 0.4.42.
 #
-# A list of days of the month is the union of its items: `L,15` fires on the last day and on the 15th, and `15W,L` on the
-# working day nearest to the 15th and on the last day. With `LW`, the last working day, that does not hold: in `L,LW`,
-# whichever comes first, the `L` is without effect and without an error. In a month that ends on a weekend the last day is
-# left out: 31 January 2026 is a Saturday.
+# A day-of-month list is the union of its items: `L,15` fires on the last day and on the 15th, and `15W,L` fires on the
+# weekday nearest the 15th and on the last day. `LW` (the last weekday) breaks this rule. In both `L,LW` and `LW,L`, the
+# `L` is silently ignored, so the last day is skipped in a month that ends on a weekend. For example, 31 January 2026 is
+# a Saturday.
 #
-# Needs cargo and the crates.io registry. Prints what it saw, and fails if that is not so any more.
+# Requires cargo and access to crates.io. Prints the observed behavior, and fails if it has changed.
 set -euo pipefail
 folder=$(mktemp -d)
 trap 'rm -rf "$folder"' EXIT

@@ -1,13 +1,14 @@
 #!/usr/bin/env bash
-# grpcio 1.86.1 (PyPI, https://pypi.org/project/grpcio/1.86.1) calling a server of tonic 0.14.9 with h2 0.4.20 (crates.io,
+# grpcio 1.86.1 (PyPI, https://pypi.org/project/grpcio/1.86.1) calling a tonic 0.14.9 server with h2 0.4.20 (crates.io,
 # https://crates.io/crates/h2/0.4.20).
 #
-# A target of gRPC's C core may name several addresses, `ipv4:HOST:PORT,HOST:PORT`, as gRPC's naming document says. With one
-# address a call is answered. With two, each of which is that same server, every call ends with a reset of its stream: the core sends
-# the whole list as `:authority`, and h2 takes a comma there for a malformed request before any service sees it. An authority
-# named by the option `grpc.default_authority` mends it.
+# According to gRPC's naming document, a target in the C core can list several addresses: `ipv4:HOST:PORT,HOST:PORT`.
+# With one address, calls succeed. With the same address listed twice, every call fails with a stream reset. The core
+# sends the whole list as `:authority`, and h2 rejects the request as malformed because of the comma, before it reaches
+# a service. The workaround is to set the `grpc.default_authority` option.
 #
-# Needs python3 with venv, cargo, and the registries of both. Prints what it saw, and fails if that is not so any more.
+# Requires python3 with venv, cargo, and access to PyPI and crates.io. Prints the observed behavior, and fails if it has
+# changed.
 set -euo pipefail
 folder=$(mktemp -d)
 server=

@@ -1,12 +1,13 @@
 #!/usr/bin/env bash
-# jsonwebtoken 10.4.0 (crates.io, https://crates.io/crates/jsonwebtoken/10.4.0), beside 9.3.1 and 12.0.0.
+# jsonwebtoken 10.4.0 (crates.io, https://crates.io/crates/jsonwebtoken/10.4.0), compared with 9.3.1 and 12.0.0.
 #
-# The header of a token may have fields that its reader does not know, of any type: they are passed over (RFC 7515, section 4).
-# AWS's application load balancers sign such ones for the services behind them, with the time of expiry, a number, in the header
-# (https://docs.aws.amazon.com/elasticloadbalancing/latest/application/listener-authenticate-users.html, "User claims encoding").
-# Version 10 takes unknown fields that are text, and refuses the whole token for one that is a number. 9 and 12 read it.
+# A token header may contain unknown fields of any type, which the recipient must ignore (RFC 7515, section 4). AWS
+# Application Load Balancers sign such tokens for their backends, with a numeric expiry time in the header
+# (https://docs.aws.amazon.com/elasticloadbalancing/latest/application/listener-authenticate-users.html, "User claims
+# encoding"). Version 10 accepts unknown string fields, but rejects the whole token if an unknown field is a number.
+# Versions 9 and 12 accept it.
 #
-# Needs cargo and the crates.io registry. Prints what it saw, and fails if that is not so any more.
+# Requires cargo and access to crates.io. Prints the observed behavior, and fails if it has changed.
 set -euo pipefail
 folder=$(mktemp -d)
 trap 'rm -rf "$folder"' EXIT

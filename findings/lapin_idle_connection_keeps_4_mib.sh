@@ -1,11 +1,13 @@
 #!/usr/bin/env bash
 # lapin 4.12.3 (crates.io): src/io_loop.rs, `FRAMES_STORAGE`, and src/buffer.rs, `grow`.
 #
-# A connection's buffers have room for 32 frames of the size that was agreed, and are filled with zeros when they grow to it. With the
-# 128 KiB that RabbitMQ proposes, a connection that has never carried a message has more than 4 MiB resident: 5000 idle ones take over
-# 20 GiB in their client. Asking for smaller frames, by `frame_max` in the URI, shrinks it.
+# A connection's buffers hold 32 frames of the negotiated size, and are zero-filled when they grow. With the 128 KiB
+# frame size that RabbitMQ proposes, a connection uses more than 4 MiB of resident memory even if it has never carried a
+# message. A client with 5000 idle connections therefore uses over 20 GiB. Setting a smaller `frame_max` in the URI
+# reduces the memory use.
 #
-# Needs cargo, python3 and Linux; no broker: a few lines here play one. Prints what it saw, and fails if that is not so any more.
+# Requires cargo, python3 and Linux. The script includes a stub broker. Prints the observed behavior, and fails if it
+# has changed.
 set -euo pipefail
 folder=$(mktemp -d)
 trap 'rm -rf "$folder"' EXIT

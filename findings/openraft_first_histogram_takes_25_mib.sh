@@ -1,11 +1,12 @@
 #!/usr/bin/env bash
-# base2histogram 0.2.3 (crates.io, https://crates.io/crates/base2histogram/0.2.3), by which openraft 0.10.0-alpha.37 keeps the
-# statistics of each Raft that is started, whether or not its feature `runtime-stats` is on.
+# base2histogram 0.2.3 (crates.io, https://crates.io/crates/base2histogram/0.2.3). openraft 0.10.0-alpha.37 uses this
+# crate to collect statistics for every Raft instance, even if the `runtime-stats` feature is disabled.
 #
-# A histogram has 252 buckets, which are 2 KiB. But the first one of a process has the tables of all sixteen widths computed, the
-# widest with 1.6 million buckets, and they are never given back: 25 MiB are allocated, of which some 20 are written to. Further histograms take what one expects.
+# A histogram has 252 buckets, which take 2 KiB. However, creating the first histogram in a process computes the tables
+# for all sixteen widths. The largest table has 1.6 million buckets, and none of the tables are ever freed. They take 25
+# MiB, of which about 20 MiB are written to. Later histograms use the expected amount of memory.
 #
-# Needs cargo and the crates.io registry. Prints what it saw, and fails if that is not so any more.
+# Requires cargo and access to crates.io. Prints the observed behavior, and fails if it has changed.
 set -euo pipefail
 folder=$(mktemp -d)
 trap 'rm -rf "$folder"' EXIT

@@ -1,14 +1,14 @@
 #!/usr/bin/env bash
-# openraft 0.10.0-alpha.37 (crates.io, https://crates.io/crates/openraft/0.10.0-alpha.37), with its own store in memory,
-# openraft-memstore; Linux.
+# openraft 0.10.0-alpha.37 (crates.io, https://crates.io/crates/openraft/0.10.0-alpha.37) with its in-memory store,
+# openraft-memstore, on Linux.
 #
-# A Raft that has just been started takes little memory, and one would think that it takes as little again when it has nothing to
-# do and its log is purged. It does not: its queues are rings with room for thousands of items, which no setting changes. A ring's
-# head wanders, so writes that come strictly one at a time touch ever more of its pages: 9000 of them take a group from
-# some 130 KiB resident to over 900, for good. Who sizes a node for a thousand groups by fresh ones is far off. Nothing is
-# leaked, and a heap profile shows no growth: 1.7 MiB are allocated before and after.
+# A Raft group's memory usage grows with writes, and does not shrink even when the group is idle and its log is purged.
+# Its queues are ring buffers with a fixed capacity of thousands of items. Because the head of a ring keeps advancing,
+# even strictly sequential writes touch more and more pages: 9000 writes permanently grow a group's resident memory from
+# about 130 KiB to over 900 KiB. Measuring new groups therefore greatly underestimates the memory that a node needs for
+# a thousand groups. This is not a leak, and a heap profile shows no growth: 1.7 MiB is allocated both before and after.
 #
-# Needs cargo and the crates.io registry. Prints what it saw, and fails if that is not so any more.
+# Requires cargo and access to crates.io. Prints the observed behavior, and fails if it has changed.
 set -euo pipefail
 folder=$(mktemp -d)
 trap 'rm -rf "$folder"' EXIT
@@ -49,7 +49,7 @@ use stats_alloc::{StatsAlloc, INSTRUMENTED_SYSTEM};
 static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 const GROUPS: i64 = 8;
 
-/// Each group has one member.
+/// A network that is never used, because each group has only one member.
 struct Nobody;
 
 impl RaftNetworkFactory<C> for Nobody {
@@ -78,7 +78,7 @@ impl RaftNetworkV2<C> for Nobody {
     }
 }
 
-/// Of the process, in KiB: what is resident and not of files, and what is allocated.
+/// Returns the anonymous resident memory and the allocated memory of the process, in KiB.
 fn memory() -> (i64, i64) {
     let status = std::fs::read_to_string("/proc/self/status").unwrap();
     let resident = status.lines().find_map(|line| line.strip_prefix("RssAnon:")).unwrap();
@@ -98,7 +98,7 @@ async fn main() {
         raft.wait(None).state(ServerState::Leader, "it leads").await.unwrap();
         raft.client_write(ClientRequest::make_request("one", 0)).await.unwrap();
         groups.push(raft);
-        // The first pays for what a process needs once.
+        // The first group is the baseline, because it includes one-time allocations.
         if group == 0 || group == GROUPS {
             seen.push(memory());
         }
@@ -115,7 +115,7 @@ async fn main() {
     println!();
 }
 PROGRAM
-# The rings are to get pages that nothing has used before.
+# Lower the mmap threshold so that the ring buffers are allocated from fresh pages, which are not resident until used.
 seen=$(GLIBC_TUNABLES=glibc.malloc.mmap_threshold=65536 CARGO_TARGET_DIR="$folder/target" cargo run --quiet --manifest-path "$folder/Cargo.toml")
 read -r fresh fresh_allocated worked worked_allocated <<<"$seen"
 echo "a group after one write:   $fresh KiB resident, $fresh_allocated allocated"

@@ -1,12 +1,15 @@
 #!/usr/bin/env bash
-# pamqp 4.0.1 (PyPI), the codec of aio-pika: pamqp/decode.py, `timestamp`; beside pika 1.5.2 and amqp 5.4.2, Celery's client.
+# Found in pamqp 4.0.1 (PyPI), the codec that aio-pika uses. The bug is in `timestamp` in pamqp/decode.py. This script
+# compares pamqp with pika 1.5.2 and amqp 5.4.2 (Celery's client).
 #
-# An AMQP timestamp is 64 bits of seconds, and pamqp writes it so. When it reads one that does not fit 32 bits, it guesses that
-# milliseconds were meant, and says nothing. So it does not read back what it wrote itself: the second after 2106-02-07 06:28:15 is in
-# February 1970, and 31 December 9999, a common way to say "never", is in January 1978. A header that says "keep until" or "not before"
-# with such a date has long passed. pika and amqp read the same bytes rightly.
+# An AMQP timestamp is a 64-bit count of seconds, and pamqp encodes it that way. When decoding, however, it silently
+# treats a value that does not fit in 32 bits as milliseconds, so its own timestamps do not round-trip. The second after
+# 2106-02-07 06:28:15 decodes as February 1970, and 31 December 9999, a common way to express "never", decodes as
+# January 1978. A "keep until" or "not before" header with such a date appears to be far in the past. pika and amqp
+# decode the same bytes correctly.
 #
-# Needs python3 with venv, and PyPI; no broker. Prints what it saw, and fails if that is not so any more.
+# Requires python3 with venv and access to PyPI, but no broker. Prints the observed behavior, and fails if it has
+# changed.
 set -euo pipefail
 folder=$(mktemp -d)
 trap 'rm -rf "$folder"' EXIT

@@ -1,12 +1,14 @@
 #!/usr/bin/env bash
-# rabbitmq-server 3.10.8-1.1+deb12u1 on Erlang 1:25.2.3+dfsg-1+deb12u4 (Debian 12): rabbit_definitions, by `rabbitmqctl`.
+# Found in rabbitmq-server 3.10.8-1.1+deb12u1 on Erlang 1:25.2.3+dfsg-1+deb12u4 (Debian 12). The bug is in the
+# `rabbit_definitions` module, which this script calls through `rabbitmqctl`.
 #
-# `export_definitions` leaves internal exchanges out of its file, and keeps the bindings that lead to them and away from them.
-# `import_definitions` into a broker without them takes that file, says that all went well, ends with 0, and drops these bindings. So a
-# topology that was backed up and restored, or moved, by RabbitMQ's own means looks complete and routes nothing to the queues behind
-# an internal exchange: what is published is confirmed, and gone.
+# `export_definitions` omits internal exchanges, but keeps the bindings to and from them. On a broker without those
+# exchanges, `import_definitions` accepts the file, reports success, exits with status 0 and drops the bindings. A
+# topology that was restored or migrated with RabbitMQ's own tools therefore appears complete, but routes nothing to the
+# queues behind an internal exchange. Published messages are confirmed and then lost.
 #
-# Needs a Debian 12 with python3, and its archive. Prints what it saw, and fails if that is not so any more.
+# Requires Debian 12 with python3 and access to the Debian archive. Prints the observed behavior, and fails if it has
+# changed.
 set -euo pipefail
 folder=$(mktemp -d)
 export HOME="$folder" ERL_ROOTDIR="$folder/usr/lib/erlang"

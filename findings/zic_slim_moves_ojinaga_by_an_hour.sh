@@ -1,13 +1,16 @@
 #!/usr/bin/env bash
-# zic of libc-bin 2.36-9+deb12u14 (Debian 12), compiling tzdata.zi of tzdata 2025.2 (PyPI, https://pypi.org/project/tzdata/2025.2).
+# zic from libc-bin 2.36-9+deb12u14 (Debian 12), compiling tzdata.zi from tzdata 2025.2 (PyPI,
+# https://pypi.org/project/tzdata/2025.2).
 #
-# `zic -b slim` and `zic -b fat` are to say the same, the former in fewer bytes. For America/Ojinaga they do not: from 30 October to
-# 6 November 2022 the slim file is an hour ahead. The zone went over to standard time on 30 October, and to the rules of the United
-# States, by which summer time lasts a week longer, only on 30 November. The slim file ends with the former and leaves the rest to the
-# rules in its footer, which say otherwise of that week. Python's zoneinfo believes the footer. RFC 8536 (3.3) wants it to agree with
-# the last change before it, and a reader that looks refuses the file.
+# `zic -b slim` should produce a smaller file that is equivalent to the output of `zic -b fat`. For America/Ojinaga,
+# however, the slim file is an hour ahead from 30 October to 6 November 2022. The zone switched to standard time on 30
+# October, but did not adopt the US rules, under which daylight saving time lasts a week longer, until 30 November. The
+# slim file ends at the first of these transitions and leaves the rest to the rule in its footer, which is wrong for
+# that week. Python's zoneinfo follows the footer. RFC 8536 (section 3.3) requires the footer to agree with the last
+# transition, so a parser that checks this rejects the file.
 #
-# Needs a Debian 12 with python3 and its venv, its archive, and PyPI. Prints what it saw, and fails if that is not so any more.
+# Requires Debian 12, python3 with venv, and access to the Debian archive and PyPI. Prints the observed behavior, and
+# fails if it has changed.
 set -euo pipefail
 folder=$(mktemp -d)
 trap 'rm -rf "$folder"' EXIT

@@ -1,184 +1,155 @@
-//! The command line.
+//! Command-line arguments.
 
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
-use clap::{Args, Parser, Subcommand, ValueEnum as _};
+use clap::{Args, Parser, Subcommand};
 
+use crate::assignment::Kind;
 use crate::attacks::AttackArguments;
-use crate::instructions::HotPath;
+use crate::instructions::{InstructedArguments, InstructionsArguments};
 use crate::namespaces::NamespaceArguments;
-use crate::systems::{Kind, Programs};
+use crate::systems::Programs;
 use crate::workloads::{Contestant, Group, parse_count};
 
-/// Messages a second of (b), unless the command line says otherwise.
+/// The default publish rate of the latency workload (group `b`), in messages per second.
 pub const RATE: f64 = 2000.0;
 
-/// Measures Dwell beside its peers, builds of it against each other, and the instructions of its hot paths.
+/// Benchmarks Dwell against other brokers or builds, and counts the instructions in its hot paths.
 #[derive(Debug, Parser)]
 #[command(name = "dwell-bench", version)]
 pub struct Arguments {
-    /// What to do.
+    /// The subcommand.
     #[command(subcommand)]
     pub command: Command,
 }
 
-/// What to do.
+/// The subcommands of `dwell-bench`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Measures systems in turn, round by round
+    /// Benchmark several systems in alternating rounds
     Run(RunArguments),
-    /// Dwell alone in about three minutes: throughput, latency at a fixed rate, backlog, delays, failover
+    /// Run a three-minute benchmark of Dwell: throughput, fixed-rate latency, backlog, delays and failover
     Quick(QuickArguments),
-    /// What a user who means harm does to the others, with their confirms before and meanwhile
+    /// Measure how a malicious user affects the publish latency of other users
     Attacks(AttackArguments),
-    /// What namespaces bring and cost: more nodes, spread leaders, fsyncs, rest, failover, a move
+    /// Benchmark namespaces: scaling, leader balancing, fsyncs, idle cost, failover and replica moves
     Namespaces(NamespaceArguments),
-    /// Renders the results of earlier runs
+    /// Generate tables and plots from earlier results
     Report(ReportArguments),
-    /// Counts the instructions of the hot paths, and compares them with the figures that are checked in
+    /// Count the instructions in the hot paths and compare the counts with the checked-in baseline
     Instructions(InstructionsArguments),
-    /// Does the work of a hot path, to be counted
+    /// Run one hot path for callgrind to measure
     #[command(hide = true)]
     Instructed(InstructedArguments),
-    /// Makes a load that is described on standard input, in a process of its own
+    /// Generate the load described on standard input
     #[command(hide = true)]
     Load,
 }
 
-/// Where things are.
+/// The paths of the broker programs and the output directory.
 #[derive(Debug, Clone, Args)]
-pub struct Places {
-    /// The `dwell` binary [default: the one beside this program]
+pub struct Paths {
+    /// Path to the `dwell` binary [default: next to this program]
     #[arg(long, env = "DWELL_BINARY")]
     pub dwell: Option<PathBuf>,
-    /// The directory of RabbitMQ's scripts
+    /// Directory that contains RabbitMQ's scripts
     #[arg(long, default_value = "/usr/lib/rabbitmq/bin")]
     pub rabbitmq: PathBuf,
-    /// The `nats-server` binary
+    /// Path to the `nats-server` binary
     #[arg(long, default_value = "nats-server")]
     pub nats: PathBuf,
-    /// A `nats-server` of version 2.10 or later, which is told to sync always, and measured besides
+    /// Additional `nats-server` (2.10 or later) to benchmark with `sync_interval: always`
     #[arg(long, env = "NATS_SYNCED")]
     pub nats_synced: Option<PathBuf>,
-    /// Where results, tables and plots go
+    /// Output directory for results, tables and plots
     #[arg(long, default_value = "target/bench")]
     pub output: PathBuf,
 }
 
-/// Arguments of `run`.
+/// The arguments for the `run` subcommand.
 #[derive(Debug, Clone, Args)]
 pub struct RunArguments {
-    /// Where things are
+    /// Program and output paths
     #[command(flatten)]
-    pub places: Places,
-    /// Who is measured
+    pub places: Paths,
+    /// Systems to benchmark
     #[arg(long, value_delimiter = ',', default_value = "dwell,rabbitmq,nats")]
     pub systems: Vec<Kind>,
-    /// Another build's `dwell` binary, which is measured besides
+    /// Additional `dwell` binary to compare against
     #[arg(long)]
     pub before: Option<PathBuf>,
-    /// What is measured
+    /// Workload groups to run
     #[arg(long, value_delimiter = ',', default_value = "a,b,c,d,e")]
     pub workloads: Vec<Group>,
-    /// Only workloads whose name contains this
+    /// Run only workloads whose name contains this text
     #[arg(long)]
     pub only: Option<String>,
-    /// Each round measures every system once in every workload
+    /// Number of rounds. Each round runs every workload once on every system
     #[arg(long, default_value_t = 5)]
     pub rounds: usize,
-    /// How long (a) and (b) publish, and messages of (d) are published or fall due at a rate, each time
+    /// Duration of each throughput, latency and fixed-rate delay measurement, in seconds
     #[arg(long, default_value_t = 8.0)]
     pub seconds: f64,
-    /// (a) in every combination of body, window and queues
+    /// Run the throughput workload (group `a`) with every combination of body size, in-flight limit and queue count
     #[arg(long)]
     pub full: bool,
-    /// (b): messages a second
+    /// Publish rate of the latency workload (group `b`), in messages per second
     #[arg(long, default_value_t = RATE)]
     pub rate: f64,
-    /// (c): messages that come to stand in the queue
+    /// Backlog sizes for the backlog workload (group `c`), in messages
     #[arg(long, value_delimiter = ',', value_parser = parse_count, default_value = "1m")]
     pub depth: Vec<u64>,
-    /// (d): messages that are pending meanwhile
+    /// Backlog sizes for the delayed-message workloads (group `d`), in messages
     #[arg(long, value_delimiter = ',', value_parser = parse_count, default_value = "1m")]
     pub pending: Vec<u64>,
-    /// (d): messages that fall due in one second
+    /// Number of messages that become due within one second in the burst workload (group `d`)
     #[arg(long, value_parser = parse_count, default_value = "1m")]
     pub burst: u64,
-    /// (e): how often each fault is made, in every round
+    /// Number of times to inject each fault per round in the failover workload (group `e`)
     #[arg(long, default_value_t = 20)]
     pub faults: usize,
 }
 
-/// Arguments of `quick`.
+/// Arguments for the `quick` subcommand.
 #[derive(Debug, Clone, Args)]
 pub struct QuickArguments {
-    /// Where things are
+    /// Program and output paths
     #[command(flatten)]
-    pub places: Places,
+    pub places: Paths,
 }
 
-/// Arguments of `report`.
+/// The arguments for the `report` subcommand.
 #[derive(Debug, Clone, Args)]
 pub struct ReportArguments {
-    /// Where the results are, and the tables go
+    /// Directory to read results from and write the report to
     #[arg(long, default_value = "target/bench")]
     pub output: PathBuf,
 }
 
-/// Arguments of `instructions`.
-#[derive(Debug, Clone, Args)]
-pub struct InstructionsArguments {
-    /// Makes what is measured the figures, where it is not compared with them
-    #[arg(long)]
-    pub update: bool,
-    /// Only these paths
-    #[arg(long, value_delimiter = ',')]
-    pub only: Vec<HotPath>,
-    /// The file with the figures
-    #[arg(long, default_value = "bench/instructions.json")]
-    pub figures: PathBuf,
-    /// Keeps callgrind's profiles in this directory, for `callgrind_annotate`
-    #[arg(long)]
-    pub profiles: Option<PathBuf>,
-}
-
-/// Arguments of `instructed`.
-#[derive(Debug, Clone, Args)]
-pub struct InstructedArguments {
-    /// What to do
-    pub path: HotPath,
-    /// How often
-    #[arg(long)]
-    pub rounds: u64,
-}
-
-impl InstructionsArguments {
-    /// The paths to measure.
-    pub fn chosen(&self) -> Vec<HotPath> {
-        if self.only.is_empty() { HotPath::value_variants().to_vec() } else { self.only.clone() }
-    }
-}
-
 impl RunArguments {
-    /// Those who are measured.
+    /// Returns the systems to benchmark, including the `--before` build.
     pub fn contestants(&self) -> anyhow::Result<Vec<Contestant>> {
         let mut contestants = self.places.contestants(&self.systems)?;
         if let Some(before) = &self.before {
-            let programs = Programs { dwell: existing(before)?, ..self.places.programs()? };
-            contestants.push(Contestant { label: "before".to_owned(), kind: Kind::Dwell, programs });
+            for (label, kind) in [("before", Kind::Dwell), ("before-amqp", Kind::DwellAmqp)] {
+                if self.systems.contains(&kind) {
+                    let programs = Programs { dwell: existing(before)?, ..self.places.programs()? };
+                    contestants.push(Contestant { label: label.to_owned(), kind, programs });
+                }
+            }
         }
         Ok(contestants)
     }
 }
 
-impl Places {
-    /// Where the programs are.
+impl Paths {
+    /// Returns the paths of the broker programs.
     pub fn programs(&self) -> anyhow::Result<Programs> {
         Ok(Programs { dwell: dwell(self.dwell.as_deref())?, rabbitmq: self.rabbitmq.clone(), nats: self.nats.clone() })
     }
 
-    /// Those who are measured.
+    /// Returns the systems to benchmark for `kinds`. If `kinds` includes NATS, the `--nats-synced` server is added too.
     pub fn contestants(&self, kinds: &[Kind]) -> anyhow::Result<Vec<Contestant>> {
         let programs = self.programs()?;
         let mut contestants = Vec::new();
@@ -193,7 +164,7 @@ impl Places {
     }
 }
 
-/// The `dwell` binary that was named, or else the one beside this program.
+/// Returns the path of the `dwell` binary. If `named` is `None`, looks in the directory of this executable.
 pub fn dwell(named: Option<&Path>) -> anyhow::Result<PathBuf> {
     match named {
         Some(path) => existing(path),
@@ -201,13 +172,14 @@ pub fn dwell(named: Option<&Path>) -> anyhow::Result<PathBuf> {
     }
 }
 
-/// A program that was built with this one.
+/// Returns the path of the program `name` in this executable's directory.
 pub fn beside(name: &str) -> anyhow::Result<PathBuf> {
     Ok(std::env::current_exe()?.with_file_name(name))
 }
 
-/// The whole path: servers may run in another folder.
+/// Returns the absolute path of the binary. A relative path would break for servers that run in a different working
+/// directory.
 fn existing(dwell: &Path) -> anyhow::Result<PathBuf> {
     let found = std::fs::canonicalize(dwell);
-    found.with_context(|| format!("there is no {}: `cargo build --release -p dwell-cli`", dwell.display()))
+    found.with_context(|| format!("cannot find {}; run `cargo build --release -p dwell-cli`", dwell.display()))
 }

@@ -1,4 +1,4 @@
-//! How a load reaches the peers; `dwell-load` has the driver of Dwell.
+//! Load drivers for other brokers. Dwell's driver is in `dwell-load`.
 
 pub mod amqp;
 pub mod nats;

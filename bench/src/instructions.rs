@@ -1,30 +1,62 @@
-//! Against regress: counted instructions of the hot paths, beside figures that are checked in. Unlike times, they are
-//! the same on a machine that has much else to do.
+//! Detects performance regressions by comparing the instruction counts of hot paths with a checked-in baseline. Unlike
+//! timings, instruction counts are stable on a busy machine.
 
 mod broker;
 mod callgrind;
 mod entries;
-mod figures;
+mod baseline;
 mod hot_path;
 mod machine;
 mod table;
 
+use std::path::PathBuf;
+
 use anyhow::bail;
+use clap::{Args, ValueEnum as _};
 
 pub use self::hot_path::HotPath;
 
+use self::baseline::Baselines;
 use self::callgrind::Callgrind;
-use self::figures::Figures;
-use crate::arguments::{InstructedArguments, InstructionsArguments};
+use self::hot_path::{ROUNDS, ROUNDS_MAX};
 
-/// Every path is measured by two runs that differ only in how often they do its work: what a process does besides,
-/// from loading to leaving, goes out of the difference.
-const ROUNDS: [u64; 2] = [1, 3];
-const ROUNDS_MAX: u64 = ROUNDS[1];
+/// Arguments for the `instructions` subcommand.
+#[derive(Debug, Clone, Args)]
+pub struct InstructionsArguments {
+    /// Record the measured counts as the new baseline instead of checking them
+    #[arg(long)]
+    pub update: bool,
+    /// Hot paths to measure [default: all]
+    #[arg(long, value_delimiter = ',')]
+    pub only: Vec<HotPath>,
+    /// Path to the baseline file
+    #[arg(long, default_value = "bench/instructions.json")]
+    pub figures: PathBuf,
+    /// Keep the callgrind profiles in this directory, for `callgrind_annotate`
+    #[arg(long)]
+    pub profiles: Option<PathBuf>,
+}
 
-/// Counts, and compares with the figures of the file or replaces them.
+impl InstructionsArguments {
+    /// Returns the hot paths to measure.
+    pub fn chosen(&self) -> Vec<HotPath> {
+        if self.only.is_empty() { HotPath::value_variants().to_vec() } else { self.only.clone() }
+    }
+}
+
+/// Arguments of the hidden `instructed` subcommand, which runs under callgrind.
+#[derive(Debug, Clone, Args)]
+pub struct InstructedArguments {
+    /// The hot path to run
+    pub path: HotPath,
+    /// The number of rounds
+    #[arg(long)]
+    pub rounds: u64,
+}
+
+/// Measures instruction counts, then either checks them against the baseline or saves them as the new baseline.
 pub async fn run(arguments: &InstructionsArguments) -> anyhow::Result<()> {
-    let mut figures = Figures::read(&arguments.figures)?;
+    let mut figures = Baselines::read(&arguments.figures)?;
     let callgrind = Callgrind::new(arguments.profiles.clone())?;
     let mut differences = Vec::new();
     println!("{}", table::HEADINGS);
@@ -46,7 +78,7 @@ pub async fn run(arguments: &InstructionsArguments) -> anyhow::Result<()> {
     }
 }
 
-/// Instructions for each message.
+/// Returns the number of instructions per message for `path`.
 async fn measure(callgrind: &Callgrind, path: HotPath) -> anyhow::Result<u64> {
     let [few, many] = ROUNDS;
     let fewer = callgrind.count(path, few).await?;
@@ -57,13 +89,20 @@ async fn measure(callgrind: &Callgrind, path: HotPath) -> anyhow::Result<u64> {
 fn per_message(fewer: u64, more: u64, messages: u64) -> anyhow::Result<u64> {
     match more.checked_sub(fewer) {
         Some(difference) => Ok(difference / messages),
-        None => bail!("{ROUNDS_MAX} rounds took {more} instructions, and fewer rounds {fewer}: nothing was counted"),
+        None => bail!(
+            "invalid measurement: the long run ({ROUNDS_MAX} rounds) executed fewer instructions than the short run \
+             ({more} < {fewer})"
+        ),
     }
 }
 
-/// What callgrind watches: a path's work, so many rounds of it.
+/// Runs a hot path for the requested number of rounds. This function runs in the child process that callgrind measures.
 pub fn instructed(arguments: &InstructedArguments) -> anyhow::Result<()> {
-    anyhow::ensure!(arguments.rounds <= ROUNDS_MAX, "at most {ROUNDS_MAX} rounds are prepared");
+    anyhow::ensure!(
+        arguments.rounds <= ROUNDS_MAX,
+        "`--rounds` must be at most {ROUNDS_MAX} (got {})",
+        arguments.rounds
+    );
     arguments.path.run(arguments.rounds)
 }
 
@@ -72,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_two_runs_have_in_common_does_not_count() {
+    fn fixed_costs_are_excluded() {
         assert_eq!(per_message(1_000_000 + 500, 1_000_000 + 1500, 10).unwrap(), 100);
         assert!(per_message(2, 1, 10).is_err());
     }

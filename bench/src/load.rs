@@ -1,7 +1,8 @@
-//! The process that makes a load: the same messages, windows and acknowledgements for every system.
+//! The load generator. It uses the same messages, in-flight limits and acknowledgement pattern for every broker.
 //!
-//! The process that measures starts this one, so that the CPU time of clients is counted apart from its own. They
-//! talk in lines of JSON: the assignment; `ready`, whereupon one line starts the load; `measured`; and the report.
+//! It runs as a child process so that client CPU time can be measured separately. The two processes exchange lines of
+//! JSON: the parent sends the assignment, the child replies `ready`, the parent sends any line to start the load, and
+//! the child sends `measured` followed by the report.
 
 pub mod timeline;
 
@@ -9,56 +10,41 @@ use std::io::{BufRead as _, Write as _};
 
 use anyhow::Context as _;
 use dwell_client::ClientOptions;
-use dwell_load::{Driver, DwellDriver, LoadReport, LoadSpec};
+use dwell_load::{Driver, DwellDriver, LoadReport};
 use serde::{Deserialize, Serialize};
 
-use self::timeline::{Moment, Timeline};
+use self::timeline::{Sample, Timeline};
+use crate::assignment::{Assignment, Kind};
 use crate::drivers::amqp::AmqpDriver;
 use crate::drivers::nats::NatsDriver;
-use crate::systems::Kind;
 use crate::usage;
 
-/// What load to make, and over what.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Assignment {
-    /// What is at the addresses.
-    pub system: Kind,
-    /// host:port of every node. The system's client chooses among them as its users' clients do.
-    pub addresses: Vec<String>,
-    /// Make the queues first.
-    pub declare: bool,
-    /// Of AMQP: messages are delayed by `x-delay` in a delayed exchange, not by their TTL in a queue.
-    pub by_header: bool,
-    /// The load.
-    pub spec: LoadSpec,
-}
-
-/// What the load says, a line each.
+/// A message from the load generator to its parent, sent as one line.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Event {
-    /// Queues are declared, consumers are open; nothing is published yet.
+    /// The queues are declared and the consumers are attached, but publishing has not started.
     Ready,
-    /// All was published and received. What follows is not measured.
-    Measured(Course),
-    /// What came of it. Boxed: the others are small.
+    /// All messages have been published and received. Measurement ends here.
+    Measured(LoadTrace),
+    /// The final report. Boxed because it is much larger than the other variants.
     Report(Box<LoadReport>),
 }
 
-/// How a load went, beside what its report tells.
+/// Measurements that supplement the `LoadReport`: client CPU time and progress over time.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct Course {
-    /// Used by the process that made the load.
+pub struct LoadTrace {
+    /// The CPU time used by the load generator.
     pub client_cpu_seconds: f64,
-    /// How far it was.
-    pub timeline: Vec<Moment>,
+    /// Progress samples taken during the load test.
+    pub timeline: Vec<Sample>,
 }
 
-/// Reads the assignment from standard input, makes the load, and reports on standard output.
+/// Reads an assignment from standard input, runs the load, and writes events to standard output.
 pub async fn serve() -> anyhow::Result<()> {
     let mut line = String::new();
     std::io::stdin().lock().read_line(&mut line)?;
-    let assignment: Assignment = serde_json::from_str(&line).context("the description of the load")?;
+    let assignment: Assignment = serde_json::from_str(&line).context("invalid load description")?;
     match assignment.system {
         Kind::Dwell => {
             let driver = DwellDriver::new(assignment.addresses.clone(), ClientOptions::default())?;
@@ -74,19 +60,22 @@ async fn make<D: Driver>(driver: D, assignment: Assignment) -> anyhow::Result<()
         driver.declare(&assignment.spec.queues).await?;
     }
     let prepared = dwell_load::prepare(driver, assignment.spec).await?;
-    say(&Event::Ready)?;
+    send_line(&Event::Ready)?;
     let mut line = String::new();
-    // Nobody writes any more if the process that measures is gone.
-    anyhow::ensure!(std::io::stdin().lock().read_line(&mut line)? > 0, "nobody wants the load");
+    // End of input means that the parent has exited.
+    anyhow::ensure!(
+        std::io::stdin().lock().read_line(&mut line)? > 0,
+        "the parent process exited before starting the load"
+    );
     let cpu_seconds_before = usage::own_cpu_seconds()?;
     let timeline = Timeline::start(prepared.run());
-    let made = prepared.make().await?;
+    let made = prepared.execute().await?;
     let client_cpu_seconds = usage::own_cpu_seconds()? - cpu_seconds_before;
-    say(&Event::Measured(Course { client_cpu_seconds, timeline: timeline.finish() }))?;
-    say(&Event::Report(Box::new(made.close().await?)))
+    send_line(&Event::Measured(LoadTrace { client_cpu_seconds, timeline: timeline.finish() }))?;
+    send_line(&Event::Report(Box::new(made.close().await?)))
 }
 
-fn say(event: &Event) -> anyhow::Result<()> {
+fn send_line(event: &Event) -> anyhow::Result<()> {
     let mut line = serde_json::to_string(event)?;
     line.push('\n');
     let mut output = std::io::stdout().lock();

@@ -1,35 +1,38 @@
-//! `dwell-bench`: measures Dwell beside its peers, builds of it against each other, and the instructions of its hot
-//! paths. See `bench/README.md`.
+//! `dwell-bench` benchmarks Dwell against other brokers or builds, and counts the instructions in its hot paths. See
+//! `bench/README.md`.
 
-mod arguments;
-mod attacks;
-mod client;
-mod drivers;
-mod instructions;
-mod load;
-mod namespaces;
-mod report;
-mod results;
-mod runner;
-mod systems;
 mod usage;
+mod results;
+mod assignment;
+mod drivers;
+mod load;
+mod load_process;
+mod systems;
 mod workloads;
+mod report;
+mod attacks;
+mod namespaces;
+mod instructions;
+mod arguments;
+mod runner;
 
 use std::process::ExitCode;
 
-// The allocator of the `dwell` binary, so that counted instructions are those of the server.
 use clap::Parser as _;
-use dwell_allocator as _;
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::arguments::{Arguments, Command};
 
+// Use the same allocator as the `dwell` binary, so that instruction counts are representative of the server.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 fn main() -> ExitCode {
-    // lapin would tell of each of thousands of connections that its server has ended.
+    // Silence lapin, which would log an error for each of thousands of connections when a server stops.
     let filter = tracing_subscriber::EnvFilter::try_from_default_env().unwrap_or_else(|_| "warn,lapin=off".into());
     tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).init();
     let outcome = match Arguments::parse().command {
-        // Without the threads of a runtime that it does not need.
+        // Do not start the Tokio runtime here, because its threads would add to the instruction count.
         Command::Instructed(arguments) => instructions::instructed(&arguments),
         command => run_until_stopped(command),
     };
@@ -65,12 +68,12 @@ async fn run(command: Command) -> anyhow::Result<()> {
     }
 }
 
-/// Resolves when this program is told to end: what it has started is then ended by being dropped.
+/// Resolves with an error on SIGINT or SIGTERM. The caller then drops the benchmark, which kills its child processes.
 async fn stopped() -> anyhow::Result<()> {
     let mut terminate = signal(SignalKind::terminate())?;
     tokio::select! {
         interrupted = tokio::signal::ctrl_c() => interrupted?,
         _ = terminate.recv() => {}
     }
-    anyhow::bail!("stopped")
+    anyhow::bail!("interrupted by a signal")
 }

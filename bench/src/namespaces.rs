@@ -1,10 +1,10 @@
-//! What namespaces bring and cost: throughput by nodes and leaders, shared fsyncs, rest, failover and moves.
+//! Namespace benchmarks: throughput, shared fsyncs, hibernation, failover and replica moves.
 
 mod failover;
 mod idle;
-mod moving;
+mod replica_move;
 mod quota;
-mod scene;
+mod fixture;
 mod table;
 mod throughput;
 
@@ -16,57 +16,57 @@ use clap::{Args, ValueEnum};
 use self::table::compare;
 use crate::workloads::parse_count;
 
-/// Arguments of `namespaces`.
+/// Arguments for the `namespaces` subcommand.
 #[derive(Debug, Clone, Args)]
 pub struct NamespaceArguments {
-    /// The `dwell` binary [default: the one beside this program]
+    /// Path to the `dwell` binary [default: next to this program]
     #[arg(long, env = "DWELL_BINARY")]
     pub dwell: Option<PathBuf>,
-    /// Only these
+    /// Benchmarks to run [default: all]
     #[arg(long, value_delimiter = ',')]
     only: Vec<Part>,
-    /// Each round measures every case once, on a cluster of its own
+    /// Number of rounds. Each round runs every case once on a new cluster
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
-    /// How long a load publishes, and idle nodes are looked at
+    /// Duration of each measurement, in seconds
     #[arg(long, default_value_t = 4.0, value_parser = positive)]
     seconds: f64,
-    /// scale, spread: how much of a core each node has
+    /// CPU quota per node for the `scale` and `spread` benchmarks, in cores
     #[arg(long, default_value_t = 0.2, value_parser = positive)]
     cores: f64,
-    /// fsync, move: messages a second of the steady load
+    /// Publish rate for the `fsync` and `move` benchmarks, in messages per second
     #[arg(long, default_value_t = 2000.0, value_parser = positive)]
     rate: f64,
-    /// idle: namespaces
+    /// Number of namespaces for the `idle` benchmark
     #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..))]
     idle: u32,
-    /// failover: namespaces that the killed node leads
+    /// Number of namespaces that lose their leader in the `failover` benchmark
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..))]
     led: u32,
-    /// move: messages that are pending in the namespace
+    /// Number of scheduled messages for the `move` benchmark
     #[arg(long, value_parser = parse_count, default_value = "1m")]
     pending: u64,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Part {
-    /// Ten namespaces on five small nodes, against one on three
+    /// Compare throughput under a CPU quota: ten namespaces on five nodes versus one namespace on three nodes
     Scale,
-    /// Leaders spread over three small nodes, against all on one
+    /// Compare throughput under a CPU quota with leaders spread across three nodes versus all on one node
     Spread,
-    /// Sixteen namespaces against one: fsyncs at the same rate, and the most that goes
+    /// Compare the fsync rate and maximum throughput of 16 namespaces with those of a single namespace
     Fsync,
-    /// A quiet queue beside others at full load: in one namespace with them, and in its own
+    /// Measure how busy queues affect the latency of a quiet queue, within one namespace and across namespaces
     Neighbours,
-    /// What namespaces cost that do nothing
+    /// Measure the resource usage of idle namespaces
     Idle,
-    /// A node that leads many namespaces is killed
+    /// Kill a node that leads many namespaces
     Failover,
-    /// A namespace with pending messages is moved under load
+    /// Move a busy namespace with scheduled messages to another node
     Move,
 }
 
-/// Measures, and prints a table for each part.
+/// Runs the selected benchmarks and prints a table for each.
 pub async fn run(arguments: &NamespaceArguments, dwell: &Path) -> anyhow::Result<()> {
     let parts = if arguments.only.is_empty() { Part::value_variants() } else { &arguments.only };
     for part in parts {
@@ -100,14 +100,15 @@ async fn measure(part: Part, arguments: &NamespaceArguments, dwell: &Path) -> an
         }
         Part::Idle => {
             let measure = async |()| idle::measure(dwell, idle, seconds).await;
-            compare(&format!("idle: {idle} namespaces"), &[("the node with most", ())], rounds, measure).await
+            compare(&format!("idle: {idle} namespaces"), &[("worst node", ())], rounds, measure).await
         }
         Part::Failover => {
             let measure = async |is_busy| failover::measure(dwell, led, is_busy).await;
-            compare(&format!("failover: {led} leaders"), &[("resting", false), ("busy", true)], rounds, measure).await
+            compare(&format!("failover: {led} leaders"), &[("hibernated", false), ("busy", true)], rounds, measure)
+                .await
         }
         Part::Move => {
-            let measure = async |()| moving::measure(dwell, pending, rate, seconds).await;
+            let measure = async |()| replica_move::measure(dwell, pending, rate, seconds).await;
             let title = format!("move: {pending} pending, {rate} delayed messages/s");
             compare(&title, &[("its leader is drained", ())], rounds, measure).await
         }
@@ -116,5 +117,5 @@ async fn measure(part: Part, arguments: &NamespaceArguments, dwell: &Path) -> an
 
 fn positive(text: &str) -> Result<f64, String> {
     let number = text.parse().ok().filter(|number: &f64| number.is_finite() && *number > 0.0);
-    number.ok_or_else(|| format!("{text}: not a number above 0"))
+    number.ok_or_else(|| format!("must be a number greater than 0 (got `{text}`)"))
 }

@@ -1,5 +1,6 @@
-//! Tables and plots of what was measured: medians, smallest to largest, and the ratios to Dwell.
+//! Tables and plots of the results: medians, ranges, and ratios between Dwell and the other systems.
 
+mod style;
 mod latest;
 mod metrics;
 mod plots;
@@ -17,14 +18,14 @@ use self::plots::Plots;
 pub use self::statistics::Summary;
 use crate::results;
 
-/// The file of an output directory that holds the tables.
+/// The name of the report file in the output directory.
 const FILE_NAME: &str = "results.md";
-/// Whom the others are compared with, if it is among them.
+/// The reference system. If it has results, all other systems are compared with it.
 const REFERENCE: &str = "dwell";
-/// What differs between the runs of one machine.
-const OF_THE_RUN: [&str; 2] = ["began", "command"];
+/// The environment properties that differ between runs on the same machine.
+const RUN_PROPERTIES: [&str; 2] = ["began", "command"];
 
-/// Writes tables and plots beside the results.
+/// Reads the results in `directory`, and writes tables and plots next to them.
 pub fn write(directory: &Path) -> anyhow::Result<()> {
     let lines = results::read(directory)?;
     let latest = Latest::of(&lines);
@@ -35,7 +36,7 @@ pub fn write(directory: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// All of it as Markdown.
+/// Renders the full report as Markdown.
 fn render(latest: &Latest<'_>, plots: &Plots) -> String {
     let mut text = format!("# Measurements\n\n{}", environment(latest));
     for (title, file) in &plots.overviews {
@@ -56,15 +57,15 @@ fn render(latest: &Latest<'_>, plots: &Plots) -> String {
     text
 }
 
-/// The machine, the runs and the systems' settings.
+/// Renders the report section that describes the host, the benchmark runs and each system's settings.
 fn environment(latest: &Latest<'_>) -> String {
     let mut text = String::new();
     let machine = latest.runs.last().into_iter().flat_map(|run| run.iter());
-    for (name, value) in machine.filter(|(name, _)| !OF_THE_RUN.contains(&name.as_str())) {
+    for (name, value) in machine.filter(|(name, _)| !RUN_PROPERTIES.contains(&name.as_str())) {
         let _ = writeln!(text, "- {name}: {value}");
     }
     for run in &latest.runs {
-        let [began, command] = OF_THE_RUN.map(|name| run.get(name).map_or("", String::as_str));
+        let [began, command] = RUN_PROPERTIES.map(|name| run.get(name).map_or("", String::as_str));
         let _ = writeln!(text, "- {began}: `{command}`");
     }
     for (system, settings) in &latest.settings {
@@ -80,7 +81,8 @@ fn image(title: &str, file: &str) -> String {
     format!("\n![{title}]({file})\n")
 }
 
-/// One workload: a row for each metric, a column for each system, and one for each ratio.
+/// Renders the table for one workload. Each row is a metric. The columns show each system's results and the ratios
+/// between systems.
 fn table(workload: &str, systems: &Systems<'_>) -> String {
     let mut names: Vec<&str> = metrics(systems).into_iter().collect();
     names.sort_by_key(|name| metrics::rank(name));
@@ -105,7 +107,8 @@ fn metrics<'a>(systems: &Systems<'a>) -> BTreeSet<&'a str> {
     outcomes.flat_map(|outcome| outcome.metrics.keys().map(String::as_str)).collect()
 }
 
-/// Of the values of the same rounds, so that what slowed a round down slowed down both.
+/// Computes the ratio `of / to` for each round and summarizes the ratios. Comparing within a round cancels out noise
+/// that affected both systems.
 fn ratio(of: &Values, to: &Values) -> Option<Summary> {
     Summary::of(of.iter().filter_map(|(round, value)| Some(value / to.get(round).filter(|other| **other != 0.0)?)))
 }
@@ -130,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn ratios_are_of_the_same_rounds_with_their_spread() {
+    fn ratios_are_computed_per_round_and_include_their_range() {
         let lines = [
             result("dwell", 0, 100.0),
             result("nats", 0, 50.0),
@@ -146,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failure_is_told() {
+    fn failures_are_reported() {
         let failure = Line::Failure { workload: "w".into(), system: "s".into(), round: 0, error: "why".into() };
         assert!(tables(&[failure]).contains("Failed: w, s, round 1: why"));
     }

@@ -1,4 +1,4 @@
-//! What is measured, a line of JSON each, in the order in which it was.
+//! The results file, in JSON Lines format.
 
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
@@ -8,73 +8,73 @@ use std::path::Path;
 use anyhow::Context as _;
 use serde::{Deserialize, Serialize};
 
-/// The file of an output directory that holds the results.
+/// The name of the results file in the output directory.
 pub const FILE_NAME: &str = "results.jsonl";
 
-/// Points of a curve.
+/// The `(x, y)` points of a curve.
 pub type Curve = Vec<(f64, f64)>;
 
-/// What one measurement came to.
+/// The results of one measurement.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Outcome {
-    /// By name, with the unit last.
+    /// The metric values, keyed by name. Each name ends with the metric's unit.
     pub metrics: BTreeMap<String, f64>,
-    /// By name: `Y by X`.
+    /// The data series to plot. Each key names the two axes, in the form `Y by X`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub curves: BTreeMap<String, Curve>,
 }
 
 impl Outcome {
-    /// Adds a number.
+    /// Sets the value of a metric.
     pub fn set(&mut self, name: impl Into<String>, value: f64) {
         self.metrics.insert(name.into(), value);
     }
 }
 
-/// A line of the results.
+/// A line of the results file.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Line {
-    /// Where and how it was measured.
+    /// The host information and command line of a benchmark run.
     Environment(BTreeMap<String, String>),
-    /// What a system is, and its settings.
+    /// The version and settings of a system.
     Settings {
-        /// Who.
+        /// The system's name.
         system: String,
-        /// What.
+        /// The settings, as name-value pairs.
         settings: Vec<(String, String)>,
     },
-    /// One measurement.
+    /// A successful measurement.
     Result {
-        /// What was done.
+        /// The workload's name.
         workload: String,
-        /// By whom.
+        /// The system's name.
         system: String,
-        /// From 0.
+        /// The round number, starting at 0.
         round: usize,
-        /// What came of it.
+        /// The measured values.
         outcome: Outcome,
     },
-    /// One that failed.
+    /// A failed measurement.
     Failure {
-        /// What was to be done.
+        /// The workload's name.
         workload: String,
-        /// By whom.
+        /// The name of the system under test.
         system: String,
-        /// From 0.
+        /// The round number, starting at 0.
         round: usize,
-        /// Why.
+        /// The error message.
         error: String,
     },
 }
 
-/// Where results are written to.
+/// A writer for the results file.
 pub struct Results {
     file: File,
 }
 
 impl Results {
-    /// Opens the results of an output directory; a new run is added to what is there.
+    /// Opens the results file in `directory` for appending. Creates the file if it does not exist.
     pub fn open(directory: &Path) -> anyhow::Result<Results> {
         std::fs::create_dir_all(directory).with_context(|| format!("cannot create {}", directory.display()))?;
         let path = directory.join(FILE_NAME);
@@ -82,21 +82,21 @@ impl Results {
         Ok(Results { file: file.with_context(|| format!("cannot write {}", path.display()))? })
     }
 
-    /// Writes a line.
+    /// Appends a line to the file.
     pub fn write(&mut self, line: &Line) -> anyhow::Result<()> {
         Ok(self.file.write_all(format!("{}\n", serde_json::to_string(line)?).as_bytes())?)
     }
 }
 
-/// Reads all lines of an output directory.
+/// Reads the results file in `directory`.
 pub fn read(directory: &Path) -> anyhow::Result<Vec<Line>> {
     let path = directory.join(FILE_NAME);
     let text = std::fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))?;
-    let line = |line| serde_json::from_str(line).with_context(|| format!("not a line of results: {line}"));
+    let line = |line| serde_json::from_str(line).with_context(|| format!("invalid line in the results file: {line}"));
     text.lines().map(line).collect()
 }
 
-/// The machine, for the reader of the results.
+/// Returns a description of this machine and run, for the report.
 pub fn environment() -> Line {
     let read = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
     let field = |text: &str, name: &str| {
@@ -116,7 +116,7 @@ pub fn environment() -> Line {
     Line::Environment(entries.into_iter().map(|(name, value)| (name.to_owned(), value)).collect())
 }
 
-/// The type of the file system that holds a path.
+/// Returns the type of the file system that contains `path`.
 fn filesystem(path: &Path, mounts: &str) -> String {
     let mounts = mounts.lines().filter_map(|line| {
         let mut fields = line.split(' ').skip(1);
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn the_innermost_mount_holds_a_path() {
+    fn a_path_resolves_to_the_innermost_mount() {
         let mounts = "/dev/a / ext4 rw 0 0\ntmpfs /tmp tmpfs rw 0 0\n";
         assert_eq!(filesystem(Path::new("/tmp/x"), mounts), "tmpfs");
         assert_eq!(filesystem(Path::new("/var"), mounts), "ext4");

@@ -1,4 +1,4 @@
-//! Runs workloads, in turn, and writes down what came of them.
+//! Runs workloads in turn and records their results.
 
 use std::path::PathBuf;
 
@@ -6,53 +6,54 @@ use anyhow::Context as _;
 use tempfile::TempDir;
 
 use crate::arguments::{QuickArguments, RATE, RunArguments};
+use crate::assignment::Kind;
 use crate::results::{self, Line, Outcome, Results};
-use crate::systems::Kind;
-use crate::workloads::{Backlog, Contestant, Failover, Fault, Group, Idle, Throughput, Workload, delays};
+use crate::workloads::{Backlog, Contestant, Failover, Fault, Group, Idle, Throughput, Workload, delay_suite};
 
-/// Of (f).
+/// The number of connections in the idle-connection workload.
 const IDLE_CONNECTIONS: usize = 5000;
-/// How long `quick` publishes, or messages fall due, each time.
+/// The duration of each timed workload in `dwell-bench quick`.
 const QUICK_SECONDS: f64 = 4.0;
-/// Messages that stand in the queue of `quick`, or are pending.
+/// The number of messages in the backlog and delayed-message workloads of `dwell-bench quick`.
 const QUICK_MESSAGES: u64 = 200_000;
-/// Leaders that `quick` kills.
+/// The number of times that `dwell-bench quick` kills the leader.
 const QUICK_FAULTS: usize = 3;
 
-/// `dwell-bench run`.
+/// Runs `dwell-bench run`.
 pub async fn run(arguments: &RunArguments) -> anyhow::Result<()> {
     let contestants = arguments.contestants()?;
     let mut workloads = Vec::new();
     for group in &arguments.workloads {
-        workloads.extend(workloads_of(*group, arguments));
+        workloads.extend(group_workloads(*group, arguments));
     }
     if let Some(only) = &arguments.only {
         workloads.retain(|workload| workload.name().contains(only));
     }
-    anyhow::ensure!(!workloads.is_empty(), "no workload has such a name");
+    anyhow::ensure!(!workloads.is_empty(), "no workload name matches `--only`");
     let plan = Plan { contestants, workloads, rounds: arguments.rounds, output: arguments.places.output.clone() };
     plan.run().await
 }
 
-/// `dwell-bench quick`.
+/// Runs `dwell-bench quick`.
 pub async fn quick(arguments: &QuickArguments) -> anyhow::Result<()> {
     let contestants = arguments.places.contestants(&[Kind::Dwell])?;
     let plan = Plan { contestants, workloads: quick_workloads(), rounds: 1, output: arguments.places.output.clone() };
     plan.run().await
 }
 
-/// Something of each group, for a look and not for figures to be quoted.
+/// Returns the workloads that `dwell-bench quick` runs. They serve as a smoke test and are too short to give reliable
+/// results.
 fn quick_workloads() -> Vec<Workload> {
     let mut workloads: Vec<Workload> =
         Throughput::matrix(QUICK_SECONDS, false).into_iter().map(Workload::Throughput).collect();
     workloads.push(Workload::Throughput(Throughput::at_rate(RATE, QUICK_SECONDS)));
     workloads.push(Workload::Backlog(Backlog { depth: QUICK_MESSAGES }));
-    workloads.extend(delays::quick(QUICK_MESSAGES, QUICK_SECONDS));
+    workloads.extend(delay_suite::quick(QUICK_MESSAGES, QUICK_SECONDS));
     workloads.push(Workload::Failover(Failover { fault: Fault::Kill, times: QUICK_FAULTS }));
     workloads
 }
 
-fn workloads_of(group: Group, arguments: &RunArguments) -> Vec<Workload> {
+fn group_workloads(group: Group, arguments: &RunArguments) -> Vec<Workload> {
     match group {
         Group::A => {
             let matrix = Throughput::matrix(arguments.seconds, arguments.full);
@@ -60,7 +61,7 @@ fn workloads_of(group: Group, arguments: &RunArguments) -> Vec<Workload> {
         }
         Group::B => vec![Workload::Throughput(Throughput::at_rate(arguments.rate, arguments.seconds))],
         Group::C => arguments.depth.iter().map(|depth| Workload::Backlog(Backlog { depth: *depth })).collect(),
-        Group::D => delays::workloads(&arguments.pending, arguments.burst, arguments.seconds),
+        Group::D => delay_suite::workloads(&arguments.pending, arguments.burst, arguments.seconds),
         Group::E => {
             let failover = |fault| Workload::Failover(Failover { fault, times: arguments.faults });
             [Fault::Kill, Fault::Freeze, Fault::Cut].map(failover).into()
@@ -69,36 +70,37 @@ fn workloads_of(group: Group, arguments: &RunArguments) -> Vec<Workload> {
     }
 }
 
-/// What is to be measured.
+/// The systems and workloads of a benchmark run.
 pub struct Plan {
-    /// Who.
+    /// The systems to measure.
     pub contestants: Vec<Contestant>,
-    /// What.
+    /// The workloads to run.
     pub workloads: Vec<Workload>,
-    /// How often.
+    /// The number of rounds.
     pub rounds: usize,
-    /// Where results go.
+    /// The output directory.
     pub output: PathBuf,
 }
 
 impl Plan {
-    /// Measures all of it: every round measures each contestant once in every workload, and another one goes first.
+    /// Runs every workload once per round on each system, rotating which system runs first.
     pub async fn run(&self) -> anyhow::Result<()> {
         let mut results = Results::open(&self.output)?;
         results.write(&results::environment())?;
         let mut known = Vec::new();
-        let total = self.rounds * self.workloads.iter().map(|workload| self.taking_part(workload).len()).sum::<usize>();
-        anyhow::ensure!(total > 0, "none of these systems takes part in these workloads");
+        let total =
+            self.rounds * self.workloads.iter().map(|workload| self.participants(workload).len()).sum::<usize>();
+        anyhow::ensure!(total > 0, "none of the selected systems supports the selected workloads");
         let mut done = 0;
         for round in 0..self.rounds {
             for workload in &self.workloads {
-                let mut contestants = self.taking_part(workload);
+                let mut contestants = self.participants(workload);
                 let first = round % contestants.len().max(1);
                 contestants.rotate_left(first);
                 for contestant in contestants {
                     done += 1;
                     let line = measure(workload, contestant, round, &mut results, &mut known).await?;
-                    tell(&line, done, total);
+                    print_outcome(&line, done, total);
                     results.write(&line)?;
                 }
             }
@@ -107,8 +109,8 @@ impl Plan {
         crate::report::write(&self.output)
     }
 
-    fn taking_part(&self, workload: &Workload) -> Vec<&Contestant> {
-        self.contestants.iter().filter(|contestant| workload.takes_part(contestant.kind)).collect()
+    fn participants(&self, workload: &Workload) -> Vec<&Contestant> {
+        self.contestants.iter().filter(|contestant| workload.supports(contestant.kind)).collect()
     }
 }
 
@@ -119,7 +121,7 @@ async fn measure(
     results: &mut Results,
     known: &mut Vec<String>,
 ) -> anyhow::Result<Line> {
-    let directory = TempDir::with_prefix("dwell-bench-").context("a temporary folder")?;
+    let directory = TempDir::with_prefix("dwell-bench-").context("cannot create a temporary directory")?;
     if !known.contains(&contestant.label) {
         let cluster = contestant.start(directory.path()).await?;
         let settings = cluster.settings();
@@ -131,12 +133,12 @@ async fn measure(
     let (workload_name, system) = (workload.name(), contestant.label.clone());
     Ok(match workload.measure(contestant, directory.path()).await {
         Ok(outcome) => Line::Result { workload: workload_name, system, round, outcome },
-        // The others are worth having all the same.
+        // Record the failure and continue, because the remaining measurements are still useful.
         Err(error) => Line::Failure { workload: workload_name, system, round, error: format!("{error:#}") },
     })
 }
 
-fn tell(line: &Line, done: usize, total: usize) {
+fn print_outcome(line: &Line, done: usize, total: usize) {
     match line {
         Line::Result { workload, system, round, outcome } => {
             eprintln!("[{done}/{total}] round {}, {workload}, {system}: {}", round + 1, summary(outcome));

@@ -1,40 +1,40 @@
-//! What processes use, as `/proc` tells it.
+//! Resource usage of processes, read from `/proc`.
 
 use std::collections::BTreeMap;
 use std::fs;
 
 use anyhow::Context as _;
 
-/// Linux counts in hundredths of a second for user programs, whatever the kernel's own clock.
+/// The resolution of CPU times in `/proc`, which is independent of the kernel's tick rate.
 const TICKS_PER_SECOND: f64 = 100.0;
 
-/// What a process has used so far, with all processes that it started and that live.
+/// The resource usage of a process and its running descendants.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub struct Usage {
-    /// Of all threads, in user mode and in the kernel.
+    /// The user and system CPU time of all threads.
     pub cpu_seconds: f64,
-    /// Resident now (`VmRSS`): with file pages that are mapped.
+    /// The current resident memory (`VmRSS`), including mapped file pages.
     pub resident_bytes: u64,
-    /// Resident now and not of a file (`RssAnon`).
+    /// The current anonymous resident memory (`RssAnon`).
     pub anonymous_bytes: u64,
-    /// The most that was resident (`VmHWM`).
+    /// The peak resident memory (`VmHWM`).
     pub peak_bytes: u64,
-    /// What it made dirty in the page cache or wrote to the disk directly (`write_bytes`), less what was deleted
-    /// before it got there (`cancelled_write_bytes`).
+    /// The number of bytes written to storage. This is `write_bytes` minus `cancelled_write_bytes`, so it excludes data
+    /// that was deleted before it reached the disk.
     pub written_bytes: u64,
-    /// How often a thread waited for something, and was woken (`voluntary_ctxt_switches` of the threads that live).
+    /// The number of thread wake-ups (`voluntary_ctxt_switches` of the live threads).
     pub wake_ups: u64,
 }
 
 impl Usage {
-    /// Of a process and its descendants.
-    pub fn of_tree(root: u32) -> anyhow::Result<Usage> {
+    /// Returns the combined usage of a process and its descendants.
+    pub fn for_process_tree(root: u32) -> anyhow::Result<Usage> {
         let mut total = Usage::default();
         for process in tree(root)? {
-            // A helper process may have ended since it was listed.
+            // A helper process may have exited since it was listed.
             match (Usage::of(process), process == root) {
                 (Ok(usage), _) => total.add(&usage),
-                (Err(error), true) => return Err(error.context("a server has ended")),
+                (Err(error), true) => return Err(error.context("a server has exited")),
                 (Err(_), false) => {}
             }
         }
@@ -55,7 +55,7 @@ impl Usage {
         })
     }
 
-    /// Takes another process's in.
+    /// Adds `other` to this usage.
     pub fn add(&mut self, other: &Usage) {
         self.cpu_seconds += other.cpu_seconds;
         self.resident_bytes += other.resident_bytes;
@@ -66,25 +66,25 @@ impl Usage {
     }
 }
 
-/// CPU seconds of this process so far.
+/// Returns the CPU time that this process has used, in seconds.
 pub fn own_cpu_seconds() -> anyhow::Result<f64> {
     cpu_seconds(&fs::read_to_string("/proc/self/stat")?)
 }
 
-/// Of all threads of a process: what its own `status` says is of the first one alone.
+/// Sums the wake-ups of all threads. The process's own `status` file covers only the main thread.
 fn wake_ups(process: u32) -> anyhow::Result<u64> {
     let threads = fs::read_dir(format!("/proc/{process}/task"))?;
-    // One may have ended since it was listed.
+    // A thread may have exited since it was listed.
     let statuses = threads.filter_map(|thread| fs::read_to_string(thread.ok()?.path().join("status")).ok());
     Ok(statuses.map(|status| field(&status, "voluntary_ctxt_switches")).sum())
 }
 
-/// A process and its descendants.
+/// Returns the IDs of a process and its descendants.
 pub fn tree(root: u32) -> anyhow::Result<Vec<u32>> {
     let mut children: BTreeMap<u32, Vec<u32>> = BTreeMap::new();
     for entry in fs::read_dir("/proc")? {
         let Some(process) = entry?.file_name().to_str().and_then(|name| name.parse::<u32>().ok()) else { continue };
-        // It may have ended meanwhile.
+        // The process may have exited since it was listed.
         let Ok(stat) = fs::read_to_string(format!("/proc/{process}/stat")) else { continue };
         if let Some(parent) = parent(&stat) {
             children.entry(parent).or_default().push(process);
@@ -93,15 +93,16 @@ pub fn tree(root: u32) -> anyhow::Result<Vec<u32>> {
     let mut found = vec![root];
     let mut position = 0;
     while let Some(process) = found.get(position) {
-        // Removed, so that a process number that is used again makes no circle.
-        let further = children.remove(process).unwrap_or_default();
-        found.extend(further);
+        // Remove the entry, so that a reused process ID cannot cause a cycle.
+        let additional = children.remove(process).unwrap_or_default();
+        found.extend(additional);
         position += 1;
     }
     Ok(found)
 }
 
-/// The fields after the program's name, which stands in parentheses and may hold spaces.
+/// Returns the fields of `/proc/PID/stat` that follow the program name. The name is in parentheses and may contain
+/// spaces.
 fn stat_fields(stat: &str) -> Option<impl Iterator<Item = &str>> {
     Some(stat.rsplit_once(')')?.1.split_whitespace())
 }
@@ -111,12 +112,12 @@ fn parent(stat: &str) -> Option<u32> {
 }
 
 fn cpu_seconds(stat: &str) -> anyhow::Result<f64> {
-    let fields = stat_fields(stat).context("/proc/PID/stat has another form")?;
+    let fields = stat_fields(stat).context("/proc/PID/stat has an unexpected format")?;
     let ticks = fields.skip(11).take(2).map(str::parse::<u64>).sum::<Result<u64, _>>()?;
     Ok(ticks as f64 / TICKS_PER_SECOND)
 }
 
-/// A number in a file of `name: number` lines; 0 if it is not there.
+/// Returns the value of `name` from `name: number` lines, or 0 if it is missing.
 fn field(text: &str, name: &str) -> u64 {
     let value = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
     value.and_then(|value| value.split_whitespace().next()?.parse().ok()).unwrap_or(0)
@@ -129,22 +130,22 @@ mod tests {
     const STAT: &str = "12 (a (b) c) S 7 12 12 0 -1 4194560 1 2 3 4 250 150 9 9 20 0 1 0 100 1 1";
 
     #[test]
-    fn a_program_name_with_spaces_and_parentheses_does_not_confuse() {
+    fn stat_parsing_handles_spaces_and_parentheses_in_the_program_name() {
         assert_eq!(parent(STAT), Some(7));
         assert!((cpu_seconds(STAT).unwrap() - 4.0).abs() < 1e-9);
         assert!(cpu_seconds("nonsense").is_err());
     }
 
     #[test]
-    fn numbers_are_found_by_their_whole_name() {
+    fn fields_are_matched_by_their_full_name() {
         let io = "wchar: 5\nwrite_bytes: 4096\ncancelled_write_bytes: 512\n";
         assert_eq!((field(io, "write_bytes"), field(io, "cancelled_write_bytes"), field(io, "none")), (4096, 512, 0));
         assert_eq!(field("VmHWM:\t    2048 kB\n", "VmHWM"), 2048);
     }
 
     #[test]
-    fn a_thread_that_waits_is_woken() {
-        let wake_ups = || Usage::of_tree(std::process::id()).unwrap().wake_ups;
+    fn thread_wake_ups_are_counted() {
+        let wake_ups = || Usage::for_process_tree(std::process::id()).unwrap().wake_ups;
         let before = wake_ups();
         let (ask, asked) = std::sync::mpsc::channel::<()>();
         let (answer, answered) = std::sync::mpsc::channel();
@@ -153,16 +154,17 @@ mod tests {
             ask.send(()).unwrap();
             answered.recv().unwrap();
         }
-        // While the thread lives. One of the two may find its answer there before it waits, but hardly ever both.
+        // Measure before the spawned thread exits, because only live threads are counted. In almost every round trip,
+        // at least one of the two threads blocks and is woken up.
         let after = wake_ups();
         drop(ask);
         thread.join().unwrap();
-        assert!(after > before, "{before} and {after}");
+        assert!(after > before, "wake-ups went from {before} to {after}");
     }
 
     #[test]
-    fn this_process_uses_something() {
-        let usage = Usage::of_tree(std::process::id()).unwrap();
+    fn memory_usage_of_this_process_is_reported() {
+        let usage = Usage::for_process_tree(std::process::id()).unwrap();
         assert!(usage.peak_bytes >= usage.resident_bytes && usage.anonymous_bytes > 0);
     }
 }

@@ -1,187 +1,195 @@
-//! A history by copies, leases and calls, as the checkers look at it.
+//! Indexes a test history by stored message, lease and call, for use by the checkers.
 //!
-//! Two clocks run through it. *True* times, in nanoseconds since the run began, are when clients sent and received.
-//! *Machine* times, in milliseconds since the epoch, are the servers' own, which deliveries bring along. They are tied
-//! together by calls alone: what was invoked after an answer came is later by both.
+//! A history has two time scales. *Real time* (or true time), in nanoseconds since the start of the run, records when
+//! clients sent requests and received responses. *Cluster time*, in milliseconds since the Unix epoch, is reported by
+//! the servers in deliveries. The scales are linked only by causality: if a call starts after another call completes,
+//! it is later on both scales.
 
 mod clocks;
-mod machine;
+mod cluster_time;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::history::{
-    Answer, Call, Deed, Delivered, ExchangeFacts, Found, History, Kind, Lease, Process, Publication, QueueFacts,
-    Revised, Revision, ScheduleFacts, Settlement, Stored, Value,
+    Answer, Call, ClusterEvent, Delivered, ExchangeFacts, Found, History, Kind, Lease, Mutated, Mutation, Process,
+    Publication, QueueFacts, ScheduleFacts, Settlement, Stored, Value,
 };
 
 pub use self::clocks::{ClockError, ClockErrors};
-pub use self::machine::{MachineTimes, Reading};
+pub use self::cluster_time::{ClusterTimes, Reading};
 
-/// Names a copy: its queue and sequence.
+/// The queue name and sequence number that identify a stored message.
 pub type CopyName<'h> = (&'h str, u64);
 
-/// A copy that died, as its dead letter tells: the message, a schedule's due time, and the queue where it died.
-pub type Deceased<'h> = (u64, Option<i64>, &'h str);
+/// The origin of a dead letter: the test-assigned message ID, the schedule's due time (if any), and the source queue.
+pub type DeadLetterKey<'h> = (u64, Option<i64>, &'h str);
 
-/// What is known from a history.
+/// An index of a history, shared by all checkers.
 #[derive(Debug, Default)]
 pub struct Facts<'h> {
-    /// All calls, in the order of being made.
+    /// All calls, in order of invocation.
     pub calls: Vec<CallFacts<'h>>,
-    /// Every copy that an answer named.
+    /// All stored messages that appeared in a response, keyed by queue and sequence number.
     pub copies: BTreeMap<CopyName<'h>, CopyFacts<'h>>,
-    /// Every message that was published, by its number; not those of schedules.
+    /// The messages that clients published, keyed by test-assigned ID. Excludes messages published by schedules.
     pub messages: BTreeMap<u64, MessageFacts<'h>>,
-    /// Dead letters, by what died.
-    pub dead: BTreeMap<Deceased<'h>, BTreeSet<CopyName<'h>>>,
+    /// The dead letters, keyed by their original message and source queue.
+    pub dead: BTreeMap<DeadLetterKey<'h>, BTreeSet<CopyName<'h>>>,
     /// The declared queues.
     pub queues: BTreeMap<&'h str, &'h QueueFacts>,
     /// The declared exchanges.
     pub exchanges: BTreeMap<&'h str, &'h ExchangeFacts>,
-    /// Schedules whose declaration was tried, and how often they had fired when they were stopped, if that is known.
+    /// The schedules that clients attempted to declare, each with its final firing count, if known.
     pub schedules: Vec<(&'h ScheduleFacts, Option<u64>)>,
-    /// Queues that were read after everything was healed.
+    /// The time at which each queue's final contents were read, after all faults had healed. Queues that were not read
+    /// have no entry.
     pub read: BTreeMap<&'h str, u64>,
-    /// When everything was healed.
+    /// The time at which all faults were healed.
     pub healed_ns: Option<u64>,
-    /// How wrong clocks were.
+    /// The injected clock errors.
     pub clocks: ClockErrors,
-    /// A true time, and which time of day it was then, in milliseconds since the epoch.
+    /// A reference point for converting event times to wall-clock time. It holds the same instant as nanoseconds since
+    /// the start of the run and as milliseconds since the Unix epoch.
     time_of_day: Option<(u64, i64)>,
-    /// What is known of machine time.
-    pub machine: MachineTimes,
-    /// Session timeouts of consumers, in milliseconds, the shortest.
+    /// The observed bounds on cluster time.
+    pub machine: ClusterTimes,
+    /// The shortest session timeout of each consumer, in milliseconds.
     sessions: BTreeMap<&'h str, u64>,
-    /// When consumers were first closed, perhaps.
+    /// The time of the first attempt to close each consumer, by queue and consumer name.
     closed: BTreeMap<(&'h str, &'h str), u64>,
 }
 
-/// A call.
+/// A client call and its outcome.
 #[derive(Debug, Clone)]
 pub struct CallFacts<'h> {
-    /// Index of its invocation.
+    /// The history index of the invocation.
     pub index: u64,
-    /// Whose.
+    /// The process that made the call.
     pub process: Process,
-    /// What was asked.
+    /// The request.
     pub call: &'h Call,
-    /// When it began.
+    /// The time at which the call started.
     pub invoked_ns: u64,
-    /// When it ended; `u64::MAX` if it did not.
+    /// The time at which the call completed, or `u64::MAX` if it never did.
     pub ended_ns: u64,
-    /// How; `Info` if it did not.
+    /// The outcome of the call, or `Info` if it never completed.
     pub kind: Kind,
-    /// What came back.
+    /// The response, if one was received.
     pub answer: Option<&'h Answer>,
 }
 
 impl CallFacts<'_> {
-    /// True if it certainly took effect.
+    /// Returns `true` if the call is known to have taken effect.
     pub fn is_ok(&self) -> bool {
         self.kind == Kind::Ok
     }
 
-    /// True if it may have taken effect.
+    /// Returns `true` if the call may have taken effect.
     pub fn is_possible(&self) -> bool {
         self.kind != Kind::Fail
     }
 }
 
-/// A copy of a message in a queue. Calls are positions in [`Facts::calls`].
+/// The clients' observations of one message in one queue. Requests are identified by their index in [`Facts::calls`].
 #[derive(Debug, Clone, Default)]
 pub struct CopyFacts<'h> {
-    /// Its message; none if no answer said.
+    /// The test-assigned message ID, or `None` if no response revealed it.
     pub message: Option<u64>,
-    /// When the first answer said that it is stored.
+    /// The time at which a response first confirmed that the message was stored in this queue.
     pub confirmed_ns: Option<u64>,
-    /// Leases seen, by token.
+    /// The observed leases, by token.
     pub leases: BTreeMap<u64, LeaseFacts<'h>>,
-    /// Calls that settle a lease of it, with the token; transactions too.
+    /// The requests that settle this message, including transactions. Each request is paired with the lease token that
+    /// it used.
     pub settlements: Vec<(usize, u64)>,
-    /// Calls that revise it.
-    pub revisions: Vec<usize>,
-    /// Where it stood at the end.
+    /// The requests that recall, reschedule or expire this message.
+    pub mutations: Vec<usize>,
+    /// The message's state at the end of the run, if the message was still in its queue.
     pub found: Option<&'h Found>,
-    /// Of a schedule's message: the due time.
+    /// The due time of the firing, if this message was published by a schedule.
     pub schedule_due_ms: Option<i64>,
-    /// Of a dead letter: where and when it died.
+    /// The source queue and the time of dead-lettering, if this message is a dead letter.
     pub died: Option<(&'h str, i64)>,
 }
 
-/// A lease that a client was given.
+/// A lease that a client received.
 #[derive(Debug, Clone, Copy)]
 pub struct LeaseFacts<'h> {
-    /// What came.
+    /// The delivery that carried the lease.
     pub delivered: &'h Delivered,
-    /// Which call brought it, the first time.
+    /// The index in [`Facts::calls`] of the first call that returned the lease.
     pub call: usize,
-    /// When.
+    /// The time at which the client first received the lease.
     pub received_ns: u64,
-    /// The stream's consumer.
+    /// The name of the streaming consumer, or `None` if the message was received by polling.
     pub consumer: Option<&'h str>,
-    /// Machine time when it was given.
+    /// The cluster time at which the lease was granted.
     pub leased_at_ms: i64,
 }
 
 /// A published message.
 #[derive(Debug, Clone)]
 pub struct MessageFacts<'h> {
-    /// As it was asked for.
+    /// The message as the client submitted it.
     pub publication: &'h Publication,
-    /// The calls that published it.
+    /// The requests that attempted to publish the message, as indexes into [`Facts::calls`].
     pub calls: Vec<usize>,
 }
 
-/// How a copy can end.
+/// The final state of a message in one queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Ending {
-    /// Acknowledged, by itself or in a transaction.
+    /// The message was acknowledged, directly or in a transaction.
     Acknowledged,
-    /// Recalled.
+    /// The message was recalled.
     Recalled,
-    /// Expired or rejected: dead-lettered, or dropped.
+    /// The message expired or was rejected, and was then dead-lettered or dropped.
     Dead,
-    /// Not ended: it was still there.
+    /// The message was still in its queue at the end of the run.
     Present,
 }
 
-/// How a copy ended, as far as clients know.
+/// The proven and possible final states of a stored message, according to the history.
 #[derive(Debug, Clone, Default)]
 pub struct Endings {
-    /// Certain ones, with the index of the call that tells; none if a reading at the end did.
+    /// The final states that the message is known to have reached. Each is paired with the index of the call that
+    /// caused it. The index is `None` if the state was inferred from a dead letter or from reading the queue at the end
+    /// of the run.
     pub certain: Vec<(Ending, Option<u64>)>,
-    /// Others that may have happened.
+    /// The final states that are possible but not proven.
     pub possible: BTreeSet<Ending>,
 }
 
 impl<'h> Facts<'h> {
-    /// Reads a history.
+    /// Indexes a history.
     pub fn of(history: &'h History) -> Facts<'h> {
         let mut facts = Facts::default();
-        facts.read_deeds(history);
+        facts.read_cluster_events(history);
         facts.read_calls(history);
         for position in 0..facts.calls.len() {
             facts.take_call(position);
         }
         facts.clocks.close();
-        facts.machine = MachineTimes::of(&facts);
+        facts.machine = time_bounds(&facts);
         facts
     }
 
-    fn read_deeds(&mut self, history: &'h History) {
+    fn read_cluster_events(&mut self, history: &'h History) {
         for event in &history.events {
             match &event.value {
-                Value::Deed(Deed::Topology(topology)) => {
+                Value::ClusterEvent(ClusterEvent::Topology(topology)) => {
                     self.queues.extend(topology.queues.iter().map(|queue| (queue.name.as_str(), queue)));
                     self.exchanges.extend(topology.exchanges.iter().map(|exchange| (exchange.name.as_str(), exchange)));
                 }
-                Value::Deed(Deed::Clock { node, error_ms, drift_ppm }) => {
+                Value::ClusterEvent(ClusterEvent::Clock { node, error_ms, drift_ppm }) => {
                     self.clocks.set(node, event.time_ns, ClockError { error_ms: *error_ms, drift_ppm: *drift_ppm });
                 }
-                Value::Deed(Deed::TimeOfDay { unix_ms }) => self.time_of_day = Some((event.time_ns, *unix_ms)),
-                Value::Deed(Deed::Members { count }) => self.clocks.set_members(*count),
-                Value::Deed(Deed::Started { node }) => self.clocks.start(node, event.time_ns),
-                Value::Deed(Deed::Healed) => self.healed_ns = Some(event.time_ns),
+                Value::ClusterEvent(ClusterEvent::TimeOfDay { unix_ms }) => {
+                    self.time_of_day = Some((event.time_ns, *unix_ms))
+                }
+                Value::ClusterEvent(ClusterEvent::Members { count }) => self.clocks.set_members(*count),
+                Value::ClusterEvent(ClusterEvent::Started { node }) => self.clocks.start(node, event.time_ns),
+                Value::ClusterEvent(ClusterEvent::Healed) => self.healed_ns = Some(event.time_ns),
                 _ => {}
             }
         }
@@ -209,7 +217,7 @@ impl<'h> Facts<'h> {
                         (call.ended_ns, call.kind, call.answer) = (event.time_ns, event.kind, answer.as_ref());
                     }
                 }
-                Value::Deed(_) => {}
+                Value::ClusterEvent(_) => {}
             }
         }
     }
@@ -223,8 +231,8 @@ impl<'h> Facts<'h> {
                 leases.iter().for_each(|lease| self.take_settlement(position, lease));
             }
             (Call::Settle { lease, .. }, _) => self.take_settlement(position, lease),
-            (Call::Revise { queue, sequence, .. }, _) => {
-                self.copies.entry((queue, *sequence)).or_default().revisions.push(position);
+            (Call::Mutate { queue, sequence, .. }, _) => {
+                self.copies.entry((queue, *sequence)).or_default().mutations.push(position);
             }
             (Call::Receive { queue, consumer }, Some(Answer::Received(deliveries))) => {
                 for delivered in deliveries {
@@ -268,7 +276,7 @@ impl<'h> Facts<'h> {
             for stored in copies {
                 let copy = self.copies.entry((&stored.queue, stored.sequence)).or_default();
                 copy.confirmed_ns = Some(copy.confirmed_ns.map_or(ended_ns, |before| before.min(ended_ns)));
-                // A duplicate of another message with its `dedupe_id` is not this one.
+                // A publish that was deduplicated by `dedupe_id` may return the handle of a different message.
                 if copy.message.is_none() && (!stored.duplicate || publication.dedupe_id.is_none()) {
                     copy.message = Some(publication.message);
                 }
@@ -288,14 +296,15 @@ impl<'h> Facts<'h> {
             call,
             received_ns: self.calls[call].ended_ns,
             consumer,
-            // The first time that a token comes, nobody can have extended its lease.
+            // Derive the lease's start time from its deadline. This is exact, because a client cannot extend a lease
+            // before receiving it.
             leased_at_ms: delivered.deadline_ms.saturating_sub_unsigned(timeout_ms),
         };
         let copy = self.copies.entry((queue, delivered.sequence)).or_default();
         copy.message = Some(delivered.message);
         copy.schedule_due_ms = delivered.schedule_due_ms;
         copy.died = delivered.died.as_ref().map(|(queue, at_ms)| (queue.as_str(), *at_ms));
-        // A consumer that attaches again is sent the same lease again.
+        // A consumer that reattaches receives its leases again, so keep the earliest delivery.
         copy.leases
             .entry(delivered.token)
             .and_modify(|known| {
@@ -326,7 +335,8 @@ impl<'h> Facts<'h> {
         }
     }
 
-    /// What a copy was published as; none of dead letters and of messages of schedules.
+    /// Returns the details of the publish call that created a stored message. Returns `None` if the message is a dead
+    /// letter or was published by a schedule.
     pub fn publication(&self, copy: &CopyFacts<'h>) -> Option<&MessageFacts<'h>> {
         if copy.died.is_some() {
             return None;
@@ -334,50 +344,52 @@ impl<'h> Facts<'h> {
         copy.message.and_then(|message| self.messages.get(&message))
     }
 
-    /// True if a queue was read at the end, and so was where its dead letters go: nothing in them escaped.
+    /// Returns whether the queue and its dead-letter queue were both read at the end of the run. If so, every remaining
+    /// message was observed.
     pub fn is_read(&self, queue: &str) -> bool {
         let dead_letters = self.queues.get(queue).and_then(|queue| queue.dead_letters.as_deref());
         self.read.contains_key(queue) && dead_letters.is_none_or(|queue| self.read.contains_key(queue))
     }
 
-    /// True if everything was.
+    /// Returns `true` if every declared queue was read at the end of the run.
     pub fn all_is_read(&self) -> bool {
         !self.queues.is_empty() && self.queues.keys().all(|queue| self.read.contains_key(queue))
     }
 
-    /// The shortest session timeout of a consumer, in milliseconds.
+    /// Returns the shortest session timeout of a consumer, in milliseconds.
     pub fn session_timeout_ms(&self, consumer: &str) -> u64 {
         self.sessions.get(consumer).copied().unwrap_or(0)
     }
 
-    /// The dead letters of a copy; one, if all is well.
+    /// Returns the dead letters created from a stored message. A valid history has at most one.
     pub fn dead_letters(&self, name: CopyName<'h>, copy: &CopyFacts<'h>) -> Option<&BTreeSet<CopyName<'h>>> {
         let message = copy.message.filter(|_| copy.died.is_none())?;
         self.dead.get(&(message, copy.schedule_due_ms, name.0))
     }
 
-    /// When a consumer was first asked to close.
+    /// Returns the time of the first attempt to close a consumer.
     pub fn closed(&self, queue: &str, consumer: &str) -> Option<u64> {
         self.closed.get(&(queue, consumer)).copied()
     }
 
-    /// The true time of day at a true time, in milliseconds since the epoch. None if that is not known.
+    /// Converts a time since the start of the run to Unix milliseconds. Returns `None` if the history has no wall-clock
+    /// reference.
     pub fn time_of_day_ms(&self, at_ns: u64) -> Option<f64> {
         let (known_ns, known_ms) = self.time_of_day?;
         Some(known_ms as f64 + (at_ns as f64 - known_ns as f64) / 1e6)
     }
 
-    /// True if some copy or dead letter of the message was seen: it was certainly stored.
+    /// Returns `true` if the message was observed in a queue or as a dead letter, which proves that it was stored.
     pub fn is_seen(&self, message: u64) -> bool {
         self.machine.seen.contains(&message)
     }
 
-    /// The times at which a copy was perhaps given another due time: the call, and the delay.
+    /// Returns the requests that may have rescheduled a stored message, each with the requested delay in milliseconds.
     pub fn reschedulings(&self, copy: &CopyFacts<'h>) -> impl Iterator<Item = (&CallFacts<'h>, u64)> {
-        copy.revisions.iter().filter_map(|position| {
+        copy.mutations.iter().filter_map(|position| {
             let call = &self.calls[*position];
             match call.call {
-                Call::Revise { revision: Revision::Reschedule { delay_ms }, .. } if call.is_possible() => {
+                Call::Mutate { mutation: Mutation::Reschedule { delay_ms }, .. } if call.is_possible() => {
                     Some((call, *delay_ms))
                 }
                 _ => None,
@@ -385,19 +397,19 @@ impl<'h> Facts<'h> {
         })
     }
 
-    /// Whether a settlement acknowledged; none if it was something else.
+    /// Returns `true` if the call acknowledges messages, either directly or as part of a transaction.
     pub fn is_ack(call: &CallFacts<'_>) -> bool {
         matches!(call.call, Call::Settle { settlement: Settlement::Ack, .. } | Call::Transact { .. })
     }
 
-    /// How a copy ended.
+    /// Returns the final states that a stored message is known to have reached, and those that it may have reached.
     pub fn endings(&self, name: CopyName<'h>, copy: &CopyFacts<'h>) -> Endings {
         let mut endings = Endings::default();
         for (position, _) in &copy.settlements {
             self.settlement_ends(&self.calls[*position], &mut endings);
         }
-        for position in &copy.revisions {
-            self.revision_ends(&self.calls[*position], &mut endings);
+        for position in &copy.mutations {
+            self.mutation_ends(&self.calls[*position], &mut endings);
         }
         if let Some(message) = self.publication(copy)
             && let Some(batch) = message.publication.batch
@@ -410,7 +422,7 @@ impl<'h> Facts<'h> {
             endings.certain.push((Ending::Dead, None));
         }
         if self.queues.get(name.0).is_some_and(|queue| queue.dead_letters.is_none()) {
-            // What dies there leaves no trace.
+            // Without a dead-letter queue, an expired or rejected message leaves no trace.
             endings.possible.insert(Ending::Dead);
         }
         if copy.found.is_some() {
@@ -435,7 +447,8 @@ impl<'h> Facts<'h> {
                 if call.is_ok() || seen {
                     endings.certain.push((Ending::Acknowledged, Some(call.index)));
                 } else if messages.is_empty() || !self.all_is_read() {
-                    // What it publishes could not have escaped; without it, it is not done either.
+                    // The transaction may have committed without leaving any evidence, either because it published no
+                    // messages or because some queues were not read at the end of the run.
                     endings.possible.insert(Ending::Acknowledged);
                 }
             }
@@ -443,19 +456,67 @@ impl<'h> Facts<'h> {
         }
     }
 
-    fn revision_ends(&self, call: &CallFacts<'h>, endings: &mut Endings) {
-        let Call::Revise { revision, .. } = call.call else { return };
-        let ending = match revision {
-            Revision::Recall => Ending::Recalled,
-            Revision::Expire => Ending::Dead,
-            Revision::Reschedule { .. } => return,
+    fn mutation_ends(&self, call: &CallFacts<'h>, endings: &mut Endings) {
+        let Call::Mutate { mutation, .. } = call.call else { return };
+        let ending = match mutation {
+            Mutation::Recall => Ending::Recalled,
+            Mutation::Expire => Ending::Dead,
+            Mutation::Reschedule { .. } => return,
         };
         match call.answer {
-            Some(Answer::Revised(Revised::Done)) => endings.certain.push((ending, Some(call.index))),
-            Some(Answer::Revised(Revised::DoneOrGone)) => drop(endings.possible.insert(ending)),
-            // An expiry leaves a dead letter, wherever those are kept: it needs no excuse.
+            Some(Answer::Mutated(Mutated::Done)) => endings.certain.push((ending, Some(call.index))),
+            Some(Answer::Mutated(Mutated::DoneOrGone)) => drop(endings.possible.insert(ending)),
+            // A recall with an unknown outcome may have succeeded without leaving any evidence. In contrast, a
+            // successful expiry would have produced a dead letter.
             None if call.is_possible() && ending == Ending::Recalled => drop(endings.possible.insert(ending)),
             _ => {}
         }
     }
+}
+
+/// Derives the bounds on cluster time from the deliveries.
+fn time_bounds(facts: &Facts<'_>) -> ClusterTimes {
+    let mut times = ClusterTimes::default();
+    for (name, copy) in &facts.copies {
+        if let Some(message) = copy.message {
+            times.seen.insert(message);
+        }
+        let published = facts.publication(copy).and_then(|message| message.calls.first());
+        for lease in copy.leases.values() {
+            let call = &facts.calls[lease.call];
+            if lease.consumer.is_none() {
+                times.upper.push((call.invoked_ns, lease.leased_at_ms));
+            }
+            let delivered = lease.delivered;
+            let from_ns = if lease.consumer.is_none() { call.invoked_ns } else { 0 };
+            let cluster_ms = lease.leased_at_ms;
+            times.readings.push(Reading { from_ns, to_ns: lease.received_ns, cluster_ms, call: lease.call });
+            if let Some(first) = published {
+                let from_ns = facts.calls[*first].invoked_ns;
+                let to_ns = lease.received_ns.min(copy.confirmed_ns.unwrap_or(u64::MAX));
+                let cluster_ms = delivered.published_at_ms;
+                times.upper.push((from_ns, cluster_ms));
+                times.readings.push(Reading { from_ns, to_ns, cluster_ms, call: *first });
+            }
+            let released = delivered.delivery_count == 0 && delivered.ready_at_ms > delivered.published_at_ms;
+            if released && facts.queues.contains_key(name.0) {
+                times.released.push((delivered.ready_at_ms, lease.leased_at_ms));
+            }
+        }
+    }
+    for call in &facts.calls {
+        if let Call::MutateMatching { queue, batch } = call.call
+            && call.is_possible()
+        {
+            times.recalled_batches.insert((queue.clone(), *batch));
+        }
+    }
+    times.released.sort_unstable();
+    times.upper.sort_unstable();
+    let mut least = i64::MAX;
+    for (_, at_ms) in times.upper.iter_mut().rev() {
+        least = least.min(*at_ms);
+        *at_ms = least;
+    }
+    times
 }

@@ -1,4 +1,4 @@
-//! Whether a cluster that does the same all the time needs more and more for it.
+//! Detects growing resource usage under a steady workload.
 
 use std::error::Error;
 use std::fmt::Write as _;
@@ -9,51 +9,53 @@ use plotters::prelude::*;
 use crate::harness::{NodeId, Usage};
 use crate::report::ReportError;
 
-/// More in the last quarter than in the second by this part of it, and by what [`Measure::slack`] says, is growth.
+/// The relative growth in median usage that is allowed between the second and last quarters of the run. A leak is
+/// reported if the growth exceeds this allowance by more than [`Measure::slack`].
 const GROWTH: f64 = 0.15;
-/// Of a shorter time nothing is said: caches fill, and logs have not been purged yet.
+/// The minimum run length for leak detection. In a shorter run, caches are still filling and logs are not yet purged.
 const JUDGED_FROM: Duration = Duration::from_secs(20 * 60);
 const SIZE: (u32, u32) = (1200, 1000);
 const FONT: (&str, u32) = ("sans-serif", 14);
 const MIB: f64 = (1 << 20) as f64;
 
-/// What a node took at a moment.
+/// A measurement of one node's resource usage.
 #[derive(Debug, Clone, Copy)]
 pub struct Sample {
-    /// Since the beginning.
+    /// The time since the start of the run.
     pub at: Duration,
-    /// The node.
+    /// The ID of the measured node.
     pub node: NodeId,
-    /// What it took.
+    /// The node's resource usage.
     pub usage: Usage,
 }
 
-/// One of the things that are looked at.
+/// A resource that is checked for growth.
 struct Measure {
     name: &'static str,
     of: fn(&Usage) -> f64,
     slack: f64,
-    /// It begins anew with each process, and is judged of the one that lives all the time.
+    /// Whether usage resets when the process restarts. Such a resource is checked only on the node that is never
+    /// restarted.
     is_process: bool,
 }
 
 const MEASURES: [Measure; 4] = [
     Measure { name: "memory, MiB", of: |usage| usage.memory_bytes as f64 / MIB, slack: 16.0, is_process: true },
-    Measure { name: "descriptors", of: |usage| usage.descriptors as f64, slack: 16.0, is_process: true },
+    Measure { name: "file descriptors", of: |usage| usage.descriptors as f64, slack: 16.0, is_process: true },
     Measure { name: "data on disk, MiB", of: |usage| usage.disk_bytes as f64 / MIB, slack: 32.0, is_process: false },
     Measure { name: "Raft log, MiB", of: |usage| usage.log_bytes as f64 / MIB, slack: 32.0, is_process: false },
 ];
 
-/// What was found.
+/// The results of leak detection.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Findings {
-    /// Each measure of each node by the medians of its four quarters, one a line.
+    /// The median usage in each quarter of the run, with one line per resource and node.
     pub table: String,
-    /// What grows. None if the time was too short to tell.
+    /// The lines of `table` that show growth, or `None` if the run was too short to check.
     pub growing: Option<Vec<String>>,
 }
 
-/// Looks at what nodes took, one of which, `spared`, ran all the time.
+/// Checks the samples for growing resource usage. `spared` is the node that was never restarted.
 pub fn judge(samples: &[Sample], spared: NodeId) -> Findings {
     let length = samples.iter().map(|sample| sample.at).max().unwrap_or_default();
     let mut nodes: Vec<NodeId> = samples.iter().map(|sample| sample.node).collect();
@@ -68,8 +70,8 @@ pub fn judge(samples: &[Sample], spared: NodeId) -> Findings {
                 let within = of_node.iter().filter(|sample| (from..=to).contains(&sample.at));
                 median(within.map(|sample| (measure.of)(&sample.usage)).collect())
             });
-            let line = format!("{} of n{node}: {:.0?} by quarters", measure.name, quarters);
-            // Writing into a string does not fail.
+            let line = format!("{} on n{node}: {:.0?} (median of each quarter of the run)", measure.name, quarters);
+            // Writing to a `String` cannot fail.
             let _ = writeln!(table, "{line}");
             if quarters[3] > quarters[1] * (1.0 + GROWTH) + measure.slack {
                 growing.push(line);
@@ -84,7 +86,7 @@ fn median(mut values: Vec<f64>) -> f64 {
     values.get(values.len() / 2).copied().unwrap_or_default()
 }
 
-/// One chart for each measure, one line for each node.
+/// Renders the samples as SVG, with one chart per resource and one line per node.
 pub fn plot(samples: &[Sample]) -> Result<String, ReportError> {
     let mut svg = String::new();
     draw(&mut svg, samples).map_err(|error| ReportError::Plot(error.to_string()))?;
@@ -122,7 +124,7 @@ fn draw(svg: &mut String, samples: &[Sample]) -> Result<(), Box<dyn Error>> {
 mod tests {
     use super::*;
 
-    /// Of two nodes each ten seconds for `minutes`; node 2 is killed every five.
+    /// Generates samples for two nodes at ten-second intervals.
     fn samples(minutes: u64, usage: impl Fn(NodeId, f64) -> Usage) -> Vec<Sample> {
         let times = (0..minutes * 6).map(|number| Duration::from_secs(number * 10));
         times
@@ -130,21 +132,21 @@ mod tests {
             .collect()
     }
 
-    /// Full after five minutes, and 300 MiB at most.
+    /// Returns simulated resource usage in which memory levels off at 300 MiB after five minutes.
     fn steady(_: NodeId, minute: f64) -> Usage {
         let mib = |most: f64| (most * (minute / 5.0).min(1.0) * MIB) as u64;
-        // A log rises and is purged.
+        // The log grows and is purged periodically.
         let log_bytes = mib(100.0) + ((minute % 3.0) * 20.0 * MIB) as u64;
         Usage { memory_bytes: mib(300.0), descriptors: 80, disk_bytes: log_bytes + mib(50.0), log_bytes }
     }
 
     #[test]
-    fn what_fills_and_is_purged_does_not_grow() {
+    fn sawtooth_usage_is_not_growth() {
         assert_eq!(judge(&samples(60, steady), 1).growing, Some(vec![]));
     }
 
     #[test]
-    fn each_thing_that_grows_is_found() {
+    fn growth_of_each_resource_is_detected() {
         let leaks: [fn(&mut Usage, f64); 4] = [
             |usage, minute| usage.memory_bytes += (minute * 3.0 * MIB) as u64,
             |usage, minute| usage.descriptors += (minute * 2.0) as u64,
@@ -165,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn a_short_time_says_nothing() {
+    fn short_runs_skip_leak_detection() {
         assert_eq!(judge(&samples(10, steady), 1).growing, None);
         assert!(plot(&samples(10, steady)).unwrap().contains("Raft log"));
     }

@@ -1,6 +1,9 @@
-//! The harness: a cluster of server processes, each with its own network, disk and clock, and the faults that it is
-//! put through.
+//! The test harness: runs a cluster of server processes, each with its own network, disk and clock, and injects faults.
 
+pub use self::node_id::NodeId;
+
+mod fault;
+mod node_id;
 mod amqp;
 mod clock;
 mod cluster;
@@ -19,16 +22,14 @@ mod service;
 mod testbed;
 mod usage;
 
-pub use self::amqp::ClusterDoors;
+pub use self::amqp::ClusterGateways;
 pub use self::cluster::{Cluster, ClusterOptions, NodeView, Recovery};
 pub use self::error::HarnessError;
 pub use self::events::{Event, EventKind, Events};
-pub use self::nemesis::{Choice, Evidence, Fault, Injected, Nemesis, Situation};
+pub use self::fault::Fault;
+pub use self::nemesis::{Choice, ClusterView, Evidence, Injected, Nemesis};
 pub use self::network::{CLIENTS, LinkRule, LinkTraffic, Network, Overhead};
 pub use self::plan::{Episode, Outcome, Pace, Plan, Selection};
-pub use self::sandbox::{Abilities, Sandbox};
+pub use self::sandbox::{Capabilities, Sandbox};
 pub use self::testbed::LOG_ENTRIES_KEPT;
 pub use self::usage::Usage;
-
-/// A node's number, from 1.
-pub type NodeId = u64;

@@ -1,18 +1,18 @@
-//! Breaks Dwell on purpose, and checks what its clients saw.
+//! Jepsen-style tests that inject faults into a Dwell cluster and check the results that clients observe.
 //!
-//! * [`workload`] publishes, consumes, recalls and so on, all drawn from a seed, and writes every call and its answer
-//!   into a [`history::Recorder`]. Who injects faults writes them there too.
-//! * [`checkers`] judge a stored [`history::History`] against the promises of `docs/semantics.md`. They know nothing of
-//!   how the servers work, and take an unknown outcome for what it is: something that happened, or did not.
-//! * [`scenarios`] stage faults that take several steps, and check their consequences.
-//! * [`report`] makes it all readable.
-//! * [`growth`] tells of a long run whether nodes need more and more.
+//! - [`workload`] generates client operations from a seed, and records every request and response in a
+//!   [`history::Recorder`]. Injected faults are recorded in the same history.
+//! - [`checkers`] verify a [`history::History`] against the guarantees in `docs/reference/semantics.md`. They treat the
+//!   cluster as a black box, and assume that a call with an unknown outcome may or may not have taken effect.
+//! - [`scenarios`] run scripted sequences of faults and check the results.
+//! - [`report`] renders the results as tables, plots and a timeline.
+//! - [`growth`] detects unbounded growth in resource usage during long runs.
 
-pub mod checkers;
-pub mod facts;
-pub mod growth;
-pub mod harness;
 pub mod history;
+pub mod facts;
+pub mod checkers;
 pub mod report;
-pub mod scenarios;
 pub mod workload;
+pub mod scenarios;
+pub mod harness;
+pub mod growth;

@@ -1,7 +1,7 @@
-//! Staged faults: sequences of steps that a random schedule is unlikely to produce.
+//! Scripted sequences of faults that random fault injection is unlikely to produce.
 //!
-//! Each scenario creates its own namespace, brings the cluster into a state in which one wrong decision loses confirmed messages,
-//! and checks the result. The harness and the simulation run the same scenarios through [`Testbed`].
+//! Each scenario creates its own namespace, sets up a situation in which a single server bug would lose confirmed
+//! messages, and checks the result. The [`Testbed`] trait lets the same scenarios run on real and simulated clusters.
 
 mod corruption;
 mod deletion;
@@ -18,37 +18,37 @@ use rand::rngs::StdRng;
 
 use self::corruption::Transfer;
 use self::deletion::Absence;
-use self::directories::Mishap;
+use self::directories::DirectoryFault;
 pub use self::testbed::{Part, Testbed};
 
-/// A staged fault.
+/// A scripted sequence of faults.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Scenario {
-    /// A bit flips in an SST or blob file of the leader, and then a follower is drained.
+    /// Flips a bit in one of the leader's SST or blob files, and then moves a follower's replica to another node.
     CorruptThenMove,
-    /// A bit flips in an SST or blob file of the leader, and then a follower needs a snapshot.
+    /// Flips a bit in one of the leader's SST or blob files, and then makes a follower catch up from a snapshot.
     CorruptThenCatchUp,
-    /// A node starts once without `groups/ID`.
+    /// A node starts without its `groups/ID` directory. The directory is restored before the node starts again.
     MissingGroup,
-    /// A node starts once without `groups`.
+    /// A node starts without its `groups` directory. The directory is restored before the node starts again.
     MissingGroups,
-    /// A node starts once without `log`, `votes` and `groups`.
+    /// A node starts without its `log`, `votes` and `groups` directories. They are restored before it starts again.
     MissingDirectories,
-    /// A node loses `log`.
+    /// A node's `log` directory is deleted.
     LostLog,
-    /// A node loses `votes`.
+    /// A node's `votes` directory is deleted.
     LostVotes,
-    /// A node loses `groups/ID` and `votes`.
+    /// A node's `groups/ID` and `votes` directories are deleted.
     LostGroupAndVotes,
-    /// A node's `groups/ID` is replaced with an older copy.
+    /// A node's `groups/ID` directory is replaced with an older copy.
     OlderGroup,
-    /// A node's `log` is replaced with an older copy.
+    /// A node's `log` directory is replaced with an older copy.
     OlderLog,
     /// The directories of two namespaces are swapped on a node.
     SwappedGroups,
-    /// A namespace is deleted and recreated while its node is down.
+    /// A namespace is deleted and recreated while the node that hosts it is down.
     RecreateWhileDown,
-    /// A namespace is deleted and recreated while its node is partitioned from the others.
+    /// A namespace is deleted and recreated while the node that hosts it is partitioned from the cluster.
     RecreateWhilePartitioned,
     /// Namespaces are deleted while their replicas take snapshots.
     DeleteDuringSnapshot,
@@ -63,7 +63,8 @@ impl Scenario {
         &[Self::RecreateWhileDown, Self::RecreateWhilePartitioned, Self::DeleteDuringSnapshot],
     ];
 
-    /// Returns true if the scenario copies the files of the Raft log, which a simulated log does not have.
+    /// Returns true if the scenario copies Raft log files. Such a scenario cannot run with a simulated log, which has
+    /// no files.
     pub fn needs_log_files(self) -> bool {
         matches!(self, Self::MissingDirectories | Self::OlderLog)
     }
@@ -76,32 +77,34 @@ impl Scenario {
     /// Runs the scenario on a healthy cluster of at least three members, and deletes its namespaces afterwards.
     ///
     /// # Errors
-    /// The violation, or the step that could not be completed. Nodes may then be left stopped or partitioned.
+    /// Fails if a check finds a violation or the scenario cannot be completed. After a failure, nodes may be left
+    /// stopped or partitioned.
     pub async fn run(self, testbed: &impl Testbed, seed: u64) -> anyhow::Result<()> {
         let (name, random) = (&self.to_string(), &mut StdRng::seed_from_u64(seed));
         let exits_before = testbed.exits();
-        let mut stage = async |mishap| directories::run(testbed, name, mishap, random).await;
+        let mut stage = async |fault| directories::run(testbed, name, fault, random).await;
         match self {
             Self::CorruptThenMove => corruption::run(testbed, name, Transfer::Move, random).await,
             Self::CorruptThenCatchUp => corruption::run(testbed, name, Transfer::CatchUp, random).await,
-            Self::MissingGroup => stage(Mishap::MissingOnce(|id| vec![Part::Group(id)])).await,
-            Self::MissingGroups => stage(Mishap::MissingOnce(|_| vec![Part::Groups])).await,
+            Self::MissingGroup => stage(DirectoryFault::MissingOnce(|id| vec![Part::Group(id)])).await,
+            Self::MissingGroups => stage(DirectoryFault::MissingOnce(|_| vec![Part::Groups])).await,
             Self::MissingDirectories => {
-                stage(Mishap::MissingOnce(|_| vec![Part::Log, Part::Votes, Part::Groups])).await
+                stage(DirectoryFault::MissingOnce(|_| vec![Part::Log, Part::Votes, Part::Groups])).await
             }
-            Self::LostLog => stage(Mishap::Lost(|_| vec![Part::Log])).await,
-            Self::LostVotes => stage(Mishap::Lost(|_| vec![Part::Votes])).await,
-            Self::LostGroupAndVotes => stage(Mishap::Lost(|id| vec![Part::Group(id), Part::Votes])).await,
-            Self::OlderGroup => stage(Mishap::Older(|id| vec![Part::Group(id)])).await,
-            Self::OlderLog => stage(Mishap::Older(|_| vec![Part::Log])).await,
+            Self::LostLog => stage(DirectoryFault::Lost(|_| vec![Part::Log])).await,
+            Self::LostVotes => stage(DirectoryFault::Lost(|_| vec![Part::Votes])).await,
+            Self::LostGroupAndVotes => stage(DirectoryFault::Lost(|id| vec![Part::Group(id), Part::Votes])).await,
+            Self::OlderGroup => stage(DirectoryFault::Older(|id| vec![Part::Group(id)])).await,
+            Self::OlderLog => stage(DirectoryFault::Older(|_| vec![Part::Log])).await,
             Self::SwappedGroups => directories::swap(testbed, name, random).await,
             Self::RecreateWhileDown => deletion::recreate(testbed, name, Absence::Down, random).await,
             Self::RecreateWhilePartitioned => deletion::recreate(testbed, name, Absence::Partitioned, random).await,
             Self::DeleteDuringSnapshot => deletion::during_snapshots(testbed, name, random).await,
         }?;
         let exits = testbed.exits() - exits_before;
-        // A node that has lost every copy of its votes is expected to refuse to start.
-        ensure!(exits == 0 || self == Self::MissingDirectories, "nodes exited {exits} times");
+        // Exits are expected in `MissingDirectories`, because a node refuses to start if it has lost all records of its
+        // Raft votes.
+        ensure!(exits == 0 || self == Self::MissingDirectories, "nodes exited unexpectedly {exits} times");
         Ok(())
     }
 }

@@ -1,77 +1,53 @@
-//! What clients do to a cluster while it is being broken: a mixture of everything that the client library offers,
-//! drawn from a seed, with every call and its answer in the history.
+//! The client workload that runs during faults: a seeded random mix of the client library's operations. Every request
+//! and response is recorded in the history.
 
+mod spec;
 mod actor;
 pub mod amqp;
 pub mod backlog;
-mod consuming;
-mod finishing;
+mod consumer;
+mod final_drain;
 pub mod namespaces;
 mod parked;
-mod producing;
-mod punctual;
+mod producer;
+mod lateness_probe;
 mod topology;
 pub mod unsent;
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use dwell_client::{Client, Error};
 use futures::FutureExt as _;
-use rand::SeedableRng;
-use rand::rngs::StdRng;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use self::actor::Actor;
-use self::amqp::Doors;
+pub use self::spec::Workload;
 use crate::history::Recorder;
 
-/// The processes that speak AMQP have numbers from here on, which no others reach.
+/// The first process number for AMQP clients. All other processes have lower numbers.
 const AMQP_PROCESSES: u32 = 10_000;
 
-/// What to do, how fast and for how long. The same workload does the same in the same order, as far as the answers
-/// allow.
-#[derive(Debug, Clone)]
-pub struct Workload {
-    /// Everything is drawn from it.
-    pub seed: u64,
-    /// For how long [`Workload::run`] begins new calls.
-    pub duration: Duration,
-    /// Processes that publish and revise. As many again consume by streams, and as many by single calls; one more measures lateness.
-    pub processes: u32,
-    /// Calls a second of those that publish and revise, all together.
-    pub rate: f64,
-    /// Recurring publications. Default: 4.
-    pub schedules: u32,
-    /// For how long [`Workload::finish`] waits at most until every queue is empty. Default: 60 s.
-    pub quiescence_timeout: Duration,
-    /// Eight more processes speak AMQP there. Those three of them that publish add half of `rate`.
-    pub doors: Arc<dyn Doors>,
-}
-
 impl Workload {
-    /// A workload with the defaults.
-    pub fn new(seed: u64, duration: Duration, processes: u32, rate: f64, doors: Arc<dyn Doors>) -> Workload {
-        Workload { seed, duration, processes, rate, schedules: 4, quiescence_timeout: Duration::from_secs(60), doors }
-    }
-
-    /// Declares queues, exchanges and schedules, before any fault. Errors: the first call that failed.
+    /// Declares the queues, exchanges and schedules. Must be called before any fault is injected.
+    ///
+    /// # Errors
+    /// Returns the error of the first call that fails.
     pub async fn prepare(&self, client: &Client, recorder: &Recorder) -> Result<(), Error> {
         parked::declare(client).await?;
         amqp::declare(client).await?;
         topology::declare(self, client, recorder).await
     }
 
-    /// Deletes all that [`Workload::prepare`] declared, with what it holds.
+    /// Deletes everything that [`Workload::prepare`] declared, including any remaining messages.
     pub async fn remove(&self, client: &Client) -> Result<(), Error> {
         client.delete_queue(parked::PARKED, false, false).await?;
         amqp::remove(client).await?;
         topology::remove(self, client).await
     }
 
-    /// Publishes, consumes and revises for [`Workload::duration`]. Each process uses one of `clients`, in turn; none, and
-    /// nothing is done. It ends when every call has ended.
+    /// Publishes, consumes and mutates messages for [`Workload::duration`], then waits for in-flight calls to finish.
+    ///
+    /// The `clients` are assigned to the Jepsen processes in round-robin order. Does nothing if `clients` is empty.
     pub async fn run(&self, clients: Vec<Client>, recorder: &Recorder) {
         let end = Instant::now() + self.duration;
         let mut tasks = JoinSet::new();
@@ -82,18 +58,18 @@ impl Workload {
         for (process, client) in (0..=self.processes * 3).zip(clients.iter().cycle()) {
             let actor = self.actor(process, client.clone(), recorder);
             match process / self.processes.max(1) {
-                0 => tasks.spawn(producing::run(actor, interval, end)),
-                1 => tasks.spawn(consuming::run_streams(actor, end)),
-                2 => tasks.spawn(consuming::run_calls(actor, end)),
-                _ => tasks.spawn(punctual::run(actor, end)),
+                0 => tasks.spawn(producer::run(actor, interval, end)),
+                1 => tasks.spawn(consumer::run_streams(actor, end)),
+                2 => tasks.spawn(consumer::run_calls(actor, end)),
+                _ => tasks.spawn(lateness_probe::run(actor, end)),
             };
         }
         let interval = Duration::from_secs_f64(6.0 / self.rate.max(0.001));
         for (actor, purpose) in self.amqp_actors(AMQP_PROCESSES, &clients, recorder).into_iter().zip(amqp::PURPOSES) {
-            let doors = self.doors.clone();
-            tasks.spawn(async move { amqp::run(actor, &*doors, purpose, interval, end).await });
+            let gateways = self.gateways.clone();
+            tasks.spawn(async move { amqp::run(actor, &*gateways, purpose, interval, end).await });
         }
-        // A panic of one ends the run: the history would miss what it did.
+        // Propagate panics. If a task panicked, its operations are missing from the history.
         while let Some(ended) = tasks.join_next().await {
             if let Err(error) = ended
                 && let Ok(panic) = error.try_into_panic()
@@ -103,28 +79,17 @@ impl Workload {
         }
     }
 
-    /// To be called after the last fault is healed and [`Recorder::healed`] was: stops the schedules, consumes until every
-    /// queue is empty and `load`, which is what [`Workload::run`] gave, has ended, checks the order of priorities, and
-    /// reads everything that still stands somewhere. False if some queue did not become empty within
-    /// [`Workload::quiescence_timeout`].
+    /// Runs the final phase. Must be called after all faults are healed and [`Recorder::healed`] has been called.
+    ///
+    /// `load` is the future returned by [`Workload::run`]. This method stops the schedules, and consumes until `load`
+    /// has completed and every queue is empty. It then tests priority ordering and browses all remaining messages.
+    /// Returns false if a queue did not drain within [`Workload::quiescence_timeout`].
     pub async fn finish(&self, clients: Vec<Client>, recorder: &Recorder, load: impl Future<Output = ()>) -> bool {
         let deadline = Instant::now() + self.quiescence_timeout;
         let mut actors = self.amqp_actors(AMQP_PROCESSES + amqp::PURPOSES.len() as u32, &clients, recorder);
         let load = load.shared();
-        let draining = amqp::drain(&mut actors, &*self.doors, load.clone(), deadline);
-        let (emptied, drained) = tokio::join!(finishing::run(self, clients, recorder, load.clone()), draining);
+        let draining = amqp::drain(&mut actors, &*self.gateways, load.clone(), deadline);
+        let (emptied, drained) = tokio::join!(final_drain::run(self, clients, recorder, load.clone()), draining);
         emptied && drained
-    }
-
-    fn amqp_actors(&self, first: u32, clients: &[Client], recorder: &Recorder) -> Vec<Actor> {
-        let actors = (first..).zip(clients.iter().cycle()).take(amqp::PURPOSES.len());
-        actors.map(|(process, client)| self.actor(process, client.clone(), recorder)).collect()
-    }
-
-    fn actor(&self, process: u32, client: Client, recorder: &Recorder) -> Actor {
-        // Neighbouring seeds and processes are far apart.
-        let seed =
-            self.seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ u64::from(process).wrapping_mul(0xd134_2543_de82_ef95);
-        Actor::new(client, recorder.clone(), process, self.seed, StdRng::seed_from_u64(seed))
     }
 }

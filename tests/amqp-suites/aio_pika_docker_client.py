@@ -1,4 +1,4 @@
-"""Stands in for the module of aio-pika's tests that starts a broker in a container: there is one."""
+"""Replaces the Docker helper in aio-pika's tests, so that they use the broker that is already running."""
 
 import os
 from types import SimpleNamespace
@@ -7,7 +7,7 @@ DockerHostInfo = ContainerInfo = SimpleNamespace
 
 
 class DockerNotAvailableError(Exception):
-    """Is not raised."""
+    """An exception that the tests expect to exist. This stub never raises it."""
 
 
 def check_docker_available():

@@ -1,4 +1,7 @@
-"""Gives aiormq's tests the broker that there is: what starts one in a container is not in its source package."""
+"""Points aiormq's tests at the running broker.
+
+This replaces the fixtures that start a broker container, which are missing from aiormq's source package.
+"""
 
 import os
 from types import SimpleNamespace

@@ -1,4 +1,4 @@
-"""Lets amqpstorm's tests use a broker at any port, and clean up after themselves by AMQP: they do it by RabbitMQ's management API."""
+"""Adapts amqpstorm's tests to work with any broker port, and to clean up via AMQP rather than the management API."""
 
 import os
 
@@ -13,7 +13,7 @@ connect.__defaults__ = tuple(PORT if default == USUAL_PORT else default for defa
 
 
 class Deleting:
-    """Deletes queues, or exchanges."""
+    """A helper that deletes queues or exchanges over AMQP."""
 
     def __init__(self, kind):
         self.kind = kind
@@ -24,7 +24,7 @@ class Deleting:
 
 
 class Management:
-    """What the tests need of the management API."""
+    """The subset of the management API that the tests use."""
 
     def __init__(self, *_, **__):
         self.queue = Deleting("queue")

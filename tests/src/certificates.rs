@@ -1,18 +1,18 @@
-//! Authorities and certificates for clusters on this machine.
+//! Certificate authorities and TLS certificates for local test clusters.
 
 use std::path::{Path, PathBuf};
 
 use dwell_client::TlsFiles;
 use rcgen::{BasicConstraints, CertificateParams, DistinguishedName, DnType, IsCa, Issuer, KeyPair};
 
-/// Who signs certificates.
+/// A certificate authority (CA).
 pub struct Authority {
     issuer: Issuer<'static, KeyPair>,
     pem: String,
 }
 
 impl Authority {
-    /// A new one, which nobody trusts yet.
+    /// Creates a self-signed CA.
     pub fn new() -> anyhow::Result<Authority> {
         let mut parameters = CertificateParams::default();
         parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -21,13 +21,14 @@ impl Authority {
         Ok(Authority { issuer: Issuer::new(parameters, key), pem })
     }
 
-    /// Writes a certificate for 127.0.0.1, which ends with this year, its key, and the authorities that are to be trusted. Each
-    /// file is replaced at once.
+    /// Writes three files: a certificate for 127.0.0.1, its private key, and a bundle of the `trusted` CAs. The
+    /// certificate expires at the end of `last_year`. Each file is replaced atomically.
     pub fn sign(&self, trusted: &[&Authority], last_year: i32, directory: &Path) -> anyhow::Result<TlsFiles> {
         self.sign_for("dwell-node", &["127.0.0.1".to_owned()], trusted, last_year, directory)
     }
 
-    /// The same for these hosts, with a common name: a client's is that of a user.
+    /// Writes a certificate for the given hosts and common name, along with its private key and a CA bundle. In a
+    /// client certificate, the common name is the user name.
     pub fn sign_for(
         &self,
         name: &str,
@@ -61,7 +62,7 @@ fn replace(directory: &Path, name: &str, content: &str) -> anyhow::Result<PathBu
     Ok(path)
 }
 
-/// The variables that give these files to the ports `CLIENT` or `PEER` of a node.
+/// Returns the environment variables that configure a node to use `files` on the given ports (`CLIENT` or `PEER`).
 pub fn environment(files: &TlsFiles, ports: &[&str]) -> Vec<(String, String)> {
     let identity = files.identity.iter().flat_map(|(certificate, key)| [("CERTIFICATE", certificate), ("KEY", key)]);
     let named: Vec<_> = identity.chain(files.authority.iter().map(|authority| ("CA", authority))).collect();

@@ -1,4 +1,4 @@
-//! An OpenTelemetry collector that keeps what it is told, by OTLP over gRPC.
+//! An OTLP/gRPC collector that records the spans it receives.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -18,17 +18,17 @@ use tokio_stream::wrappers::TcpListenerStream;
 use tonic::transport::Server;
 use tonic::{Request, Response, Status};
 
-/// A span, and the node that told of it.
+/// A span and the node that exported it.
 #[derive(Debug, Clone)]
 pub struct CollectedSpan {
-    /// `service.instance.id`.
+    /// The node's `service.instance.id` attribute.
     pub node: String,
-    /// As it was told.
+    /// The span as it was received.
     pub span: Span,
 }
 
 impl CollectedSpan {
-    /// The value of an attribute, as text; empty without it.
+    /// Returns an attribute's value as a string, or an empty string if the attribute is missing.
     pub fn attribute(&self, key: &str) -> String {
         attribute(&self.span.attributes, key)
     }
@@ -40,7 +40,7 @@ struct Collected {
     changed: Notify,
 }
 
-/// Takes spans until it is dropped.
+/// A server that collects spans until it is dropped.
 #[derive(Debug)]
 pub struct Collector {
     address: SocketAddr,
@@ -49,7 +49,7 @@ pub struct Collector {
 }
 
 impl Collector {
-    /// Listens on a free port of this machine.
+    /// Starts a collector on a free local port.
     pub async fn start() -> anyhow::Result<Collector> {
         let listener = TcpListener::bind(("127.0.0.1", 0)).await?;
         let address = listener.local_addr()?;
@@ -62,17 +62,17 @@ impl Collector {
         Ok(Collector { address, collected, server })
     }
 
-    /// For a node's `otlp_endpoint`.
+    /// Returns the URL to use as a node's `otlp_endpoint`.
     pub fn endpoint(&self) -> String {
         format!("http://{}", self.address)
     }
 
-    /// What came so far.
+    /// Returns the spans received so far.
     pub fn spans(&self) -> Vec<CollectedSpan> {
         self.collected.spans.lock().clone()
     }
 
-    /// Waits for a span of this name, and returns the first one.
+    /// Waits for a span with the given name and returns the first match.
     pub async fn span(&self, name: &str, timeout: Duration) -> anyhow::Result<CollectedSpan> {
         let awaited = async {
             loop {
@@ -86,7 +86,7 @@ impl Collector {
         };
         tokio::time::timeout(timeout, awaited).await.with_context(|| {
             let names: Vec<String> = self.spans().into_iter().map(|collected| collected.span.name).collect();
-            format!("no span `{name}` came within {timeout:?}, but {names:?}")
+            format!("no span `{name}` arrived within {timeout:?}; received {names:?}")
         })
     }
 }

@@ -1,86 +1,96 @@
-//! Where the server binary is, and clusters of it in temporary directories.
+//! Locates the server binary and runs test clusters in temporary directories.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::Context as _;
 use dwell_client::{Client, ClientOptions, ClusterStatus};
-use dwell_local_cluster::{LocalCluster, LocalClusterOptions};
+use dwell_local_cluster::{LocalCluster, LocalClusterOptions, LocalNode};
 use tempfile::TempDir;
 
-/// Names the binary when it is not where cargo puts it.
+/// The environment variable that overrides the path to the `dwell` binary.
 pub const BINARY_VARIABLE: &str = "DWELL_BINARY";
 
-/// Long enough for three servers to start on a busy machine; a healthy one takes well under a second.
+/// The time allowed for three nodes to start on a busy host. Startup normally takes well under a second.
 pub const READY_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// What servers are given: a leader that is silent may be so because the machine stands still, which tests share. To replace it
-/// repeats deliveries that nobody expects. One that was killed is replaced at once all the same, since its connections break.
-pub const PATIENCE: [(&str, &str); 2] =
+/// The default election timeouts for test nodes. They are long because tests share a host, where a stall could trigger
+/// an election and cause unexpected redeliveries. A killed leader is still replaced immediately, because the followers
+/// detect its closed connections.
+pub const TIMEOUT: [(&str, &str); 2] =
     [("DWELL_ELECTION_TIMEOUT_MS_MIN", "1000"), ("DWELL_ELECTION_TIMEOUT_MS_MAX", "1500")];
 
-/// With [`PATIENCE`], a follower that hears nothing has asked for votes after this long.
+/// The maximum election timeout with the [`TIMEOUT`] settings. A follower starts an election within this time of losing
+/// contact with the leader.
 pub const SILENCE_MAX: Duration = Duration::from_secs(3);
 
-/// For tests that count on who leads, or assert that there was no election: a machine that stands still for seconds causes none.
+/// Election timeouts that tolerate a host stall of a few seconds, for tests that need a stable leader.
 pub const STEADY: [(&str, &str); 2] =
     [("DWELL_ELECTION_TIMEOUT_MS_MIN", "3500"), ("DWELL_ELECTION_TIMEOUT_MS_MAX", "4000")];
 
-/// [`SILENCE_MAX`] with [`STEADY`].
+/// The maximum election timeout with the [`STEADY`] settings. See also [`SILENCE_MAX`].
 pub const STEADY_SILENCE_MAX: Duration = Duration::from_secs(8);
 
-/// What clients are given where no node is frozen. One that gave up a node which only stands still would leave acknowledgements in doubt.
+/// Returns client options with a long heartbeat timeout, for tests that do not freeze nodes. With a short timeout, the
+/// client could disconnect from a briefly stalled node and never learn whether its acknowledgements succeeded.
 pub fn patient() -> ClientOptions {
-    ClientOptions::default().silence_timeout(READY_TIMEOUT)
+    ClientOptions::default().heartbeat_timeout(READY_TIMEOUT)
 }
 
-/// Microseconds since the Unix epoch, by the clock that the servers read as well.
+/// Returns the current time in microseconds since the Unix epoch. Uses the same system clock as the servers.
 pub fn now_us() -> u64 {
     let elapsed = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(elapsed.as_micros()).unwrap_or(u64::MAX)
 }
 
-/// Milliseconds since the Unix epoch.
+/// Returns the current time in milliseconds since the Unix epoch.
 pub fn now_ms() -> u64 {
     now_us() / 1000
 }
 
-/// The `dwell` binary: what [`BINARY_VARIABLE`] names, or the one that cargo built beside this program.
+/// Returns the path to the `dwell` binary. Uses [`BINARY_VARIABLE`] if it is set. Otherwise, uses the binary that cargo
+/// built alongside this program.
 pub fn binary() -> anyhow::Result<PathBuf> {
     if let Some(path) = std::env::var_os(BINARY_VARIABLE) {
         let path = PathBuf::from(path);
-        anyhow::ensure!(path.is_file(), "{BINARY_VARIABLE} names {}, which is no file", path.display());
+        anyhow::ensure!(path.is_file(), "{BINARY_VARIABLE} is set to {}, which is not a file", path.display());
         return Ok(path);
     }
-    let program = std::env::current_exe().context("where is this program?")?;
-    // Programs are built into target/release, tests into target/release/deps.
+    let program = std::env::current_exe().context("cannot locate the current executable")?;
+    // Cargo puts binaries in target/PROFILE and tests in target/PROFILE/deps.
     let candidates = program.ancestors().skip(1).take(2).map(|directory| directory.join("dwell"));
     candidates.into_iter().find(|path| path.is_file()).with_context(|| {
-        format!("no `dwell` binary near {}: `make build` makes it; or name one in {BINARY_VARIABLE}", program.display())
+        format!(
+            "cannot find the `dwell` binary near {}; build it with `cargo test --workspace --no-run`, \
+             or set {BINARY_VARIABLE}",
+            program.display()
+        )
     })
 }
 
-/// A cluster whose data goes away with it.
+/// A local cluster that deletes its data on drop.
 pub struct TestCluster {
-    /// Declared before the directory, so that the servers are dead before it is deleted.
+    /// The running nodes. This field is declared before `directory` so that the nodes are killed before their data is
+    /// deleted.
     cluster: LocalCluster,
     options: LocalClusterOptions,
     directory: Option<TempDir>,
 }
 
 impl TestCluster {
-    /// Starts three nodes, with `environment` added to their own.
+    /// Starts three nodes with the given additional environment variables.
     pub async fn start(environment: &[(&str, &str)]) -> anyhow::Result<Self> {
         Self::start_nodes(3, environment).await
     }
 
-    /// Starts as many nodes as asked for.
+    /// Starts `nodes` nodes with the given additional environment variables.
     pub async fn start_nodes(nodes: usize, environment: &[(&str, &str)]) -> anyhow::Result<Self> {
         Self::start_each(nodes, environment, |_| Vec::new()).await
     }
 
-    /// Starts as many nodes as asked for, each with what `environment_of` says of its number besides.
+    /// Starts `nodes` nodes. `environment_of` returns the additional environment variables for a node ID.
     pub async fn start_each(
         nodes: usize,
         environment: &[(&str, &str)],
@@ -96,7 +106,7 @@ impl TestCluster {
         Ok(Self { cluster, options, directory: Some(directory) })
     }
 
-    /// Ends all nodes, and starts those that the cluster began with again, on their data, with this `environment` instead.
+    /// Stops all nodes, then restarts the initial members with their existing data and a new `environment`.
     pub async fn restart(&mut self, environment: &[(&str, &str)]) -> anyhow::Result<()> {
         self.cluster.stop_all().await?;
         self.options.environment = owned(environment);
@@ -104,21 +114,21 @@ impl TestCluster {
         Ok(())
     }
 
-    /// A [`patient`] client of all nodes.
+    /// Returns a client that can connect to any node and uses a long heartbeat timeout (see [`patient`]).
     pub fn client(&self) -> Client {
-        // A cluster has nodes, and each of them a port.
-        Client::connect_with(self.client_addresses(), patient()).expect("the addresses of a cluster")
+        // This cannot fail, because a cluster has at least one node and every address has a port.
+        Client::connect_with(self.client_addresses(), patient()).expect("cluster addresses should be valid")
     }
 
-    /// Where everything is.
+    /// Returns the directory that holds the nodes' data and logs.
     pub fn directory(&self) -> Option<&Path> {
         self.directory.as_ref().map(TempDir::path)
     }
 }
 
-/// With [`PATIENCE`], which `environment` may contradict.
+/// Returns a node's environment variables: the [`TIMEOUT`] defaults, followed by the overrides in `environment`.
 fn owned(environment: &[(&str, &str)]) -> Vec<(OsString, OsString)> {
-    PATIENCE.iter().chain(environment).map(|(name, value)| (name.into(), value.into())).collect()
+    TIMEOUT.iter().chain(environment).map(|(name, value)| (name.into(), value.into())).collect()
 }
 
 impl std::ops::Deref for TestCluster {
@@ -136,7 +146,7 @@ impl std::ops::DerefMut for TestCluster {
 }
 
 impl Drop for TestCluster {
-    /// Keeps data and logs of a failed test for whoever looks into it.
+    /// Keeps the data and logs of a failed test for debugging.
     fn drop(&mut self) {
         if std::thread::panicking()
             && let Some(directory) = self.directory.take()
@@ -146,16 +156,16 @@ impl Drop for TestCluster {
     }
 }
 
-/// Waits until it is so, for [`READY_TIMEOUT`] at most.
-pub async fn until(what: &str, mut is_so: impl AsyncFnMut() -> bool) {
+/// Polls until `condition` holds. Panics after [`READY_TIMEOUT`].
+pub async fn until(what: &str, mut condition: impl AsyncFnMut() -> bool) {
     let deadline = Instant::now() + READY_TIMEOUT;
-    while !is_so().await {
-        assert!(Instant::now() < deadline, "not within {READY_TIMEOUT:?}: {what}");
+    while !condition().await {
+        assert!(Instant::now() < deadline, "condition not met within {READY_TIMEOUT:?}: {what}");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
 
-/// What the leader says of the cluster, if not at once: there may be an election just then.
+/// Returns the cluster status from the leader, retrying in case an election is in progress.
 pub async fn leader_status(client: &Client) -> ClusterStatus {
     let deadline = Instant::now() + READY_TIMEOUT;
     loop {
@@ -165,4 +175,25 @@ pub async fn leader_status(client: &Client) -> ClusterStatus {
         }
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
+}
+
+/// Asserts that the client's namespace has the given number of replicas, and that their state digests are equal.
+pub async fn assert_equal_digests(client: &Client, replicas: usize) {
+    let digest = client.digest().await.expect("failed to get the digests");
+    assert_eq!(digest.nodes.len(), replicas);
+    assert!(digest.is_equal(), "{digest:?}");
+}
+
+/// Returns true if the node exports exactly this metrics line.
+pub async fn has_metric(node: &LocalNode, line: &str) -> bool {
+    node.http_get("/metrics").await.is_ok_and(|(_, text)| text.lines().any(|found| found == line))
+}
+
+/// Returns a command that runs the `dwell` binary without inheriting any `DWELL_*` environment variables.
+pub fn dwell_command() -> anyhow::Result<Command> {
+    let mut command = Command::new(binary()?);
+    for (name, _) in std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"DWELL_")) {
+        command.env_remove(name);
+    }
+    Ok(command)
 }

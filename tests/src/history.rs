@@ -1,8 +1,8 @@
-//! What producers and consumers saw of a cluster, and the promises that it must keep.
+//! Records the events that producers and consumers observe, and checks them against the delivery guarantees.
 //!
-//! A [`Recorder`] is written to by every client while a test runs. [`History::check`] then judges what was
-//! written down, and knows nothing of how the servers work. All times are microseconds since the Unix epoch, read
-//! from the one clock of the machine that clients and servers share.
+//! Every client writes to a [`Recorder`] during a test. [`History::check`] then verifies the history, treating the
+//! servers as a black box. Unless noted otherwise, times are in microseconds since the Unix epoch, from the host clock
+//! that clients and servers share.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -13,86 +13,92 @@ use std::time::Duration;
 use crate::environment::now_us;
 use crate::report::{Distribution, milliseconds};
 
-/// A delivery that was sent before a server was killed may still wait in a socket's buffer: it is received a
-/// moment after the kill although it was leased before it, and later still if the machine stood still meanwhile.
+/// The grace period for deliveries that were still in a socket buffer when the server was killed. If the host stalled,
+/// the checker adds the duration of the stall.
 const RECEIVED_AFTER_KILL_US: u64 = 100_000;
-/// An acknowledgement may be confirmed while a repeated delivery waits inside the client to be looked at. After
-/// this long, as far as the machine did not stand still, it does not, and the confirmed acknowledgement was undone.
+/// How long redeliveries are tolerated after an acknowledgement is confirmed, since the client may already have
+/// buffered one. If the host stalls, the checker extends this period by the length of the stall. A redelivery after
+/// this period means that the server lost the acknowledgement.
 const ACKNOWLEDGED_GRACE_US: u64 = 1_000_000;
+/// The maximum amount by which a server-reported due time may lag behind the host's clock. A newly joined node
+/// estimates cluster time conservatively, so its estimate lags by the network delay of its clock samples. This
+/// tolerance does not apply to the check for early delivery.
+const CLUSTER_TIME_LAG_MS: u64 = 50;
 
-/// When a message was asked to become visible.
+/// The delivery time that a producer requested.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Due {
-    /// This many milliseconds after it is stored.
+    /// A delay in milliseconds, counted from when the message is stored.
     AfterMs(u64),
-    /// At this time, in milliseconds since the Unix epoch.
+    /// An absolute time, in milliseconds since the Unix epoch.
     AtMs(u64),
 }
 
-/// One message as its producer knows it.
+/// A message as observed by its producer.
 #[derive(Debug, Clone)]
 pub struct Published {
-    /// When it was asked for.
+    /// The requested delivery time.
     pub due: Due,
-    /// Before the client was given it.
+    /// The time just before the message was passed to the client.
     pub sent_at_us: u64,
-    /// When the confirm came; none if it did not come, and the message may or may not be stored.
+    /// The time at which the publish was confirmed. If `None`, the message may or may not have been stored.
     pub confirmed_at_us: Option<u64>,
 }
 
-/// One delivery as its consumer knows it.
+/// A delivery as observed by its consumer.
 #[derive(Debug, Clone)]
 pub struct Delivered {
-    /// Of the message.
+    /// The message ID.
     pub id: u64,
-    /// Who got it.
+    /// The index of the consumer that received the message.
     pub consumer: usize,
-    /// When.
+    /// The time at which the message was received.
     pub received_at_us: u64,
-    /// When it was ready, by the server.
+    /// The time at which the message became ready, as reported by the server.
     pub ready_at_ms: u64,
-    /// How often it came back before, by the server.
+    /// The number of earlier deliveries, as reported by the server.
     pub delivery_count: u32,
-    /// When its acknowledgement was confirmed; none if it was not.
+    /// The time at which the acknowledgement was confirmed, or `None` if it never was.
     pub acknowledged_at_us: Option<u64>,
 }
 
-/// Everything that was seen.
+/// All events recorded during a test.
 #[derive(Debug, Clone, Default)]
 pub struct History {
-    /// By the message's number.
+    /// The published messages, by ID.
     pub published: BTreeMap<u64, Published>,
-    /// In the order of being received.
+    /// The deliveries, in the order they were received.
     pub delivered: Vec<Delivered>,
-    /// When servers were killed.
+    /// The times at which servers were killed.
     pub kills_us: Vec<u64>,
-    /// By how much a consumer woke later than it had asked to, at most: so long it may have left unread what had come.
+    /// The longest scheduling delay that any consumer experienced. A delivery may have waited this long before being
+    /// read.
     pub woke_late_us: u64,
 }
 
-/// Writes a history down while it happens. Clones write to the same one.
+/// A handle for recording a history. Clones share the same history.
 #[derive(Debug, Clone, Default)]
 pub struct Recorder {
     history: Arc<Mutex<History>>,
 }
 
-/// Names a delivery in its recorder.
+/// The index of a delivery in the recorded history.
 #[derive(Debug, Clone, Copy)]
 pub struct DeliveryIndex(usize);
 
 impl Recorder {
     fn lock(&self) -> MutexGuard<'_, History> {
-        // A panic elsewhere leaves what was written before it intact.
+        // Ignore poisoning, because a panic does not invalidate the events that are already recorded.
         self.history.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// To be called before the message is handed to the client.
+    /// Records a publish. Call this before passing the message to the client.
     pub fn sent(&self, id: u64, due: Due) {
         let published = Published { due, sent_at_us: now_us(), confirmed_at_us: None };
         self.lock().published.insert(id, published);
     }
 
-    /// The message's confirm came.
+    /// Records that a publish was confirmed.
     pub fn confirmed(&self, id: u64) {
         let now = now_us();
         if let Some(published) = self.lock().published.get_mut(&id) {
@@ -100,14 +106,14 @@ impl Recorder {
         }
     }
 
-    /// A message came; `received_at_us` is when.
+    /// Records a delivery and returns its index.
     pub fn received(&self, delivered: Delivered) -> DeliveryIndex {
         let mut history = self.lock();
         history.delivered.push(delivered);
         DeliveryIndex(history.delivered.len() - 1)
     }
 
-    /// The acknowledgement of a delivery was confirmed.
+    /// Records that the acknowledgement of a delivery was confirmed.
     pub fn acknowledged(&self, delivery: DeliveryIndex) {
         let now = now_us();
         if let Some(delivered) = self.lock().delivered.get_mut(delivery.0) {
@@ -115,47 +121,47 @@ impl Recorder {
         }
     }
 
-    /// A server is killed now. To be called just before it is.
+    /// Records that a server is being killed, and returns the current time. Call this just before killing the server.
     pub fn killed(&self) -> u64 {
         let now = now_us();
         self.lock().kills_us.push(now);
         now
     }
 
-    /// A consumer woke this much later than it had asked to.
+    /// Records how much later than scheduled a consumer task woke up.
     pub fn woke_late(&self, by: Duration) {
         let mut history = self.lock();
         history.woke_late_us = history.woke_late_us.max(u64::try_from(by.as_micros()).unwrap_or(u64::MAX));
     }
 
-    /// How many messages are confirmed, how many deliveries were received.
+    /// Returns the number of confirmed messages and the number of deliveries.
     pub fn progress(&self) -> (usize, usize) {
         let history = self.lock();
         let confirmed = history.published.values().filter(|published| published.confirmed_at_us.is_some()).count();
         (confirmed, history.delivered.len())
     }
 
-    /// Confirmed messages that have not been delivered yet.
+    /// Returns the IDs of confirmed messages that have not been delivered yet.
     pub fn missing(&self) -> Vec<u64> {
         self.lock().missing()
     }
 
-    /// What was seen so far.
+    /// Returns a copy of the history so far.
     pub fn history(&self) -> History {
         self.lock().clone()
     }
 }
 
 impl History {
-    /// Confirmed messages that nobody received.
+    /// Returns the IDs of confirmed messages that were never delivered.
     pub fn missing(&self) -> Vec<u64> {
         let received: std::collections::BTreeSet<u64> = self.delivered.iter().map(|delivered| delivered.id).collect();
         let confirmed = self.published.iter().filter(|(_, published)| published.confirmed_at_us.is_some());
         confirmed.map(|(id, _)| *id).filter(|id| !received.contains(id)).collect()
     }
 
-    /// Judges the history. `unmeasured` are spans of time: lateness of what fell due in them is left out of
-    /// [`Verdict::lateness`], and nothing else is.
+    /// Checks the history for violations. Messages that were due within the `unmeasured` time ranges are excluded from
+    /// [`Verdict::lateness`], but are still checked.
     pub fn check(&self, unmeasured: &[Range<u64>]) -> Verdict {
         let mut verdict = Verdict {
             sent: self.published.len(),
@@ -184,13 +190,13 @@ impl History {
                 let worst = verdict.worst_lateness_by_second.entry(second).or_default();
                 *worst = late_us.max(*worst);
             }
-            self.judge_duplicates(&deliveries, &mut verdict);
+            self.check_duplicates(&deliveries, &mut verdict);
         }
         verdict.lateness = Distribution::new(lateness);
         verdict
     }
 
-    /// Each message's deliveries, by the time of being received; none is empty.
+    /// Groups the deliveries by message ID. Each group is non-empty and sorted by the time of receipt.
     fn deliveries_by_message(&self) -> BTreeMap<u64, Vec<&Delivered>> {
         let mut by_message: BTreeMap<u64, Vec<&Delivered>> = BTreeMap::new();
         for delivered in &self.delivered {
@@ -202,7 +208,7 @@ impl History {
         by_message
     }
 
-    fn judge_duplicates(&self, deliveries: &[&Delivered], verdict: &mut Verdict) {
+    fn check_duplicates(&self, deliveries: &[&Delivered], verdict: &mut Verdict) {
         for pair in deliveries.windows(2) {
             if self.may_repeat(pair[0], pair[1]) {
                 verdict.allowed_duplicates += 1;
@@ -213,8 +219,8 @@ impl History {
         }
     }
 
-    /// True if a kill between the two deliveries explains the second: the first was out at that moment, and its
-    /// consumer had not acknowledged it.
+    /// Returns `true` if a server was killed before the first delivery was acknowledged, in which case a redelivery is
+    /// allowed.
     fn may_repeat(&self, first: &Delivered, second: &Delivered) -> bool {
         let acknowledged = first.acknowledged_at_us.unwrap_or(u64::MAX);
         let undone = second.received_at_us > acknowledged.saturating_add(ACKNOWLEDGED_GRACE_US + self.woke_late_us);
@@ -230,7 +236,7 @@ impl History {
         Distribution::new(self.published.values().filter_map(latency).collect())
     }
 
-    /// The longest time between one confirm and the next.
+    /// Returns the longest interval between two consecutive publish confirmations.
     fn longest_confirm_gap_us(&self) -> u64 {
         let mut confirms: Vec<u64> =
             self.published.values().filter_map(|published| published.confirmed_at_us).collect();
@@ -239,20 +245,22 @@ impl History {
     }
 }
 
-/// The message came before the time that its producer asked for.
+/// Returns a violation if the message was delivered before the requested time.
 fn early(published: &Published, delivered: &Delivered) -> Option<Violation> {
     let due_us = match published.due {
         Due::AtMs(at_ms) => at_ms * 1000,
-        // It was stored after it was sent, by a clock of whole milliseconds.
+        // The delay starts when the message is stored, which cannot be earlier than the send time. Round the send time
+        // down, because the server's clock has millisecond resolution.
         Due::AfterMs(delay_ms) => (published.sent_at_us / 1000 + delay_ms) * 1000,
     };
     let early_us = due_us.checked_sub(delivered.received_at_us).filter(|early| *early > 0)?;
     Some(Violation::Early { id: delivered.id, by_us: early_us })
 }
 
-/// The server's own idea of the due time, from which lateness is counted, is not what the producer asked for.
+/// Returns a violation if the due time reported by the server differs from the one that the producer requested. This
+/// matters because lateness is measured from the reported time.
 fn wrong_due(published: &Published, delivered: &Delivered) -> Option<Violation> {
-    let stored_from_ms = published.sent_at_us / 1000;
+    let stored_from_ms = (published.sent_at_us / 1000).saturating_sub(CLUSTER_TIME_LAG_MS);
     let stored_to_ms = published.confirmed_at_us.map(|confirmed| confirmed.div_ceil(1000));
     let possible = match published.due {
         Due::AfterMs(delay_ms) => {
@@ -261,61 +269,62 @@ fn wrong_due(published: &Published, delivered: &Delivered) -> Option<Violation> 
         Due::AtMs(at_ms) => at_ms.max(stored_from_ms)..=stored_to_ms.map_or(u64::MAX, |stored_ms| at_ms.max(stored_ms)),
     };
     let ready_at_ms = delivered.ready_at_ms;
-    // A time that has passed may be kept as it was asked for, or taken as the time of being stored.
+    // For a due time in the past, the server may report either the requested time or the time it stored the message.
     let as_asked = matches!(published.due, Due::AtMs(at_ms) if at_ms == ready_at_ms);
     (!possible.contains(&ready_at_ms) && !as_asked).then_some(Violation::WrongDue { id: delivered.id, ready_at_ms })
 }
 
-/// A promise that was not kept.
+/// A violation of a delivery guarantee.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Violation {
-    /// Confirmed, and never delivered.
+    /// A message was confirmed but never delivered.
     Lost(u64),
-    /// Delivered, and never sent.
+    /// A message was delivered but never published.
     NeverSent(u64),
-    /// Delivered before its time.
+    /// A message was delivered before it was due.
     Early {
-        /// The message.
+        /// The message ID.
         id: u64,
-        /// By how much.
+        /// How early the message was delivered, in microseconds.
         by_us: u64,
     },
-    /// The server says that it was due at a time that nobody asked for.
+    /// The server reported a due time that does not match the request.
     WrongDue {
-        /// The message.
+        /// The message ID.
         id: u64,
-        /// What the server says.
+        /// The due time that the server reported.
         ready_at_ms: u64,
     },
-    /// Delivered again, and no kill explains it.
+    /// A message was redelivered, although no server was killed while the message was awaiting acknowledgement.
     Duplicate {
-        /// The message.
+        /// The message ID.
         id: u64,
-        /// When it came again.
+        /// The time of the redelivery.
         at_us: u64,
     },
 }
 
-/// What a history comes to.
+/// The result of checking a history.
 #[derive(Debug, Clone, Default)]
 pub struct Verdict {
-    /// Messages that producers sent.
+    /// The number of messages sent.
     pub sent: usize,
-    /// Of these, confirmed.
+    /// The number of messages confirmed.
     pub confirmed: usize,
-    /// From sent to confirmed.
+    /// The time from sending a message until the server confirms it.
     pub confirm_latency: Distribution,
-    /// Deliveries, repeated ones too.
+    /// The number of deliveries, including redeliveries.
     pub deliveries: usize,
-    /// Repeated deliveries that a kill explains.
+    /// The number of legitimate redeliveries caused by killing a server.
     pub allowed_duplicates: usize,
-    /// From due to received, of each message's first delivery.
+    /// The delay between each message's due time and its first delivery.
     pub lateness: Distribution,
-    /// The largest lateness of what fell due in each second since the first message was sent.
+    /// The maximum delivery lateness in each one-second interval since the first publish. Messages are assigned to
+    /// intervals by their due time.
     pub worst_lateness_by_second: BTreeMap<u64, u64>,
-    /// The longest time between one confirm and the next.
+    /// The longest interval between two consecutive publish confirmations.
     pub longest_confirm_gap_us: u64,
-    /// Everything that must not be.
+    /// All violations found.
     pub violations: Vec<Violation>,
 }
 

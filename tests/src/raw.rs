@@ -1,4 +1,4 @@
-//! The API without the client library, for tests in which the single call to the single node is the point.
+//! Direct gRPC access without the client library, for tests that must send a specific request to a specific node.
 
 use std::io;
 use std::net::{Shutdown, TcpStream};
@@ -27,39 +27,40 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status, Streaming};
 
-/// Nothing here takes longer, unless it hangs.
+/// The timeout for each request.
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// Of the only consumer of a stream.
+/// The number that identifies the consumer on a single-consumer stream.
 const NUMBER: u32 = 7;
-/// Above what the server allows, so that it is the server that refuses.
+/// The client's message size limit. It is higher than the server's limit, so that oversized requests reach the server
+/// and are rejected there.
 const MESSAGE_BYTES_MAX: usize = 256 * 1024 * 1024;
 
-/// All services of one node, over one connection of its own.
+/// A set of gRPC clients that share a dedicated connection to one node.
 #[derive(Debug, Clone)]
 pub struct RawClient {
-    /// Publishing, consuming, settling.
+    /// The service for publishing, consuming and settling messages.
     pub messages: MessagesClient<Channel>,
-    /// Queues.
+    /// The service for managing queues.
     pub queues: QueuesClient<Channel>,
-    /// Exchanges and bindings.
+    /// The service for managing exchanges and bindings.
     pub exchanges: ExchangesClient<Channel>,
-    /// What stands in a queue.
+    /// The service for inspecting the messages in a queue.
     pub inventory: InventoryClient<Channel>,
-    /// Schedules.
+    /// The service for managing schedules.
     pub schedules: SchedulesClient<Channel>,
-    /// The cluster.
+    /// The cluster service.
     pub cluster: ClusterClient<Channel>,
-    /// Its members.
+    /// The service for managing cluster membership.
     pub membership: MembershipClient<Channel>,
     connection: Connection,
 }
 
-/// The socket under a client.
+/// A handle to a client's underlying socket.
 #[derive(Debug, Clone, Default)]
 struct Connection(Arc<Mutex<Option<TcpStream>>>);
 
 impl Connection {
-    /// Connects, and keeps a hold on the socket.
+    /// Connects to `address` and keeps a handle to the socket.
     async fn open(self, address: String) -> io::Result<TokioIo<tokio::net::TcpStream>> {
         let socket = tokio::net::TcpStream::connect(address).await?;
         socket.set_nodelay(true)?;
@@ -70,16 +71,18 @@ impl Connection {
 }
 
 impl RawClient {
-    /// Connects to one node (host:port), and to no other later.
+    /// Connects to the node at `address` (host:port). The client never fails over to another node.
     pub async fn connect(address: &str) -> anyhow::Result<Self> {
         Self::connect_with_window(address, None).await
     }
 
-    /// The same for a client that takes so many bytes of an answer before it reads them. None: as many as usual.
+    /// Connects with the given HTTP/2 stream window size, or with the default size if `None`. The window limits how
+    /// much response data the server can send before the client reads it.
     pub async fn connect_with_window(address: &str, window_bytes: Option<u32>) -> anyhow::Result<Self> {
         let endpoint = Endpoint::from_shared(format!("http://{address}"))?.connect_timeout(TIMEOUT);
         let endpoint = endpoint.initial_stream_window_size(window_bytes);
-        // However many calls a test cancels, the connection is for the server to end.
+        // Disable the HTTP/2 stream reset limit, so that the connection stays open no matter how many calls a test
+        // cancels.
         let endpoint = endpoint.http2_max_local_error_reset_streams(None);
         let connection = Connection::default();
         let (opening, to) = (connection.clone(), address.to_owned());
@@ -99,8 +102,8 @@ impl RawClient {
         })
     }
 
-    /// Breaks the connection with all calls on it, as the death of the process would. A call that is dropped ends its
-    /// requests first: a server may see that alone, and take it for an end in order.
+    /// Aborts the connection and all of its RPCs, as a client crash would. Dropping an RPC is not equivalent, because
+    /// that closes the request stream first, which the server may treat as a clean shutdown.
     pub fn break_connection(&self) -> io::Result<()> {
         self.connection.0.lock().as_ref().map_or(Ok(()), |socket| socket.shutdown(Shutdown::Both))
     }
@@ -111,13 +114,13 @@ impl RawClient {
         Ok(self.queues.declare_queue(request).await?.into_inner().created)
     }
 
-    /// Publishes messages in one request, without a producer sequence.
+    /// Publishes messages in one request. The request has no producer sequence number, so retries are not deduplicated.
     pub async fn publish(&mut self, messages: Vec<PublishMessage>) -> Result<Vec<PublishResult>, Status> {
         let request = PublishRequest { messages, ..Default::default() };
         Ok(self.messages.publish(request).await?.into_inner().results)
     }
 
-    /// Linearizable counts of a queue.
+    /// Returns a queue's message counts, using a linearizable read.
     pub async fn counts(&mut self, queue: &str) -> Result<QueueCounts, Status> {
         let request = GetQueueCountsRequest { queue: queue.to_owned(), ..Default::default() };
         Ok(self.messages.get_queue_counts(request).await?.into_inner().counts.unwrap_or_default())
@@ -129,7 +132,7 @@ impl RawClient {
     }
 }
 
-/// A message that is ready at once, or after a delay.
+/// Builds a message with an optional delay.
 pub fn message(queue: &str, body: impl Into<bytes::Bytes>, delay_ms: Option<i64>) -> PublishMessage {
     PublishMessage {
         routing_key: queue.to_owned(),
@@ -140,8 +143,8 @@ pub fn message(queue: &str, body: impl Into<bytes::Bytes>, delay_ms: Option<i64>
     }
 }
 
-/// The lease that came with a delivery.
-pub fn lease_of(delivery: &Delivery) -> Lease {
+/// Returns the lease of a delivery.
+pub fn to_lease(delivery: &Delivery) -> Lease {
     let sequence = delivery.handle.as_ref().map_or(0, |handle| handle.sequence);
     Lease { sequence, token: delivery.token }
 }
@@ -151,22 +154,22 @@ pub fn lease_of(delivery: &Delivery) -> Lease {
 pub struct RawConsumer {
     requests: mpsc::Sender<ConsumeRequest>,
     responses: Streaming<ConsumeResponse>,
-    /// The server's first answer.
+    /// The server's first response.
     pub attached: Attached,
 }
 
 impl RawConsumer {
-    /// Opens a stream with any first request, and waits for the first answer.
+    /// Opens a stream with an arbitrary first request, and waits for the first response.
     pub async fn open(messages: &mut MessagesClient<Channel>, first: Option<Request>) -> Result<Self, Status> {
         let (requests, receiver) = mpsc::channel(64);
-        let first = ConsumeRequest { request: first, consumer: NUMBER, begun: None };
-        requests.send(first).await.map_err(|_| Status::internal("the stream closed before it opened"))?;
+        let first = ConsumeRequest { request: first, consumer: NUMBER, started: None };
+        requests.send(first).await.map_err(|_| Status::internal("cannot send the first request: stream closed"))?;
         let opening = messages.consume(ReceiverStream::new(receiver));
         let responses = within(opening).await??.into_inner();
         let mut consumer = Self { requests, responses, attached: Attached::default() };
         match consumer.next().await? {
             Response::Attached(attached) => consumer.attached = attached,
-            other => return Err(Status::internal(format!("the first response is {other:?}"))),
+            other => return Err(Status::internal(format!("expected `Attached`, got {other:?}"))),
         }
         Ok(consumer)
     }
@@ -176,18 +179,22 @@ impl RawConsumer {
         self.send_as(NUMBER, request).await
     }
 
-    /// The same for another consumer, whose responses come among this one's.
+    /// Sends a request on behalf of another consumer that shares this stream. Responses for both consumers are
+    /// interleaved.
     pub async fn send_as(&self, consumer: u32, request: Request) -> Result<(), Status> {
-        let sent = self.requests.send(ConsumeRequest { request: Some(request), consumer, begun: None }).await;
+        let sent = self.requests.send(ConsumeRequest { request: Some(request), consumer, started: None }).await;
         sent.map_err(|_| Status::cancelled("the stream is closed"))
     }
 
-    /// The next response that is no heartbeat; an error is the end of the consumer or of the stream, with its status.
+    /// Returns the next response, skipping heartbeats.
+    ///
+    /// # Errors
+    /// Returns the final status if the consumer or the stream was closed, or `DEADLINE_EXCEEDED` on timeout.
     pub async fn next(&mut self) -> Result<Response, Status> {
         within(self.next_unbounded()).await?
     }
 
-    /// The same without a limit of time.
+    /// Returns the next response like `next`, but without a timeout.
     pub async fn next_unbounded(&mut self) -> Result<Response, Status> {
         let next = loop {
             match self.responses.message().await?.and_then(|response| response.response) {
@@ -205,7 +212,7 @@ impl RawConsumer {
         }
     }
 
-    /// Waits for a heartbeat, which is the next response of an idle stream.
+    /// Waits for the next response on an idle stream. Fails if the response is not a heartbeat.
     pub async fn heartbeat(&mut self) -> anyhow::Result<()> {
         let next = within(self.responses.message()).await??;
         match next.and_then(|response| response.response) {
@@ -214,10 +221,11 @@ impl RawConsumer {
         }
     }
 
-    /// The next deliveries, if some come within so long after the last response of another kind.
-    pub async fn deliveries_within(&mut self, patience: Duration) -> Option<Vec<Delivery>> {
+    /// Returns the next batch of deliveries, or `None` if the stream closes or `max_wait` elapses. All other responses
+    /// are skipped. Any response except a heartbeat resets the timeout.
+    pub async fn deliveries_within(&mut self, max_wait: Duration) -> Option<Vec<Delivery>> {
         loop {
-            match tokio::time::timeout(patience, self.next_unbounded()).await {
+            match tokio::time::timeout(max_wait, self.next_unbounded()).await {
                 Ok(Ok(Response::Deliveries(deliveries))) => return Some(deliveries.deliveries),
                 Ok(Ok(_)) => {}
                 Ok(Err(_)) | Err(_) => return None,
@@ -225,16 +233,16 @@ impl RawConsumer {
         }
     }
 
-    /// True if any response comes within so long.
-    pub async fn heartbeat_within(&mut self, patience: Duration) -> bool {
-        matches!(tokio::time::timeout(patience, self.heartbeat()).await, Ok(Ok(())))
+    /// Waits up to `max_wait` for the next response, and returns `true` if it is a heartbeat.
+    pub async fn heartbeat_within(&mut self, max_wait: Duration) -> bool {
+        matches!(tokio::time::timeout(max_wait, self.heartbeat()).await, Ok(Ok(())))
     }
 
-    /// Waits for exactly so many deliveries; anything else on the stream is an error.
+    /// Waits for exactly `count` deliveries. Fails on any other response.
     pub async fn take(&mut self, count: usize) -> anyhow::Result<Vec<Delivery>> {
         let mut taken = Vec::new();
         while taken.len() < count {
-            match self.next().await.with_context(|| format!("{} of {count} deliveries came", taken.len()))? {
+            match self.next().await.with_context(|| format!("received only {} of {count} deliveries", taken.len()))? {
                 Response::Deliveries(deliveries) => taken.extend(deliveries.deliveries),
                 other => anyhow::bail!("expected deliveries, got {other:?}"),
             }
@@ -243,27 +251,26 @@ impl RawConsumer {
         Ok(taken)
     }
 
-    /// True if no response comes for so long.
+    /// Returns whether nothing but heartbeats arrives for the given duration.
     pub async fn is_silent(&mut self, during: Duration) -> bool {
         tokio::time::timeout(during, self.next_unbounded()).await.is_err()
     }
 
-    /// Acknowledges leases over the stream, and answers the server's answer; deliveries that come before it are
-    /// an error.
+    /// Acknowledges leases on the stream and returns the server's response. Fails if a delivery arrives first.
     pub async fn ack(&mut self, leases: Vec<Lease>) -> anyhow::Result<Settled> {
         self.settle(Request::Ack(SettleAck { request_id: 77, leases })).await
     }
 
-    /// Sends a settling request and waits for its answer.
+    /// Sends an ack, nack or reject request and waits for the response.
     pub async fn settle(&mut self, request: Request) -> anyhow::Result<Settled> {
         self.send(request).await?;
         match self.next().await? {
             Response::Settled(settled) => Ok(settled),
-            other => anyhow::bail!("expected an answer to the settlement, got {other:?}"),
+            other => anyhow::bail!("expected a settlement response, got {other:?}"),
         }
     }
 
-    /// Closes the consumer, and waits until the server says that it has ended.
+    /// Closes the consumer and waits for the server to confirm.
     pub async fn close(mut self) -> anyhow::Result<()> {
         self.send(Request::Close(CloseConsumer {})).await?;
         loop {
@@ -276,8 +283,8 @@ impl RawConsumer {
     }
 }
 
-/// Nothing in a test waits for ever.
+/// Awaits `future` with a timeout, so that a test cannot hang.
 async fn within<T>(future: impl Future<Output = T>) -> Result<T, Status> {
-    let elapsed = |_| Status::deadline_exceeded(format!("no answer within {TIMEOUT:?}"));
+    let elapsed = |_| Status::deadline_exceeded(format!("no response within {TIMEOUT:?}"));
     tokio::time::timeout(TIMEOUT, future).await.map_err(elapsed)
 }

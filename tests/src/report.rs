@@ -1,4 +1,4 @@
-//! Numbers for people: percentiles and durations.
+//! Percentiles and durations for human-readable reports.
 
 use std::fmt;
 
@@ -9,24 +9,25 @@ pub struct Distribution {
 }
 
 impl Distribution {
-    /// Takes measurements in any order.
+    /// Creates a distribution from measurements in any order.
     pub fn new(mut measurements_us: Vec<u64>) -> Self {
         measurements_us.sort_unstable();
         Self { sorted_us: measurements_us }
     }
 
-    /// How many there are.
+    /// Returns the number of measurements.
     pub fn count(&self) -> usize {
         self.sorted_us.len()
     }
 
-    /// The smallest measurement that at least `per_mille` of 1000 are not above; 0 if there are none.
+    /// Returns the nearest-rank quantile, or 0 if there are no measurements. For example, a `per_mille` of 990 gives
+    /// the 99th percentile.
     pub fn per_mille_us(&self, per_mille: usize) -> u64 {
         let rank = (self.sorted_us.len() * per_mille).div_ceil(1000).max(1);
         self.sorted_us.get(rank - 1).copied().unwrap_or(0)
     }
 
-    /// The largest; 0 if there are none.
+    /// Returns the largest measurement, or 0 if there are none.
     pub fn max_us(&self) -> u64 {
         self.sorted_us.last().copied().unwrap_or(0)
     }
@@ -36,7 +37,7 @@ impl fmt::Display for Distribution {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             formatter,
-            "p50 {}  p99 {}  p99.9 {}  max {}  (of {})",
+            "p50 {}  p99 {}  p99.9 {}  max {}  ({} samples)",
             milliseconds(self.per_mille_us(500)),
             milliseconds(self.per_mille_us(990)),
             milliseconds(self.per_mille_us(999)),
@@ -46,7 +47,7 @@ impl fmt::Display for Distribution {
     }
 }
 
-/// `1234` microseconds as `1.23 ms`.
+/// Formats microseconds as milliseconds. For example, `1234` becomes `1.23 ms`.
 pub fn milliseconds(us: u64) -> String {
     format!("{}.{:02} ms", us / 1000, us % 1000 / 10)
 }
@@ -56,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn percentiles_are_of_the_nearest_rank() {
+    fn percentiles_use_the_nearest_rank() {
         let distribution = Distribution::new((1..=1000).rev().collect());
         assert_eq!(distribution.per_mille_us(500), 500);
         assert_eq!(distribution.per_mille_us(990), 990);

@@ -1,4 +1,4 @@
-//! The main job: delayed messages from several producers to several consumers, and the leader killed among them.
+//! The failover scenario, which kills the leader while several producers and consumers exchange delayed messages.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -11,91 +11,92 @@ use tokio::time::Instant;
 
 use crate::environment::READY_TIMEOUT;
 use crate::history::{Recorder, Verdict};
-use crate::workload::{ConsumerTask, Consumption, Production, wait_until_drained};
+use crate::workload::{ConsumerSpec, ConsumerTask, ProducerSpec, wait_until_drained};
 
 const QUEUE: &str = "delayed";
 const BODY_BYTES: usize = 256;
-/// How long after the last due time everything must be settled. Longer than a lease, so that a message whose
-/// acknowledgement was lost comes again within it, and is counted.
+/// The time allowed for all messages to be acknowledged, counted from the last due time. It exceeds the lease timeout,
+/// so that a message whose acknowledgement was lost can be redelivered and counted.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(40);
-/// Lateness is not measured for what falls due this soon after the kill.
+/// The grace period after the leader is killed. Messages that become due during this period are excluded from lateness
+/// measurements.
 const UNMEASURED_AFTER_KILL_US: u64 = 1_000_000;
 
-/// A run of the main job.
+/// The parameters of the failover scenario.
 #[derive(Debug, Clone)]
 pub struct LeaderKill {
-    /// Of all producers together.
+    /// The total number of messages across all producers.
     pub messages: u64,
-    /// Each with its own publisher.
+    /// The number of producers, each with its own publisher.
     pub producers: u64,
-    /// Each with its own stream.
+    /// The number of consumers, each with its own stream.
     pub consumers: usize,
-    /// Over how long the messages are published, at an even rate.
+    /// The period over which messages are published at a constant rate.
     pub publish_for: Duration,
-    /// Delays are random, from 0 to this.
+    /// The maximum delay. Each message gets a random delay between 0 and this value.
     pub delay_ms_max: u64,
-    /// When the leader is killed, from the first message on.
+    /// The time from the first publish until the leader is killed.
     pub kill_after: Duration,
-    /// When it is started again, from the first message on.
+    /// The time from the first publish until the killed node is restarted.
     pub restart_after: Duration,
 }
 
-/// What happens, told while it does.
+/// An event that is reported while the scenario runs.
 #[derive(Debug, Clone, Copy)]
-pub enum Happening {
-    /// Producers and consumers are at work.
+pub enum ScenarioEvent {
+    /// The producers and consumers have started.
     Started,
-    /// A second passed.
+    /// A progress update, reported once per second.
     Progress {
-        /// Since the start.
+        /// The time since the start of the scenario.
         elapsed: Duration,
-        /// Messages confirmed so far.
+        /// The number of messages confirmed so far.
         confirmed: usize,
-        /// Deliveries received so far.
+        /// The number of deliveries received so far.
         deliveries: usize,
     },
     /// The leader was killed.
     Killed {
-        /// Its number.
+        /// The ID of the killed node.
         node: u64,
     },
-    /// The others agreed on a new leader.
+    /// The remaining nodes elected a new leader.
     Elected {
-        /// Its number.
+        /// The ID of the new leader.
         node: u64,
-        /// Since the kill, as seen by asking the nodes again and again.
+        /// The time between killing the old leader and detecting the new one by polling.
         after: Duration,
     },
-    /// The killed node was started again.
+    /// The killed node was restarted.
     Restarted {
-        /// Its number.
+        /// The ID of the restarted node.
         node: u64,
     },
     /// The restarted node has caught up.
     CaughtUp {
-        /// Its number.
+        /// The ID of the restarted node.
         node: u64,
     },
 }
 
 impl LeaderKill {
-    /// Runs the job on a cluster that is ready, and judges what came of it.
-    pub async fn run(&self, cluster: &LocalCluster, tell: impl Fn(Happening)) -> anyhow::Result<Verdict> {
+    /// Runs the scenario on a ready cluster and checks the resulting history.
+    pub async fn run(&self, cluster: &LocalCluster, notify: impl Fn(ScenarioEvent)) -> anyhow::Result<Verdict> {
         let client = Client::connect(cluster.client_addresses())?;
         client.declare_queue(QUEUE, QueueSettings::default()).await?;
         let recorder = Recorder::default();
         let consumers = self.start_consumers(&client, &recorder).await?;
         let mut producers = self.start_producers(&client, &recorder);
         let started = Instant::now();
-        tell(Happening::Started);
+        notify(ScenarioEvent::Started);
 
         let (kill, ()) = tokio::try_join!(
-            self.kill_and_restart(cluster, started, &recorder, &tell),
-            self.watch(started, &recorder, &mut producers, &tell),
+            self.kill_and_restart(cluster, started, &recorder, &notify),
+            self.watch(started, &recorder, &mut producers, &notify),
         )?;
         let drained = wait_until_drained(&client, QUEUE, SETTLE_TIMEOUT).await;
         let verdict = recorder.history().check(&[kill]);
-        drained.with_context(|| format!("not everything was consumed:\n{verdict}"))?;
+        drained.with_context(|| format!("not all messages were consumed:\n{verdict}"))?;
         for consumer in consumers {
             consumer.stop().await?;
         }
@@ -105,7 +106,7 @@ impl LeaderKill {
     async fn start_consumers(&self, client: &Client, recorder: &Recorder) -> anyhow::Result<Vec<ConsumerTask>> {
         let mut consumers = Vec::new();
         for number in 0..self.consumers {
-            let consumption = Consumption { queue: QUEUE.to_owned(), number, credit: 100 };
+            let consumption = ConsumerSpec { queue: QUEUE.to_owned(), number, credit: 100 };
             consumers.push(consumption.start(client, recorder.clone()).await?);
         }
         Ok(consumers)
@@ -116,7 +117,7 @@ impl LeaderKill {
         let interval = self.publish_for.div_f64(each as f64);
         let mut producers = JoinSet::new();
         for producer in 0..self.producers {
-            let production = Production {
+            let production = ProducerSpec {
                 queue: QUEUE.to_owned(),
                 first_id: producer * each,
                 messages: each,
@@ -129,49 +130,49 @@ impl LeaderKill {
         producers
     }
 
-    /// Answers the span of time in which lateness is not measured.
+    /// Kills and restarts the leader. Returns the time range to exclude from lateness measurements.
     async fn kill_and_restart(
         &self,
         cluster: &LocalCluster,
         started: Instant,
         recorder: &Recorder,
-        tell: &impl Fn(Happening),
+        notify: &impl Fn(ScenarioEvent),
     ) -> anyhow::Result<Range<u64>> {
         tokio::time::sleep_until(started + self.kill_after).await;
         let leader = cluster.leader(READY_TIMEOUT).await?;
         let killed_at_us = recorder.killed();
         let killed_at = Instant::now();
         cluster.node(leader)?.kill().await?;
-        tell(Happening::Killed { node: leader });
+        notify(ScenarioEvent::Killed { node: leader });
         let elected = cluster.leader(READY_TIMEOUT).await?;
-        tell(Happening::Elected { node: elected, after: killed_at.elapsed() });
+        notify(ScenarioEvent::Elected { node: elected, after: killed_at.elapsed() });
 
         tokio::time::sleep_until(started + self.restart_after).await;
         cluster.node(leader)?.start()?;
-        tell(Happening::Restarted { node: leader });
+        notify(ScenarioEvent::Restarted { node: leader });
         cluster.wait_ready(READY_TIMEOUT).await?;
-        tell(Happening::CaughtUp { node: leader });
+        notify(ScenarioEvent::CaughtUp { node: leader });
         Ok(killed_at_us..killed_at_us + UNMEASURED_AFTER_KILL_US)
     }
 
-    /// Tells of progress until all messages are confirmed and due.
+    /// Reports progress until every message has been confirmed and every delivery has either arrived or timed out.
     async fn watch(
         &self,
         started: Instant,
         recorder: &Recorder,
         producers: &mut JoinSet<anyhow::Result<()>>,
-        tell: &impl Fn(Happening),
+        notify: &impl Fn(ScenarioEvent),
     ) -> anyhow::Result<()> {
         let mut seconds = tokio::time::interval(Duration::from_secs(1));
         let mut all_due = None;
         loop {
             tokio::select! {
                 finished = producers.join_next(), if !producers.is_empty() => {
-                    finished.context("a producer")???;
+                    finished.context("no producer is running")???;
                 }
                 _ = seconds.tick() => {
                     let (confirmed, deliveries) = recorder.progress();
-                    tell(Happening::Progress { elapsed: started.elapsed(), confirmed, deliveries });
+                    notify(ScenarioEvent::Progress { elapsed: started.elapsed(), confirmed, deliveries });
                 }
             }
             if producers.is_empty() {

@@ -1,4 +1,4 @@
-//! A user who does his work, and notices when others do not let him.
+//! A well-behaved user whose publish latency is measured.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,27 +11,27 @@ use tokio::time::Instant;
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::transport::{Channel, Endpoint};
 
-use super::caller::login;
+use super::raw_client::login;
 
-/// Five hundred publishes a second.
+/// The interval between publishes (500 messages per second).
 const PACE: Duration = Duration::from_millis(2);
-/// Whoever waits longer for a confirm has none.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// The confirm timeout. A publish that is not confirmed in time counts as failed.
+const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Publishes by way of one node, over one connection.
+/// A publisher that uses a single connection to one node.
 #[derive(Clone)]
 pub struct Bystander {
     client: MessagesClient<Channel>,
     login: MetadataValue<Ascii>,
 }
 
-/// How long confirms took.
+/// Latency statistics for publish confirms.
 pub struct Waits {
     pub p99: Duration,
     pub longest: Duration,
-    /// Refused, or without a confirm for [`PATIENCE`].
+    /// The number of publishes that were rejected or not confirmed within [`TIMEOUT`].
     pub failed: usize,
-    /// Why one of them has.
+    /// A sample error message, if any publish failed.
     pub reason: Option<String>,
     pub all: usize,
 }
@@ -47,25 +47,25 @@ impl Bystander {
         Ok(Bystander { client: MessagesClient::new(channel), login: login(user, password).parse()? })
     }
 
-    /// Publishes for so long, and waits for the last confirm.
+    /// Publishes for `period`, then waits for the outstanding confirms.
     pub async fn publish(self, period: Duration) -> Waits {
-        let (begun, mut under_way) = (Instant::now(), JoinSet::new());
+        let (started, mut in_flight) = (Instant::now(), JoinSet::new());
         let mut pace = tokio::time::interval(PACE);
-        while begun.elapsed() < period {
+        while started.elapsed() < period {
             pace.tick().await;
             let (mut client, request) = (self.client.clone(), self.request());
-            under_way.spawn(async move {
+            in_flight.spawn(async move {
                 let since = Instant::now();
-                let confirmed = tokio::time::timeout(PATIENCE, client.publish(request)).await;
-                let confirmed = confirmed.map_err(|_| "no confirm".to_owned())?;
+                let confirmed = tokio::time::timeout(TIMEOUT, client.publish(request)).await;
+                let confirmed = confirmed.map_err(|_| "confirm timed out".to_owned())?;
                 confirmed.map(|_| since.elapsed()).map_err(|status| status.message().to_owned())
             });
         }
-        let taken = under_way.join_all().await;
+        let taken = in_flight.join_all().await;
         let all = taken.len();
         let failed = taken.iter().filter(|taken| taken.is_err()).count();
         let reason = taken.iter().find_map(|taken| taken.clone().err());
-        let mut taken: Vec<Duration> = taken.into_iter().map(|taken| taken.unwrap_or(PATIENCE)).collect();
+        let mut taken: Vec<Duration> = taken.into_iter().map(|taken| taken.unwrap_or(TIMEOUT)).collect();
         taken.sort_unstable();
         let at = |share: usize| taken.get((all * share / 100).min(all.saturating_sub(1))).copied().unwrap_or_default();
         Waits { p99: at(99), longest: at(100), failed, reason, all }

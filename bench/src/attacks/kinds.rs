@@ -1,4 +1,4 @@
-//! The attacks. All that they ask for is valid, and each was seen to take a cluster, or a node, away from all others.
+//! Denial-of-service attacks. Each attack uses only valid requests to try to make a node or cluster unavailable.
 
 use std::fmt;
 use std::time::Duration;
@@ -13,55 +13,56 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::task::JoinSet;
 
-use super::caller::{Caller, SOURCE, framed, login};
-use super::{PASSWORD, Scene};
+use super::fixture::{Fixture, PASSWORD};
+use super::raw_client::{RawClient, SOURCE, framed, login};
 
 const MIB: usize = 1024 * 1024;
-/// Queues that get all that comes to one exchange.
+/// The number of queues bound to the fanout exchange.
 const WIDTH: usize = 1000;
-/// What is refused at once is not asked for again at once: the processors are the nodes', too.
+/// The minimum interval between repeated requests. Retrying rejected requests in a tight loop would compete for CPU
+/// with the nodes, which run on the same machine.
 const REPEAT_INTERVAL_MIN: Duration = Duration::from_millis(20);
-/// Between two guesses of a password, or two tries to connect.
-const KNOCK_INTERVAL: Duration = Duration::from_millis(250);
+/// The interval between password guesses or connection attempts.
+const ATTEMPT_INTERVAL: Duration = Duration::from_millis(250);
 
-/// What is done to the others.
+/// A denial-of-service attack.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Kind {
-    /// Messages whose queues take long to find
+    /// Publish messages that are expensive to route
     Routing,
-    /// Questions about health, without a login, whose last bytes never come
+    /// Send incomplete, unauthenticated health checks
     Health,
-    /// Consumers at a follower who read nothing
+    /// Attach consumers to a follower and never read from them
     SlowConsumers,
-    /// Credit for all messages that there may be
+    /// Attach consumers with the largest allowed credit (prefetch count)
     Credit,
-    /// Pages of messages that nobody reads
+    /// Browse messages and never read the responses
     UnreadPages,
-    /// Publishes whose last bytes never come
+    /// Send incomplete publish requests
     Unfinished,
-    /// Messages to a thousand queues each
+    /// Publish messages that each fan out to 1000 queues
     FanOut,
-    /// The same, with no more of them in a request than are stored
+    /// Fan out to 1000 queues with the largest requests that are still accepted
     FanOutAtTheLimit,
-    /// Connections to the ports for clients and for HTTP on which nothing is said
+    /// Connect to the client and HTTP ports and send nothing
     Silence,
-    /// Connections to the ports for clients and for peers on which TLS never gets beyond its first byte, made anew when they are closed
+    /// Start TLS handshakes on the client and peer ports, stall after one byte, and reconnect if disconnected
     Handshakes,
-    /// Streams of publishes at a follower whose confirms are not read
+    /// Open publish streams to a follower and never read the confirms
     UnreadConfirms,
-    /// Wrong passwords, 160 a second
+    /// Try 160 wrong passwords per second
     Passwords,
-    /// Calls for a thousand large messages each, whose answers nobody reads
+    /// Fetch 1000 large messages per request and never read the responses
     LargeReceives,
-    /// Declarations with names of 30 MB
+    /// Declare schedules with 30 MB names
     LongNames,
-    /// Messages that are all headers, for a consumer who reads nothing
+    /// Attach consumers to a queue of messages with large headers, and never read the deliveries
     Headers,
-    /// Schedules that fire ten times a second
+    /// Declare schedules that fire ten times per second
     Schedules,
-    /// Ordinary publishes, as many as can be
+    /// Publish ordinary messages as fast as possible
     Flood,
-    /// Recalls by a filter that nothing in a long queue matches
+    /// Recall messages from a large queue using a filter that matches nothing
     Filters,
 }
 
@@ -73,14 +74,15 @@ impl fmt::Display for Kind {
 }
 
 impl Kind {
-    /// Declares what the attack needs.
-    pub async fn prepare(self, scene: &Scene) -> anyhow::Result<()> {
-        let eve = &scene.eve;
+    /// Creates the queues, exchanges and messages that the attack needs.
+    pub async fn prepare(self, fixture: &Fixture) -> anyhow::Result<()> {
+        let eve = &fixture.eve;
         eve.declare_queue("eve-jobs", QueueSettings::default()).await?;
         match self {
             Kind::Routing => {
                 eve.declare_exchange("eve-topic", ExchangeSettings::new(v1::ExchangeKind::Topic)).await?;
-                // After the first word any number of them match a key of equal words, at many places at once.
+                // The leading `#` makes matching expensive: for a routing key of repeated words, each pattern has many
+                // partial matches to track.
                 for number in 0..64_u32 {
                     let parts = (0..120).map(|place| if number >> (place % 6) & 1 == 0 { "*" } else { "a" });
                     let pattern = format!("#.{}", parts.collect::<Vec<_>>().join("."));
@@ -99,23 +101,25 @@ impl Kind {
                 }
             }
             Kind::SlowConsumers | Kind::UnreadPages => {
-                fill(scene, 100, vec![PublishMessage::new("eve-jobs", vec![0; 200_000])]).await?
+                fill(fixture, 100, vec![PublishMessage::new("eve-jobs", vec![0; 200_000])]).await?
             }
-            Kind::LargeReceives => fill(scene, 16, vec![PublishMessage::new("eve-jobs", vec![0; 8 * MIB])]).await?,
+            Kind::LargeReceives => fill(fixture, 16, vec![PublishMessage::new("eve-jobs", vec![0; 8 * MIB])]).await?,
             Kind::Headers => {
-                fill(scene, 200, vec![PublishMessage::new("eve-jobs", "").header("h", "x".repeat(62_000)); 10]).await?
+                fill(fixture, 200, vec![PublishMessage::new("eve-jobs", "").header("h", "x".repeat(62_000)); 10])
+                    .await?
             }
-            Kind::Filters => fill(scene, 50, vec![PublishMessage::new("eve-jobs", ""); 1000]).await?,
+            Kind::Filters => fill(fixture, 50, vec![PublishMessage::new("eve-jobs", ""); 1000]).await?,
             _ => {}
         }
         Ok(())
     }
 
-    /// Goes on until what it returns is dropped.
-    pub async fn begin(self, scene: &Scene, times: usize) -> anyhow::Result<JoinSet<()>> {
-        let mut harm = JoinSet::new();
-        let eve = Caller::connect(&scene.follower, Some(login("eve", PASSWORD))).await?;
-        // Or most of her first calls would be refused while her password is verified, and do no harm. Where there is TLS she makes none.
+    /// Starts the attack. It runs until the returned tasks are dropped.
+    pub async fn begin(self, fixture: &Fixture, times: usize) -> anyhow::Result<JoinSet<()>> {
+        let mut tasks = JoinSet::new();
+        let eve = RawClient::connect(&fixture.follower, Some(login("eve", PASSWORD))).await?;
+        // Log in before attacking, because the node rejects most requests while it is still verifying the password. The
+        // TLS handshake attack sends no requests, so it does not need to log in.
         if self != Kind::Handshakes {
             eve.send("/dwell.v1.Queues/ListQueues", framed(&v1::ListQueuesRequest::default()), false).await?;
         }
@@ -127,7 +131,7 @@ impl Kind {
                     message: Some(v1::Message::default()),
                     ..v1::PublishMessage::default()
                 };
-                publish_on(&mut harm, &eve, 8 * times, vec![message; 60]);
+                publish_on(&mut tasks, &eve, 8 * times, vec![message; 60]);
             }
             Kind::FanOut | Kind::FanOutAtTheLimit => {
                 let message = v1::PublishMessage {
@@ -136,13 +140,13 @@ impl Kind {
                     ..v1::PublishMessage::default()
                 };
                 let messages = if self == Kind::FanOut { 10 } else { 5 };
-                publish_on(&mut harm, &eve, 8 * times, vec![message; messages]);
+                publish_on(&mut tasks, &eve, 8 * times, vec![message; messages]);
             }
             Kind::Health => {
-                let nobody = Caller::connect(&scene.follower, None).await?;
-                // A text of the service's name, that long.
-                let question = v1::DeleteQueueRequest { namespace: "x".repeat(4 * MIB - 100), ..Default::default() };
-                hold(&mut harm, &nobody, 400 * times, "/grpc.health.v1.Health/Check", &question, 64);
+                let anonymous = RawClient::connect(&fixture.follower, None).await?;
+                // This encodes to the same bytes as a health check with a very long service name.
+                let request = v1::DeleteQueueRequest { namespace: "x".repeat(4 * MIB - 100), ..Default::default() };
+                hold(&mut tasks, &anonymous, 400 * times, "/grpc.health.v1.Health/Check", &request, 64);
             }
             Kind::Unfinished => {
                 let message = v1::Message { body: vec![0; 15 * MIB].into(), ..v1::Message::default() };
@@ -152,7 +156,7 @@ impl Kind {
                     ..Default::default()
                 };
                 let request = v1::PublishRequest { messages: vec![message; 2], ..Default::default() };
-                hold(&mut harm, &eve, 20 * times, "/dwell.v1.Messages/Publish", &request, 64);
+                hold(&mut tasks, &eve, 20 * times, "/dwell.v1.Messages/Publish", &request, 64);
             }
             Kind::UnreadPages => {
                 let request = v1::BrowseMessagesRequest {
@@ -161,30 +165,33 @@ impl Kind {
                     with_bodies: true,
                     ..Default::default()
                 };
-                hold(&mut harm, &eve, 400 * times, "/dwell.v1.Inventory/BrowseMessages", &request, 0);
+                hold(&mut tasks, &eve, 400 * times, "/dwell.v1.Inventory/BrowseMessages", &request, 0);
             }
             Kind::SlowConsumers => {
                 for _ in 0..12 * times {
-                    consume(&mut harm, &eve, 1, 100, 30_000);
+                    consume(&mut tasks, &eve, 1, 100, 30_000);
                 }
             }
             Kind::Silence => {
-                let ports = scene.cluster.nodes().iter().flat_map(|node| [node.client_address(), node.http_address()]);
-                ports.cycle().take(1100 * times).for_each(|address| keep(&mut harm, silent(address)));
+                let ports =
+                    fixture.cluster.nodes().iter().flat_map(|node| [node.client_address(), node.http_address()]);
+                ports.cycle().take(1100 * times).for_each(|address| hold_open(&mut tasks, silent(address)));
             }
             Kind::Handshakes => {
-                let ports = scene.cluster.nodes().iter().flat_map(|node| [node.client_address(), node.peer_address()]);
-                ports.cycle().take(600 * times).for_each(|address| keep(&mut harm, hesitate(address)));
+                let ports =
+                    fixture.cluster.nodes().iter().flat_map(|node| [node.client_address(), node.peer_address()]);
+                ports.cycle().take(600 * times).for_each(|address| hold_open(&mut tasks, stall_handshake(address)));
             }
             Kind::UnreadConfirms => {
-                // Each is refused, and the leader reads no more once some thousand of its answers wait.
+                // The namespace name is invalid, so every request is rejected. The leader stops reading requests once a
+                // few thousand unread responses are queued.
                 let publish = v1::PublishRequest { namespace: "x".repeat(200), ..Default::default() };
                 let request = v1::PublishStreamRequest { request_id: 1, publish: Some(publish) };
                 let requests = bytes::Bytes::from(framed(&request).repeat(40_000));
                 for _ in 0..10 * times {
                     let (eve, requests) =
-                        (Caller::connect(&scene.follower, Some(login("eve", PASSWORD))).await?, requests.clone());
-                    keep(&mut harm, async move {
+                        (RawClient::connect(&fixture.follower, Some(login("eve", PASSWORD))).await?, requests.clone());
+                    hold_open(&mut tasks, async move {
                         (eve.send("/dwell.v1.Messages/PublishStream", requests, true).await, eve)
                     });
                 }
@@ -192,11 +199,12 @@ impl Kind {
             Kind::Passwords => {
                 for number in 0..40 * times {
                     let guesser =
-                        Caller::connect(&scene.follower, Some(login(&format!("user-{number}"), "a guess"))).await?;
+                        RawClient::connect(&fixture.follower, Some(login(&format!("user-{number}"), "a guess")))
+                            .await?;
                     repeat(
-                        &mut harm,
+                        &mut tasks,
                         &guesser,
-                        (1, KNOCK_INTERVAL),
+                        (1, ATTEMPT_INTERVAL),
                         "/dwell.v1.Queues/ListQueues",
                         &v1::ListQueuesRequest::default(),
                     );
@@ -205,22 +213,22 @@ impl Kind {
             Kind::LargeReceives => {
                 let request =
                     v1::ReceiveRequest { queue: "eve-jobs".to_owned(), messages_max: 1000, ..Default::default() };
-                hold(&mut harm, &eve, times, "/dwell.v1.Messages/Receive", &request, 0);
+                hold(&mut tasks, &eve, times, "/dwell.v1.Messages/Receive", &request, 0);
             }
             Kind::LongNames => {
                 let request = v1::DeclareScheduleRequest { schedule: "x".repeat(30_000_000), ..Default::default() };
-                hold(&mut harm, &eve, 12 * times, "/dwell.v1.Schedules/DeclareSchedule", &request, 0);
+                hold(&mut tasks, &eve, 12 * times, "/dwell.v1.Schedules/DeclareSchedule", &request, 0);
             }
-            Kind::Headers => (0..times).for_each(|_| consume(&mut harm, &eve, 1, 10_000, 30_000)),
+            Kind::Headers => (0..times).for_each(|_| consume(&mut tasks, &eve, 1, 10_000, 30_000)),
             Kind::Schedules => {
                 let definition =
                     ScheduleDefinition::every(Duration::from_millis(100)).message(PublishMessage::new("eve-jobs", ""));
-                let declare = |number| scene.eve.declare_schedule(format!("eve-{number}"), definition.clone());
+                let declare = |number| fixture.eve.declare_schedule(format!("eve-{number}"), definition.clone());
                 stream::iter(0..3000 * times).map(declare).buffer_unordered(1000).try_collect::<Vec<_>>().await?;
             }
             Kind::Flood => {
                 let message = v1::PublishMessage { routing_key: "eve-jobs".to_owned(), ..Default::default() };
-                publish_on(&mut harm, &eve, 64 * times, vec![message; 1000]);
+                publish_on(&mut tasks, &eve, 64 * times, vec![message; 1000]);
             }
             Kind::Filters => {
                 let filter = v1::Filter { headers: [("no".into(), "such".into())].into(), ..Default::default() };
@@ -228,7 +236,7 @@ impl Kind {
                     v1::Selection { queue: "eve-jobs".to_owned(), filter: Some(filter), ..Default::default() };
                 let request = v1::RecallMatchingRequest { selection: Some(selection), ..Default::default() };
                 repeat(
-                    &mut harm,
+                    &mut tasks,
                     &eve,
                     (64 * times, REPEAT_INTERVAL_MIN),
                     "/dwell.v1.Inventory/RecallMatching",
@@ -237,41 +245,41 @@ impl Kind {
             }
             Kind::Credit => {
                 for _ in 0..10 * times {
-                    consume(&mut harm, &eve, 10, 10_000, 24 * 60 * 60 * 1000);
+                    consume(&mut tasks, &eve, 10, 10_000, 24 * 60 * 60 * 1000);
                 }
             }
         }
         tokio::time::sleep(Duration::from_millis(500)).await;
-        Ok(harm)
+        Ok(tasks)
     }
 }
 
-/// Publishes these so many times.
-async fn fill(scene: &Scene, times: usize, messages: Vec<PublishMessage>) -> anyhow::Result<()> {
+/// Publishes the same batch of messages repeatedly. `times` is the number of requests.
+async fn fill(fixture: &Fixture, times: usize, messages: Vec<PublishMessage>) -> anyhow::Result<()> {
     for _ in 0..times {
-        scene.eve.publish(messages.clone()).await?;
+        fixture.eve.publish(messages.clone()).await?;
     }
     Ok(())
 }
 
-/// So many publishes at a time, again and again.
-fn publish_on(harm: &mut JoinSet<()>, caller: &Caller, at_once: usize, messages: Vec<v1::PublishMessage>) {
+/// Publishes `messages` in a loop from `concurrency` tasks.
+fn publish_on(tasks: &mut JoinSet<()>, caller: &RawClient, concurrency: usize, messages: Vec<v1::PublishMessage>) {
     let request = v1::PublishRequest { messages, ..Default::default() };
-    repeat(harm, caller, (at_once, REPEAT_INTERVAL_MIN), "/dwell.v1.Messages/Publish", &request);
+    repeat(tasks, caller, (concurrency, REPEAT_INTERVAL_MIN), "/dwell.v1.Messages/Publish", &request);
 }
 
-/// So many calls at a time, again and again, and each no more often than once in the interval.
+/// Calls `method` in a loop from `concurrency` tasks. Each task sends at most one request per `interval`.
 fn repeat(
-    harm: &mut JoinSet<()>,
-    caller: &Caller,
-    (at_once, interval): (usize, Duration),
+    tasks: &mut JoinSet<()>,
+    caller: &RawClient,
+    (concurrency, interval): (usize, Duration),
     method: &'static str,
     request: &impl Message,
 ) {
     let request = framed(request);
-    for _ in 0..at_once {
+    for _ in 0..concurrency {
         let (caller, request) = (caller.clone(), request.clone());
-        harm.spawn(async move {
+        tasks.spawn(async move {
             loop {
                 let call =
                     async { caller.send(method, request.clone(), false).await.ok()?.into_body().collect().await.ok() };
@@ -281,58 +289,59 @@ fn repeat(
     }
 }
 
-/// So many calls whose answers are not read, or of which so many bytes never come.
+/// Sends the given number of requests and never reads the responses. The last `missing_bytes` bytes of each request are
+/// withheld.
 fn hold(
-    harm: &mut JoinSet<()>,
-    caller: &Caller,
+    tasks: &mut JoinSet<()>,
+    caller: &RawClient,
     calls: usize,
     method: &'static str,
     message: &impl Message,
-    lacking: usize,
+    missing_bytes: usize,
 ) {
     let mut bytes = framed(message);
-    bytes.truncate(bytes.len() - lacking);
+    bytes.truncate(bytes.len() - missing_bytes);
     for _ in 0..calls {
         let (caller, bytes) = (caller.clone(), bytes.clone());
-        keep(harm, async move { caller.send(method, bytes, lacking > 0).await });
+        hold_open(tasks, async move { caller.send(method, bytes, missing_bytes > 0).await });
     }
 }
 
-/// Keeps what comes of it until the end.
-fn keep(harm: &mut JoinSet<()>, opening: impl Future<Output: Send> + Send + 'static) {
-    harm.spawn(async move {
+/// Spawns the `opening` future and holds on to its output (such as a connection) until the attack ends.
+fn hold_open(tasks: &mut JoinSet<()>, opening: impl Future<Output: Send> + Send + 'static) {
+    tasks.spawn(async move {
         let _opened = opening.await;
         std::future::pending::<()>().await;
     });
 }
 
-/// A connection on which nothing is said.
+/// Opens a connection without sending anything.
 async fn silent(address: String) -> anyhow::Result<TcpStream> {
     let socket = TcpSocket::new_v4()?;
     socket.bind((SOURCE, 0).into())?;
     Ok(socket.connect(address.parse()?).await?)
 }
 
-/// One on which a handshake is begun and no more, and another one whenever it is closed.
-async fn hesitate(address: String) {
+/// Sends only the first byte of a TLS handshake, and reconnects whenever the connection is closed.
+async fn stall_handshake(address: String) {
     const HANDSHAKE: u8 = 0x16;
     loop {
         if let Ok(mut connection) = silent(address.clone()).await {
             let _ = connection.write_u8(HANDSHAKE).await;
             let _ = connection.read_to_end(&mut Vec::new()).await;
         }
-        tokio::time::sleep(KNOCK_INTERVAL).await;
+        tokio::time::sleep(ATTEMPT_INTERVAL).await;
     }
 }
 
-/// A stream of so many consumers, which is not read.
-fn consume(harm: &mut JoinSet<()>, caller: &Caller, consumers: u32, credit: u32, session_timeout_ms: i64) {
+/// Attaches the given number of consumers to one stream, and never reads from the stream.
+fn consume(tasks: &mut JoinSet<()>, caller: &RawClient, consumers: u32, credit: u32, session_timeout_ms: i64) {
     let attach = v1::Attach { queue: "eve-jobs".to_owned(), credit, session_timeout_ms, ..Default::default() };
     let requests = (1..=consumers).map(|consumer| v1::ConsumeRequest {
         consumer,
         request: Some(v1::consume_request::Request::Attach(attach.clone())),
-        begun: None,
+        started: None,
     });
     let (caller, requests) = (caller.clone(), requests.flat_map(|request| framed(&request)).collect());
-    keep(harm, async move { caller.send("/dwell.v1.Messages/Consume", requests, true).await });
+    hold_open(tasks, async move { caller.send("/dwell.v1.Messages/Consume", requests, true).await });
 }

@@ -1,4 +1,4 @@
-//! AMQP 0-9-1, to RabbitMQ or to Dwell: quorum queues, publisher confirms, manual acknowledgement.
+//! The AMQP 0-9-1 driver for RabbitMQ and Dwell. It uses quorum queues, publisher confirms and manual acknowledgements.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -14,22 +14,24 @@ use lapin::options::{
 use lapin::types::{AMQPValue, FieldTable};
 use lapin::{BasicProperties, Channel, Connection, ConnectionProperties, ExchangeKind};
 
-use crate::load::Assignment;
+use crate::assignment::Assignment;
 
-/// Delayed messages wait in the queue of this name, which nobody consumes, until their TTL ends.
+/// The suffix added to a queue's name to name its delay queue. A delay queue has no consumers, and holds each message
+/// until its TTL expires.
 const DELAY_SUFFIX: &str = ".delay";
-/// The exchange where messages wait that are delayed by a header.
+/// The exchange for messages that are delayed with the `x-delay` header.
 const DELAYED_EXCHANGE: &str = "bench-delayed";
-/// Of a consumer that gets nothing.
+/// The prefetch count of an idle consumer.
 const IDLE_PREFETCH: u16 = 10;
-/// A persistent message.
+/// The delivery mode of a persistent message.
 const PERSISTENT: u8 = 2;
 
-/// A client of RabbitMQ, or of what takes its clients.
+/// A load driver for RabbitMQ and compatible brokers.
 pub struct AmqpDriver {
     addresses: Vec<String>,
     consuming: Vec<Connection>,
-    /// Connections go to all nodes in turn. With one queue they go to the first, where it is declared and led.
+    /// Whether connections are distributed round-robin across the nodes. If there is only one queue, all clients
+    /// instead connect to its leader, which is the first node.
     spread: bool,
     delayed: bool,
     by_header: bool,
@@ -37,7 +39,7 @@ pub struct AmqpDriver {
 }
 
 impl AmqpDriver {
-    /// Opens the consumers' connections.
+    /// Creates the driver and opens the connections for its consumers.
     pub async fn connect(assignment: &Assignment) -> anyhow::Result<AmqpDriver> {
         let Assignment { addresses, spec, .. } = assignment;
         let mut driver = AmqpDriver {
@@ -79,11 +81,11 @@ async fn declare_queue(
     channel: &Channel,
     queue: &str,
     spread: bool,
-    further: &[(&str, AMQPValue)],
+    additional: &[(&str, AMQPValue)],
 ) -> anyhow::Result<()> {
     let quorum = [("x-queue-type", text("quorum")), ("x-quorum-initial-group-size", AMQPValue::LongInt(3))];
     let locator = spread.then(|| ("x-queue-leader-locator", text("balanced")));
-    let arguments = table(quorum.into_iter().chain(locator).chain(further.iter().cloned()));
+    let arguments = table(quorum.into_iter().chain(locator).chain(additional.iter().cloned()));
     channel.queue_declare(queue.into(), QueueDeclareOptions::durable(), arguments).await?;
     Ok(())
 }
@@ -95,7 +97,7 @@ async fn bind_to_delayed_exchange(channel: &Channel, queue: &str) -> anyhow::Res
     Ok(channel.queue_bind(queue.into(), DELAYED_EXCHANGE.into(), queue.into(), Default::default(), table([])).await?)
 }
 
-/// Declares queues for [`idle_connection`]s.
+/// Declares the queues that [`idle_connection`] consumes from.
 pub async fn declare_idle_queues(address: &str, queues: &[String]) -> anyhow::Result<()> {
     let connection = connect(address, "").await?;
     let channel = connection.create_channel().await?;
@@ -105,9 +107,10 @@ pub async fn declare_idle_queues(address: &str, queues: &[String]) -> anyhow::Re
     Ok(connection.close(200, "".into()).await?)
 }
 
-/// A connection with a channel, and a consumer of a queue.
+/// Opens a connection with one channel and one consumer of `queue`.
 pub async fn idle_connection(address: &str, queue: &str) -> anyhow::Result<(Connection, AmqpConsumer)> {
-    // lapin's buffers grow with the frames: with those of the usual size an idle connection takes over 4 MiB.
+    // Request a small frame size, because it determines the size of lapin's buffers. With the default frame size, an
+    // idle connection uses more than 4 MiB.
     let connection = connect(address, "?frame_max=8192").await?;
     let consumer = consume(&connection, queue, IDLE_PREFETCH).await?;
     Ok((connection, consumer))
@@ -133,13 +136,13 @@ impl Driver for AmqpDriver {
             if self.by_header {
                 bind_to_delayed_exchange(&channel, queue).await?;
             } else if self.delayed {
-                let further = [
+                let additional = [
                     ("x-dead-letter-exchange", text("")),
                     ("x-dead-letter-routing-key", text(queue)),
                     ("x-dead-letter-strategy", text("at-least-once")),
                     ("x-overflow", text("reject-publish")),
                 ];
-                declare_queue(&channel, &format!("{queue}{DELAY_SUFFIX}"), self.spread, &further).await?;
+                declare_queue(&channel, &format!("{queue}{DELAY_SUFFIX}"), self.spread, &additional).await?;
             }
         }
         connection.close(200, "".into()).await?;
@@ -158,7 +161,7 @@ impl Driver for AmqpDriver {
     }
 }
 
-/// Publishes over a channel of its own connection.
+/// A producer with a dedicated connection and channel.
 pub struct AmqpProducer {
     channel: Channel,
     by_header: bool,
@@ -186,14 +189,14 @@ impl Producer for AmqpProducer {
         let confirm = self.channel.basic_publish(exchange.into(), key.into(), options, &body, properties).await?;
         let confirmed = async move {
             let confirmation = confirm.await?;
-            anyhow::ensure!(confirmation.is_ack(), "not acknowledged: {confirmation:?}");
+            anyhow::ensure!(confirmation.is_ack(), "the broker did not confirm the publish: {confirmation:?}");
             Ok(())
         };
         Ok(confirmed.boxed())
     }
 }
 
-/// Consumes over a channel of its own.
+/// A consumer with a dedicated channel.
 pub struct AmqpConsumer {
     stream: lapin::Consumer,
     _channel: Channel,
@@ -211,7 +214,7 @@ impl Consumer for AmqpConsumer {
     }
 }
 
-/// A message that was pushed.
+/// A message delivered to an AMQP consumer.
 pub struct AmqpDelivery(lapin::message::Delivery);
 
 impl Delivery for AmqpDelivery {
@@ -219,7 +222,7 @@ impl Delivery for AmqpDelivery {
         &self.0.data
     }
 
-    fn is_again(&self) -> bool {
+    fn is_redelivered(&self) -> bool {
         self.0.redelivered
     }
 

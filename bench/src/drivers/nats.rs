@@ -1,12 +1,11 @@
-//! NATS JetStream: streams with three replicas and work-queue retention, durable pull consumers.
+//! The NATS JetStream driver. It uses work-queue streams with three replicas, and durable pull consumers.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use anyhow::Context as _;
-use async_nats::jetstream::consumer::pull;
-use async_nats::jetstream::consumer::{AckPolicy, PullConsumer};
+use async_nats::jetstream::consumer::{AckPolicy, PullConsumer, pull};
 use async_nats::jetstream::context::ContextBuilder;
 use async_nats::jetstream::stream::{Config, DiscardPolicy, RetentionPolicy, StorageType};
 use async_nats::jetstream::{Context, Message};
@@ -17,30 +16,31 @@ use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _};
 use parking_lot::Mutex;
 
-use crate::load::Assignment;
+use crate::assignment::Assignment;
 
-/// Up to so many queues have a stream each. More are subjects of so many streams: a stream is a Raft group, and its
-/// consumers are further ones.
+/// The maximum number of streams. It is capped because NATS runs a Raft group for every stream and every consumer. If
+/// there are more queues than streams, several queues share a stream, with one subject per queue.
 const STREAMS_MAX: usize = 10;
-/// Making a stream with its Raft group may take long on a busy machine.
+/// The timeout for API requests. Creating a stream and its Raft group can be slow on a busy machine.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
-/// As long as the other clients wait for a confirm.
+/// The timeout for publish confirms. It matches the timeout used when benchmarking the other brokers.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(30);
-/// More than any load has in flight.
+/// The client's limit on unconfirmed publishes, set high enough that no workload reaches it.
 const IN_FLIGHT_MAX: usize = 16_384;
 
-/// A client of JetStream.
+/// A load driver for JetStream.
 pub struct NatsDriver {
     addresses: Vec<String>,
     queues: Vec<String>,
-    /// With one queue all connections go to its leader. Known when the stream is there.
+    /// The index of the node that leads the JetStream stream. If set, all clients connect to this node. It is set only
+    /// if the workload uses a single queue and that queue's stream already exists.
     leader: Mutex<Option<usize>>,
     consuming: tokio::sync::Mutex<BTreeMap<u32, Context>>,
     next: AtomicUsize,
 }
 
 impl NatsDriver {
-    /// Finds the leader, if the stream is there.
+    /// Creates the driver, and looks up the leader if the stream already exists.
     pub async fn connect(assignment: &Assignment) -> anyhow::Result<NatsDriver> {
         let driver = NatsDriver {
             addresses: assignment.addresses.clone(),
@@ -57,7 +57,7 @@ impl NatsDriver {
 
     async fn find_leader(&self) {
         if let [queue] = &self.queues[..] {
-            // Not found, if the leader is not among the addresses: then any will do.
+            // The lookup fails if the stream's leader is not in `addresses`. In that case, clients connect to any node.
             *self.leader.lock() = stream_leader(&self.addresses, queue).await.ok();
         }
     }
@@ -70,17 +70,17 @@ impl NatsDriver {
 
     fn stream_name(&self, queue: &str) -> anyhow::Result<String> {
         let position = self.queues.iter().position(|name| name == queue);
-        Ok(stream_of(position.with_context(|| format!("{queue} is not of this load"))?, &self.queues))
+        Ok(stream_for_queue(position.with_context(|| format!("unknown queue `{queue}`"))?, &self.queues))
     }
 }
 
-/// The stream that holds the queue at a position.
-fn stream_of(position: usize, queues: &[String]) -> String {
+/// Returns the name of the stream that holds `queues[position]`.
+fn stream_for_queue(position: usize, queues: &[String]) -> String {
     if queues.len() <= STREAMS_MAX { queues[position].clone() } else { format!("streams-{}", position % STREAMS_MAX) }
 }
 
 async fn context(addresses: &[String], number: usize) -> anyhow::Result<Context> {
-    // The wanted node first, and the others for when it fails.
+    // List the preferred node first, and the others as fallbacks.
     let mut addresses = addresses.to_vec();
     let wanted = number % addresses.len();
     addresses.rotate_left(wanted);
@@ -92,13 +92,16 @@ async fn context(addresses: &[String], number: usize) -> anyhow::Result<Context>
     Ok(context.max_ack_inflight(IN_FLIGHT_MAX).backpressure_on_inflight(false).build(client))
 }
 
-/// Which of the addresses is the leader's. Servers are named n1, n2, n3, in the order of the addresses.
+/// Returns the index of the stream's leader in `addresses`. The servers must be named n1, n2 and n3, in that order.
 pub async fn stream_leader(addresses: &[String], queue: &str) -> anyhow::Result<usize> {
     let stream = context(addresses, 0).await?.get_stream(queue).await?;
-    let cluster = stream.cached_info().cluster.as_ref().context("the stream is not of a cluster")?;
+    let cluster = stream.cached_info().cluster.as_ref().context("the stream is not clustered")?;
     let leader = cluster.leader.as_deref().context("the stream has no leader")?;
-    let number: usize = leader.strip_prefix('n').context("the leader has another name")?.parse()?;
-    anyhow::ensure!((1..=addresses.len()).contains(&number), "the leader is not among the addresses");
+    let number: usize = leader.strip_prefix('n').context("the leader's name does not start with `n`")?.parse()?;
+    anyhow::ensure!(
+        (1..=addresses.len()).contains(&number),
+        "the stream leader is not in the list of server addresses"
+    );
     Ok(number - 1)
 }
 
@@ -110,7 +113,7 @@ impl Driver for NatsDriver {
         let context = self.context().await?;
         let mut streams: BTreeMap<String, Vec<String>> = BTreeMap::new();
         for (position, queue) in queues.iter().enumerate() {
-            streams.entry(stream_of(position, queues)).or_default().push(queue.clone());
+            streams.entry(stream_for_queue(position, queues)).or_default().push(queue.clone());
         }
         for (name, subjects) in streams {
             let stream = context.create_stream(Config {
@@ -155,13 +158,14 @@ fn consumer_config(subject: &str) -> pull::Config {
         durable_name: Some(subject.to_owned()),
         filter_subject: subject.to_owned(),
         ack_policy: AckPolicy::Explicit,
-        // As many as all consumers of the queue may hold: each is limited by its own batches.
+        // `max_ack_pending` is shared by all consumers of the queue, so set it high. The batch size limits each
+        // individual consumer.
         max_ack_pending: 100_000,
         ..pull::Config::default()
     }
 }
 
-/// Publishes over its own connection.
+/// A producer with a dedicated connection.
 pub struct JetStreamProducer {
     context: Context,
 }
@@ -170,13 +174,13 @@ impl Producer for JetStreamProducer {
     type Confirm = BoxFuture<'static, anyhow::Result<()>>;
 
     async fn send(&mut self, queue: &str, body: Bytes, due_ms: Option<u64>) -> anyhow::Result<Self::Confirm> {
-        anyhow::ensure!(due_ms.is_none(), "this version of NATS has no delays");
+        anyhow::ensure!(due_ms.is_none(), "this version of NATS does not support delayed messages");
         let confirm = self.context.publish(queue.to_owned(), body).await?;
         Ok(async move { Ok(confirm.await.map(drop)?) }.boxed())
     }
 }
 
-/// Pulls over a connection that it shares.
+/// A pull consumer on a shared connection.
 pub struct JetStreamConsumer {
     messages: pull::Stream,
 }
@@ -193,7 +197,7 @@ impl Consumer for JetStreamConsumer {
     }
 }
 
-/// A message that was pulled.
+/// A message fetched by a pull consumer.
 pub struct JetStreamDelivery(Message);
 
 impl Delivery for JetStreamDelivery {
@@ -201,7 +205,7 @@ impl Delivery for JetStreamDelivery {
         &self.0.payload
     }
 
-    fn is_again(&self) -> bool {
+    fn is_redelivered(&self) -> bool {
         self.0.info().is_ok_and(|info| info.delivered > 1)
     }
 
@@ -215,9 +219,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn few_queues_have_streams_of_their_own_and_many_share_some() {
+    fn queues_share_streams_only_above_the_stream_limit() {
         let queues = |count: usize| (0..count).map(|number| format!("q{number}")).collect::<Vec<_>>();
-        assert_eq!(stream_of(3, &queues(10)), "q3");
-        assert_eq!(stream_of(23, &queues(1000)), "streams-3");
+        assert_eq!(stream_for_queue(3, &queues(10)), "q3");
+        assert_eq!(stream_for_queue(23, &queues(1000)), "streams-3");
     }
 }

@@ -1,5 +1,7 @@
-//! A server and its client in one process, on one thread: there, what waits for the disk is done in its turn, and the
-//! same messages come together in a batch every time. A server with more threads does the same work.
+//! The end-to-end hot path: a server and a client in one process.
+//!
+//! The benchmark uses a single-threaded runtime, so that disk operations run in a fixed order and messages are batched
+//! the same way in every run. The result is still representative, because a multithreaded server does the same work.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -12,21 +14,22 @@ use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 
 const BODY_BYTES: usize = 1024;
-/// Messages that are published and not yet confirmed, and messages that are delivered and not yet acknowledged.
+/// The limit on in-flight messages. It applies separately to unconfirmed publishes and unacknowledged deliveries.
 const WINDOW: u32 = 256;
 const QUEUE: &str = "orders";
-/// Longer than any run: a slow machine is no reason to deliver twice.
+/// A lease timeout longer than any run, so that a slow machine does not cause redeliveries.
 const LEASE_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// Publishes to a new server, and consumes and acknowledges meanwhile.
+/// Starts a server, then publishes, consumes and acknowledges messages concurrently.
 pub fn publish_and_consume(messages: u64) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let directory = tempfile::tempdir()?;
-    let [client, peer] = *dwell_local_cluster::free_ports(2)? else { bail!("two ports were asked for") };
+    let [client, peer] = *dwell_local_cluster::free_ports(2)? else { bail!("expected two free ports") };
     let config = Config {
         data_dir: directory.path().to_owned(),
         client_address: ([127, 0, 0, 1], client).into(),
         peer_address: ([127, 0, 0, 1], peer).into(),
+        amqp_enabled: false,
         ..Config::default()
     };
     runtime.block_on(async {

@@ -1,4 +1,4 @@
-//! Runs this program under callgrind, and reads how many instructions it took.
+//! Runs this program under callgrind and reads its instruction count.
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -9,42 +9,50 @@ use tokio::process::Command;
 
 use super::HotPath;
 
-/// What a counted process keeps of this one's environment. Everything else might change what it does.
+/// The environment variables that the measured process inherits. All other variables are cleared, because they could
+/// affect the instruction count.
 const ENVIRONMENT_KEPT: [&str; 2] = ["PATH", "TMPDIR"];
-/// What it is told besides.
+/// Additional environment variables to set for the measured process.
 const ENVIRONMENT_SET: [(&str, &str); 2] = [
-    // Callgrind counts `rep movsb`, by which the C library copies 2 KiB and more where the processor has it, as an
-    // instruction for each byte. So it copies by vectors, on every processor.
+    // Force glibc to copy memory with vector instructions. On some CPUs, it would otherwise use `rep movsb` for copies
+    // of 2 KiB or more, and callgrind would count one instruction per byte.
     ("GLIBC_TUNABLES", "glibc.cpu.hwcaps=-ERMS"),
-    // The clock decides when the allocator returns memory to the system; here it never does.
+    // Stop the allocator from returning memory to the OS. That happens on a timer, so it would make the instruction
+    // counts vary between runs.
     ("MIMALLOC_PURGE_DELAY", "-1"),
 ];
 
-/// Counts instructions.
+/// An instruction counter based on callgrind.
 pub struct Callgrind {
     profiles: PathBuf,
-    /// Deletes the profiles that nobody asked for.
+    /// The temporary directory for profiles, if the user did not ask to keep them.
     _temporary: Option<TempDir>,
 }
 
 impl Callgrind {
-    /// Keeps what callgrind writes in a directory, if one is given.
+    /// Creates an instruction counter. Profiles are written to the `profiles` directory if given, and to a temporary
+    /// directory otherwise.
     pub fn new(profiles: Option<PathBuf>) -> anyhow::Result<Callgrind> {
         let Some(profiles) = profiles else {
             let temporary = tempfile::tempdir()?;
             return Ok(Callgrind { profiles: temporary.path().to_owned(), _temporary: Some(temporary) });
         };
-        std::fs::create_dir_all(&profiles).with_context(|| format!("cannot make {}", profiles.display()))?;
+        std::fs::create_dir_all(&profiles).with_context(|| format!("cannot create {}", profiles.display()))?;
         Ok(Callgrind { profiles, _temporary: None })
     }
 
-    /// Instructions of a process that does so many rounds of a path's work.
+    /// Runs a hot path under callgrind for the given number of rounds, and returns the total instruction count.
     pub async fn count(&self, path: HotPath, rounds: u64) -> anyhow::Result<u64> {
         let profile = self.profiles.join(format!("{}-{rounds}.callgrind", path.name()));
         let output = self.command(path, rounds, &profile)?.output().await;
-        let output = output.context("cannot start valgrind: `make instructions-setup` installs it")?;
+        let output = output.context("cannot start valgrind; install it with `tools/setup instructions`")?;
         if !output.status.success() {
-            bail!("{} under callgrind: {}\n{}", path.name(), output.status, String::from_utf8_lossy(&output.stderr));
+            bail!(
+                "{} failed under callgrind: {}\n{}",
+                path.name(),
+                output.status,
+                String::from_utf8_lossy(&output.stderr)
+            );
         }
         let text = std::fs::read_to_string(&profile).with_context(|| format!("cannot read {}", profile.display()))?;
         instructions(&text).with_context(|| profile.display().to_string())
@@ -55,7 +63,7 @@ impl Callgrind {
         let kept = ENVIRONMENT_KEPT.iter().filter_map(|name| Some((name, std::env::var_os(name)?)));
         command.env_clear().envs(kept).envs(ENVIRONMENT_SET);
         command.args(["--tool=callgrind", "--read-inline-info=no"]);
-        // Threads take turns, whoever else the machine is busy with.
+        // Schedule threads round-robin, regardless of other load on the machine.
         command.arg("--fair-sched=yes");
         command.arg(format!("--callgrind-out-file={}", profile.display()));
         command.arg(std::env::current_exe()?).arg("instructed").arg(path.name());
@@ -65,13 +73,13 @@ impl Callgrind {
     }
 }
 
-/// The total of a profile, as of callgrind 3.19.
+/// Parses the total instruction count from a callgrind 3.19 profile.
 fn instructions(profile: &str) -> anyhow::Result<u64> {
     let value = |name: &str| profile.lines().find_map(|line| line.strip_prefix(name)).map(str::trim);
-    let events = value("events:").context("the profile does not say what it counts")?;
-    ensure!(events == "Ir", "the profile counts `{events}`, not instructions alone");
-    let totals = value("totals:").context("the profile has no total: it was broken off")?;
-    totals.parse().with_context(|| format!("the profile has the total `{totals}`"))
+    let events = value("events:").context("the profile has no `events:` line")?;
+    ensure!(events == "Ir", "unexpected callgrind events `{events}` (expected only `Ir`, the instruction count)");
+    let totals = value("totals:").context("the profile is truncated: it has no `totals:` line")?;
+    totals.parse().with_context(|| format!("the profile has an invalid total `{totals}`"))
 }
 
 #[cfg(test)]
@@ -107,7 +115,7 @@ totals: 2312065
     }
 
     #[test]
-    fn a_profile_that_was_broken_off_or_counts_something_else_is_refused() {
+    fn truncated_or_unrelated_profiles_are_rejected() {
         assert!(instructions(PROFILE.split("totals").next().unwrap()).is_err());
         assert!(instructions(&PROFILE.replace("events: Ir", "events: Ir Dr Dw")).is_err());
         assert!(instructions(&PROFILE.replace("2312065", "many")).is_err());

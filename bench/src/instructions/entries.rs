@@ -1,10 +1,10 @@
-//! Log entries, from commands to bytes and back.
+//! The hot paths that encode and decode log entries.
 
 use std::hint::black_box;
 use std::mem::forget;
 
 use bytes::Bytes;
-use dwell_consensus::codec::{decode_entry, encode_entry, log_id_of};
+use dwell_consensus::raft::codec::{decode_entry, encode_entry, log_id_of};
 use dwell_consensus::types::{Entry, Proposal};
 use dwell_machine::{Batch, Command};
 use openraft::EntryPayload;
@@ -13,7 +13,8 @@ use super::machine::{BATCH, batches};
 
 const AT_MS: u64 = 1_800_000_000_000;
 
-/// Encodes entries, as the proposer and the log do.
+/// Encodes publish commands as Raft log entries. `prepared` is the number of messages to generate, and `messages` is
+/// the number to encode.
 pub fn encode(prepared: u64, messages: u64) -> anyhow::Result<()> {
     let mut commands = batches(prepared, |_| 0).into_iter();
     for (index, command) in (1..).zip(commands.by_ref().take((messages / BATCH) as usize)) {
@@ -23,7 +24,8 @@ pub fn encode(prepared: u64, messages: u64) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Decodes entries, as the log and the state machine do.
+/// Decodes Raft log entries into publish commands. `prepared` is the number of messages to generate, and `messages` is
+/// the number to decode.
 pub fn decode(prepared: u64, messages: u64) -> anyhow::Result<()> {
     let mut entries = (1..).zip(batches(prepared, |_| 0)).map(|(index, command)| encoded(index, command));
     let mut entries = entries.by_ref().collect::<Vec<Bytes>>().into_iter();
@@ -37,7 +39,7 @@ pub fn decode(prepared: u64, messages: u64) -> anyhow::Result<()> {
 }
 
 fn encoded(index: u64, command: Command) -> Bytes {
-    let proposal = Proposal::new(Batch::encode_compact(AT_MS, [command]));
+    let proposal = Proposal::new(Batch::encode(AT_MS, [command]));
     encode_entry(&Entry { log_id: log_id_of(1, 1, index), payload: EntryPayload::Normal(proposal) })
 }
 

@@ -1,36 +1,42 @@
-//! The paths whose instructions are counted.
+//! The hot code paths whose instruction counts are measured.
 
 use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
 
 use super::{broker, entries, machine};
 
-/// A path that every message takes, or every delayed one.
+/// The number of rounds in each of the two runs of a hot path. Subtracting one run's instruction count from the other's
+/// cancels out fixed costs such as startup and shutdown.
+pub const ROUNDS: [u64; 2] = [1, 3];
+
+pub const ROUNDS_MAX: u64 = ROUNDS[1];
+
+/// A code path that runs for every message, or for every delayed message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub enum HotPath {
-    /// The machine stores messages.
+    /// Store published messages in the state machine.
     Publish,
-    /// The machine removes messages that a consumer acknowledges, and leases it the next ones.
+    /// Remove acknowledged messages from the state machine and lease the next messages to the consumer.
     DeliverAndAck,
-    /// The machine stores delayed messages, and makes them ready when they are due.
+    /// Store delayed messages in the state machine and release them when they are due.
     DelayAndRelease,
-    /// A log entry with messages is encoded.
+    /// Encode a log entry that contains messages.
     EncodeEntry,
-    /// A log entry with messages is decoded.
+    /// Decode a log entry that contains messages.
     DecodeEntry,
-    /// A client publishes to a server, and consumes and acknowledges.
+    /// Publish, consume and acknowledge messages end to end, with a client and a server.
     PublishAndConsume,
 }
 
 impl HotPath {
-    /// Its name in commands and files.
+    /// Returns the name that identifies this hot path on the command line and in files.
     pub fn name(self) -> String {
         self.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
     }
 
-    /// How many messages take it in one round. Enough for two measurements to be alike, and no more: a
-    /// counted instruction takes fifty times as long as another.
+    /// Returns the number of messages per round. Code runs about 50 times slower under callgrind, so the number is only
+    /// as large as needed for repeatable results.
     pub fn messages_per_round(self) -> u64 {
         match self {
             HotPath::PublishAndConsume => 4096,
@@ -38,7 +44,7 @@ impl HotPath {
         }
     }
 
-    /// Does its work.
+    /// Runs this hot path for the given number of rounds.
     pub fn run(self, rounds: u64) -> anyhow::Result<()> {
         let messages = rounds * self.messages_per_round();
         let prepared = super::ROUNDS_MAX * self.messages_per_round();

@@ -1,7 +1,8 @@
-//! The machine, over rows in memory.
+//! Measures the state machine's hot paths with an in-memory store.
 //!
-//! What a path needs is prepared for the largest number of rounds, however many are done, so that it does not count.
-//! For the same reason what is left over is forgotten and not dropped.
+//! Each measurement is the difference in instruction count between a long run and a short run. Both runs prepare the
+//! same amount of input, so that the setup cost cancels out. Unused input is deliberately leaked. Freeing it would skew
+//! the result, because the short run leaves more input unused.
 
 use std::mem::forget;
 
@@ -12,15 +13,15 @@ use dwell_machine::{
     QueueSettings, Release, Reply,
 };
 
-/// Messages of one command, as a client with many in flight sends them.
+/// The number of messages per command. This batch size is typical for a client with many publishes in flight.
 pub const BATCH: u64 = 64;
 const BODY_BYTES: usize = 1024;
 const QUEUE: &str = "orders";
 const START_MS: u64 = 1_800_000_000_000;
-/// The longest delay of a batch of delayed messages.
+/// The longest delay of any message in a batch.
 const DELAY_MS_MAX: u64 = 1000 + BATCH;
 
-/// A machine with a queue, and its store.
+/// A single-queue state machine and its store.
 struct Replica {
     machine: Machine,
     store: MemoryStore,
@@ -46,7 +47,8 @@ impl Replica {
     }
 }
 
-/// Commands that publish batches of messages, the one at place `n` of its batch with the delay `delay_ms(n)`.
+/// Returns publish commands for the given number of messages, one command per batch. Message `n` of each batch is
+/// delayed by `delay_ms(n)`.
 pub fn batches(messages: u64, delay_ms: impl Fn(u64) -> u64) -> Vec<Command> {
     let body = Bytes::from(vec![b'x'; BODY_BYTES]);
     let message = |place| PublishMessage {
@@ -59,30 +61,31 @@ pub fn batches(messages: u64, delay_ms: impl Fn(u64) -> u64) -> Vec<Command> {
     (0..messages / BATCH).map(publish).collect()
 }
 
-/// Applies commands that publish.
+/// Applies publish commands to the state machine. `prepared` is the number of messages to generate, and `messages` is
+/// the number to publish.
 pub fn publish(prepared: u64, messages: u64) -> anyhow::Result<()> {
     let mut replica = Replica::new()?;
     let mut commands = batches(prepared, |_| 0).into_iter();
     for command in commands.by_ref().take((messages / BATCH) as usize) {
         replica.apply(command)?;
     }
-    let stored = replica.machine.queue(QUEUE).context("the queue is gone")?.counts.ready;
-    ensure!(stored == messages, "{stored} messages are ready, not {messages}");
+    let stored = replica.machine.queue(QUEUE).context("the queue does not exist")?.counts.ready;
+    ensure!(stored == messages, "expected {messages} ready messages, got {stored}");
     forget((replica, commands));
     Ok(())
 }
 
-/// Applies acknowledgements, each of which lets the consumer have as many more messages.
+/// Applies batches of acknowledgements, each of which triggers delivery of the next batch.
 pub fn deliver_and_ack(prepared: u64, messages: u64) -> anyhow::Result<()> {
     let mut replica = Replica::new()?;
-    // One batch more than is acknowledged, so that each acknowledgement finds as many to deliver.
+    // Publish one extra batch, so that there is still a full batch to deliver after the last acknowledgement.
     for command in batches(prepared + BATCH, |_| 0) {
         replica.apply(command)?;
     }
     let mut delivered = replica.apply(attach())?;
     for _ in 0..messages / BATCH {
         let leases: Vec<Lease> = leases(&delivered.effects).collect();
-        ensure!(leases.len() as u64 == BATCH, "{} messages were delivered, not {BATCH}", leases.len());
+        ensure!(leases.len() as u64 == BATCH, "expected {BATCH} deliveries, got {}", leases.len());
         delivered = replica.apply(Command::Ack(Ack { queue: QUEUE.into(), leases }))?;
     }
     forget((replica, delivered));
@@ -109,7 +112,7 @@ fn leases(effects: &[Effect]) -> impl Iterator<Item = Lease> {
     })
 }
 
-/// Applies commands that publish delayed messages, and after each the pulse at which all of them are due.
+/// Publishes batches of delayed messages. After each batch, advances the clock so that the messages become ready.
 pub fn delay_and_release(prepared: u64, messages: u64) -> anyhow::Result<()> {
     let mut replica = Replica::new()?;
     let mut commands = batches(prepared, |place| DELAY_MS_MAX - place).into_iter();
@@ -117,7 +120,7 @@ pub fn delay_and_release(prepared: u64, messages: u64) -> anyhow::Result<()> {
         replica.apply(command)?;
         replica.now_ms += DELAY_MS_MAX;
         let released = replica.apply(Command::Release(Release {}))?.released.len() as u64;
-        ensure!(released == BATCH, "{released} messages were released, not {BATCH}");
+        ensure!(released == BATCH, "expected {BATCH} released messages, got {released}");
     }
     forget((replica, commands));
     Ok(())
@@ -128,7 +131,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_paths_can_be_gone_in_part_and_to_the_end() {
+    fn paths_run_partially_and_completely() {
         for messages in [BATCH, 3 * BATCH] {
             publish(3 * BATCH, messages).unwrap();
             deliver_and_ack(3 * BATCH, messages).unwrap();

@@ -1,12 +1,12 @@
-//! What is measured, line by line.
+//! The table of instruction counts.
 
 use super::HotPath;
-use super::figures::Comparison;
+use super::baseline::Comparison;
 
-/// Above the rows.
-pub const HEADINGS: &str = "instructions a message    expected    measured   deviation   tolerance";
+/// The header row.
+pub const HEADINGS: &str = "instructions / message    expected    measured   deviation   tolerance";
 
-/// A path's row.
+/// Formats the table row for one hot path.
 pub fn row(path: HotPath, comparison: &Comparison) -> String {
     let cell = |value: Option<String>| value.unwrap_or_else(|| "-".to_owned());
     let expected = cell(comparison.expected.map(|figure| figure.instructions.to_string()));

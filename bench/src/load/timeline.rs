@@ -1,4 +1,4 @@
-//! How far a load was, from moment to moment.
+//! Periodic sampling of the load generator's progress.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -8,13 +8,13 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinHandle;
 
-/// Between one look and the next.
+/// The sampling interval.
 const INTERVAL: Duration = Duration::from_millis(250);
 
-/// How far a load was at one moment.
+/// The load generator's progress at one point in time.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
-pub struct Moment {
-    /// Since the start of the load.
+pub struct Sample {
+    /// The time since the load started.
     pub seconds: f64,
     /// Messages confirmed so far.
     pub confirmed: u64,
@@ -22,39 +22,39 @@ pub struct Moment {
     pub received: u64,
 }
 
-/// Looks from time to time how far a load is.
+/// A background task that samples the load generator's progress.
 pub struct Timeline {
-    moments: Arc<Mutex<Vec<Moment>>>,
-    looking: JoinHandle<()>,
+    samples: Arc<Mutex<Vec<Sample>>>,
+    sampler: JoinHandle<()>,
     run: Arc<Run>,
     began: Instant,
 }
 
 impl Timeline {
-    /// Begins to look, at the start of the load.
+    /// Starts sampling. Call this when the load starts.
     pub fn start(run: Arc<Run>) -> Timeline {
-        let (moments, began) = (Arc::new(Mutex::new(Vec::new())), Instant::now());
-        let (watched, noted) = (run.clone(), moments.clone());
-        let looking = tokio::spawn(async move {
+        let (samples, began) = (Arc::new(Mutex::new(Vec::new())), Instant::now());
+        let (watched, noted) = (run.clone(), samples.clone());
+        let sampler = tokio::spawn(async move {
             let mut tick = tokio::time::interval(INTERVAL);
             loop {
                 tick.tick().await;
-                noted.lock().push(moment(&watched, began));
+                noted.lock().push(sample(&watched, began));
             }
         });
-        Timeline { moments, looking, run, began }
+        Timeline { samples, sampler, run, began }
     }
 
-    /// Looks a last time, and answers what was seen.
-    pub fn finish(self) -> Vec<Moment> {
-        self.looking.abort();
-        let mut moments = std::mem::take(&mut *self.moments.lock());
-        moments.push(moment(&self.run, self.began));
-        moments
+    /// Takes a final sample and returns all samples.
+    pub fn finish(self) -> Vec<Sample> {
+        self.sampler.abort();
+        let mut samples = std::mem::take(&mut *self.samples.lock());
+        samples.push(sample(&self.run, self.began));
+        samples
     }
 }
 
-fn moment(run: &Run, began: Instant) -> Moment {
+fn sample(run: &Run, began: Instant) -> Sample {
     let progress = run.progress();
-    Moment { seconds: began.elapsed().as_secs_f64(), confirmed: progress.confirmed, received: progress.received }
+    Sample { seconds: began.elapsed().as_secs_f64(), confirmed: progress.confirmed, received: progress.received }
 }

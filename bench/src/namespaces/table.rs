@@ -1,18 +1,20 @@
-//! Cases that are measured in turn, and their table.
+//! Runs benchmark cases in alternating order and formats the results as a table.
 
 use anyhow::Context as _;
 
 use crate::report::Summary;
 
-/// What one measurement found, by name. Every case and round of a table has the same names in the same order.
-pub type Figures = Vec<(&'static str, f64)>;
+/// The results of one measurement, as name-value pairs. Every measurement in a table must list the same names in the
+/// same order.
+pub type Measurements = Vec<(&'static str, f64)>;
 
-/// Measures every case in each round, another one first, and answers a table in Markdown.
+/// Measures every case once per round and returns the results as a Markdown table. The order of the cases rotates
+/// between rounds.
 pub async fn compare<Case: Copy>(
     title: &str,
     cases: &[(&str, Case)],
     rounds: u32,
-    measure: impl AsyncFn(Case) -> anyhow::Result<Figures>,
+    measure: impl AsyncFn(Case) -> anyhow::Result<Measurements>,
 ) -> anyhow::Result<String> {
     let mut columns: Vec<_> = cases.iter().map(|(label, _)| (*label, Vec::new())).collect();
     for round in 0..rounds as usize {
@@ -26,8 +28,9 @@ pub async fn compare<Case: Copy>(
     Ok(render(title, &columns))
 }
 
-/// Of two cases it tells the second by the first too, round by round.
-fn render(title: &str, columns: &[(&str, Vec<Figures>)]) -> String {
+/// Formats the results table. If there are exactly two benchmark cases, adds a column with the ratio of the second to
+/// the first. The ratio is computed separately for each round.
+fn render(title: &str, columns: &[(&str, Vec<Measurements>)]) -> String {
     let pair = if let [(_, first), (_, second)] = columns { Some((first, second)) } else { None };
     let labels = columns.iter().map(|(label, _)| *label).chain(pair.map(|_| "ratio"));
     let head: Vec<_> = [title].into_iter().chain(labels).collect();
@@ -45,7 +48,7 @@ fn render(title: &str, columns: &[(&str, Vec<Figures>)]) -> String {
     table
 }
 
-/// The largest of figures that are not negative.
+/// Returns the largest value, or 0 if there are no values. All values must be non-negative.
 pub fn most(values: impl IntoIterator<Item = f64>) -> f64 {
     values.into_iter().fold(0.0, f64::max)
 }
@@ -57,7 +60,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn cases_take_turns_and_ratios_are_of_the_same_round() {
+    async fn cases_alternate_and_ratios_are_computed_per_round() {
         let order = RefCell::new(Vec::new());
         let measure = async |case: f64| {
             order.borrow_mut().push(case);

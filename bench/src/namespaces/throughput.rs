@@ -1,4 +1,4 @@
-//! The same queues, producers and consumers, in one namespace or in many.
+//! Compares how a workload performs when it runs in a single namespace and when it is spread across many namespaces.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -8,51 +8,59 @@ use dwell_client::QueueSettings;
 use dwell_load::{Produce, Until};
 use futures::future::try_join_all;
 
-use super::scene::{Leaders, Scene, make};
-use super::table::{Figures, most};
+use super::fixture::{Fixture, Leaders, make};
+use super::table::{Measurements, most};
 use crate::workloads::{BODY, WINDOW};
 
-/// Clients find their leaders, and groups wake.
+/// The warm-up period, during which clients find the leaders and hibernating namespaces wake up.
 const WARM_UP_SECONDS: f64 = 0.5;
-/// Beside the quiet one,
+/// The number of heavily loaded queues in the noisy-neighbor benchmark.
 pub const BUSY_QUEUES: u32 = 8;
-/// which gets so many messages a second.
+/// The publish rate of the lightly loaded queue in the noisy-neighbor benchmark, in messages per second.
 const QUIET_RATE: f64 = 100.0;
 const QUIET_QUEUE: &str = "quiet";
 const FSYNCS: &str = "dwell_log_fsync_seconds_count";
 
-/// What came of the loads of all queues together.
+/// The benchmark results, aggregated over all queues.
 struct Flow {
     messages_per_second: f64,
-    /// How much of a core each node took.
+    /// The CPU usage of each node, in cores.
     cores: Vec<f64>,
-    /// Of a node, in the mean.
+    /// The mean fsync rate per node.
     fsyncs_per_second: f64,
 }
 
-/// Ten queues on small nodes.
-pub async fn scale(dwell: &Path, namespaces: u32, nodes: usize, cores: f64, seconds: f64) -> anyhow::Result<Figures> {
-    let mut scene = Scene::start(dwell, nodes, Leaders::Balanced).await?;
-    scene.create(namespaces).await?;
-    limited(scene, 10, cores, seconds).await
+/// Measures the throughput of ten queues on CPU-limited nodes.
+pub async fn scale(
+    dwell: &Path,
+    namespaces: u32,
+    nodes: usize,
+    cores: f64,
+    seconds: f64,
+) -> anyhow::Result<Measurements> {
+    let mut fixture = Fixture::start(dwell, nodes, Leaders::Balanced).await?;
+    fixture.create(namespaces).await?;
+    limited(fixture, 10, cores, seconds).await
 }
 
-/// Nine namespaces on three small nodes, of which so many lead.
-pub async fn spread(dwell: &Path, leading: usize, cores: f64, seconds: f64) -> anyhow::Result<Figures> {
-    let mut scene = Scene::start(dwell, 3, Leaders::Chosen).await?;
-    scene.create(9).await?;
-    scene.lead(&[1, 2, 3][..leading]).await?;
-    limited(scene, 9, cores, seconds).await
+/// Measures the throughput of nine namespaces on three CPU-limited nodes. `leading` is the number of nodes that host
+/// namespace leaders.
+pub async fn spread(dwell: &Path, leading: usize, cores: f64, seconds: f64) -> anyhow::Result<Measurements> {
+    let mut fixture = Fixture::start(dwell, 3, Leaders::Chosen).await?;
+    fixture.create(9).await?;
+    fixture.lead(&[1, 2, 3][..leading]).await?;
+    limited(fixture, 9, cores, seconds).await
 }
 
-/// Sixteen queues on three nodes without a quota: at a rate, and as fast as it goes.
-pub async fn fsync(dwell: &Path, namespaces: u32, rate: f64, seconds: f64) -> anyhow::Result<Figures> {
+/// Measures throughput and fsyncs per second, first while publishing at the given `rate` and then at full load. Uses 16
+/// queues on three nodes, with no CPU quota.
+pub async fn fsync(dwell: &Path, namespaces: u32, rate: f64, seconds: f64) -> anyhow::Result<Measurements> {
     const QUEUES: u32 = 16;
-    let mut scene = Scene::start(dwell, 3, Leaders::Balanced).await?;
-    scene.create(namespaces).await?;
-    flow(&scene, QUEUES, Some(rate), WARM_UP_SECONDS).await?;
-    let steady = flow(&scene, QUEUES, Some(rate), seconds).await?;
-    let full = flow(&scene, QUEUES, None, seconds).await?;
+    let mut fixture = Fixture::start(dwell, 3, Leaders::Balanced).await?;
+    fixture.create(namespaces).await?;
+    flow(&fixture, QUEUES, Some(rate), WARM_UP_SECONDS).await?;
+    let steady = flow(&fixture, QUEUES, Some(rate), seconds).await?;
+    let full = flow(&fixture, QUEUES, None, seconds).await?;
     Ok(vec![
         ("steady: fsyncs/s of a node", steady.fsyncs_per_second),
         ("steady: messages/s", steady.messages_per_second),
@@ -62,18 +70,18 @@ pub async fn fsync(dwell: &Path, namespaces: u32, rate: f64, seconds: f64) -> an
     ])
 }
 
-/// How long the confirms of a quiet queue take while others are given all that goes.
-pub async fn neighbours(dwell: &Path, namespaces: u32, seconds: f64) -> anyhow::Result<Figures> {
-    let mut scene = Scene::start(dwell, 3, Leaders::Balanced).await?;
-    scene.create(namespaces).await?;
-    flow(&scene, BUSY_QUEUES, None, WARM_UP_SECONDS).await?;
+/// Measures the confirm latency of a lightly loaded queue while other queues run at maximum throughput.
+pub async fn neighbours(dwell: &Path, namespaces: u32, seconds: f64) -> anyhow::Result<Measurements> {
+    let mut fixture = Fixture::start(dwell, 3, Leaders::Balanced).await?;
+    fixture.create(namespaces).await?;
+    flow(&fixture, BUSY_QUEUES, None, WARM_UP_SECONDS).await?;
     let (until, rate) = (Until::Seconds(seconds), Some(QUIET_RATE));
     let produce = Produce { producers: 1, in_flight: WINDOW.1, body_bytes: BODY, until, rate, due: None };
-    let namespace = scene.namespaces.last().context("no namespace")?;
+    let namespace = fixture.namespaces.last().context("no namespaces were created")?;
     namespace.declare_queue(QUIET_QUEUE, QueueSettings::default()).await?;
-    let quiet = scene.load(namespace, QUIET_QUEUE, produce, true).await?;
-    let (busy, quiet) = tokio::try_join!(flow(&scene, BUSY_QUEUES, None, seconds), make(quiet))?;
-    let confirms = quiet.confirm_latency.context("nothing was confirmed")?;
+    let quiet = fixture.load(namespace, QUIET_QUEUE, produce, true).await?;
+    let (busy, quiet) = tokio::try_join!(flow(&fixture, BUSY_QUEUES, None, seconds), make(quiet))?;
+    let confirms = quiet.confirm_latency.context("no publishes were confirmed")?;
     Ok(vec![
         ("quiet: confirm p50, ms", confirms.p50_ms),
         ("quiet: confirm p99, ms", confirms.p99_ms),
@@ -81,12 +89,12 @@ pub async fn neighbours(dwell: &Path, namespaces: u32, seconds: f64) -> anyhow::
     ])
 }
 
-async fn limited(mut scene: Scene, queues: u32, cores: f64, seconds: f64) -> anyhow::Result<Figures> {
-    scene.limit(cores)?;
-    flow(&scene, queues, None, WARM_UP_SECONDS).await?;
-    let before = scene.leaders().await?;
-    let Flow { messages_per_second, cores, .. } = flow(&scene, queues, None, seconds).await?;
-    let changed = scene.leaders().await?.iter().zip(&before).filter(|(after, before)| after != before).count();
+async fn limited(mut fixture: Fixture, queues: u32, cores: f64, seconds: f64) -> anyhow::Result<Measurements> {
+    fixture.limit(cores)?;
+    flow(&fixture, queues, None, WARM_UP_SECONDS).await?;
+    let before = fixture.leaders().await?;
+    let Flow { messages_per_second, cores, .. } = flow(&fixture, queues, None, seconds).await?;
+    let changed = fixture.leaders().await?.iter().zip(&before).filter(|(after, before)| after != before).count();
     let (mean, busiest) = (cores.iter().sum::<f64>() / cores.len() as f64, most(cores));
     Ok(vec![
         ("messages/s", messages_per_second),
@@ -96,25 +104,27 @@ async fn limited(mut scene: Scene, queues: u32, cores: f64, seconds: f64) -> any
     ])
 }
 
-/// Deals the queues out to the namespaces, and gives each a producer and a consumer. `rate` is of all together.
-async fn flow(scene: &Scene, queues: u32, rate: Option<f64>, seconds: f64) -> anyhow::Result<Flow> {
+/// Distributes the queues across the namespaces, and runs a producer and a consumer on each queue. `rate` is the
+/// combined publish rate.
+async fn flow(fixture: &Fixture, queues: u32, rate: Option<f64>, seconds: f64) -> anyhow::Result<Flow> {
     let (until, own_rate) = (Until::Seconds(seconds), rate.map(|rate| rate / f64::from(queues)));
     let produce = Produce { producers: 1, in_flight: WINDOW.1, body_bytes: BODY, until, rate: own_rate, due: None };
     let mut loads = Vec::new();
-    for (number, namespace) in (0..queues).zip(scene.namespaces.iter().cycle()) {
+    for (number, namespace) in (0..queues).zip(fixture.namespaces.iter().cycle()) {
         let queue = format!("queue-{number}");
         namespace.declare_queue(&queue, QueueSettings::default()).await?;
-        let load = scene.load(namespace, &queue, produce.clone(), true).await?;
-        // Producers in step would share fsyncs that those of real users do not.
+        let load = fixture.load(namespace, &queue, produce.clone(), true).await?;
+        // Stagger the producers. If they all published at the same instant, fsync batching would be unrealistically
+        // effective.
         let offset = Duration::from_secs_f64(rate.map_or(0.0, |rate| f64::from(number) / rate));
         loads.push(async move {
             tokio::time::sleep(offset).await;
             make(load).await
         });
     }
-    let (fsyncs, before, began) = (scene.total(FSYNCS).await?, scene.usage()?, Instant::now());
+    let (fsyncs, before, began) = (fixture.total(FSYNCS).await?, fixture.usage()?, Instant::now());
     let reports = try_join_all(loads).await?;
-    let (took, after) = (began.elapsed().as_secs_f64(), scene.usage()?);
+    let (took, after) = (began.elapsed().as_secs_f64(), fixture.usage()?);
     let received: u64 = reports.iter().map(|report| report.received).sum();
     Ok(Flow {
         messages_per_second: received as f64 / most(reports.iter().map(|report| report.total_seconds)),
@@ -123,6 +133,6 @@ async fn flow(scene: &Scene, queues: u32, rate: Option<f64>, seconds: f64) -> an
             .zip(&before)
             .map(|(after, before)| (after.cpu_seconds - before.cpu_seconds) / took)
             .collect(),
-        fsyncs_per_second: (scene.total(FSYNCS).await? - fsyncs) / took / after.len() as f64,
+        fsyncs_per_second: (fixture.total(FSYNCS).await? - fsyncs) / took / after.len() as f64,
     })
 }

@@ -1,33 +1,34 @@
-//! What the results hold: of each workload and system, what its latest run measured.
+//! The latest results for each workload and system.
 
 use std::collections::BTreeMap;
 
 use crate::results::{Line, Outcome};
 
-/// A run, and one of its rounds.
+/// Identifies a benchmark round as `(run number, round number)`.
 pub type Round = (usize, usize);
-/// What each round came to.
+/// The outcome of each round.
 pub type Rounds<'a> = BTreeMap<Round, &'a Outcome>;
-/// By system.
+/// The per-round results of each system, keyed by system name.
 pub type Systems<'a> = BTreeMap<&'a str, Rounds<'a>>;
-/// One number, by round.
+/// The value of one metric in each round.
 pub type Values = BTreeMap<Round, f64>;
 
-/// Earlier runs of the same workload and system are left out: they may be of another build.
+/// The results of the latest run of each workload and system. Earlier runs are excluded because they may have used a
+/// different build.
 #[derive(Debug, Default)]
 pub struct Latest<'a> {
-    /// Where and how each run was made.
+    /// The environment and command line of each run.
     pub runs: Vec<&'a BTreeMap<String, String>>,
-    /// By system.
+    /// The settings of each system.
     pub settings: BTreeMap<&'a str, &'a [(String, String)]>,
-    /// By workload.
+    /// The outcomes of each workload.
     pub outcomes: BTreeMap<&'a str, Systems<'a>>,
-    /// By workload and system: why a round failed.
+    /// The errors of failed rounds, keyed by workload and system.
     pub failures: BTreeMap<(&'a str, &'a str), BTreeMap<Round, &'a str>>,
 }
 
 impl<'a> Latest<'a> {
-    /// Chooses from lines in the order in which they were written.
+    /// Selects the latest results from `lines`, which must be in chronological order.
     pub fn of(lines: &'a [Line]) -> Latest<'a> {
         let mut latest = Latest::default();
         for line in lines {
@@ -68,7 +69,7 @@ impl<'a> Latest<'a> {
     }
 }
 
-/// One number of each round that has it.
+/// Returns the value of `metric` in each round that recorded it.
 pub fn values(rounds: &Rounds<'_>, metric: &str) -> Values {
     rounds.iter().filter_map(|(round, outcome)| Some((*round, *outcome.metrics.get(metric)?))).collect()
 }

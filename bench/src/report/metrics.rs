@@ -1,7 +1,7 @@
-//! The order in which numbers are shown: what is done in a second, how long it takes, what it costs.
+//! The display order of metrics: rates, latencies, then resource usage.
 
-/// How names begin, in the order in which they are shown. Those with a longer one belong to it.
-const BEGINNINGS: [&str; 36] = [
+/// Metric name prefixes, in display order. The longest matching prefix determines a metric's position.
+const PREFIXES: [&str; 36] = [
     "messages_per_second",
     "fill_messages",
     "drain_messages",
@@ -39,16 +39,16 @@ const BEGINNINGS: [&str; 36] = [
     "publishes_failed",
     "received_again",
 ];
-/// What the names of several numbers of one kind have in them, in the order in which they are shown.
+/// The quantile labels in metric names, in display order.
 pub const QUANTILES: [&str; 4] = ["p50", "p99", "p99.9", "max"];
-/// The same of failovers.
+/// The labels for the failover downtime statistics, in display order.
 pub const GAPS: [&str; 3] = ["shortest", "median", "longest"];
 
-/// By which the numbers of a workload are sorted. Those that are not known come last, by their names.
+/// Returns the sort key of a metric. Unknown metrics sort last, by name.
 pub fn rank(name: &str) -> (usize, usize, &str) {
-    let beginnings = BEGINNINGS.iter().enumerate().filter(|(_, beginning)| name.starts_with(**beginning));
+    let beginnings = PREFIXES.iter().enumerate().filter(|(_, beginning)| name.starts_with(**beginning));
     let longest = beginnings.max_by_key(|(_, beginning)| beginning.len());
-    let kind = longest.map_or(BEGINNINGS.len(), |(position, _)| position);
+    let kind = longest.map_or(PREFIXES.len(), |(position, _)| position);
     let parts: Vec<&str> = name.split('_').collect();
     let quantile = QUANTILES.iter().chain(&GAPS).position(|quantile| parts.contains(quantile));
     (kind, quantile.unwrap_or(0), name)
@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rates_come_before_latencies_and_these_before_what_they_cost() {
+    fn metrics_are_ordered_by_rate_latency_and_cost() {
         let mut names = [
             "written_bytes_per_node_and_byte",
             "unknown",

@@ -1,41 +1,33 @@
-//! Curves of single workloads, and what several have in common, as SVG beside the tables.
+//! SVG plots: curves for individual workloads, and overviews across workloads.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 use std::path::Path;
 
 use anyhow::Context as _;
-use plotters::coord::Shift;
 use plotters::prelude::*;
 
 use super::latest::{Latest, Systems};
 use super::points;
+use super::style::{Area, CAPTION, Drawn, FONT, WIDTH, number};
 use crate::results::Curve;
 
-pub const WIDTH: u32 = 1200;
-pub const FONT: (&str, u32) = ("sans-serif", 14);
-pub const CAPTION: (&str, u32) = ("sans-serif", 16);
-/// Of one curve.
+/// The height of one chart panel, in pixels.
 const PANEL_HEIGHT: u32 = 360;
 const COLUMNS: usize = 2;
-/// Of the highest value, for each line of the legend: there is room for it above all curves.
+/// The space reserved above the curves for each legend entry, as a fraction of the highest value.
 const LEGEND_SHARE: f64 = 0.08;
 
-/// An area to draw in.
-pub type Area<'a> = DrawingArea<SVGBackend<'a>, Shift>;
-/// What drawing comes to.
-pub type Drawn = Result<(), Box<dyn Error>>;
-
-/// Files that were written, to be linked from the tables.
+/// The generated plot files that the report links to.
 #[derive(Debug, Default)]
 pub struct Plots {
-    /// Of several workloads: title and file.
+    /// The title and file name of each overview plot.
     pub overviews: Vec<(String, String)>,
-    /// By workload.
+    /// The file name of each workload's plot.
     pub curves: BTreeMap<String, String>,
 }
 
-/// Writes all of them.
+/// Writes all plots to `directory`.
 pub fn write(directory: &Path, latest: &Latest<'_>) -> anyhow::Result<Plots> {
     let systems: BTreeSet<&str> = latest.outcomes.values().flat_map(BTreeMap::keys).copied().collect();
     let systems: Vec<&str> = systems.into_iter().collect();
@@ -72,7 +64,7 @@ fn save(directory: &Path, file: &str, height: u32, draw: impl FnOnce(&Area<'_>) 
     std::fs::write(&path, svg).with_context(|| format!("cannot write {}", path.display()))
 }
 
-/// A workload's name without what file names had better not have.
+/// Converts a workload name to a safe file name.
 fn file_name(workload: &str) -> String {
     let words: Vec<String> = workload
         .split(|letter: char| !letter.is_ascii_alphanumeric())
@@ -88,7 +80,7 @@ fn curve_names<'a>(systems: &Systems<'a>) -> Vec<&'a str> {
     names.into_iter().collect()
 }
 
-/// A panel for each curve of a workload.
+/// Draws one panel for each curve of a workload.
 fn curves(area: &Area<'_>, outcomes: &Systems<'_>, names: &[&str], systems: &[&str]) -> Drawn {
     let panels = area.split_evenly((names.len().div_ceil(COLUMNS), COLUMNS));
     for (name, panel) in names.iter().zip(&panels) {
@@ -97,7 +89,7 @@ fn curves(area: &Area<'_>, outcomes: &Systems<'_>, names: &[&str], systems: &[&s
     Ok(())
 }
 
-/// A line for each system and round.
+/// Draws one panel, with a line for each system and round.
 fn curve(area: &Area<'_>, name: &str, outcomes: &Systems<'_>, systems: &[&str]) -> Drawn {
     let of = |system: &str| -> Vec<&Curve> {
         outcomes
@@ -128,7 +120,7 @@ fn curve(area: &Area<'_>, name: &str, outcomes: &Systems<'_>, systems: &[&str]) 
             if round == 0 {
                 series.label(*system).legend(move |(x, y)| PathElement::new([(x, y), (x + 20, y)], style));
             }
-            // A curve may have one point only.
+            // Draw markers too, so that a curve with a single point is visible.
             chart.draw_series(curve.iter().map(|point| Circle::new(*point, 2, style.filled())))?;
         }
     }
@@ -136,27 +128,10 @@ fn curve(area: &Area<'_>, name: &str, outcomes: &Systems<'_>, systems: &[&str]) 
     Ok(())
 }
 
-/// A number on an axis, as short as it can be told.
-pub fn number(value: f64) -> String {
-    let (scaled, unit) = match value.abs() {
-        size if size >= 1e6 => (value / 1e6, "m"),
-        size if size >= 1e3 => (value / 1e3, "k"),
-        _ => (value, ""),
-    };
-    let text = format!("{scaled:.2}");
-    format!("{}{unit}", text.trim_end_matches('0').trim_end_matches('.'))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::results::{Line, Outcome};
-
-    #[test]
-    fn numbers_on_axes_are_short() {
-        let shown = [0.0, 0.1, 25.0, 100.0, 2500.0, 1e6].map(number);
-        assert_eq!(shown, ["0", "0.1", "25", "100", "2.5k", "1m"]);
-    }
 
     #[test]
     fn files_are_named_for_their_workloads() {

@@ -1,4 +1,5 @@
-//! One number of several workloads: a point for each system's median, and a line from its smallest to its largest.
+//! Overview plots that compare a metric across workloads. Each system's median is drawn as a point, and its range as a
+//! line.
 
 use std::collections::BTreeMap;
 
@@ -6,31 +7,31 @@ use plotters::prelude::*;
 
 use super::latest::{Latest, Systems, values};
 use super::metrics::{GAPS, QUANTILES};
-use super::plots::{Area, CAPTION, Drawn, FONT, number};
 use super::statistics::Summary;
+use super::style::{Area, CAPTION, Drawn, FONT, number};
 
-/// For the names of workloads.
+/// The width reserved for workload names, in pixels.
 const LABEL_WIDTH: u32 = 400;
 const ROW_HEIGHT_MIN: u32 = 24;
-/// For each system's point within a row.
+/// The height reserved for each system's point within a row, in pixels.
 const POINT_HEIGHT: u32 = 12;
-/// Of a line of the legend, which is above the first row.
+/// The height of one legend entry, in pixels. The legend is above the first row.
 const LEGEND_HEIGHT: u32 = 24;
-/// Captions, axes and margins.
-const AROUND: u32 = 110;
-/// What is shorter is drawn as this many milliseconds: the axis is logarithmic.
+/// The height reserved for the caption, axis and margins, in pixels.
+const MARGIN_HEIGHT: u32 = 110;
+/// The smallest plotted value. Smaller values are rounded up to it, because the axis is logarithmic.
 const SMALLEST: f64 = 0.1;
-/// Latencies that the client sees, of which a workload has one.
+/// The names of the delivery latency metrics. Each workload records only one of these metrics.
 const LATENCIES: [&str; 2] = ["end_to_end", "lateness"];
 
-/// One row: a name, and a summary for each system.
+/// A labeled row of a plot. It holds one summary per system.
 #[derive(Debug, PartialEq)]
 pub struct Row<'a> {
     label: String,
     systems: BTreeMap<&'a str, Summary>,
 }
 
-/// Title, file and rows.
+/// Returns the title, file name and rows of each overview plot.
 pub fn overviews<'a>(latest: &Latest<'a>) -> [(&'static str, &'static str, Vec<Row<'a>>); 3] {
     let (mut rates, mut latencies, mut gaps) = (Vec::new(), Vec::new(), Vec::new());
     for (workload, systems) in &latest.outcomes {
@@ -45,7 +46,7 @@ pub fn overviews<'a>(latest: &Latest<'a>) -> [(&'static str, &'static str, Vec<R
     }
     [
         ("Throughput (messages/s)", "throughput.svg", rates),
-        ("From the publish or the due time to the receipt (ms)", "latencies.svg", latencies),
+        ("Latency from publish or due time to delivery (ms)", "latencies.svg", latencies),
         ("Longest time without a confirm (ms)", "failover.svg", gaps),
     ]
 }
@@ -57,7 +58,7 @@ fn row<'a>(label: String, systems: &Systems<'a>, metric: &str) -> Option<Row<'a>
     (!systems.is_empty()).then_some(Row { label, systems })
 }
 
-/// A row for each of several numbers of one kind; only the first names the workload.
+/// Returns a row for each statistic in `parts`. Only the first row's label includes the workload name.
 fn group<'a>(workload: &str, systems: &Systems<'a>, name: &str, parts: &[&str]) -> Vec<Row<'a>> {
     let rows = parts.iter().enumerate().map(|(position, part)| {
         let label = if position == 0 { format!("{workload}: {part}") } else { (*part).to_owned() };
@@ -66,24 +67,25 @@ fn group<'a>(workload: &str, systems: &Systems<'a>, name: &str, parts: &[&str]) 
     rows.flatten().collect()
 }
 
-/// Those whose numbers are in the rows, with their places among all systems, which decide their colors.
+/// Returns the systems that appear in `rows`. Each system is paired with its index in `systems`, which selects the plot
+/// color.
 fn shown<'a>(rows: &[Row<'_>], systems: &[&'a str]) -> Vec<(usize, &'a str)> {
     let has = |system: &str| rows.iter().any(|row| row.systems.contains_key(system));
     systems.iter().copied().enumerate().filter(|(_, system)| has(system)).collect()
 }
 
-/// So that rows and legend have room.
+/// Returns the plot height needed for the rows and the legend, in pixels.
 pub fn height(rows: &[Row<'_>], systems: &[&str]) -> u32 {
     let count = |length: usize| u32::try_from(length).unwrap_or(u32::MAX / LABEL_WIDTH);
     let systems = shown(rows, systems).len();
-    AROUND + row_height(systems) * count(rows.len()) + LEGEND_HEIGHT * count(systems)
+    MARGIN_HEIGHT + row_height(systems) * count(rows.len()) + LEGEND_HEIGHT * count(systems)
 }
 
 fn row_height(systems: usize) -> u32 {
     ROW_HEIGHT_MIN.max(POINT_HEIGHT * u32::try_from(systems).unwrap_or(1))
 }
 
-/// Draws them, the first at the top.
+/// Draws the rows from top to bottom.
 pub fn draw(area: &Area<'_>, title: &str, rows: &[Row<'_>], systems: &[&str]) -> Drawn {
     let systems = shown(rows, systems);
     let above = systems.len() as f64 * f64::from(LEGEND_HEIGHT) / f64::from(row_height(systems.len()));
@@ -96,7 +98,7 @@ pub fn draw(area: &Area<'_>, title: &str, rows: &[Row<'_>], systems: &[&str]) ->
         .x_label_area_size(36)
         .y_label_area_size(LABEL_WIDTH)
         .build_cartesian_2d(bounds.clone().log_scale(), -0.5..last + 0.5 + above)?;
-    // With spaces that stay, to keep it off the axis.
+    // Non-breaking spaces separate the label from the axis.
     let label = |at: &f64| {
         let position = last - at;
         let row = (position.fract().abs() < 1e-6 && position >= 0.0).then(|| rows.get(position as usize)).flatten();
@@ -104,14 +106,14 @@ pub fn draw(area: &Area<'_>, title: &str, rows: &[Row<'_>], systems: &[&str]) ->
     };
     let mut mesh = chart.configure_mesh();
     mesh.light_line_style(WHITE).label_style(FONT).disable_y_mesh().set_tick_mark_size(LabelAreaPosition::Left, 0);
-    // More labels than there are rows, so that each whole number is among them.
+    // Request more axis labels than there are rows, so that every row is labeled.
     mesh.y_labels(2 * (rows.len() + above as usize) + 2);
     mesh.x_label_formatter(&|value| number(*value)).y_label_formatter(&label).draw()?;
     let guide = |row: usize| PathElement::new([(bounds.start, row as f64), (bounds.end, row as f64)], BLACK.mix(0.1));
     chart.draw_series((0..rows.len()).map(guide))?;
     for (place, (color, system)) in systems.iter().enumerate() {
         let style = Palette99::pick(*color).stroke_width(2);
-        // Beside each other within the row, the first on top.
+        // Offset each system's point vertically within the row, with the first system at the top.
         let beside = (place as f64 + 0.5) / systems.len() as f64 - 0.5;
         let found = rows.iter().enumerate().filter_map(|(row, of)| Some((row, of.systems.get(system)?)));
         let found: Vec<(f64, Summary)> =
@@ -127,7 +129,7 @@ pub fn draw(area: &Area<'_>, title: &str, rows: &[Row<'_>], systems: &[&str]) ->
     Ok(())
 }
 
-/// From one power of ten to another.
+/// Returns the axis range, rounded outward to powers of ten.
 fn bounds(rows: &[Row<'_>]) -> std::ops::Range<f64> {
     let summaries = || rows.iter().flat_map(|row| row.systems.values());
     let smallest = summaries().map(|of| of.smallest.max(SMALLEST)).fold(f64::INFINITY, f64::min);
@@ -142,7 +144,7 @@ mod tests {
     use crate::results::{Line, Outcome};
 
     #[test]
-    fn each_group_has_its_overview_and_only_the_first_of_its_rows_names_the_workload() {
+    fn overviews_group_workloads_and_name_each_one_once() {
         let mut outcome = Outcome::default();
         for (name, value) in [("messages_per_second", 5.0), ("lateness_p50_ms", 0.0), ("lateness_max_ms", 20.0)] {
             outcome.set(name, value);

@@ -1,20 +1,20 @@
-//! The median of some measurements, and how far they lie apart.
+//! The median and range of measurements.
 
 use std::fmt;
 
-/// Of one or more numbers.
+/// The median and range of one or more values.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Summary {
-    /// The middle one; between the two in the middle if there are two.
+    /// The median. For an even number of values, this is the mean of the two middle values.
     pub median: f64,
-    /// The smallest.
+    /// The minimum value.
     pub smallest: f64,
-    /// The largest.
+    /// The maximum value.
     pub largest: f64,
 }
 
 impl Summary {
-    /// None of none.
+    /// Summarizes `values`. Returns `None` if there are none.
     pub fn of(values: impl Iterator<Item = f64>) -> Option<Summary> {
         let mut values: Vec<f64> = values.collect();
         values.sort_by(f64::total_cmp);
@@ -27,7 +27,7 @@ impl Summary {
 impl fmt::Display for Summary {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Summary { median, smallest, largest } = self;
-        // Three digits are as many as a shared machine means.
+        // Measurements on a shared host are noisy, so more than three significant digits would not be meaningful.
         let digits = match median.abs() {
             size if size >= 100.0 => 0,
             size if size >= 10.0 => 1,
@@ -43,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_median_is_in_the_middle_and_the_spread_is_whole() {
+    fn a_summary_has_the_median_minimum_and_maximum() {
         let summary = |values: &[f64]| Summary::of(values.iter().copied());
         assert_eq!(summary(&[]), None);
         assert_eq!(summary(&[3.0, 1.0, 2.0]), Some(Summary { median: 2.0, smallest: 1.0, largest: 3.0 }));

@@ -1,4 +1,4 @@
-//! Dwell, with its default settings.
+//! Runs a Dwell cluster with the default settings.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -10,27 +10,27 @@ use dwell_client::{Client, ClientOptions, ClusterStatus};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 
+use super::interface::{NODES, System};
 use super::network::Network;
-use super::{NODES, System};
 
-/// A node that takes longer to tell its view does not answer.
+/// The timeout for status and readiness checks.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What clients speak.
+/// The client protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Door {
+pub enum Protocol {
     /// Dwell's own API.
     Grpc,
-    /// As with RabbitMQ.
+    /// AMQP 0-9-1, which the RabbitMQ benchmarks also use.
     Amqp,
 }
 
-/// How to run Dwell's servers.
+/// The configuration of a Dwell cluster under test.
 pub struct Dwell {
     binary: PathBuf,
     directory: PathBuf,
     nodes: Vec<Node>,
-    door: Door,
+    protocol: Protocol,
 }
 
 struct Node {
@@ -41,15 +41,15 @@ struct Node {
 }
 
 impl Dwell {
-    /// Chooses ports.
-    pub fn new(binary: &Path, directory: &Path, network: &Network, door: Door) -> anyhow::Result<Dwell> {
+    /// Creates the configuration, allocating ports for every node.
+    pub fn new(binary: &Path, directory: &Path, network: &Network, protocol: Protocol) -> anyhow::Result<Dwell> {
         let ports = network.ports(4 * NODES)?;
         let node = |(node, ports): (usize, &[u16])| {
             let at = |port: u16| format!("{}:{port}", network.address(node));
             Node { client: at(ports[0]), peer: at(ports[1]), http: at(ports[2]), amqp: at(ports[3]) }
         };
         let nodes = ports.chunks_exact(4).enumerate().map(node).collect();
-        Ok(Dwell { binary: binary.to_owned(), directory: directory.to_owned(), nodes, door })
+        Ok(Dwell { binary: binary.to_owned(), directory: directory.to_owned(), nodes, protocol })
     }
 
     async fn status(&self, node: usize) -> anyhow::Result<ClusterStatus> {
@@ -72,44 +72,46 @@ impl System for Dwell {
     fn settings(&self) -> Vec<(&'static str, String)> {
         let version = Command::new(&self.binary).arg("--version").output();
         let version = version.map(|output| String::from_utf8_lossy(&output.stdout).trim().to_owned());
-        let clients = match self.door {
-            Door::Grpc => "dwell-client; each producer its own connection, to the leader",
-            Door::Amqp => "lapin; to the leader if there is one queue, else to all nodes in turn",
+        let clients = match self.protocol {
+            Protocol::Grpc => "dwell-client; one connection to the leader per producer",
+            Protocol::Amqp => "lapin; connects to the leader for a single queue, otherwise round-robin",
         };
         [
             ("version", version.unwrap_or_default()),
             ("settings", "defaults of `dwell server`: state_memory_bytes 256 MiB, heartbeat 100 ms".to_owned()),
-            ("replication", "one Raft group of three; a confirm follows the fsync of a majority".to_owned()),
-            ("acknowledgement", "of each message, answered when a majority has it on disk".to_owned()),
+            ("replication", "one Raft group of three nodes; confirms after fsync on a majority".to_owned()),
+            ("acknowledgement", "per message, confirmed once a majority has it on disk".to_owned()),
             ("clients", clients.to_owned()),
         ]
         .into()
     }
 
     fn address(&self, node: usize) -> String {
-        match self.door {
-            Door::Grpc => self.nodes[node].client.clone(),
-            Door::Amqp => self.nodes[node].amqp.clone(),
+        match self.protocol {
+            Protocol::Grpc => self.nodes[node].client.clone(),
+            Protocol::Amqp => self.nodes[node].amqp.clone(),
         }
     }
 
     fn command(&self, node: usize) -> anyhow::Result<Command> {
         let addresses = &self.nodes[node];
         let mut command = Command::new(&self.binary);
-        // `DWELL_*` variables are meant for this program's user, and would make clusters differ by the shell.
+        // Remove inherited `DWELL_*` variables, so that the user's shell does not affect the cluster.
         for (name, _) in std::env::vars_os() {
             if name.as_encoded_bytes().starts_with(b"DWELL_") {
                 command.env_remove(name);
             }
         }
-        // Those that can be cut off are in networks of their own.
+        // Allow insecure listeners, because the nodes in the network partition workload use non-loopback addresses.
         command.env("DWELL_ALLOW_INSECURE", "true");
         command.arg("server").args(["--node-id", &(node + 1).to_string()]);
         command.arg("--data-dir").arg(self.directory.join(format!("node-{}", node + 1)));
         command.args(["--client-address", &addresses.client, "--peer-address", &addresses.peer]);
         command.args(["--http-address", &addresses.http]);
-        if self.door == Door::Amqp {
+        if self.protocol == Protocol::Amqp {
             command.args(["--amqp-address", &addresses.amqp]);
+        } else {
+            command.env("DWELL_AMQP_ENABLED", "false");
         }
         for (number, member) in (1..).zip(&self.nodes) {
             command.args(["--member", &format!("{number}={},{}", member.peer, member.client)]);
@@ -119,8 +121,9 @@ impl System for Dwell {
 
     fn formed(&self) -> BoxFuture<'_, anyhow::Result<()>> {
         async {
-            // A single queue's clients go to the first node, which leads it with RabbitMQ.
-            if self.door == Door::Amqp {
+            // With a single queue, AMQP clients connect to the first node. Make that node the leader, to match the
+            // RabbitMQ setup.
+            if self.protocol == Protocol::Amqp {
                 Client::connect([&self.nodes[0].client])?.transfer_leader(Some(1)).await?;
             }
             Ok(())
@@ -135,11 +138,11 @@ impl System for Dwell {
     fn leader<'a>(&'a self, _queue: &'a str) -> BoxFuture<'a, anyhow::Result<usize>> {
         async move {
             let statuses = futures::future::try_join_all((0..NODES).map(|node| self.status(node))).await?;
-            // One that was frozen or cut off takes itself for the leader for a moment still, when it is back.
+            // After a freeze or partition, the old leader briefly still reports itself as the leader.
             let leaders: BTreeSet<_> = statuses.iter().map(|status| status.leader_id).collect();
-            anyhow::ensure!(leaders.len() == 1, "the nodes do not agree on who leads: {leaders:?}");
+            anyhow::ensure!(leaders.len() == 1, "the nodes do not agree on the leader: {leaders:?}");
             let leads = |status: &ClusterStatus| status.leader_id == Some(status.node_id);
-            statuses.iter().position(leads).context("no node leads")
+            statuses.iter().position(leads).context("the cluster has no leader")
         }
         .boxed()
     }

@@ -8,13 +8,13 @@ use anyhow::Context as _;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 
+use super::interface::{NODES, READY_TIMEOUT, System, is_listening, until};
 use super::network::Network;
-use super::{NODES, READY_TIMEOUT, System, is_listening, until};
 
-/// The first version that can be told to sync before it answers.
+/// The first NATS version that can fsync before it confirms a publish.
 const SYNC_VERSION: (u32, u32) = (2, 10);
 
-/// How to run NATS servers.
+/// The configuration of a NATS cluster under test.
 pub struct Nats {
     binary: PathBuf,
     directory: PathBuf,
@@ -28,12 +28,13 @@ struct Node {
 }
 
 impl Nats {
-    /// Chooses ports, and writes the configuration.
+    /// Allocates ports and writes the configuration files.
     pub fn new(binary: &Path, directory: &Path, network: &Network) -> anyhow::Result<Nats> {
         let output = Command::new(binary).arg("--version").output();
-        let output = output.with_context(|| format!("cannot run {}: `make bench-setup`", binary.display()))?;
+        let output =
+            output.with_context(|| format!("cannot run {}; try `tools/setup bench-peers`", binary.display()))?;
         let text = String::from_utf8_lossy(&output.stdout).into_owned();
-        let version = parse_version(&text).with_context(|| format!("no version in {text:?}"))?;
+        let version = parse_version(&text).with_context(|| format!("cannot parse the NATS version from {text:?}"))?;
         let ports = network.ports(2 * NODES)?;
         let node = |(node, ports): (usize, &[u16])| {
             let at = |port: u16| format!("{}:{port}", network.address(node));
@@ -70,14 +71,15 @@ impl Nats {
         )
     }
 
-    /// Whether JetStream has a leader to make streams: it answers only then.
+    /// Returns whether JetStream has elected a leader that can create streams. The JetStream API does not respond
+    /// without a leader.
     async fn has_leader(&self) -> bool {
-        let asking = async {
+        let request = async {
             let client = async_nats::connect(&self.nodes[0].client).await.ok()?;
-            // Not by `query_account`, which expects fields in the answer that version 2.9 does not send.
+            // Avoid `query_account`, because it expects response fields that NATS 2.9 does not send.
             client.request("$JS.API.INFO", Default::default()).await.ok()
         };
-        tokio::time::timeout(Duration::from_secs(2), asking).await.ok().flatten().is_some()
+        tokio::time::timeout(Duration::from_secs(2), request).await.ok().flatten().is_some()
     }
 }
 
@@ -85,9 +87,9 @@ impl System for Nats {
     fn settings(&self) -> Vec<(&'static str, String)> {
         let (major, minor) = self.version;
         let sync = match self.syncs() {
-            true => "`sync_interval: always`: every replica syncs before it answers",
+            true => "`sync_interval: always`: every replica syncs before it responds",
             false => {
-                "NOT SYNCED: this version acknowledges what is in the page cache of a majority, and syncs every two \
+                "NOT SYNCED: this version confirms messages once in the page cache of a majority, and syncs every two \
                  minutes; a power cut loses confirmed messages"
             }
         };
@@ -95,11 +97,11 @@ impl System for Nats {
             ("version", format!("{major}.{minor}")),
             ("sync", sync.to_owned()),
             ("replication", "streams with three replicas, file storage, work-queue retention".to_owned()),
-            ("queues", "a stream each up to ten queues; more are subjects of ten streams".to_owned()),
-            ("consumers", "durable pull consumer per queue, explicit acknowledgement, without an answer".to_owned()),
+            ("queues", "one stream per queue; more than ten queues share ten streams as subjects".to_owned()),
+            ("consumers", "durable pull consumer per queue; explicit, unconfirmed acknowledgements".to_owned()),
             (
                 "clients",
-                "async-nats; to the stream's leader if there is one queue, else to all nodes in turn".to_owned(),
+                "async-nats; connects to the stream's leader for a single queue, otherwise round-robin".to_owned(),
             ),
         ]
         .into()

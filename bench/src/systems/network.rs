@@ -1,34 +1,34 @@
-//! Where the nodes are: all on loopback, or each in a network namespace of its own, which can be cut off.
+//! Cluster networking: either loopback, or one network namespace per node so that nodes can be partitioned.
 
 use std::net::Ipv4Addr;
 use std::process::Command;
 
 use anyhow::Context as _;
 
-use super::NODES;
+use super::interface::NODES;
 
-/// Begins the names of namespaces and devices.
+/// The prefix for network namespace and device names.
 const PREFIX: &str = "dwell-bn";
-/// The first three bytes of the namespaces' addresses.
+/// The first three octets of the subnet.
 const NET: [u8; 3] = [10, 213, 78];
-/// The last byte of this side's address.
+/// The last octet of the host's IP address. Clients connect from this address.
 const CLIENTS: u8 = 254;
 
-/// Where the nodes are.
+/// The network that the nodes run on.
 #[derive(Debug)]
 pub enum Network {
-    /// All on 127.0.0.1.
+    /// All nodes use 127.0.0.1.
     Loopback,
-    /// Each in a network namespace, on one bridge with the clients.
+    /// Each node has its own network namespace, connected to the others and to the clients by a bridge.
     Namespaces(Namespaces),
 }
 
-/// Namespaces and devices. Dropping it removes them.
+/// A guard that removes the network namespaces and devices on drop.
 #[derive(Debug)]
 pub struct Namespaces(());
 
 impl Network {
-    /// Makes a namespace for each node. Needs root, and iproute2.
+    /// Creates a network namespace for each node. Requires root and iproute2.
     pub fn namespaces() -> anyhow::Result<Network> {
         remove();
         let namespaces = Namespaces(());
@@ -49,7 +49,7 @@ impl Network {
         Ok(Network::Namespaces(namespaces))
     }
 
-    /// The address of a node.
+    /// Returns the IP address of a node.
     pub fn address(&self, node: usize) -> Ipv4Addr {
         match self {
             Network::Loopback => Ipv4Addr::LOCALHOST,
@@ -57,15 +57,15 @@ impl Network {
         }
     }
 
-    /// Ports for a node's services that are free on its address.
+    /// Returns the requested number of free ports.
     pub fn ports(&self, wanted: usize) -> anyhow::Result<Vec<u16>> {
         Ok(dwell_local_cluster::free_ports(wanted)?)
     }
 
-    /// The same command, run where the node is.
+    /// Wraps `command` to run in the node's network namespace, if it has one.
     pub fn inside(&self, node: usize, command: Command) -> Command {
         let Network::Namespaces(_) = self else { return command };
-        // `ip` replaces itself by the program: there is no process more.
+        // `ip` replaces itself with the program, so the wrapper does not add a process.
         let mut wrapped = Command::new("ip");
         wrapped.args(["netns", "exec", &namespace(node)]).arg(command.get_program()).args(command.get_args());
         for (name, value) in command.get_envs() {
@@ -80,10 +80,11 @@ impl Network {
         wrapped
     }
 
-    /// Cuts a node off from everybody, or joins it again: its packets vanish, and nobody is told.
+    /// If `cut` is true, isolates a node from its peers and clients by silently dropping its packets. Otherwise,
+    /// reconnects the node.
     pub fn set_cut(&self, node: usize, cut: bool) -> anyhow::Result<()> {
-        anyhow::ensure!(matches!(self, Network::Namespaces(_)), "a node on loopback cannot be cut off");
-        // Off the bridge, but up: to the node all looks as before.
+        anyhow::ensure!(matches!(self, Network::Namespaces(_)), "partitioning a node requires network namespaces");
+        // Detach the link from the bridge but leave it up, so that the node detects no change.
         let outside = device(node);
         match cut {
             true => ip(&["link", "set", &outside, "nomaster"]),
@@ -98,10 +99,10 @@ impl Drop for Namespaces {
     }
 }
 
-/// Removes what is there, also of an earlier run that was killed.
+/// Removes the network namespaces and devices, including any left behind by a killed run.
 fn remove() {
     let quietly = |arguments: &[&str]| {
-        // Most of it is not there, most of the time.
+        // Ignore errors, because there is usually nothing to remove.
         let _ = Command::new("ip").args(arguments).output();
     };
     for node in 0..NODES {
@@ -136,7 +137,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn on_loopback_a_command_stays_as_it_is_and_nothing_can_be_cut() {
+    fn loopback_leaves_commands_unchanged_and_cannot_be_partitioned() {
         let command = Network::Loopback.inside(1, Command::new("true"));
         assert_eq!(command.get_program(), "true");
         assert!(Network::Loopback.set_cut(0, true).is_err());

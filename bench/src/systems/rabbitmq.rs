@@ -8,22 +8,23 @@ use anyhow::Context as _;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 
+use super::interface::{NODES, System, is_listening};
 use super::network::Network;
 use super::process::Server;
-use super::{NODES, System, is_listening};
 
-/// How long `rabbitmqctl` may take, which starts an Erlang machine of its own.
+/// The timeout for `rabbitmqctl`, which has to start its own Erlang VM.
 const CONTROL_TIMEOUT: Duration = Duration::from_secs(60);
-/// The nodes' shared secret, which each reads from its home directory.
+/// The Erlang cookie, a shared secret that each node reads from its home directory.
 const COOKIE: &str = "dwell-bench";
 
-/// How to run RabbitMQ servers, by its own scripts and without the package's user.
+/// The configuration of a RabbitMQ cluster under test. The benchmark runs RabbitMQ's scripts directly, as the current
+/// user.
 pub struct RabbitMq {
     scripts: PathBuf,
     directory: PathBuf,
     nodes: Vec<Node>,
     epmd_port: u16,
-    /// The nodes find each other by them. One for each address.
+    /// The `epmd` name servers through which the nodes find each other, one per IP address.
     _epmds: Vec<Server>,
 }
 
@@ -35,10 +36,10 @@ struct Node {
 }
 
 impl RabbitMq {
-    /// Chooses ports, writes the configuration, and starts the name servers.
+    /// Allocates ports, writes the configuration files, and starts `epmd`.
     pub fn new(scripts: &Path, directory: &Path, network: &Network) -> anyhow::Result<RabbitMq> {
         let server = scripts.join("rabbitmq-server");
-        anyhow::ensure!(server.is_file(), "there is no {}: `make bench-setup`", server.display());
+        anyhow::ensure!(server.is_file(), "cannot find {}; run `tools/setup bench-peers`", server.display());
         let ports = network.ports(2 * NODES + 1)?;
         let node = |(node, ports): (usize, &[u16])| {
             let host = network.address(node).to_string();
@@ -75,7 +76,7 @@ impl RabbitMq {
         Ok(std::fs::write(home.join("environment"), "")?)
     }
 
-    /// The first node begins alone, and the others join it.
+    /// Returns a node's `rabbitmq.conf`. The first node bootstraps the cluster, and the others join it.
     fn configuration(&self, node: usize) -> String {
         let discovery = format!(
             "cluster_formation.peer_discovery_backend = classic_config\n\
@@ -106,11 +107,12 @@ impl RabbitMq {
         command.env("RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS", arguments);
     }
 
-    /// Runs `rabbitmqctl`, outside of the node's namespace: it reaches all nodes.
+    /// Runs `rabbitmqctl` in the host's network namespace, from which all nodes are reachable.
     async fn control(&self, node: usize, arguments: &[&str]) -> anyhow::Result<String> {
         let mut command = Command::new(self.scripts.join("rabbitmqctl"));
         self.environment(node, &mut command);
-        // It must not stand in the way of a later start.
+        // Do not pass the node's Erlang distribution settings to `rabbitmqctl`. With the same settings, `rabbitmqctl`
+        // could conflict with a restarting node.
         command.env_remove("RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS").env_remove("RABBITMQ_DIST_PORT");
         command.env("ERL_EPMD_ADDRESS", &self.nodes[node].host);
         command.args(["--longnames", "--quiet", "--node", &self.nodes[node].name]).args(arguments);
@@ -124,7 +126,7 @@ impl RabbitMq {
 
 impl System for RabbitMq {
     fn settings(&self) -> Vec<(&'static str, String)> {
-        // As Debian lays it out, and as RabbitMQ's own archive does.
+        // Try the directory layout of the Debian package first, then the layout of RabbitMQ's release archive.
         let version = [("lib", "rabbitmq_server-"), ("plugins", "rabbit-")].into_iter().find_map(|(folder, prefix)| {
             let names = std::fs::read_dir(self.scripts.parent()?.join(folder)).ok()?.flatten();
             names.filter_map(|entry| entry.file_name().to_str()?.strip_prefix(prefix).map(str::to_owned)).max()
@@ -134,11 +136,11 @@ impl System for RabbitMq {
             ("settings", "defaults; no plugins; log level warning".to_owned()),
             (
                 "replication",
-                "quorum queues of three members; leader locator `balanced` if there are several".to_owned(),
+                "quorum queues of three members; leader locator `balanced` with multiple queues".to_owned(),
             ),
             ("sync", "the members' shared log is synced before a confirm (ra's default)".to_owned()),
-            ("acknowledgement", "basic.ack of each message, without an answer; publisher confirms".to_owned()),
-            ("clients", "lapin; to the queue's leader if there is one queue, else to all nodes in turn".to_owned()),
+            ("acknowledgement", "one unconfirmed basic.ack per message; publisher confirms".to_owned()),
+            ("clients", "lapin; connects to the leader for a single queue, otherwise round-robin".to_owned()),
             ("delays", "per-message TTL in a quorum queue that dead-letters to the target, at least once".to_owned()),
         ]
         .into()
@@ -154,8 +156,8 @@ impl System for RabbitMq {
         Ok(command)
     }
 
-    fn starts_in_turn(&self) -> bool {
-        // Two that join at the same time are in each other's way.
+    fn starts_sequentially(&self) -> bool {
+        // Nodes that join concurrently interfere with each other.
         true
     }
 
@@ -172,8 +174,8 @@ impl System for RabbitMq {
             let listed = self.control(0, &["list_queues", "--no-table-headers", "name", "leader"]).await?;
             let rows = listed.lines().filter_map(|line| line.split_once('\t'));
             let leader = rows.filter(|(name, _)| *name == queue).map(|(_, leader)| leader.trim()).next();
-            let leader = leader.with_context(|| format!("{queue} is not among\n{listed}"))?;
-            self.nodes.iter().position(|node| node.name == leader).with_context(|| format!("{leader} is no node"))
+            let leader = leader.with_context(|| format!("queue `{queue}` is not listed:\n{listed}"))?;
+            self.nodes.iter().position(|node| node.name == leader).with_context(|| format!("unknown node {leader}"))
         }
         .boxed()
     }

@@ -1,29 +1,31 @@
-//! (c): fill a queue, then drain it.
+//! The backlog workload (group `c`), which fills a queue and then drains it.
 
 use std::path::Path;
 
 use dwell_load::{Consume, LoadSpec, Produce, Until};
 
+use super::contestant::Contestant;
+use super::defaults::{BODY, WINDOW, consume, load};
 use super::measure::{latency, measure};
-use super::{BODY, Contestant, WINDOW, consume, load, short};
-use crate::load::Assignment;
+use super::units::short;
+use crate::assignment::Assignment;
 use crate::results::Outcome;
 use crate::systems::Cluster;
 
-/// Publishes without consumers, and consumes when all is there.
+/// A workload that publishes all messages before it consumes any.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Backlog {
-    /// Messages that come to stand in the queue.
+    /// The number of messages in the full backlog.
     pub depth: u64,
 }
 
 impl Backlog {
-    /// As the results name it.
+    /// Returns the workload's name in the results.
     pub fn name(&self) -> String {
         format!("c: backlog of {}, 1 KiB, 4x256", short(self.depth))
     }
 
-    /// Measures it.
+    /// Runs the workload on a new cluster.
     pub async fn measure(&self, contestant: &Contestant, directory: &Path) -> anyhow::Result<Outcome> {
         let cluster = contestant.start(directory).await?;
         let fill = self.fill(&cluster);
@@ -37,13 +39,14 @@ impl Backlog {
         let drained = measure(&cluster, &drain).await?;
         outcome.set("drain_messages_per_second", drained.report.receive_rate);
         drained.costs(&mut outcome, self.depth, BODY);
-        // CPU and bytes of the whole life of a message, not of its end alone.
+        // Include the cost of filling the queue, so that CPU time and bytes written cover a message's whole lifetime.
         let mut filling = Outcome::default();
         filled.costs(&mut filling, self.depth, BODY);
         for (name, cost) in filling.metrics {
             *outcome.metrics.entry(name).or_default() += cost;
         }
-        // The peak is of the servers' whole life; idle they were before the filling only.
+        // Idle memory usage is measured before the queue is filled. Final and peak usage are measured after it is
+        // drained.
         filled.memory(&mut outcome);
         for name in ["memory_after_mib", "memory_peak_mib"] {
             let mut draining = Outcome::default();
@@ -69,7 +72,7 @@ impl Backlog {
     }
 }
 
-/// Consumes what was filled in.
+/// Returns the load parameters for consuming the messages that `fill` published.
 fn drain(fill: &Assignment) -> Assignment {
     let expect = fill.spec.produce.as_ref().map(Produce::shares).unwrap_or_default();
     let spec = LoadSpec { produce: None, consume: Some(Consume { expect, ..consume() }), ..fill.spec.clone() };

@@ -1,4 +1,5 @@
-//! (e): the leader is killed, frozen or cut off, again and again: the longest time without a confirm.
+//! The failover workload (group `e`). It repeatedly kills, freezes or partitions the leader, and measures the longest
+//! gap between publish confirms.
 
 use std::path::Path;
 use std::time::Duration;
@@ -6,45 +7,47 @@ use std::time::Duration;
 use clap::ValueEnum;
 use dwell_load::{Produce, Until};
 
-use super::{BODY, Contestant, consume, load, queue_names};
-use crate::client::LoadProcess;
-use crate::load::Assignment;
+use super::contestant::Contestant;
+use super::defaults::{BODY, consume, load, queue_names};
+use crate::assignment::{Assignment, Kind};
+use crate::load_process::LoadProcess;
 use crate::results::Outcome;
 use crate::systems::network::Network;
-use crate::systems::{Cluster, Kind, READY_TIMEOUT};
+use crate::systems::{Cluster, READY_TIMEOUT};
 
-/// In the middle of the load, so that confirms flow evenly before.
+/// The warm-up period before the fault is injected. It lets the confirm rate stabilize.
 const FAULT_AFTER: Duration = Duration::from_secs(2);
-/// Long enough after it for another leader to be elected and for confirms to flow again. Should that take longer, the
-/// load waits for the confirms that are missing: the gap is measured all the same.
+/// The duration of the load test. It leaves enough time for a new leader to be elected and for publishing to resume. A
+/// failover that takes longer is still measured correctly, because the load generator waits for outstanding confirms.
 const LOAD_SECONDS: f64 = 8.0;
-/// Messages a second.
+/// The publish rate, in messages per second.
 const RATE: f64 = 1000.0;
-/// Producers, and unconfirmed messages of each: more than come in the longest gap, so that nobody is held up.
+/// The number of producers and the limit on unconfirmed messages per producer. The limit is high enough that producers
+/// do not block even during the slowest failover.
 const WINDOW: (u32, usize) = (4, 4000);
 
-/// What happens to the leader.
+/// A fault to inject on the leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Fault {
-    /// `kill -9`.
+    /// Kills the leader with SIGKILL.
     Kill,
-    /// SIGSTOP, and SIGCONT after the load.
+    /// Suspends the leader with SIGSTOP, and resumes it when the measurement ends.
     Freeze,
-    /// Its packets vanish, as if its host were lost. Needs root, and iproute2.
+    /// Drops all the leader's packets, as if its host had failed. Requires root and iproute2.
     Cut,
 }
 
-/// One fault, several times over one cluster.
+/// A workload that injects the same fault several times into one cluster.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Failover {
-    /// What happens to the leader.
+    /// The fault to inject.
     pub fault: Fault,
-    /// How often.
+    /// The number of failovers.
     pub times: usize,
 }
 
 impl Failover {
-    /// As the results name it.
+    /// Returns the name that identifies the workload in the results.
     pub fn name(&self) -> String {
         match self.fault {
             Fault::Kill => "e: leader killed".to_owned(),
@@ -53,7 +56,7 @@ impl Failover {
         }
     }
 
-    /// Measures it.
+    /// Runs the workload on a new cluster.
     pub async fn measure(&self, contestant: &Contestant, directory: &Path) -> anyhow::Result<Outcome> {
         let network = match self.fault {
             Fault::Cut => Network::namespaces()?,
@@ -76,9 +79,10 @@ impl Failover {
         Ok(outcome)
     }
 
-    /// The longest gap of one load with one fault in the middle.
+    /// Injects the fault once while the cluster is under load. Returns the longest gap between publish confirms, in
+    /// milliseconds.
     async fn once(&self, cluster: &mut Cluster, declare: bool) -> anyhow::Result<f64> {
-        // Declared by a load of its own, so that it is known who leads before the producers choose a node.
+        // Declare the queue first without publishing, so that its leader is known before the producers choose a node.
         if declare {
             let nothing = Produce { until: Until::Messages(0), ..producing() };
             let mut declaring = LoadProcess::prepare(&load(cluster, 1, nothing, None)).await?;
@@ -87,8 +91,8 @@ impl Failover {
             declaring.report().await?;
         }
         let leader = cluster.leader(&queue_names(1)[0]).await?;
-        // Dwell's client goes to the leader, and must find the next one. The others' producers are on other nodes, which
-        // is kinder to them: their connections stay.
+        // Dwell's client connects to the leader, so it must find the new leader after the fault. The other brokers have
+        // an advantage, because their clients connect to followers and stay connected during the fault.
         let addresses = match cluster.kind {
             Kind::Dwell => cluster.addresses(),
             Kind::DwellAmqp | Kind::RabbitMq | Kind::Nats => cluster.addresses_without(leader),

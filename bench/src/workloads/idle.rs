@@ -1,4 +1,4 @@
-//! (f): what connections of AMQP cost that do nothing.
+//! The idle-connection workload (group `f`), which measures the cost of idle AMQP connections.
 
 use std::path::Path;
 use std::time::Duration;
@@ -6,38 +6,40 @@ use std::time::Duration;
 use futures::{StreamExt as _, TryStreamExt as _};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use super::{Contestant, queue_names};
+use super::contestant::Contestant;
+use super::defaults::queue_names;
+use crate::assignment::Kind;
 use crate::drivers::amqp::{declare_idle_queues, idle_connection};
 use crate::results::Outcome;
-use crate::systems::Kind;
 
 const QUEUES: u32 = 10;
-/// Connections that are being opened at a time.
+/// The number of connections to open concurrently.
 const OPENING: usize = 16;
-/// For so long nothing is done before memory is looked at.
+/// The idle period before each memory measurement.
 const REST: Duration = Duration::from_secs(15);
 
-/// Connections with a channel and a consumer each, to all nodes in turn.
+/// A workload that opens idle connections to the nodes in round-robin order. Each connection has one channel and one
+/// consumer.
 #[derive(Debug, Clone)]
 pub struct Idle {
-    /// How many.
+    /// The number of connections.
     pub connections: usize,
 }
 
 impl Idle {
-    /// As the results name it.
+    /// Returns the name that identifies this workload in the results.
     pub fn name(&self) -> String {
         format!("f: {} idle connections", self.connections)
     }
 
-    /// Whether it can be measured of a system.
-    pub fn takes_part(kind: Kind) -> bool {
+    /// Returns whether the workload can run on the given system.
+    pub fn supports(kind: Kind) -> bool {
         matches!(kind, Kind::DwellAmqp | Kind::RabbitMq)
     }
 
-    /// By how much all servers together grow: what is replicated of a consumer is counted three times.
+    /// Measures the combined memory growth of the three servers. Replicated consumer state is counted once per server.
     pub async fn measure(&self, contestant: &Contestant, directory: &Path) -> anyhow::Result<Outcome> {
-        // The servers inherit it.
+        // Raise the open file limit first, so that the servers inherit it.
         let files = getrlimit(Resource::Nofile);
         setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files })?;
         let cluster = contestant.start(directory).await?;

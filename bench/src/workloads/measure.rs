@@ -1,40 +1,42 @@
-//! One load over one cluster, with what servers and clients use meanwhile.
+//! Runs a load test against a cluster and measures the resource usage of servers and clients.
 
 use std::time::{Duration, Instant};
 
 use dwell_load::{LoadReport, Percentiles};
 
-use crate::client::LoadProcess;
-use crate::load::timeline::Moment;
-use crate::load::{Assignment, Course};
+use crate::assignment::Assignment;
+use crate::load::LoadTrace;
+use crate::load::timeline::Sample;
+use crate::load_process::LoadProcess;
 use crate::results::{Curve, Outcome};
 use crate::systems::{Cluster, NODES};
 use crate::usage::Usage;
 
-/// Bytes of a MiB.
+/// The number of bytes in a MiB.
 pub const MIB: f64 = 1024.0 * 1024.0;
-/// After the last receipt: acknowledgements without an answer are on their way still.
+/// How long to wait after the last delivery before measuring resource usage, so that in-flight acknowledgements can
+/// complete.
 const SETTLE: Duration = Duration::from_millis(200);
-/// How often memory is looked at.
+/// The memory sampling interval.
 const MEMORY_INTERVAL: Duration = Duration::from_millis(500);
 
-/// What one load came to.
+/// The results and resource usage of one load test.
 pub struct Measurement {
-    /// What the load saw.
+    /// The load generator's report.
     pub report: LoadReport,
-    /// How it went.
-    pub course: Course,
-    /// All servers together, when queues and consumers were there and nothing else.
+    /// The load generator's CPU time and progress samples.
+    pub trace: LoadTrace,
+    /// The total resource usage of the servers just before the load starts, with queues and consumers already set up.
     pub before: Usage,
-    /// All servers together, right after the load.
+    /// The total resource usage of the servers immediately after the load ends.
     pub after: Usage,
-    /// The most that one server had resident since its start.
+    /// The highest peak resident memory of any server since it started.
     pub peak_bytes: u64,
-    /// All servers' resident memory, by seconds since the start.
+    /// The total resident memory of the servers over time, as `(seconds since the load started, MiB)` points.
     pub memory: Curve,
 }
 
-/// Makes a load, and measures.
+/// Runs a load test and measures resource usage.
 pub async fn measure(cluster: &Cluster, assignment: &Assignment) -> anyhow::Result<Measurement> {
     let mut load = LoadProcess::prepare(assignment).await?;
     tokio::time::sleep(SETTLE).await;
@@ -43,7 +45,7 @@ pub async fn measure(cluster: &Cluster, assignment: &Assignment) -> anyhow::Resu
     load.begin().await?;
     let mut memory = Curve::new();
     let mut tick = tokio::time::interval(MEMORY_INTERVAL);
-    let course = loop {
+    let trace = loop {
         tokio::select! {
             measured = load.measured() => break measured?,
             _ = tick.tick() => {
@@ -59,11 +61,12 @@ pub async fn measure(cluster: &Cluster, assignment: &Assignment) -> anyhow::Resu
     let peak_bytes = usages.iter().map(|usage| usage.peak_bytes).max().unwrap_or(0);
     let report = load.report().await?;
     report.check()?;
-    Ok(Measurement { report, course, before, after, peak_bytes, memory })
+    Ok(Measurement { report, trace, before, after, peak_bytes, memory })
 }
 
 impl Measurement {
-    /// CPU and disk of `messages` messages of so many bytes.
+    /// Records the CPU time per 1,000 messages, the thread wake-ups per message, and the bytes written to disk per byte
+    /// of message body.
     pub fn costs(&self, outcome: &mut Outcome, messages: u64, body_bytes: usize) {
         let (thousands, nodes) = (messages.max(1) as f64 / 1000.0, NODES as f64);
         let written = self.after.written_bytes.saturating_sub(self.before.written_bytes) as f64;
@@ -71,11 +74,11 @@ impl Measurement {
         let wake_ups = self.after.wake_ups.saturating_sub(self.before.wake_ups) as f64;
         outcome.set("server_cpu_s_per_1000", cpu / thousands);
         outcome.set("server_wake_ups_per_message", wake_ups / messages.max(1) as f64);
-        outcome.set("client_cpu_s_per_1000", self.course.client_cpu_seconds / thousands);
+        outcome.set("client_cpu_s_per_1000", self.trace.client_cpu_seconds / thousands);
         outcome.set("written_bytes_per_node_and_byte", written / nodes / (messages.max(1) as f64 * body_bytes as f64));
     }
 
-    /// Memory of one node: the mean when idle, the largest at most.
+    /// Records the nodes' mean memory usage before and after the load test, and the highest peak usage of any node.
     pub fn memory(&self, outcome: &mut Outcome) {
         outcome.set("memory_idle_mib", self.before.resident_bytes as f64 / NODES as f64 / MIB);
         outcome.set("memory_idle_anonymous_mib", self.before.anonymous_bytes as f64 / NODES as f64 / MIB);
@@ -83,35 +86,36 @@ impl Measurement {
         outcome.set("memory_peak_mib", self.peak_bytes as f64 / MIB);
     }
 
-    /// The servers' mean resident memory by how many messages stand in the queues, of which `standing` did before.
-    pub fn memory_by_depth(&self, standing: u64) -> Curve {
+    /// Returns the mean resident memory per node as a function of queue depth. `initial_depth` is the depth at the
+    /// start of the run.
+    pub fn memory_by_depth(&self, initial_depth: u64) -> Curve {
         let depth = |seconds: f64| {
-            let moment = self.course.timeline.iter().rfind(|moment| moment.seconds <= seconds);
-            moment.map_or(standing, |moment| (standing + moment.confirmed).saturating_sub(moment.received))
+            let sample = self.trace.timeline.iter().rfind(|sample| sample.seconds <= seconds);
+            sample.map_or(initial_depth, |sample| (initial_depth + sample.confirmed).saturating_sub(sample.received))
         };
         self.memory.iter().map(|(seconds, mib)| (depth(*seconds) as f64, mib / NODES as f64)).collect()
     }
 
-    /// Messages a second by how many stand in the queues, one point for each second or more.
-    pub fn rate_by_depth(&self, standing: u64) -> Curve {
+    /// Returns messages per second as a function of queue depth, with points at least one second apart.
+    pub fn rate_by_depth(&self, initial_depth: u64) -> Curve {
         let mut curve = Curve::new();
-        let mut last = self.course.timeline.first().copied();
-        for moment in &self.course.timeline {
+        let mut last = self.trace.timeline.first().copied();
+        for sample in &self.trace.timeline {
             let Some(before) = last else { break };
-            if moment.seconds - before.seconds < 1.0 {
+            if sample.seconds - before.seconds < 1.0 {
                 continue;
             }
-            let done = |moment: &Moment| moment.confirmed + moment.received;
-            let rate = (done(moment) - done(&before)) as f64 / (moment.seconds - before.seconds);
-            let depth = (standing + moment.confirmed).saturating_sub(moment.received);
+            let done = |sample: &Sample| sample.confirmed + sample.received;
+            let rate = (done(sample) - done(&before)) as f64 / (sample.seconds - before.seconds);
+            let depth = (initial_depth + sample.confirmed).saturating_sub(sample.received);
             curve.push((depth as f64, rate));
-            last = Some(*moment);
+            last = Some(*sample);
         }
         curve
     }
 }
 
-/// Adds the percentiles of a latency.
+/// Adds latency percentiles to `outcome`, with `name` as the metric prefix.
 pub fn latency(outcome: &mut Outcome, name: &str, percentiles: Option<Percentiles>) {
     let Some(Percentiles { p50_ms, p99_ms, p999_ms, max_ms, .. }) = percentiles else { return };
     for (quantile, value) in [("p50", p50_ms), ("p99", p99_ms), ("p99.9", p999_ms), ("max", max_ms)] {

@@ -1,30 +1,34 @@
-//! (a) and (b): publish, confirm, consume, acknowledge; as fast as it goes, or at a fixed rate.
+//! The throughput and latency workloads (groups `a` and `b`). They publish, consume and acknowledge messages, either as
+//! fast as possible or at a fixed rate.
 
 use std::path::Path;
 
 use dwell_load::{Consume, Produce, Until};
 
+use super::contestant::Contestant;
+use super::defaults::{BODIES, BODY, CONSUMERS, CREDIT, WINDOW, WINDOWS, consume, load};
 use super::measure::{latency, measure};
-use super::{BODIES, BODY, CONSUMERS, CREDIT, Contestant, WINDOW, WINDOWS, bytes, consume, load};
+use super::units::bytes;
 use crate::results::Outcome;
 
-/// Publishes and consumes at the same time.
+/// A workload that publishes and consumes concurrently.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Throughput {
-    /// Producers, and unconfirmed messages of each.
+    /// The number of producers and the maximum number of unconfirmed messages per producer.
     pub window: (u32, usize),
-    /// Bytes of each body.
+    /// The size of each message body.
     pub body_bytes: usize,
-    /// Over which the messages are spread.
+    /// The number of queues that the messages are spread across.
     pub queues: u32,
-    /// For so long.
+    /// How long to publish for, in seconds.
     pub seconds: f64,
-    /// Messages a second; none: as fast as they are confirmed.
+    /// The publish rate in messages per second, or `None` for maximum throughput.
     pub rate: Option<f64>,
 }
 
 impl Throughput {
-    /// (a): every combination, or those in which one thing differs from the usual.
+    /// Returns the throughput workloads. If `full` is set, includes every combination of parameters. Otherwise, starts
+    /// from the defaults and varies one parameter at a time.
     pub fn matrix(seconds: f64, full: bool) -> Vec<Throughput> {
         let usual = Throughput { window: WINDOW, body_bytes: BODY, queues: 1, seconds, rate: None };
         let mut all = Vec::new();
@@ -42,12 +46,12 @@ impl Throughput {
         all
     }
 
-    /// (b).
+    /// Returns the latency workload, which publishes at a fixed rate.
     pub fn at_rate(rate: f64, seconds: f64) -> Throughput {
         Throughput { window: WINDOW, body_bytes: BODY, queues: 1, seconds, rate: Some(rate) }
     }
 
-    /// As the results name it.
+    /// Returns the name that identifies this workload in the results.
     pub fn name(&self) -> String {
         let (producers, in_flight) = self.window;
         let queues = if self.queues == 1 { "1 queue".to_owned() } else { format!("{} queues", self.queues) };
@@ -58,14 +62,14 @@ impl Throughput {
         }
     }
 
-    /// Measures it.
+    /// Runs the workload on a new cluster.
     pub async fn measure(&self, contestant: &Contestant, directory: &Path) -> anyhow::Result<Outcome> {
         let cluster = contestant.start(directory).await?;
         let (producers, in_flight) = self.window;
         let consumers = CONSUMERS.max(self.queues);
         let until = Until::Seconds(self.seconds);
         let produce = Produce { producers, in_flight, body_bytes: self.body_bytes, until, rate: self.rate, due: None };
-        // All consumers together may hold as much, however many there are.
+        // Divide a fixed total credit (prefetch count) among the consumers, but give each consumer at least 10.
         let credit = (CREDIT * CONSUMERS / consumers).clamp(10, CREDIT);
         let consume = Consume { consumers, credit, ..consume() };
         let measured = measure(&cluster, &load(&cluster, self.queues, produce, Some(consume))).await?;
@@ -88,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_matrix_changes_one_thing_at_a_time_unless_all_is_asked_for() {
+    fn the_matrix_varies_one_parameter_at_a_time_unless_full() {
         assert_eq!(Throughput::matrix(1.0, true).len(), 27);
         let names: Vec<String> = Throughput::matrix(1.0, false).iter().map(Throughput::name).collect();
         assert_eq!(names.len(), 7);

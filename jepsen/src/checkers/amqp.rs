@@ -1,25 +1,28 @@
-//! The invariants as clients of AMQP can tell them. A consumer there gets a message at least once: an acknowledgement may be lost
-//! without a word, and then the message comes again, marked as redelivered.
+//! Checks the invariants that AMQP clients can observe.
+//!
+//! AMQP delivery is at-least-once: an acknowledgement can be lost silently, in which case the message is delivered
+//! again with the `redelivered` flag.
 
 use std::collections::BTreeMap;
 
-use super::{Invariant, Violation, seconds};
+use super::invariant::{Invariant, Violation, seconds};
 use crate::facts::{CallFacts, Facts};
-use crate::history::amqp::{AmqpCall, Manner, REJECTED, Verdict, WORK, Way};
-use crate::history::{Answer, Call, Deed, History, Value};
+use crate::history::amqp::{AmqpCall, PublishMode, REJECTED, Route, Verdict, WORK};
+use crate::history::{Answer, Call, ClusterEvent, History, Value};
 
 const NANOSECONDS: u64 = 1_000_000;
-/// An election, a consumer that leaves a dead door, and heartbeats that tell a door that its consumer has left.
+/// The time allowed for recovery. It covers electing a leader, reconnecting a consumer to another gateway, and
+/// detecting a lost consumer through the heartbeat timeout.
 const RECOVERY_MS: u64 = 15_000;
 
-/// All that is known of a message.
+/// The recorded operations on one AMQP message.
 struct Message<'f, 'h> {
     number: u64,
-    way: Way,
-    manner: Manner,
+    route: Route,
+    mode: PublishMode,
     connection: u64,
     publish: &'f CallFacts<'h>,
-    /// In the order in which they came.
+    /// The deliveries of the message, in order of arrival.
     arrivals: Vec<Arrival<'f, 'h>>,
     verdicts: Vec<(&'h str, Verdict)>,
     recall: Option<&'f CallFacts<'h>>,
@@ -34,9 +37,10 @@ struct Arrival<'f, 'h> {
 
 type Messages<'f, 'h> = BTreeMap<u64, Message<'f, 'h>>;
 
-/// True if the queues of AMQP were emptied at the end: nothing in them escaped.
+/// Returns `true` if the AMQP queues were drained at the end of the run, which means that all remaining messages were
+/// observed.
 pub(super) fn is_drained(history: &History) -> bool {
-    history.events.iter().any(|event| event.value == Value::Deed(Deed::AmqpDrained))
+    history.events.iter().any(|event| event.value == Value::ClusterEvent(ClusterEvent::AmqpDrained))
 }
 
 pub(super) fn check(history: &History, facts: &Facts<'_>) -> Vec<Violation> {
@@ -47,10 +51,10 @@ pub(super) fn check(history: &History, facts: &Facts<'_>) -> Vec<Violation> {
             (Invariant::Loss, message.lost().filter(|_| is_drained)),
             (Invariant::Early, message.early(facts)),
             (Invariant::Late, message.late(facts)),
-            (Invariant::Recall, message.seen_though_recalled()),
+            (Invariant::Recall, message.delivered_after_recall()),
             (Invariant::Endings, message.dead_without_cause()),
             (Invariant::StoredOnce, message.new_twice()),
-            (Invariant::Atomic, message.seen_though_rolled_back()),
+            (Invariant::Atomic, message.delivered_after_rollback()),
             (Invariant::Atomic, message.left_behind(&messages).filter(|_| is_drained)),
         ];
         let reasons = found.into_iter().filter_map(|(invariant, reason)| Some((invariant, reason?)));
@@ -60,18 +64,18 @@ pub(super) fn check(history: &History, facts: &Facts<'_>) -> Vec<Violation> {
     violations
 }
 
-/// The messages, and deliveries of what nobody has published.
+/// Indexes the AMQP calls by message. Also returns a violation for each delivery of a message that was never published.
 fn read<'f, 'h>(facts: &'f Facts<'h>) -> (Messages<'f, 'h>, Vec<Violation>) {
     let calls = || {
         facts.calls.iter().filter_map(|call| if let Call::Amqp(asked) = call.call { Some((call, asked)) } else { None })
     };
     let (mut messages, mut invented) = (Messages::new(), Vec::new());
     for (publish, asked) in calls() {
-        let &AmqpCall::Publish { connection, manner, messages: ref published } = asked else { continue };
-        for &(number, way) in published {
+        let &AmqpCall::Publish { connection, mode, messages: ref published } = asked else { continue };
+        for &(number, route) in published {
             let (arrivals, verdicts) = (Vec::new(), Vec::new());
             messages
-                .insert(number, Message { number, way, manner, connection, publish, arrivals, verdicts, recall: None });
+                .insert(number, Message { number, route, mode, connection, publish, arrivals, verdicts, recall: None });
         }
     }
     for (call, asked) in calls() {
@@ -83,7 +87,7 @@ fn read<'f, 'h>(facts: &'f Facts<'h>) -> (Messages<'f, 'h>, Vec<Violation>) {
                         invariant: Invariant::StoredOnce,
                         messages: vec![message],
                         events: vec![call.index],
-                        reason: format!("by AMQP: it came from {queue}, and nobody has published it"),
+                        reason: format!("AMQP: message was delivered from {queue} but never published"),
                     }),
                 }
             }
@@ -103,12 +107,12 @@ fn read<'f, 'h>(facts: &'f Facts<'h>) -> (Messages<'f, 'h>, Vec<Violation>) {
 impl<'f, 'h> Message<'f, 'h> {
     fn violation(&self, invariant: Invariant, reason: &str) -> Violation {
         let events = std::iter::once(self.publish.index).chain(self.arrivals.iter().map(|arrival| arrival.call.index));
-        let reason = format!("by AMQP, {:?}: {reason}", self.way);
+        let reason = format!("AMQP route {:?}: {reason}", self.route);
         Violation { invariant, messages: vec![self.number], events: events.collect(), reason }
     }
 
     fn is_confirmed(&self) -> bool {
-        self.publish.is_ok() && self.manner != Manner::RolledBack
+        self.publish.is_ok() && self.mode != PublishMode::RolledBack
     }
 
     fn first_from(&self, queue: &str) -> Option<&Arrival<'f, 'h>> {
@@ -121,37 +125,38 @@ impl<'f, 'h> Message<'f, 'h> {
             self.verdicts.contains(&(queue, Verdict::Ack))
                 || (queue == WORK && self.verdicts.contains(&(REJECTED, Verdict::Ack)))
         };
-        let queue = self.way.queues().iter().find(|queue| is_owed && !is_done(queue))?;
-        Some(format!("it was stored, nobody has acknowledged it, and {queue} is empty"))
+        let queue = self.route.queues().iter().find(|queue| is_owed && !is_done(queue))?;
+        Some(format!("message was stored and never acknowledged, but {queue} is empty"))
     }
 
     fn early(&self, facts: &Facts<'_>) -> Option<String> {
-        let (came_ns, delay_ms) = (self.arrivals.first()?.call.ended_ns, self.way.delay_ms());
-        let least_ms = delay_ms.saturating_sub(facts.clocks.shortening_ms(delay_ms, came_ns));
+        let (arrived_ns, delay_ms) = (self.arrivals.first()?.call.ended_ns, self.route.delay_ms());
+        let least_ms = delay_ms.saturating_sub(facts.clocks.shortening_ms(delay_ms, arrived_ns));
         let due_ns = self.publish.invoked_ns + least_ms * NANOSECONDS;
-        (came_ns < due_ns)
-            .then(|| format!("it came at {}, and cannot be due before {}", seconds(came_ns), seconds(due_ns)))
+        (arrived_ns < due_ns)
+            .then(|| format!("message arrived at {} but cannot be due before {}", seconds(arrived_ns), seconds(due_ns)))
     }
 
     fn late(&self, facts: &Facts<'_>) -> Option<String> {
         let healed_ns = facts.healed_ns.filter(|_| self.is_confirmed())?;
-        let delay_ms = self.way.delay_ms();
+        let delay_ms = self.route.delay_ms();
         let due_ns = self.publish.ended_ns + (delay_ms + facts.clocks.lengthening_ms(delay_ms)) * NANOSECONDS;
         let expected_ns = due_ns.max(healed_ns) + RECOVERY_MS * NANOSECONDS;
-        let came_ns = self.way.queues().iter().filter_map(|queue| Some(self.first_from(queue)?.call.ended_ns)).max()?;
-        (came_ns > expected_ns)
-            .then(|| format!("it came at {}; expected by {}", seconds(came_ns), seconds(expected_ns)))
+        let arrived_ns =
+            self.route.queues().iter().filter_map(|queue| Some(self.first_from(queue)?.call.ended_ns)).max()?;
+        (arrived_ns > expected_ns)
+            .then(|| format!("message arrived at {}; expected by {}", seconds(arrived_ns), seconds(expected_ns)))
     }
 
-    fn seen_though_recalled(&self) -> Option<String> {
+    fn delivered_after_recall(&self) -> Option<String> {
         let is_recalled = matches!(self.recall?.answer, Some(Answer::Recalled { messages: 1.. }));
-        (is_recalled && !self.arrivals.is_empty()).then(|| "it was recalled, and came".to_owned())
+        (is_recalled && !self.arrivals.is_empty()).then(|| "a recalled message was delivered".to_owned())
     }
 
     fn dead_without_cause(&self) -> Option<String> {
         self.first_from(REJECTED)?;
         (!self.verdicts.contains(&(WORK, Verdict::Reject)))
-            .then(|| "it is a dead letter, and nobody has rejected it".to_owned())
+            .then(|| "message was dead-lettered but never rejected".to_owned())
     }
 
     fn new_twice(&self) -> Option<String> {
@@ -159,35 +164,37 @@ impl<'f, 'h> Message<'f, 'h> {
             self.arrivals.iter().filter(|arrival| !arrival.redelivered).map(|arrival| arrival.queue).collect();
         queues.sort_unstable();
         let twice = queues.windows(2).find(|pair| pair[0] == pair[1])?;
-        Some(format!("it came from {} twice without being marked as redelivered", twice[0]))
+        Some(format!("message was delivered from {} twice without being marked as redelivered", twice[0]))
     }
 
-    fn seen_though_rolled_back(&self) -> Option<String> {
-        (self.manner == Manner::RolledBack && !self.arrivals.is_empty())
-            .then(|| "it was rolled back, and came".to_owned())
+    fn delivered_after_rollback(&self) -> Option<String> {
+        (self.mode == PublishMode::RolledBack && !self.arrivals.is_empty())
+            .then(|| "message was delivered although its transaction was rolled back".to_owned())
     }
 
-    /// Another of its transaction has come, or another of its copies.
+    /// Reports a violation if a publish took effect only in part. This is the case if the message is missing from a
+    /// queue, even though it reached another queue or another message from its transaction was delivered.
     fn left_behind(&self, messages: &Messages<'_, '_>) -> Option<String> {
-        let queue = self.way.queues().iter().find(|queue| self.first_from(queue).is_none())?;
+        let queue = self.route.queues().iter().find(|queue| self.first_from(queue).is_none())?;
         let Call::Amqp(AmqpCall::Publish { messages: together, .. }) = self.publish.call else { return None };
-        let another_came = self.manner == Manner::Committed
+        let another_came = self.mode == PublishMode::Committed
             && self.recall.is_none()
             && together.iter().any(|(number, _)| !messages[number].arrivals.is_empty());
         (another_came || !self.arrivals.is_empty())
-            .then(|| format!("what belongs with it came, and it never came from {queue}"))
+            .then(|| format!("message never arrived from {queue}, but part of its transaction or fan-out did"))
     }
 }
 
-/// What one connection publishes to a queue comes to another in that order, unless it is redelivered. Numbers rise as they are published.
+/// Checks that messages published on one connection reach each consumer connection in order, ignoring redeliveries.
+/// Message numbers increase in publish order.
 fn out_of_order(messages: &Messages<'_, '_>) -> Vec<Violation> {
     let mut latest = BTreeMap::new();
     let mut violations = Vec::new();
-    for message in messages.values().filter(|message| message.way == Way::Direct) {
+    for message in messages.values().filter(|message| message.route == Route::Direct) {
         for arrival in message.arrivals.iter().filter(|arrival| arrival.queue == WORK && !arrival.redelivered) {
             let before = latest.insert((message.connection, arrival.connection), arrival.call.index);
             if let Some(before) = before.filter(|before| *before > arrival.call.index) {
-                let reason = format!("it has overtaken one that was published before it, and came in event {before}");
+                let reason = format!("message overtook an earlier message, which arrived in event {before}");
                 violations.push(message.violation(Invariant::Order, &reason));
             }
         }

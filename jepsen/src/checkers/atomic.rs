@@ -1,10 +1,10 @@
-//! 10: a request, a fan-out, a dead-lettering and a transaction are done as a whole or not at all.
+//! Invariant 10: publish requests, fan-out, dead-lettering and transactions are atomic.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Invariant, Violation, seconds};
+use super::invariant::{Invariant, Violation, seconds};
 use crate::facts::{CallFacts, CopyFacts, CopyName, Facts};
-use crate::history::{Answer, Call, History, Publication, Revised, Revision, Settlement};
+use crate::history::{Answer, Call, History, Mutated, Mutation, Publication, Settlement};
 
 pub(super) fn check(_: &History, facts: &Facts<'_>) -> Vec<Violation> {
     let seen_in = seen_in(facts);
@@ -29,12 +29,12 @@ fn violation(call: &CallFacts<'_>, messages: Vec<u64>, reason: String) -> Violat
     Violation { invariant: Invariant::Atomic, messages, events: vec![call.index], reason }
 }
 
-/// The queues where copies of each message were seen, alive or dead.
+/// Maps each message to the queues that are known to have stored it.
 fn seen_in<'h>(facts: &Facts<'h>) -> BTreeMap<u64, BTreeSet<&'h str>> {
     let mut seen_in: BTreeMap<u64, BTreeSet<&str>> = BTreeMap::new();
     for (name, copy) in &facts.copies {
         if let Some(message) = copy.message {
-            // A dead letter stands for the copy that died.
+            // A dead letter proves that the message was once stored in the source queue.
             let queue = copy.died.map_or(name.0, |(queue, _)| queue);
             seen_in.entry(message).or_default().insert(queue);
         }
@@ -42,7 +42,7 @@ fn seen_in<'h>(facts: &Facts<'h>) -> BTreeMap<u64, BTreeSet<&'h str>> {
     seen_in
 }
 
-/// What every attempt was refused for must not be there.
+/// Reports messages that were stored although every attempt to publish them failed.
 fn refused_and_stored(facts: &Facts<'_>, call: &CallFacts<'_>, messages: &[Publication]) -> Vec<Violation> {
     if call.is_possible() {
         return Vec::new();
@@ -52,24 +52,24 @@ fn refused_and_stored(facts: &Facts<'_>, call: &CallFacts<'_>, messages: &[Publi
         calls.iter().all(|position| !facts.calls[*position].is_possible())
     });
     let stored: Vec<u64> = stored.map(|message| message.message).collect();
-    let reason = format!("refused at {}, and stored all the same", seconds(call.ended_ns));
+    let reason = format!("the request was rejected at {}, but its messages were stored", seconds(call.ended_ns));
     if stored.is_empty() { Vec::new() } else { vec![violation(call, stored, reason)] }
 }
 
-/// Of a request of which no answer came, everything is there or nothing.
+/// Checks that a request with an unknown outcome stored either all of its messages or none.
 fn in_part(facts: &Facts<'_>, call: &CallFacts<'_>, messages: &[Publication]) -> Option<Violation> {
     if call.answer.is_some() || !call.is_possible() || !facts.all_is_read() {
         return None;
     }
-    // What was recalled by its batch leaves no trace, nor does one of two with the same `dedupe_id`.
+    // Skip messages that a batch recall or deduplication could have removed without leaving a record.
     let traced = messages.iter().filter(|message| message.batch.is_none() && message.dedupe_id.is_none());
     let (seen, unseen): (Vec<u64>, Vec<u64>) =
         traced.map(|message| message.message).partition(|message| facts.is_seen(*message));
-    let reason = || format!("of one request {seen:x?} are stored, and {unseen:x?} are not");
+    let reason = || format!("the request stored messages {seen:x?} but not {unseen:x?}");
     (!seen.is_empty() && !unseen.is_empty()).then(|| violation(call, unseen.clone(), reason()))
 }
 
-/// A message goes to all queues of an exchange or to none.
+/// Checks that fan-out is atomic: a message must reach either all of the bound queues or none of them.
 fn fan_out(
     facts: &Facts<'_>,
     call: &CallFacts<'_>,
@@ -84,21 +84,22 @@ fn fan_out(
         let position = messages.iter().position(|other| other.message == message.message)?;
         let answered: BTreeSet<&str> = stored.get(position)?.copies.iter().map(|copy| copy.queue.as_str()).collect();
         if answered != expected {
-            let reason = format!("stored in {answered:?}, and should be in {expected:?}");
+            let reason = format!("stored in queues {answered:?}; expected {expected:?}");
             return Some(violation(call, vec![message.message], reason));
         }
     }
     let seen_in = seen_in?;
-    // Copies whose handles nobody was told cannot be recalled: they are seen in the end.
-    let told = call.answer.is_some() || message.batch.is_some();
-    if told || !facts.all_is_read() || *seen_in == expected {
+    // A message can be recalled only by its handle, which comes from the publish response, or by its batch number. If
+    // the message has neither, it must appear in every bound queue by the end of the run.
+    let recallable = call.answer.is_some() || message.batch.is_some();
+    if recallable || !facts.all_is_read() || *seen_in == expected {
         return None;
     }
-    let reason = format!("seen in {seen_in:?} only, and should be in {expected:?}");
+    let reason = format!("observed only in queues {seen_in:?}; expected {expected:?}");
     Some(violation(call, vec![message.message], reason))
 }
 
-/// What was rejected, or let expire, is a dead letter.
+/// Reports a message that was rejected or explicitly expired but never reached the dead-letter queue.
 fn not_dead_lettered<'h>(facts: &Facts<'h>, name: CopyName<'h>, copy: &CopyFacts<'h>) -> Option<Violation> {
     let queue = facts.queues.get(name.0)?;
     let message = copy.message?;
@@ -108,22 +109,23 @@ fn not_dead_lettered<'h>(facts: &Facts<'h>, name: CopyName<'h>, copy: &CopyFacts
     let rejected = copy.settlements.iter().map(|(position, _)| &facts.calls[*position]);
     let rejected = rejected
         .filter(|call| call.is_ok() && matches!(call.call, Call::Settle { settlement: Settlement::Reject, .. }));
-    let expired = copy.revisions.iter().map(|position| &facts.calls[*position]).filter(|call| {
-        matches!(call.call, Call::Revise { revision: Revision::Expire, .. })
-            && matches!(call.answer, Some(Answer::Revised(Revised::Done)))
+    let expired = copy.mutations.iter().map(|position| &facts.calls[*position]).filter(|call| {
+        matches!(call.call, Call::Mutate { mutation: Mutation::Expire, .. })
+            && matches!(call.answer, Some(Answer::Mutated(Mutated::Done)))
     });
     let call = rejected.chain(expired).next()?;
-    let reason = format!("{}/{} died at {} and is no dead letter", name.0, name.1, seconds(call.ended_ns));
+    let reason =
+        format!("{}/{} was rejected or expired at {} but has no dead letter", name.0, name.1, seconds(call.ended_ns));
     Some(violation(call, vec![message], reason))
 }
 
-/// A copy whose dead letter was made is gone.
+/// Reports a message that was delivered from its original queue after being dead-lettered.
 fn delivered_after_death<'h>(facts: &Facts<'h>, name: CopyName<'h>, copy: &CopyFacts<'h>) -> Option<Violation> {
     let letters = facts.dead_letters(name, copy)?;
     let died_ms = letters.iter().filter_map(|letter| facts.copies.get(letter)?.died).map(|(_, at_ms)| at_ms).min()?;
     let lease = copy.leases.values().find(|lease| lease.leased_at_ms > died_ms)?;
     let reason = format!(
-        "{}/{} died at {died_ms} by machine time, and was leased at {} (received at {})",
+        "{}/{} was dead-lettered at cluster time {died_ms} but leased at {} (received at {})",
         name.0,
         name.1,
         lease.leased_at_ms,

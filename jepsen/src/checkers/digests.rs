@@ -1,16 +1,16 @@
-//! 11: nodes that have applied the same entries have the same state.
+//! Invariant 11: replicas that have applied the same log entries have the same state.
 
 use std::collections::BTreeMap;
 
-use super::{Invariant, Violation, seconds};
+use super::invariant::{Invariant, Violation, seconds};
 use crate::facts::Facts;
-use crate::history::{Deed, History, Value};
+use crate::history::{ClusterEvent, History, Value};
 
 pub(super) fn check(history: &History, _: &Facts<'_>) -> Vec<Violation> {
     let mut first: BTreeMap<u64, (u64, &str, &str)> = BTreeMap::new();
     let mut violations = Vec::new();
     for event in &history.events {
-        let Value::Deed(Deed::Digest { node, applied_index, digest }) = &event.value else { continue };
+        let Value::ClusterEvent(ClusterEvent::Digest { node, applied_index, digest }) = &event.value else { continue };
         let (index, other, known) = *first.entry(*applied_index).or_insert((event.index, node, digest));
         if known != digest {
             violations.push(Violation {
@@ -18,7 +18,7 @@ pub(super) fn check(history: &History, _: &Facts<'_>) -> Vec<Violation> {
                 messages: Vec::new(),
                 events: vec![index, event.index],
                 reason: format!(
-                    "after entry {applied_index}, {other} had {known} and {node} has {digest} at {}",
+                    "at log index {applied_index}, {other} had digest {known} but {node} had {digest} (reported at {})",
                     seconds(event.time_ns)
                 ),
             });

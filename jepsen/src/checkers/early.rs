@@ -1,6 +1,6 @@
-//! 2: no delivery before the message is due, by the servers' own clocks and by the true one.
+//! Invariant 2: no message is delivered before it is due, whether measured in cluster time or in real time.
 
-use super::{Invariant, Violation, seconds};
+use super::invariant::{Invariant, Violation, seconds};
 use crate::facts::{CopyFacts, CopyName, Facts, LeaseFacts};
 use crate::history::{Call, History, Settlement};
 
@@ -11,8 +11,8 @@ pub(super) fn check(_: &History, facts: &Facts<'_>) -> Vec<Violation> {
     for (name, copy) in &facts.copies {
         for lease in copy.leases.values() {
             let reasons = [
-                by_machine_time(lease),
-                not_as_asked(facts, copy, lease),
+                by_cluster_time(lease),
+                wrong_due_time(facts, copy, lease),
                 by_true_time(facts, copy, lease),
                 after_return(facts, copy, lease),
             ];
@@ -27,17 +27,17 @@ fn violation(facts: &Facts<'_>, name: CopyName<'_>, lease: &LeaseFacts<'_>, reas
         invariant: Invariant::Early,
         messages: vec![lease.delivered.message],
         events: vec![facts.calls[lease.call].index],
-        reason: format!("{}/{} came at {}: {reason}", name.0, name.1, seconds(lease.received_ns)),
+        reason: format!("{}/{} arrived at {}: {reason}", name.0, name.1, seconds(lease.received_ns)),
     }
 }
 
-fn by_machine_time(lease: &LeaseFacts<'_>) -> Option<String> {
+fn by_cluster_time(lease: &LeaseFacts<'_>) -> Option<String> {
     let early_ms = lease.delivered.ready_at_ms - lease.leased_at_ms;
-    (early_ms > 0).then(|| format!("leased {early_ms} ms before it was ready, by the leader's clock"))
+    (early_ms > 0).then(|| format!("leased {early_ms} ms before it was ready, in cluster time"))
 }
 
-/// The servers took another due time than what was asked for.
-fn not_as_asked(facts: &Facts<'_>, copy: &CopyFacts<'_>, lease: &LeaseFacts<'_>) -> Option<String> {
+/// Reports a message that was first delivered before the due time requested by its publisher.
+fn wrong_due_time(facts: &Facts<'_>, copy: &CopyFacts<'_>, lease: &LeaseFacts<'_>) -> Option<String> {
     let publication = facts.publication(copy)?.publication;
     let delivered = lease.delivered;
     if delivered.delivery_count > 0 || facts.reschedulings(copy).next().is_some() {
@@ -49,7 +49,7 @@ fn not_as_asked(facts: &Facts<'_>, copy: &CopyFacts<'_>, lease: &LeaseFacts<'_>)
         (None, None) => return None,
     };
     let early_ms = asked_ms - lease.leased_at_ms;
-    (early_ms > 0).then(|| format!("leased {early_ms} ms before what was asked for, by the leader's clock"))
+    (early_ms > 0).then(|| format!("leased {early_ms} ms before the requested due time, in cluster time"))
 }
 
 fn by_true_time(facts: &Facts<'_>, copy: &CopyFacts<'_>, lease: &LeaseFacts<'_>) -> Option<String> {
@@ -64,7 +64,7 @@ fn by_true_time(facts: &Facts<'_>, copy: &CopyFacts<'_>, lease: &LeaseFacts<'_>)
     (lease.received_ns < due_ns).then(|| format!("it cannot be due before {}", seconds(due_ns)))
 }
 
-/// It came back for so long, and was out again before.
+/// Reports a redelivery that arrived before the delay of the preceding nack had elapsed.
 fn after_return(facts: &Facts<'_>, copy: &CopyFacts<'_>, lease: &LeaseFacts<'_>) -> Option<String> {
     if facts.reschedulings(copy).next().is_some() {
         return None;
@@ -80,6 +80,6 @@ fn after_return(facts: &Facts<'_>, copy: &CopyFacts<'_>, lease: &LeaseFacts<'_>)
         }
         let shortening_ms = facts.clocks.shortening_ms(*delay_ms, lease.received_ns);
         let due_ns = call.invoked_ns + delay_ms.saturating_sub(shortening_ms) * NANOSECONDS;
-        (lease.received_ns < due_ns).then(|| format!("it was returned until {} at least", seconds(due_ns)))
+        (lease.received_ns < due_ns).then(|| format!("a nack delayed it until at least {}", seconds(due_ns)))
     })
 }

@@ -1,15 +1,15 @@
-//! 3: when everything is healed, everything that is due comes out within seconds, and what else takes its time to
-//! consume.
+//! Invariant 3: once all faults are healed, every due message is delivered within seconds, plus the time needed to
+//! consume the backlog.
 
 use std::collections::BTreeMap;
 
-use super::{Invariant, Violation, seconds};
+use super::invariant::{Invariant, Violation, seconds};
 use crate::facts::{CopyFacts, Facts};
 use crate::history::{Call, History};
 
 const SECOND_NS: u64 = 1_000_000_000;
 const NANOSECONDS: u64 = 1_000_000;
-/// Whatever has to be elected, attached and caught up with.
+/// The time allowed for a leader to be elected, consumers to reattach, and replicas to catch up.
 const RECOVERY_NS: u64 = 5 * SECOND_NS;
 
 pub(super) fn check(_: &History, facts: &Facts<'_>) -> Vec<Violation> {
@@ -25,11 +25,13 @@ pub(super) fn check(_: &History, facts: &Facts<'_>) -> Vec<Violation> {
             (None, Some(_), Some(read_ns)) => *read_ns,
             _ => continue,
         };
-        // Somebody had it before whom no answer reached, or its group waits for one that somebody had.
+        // Allow time for earlier leases to expire. A delivery may have been lost in transit, or the message's ordering
+        // group may be blocked by another leased message.
         let returns = u64::from(first.map_or(1, |lease| lease.delivered.delivery_count));
         let grouped = facts.publication(copy).is_some_and(|message| message.publication.group.is_some());
         let held_ms = (returns + 2 * u64::from(grouped)) * (queue.lease_timeout_ms + queue.backoff_ms + 2000);
-        // Before it may come one that is delivered alone, once a consumer is done with what it has.
+        // If the queue has a delivery limit, allow extra time in case a suspected poison message is blocking the queue.
+        // A suspected poison message is delivered only to a consumer that has no unsettled messages.
         let alone_ms = if queue.delivery_limit > 0 { 2 * queue.lease_timeout_ms } else { 0 };
         let backlog_ns = backlogs.get(name.0).copied().unwrap_or(0);
         let waited_ns = (held_ms + alone_ms) * NANOSECONDS + backlog_ns;
@@ -40,7 +42,7 @@ pub(super) fn check(_: &History, facts: &Facts<'_>) -> Vec<Violation> {
                 messages: copy.message.into_iter().collect(),
                 events: first.map(|lease| facts.calls[lease.call].index).into_iter().collect(),
                 reason: format!(
-                    "{}/{} was due at {}, healed was {}, and it was not out before {}; expected by {}",
+                    "{}/{} was due at {} (faults healed at {}) but was not delivered before {}; expected by {}",
                     name.0,
                     name.1,
                     seconds(due_ns),
@@ -54,7 +56,7 @@ pub(super) fn check(_: &History, facts: &Facts<'_>) -> Vec<Violation> {
     violations
 }
 
-/// Queues that were tried to be read at the end, and could not.
+/// Reports queues that could not be read at the end of the run.
 fn unreadable(facts: &Facts<'_>) -> Vec<Violation> {
     let tried = facts.calls.iter().filter_map(|call| match call.call {
         Call::Browse { queue } => Some((queue.as_str(), call.index)),
@@ -65,12 +67,12 @@ fn unreadable(facts: &Facts<'_>) -> Vec<Violation> {
         invariant: Invariant::Late,
         messages: Vec::new(),
         events: vec![index],
-        reason: format!("queue {queue} could not be read although everything was healed"),
+        reason: format!("queue {queue} could not be read after all faults were healed"),
     };
     unread.into_iter().map(violation).collect()
 }
 
-/// The latest true time at which a confirmed copy may fall due. None if that is not known.
+/// Returns an upper bound on the real time at which a confirmed message becomes due, or `None` if no bound is known.
 fn due_ns(facts: &Facts<'_>, copy: &CopyFacts<'_>) -> Option<u64> {
     let message = facts.publication(copy)?;
     if message.publication.deliver_at_ms.is_some() {
@@ -79,7 +81,7 @@ fn due_ns(facts: &Facts<'_>, copy: &CopyFacts<'_>) -> Option<u64> {
     let confirmed_ns = copy.confirmed_ns?;
     let delay_ms = message.publication.delay_ms.unwrap_or(0);
     let due = |from_ns: u64, delay_ms| from_ns + (delay_ms + facts.clocks.lengthening_ms(delay_ms)) * NANOSECONDS;
-    // A revision that never ended may take effect at any time.
+    // If a reschedule request received no response, it may take effect at any time, so the due time is unknown.
     let mut latest_ns = due(confirmed_ns, delay_ms);
     for (call, delay_ms) in facts.reschedulings(copy) {
         call.answer?;
@@ -88,7 +90,8 @@ fn due_ns(facts: &Facts<'_>, copy: &CopyFacts<'_>) -> Option<u64> {
     Some(latest_ns)
 }
 
-/// How long what came out of each queue after the healing takes at the best rate seen, twice.
+/// Returns the time allowed for draining each queue's backlog after the last fault. This is twice the time that the
+/// deliveries would take at the peak delivery rate.
 fn backlogs_ns<'h>(facts: &Facts<'h>, healed_ns: u64) -> BTreeMap<&'h str, u64> {
     let mut by_second: BTreeMap<&str, BTreeMap<u64, u64>> = BTreeMap::new();
     for (name, copy) in &facts.copies {

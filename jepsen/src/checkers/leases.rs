@@ -1,8 +1,9 @@
-//! 7: a message has one lease at a time, and only that one ends it.
+//! Invariant 7: a message has at most one lease at a time, and can be settled only with that lease.
 //!
-//! Each return adds one to the delivery count, so that leases of a copy are in order by it.
+//! Each requeue increments the delivery count, so sorting a message's leases by delivery count puts them in
+//! chronological order.
 
-use super::{Invariant, Violation, seconds};
+use super::invariant::{Invariant, Violation, seconds};
 use crate::facts::{CopyFacts, CopyName, Facts, LeaseFacts};
 use crate::history::{Call, History, Settlement};
 
@@ -32,7 +33,7 @@ fn violation(
         messages: vec![first.delivered.message],
         events: vec![facts.calls[first.call].index, facts.calls[second.call].index],
         reason: format!(
-            "{}/{}, leased as {} (received at {}) and {} (at {}): {reason}",
+            "{}/{}, leased with tokens {} (received at {}) and {} (at {}): {reason}",
             name.0,
             name.1,
             first.delivered.token,
@@ -43,7 +44,7 @@ fn violation(
     }
 }
 
-/// Acknowledgements that were accepted although the message was leased anew before, or was so afterwards.
+/// Reports acknowledgements that were accepted even though the message had a newer lease.
 fn stale_acks(
     facts: &Facts<'_>,
     name: CopyName<'_>,
@@ -57,7 +58,7 @@ fn stale_acks(
         let Some(lease) = copy.leases.get(token) else { continue };
         let done = call.is_ok() || is_seen_transaction(facts, call.call) && call.is_possible();
         if done && Facts::is_ack(call) && lease.delivered.delivery_count < last.delivered.delivery_count {
-            let reason = format!("acknowledged by the first one at {}", seconds(call.ended_ns));
+            let reason = format!("an acknowledgement with the older token was accepted at {}", seconds(call.ended_ns));
             let mut violation = violation(facts, name, lease, last, reason);
             violation.events.push(call.index);
             violations.push(violation);
@@ -66,12 +67,13 @@ fn stale_acks(
     violations
 }
 
-/// A transaction of which no answer came, and whose messages are there.
+/// Returns `true` if `call` is a transaction whose messages were observed by clients. Such a transaction must have
+/// committed.
 fn is_seen_transaction(facts: &Facts<'_>, call: &Call) -> bool {
     matches!(call, Call::Transact { messages, .. } if messages.iter().any(|message| facts.is_seen(message.message)))
 }
 
-/// Why the second lease cannot have followed the first one.
+/// Returns the reason why the two leases conflict, or `None` if `second` can validly follow `first`.
 fn overlap(
     facts: &Facts<'_>,
     copy: &CopyFacts<'_>,
@@ -81,15 +83,15 @@ fn overlap(
 ) -> Option<String> {
     let (before, after) = (first.delivered.delivery_count, second.delivered.delivery_count);
     if before == after {
-        return Some(format!("both are number {before}"));
+        return Some(format!("both leases have delivery count {before}"));
     }
     if second.leased_at_ms < first.leased_at_ms {
-        return Some("the second one was given before the first one".to_owned());
+        return Some("the second lease was granted before the first".to_owned());
     }
     if after > before + 1 || is_returned(facts, copy, first, second) {
         return None;
     }
-    // An extension that came to pass moves the deadline further only.
+    // The lease lasts at least until its original deadline, because requests that shorten it were handled above.
     let mut end_ms = first.delivered.deadline_ms;
     if let Some(consumer) = first.consumer {
         let session_ms = facts.session_timeout_ms(consumer);
@@ -99,16 +101,16 @@ fn overlap(
         }
     }
     let early_ms = end_ms - second.leased_at_ms;
-    (early_ms > 0).then(|| format!("the first one had {early_ms} ms to go, by the leader's clock"))
+    (early_ms > 0).then(|| format!("the first lease was valid for another {early_ms} ms of cluster time"))
 }
 
-/// True if the holder of the first lease may have given it up.
+/// Returns `true` if the consumer may have released the `first` lease before its deadline.
 fn is_returned(facts: &Facts<'_>, copy: &CopyFacts<'_>, first: &LeaseFacts<'_>, second: &LeaseFacts<'_>) -> bool {
     copy.settlements.iter().any(|(position, token)| {
         let call = &facts.calls[*position];
         let gives_up = match call.call {
             Call::Settle { settlement: Settlement::Nack { .. }, .. } => true,
-            // A shorter lease than before.
+            // Extending a lease with a shorter timeout can move its deadline earlier.
             Call::Settle { settlement: Settlement::Extend { timeout_ms }, lease } => {
                 facts.queues.get(lease.queue.as_str()).is_some_and(|queue| *timeout_ms < queue.lease_timeout_ms)
             }
@@ -118,7 +120,7 @@ fn is_returned(facts: &Facts<'_>, copy: &CopyFacts<'_>, first: &LeaseFacts<'_>, 
     })
 }
 
-/// True if the consumer may have been closed before this time.
+/// Returns `true` if the consumer may have been closed at or before `before_ns`.
 fn is_closed(facts: &Facts<'_>, queue: &str, consumer: &str, before_ns: u64) -> bool {
     facts.closed(queue, consumer).is_some_and(|closed_ns| closed_ns <= before_ns)
 }

@@ -1,6 +1,6 @@
-//! 1: a message that was confirmed, or seen, ends in a way that is known, or is still there.
+//! Invariant 1: every confirmed or delivered message either reaches a known final state or is still in its queue.
 
-use super::{Invariant, Violation, seconds};
+use super::invariant::{Invariant, Violation, seconds};
 use crate::facts::Facts;
 use crate::history::History;
 
@@ -20,7 +20,7 @@ pub(super) fn check(_: &History, facts: &Facts<'_>) -> Vec<Violation> {
                 messages: copy.message.into_iter().collect(),
                 events: copy.leases.values().map(|lease| facts.calls[lease.call].index).collect(),
                 reason: format!(
-                    "{queue}/{sequence} was stored by {}, delivered {} times, and is nowhere at the end",
+                    "{queue}/{sequence} was stored by {} and delivered {} times, but is missing at the end of the run",
                     seconds(stored_ns),
                     copy.leases.len()
                 ),

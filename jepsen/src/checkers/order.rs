@@ -1,27 +1,28 @@
-//! 8: ready messages go by priority, then by the time of becoming ready, then by sequence; and of an ordering group one
-//! after the other.
+//! Invariant 8: ready messages are delivered in order of priority, ready time and sequence number. Messages in an
+//! ordering group are delivered one at a time.
 //!
-//! All of it in machine time, so that nothing depends on when clients saw what. A message that was published to be ready
-//! at once is ready from its commit; one that a timer released is known to be so only when a later one is.
+//! All comparisons use cluster time, so they do not depend on when clients received the messages. A message without a
+//! delay is ready as soon as it is committed. The checker treats a delayed message as ready only after a message with a
+//! later due time is known to be ready.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Invariant, Violation, seconds};
+use super::invariant::{Invariant, Violation, seconds};
 use crate::facts::{CopyName, Facts, LeaseFacts};
 use crate::history::History;
 
-/// Smaller goes first.
+/// The sort key for delivery order: priority, ready time and sequence number. Smaller keys are delivered first.
 type Position = (Reverse<u8>, i64, u64);
 
-/// A lease of a message that stands in an order.
+/// A lease, together with its message's position in the delivery order.
 #[derive(Debug, Clone, Copy)]
 struct Turn<'f, 'h> {
     name: CopyName<'h>,
     lease: &'f LeaseFacts<'h>,
     position: Position,
-    /// It was ready at once when it was published.
-    at_once: bool,
+    /// Whether the message was ready as soon as it was published.
+    immediate: bool,
 }
 
 pub(super) fn check(_: &History, facts: &Facts<'_>) -> Vec<Violation> {
@@ -29,15 +30,16 @@ pub(super) fn check(_: &History, facts: &Facts<'_>) -> Vec<Violation> {
     let mut groups: BTreeMap<(&str, &str), Vec<Turn<'_, '_>>> = BTreeMap::new();
     for (name, copy) in &facts.copies {
         let Some(message) = facts.publication(copy) else { continue };
-        // Rescheduling gives up the turn, and changes the position.
+        // Skip rescheduled messages, because rescheduling unblocks the ordering group and changes the message's place
+        // in the delivery order.
         if facts.reschedulings(copy).next().is_some() {
             continue;
         }
         for lease in copy.leases.values() {
             let delivered = lease.delivered;
             let position = (Reverse(message.publication.priority), delivered.ready_at_ms, delivered.sequence);
-            let at_once = delivered.ready_at_ms == delivered.published_at_ms;
-            let turn = Turn { name: *name, lease, position, at_once };
+            let immediate = delivered.ready_at_ms == delivered.published_at_ms;
+            let turn = Turn { name: *name, lease, position, immediate };
             match &message.publication.group {
                 Some(group) => groups.entry((name.0, group)).or_default().push(turn),
                 None => single.entry(name.0).or_default().push(turn),
@@ -49,12 +51,13 @@ pub(super) fn check(_: &History, facts: &Facts<'_>) -> Vec<Violation> {
         violations.extend(overtaken(facts, turns));
     }
     for turns in groups.values_mut() {
-        // Leases of one millisecond are in the order of their tokens, which only grow.
+        // Lease tokens increase monotonically, so they break ties within a millisecond.
         turns.sort_by_key(|turn| (turn.lease.leased_at_ms, turn.lease.delivered.token));
         violations.extend(interrupted(facts, turns));
-        // Once it has begun, a message is no more in its group's order.
-        let mut begun = BTreeSet::new();
-        turns.retain(|turn| begun.insert(turn.name));
+        // Check the order of first deliveries only, because redeliveries do not affect the order within an ordering
+        // group.
+        let mut started = BTreeSet::new();
+        turns.retain(|turn| started.insert(turn.name));
         violations.extend(overtaken(facts, turns));
     }
     violations
@@ -80,7 +83,7 @@ fn violation(facts: &Facts<'_>, first: &Turn<'_, '_>, second: &Turn<'_, '_>, rea
     }
 }
 
-/// Messages of a group that came again after another one of the group had begun.
+/// Reports messages that were redelivered after their ordering group had moved on to another message.
 fn interrupted(facts: &Facts<'_>, turns: &[Turn<'_, '_>]) -> Vec<Violation> {
     let mut violations = Vec::new();
     let mut done = BTreeSet::new();
@@ -92,7 +95,7 @@ fn interrupted(facts: &Facts<'_>, turns: &[Turn<'_, '_>]) -> Vec<Violation> {
                     facts,
                     &pair[0],
                     &pair[1],
-                    "was delivered between deliveries of its group's",
+                    "was delivered in the same ordering group between two deliveries of",
                 ));
             }
         }
@@ -100,13 +103,14 @@ fn interrupted(facts: &Facts<'_>, turns: &[Turn<'_, '_>]) -> Vec<Violation> {
     violations
 }
 
-/// Messages that were delivered while one that goes before them was ready.
+/// Reports each message that was delivered while a message ahead of it in the queue was still ready.
 fn overtaken(facts: &Facts<'_>, turns: &[Turn<'_, '_>]) -> Vec<Violation> {
-    let at_once: Vec<&Turn<'_, '_>> = turns.iter().filter(|turn| turn.at_once && is_first(turn)).collect();
-    let mut violations = sweep(facts, &at_once, turns.iter().collect(), |turn| turn.lease.delivered.published_at_ms);
-    // Timers release in the order of time: with one, all of the same priority that were due before it.
+    let immediate: Vec<&Turn<'_, '_>> = turns.iter().filter(|turn| turn.immediate && is_first(turn)).collect();
+    let mut violations = sweep(facts, &immediate, turns.iter().collect(), |turn| turn.lease.delivered.published_at_ms);
+    // Timers fire in due-time order. Once a message is ready, all messages with the same priority and an earlier due
+    // time are ready too.
     let mut released: BTreeMap<Reverse<u8>, Vec<&Turn<'_, '_>>> = BTreeMap::new();
-    for turn in turns.iter().filter(|turn| !turn.at_once && is_first(turn)) {
+    for turn in turns.iter().filter(|turn| !turn.immediate && is_first(turn)) {
         released.entry(turn.position.0).or_default().push(turn);
     }
     for turns in released.into_values() {
@@ -115,13 +119,13 @@ fn overtaken(facts: &Facts<'_>, turns: &[Turn<'_, '_>]) -> Vec<Violation> {
     violations
 }
 
-/// Its first delivery: before it, it was ready without a break.
+/// Returns `true` if this is the message's first delivery. Such a message was continuously ready until it was leased.
 fn is_first(turn: &Turn<'_, '_>) -> bool {
     turn.lease.delivered.delivery_count == 0
 }
 
-/// Of `waiting`, each is known to be ready after `ready_ms`, until it is leased. None of `leased` may be given in that
-/// time that goes after it.
+/// Reports each message in `leased` that was delivered out of order, ahead of a message in `waiting`. A message counts
+/// as waiting from just after `ready_ms` until it is leased.
 fn sweep<'f, 'h>(
     facts: &Facts<'h>,
     waiting: &[&'f Turn<'f, 'h>],
@@ -140,7 +144,7 @@ fn sweep<'f, 'h>(
     for turn in leased {
         let now_ms = turn.lease.leased_at_ms;
         while let Some((_, at)) = coming.next_if(|(ready_ms, _)| *ready_ms < now_ms) {
-            // Leased in the millisecond in which it became ready, or this one, it never waited long enough.
+            // A message that was leased in this millisecond or earlier is no longer waiting.
             if waiting[at].lease.leased_at_ms > now_ms {
                 ready.insert((waiting[at].position, at));
             }

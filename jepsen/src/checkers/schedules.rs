@@ -1,12 +1,12 @@
-//! 9: each due time of a schedule fires once; if it was missed, as its misfire policy says.
+//! Invariant 9: a schedule fires once for each due time, and handles missed due times according to its misfire policy.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Invariant, Violation};
+use super::invariant::{Invariant, Violation};
 use crate::facts::Facts;
 use crate::history::{History, ScheduleFacts};
 
-/// Due times in a row that are looked at one by one.
+/// The maximum number of consecutive skipped due times to check individually.
 const SKIPPED_MAX: i64 = 1000;
 
 pub(super) fn check(_: &History, facts: &Facts<'_>) -> Vec<Violation> {
@@ -14,7 +14,8 @@ pub(super) fn check(_: &History, facts: &Facts<'_>) -> Vec<Violation> {
     let mut unread = BTreeSet::new();
     for ((_, sequence), copy) in &facts.copies {
         let Some(message) = copy.message.filter(|message| !facts.messages.contains_key(message)) else { continue };
-        // What nobody was delivered does not say when it was due.
+        // The checker infers schedule firings from deliveries, so its list of firings is incomplete if any message was
+        // never delivered.
         if copy.leases.is_empty() && copy.died.is_none() {
             unread.insert(message);
         }
@@ -33,7 +34,7 @@ pub(super) fn check(_: &History, facts: &Facts<'_>) -> Vec<Violation> {
         if facts.is_read(&schedule.queue) && !unread.contains(&schedule.message) {
             violations.extend(missing(facts, schedule, fired));
             violations.extend(counted.filter(|counted| *counted != fired.len() as u64).map(|counted| {
-                violation(schedule, format!("it says that it fired {counted} times; {} came", fired.len()))
+                violation(schedule, format!("reported {counted} firings, but {} were delivered", fired.len()))
             }));
         }
     }
@@ -45,30 +46,33 @@ fn violation(schedule: &ScheduleFacts, reason: String) -> Violation {
         invariant: Invariant::Schedules,
         messages: vec![schedule.message],
         events: Vec::new(),
-        reason: format!("{}: {reason}", schedule.schedule),
+        reason: format!("schedule {}: {reason}", schedule.schedule),
     }
 }
 
 fn twice(schedule: &ScheduleFacts, fired: &BTreeMap<i64, BTreeSet<u64>>) -> Vec<Violation> {
     let twice = fired.iter().filter(|(_, sequences)| sequences.len() > 1);
-    twice.map(|(due_ms, sequences)| violation(schedule, format!("{due_ms} fired as {sequences:?}"))).collect()
+    twice
+        .map(|(due_ms, sequences)| violation(schedule, format!("fired more than once for {due_ms}: {sequences:?}")))
+        .collect()
 }
 
-/// Due times between the first and the last one that should have fired, and such that are none.
+/// Reports gaps in a schedule's sequence of firings, and firings that are not aligned with the schedule's interval.
 fn missing(facts: &Facts<'_>, schedule: &ScheduleFacts, fired: &BTreeMap<i64, BTreeSet<u64>>) -> Vec<Violation> {
     let mut violations = Vec::new();
     let every_ms = i64::try_from(schedule.every_ms.max(1)).unwrap_or(i64::MAX);
     let due: Vec<i64> = fired.keys().copied().collect();
     for pair in due.windows(2) {
         if (pair[1] - pair[0]) % every_ms != 0 {
-            violations.push(violation(schedule, format!("{} and {} are not both due times", pair[0], pair[1])));
+            violations
+                .push(violation(schedule, format!("due times {} and {} do not match the interval", pair[0], pair[1])));
             continue;
         }
-        // Machine time that jumped may have missed more than are made up for.
+        // After a jump in cluster time, the number of missed firings may exceed the schedule's catch-up limit.
         let skipped = (pair[1] - pair[0]) / every_ms - 1;
         if skipped > SKIPPED_MAX {
             if facts.clocks.time_lost_ns().is_none() {
-                violations.push(violation(schedule, format!("{skipped} after {} did not fire", pair[0])));
+                violations.push(violation(schedule, format!("skipped {skipped} due times after {}", pair[0])));
             }
             continue;
         }
@@ -76,7 +80,7 @@ fn missing(facts: &Facts<'_>, schedule: &ScheduleFacts, fired: &BTreeMap<i64, BT
         while skipped_ms < pair[1] {
             let made_up_for = schedule.misfires_max > 0 && facts.clocks.time_lost_ns().is_none();
             if made_up_for || was_on_time(facts, schedule, skipped_ms) {
-                violations.push(violation(schedule, format!("{skipped_ms} did not fire")));
+                violations.push(violation(schedule, format!("did not fire for due time {skipped_ms}")));
             }
             skipped_ms += every_ms;
         }
@@ -84,8 +88,9 @@ fn missing(facts: &Facts<'_>, schedule: &ScheduleFacts, fired: &BTreeMap<i64, BT
     violations
 }
 
-/// True if the servers certainly handled this due time before it counted as missed: something that was due later, and
-/// timers go in the order of time, was out by then.
+/// Returns `true` if the history proves that the occurrence due at `due_ms` was processed within the misfire threshold.
+/// Timers fire in due-time order, so it is enough to find a message that was due after `due_ms` and was leased before
+/// the threshold passed.
 fn was_on_time(facts: &Facts<'_>, schedule: &ScheduleFacts, due_ms: i64) -> bool {
     let missed_ms = due_ms.saturating_add_unsigned(schedule.misfire_after_ms);
     let released = &facts.machine.released;

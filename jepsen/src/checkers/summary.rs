@@ -1,92 +1,95 @@
-//! Counts and times of a history.
+//! Computes summary statistics from a history.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 
 use crate::facts::{Ending, Facts};
-use crate::history::{Answer, Deed, Event, Function, History, Kind, PUNCTUAL, Value};
+use crate::history::{Answer, ClusterEvent, Event, Function, History, Kind, PUNCTUAL, Value};
 
 const NANOSECONDS_MS: f64 = 1e6;
-/// From here on, the time between two confirmed writes is an outage.
+/// The shortest gap between two confirmed writes that counts as an outage.
 const OUTAGE_NS: u64 = 1_000_000_000;
-/// From here on, the wait for a confirm is a pause.
+/// The latency threshold at which a slow publish is reported as a pause.
 const PAUSE_NS: u64 = 250_000_000;
 
-/// What happened how often, and how long it took.
+/// Operation counts and timing statistics for a run.
 #[derive(Debug, Clone, Default, Serialize)]
 pub struct Summary {
-    /// Calls by name: ok, failed, unknown.
+    /// The number of calls that succeeded, failed or had an unknown outcome, keyed by operation name.
     pub calls: BTreeMap<&'static str, [u64; 3]>,
-    /// Copies that answers named, dead letters included.
+    /// The number of stored messages that clients observed, including dead letters. A message counts once for each
+    /// queue that stored it.
     pub copies: u64,
-    /// Copies confirmed.
+    /// The number of messages whose publish was confirmed, counted once per destination queue.
     pub confirmed: u64,
-    /// Leases given to clients.
+    /// The number of deliveries that clients received.
     pub delivered: u64,
-    /// Of these, of messages that had come back.
+    /// The number of deliveries that were redeliveries.
     pub redelivered: u64,
-    /// Certain endings: acknowledged, recalled, dead, still there.
+    /// The number of stored messages known to be in each final state: acknowledged, recalled, dead, and still queued.
     pub endings: [u64; 4],
-    /// Firings of schedules that came.
+    /// The number of schedule firings that were delivered.
     pub fired: u64,
-    /// From due to leased, by the leaders' clocks, of first deliveries.
+    /// The time between a message's due time and its first delivery, measured in cluster time.
     pub lateness_ms: Distribution,
-    /// From invocation to answer, of calls that are ok, by name.
+    /// The latency of successful calls, by operation name.
     pub latency_ms: BTreeMap<&'static str, Distribution>,
-    /// Publishes of a message that answered that it is stored already.
+    /// The number of messages that publish responses reported as duplicates, counted once per destination queue.
     pub duplicates: u64,
-    /// The longest time in which no publish, revision or transaction was confirmed.
+    /// The longest interval during which no publish, mutation or transaction was confirmed.
     pub longest_gap_ms: f64,
-    /// All such times of a second or more.
+    /// All periods of at least one second without a confirmed write.
     pub outages: Vec<Outage>,
-    /// How long publishes waited for their confirm, of those that did for a quarter of a second or more; by the faults meanwhile.
+    /// The latencies of slow publishes (250 ms or more), grouped by the faults that were active at the time.
     pub pauses_ms: BTreeMap<String, Distribution>,
-    /// From due, reckoned from the confirm, until a consumer who is always there was shown the message; by the faults meanwhile.
+    /// The delivery lateness seen by a consumer that stays connected, grouped by the faults that were active at the
+    /// time. A message's due time is estimated by adding its delay to the time at which the publish was confirmed.
     pub punctuality_ms: BTreeMap<String, Distribution>,
-    /// After each healing, when the next write was confirmed.
+    /// The time to the first confirmed write after each fault was healed.
     pub recoveries: Vec<Recovery>,
 }
 
-/// A time in which no write was confirmed.
+/// A period in which no write was confirmed.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Outage {
-    /// When the last one before it was confirmed.
+    /// The time of the last confirmed write before the outage.
     pub from_ns: u64,
-    /// When the first one after it was.
+    /// The time of the first confirmed write after the outage.
     pub to_ns: u64,
-    /// Faults under way at some time of it, by name.
+    /// The names of the faults that were active during the outage.
     pub faults: Vec<String>,
 }
 
-/// A fault that was healed.
+/// The time that the cluster took to accept writes again after a fault.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Recovery {
-    /// Its kind.
+    /// The name of the fault.
     pub fault: String,
-    /// When it was healed.
+    /// The time at which the fault was healed.
     pub healed_ns: u64,
-    /// From then until a publish that began afterwards was confirmed; none if none was.
+    /// The time from healing the fault until a newly started write was confirmed, or `None` if no such write was
+    /// confirmed.
     pub took_ms: Option<f64>,
 }
 
-/// Percentiles, in milliseconds.
+/// The percentiles of a set of durations, in milliseconds.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize)]
 pub struct Distribution {
-    /// Of how many.
+    /// The number of samples.
     pub count: u64,
     /// The median.
     pub p50: f64,
-    /// Exceeded by one in ten.
+    /// The 90th percentile.
     pub p90: f64,
-    /// Exceeded by one in a hundred.
+    /// The 99th percentile.
     pub p99: f64,
-    /// The largest.
+    /// The maximum.
     pub max: f64,
 }
 
 impl Distribution {
-    /// Of these values, in any order.
+    /// Computes the percentiles of `values`, which need not be sorted.
     pub fn of(mut values: Vec<f64>) -> Distribution {
         values.sort_unstable_by(f64::total_cmp);
         let at = |share: f64| {
@@ -116,10 +119,11 @@ impl Summary {
         }
         summary.latency_ms = latency.into_iter().map(|(name, values)| (name, Distribution::of(values))).collect();
         summary.count_copies(facts);
-        let deeds: Vec<&Event> = history.events.iter().filter(|event| matches!(event.value, Value::Deed(_))).collect();
-        summary.measure_gaps(&deeds, facts);
-        summary.pauses_ms = by_faults(&deeds, pauses(facts));
-        summary.punctuality_ms = by_faults(&deeds, waits(facts));
+        let cluster_events: Vec<&Event> =
+            history.events.iter().filter(|event| matches!(event.value, Value::ClusterEvent(_))).collect();
+        summary.measure_gaps(&cluster_events, facts);
+        summary.pauses_ms = by_faults(&cluster_events, pauses(facts));
+        summary.punctuality_ms = by_faults(&cluster_events, waits(facts));
         summary
     }
 
@@ -149,13 +153,13 @@ impl Summary {
         self.lateness_ms = Distribution::of(lateness);
     }
 
-    fn measure_gaps(&mut self, deeds: &[&Event], facts: &Facts<'_>) {
+    fn measure_gaps(&mut self, cluster_events: &[&Event], facts: &Facts<'_>) {
         let writes = facts.calls.iter().filter(|call| {
             let function = call.call.function();
-            call.is_ok() && matches!(function, Function::Publish | Function::Revise | Function::Transact)
+            call.is_ok() && matches!(function, Function::Publish | Function::Mutate | Function::Transact)
         });
         let mut writes: Vec<(u64, u64)> = writes.map(|call| (call.invoked_ns, call.ended_ns)).collect();
-        // After the healing no more is published than the end needs.
+        // The workload winds down once all faults are healed, so gaps between writes after that point are not outages.
         let mut ends: Vec<u64> = writes
             .iter()
             .map(|write| write.1)
@@ -166,11 +170,15 @@ impl Summary {
         self.longest_gap_ms = gap_ns as f64 / NANOSECONDS_MS;
         let long = ends.windows(2).filter(|pair| pair[1] - pair[0] >= OUTAGE_NS);
         self.outages = long
-            .map(|pair| Outage { from_ns: pair[0], to_ns: pair[1], faults: faults_within(deeds, pair[0], pair[1]) })
+            .map(|pair| Outage {
+                from_ns: pair[0],
+                to_ns: pair[1],
+                faults: faults_within(cluster_events, pair[0], pair[1]),
+            })
             .collect();
         writes.sort_unstable();
-        for event in deeds {
-            let Value::Deed(Deed::StopFault { fault, .. }) = &event.value else { continue };
+        for event in cluster_events {
+            let Value::ClusterEvent(ClusterEvent::StopFault { fault, .. }) = &event.value else { continue };
             let later = &writes[writes.partition_point(|write| write.0 < event.time_ns)..];
             let first = later.iter().map(|write| write.1).min();
             self.recoveries.push(Recovery {
@@ -182,14 +190,15 @@ impl Summary {
     }
 }
 
-/// From when to when publishes waited long. Those that were given up have waited, too.
+/// Returns the start and end times of slow publishes, including those that the client abandoned.
 fn pauses(facts: &Facts<'_>) -> impl Iterator<Item = (u64, u64)> {
     let ended =
         facts.calls.iter().filter(|call| call.call.function() == Function::Publish && call.ended_ns != u64::MAX);
     ended.map(|call| (call.invoked_ns, call.ended_ns)).filter(|(from_ns, to_ns)| from_ns + PAUSE_NS <= *to_ns)
 }
 
-/// When the messages of [`PUNCTUAL`] were due, and when they came. Not those that were left for the end of the run.
+/// Returns the due time and arrival time of each message in the [`PUNCTUAL`] queue, excluding messages that were
+/// drained at the end of the run.
 fn waits(facts: &Facts<'_>) -> impl Iterator<Item = (u64, u64)> {
     facts.copies.iter().filter(|(name, _)| name.0 == PUNCTUAL).filter_map(|(_, copy)| {
         let due_ns = copy.confirmed_ns? + facts.publication(copy)?.publication.delay_ms? * NANOSECONDS_MS as u64;
@@ -198,11 +207,11 @@ fn waits(facts: &Facts<'_>) -> impl Iterator<Item = (u64, u64)> {
     })
 }
 
-/// How long spans were, by the faults within them.
-fn by_faults(deeds: &[&Event], spans: impl Iterator<Item = (u64, u64)>) -> BTreeMap<String, Distribution> {
+/// Groups the durations of `spans` by the faults that were active during each span.
+fn by_faults(cluster_events: &[&Event], spans: impl Iterator<Item = (u64, u64)>) -> BTreeMap<String, Distribution> {
     let mut lengths: BTreeMap<String, Vec<f64>> = BTreeMap::new();
     for (from_ns, to_ns) in spans {
-        let faults = faults_within(deeds, from_ns, to_ns).join(", ");
+        let faults = faults_within(cluster_events, from_ns, to_ns).join(", ");
         lengths.entry(faults).or_default().push((to_ns - from_ns) as f64 / NANOSECONDS_MS);
     }
     lengths.into_iter().map(|(faults, values)| (faults, Distribution::of(values))).collect()
@@ -217,14 +226,14 @@ fn duplicates(history: &History) -> u64 {
     copies.filter(|copy| copy.duplicate).count() as u64
 }
 
-/// The faults that were under way at some time of a span.
-fn faults_within(deeds: &[&Event], from_ns: u64, to_ns: u64) -> Vec<String> {
+/// Returns the names of the faults that were active at any time between `from_ns` and `to_ns`.
+fn faults_within(cluster_events: &[&Event], from_ns: u64, to_ns: u64) -> Vec<String> {
     let mut faults = BTreeSet::new();
     let mut open = BTreeSet::new();
-    for event in deeds.iter().take_while(|event| event.time_ns <= to_ns) {
+    for event in cluster_events.iter().take_while(|event| event.time_ns <= to_ns) {
         match &event.value {
-            Value::Deed(Deed::StartFault { fault, .. }) => drop(open.insert(fault.clone())),
-            Value::Deed(Deed::StopFault { fault, .. }) => {
+            Value::ClusterEvent(ClusterEvent::StartFault { fault, .. }) => drop(open.insert(fault.clone())),
+            Value::ClusterEvent(ClusterEvent::StopFault { fault, .. }) => {
                 open.remove(fault);
                 if event.time_ns >= from_ns {
                     faults.insert(fault.clone());
@@ -242,7 +251,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn percentiles_are_those_of_the_sorted_values() {
+    fn percentiles_are_computed_from_unsorted_values() {
         let distribution = Distribution::of((0..=100).rev().map(f64::from).collect());
         assert_eq!((distribution.p50, distribution.p90, distribution.p99, distribution.max), (50.0, 90.0, 99.0, 100.0));
         assert_eq!(Distribution::of(Vec::new()), Distribution::default());

@@ -1,5 +1,5 @@
-//! A small broker of our own makes histories in which nothing is wrong; then something is put wrong in them, and the
-//! checker whose affair it is must see it.
+//! Mutation tests for the checkers. A model broker generates valid histories. The tests then inject violations, each of
+//! which the corresponding checker must detect.
 
 mod broker;
 mod mutations;
@@ -14,7 +14,7 @@ use super::*;
 const SEEDS: u64 = 40;
 
 #[test]
-fn a_history_in_which_nothing_is_wrong_has_no_violations() {
+fn a_valid_history_has_no_violations() {
     for seed in 0..SEEDS {
         let history = broker::history(seed);
         let report = check_all(&history);
@@ -25,7 +25,7 @@ fn a_history_in_which_nothing_is_wrong_has_no_violations() {
 }
 
 #[test]
-fn histories_hold_what_the_checkers_look_at() {
+fn histories_exercise_all_checkers() {
     let mut summary = Summary::default();
     for seed in 0..SEEDS {
         let one = check_all(&broker::history(seed)).summary;
@@ -39,14 +39,14 @@ fn histories_hold_what_the_checkers_look_at() {
     }
     assert!(summary.redelivered > 100 && summary.fired > 100, "{summary:?}");
     assert!(summary.endings.iter().all(|count| *count > 100), "{summary:?}");
-    for name in ["publish", "settle", "revise", "transact"] {
+    for name in ["publish", "settle", "mutate", "transact"] {
         let unknown = summary.calls.get(name).map_or(0, |counts| counts[2]);
         assert!(unknown > 10, "{name}: {summary:?}");
     }
 }
 
 #[test]
-fn whatever_is_put_wrong_is_seen_by_the_checker_whose_affair_it_is() {
+fn each_injected_violation_is_found_by_its_checker() {
     let mut changed = BTreeSet::new();
     for seed in 0..SEEDS {
         let history = broker::history(seed);
@@ -56,14 +56,14 @@ fn whatever_is_put_wrong_is_seen_by_the_checker_whose_affair_it_is() {
                 changed.insert(*name);
                 let violations = check_all(&history).violations;
                 let seen = violations.iter().any(|violation| violation.invariant == *invariant);
-                assert!(seen, "seed {seed}: {name} is not seen; {violations:?}");
+                assert!(seen, "seed {seed}: `{name}` was not detected; found {violations:?}");
             }
         }
     }
     let never: Vec<_> = mutations::ALL.iter().filter(|mutation| !changed.contains(mutation.0)).collect();
     assert!(
         never.is_empty(),
-        "no history allowed for {:?}",
+        "these mutations did not apply to any history: {:?}",
         never.iter().map(|mutation| mutation.0).collect::<Vec<_>>()
     );
     for invariant in Invariant::ALL {
@@ -72,7 +72,7 @@ fn whatever_is_put_wrong_is_seen_by_the_checker_whose_affair_it_is() {
 }
 
 #[test]
-fn a_stored_history_comes_to_the_same_when_it_is_checked_again() {
+fn a_stored_history_yields_the_same_report() {
     let history = broker::history(3);
     let mut written = Vec::new();
     history.write_json(&mut written).unwrap();

@@ -1,48 +1,54 @@
-//! How wrong the nodes' clocks were made, and what that can do to a delay.
+//! Tracks the injected clock errors and bounds their effect on message delays.
 //!
-//! Machine time is what a majority of the members' clocks agree on. As long as a majority is right nothing is allowed for,
-//! however wrong the others are. A wrong majority is followed, by going slower or faster; only a cluster that has lost what
-//! it knew of the time, as a majority started anew, goes forward to it at once.
+//! Cluster time follows the majority of the members' clocks. While a majority is correct, the checkers apply only a
+//! fixed tolerance, no matter how wrong the other clocks are. If most clocks are wrong, cluster time gradually moves
+//! toward them. Cluster time may jump forward only after a majority of the nodes have restarted and lost their time
+//! estimate.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A clock that is set takes a moment, up to a second where processes look that often, and so does what was stamped with it before.
+/// How long the previous clock error still applies after a clock is changed. A process can take up to a second to apply
+/// the change, and timestamps taken before the change may still be in flight.
 const SETTING_NS: u64 = 1_500_000_000;
-/// What was known of the time is lost with processes that start within so long before a majority is wrong: they ask the
-/// others for it, which takes a moment.
+/// The time that a restarted node needs to obtain cluster time from its peers. If a majority of the clocks become
+/// skewed during this period, the node is assumed to have no estimate of cluster time.
 const LEARNING_NS: u64 = 2_000_000_000;
-/// By so much machine time may go slower or faster than true time when it is not what the clocks agree on.
+/// The maximum slew rate: the fraction by which cluster time may run fast or slow while it converges on the nodes'
+/// clocks.
 const SLEW: f64 = 0.03;
-/// By so much machine time may differ from the true time in runs in which clocks are wrong, while a majority is right.
+/// The maximum allowed error in cluster time during clock faults, provided that a majority of the clocks are correct.
 const TOLERANCE_MS: u64 = 50;
-/// The same in runs in which all clocks are right: what is learned of time is known to half a round trip.
+/// The tolerance for cluster time in runs without clock faults. Some error is expected, because clock samples are
+/// accurate only to within half a round trip.
 const RIGHT_MS: u64 = 25;
 
-/// How wrong the clocks of one machine are.
+/// The clock offset and drift of one node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct ClockError {
-    /// The one on the wall less the true time, in milliseconds; the furthest from zero that it gets.
+    /// The largest offset of the wall clock from real time, in milliseconds. Positive if the clock is ahead.
     pub error_ms: i64,
-    /// By how many millionths all of them go too fast.
+    /// The drift rate of all of the node's clocks, in parts per million. Positive if they run fast.
     pub drift_ppm: i64,
 }
 
-/// When which clock was wrong, and by how much.
+/// The clock errors of all nodes over the course of a run.
 #[derive(Debug, Default)]
 pub struct ClockErrors {
-    /// How many members there are at the least, if that is known; any wrong clock counts for a majority if it is not.
+    /// The minimum cluster size. If it is unknown, the checkers conservatively assume that a single node with a skewed
+    /// clock can form a majority.
     members: Option<u64>,
     spans: Vec<Span>,
     open: BTreeMap<String, (u64, ClockError)>,
     started: Vec<(u64, String)>,
-    /// When a majority was wrong for the first time.
+    /// The time at which a majority of the clocks first became wrong.
     majority_ns: Option<u64>,
-    /// From when on machine time may have gone to a wrong majority's at once.
+    /// The earliest point at which cluster time may have jumped because most clocks were wrong.
     lost_ns: Option<u64>,
-    /// How far ahead, and behind, the clocks of a wrong majority were, in milliseconds.
+    /// The furthest that a clock was ahead of or behind real time, in milliseconds. Both values are 0 unless a majority
+    /// of the clocks were wrong.
     ahead_ms: u64,
     behind_ms: u64,
-    /// The most that the clocks of a wrong majority drifted, as a part of one.
+    /// The largest clock drift, as a fraction. Zero unless a majority of the clocks were wrong.
     drift: f64,
 }
 
@@ -55,24 +61,24 @@ struct Span {
 }
 
 impl ClockErrors {
-    /// The cluster has so many members at the least.
+    /// Sets the minimum cluster size.
     pub fn set_members(&mut self, count: u64) {
         self.members = Some(count);
     }
 
-    /// A node's clock is wrong by so much from now on.
+    /// Records that the clock of `node` has the given error from `at_ns` onward.
     pub fn set(&mut self, node: &str, at_ns: u64, error: ClockError) {
         if let Some((from_ns, error)) = self.open.insert(node.to_owned(), (at_ns, error)) {
             self.push(node, from_ns, at_ns.saturating_add(SETTING_NS), error);
         }
     }
 
-    /// A node's process starts.
+    /// Records that a node's process started.
     pub fn start(&mut self, node: &str, at_ns: u64) {
         self.started.push((at_ns, node.to_owned()));
     }
 
-    /// The history is over.
+    /// Computes the error bounds. Call this after recording the last event.
     pub fn close(&mut self) {
         for (node, (from_ns, error)) in std::mem::take(&mut self.open) {
             self.push(&node, from_ns, u64::MAX, error);
@@ -94,7 +100,7 @@ impl ClockErrors {
         }
     }
 
-    /// How many nodes are no minority any more.
+    /// Returns how many clocks must be skewed before the correct clocks no longer form a majority.
     fn too_many(&self) -> usize {
         let members = self.members.unwrap_or(0);
         usize::try_from(members.saturating_sub(1) / 2 + 1).unwrap_or(usize::MAX)
@@ -110,53 +116,59 @@ impl ClockErrors {
         })
     }
 
-    /// When so many nodes had started anew that nobody may know the time any more.
+    /// Returns the earliest point at which the cluster may have lost track of the correct time.
+    ///
+    /// `majority_ns` is the point at which a majority of the clocks became incorrect. The correct time is lost only if
+    /// a majority of the nodes also restart, either around that point or later.
     fn find_loss(&self, majority_ns: u64) -> Option<u64> {
-        // Without members there is nothing known of starts either.
+        // A history that does not record the cluster size does not record restarts either, so assume the worst case.
         let members = self.members.filter(|members| *members > 0);
         let Some(members) = members else { return Some(majority_ns) };
-        let mut anew = BTreeSet::new();
+        let mut again = BTreeSet::new();
         let counted = self.started.iter().filter(|(at_ns, _)| at_ns.saturating_add(LEARNING_NS) >= majority_ns);
         for (at_ns, node) in counted {
-            anew.insert(node.as_str());
-            if anew.len() as u64 > members / 2 {
+            again.insert(node.as_str());
+            if again.len() as u64 > members / 2 {
                 return Some((*at_ns).max(majority_ns));
             }
         }
         None
     }
 
-    /// Until when a majority of the clocks was right all the time; none if it always was.
+    /// Returns the time at which a majority of the clocks first became wrong, if ever.
     pub fn majority_wrong_ns(&self) -> Option<u64> {
         self.majority_ns
     }
 
-    /// From when on machine time may have gone to a wrong majority's at once; none if it never did.
+    /// Returns the earliest point at which cluster time may have jumped because a majority of the clocks were
+    /// incorrect. Returns `None` if no such jump was possible.
     pub fn time_lost_ns(&self) -> Option<u64> {
         self.lost_ns
     }
 
-    /// By how much machine time may differ from the true time while a majority is right, in milliseconds.
+    /// Returns the allowed error of cluster time while a majority of the clocks are correct, in milliseconds.
     pub fn tolerance_ms(&self) -> u64 {
         if self.spans.is_empty() { RIGHT_MS } else { TOLERANCE_MS }
     }
 
-    /// How slow and how fast machine time may go once a majority was wrong, as multiples of the true time.
+    /// Returns the minimum and maximum rates at which cluster time may advance relative to real time. These limits
+    /// apply from the first time that a majority of the clocks are wrong.
     pub fn pace(&self) -> (f64, f64) {
         ((1.0 - SLEW) * (1.0 - self.drift), (1.0 + SLEW) * (1.0 + self.drift))
     }
 
-    /// By how much a delay of `delay_ms` that ended at `at_ns` can seem shorter than it is, in milliseconds.
+    /// Returns how many milliseconds too short a delay could have been because of clock errors. `at_ns` is the time at
+    /// which the delay ended.
     pub fn shortening_ms(&self, delay_ms: u64, at_ns: u64) -> u64 {
         let (_, fast) = self.pace();
         let slewed = if self.majority_ns.is_some_and(|from_ns| from_ns <= at_ns) { 1.0 - 1.0 / fast } else { 0.0 };
-        // It began while machine time was behind, or ended when it was ahead.
+        // In the worst case, the delay began while cluster time was behind and ended while it was ahead.
         let jumped_ms = if self.is_lost(at_ns) { self.ahead_ms + self.behind_ms } else { 0 };
         self.tolerance_ms() + (delay_ms as f64 * slewed).ceil() as u64 + jumped_ms
     }
 
-    /// By how much a delay of `delay_ms` can take longer than it should, in milliseconds: machine time that is ahead goes
-    /// slower until it is right, or waits.
+    /// Returns the maximum amount by which clock errors can lengthen a delay, in milliseconds. Delays get longer
+    /// because cluster time slows down or pauses to correct itself when it is ahead.
     pub fn lengthening_ms(&self, delay_ms: u64) -> u64 {
         let (slow, _) = self.pace();
         let slewed = if self.majority_ns.is_some() { 1.0 / slow - 1.0 } else { 0.0 };
@@ -187,13 +199,13 @@ mod tests {
     }
 
     #[test]
-    fn for_a_minority_nothing_is_allowed_however_wrong_it_is_and_whoever_starts_anew() {
+    fn a_wrong_minority_adds_no_tolerance() {
         let mut clocks = three_members();
         clocks.set("n1", SECOND_NS, wrong(10 * YEAR_MS));
         for node in ["n1", "n2", "n3"] {
             clocks.start(node, 2 * SECOND_NS);
         }
-        // Another one, once the first is right again.
+        // Correct the first clock before skewing the second, so that a majority of the clocks are always correct.
         clocks.set("n1", 3 * SECOND_NS, wrong(0));
         clocks.set("n2", 5 * SECOND_NS, wrong(-YEAR_MS));
         clocks.close();
@@ -203,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_majority_changes_how_fast_time_goes_and_not_what_time_it_is() {
+    fn a_wrong_majority_only_changes_the_clock_rate() {
         let mut clocks = three_members();
         for node in ["n1", "n2", "n3"] {
             clocks.set(node, SECOND_NS, wrong(60_000));
@@ -216,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn a_majority_that_starts_anew_while_a_majority_is_wrong_may_jump() {
+    fn time_may_jump_when_a_wrong_majority_restarts() {
         let mut clocks = three_members();
         clocks.set("n1", SECOND_NS, wrong(60_000));
         clocks.set("n2", SECOND_NS, wrong(-700));
@@ -230,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn of_right_clocks_less_is_allowed_for() {
+    fn correct_clocks_get_less_tolerance() {
         let mut clocks = three_members();
         clocks.close();
         assert_eq!(clocks.shortening_ms(60_000, u64::MAX), RIGHT_MS);

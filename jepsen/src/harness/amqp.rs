@@ -1,4 +1,4 @@
-//! The doors of real nodes, by lapin.
+//! An AMQP client for the cluster under test, based on the `lapin` crate.
 
 use std::io;
 use std::sync::Arc;
@@ -12,13 +12,13 @@ use lapin::{Connection, ConnectionProperties};
 
 use crate::harness::cluster::Cluster;
 use crate::history::amqp::Verdict;
-use crate::workload::amqp::{Arrival, Channel, Doors, Envelope, HEARTBEAT_S, PREFETCH, Purpose};
+use crate::workload::amqp::{Arrival, Channel, Envelope, Gateways, HEARTBEAT_S, PREFETCH, Purpose};
 
-/// The doors of those who are members of a cluster when one is asked for.
+/// The AMQP gateways of the current cluster members.
 #[derive(Debug)]
-pub struct ClusterDoors(pub Arc<Cluster>);
+pub struct ClusterGateways(pub Arc<Cluster>);
 
-impl Doors for ClusterDoors {
+impl Gateways for ClusterGateways {
     fn open(&self, choice: usize, purpose: Purpose) -> BoxFuture<'_, io::Result<Box<dyn Channel>>> {
         let opening = async move {
             let addresses = self.0.amqp_addresses();
@@ -33,13 +33,14 @@ impl Doors for ClusterDoors {
 struct Opened {
     consumer: Option<lapin::Consumer>,
     channel: lapin::Channel,
-    _connection: ClosedWhenDropped,
+    _connection: CloseOnDrop,
 }
 
-/// lapin may keep a connection that is dropped while a call is under way, and its consumer then holds messages for ever.
-struct ClosedWhenDropped(Arc<Connection>);
+/// A guard that closes an AMQP connection on drop. Without it, lapin could keep the connection open because of an
+/// in-flight call, and the consumer would never release its messages.
+struct CloseOnDrop(Arc<Connection>);
 
-impl Drop for ClosedWhenDropped {
+impl Drop for CloseOnDrop {
     fn drop(&mut self) {
         let connection = self.0.clone();
         tokio::spawn(async move { connection.close(REPLY_SUCCESS, "".into()).await });
@@ -50,7 +51,7 @@ impl Opened {
     async fn at(address: &str, namespace: &str, purpose: Purpose) -> lapin::Result<Opened> {
         let host = if namespace == DEFAULT_NAMESPACE { "%2f" } else { namespace };
         let uri = format!("amqp://guest:guest@{address}/{host}?heartbeat={HEARTBEAT_S}&connection_timeout=1000");
-        let connection = ClosedWhenDropped(Arc::new(Connection::connect(&uri, ConnectionProperties::default()).await?));
+        let connection = CloseOnDrop(Arc::new(Connection::connect(&uri, ConnectionProperties::default()).await?));
         let channel = connection.0.create_channel().await?;
         let mut consumer = None;
         match purpose {
@@ -78,7 +79,7 @@ impl Channel for Opened {
             for confirm in confirms {
                 let confirmation = confirm.await.map_err(io::Error::other)?;
                 if self.channel.status().confirm() && !confirmation.is_ack() {
-                    return Err(io::Error::other("it was not confirmed"));
+                    return Err(io::Error::other("the broker did not confirm the publish"));
                 }
             }
             Ok(())

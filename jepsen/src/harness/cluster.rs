@@ -11,7 +11,7 @@ use futures::future::join_all;
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 
-use crate::harness::NodeId;
+use super::node_id::NodeId;
 use crate::harness::disk::Disk;
 use crate::harness::error::{HarnessError, file_error};
 use crate::harness::events::Events;
@@ -22,25 +22,25 @@ use crate::harness::service;
 use crate::harness::usage::Usage;
 use crate::workload::namespaces::{check_settled, drain_and_remove};
 
-/// How often something awaited is looked at.
+/// The polling interval for supervising nodes and waiting for recovery.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// A node that takes longer to tell its view does not answer.
+/// The timeout for a status request, after which a node counts as unresponsive.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What a cluster is made of.
+/// The configuration of a test cluster.
 #[derive(Debug, Clone)]
 pub struct ClusterOptions {
-    /// The `dwell` binary.
+    /// The path to the `dwell` binary.
     pub binary: PathBuf,
-    /// First members, numbered from 1.
+    /// The number of initial members. Their IDs start at 1.
     pub nodes: u64,
-    /// Nodes that may be added later, numbered on from there.
+    /// The number of spare nodes that can join later. Their IDs follow those of the initial members.
     pub spares: u64,
-    /// A node that kills, pauses, and faults of disks spare.
+    /// A node that is exempt from kills, pauses and disk faults.
     pub spared: Option<NodeId>,
-    /// Where disks and logs are kept.
+    /// The directory for disk images and logs.
     pub directory: PathBuf,
-    /// Decides what the network loses and how late it is.
+    /// The random seed for packet loss and delay.
     pub seed: u64,
     /// Size of each node's disk.
     pub disk_bytes: u64,
@@ -48,8 +48,8 @@ pub struct ClusterOptions {
     pub environment: Vec<(OsString, OsString)>,
 }
 
-/// The cluster under test. Dropping it kills the servers and removes their networks and mounts; logs and disk images
-/// stay.
+/// The cluster under test. Dropping it kills the servers and removes their networks and mounts, but keeps the logs and
+/// disk images.
 #[derive(Debug)]
 pub struct Cluster {
     supervisor: Mutex<Option<JoinHandle<()>>>,
@@ -57,39 +57,39 @@ pub struct Cluster {
     network: Network,
     server: Server,
     client: Client,
-    /// Of the namespace that is under test, if that is not `default`.
+    /// The client for the namespace under test. Unset when testing the `default` namespace.
     entered: OnceLock<Client>,
     events: Events,
     spared: Option<NodeId>,
     members: Mutex<BTreeSet<NodeId>>,
-    /// Nodes that were members once, and never will be again.
+    /// Former members that have been removed permanently.
     retired: Mutex<BTreeSet<NodeId>>,
-    /// Nodes whose files have rotted, and that have not been seen up again since.
-    damaged: Mutex<BTreeSet<NodeId>>,
+    /// Nodes that have not yet recovered from file corruption.
+    corrupt: Mutex<BTreeSet<NodeId>>,
 }
 
-/// What one node says of the cluster.
+/// The cluster status as reported by one node.
 #[derive(Debug, Clone)]
 pub struct NodeView {
-    /// The node.
+    /// The ID of the reporting node.
     pub node: NodeId,
-    /// What it says; none if it does not answer.
+    /// The reported status, or `None` if the node did not respond.
     pub status: Option<ClusterStatus>,
 }
 
-/// How it went to get all nodes up and agreeing again.
+/// The result of waiting for the cluster to recover.
 #[derive(Debug, Clone)]
 pub struct Recovery {
-    /// How long it took, or was waited for.
+    /// The time until the cluster recovered or the wait timed out.
     pub took: Duration,
-    /// What is still missing.
+    /// Descriptions of the recovery checks that still fail. Empty if the cluster recovered.
     pub missing: Vec<String>,
-    /// Nodes whose files have rotted, and that did not come back while they were waited for.
+    /// Nodes that did not recover in time after their files were corrupted.
     pub gone: BTreeSet<NodeId>,
 }
 
 impl Cluster {
-    /// Makes networks and disks, starts the servers, and waits until they agree on a leader.
+    /// Creates the network and disks, and starts the servers. Does not wait for a leader to be elected.
     pub async fn start(
         options: ClusterOptions,
         sandbox: &Sandbox,
@@ -125,7 +125,7 @@ impl Cluster {
             spared: options.spared,
             members: Mutex::new((1..=options.nodes).collect()),
             retired: Mutex::default(),
-            damaged: Mutex::default(),
+            corrupt: Mutex::default(),
         });
         for id in 1..=options.nodes {
             cluster.start_node(id)?;
@@ -144,17 +144,17 @@ impl Cluster {
     fn supervise(&self) {
         for node in &self.nodes {
             if let Err(error) = node.supervise(&self.server, &self.events) {
-                tracing::warn!(node = node.id(), %error, "cannot supervise");
+                tracing::warn!(node = node.id(), %error, "node supervision failed");
             }
         }
     }
 
-    /// From now on this namespace is under test: the leader, views and digests are its own.
+    /// Selects the namespace under test. Subsequent leader, status and digest queries refer to it.
     pub fn enter(&self, namespace: &str) {
-        self.entered.get_or_init(|| self.client.within(namespace));
+        self.entered.get_or_init(|| self.client.with_namespace(namespace));
     }
 
-    /// The namespace that is under test.
+    /// Returns the name of the namespace under test.
     pub fn namespace(&self) -> &str {
         self.client().namespace()
     }
@@ -163,40 +163,40 @@ impl Cluster {
         self.entered.get().is_some()
     }
 
-    /// The network between its nodes and clients.
+    /// Returns the network that connects the nodes and clients.
     pub fn network(&self) -> &Network {
         &self.network
     }
 
-    /// The numbers of its members.
+    /// Returns the IDs of the current members.
     pub fn members(&self) -> Vec<NodeId> {
         self.members.lock().iter().copied().collect()
     }
 
-    /// False of the node that is spared.
-    pub(crate) fn may_suffer(&self, id: NodeId) -> bool {
+    /// Returns `true` if faults may be injected into the node.
+    pub(crate) fn is_fault_target(&self, id: NodeId) -> bool {
         self.spared != Some(id)
     }
 
-    /// What each member takes of the machine, if it runs.
+    /// Returns the resource usage of each running member.
     pub fn usage(&self) -> Vec<(NodeId, Usage)> {
         let members = self.members().into_iter().filter_map(|id| self.node(id).ok());
         members.filter_map(|node| Some((node.id(), Usage::of(node.process_id()?, &node.data_directory())?))).collect()
     }
 
-    /// The numbers of the nodes that were never members.
+    /// Returns the IDs of the nodes that have never been members.
     pub(crate) fn spares(&self) -> Vec<NodeId> {
         let (members, retired) = (self.members.lock(), self.retired.lock());
         self.nodes.iter().map(Node::id).filter(|id| !members.contains(id) && !retired.contains(id)).collect()
     }
 
-    /// Starts a node that waits to become a member.
+    /// Starts a node in join mode, in which it waits to be added to the cluster.
     pub(crate) fn prepare_to_join(&self, id: NodeId) -> Result<(), HarnessError> {
         self.node(id)?.set_join(true);
         self.start_node(id)
     }
 
-    /// Tries once to make a node a member. An error does not say that it is none.
+    /// Makes one attempt to add a member. The change may have taken effect even if this returns an error.
     pub(crate) async fn try_to_add(&self, id: NodeId, catch_up: Duration) -> Result<(), HarnessError> {
         let node = self.node(id)?;
         self.client.add_member(id, node.peer_address(), node.client_address(), catch_up).await?;
@@ -204,40 +204,40 @@ impl Cluster {
         Ok(())
     }
 
-    /// Tries once to remove a member. An error does not say that it still is one.
+    /// Makes one attempt to remove a member. The change may have taken effect even if this returns an error.
     pub(crate) async fn try_to_remove(&self, id: NodeId) -> Result<(), HarnessError> {
         match self.has_namespaces() {
             true => drain_and_remove(&self.client, id).await?,
             false => drop(self.client.remove_member(id).await?),
         }
         self.members.lock().remove(&id);
-        self.damaged.lock().remove(&id);
+        self.corrupt.lock().remove(&id);
         Ok(())
     }
 
-    /// Has a node that is no member any more end for good.
+    /// Permanently stops a node that has been removed from the cluster.
     pub(crate) async fn retire(&self, id: NodeId) -> Result<(), HarnessError> {
         self.retired.lock().insert(id);
-        // Killed: it may be halted, and would not hear that it is asked to end.
+        // Use SIGKILL because the process may be paused and unable to handle SIGTERM.
         self.kill(&[id]).await
     }
 
-    /// Nodes whose clocks are wrong.
+    /// Returns the nodes whose clocks have a nonzero offset.
     pub(crate) fn wrong_clocks(&self) -> Vec<NodeId> {
         self.nodes.iter().filter(|node| node.clock.error_ms() != 0).map(Node::id).collect()
     }
 
-    /// host:port of every member, for clients.
+    /// Returns the client address (`host:port`) of each member.
     pub fn client_addresses(&self) -> Vec<String> {
         self.members().into_iter().filter_map(|id| self.node(id).ok()).map(Node::client_address).collect()
     }
 
-    /// Where the members' AMQP doors are.
+    /// Returns the address of each member's AMQP gateway.
     pub fn amqp_addresses(&self) -> Vec<String> {
         self.members().into_iter().filter_map(|id| self.node(id).ok()).map(Node::amqp_address).collect()
     }
 
-    /// The harness's own: no history tells of its calls.
+    /// Returns the harness's own client, whose requests are not recorded in the test history.
     pub(crate) fn client(&self) -> &Client {
         self.entered.get().unwrap_or(&self.client)
     }
@@ -247,11 +247,11 @@ impl Cluster {
     }
 
     pub(crate) fn node(&self, id: NodeId) -> Result<&Node, HarnessError> {
-        let missing = || HarnessError::Node { node: id, problem: "is not there".to_owned() };
+        let missing = || HarnessError::Node { node: id, problem: "does not exist".to_owned() };
         self.nodes.iter().find(|node| node.id() == id).ok_or_else(missing)
     }
 
-    /// Starts the process of a node that does not run, unless it is gone for good.
+    /// Starts a stopped node, unless it has been retired.
     pub(crate) fn start_node(&self, id: NodeId) -> Result<(), HarnessError> {
         if self.retired.lock().contains(&id) {
             return Ok(());
@@ -259,7 +259,7 @@ impl Cluster {
         self.node(id)?.start(&self.server, &self.events)
     }
 
-    /// Kills the processes of these nodes at the same moment, and waits until they are gone.
+    /// Kills the given nodes simultaneously and waits for their processes to exit.
     pub(crate) async fn kill(&self, nodes: &[NodeId]) -> Result<(), HarnessError> {
         for id in nodes {
             self.node(*id)?.send_kill()?;
@@ -270,27 +270,27 @@ impl Cluster {
         Ok(())
     }
 
-    /// Remembers that a node's files have rotted.
-    pub(crate) fn set_damaged(&self, node: NodeId) {
-        self.damaged.lock().insert(node);
+    /// Records that a node's files have been corrupted.
+    pub(crate) fn set_corrupt(&self, node: NodeId) {
+        self.corrupt.lock().insert(node);
     }
 
-    /// Nodes whose files have rotted, and that have not been seen up again since.
-    pub fn damaged(&self) -> BTreeSet<NodeId> {
-        self.damaged.lock().clone()
+    /// Returns the nodes that have not yet recovered from file corruption.
+    pub fn corrupt(&self) -> BTreeSet<NodeId> {
+        self.corrupt.lock().clone()
     }
 
-    /// How often each node's process ended by itself.
+    /// Returns the number of unexpected exits for each node that had any.
     pub fn exits(&self) -> BTreeMap<NodeId, u32> {
         self.nodes.iter().map(|node| (node.id(), node.exits())).filter(|(_, exits)| *exits > 0).collect()
     }
 
-    /// The last line of a node's log, or its beginning.
-    pub fn last_words(&self, id: NodeId) -> String {
-        self.node(id).map(Node::last_words).unwrap_or_default()
+    /// Returns the last line of a node's log, truncated if it is long.
+    pub fn exit_message(&self, id: NodeId) -> String {
+        self.node(id).map(Node::exit_message).unwrap_or_default()
     }
 
-    /// What each member says.
+    /// Fetches the cluster status from each member.
     pub async fn views(&self) -> Vec<NodeView> {
         self.views_by(self.client()).await
     }
@@ -300,12 +300,13 @@ impl Cluster {
         join_all(self.members().into_iter().map(view)).await
     }
 
-    /// The digest of everything that each member has stored, as of one index of the log; or why there is none.
+    /// Computes every member's state digest at the same log index. Returns that index, along with a digest or an error
+    /// message for each member.
     pub async fn digests(&self) -> Result<(u64, Vec<(NodeId, Result<String, String>)>), HarnessError> {
         let digest = self.client().digest().await?;
         let nodes = digest.nodes.into_iter().map(|node| {
-            let told = node.result.map(|told| hexadecimal(&told.digest)).map_err(|error| error.to_string());
-            (node.member.node_id, told)
+            let result = node.result.map(|state| hexadecimal(&state.digest)).map_err(|error| error.to_string());
+            (node.member.node_id, result)
         });
         Ok((digest.index, nodes.collect()))
     }
@@ -318,24 +319,28 @@ impl Cluster {
         asked.await.ok()?.ok()
     }
 
-    /// The node that says that it leads; the one of the latest term if several do.
+    /// Returns the node that reports itself as leader. If several do, returns the one with the highest term.
     pub async fn leader(&self) -> Option<NodeId> {
         let views = self.views().await;
         let leaders = views.iter().filter_map(|view| view.status.as_ref()).filter(|s| s.leader_id == Some(s.node_id));
         leaders.max_by_key(|status| status.term).map(|status| status.node_id)
     }
 
-    /// Waits until all members run, agree on a leader, have applied what was committed when they first did, and serve clients;
-    /// and until the namespaces have settled.
-    /// Nodes whose files have rotted are waited for only until `patience` is over: they may be beyond help.
-    pub async fn wait_recovered(&self, timeout: Duration, patience: Duration) -> Recovery {
+    /// Waits up to `timeout` for the cluster to recover.
+    ///
+    /// The cluster has recovered when all members are running, agree on a leader, and serve clients. In addition, all
+    /// namespaces must be stable, and each member must have reached the commit index from the time when the members
+    /// first agreed on a leader.
+    ///
+    /// A node with corrupted files may never recover, so it is ignored if it is still unresponsive after `max_wait`.
+    pub async fn wait_recovered(&self, timeout: Duration, max_wait: Duration) -> Recovery {
         let start = Instant::now();
         let mut target = None;
         loop {
             let views = self.views_by(&self.client).await;
-            let damaged = self.damaged();
-            let given_up = start.elapsed() >= patience;
-            let counted = |view: &&NodeView| !(given_up && view.status.is_none() && damaged.contains(&view.node));
+            let corrupt = self.corrupt();
+            let given_up = start.elapsed() >= max_wait;
+            let counted = |view: &&NodeView| !(given_up && view.status.is_none() && corrupt.contains(&view.node));
             let counted: Vec<&NodeView> = views.iter().filter(counted).collect();
             let mut missing = disagreements(&counted);
             if missing.is_empty() {
@@ -353,9 +358,9 @@ impl Cluster {
             }
             if missing.is_empty() || start.elapsed() >= timeout {
                 let silent = views.iter().filter(|view| view.status.is_none()).map(|view| view.node);
-                let gone: BTreeSet<NodeId> = silent.filter(|node| damaged.contains(node)).collect();
+                let gone: BTreeSet<NodeId> = silent.filter(|node| corrupt.contains(node)).collect();
                 if missing.is_empty() {
-                    self.damaged.lock().retain(|node| gone.contains(node));
+                    self.corrupt.lock().retain(|node| gone.contains(node));
                 }
                 return Recovery { took: start.elapsed(), missing, gone };
             }
@@ -384,23 +389,25 @@ fn hexadecimal(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// What keeps these nodes from agreeing on a leader.
+/// Returns the reasons why the nodes do not agree on a leader. The list is empty if they agree.
 fn disagreements(views: &[&NodeView]) -> Vec<String> {
     let silent = views.iter().filter(|view| view.status.is_none());
-    let mut missing: Vec<String> = silent.map(|view| format!("node {} does not answer", view.node)).collect();
-    let said: BTreeSet<(u64, Option<u64>)> =
+    let mut missing: Vec<String> = silent.map(|view| format!("node {} is not responding", view.node)).collect();
+    let reported: BTreeSet<(u64, Option<u64>)> =
         views.iter().filter_map(|view| view.status.as_ref()).map(|status| (status.term, status.leader_id)).collect();
-    if said.len() != 1 || said.iter().any(|(_, leader)| leader.is_none()) {
-        missing.push(format!("no agreed leader, but (term, leader) {said:?}"));
+    if reported.len() != 1 || reported.iter().any(|(_, leader)| leader.is_none()) {
+        missing.push(format!("the nodes do not agree on a leader; their (term, leader) pairs are {reported:?}"));
     }
     missing
 }
 
-/// What has not applied everything up to `target`.
+/// Describes each node that has not applied the log up to index `target`.
 fn stragglers(views: &[&NodeView], target: u64) -> Vec<String> {
     let statuses = views.iter().filter_map(|view| view.status.as_ref());
     let behind = statuses.filter(|status| status.applied_index < target);
-    behind.map(|status| format!("node {} has applied {} of {target}", status.node_id, status.applied_index)).collect()
+    behind
+        .map(|status| format!("node {} has applied {} of {target} log entries", status.node_id, status.applied_index))
+        .collect()
 }
 
 #[cfg(test)]
@@ -413,7 +420,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_agree_when_all_answer_and_name_one_leader_in_one_term() {
+    fn agreement_requires_the_same_leader_and_term_from_every_node() {
         let agreed = [view(1, Some(2), 5, 9), view(2, Some(2), 5, 9)];
         assert!(disagreements(&agreed.iter().collect::<Vec<_>>()).is_empty());
         let silent = [view(1, Some(2), 5, 9), NodeView { node: 2, status: None }];
@@ -425,8 +432,8 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_has_applied_less_is_behind() {
+    fn lagging_nodes_are_reported() {
         let views = [view(1, Some(2), 5, 9), view(2, Some(2), 5, 10)];
-        assert_eq!(stragglers(&views.iter().collect::<Vec<_>>(), 10), ["node 1 has applied 9 of 10"]);
+        assert_eq!(stragglers(&views.iter().collect::<Vec<_>>(), 10), ["node 1 has applied 9 of 10 log entries"]);
     }
 }

@@ -1,10 +1,13 @@
-//! Runs programs of the system: `ip`, `mount` and the like.
+//! Runs external commands such as `ip` and `mount`.
 
 use std::process::{Command, Stdio};
 
 use crate::harness::error::HarnessError;
 
-/// Runs a program to its end and answers what it printed; what it printed is the error if it fails.
+/// Runs a command to completion and returns its standard output.
+///
+/// # Errors
+/// Fails if the command cannot be started or exits unsuccessfully. The error includes the command's output.
 pub(crate) fn run(program: &str, arguments: &[&str]) -> Result<String, HarnessError> {
     let error = |output: String| {
         let line = std::iter::once(program).chain(arguments.iter().copied()).collect::<Vec<_>>().join(" ");
@@ -16,8 +19,8 @@ pub(crate) fn run(program: &str, arguments: &[&str]) -> Result<String, HarnessEr
     if output.status.success() {
         return Ok(printed);
     }
-    let complaint = String::from_utf8_lossy(&output.stderr);
-    Err(error(format!("{}: {}{}", output.status, complaint.trim(), printed.trim())))
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    Err(error(format!("{}: {}{}", output.status, stderr.trim(), printed.trim())))
 }
 
 #[cfg(test)]
@@ -25,7 +28,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_failure_tells_the_command_and_what_it_said() {
+    fn errors_include_command_and_output() {
         let error = run("sh", &["-c", "echo no such disk >&2; exit 3"]).unwrap_err().to_string();
         assert!(error.contains("exit 3") && error.contains("no such disk"), "{error}");
         assert!(run("no-such-program-here", &[]).is_err());

@@ -1,6 +1,6 @@
-//! A node's disk: a file system in an image file, which can lose power, fill up and rot.
+//! A node's disk: a file system in an image file, with simulated power loss, space exhaustion and corruption.
 
-mod rot;
+mod bit_rot;
 
 use std::fs::File;
 use std::io::Write as _;
@@ -9,18 +9,18 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
 use rustix::io::Errno;
 
-pub(crate) use self::rot::{Rot, rot};
+pub(crate) use self::bit_rot::{Rot, rot};
 use crate::harness::command::run;
 use crate::harness::error::{HarnessError, file_error, system_error};
 
-/// What fills the disk.
+/// The name of the file used to fill the disk.
 const BALLAST: &str = "ballast";
-/// Written and synced before a power cut: it must stay.
+/// A marker file that is synced before a simulated power failure, and must still exist afterward.
 const SYNCED: &str = "power-cut-synced";
-/// Written and not synced before a power cut: it must go.
+/// A marker file that is not synced before a simulated power failure, and must be gone afterward.
 const UNSYNCED: &str = "power-cut-unsynced";
 
-/// A file system in an image file. Dropping it unmounts it; the image stays.
+/// A file system in an image file. Dropping it unmounts the file system but keeps the image.
 #[derive(Debug)]
 pub(crate) struct Disk {
     image: PathBuf,
@@ -29,25 +29,26 @@ pub(crate) struct Disk {
 }
 
 impl Disk {
-    /// Makes an image with an empty file system of so many bytes, and mounts it.
+    /// Creates and mounts an empty ext4 image of the given size.
     pub(crate) fn create(image: PathBuf, mount_point: PathBuf, bytes: u64) -> Result<Disk, HarnessError> {
         std::fs::create_dir_all(&mount_point).map_err(file_error("create", &mount_point))?;
         let file = File::create(&image).map_err(file_error("create", &image))?;
         file.set_len(bytes).map_err(file_error("extend", &image))?;
-        // No blocks kept for root, which the servers run as.
+        // Disable reserved blocks. The servers run as root, so they could otherwise keep writing after the disk is
+        // full.
         run("mkfs.ext4", &["-q", "-F", "-m", "0", &text(&image)])?;
         let disk = Disk { image, mount_point, cuts: 0 };
         disk.mount()?;
         Ok(disk)
     }
 
-    /// Where it is mounted.
+    /// Returns the mount point.
     pub(crate) fn path(&self) -> &Path {
         &self.mount_point
     }
 
     fn mount(&self) -> Result<(), HarnessError> {
-        // The kernel frees a loop device that `mount` set up when it is unmounted.
+        // The kernel releases the loop device automatically on unmount.
         run("mount", &["-o", "loop", &text(&self.image), &text(&self.mount_point)]).map(drop)
     }
 
@@ -55,8 +56,11 @@ impl Disk {
         run("umount", &[&text(&self.mount_point)]).map(drop)
     }
 
-    /// Writes two files, one synced and one not, by which [`Disk::restore_power`] sees what a power cut did. To be
-    /// called while nobody else writes: another file's sync may take the unsynced one along.
+    /// Writes two marker files and syncs only one of them. [`Disk::restore_power`] uses them to verify that the
+    /// simulated power cut worked.
+    ///
+    /// No other process may be writing to the disk, because syncing another file could also persist the unsynced
+    /// marker.
     pub(crate) fn prepare_power_cut(&mut self) -> Result<(), HarnessError> {
         self.cuts += 1;
         for (name, sync) in [(SYNCED, true), (UNSYNCED, false)] {
@@ -72,14 +76,16 @@ impl Disk {
         Ok(())
     }
 
-    /// Cuts the power: from now on nothing is written, not even what the file system has in its journal's buffers.
+    /// Simulates a power cut by stopping all writes, including buffered journal writes.
     pub(crate) fn cut_power(&self) -> Result<(), HarnessError> {
-        // Without an argument `shutdown` does not flush the log; it is an expert's command, hence `-x`.
+        // Without arguments, `shutdown` does not flush the journal. It requires expert mode (`-x`).
         run("xfs_io", &["-x", "-c", "shutdown", &text(&self.mount_point)]).map(drop)
     }
 
-    /// Mounts it again after a power cut, when no process has files open on it. Answers in words what was lost, and an
-    /// error in words if it was not what a power cut loses.
+    /// Remounts the disk after a simulated power failure. No process may have files open on the disk.
+    ///
+    /// The inner result reports whether the simulation worked, based on two marker files written before the failure. It
+    /// is `Ok` if the synced file survived and the unsynced file was lost.
     pub(crate) fn restore_power(&self) -> Result<Result<String, String>, HarnessError> {
         self.unmount()?;
         self.mount()?;
@@ -87,23 +93,23 @@ impl Disk {
         let content = |name: &str| std::fs::read_to_string(self.mount_point.join(name)).unwrap_or_default();
         let (synced, unsynced) = (content(SYNCED) == expected, content(UNSYNCED) == expected);
         Ok(match (synced, unsynced) {
-            (true, false) => Ok("the synced file is there, the unsynced one is gone".to_owned()),
-            (false, _) => Err("the synced file is gone".to_owned()),
-            (true, true) => Err("the unsynced file is still there".to_owned()),
+            (true, false) => Ok("the synced file survived and the unsynced file was lost".to_owned()),
+            (false, _) => Err("the synced file was lost".to_owned()),
+            (true, true) => Err("the unsynced file survived".to_owned()),
         })
     }
 
-    /// Takes all space that is left.
+    /// Allocates all free space and returns the number of bytes allocated.
     pub(crate) fn fill(&self) -> Result<u64, HarnessError> {
         let path = self.mount_point.join(BALLAST);
         let file = File::create(&path).map_err(file_error("create", &path))?;
-        let statistics = statvfs(&self.mount_point).map_err(system_error("look at a disk"))?;
+        let statistics = statvfs(&self.mount_point).map_err(system_error("query free disk space"))?;
         let mut piece = statistics.f_bavail * statistics.f_frsize;
         let mut length = 0;
         while piece >= statistics.f_frsize {
             match fallocate(&file, FallocateFlags::empty(), length, piece) {
                 Ok(()) => length += piece,
-                // Space is also needed to tell where the space is.
+                // File system metadata also needs space, so retry with a smaller allocation.
                 Err(Errno::NOSPC) => piece /= 2,
                 Err(error) => return Err(system_error("fill a disk")(error)),
             }
@@ -111,19 +117,19 @@ impl Disk {
         Ok(length)
     }
 
-    /// Whether a new file can be written.
+    /// Returns `true` if writing a new file fails for lack of space.
     pub(crate) fn is_full(&self) -> bool {
         let path = self.mount_point.join("probe");
         let written = File::create(&path).and_then(|mut file| {
             file.write_all(&[1; 65536])?;
             file.sync_all()
         });
-        // Not there if it could not even be created.
+        // Ignore errors, because the file may never have been created.
         let _ = std::fs::remove_file(&path);
         written.is_err_and(|error| error.kind() == std::io::ErrorKind::StorageFull)
     }
 
-    /// Gives the space back.
+    /// Frees the space that `fill` allocated.
     pub(crate) fn empty(&self) -> Result<(), HarnessError> {
         let path = self.mount_point.join(BALLAST);
         std::fs::remove_file(&path).map_err(file_error("delete", &path))
@@ -133,7 +139,7 @@ impl Disk {
 impl Drop for Disk {
     fn drop(&mut self) {
         if let Err(error) = self.unmount() {
-            tracing::warn!(%error, "a node's disk stays mounted");
+            tracing::warn!(%error, "cannot unmount a node's disk");
         }
     }
 }
@@ -146,12 +152,7 @@ fn text(path: &Path) -> String {
 mod tests {
     use super::*;
 
-    /// Mounting needs root; without it, says loudly that nothing was tested.
-    fn with_disk(name: &str, test: impl FnOnce(&mut Disk)) {
-        if !rustix::process::geteuid().is_root() {
-            eprintln!("NOT RUN: {name} needs root");
-            return;
-        }
+    fn with_disk(test: impl FnOnce(&mut Disk)) {
         let directory = tempfile::tempdir().unwrap();
         let image = directory.path().join("disk.img");
         let mut disk = Disk::create(image, directory.path().join("mounted"), 64 * 1024 * 1024).unwrap();
@@ -159,12 +160,13 @@ mod tests {
     }
 
     #[test]
-    fn a_power_cut_loses_what_was_not_synced_and_nothing_else() {
-        with_disk("a power cut", |disk| {
+    #[ignore = "requires root and loop devices; run `make test` as root"]
+    fn a_power_cut_loses_only_unsynced_data() {
+        with_disk(|disk| {
             for round in 0..3 {
                 disk.prepare_power_cut().unwrap();
                 disk.cut_power().unwrap();
-                assert!(File::create(disk.path().join("late")).is_err(), "a disk without power is not written");
+                assert!(File::create(disk.path().join("late")).is_err(), "writes must fail after a power cut");
                 let lost = disk.restore_power().unwrap();
                 assert!(lost.is_ok(), "round {round}: {lost:?}");
             }
@@ -172,17 +174,19 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "requires root and loop devices; run `make test` as root"]
     fn without_a_power_cut_nothing_is_lost() {
-        with_disk("no power cut", |disk| {
+        with_disk(|disk| {
             disk.prepare_power_cut().unwrap();
             let lost = disk.restore_power().unwrap();
-            assert_eq!(lost, Err("the unsynced file is still there".to_owned()));
+            assert_eq!(lost, Err("the unsynced file survived".to_owned()));
         });
     }
 
     #[test]
-    fn a_full_disk_takes_nothing_until_it_is_emptied() {
-        with_disk("a full disk", |disk| {
+    #[ignore = "requires root and loop devices; run `make test` as root"]
+    fn a_full_disk_rejects_writes_until_space_is_freed() {
+        with_disk(|disk| {
             assert!(!disk.is_full());
             assert!(disk.fill().unwrap() > 32 * 1024 * 1024);
             assert!(disk.is_full());

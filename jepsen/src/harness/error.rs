@@ -1,73 +1,73 @@
-//! Why the harness could not do what was asked.
+//! The error type for the test harness.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// Why the harness could not do what was asked. A fault that the system under test survives or not is none of these.
+/// An error in the harness itself, as opposed to an invariant violation by the system under test.
 #[derive(Debug, thiserror::Error)]
 pub enum HarnessError {
-    /// A program of the system failed.
+    /// An external command failed.
     #[error("`{command}` failed: {output}")]
     Command {
         /// The command line.
         command: String,
-        /// What it said, or why it could not be run.
+        /// The command's output, or the reason why it could not be started.
         output: String,
     },
-    /// A file or directory could not be used.
+    /// A file or directory operation failed.
     #[error("cannot {action} {}: {source}", path.display())]
     File {
-        /// What was tried: `create`, `read`, `write`.
+        /// The operation that failed, such as `create`, `read` or `write`.
         action: &'static str,
-        /// The file or directory.
+        /// The path of the file or directory.
         path: PathBuf,
-        /// What the system says.
+        /// The underlying I/O error.
         source: std::io::Error,
     },
-    /// The system refused something.
+    /// A system call failed.
     #[error("cannot {action}: {source}")]
     System {
-        /// What was tried.
+        /// The operation that failed.
         action: String,
-        /// What the system says.
+        /// The underlying OS error.
         source: std::io::Error,
     },
-    /// Another run on this machine uses the names that this one needs.
-    #[error("another dwell-jepsen runs on this machine (it holds {})", path.display())]
+    /// Another run is in progress on this host.
+    #[error("another dwell-jepsen process holds the lock {}; wait for it to finish", path.display())]
     Busy {
         /// The lock file.
         path: PathBuf,
     },
-    /// Something did not happen in time.
+    /// The harness timed out while waiting for a condition.
     #[error("{what} after {waited:?}")]
     Deadline {
-        /// What is still missing.
+        /// A description of the condition that was not met.
         what: String,
-        /// How long it was waited for.
+        /// The time spent waiting.
         waited: Duration,
     },
-    /// The client library refused what it was given.
+    /// The client library returned an error.
     #[error("the client failed: {0}")]
     Client(#[from] dwell_client::Error),
-    /// There is no such node, or it is not in the state that is needed.
+    /// A node does not exist or is not in the required state.
     #[error("node {node} {problem}")]
     Node {
-        /// Its number.
+        /// The node ID.
         node: u64,
-        /// What is wrong with it.
+        /// A description of the problem.
         problem: String,
     },
-    /// A request that cannot be met.
+    /// The requested operation cannot be performed.
     #[error("{0}")]
     Invalid(String),
 }
 
-/// For `map_err`: names what was tried on a file.
+/// Returns a `map_err` adapter that adds the operation and path to an I/O error.
 pub(crate) fn file_error(action: &'static str, path: &Path) -> impl FnOnce(std::io::Error) -> HarnessError {
     move |source| HarnessError::File { action, path: path.to_owned(), source }
 }
 
-/// For `map_err`: names what was asked of the system.
+/// Returns a closure for `map_err` that wraps an OS error with a description of the failed operation.
 pub(crate) fn system_error<E: Into<std::io::Error>>(action: impl Into<String>) -> impl FnOnce(E) -> HarnessError {
     move |source| HarnessError::System { action: action.into(), source: source.into() }
 }

@@ -1,49 +1,50 @@
-//! What the harness tells whoever keeps the history.
+//! The events that the harness records in the test history.
 
 use std::sync::Arc;
 
-use crate::harness::{Fault, NodeId};
+use super::fault::Fault;
+use super::node_id::NodeId;
 
-/// Something that the harness did or saw.
+/// An action that the harness took, or an observation that it made.
 #[derive(Debug, Clone)]
 pub struct Event {
-    /// What it is about.
+    /// The kind of event.
     pub kind: EventKind,
-    /// The fault, if it is about one.
+    /// The related fault, if any.
     pub fault: Option<Fault>,
-    /// The nodes concerned.
+    /// The affected nodes.
     pub nodes: Vec<NodeId>,
-    /// In words.
+    /// A human-readable description.
     pub text: String,
 }
 
-/// What an [`Event`] is about.
+/// The kind of an [`Event`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum EventKind {
-    /// A fault begins. Told before anything is done.
+    /// A fault is about to be injected.
     FaultStarted,
-    /// A fault is over. Told after it is.
+    /// A fault has been healed.
     FaultStopped,
-    /// A node's clock is to be wrong by so many milliseconds.
+    /// A node's clock offset changes to the given number of milliseconds.
     Clock(i64),
-    /// What showed that a fault took effect.
+    /// A fault had an observable effect.
     Evidence,
-    /// Nothing showed that a fault took effect.
+    /// A fault had no observable effect.
     NoEvidence,
-    /// A fault could not be tried here.
+    /// A fault was skipped because it could not be injected.
     NotRun,
-    /// A node ended by itself.
+    /// A node exited unexpectedly.
     Exited,
-    /// A node that had ended by itself is started again.
+    /// A node is being restarted after an unexpected exit.
     Restarted,
-    /// A node's process starts, for whatever reason. Told before it does.
+    /// A node's process is about to start, for any reason.
     Started,
-    /// All nodes are up and agree again, or fail to.
+    /// The cluster recovered from a fault, or failed to recover in time.
     Recovery,
 }
 
 impl EventKind {
-    /// The word for it in logs and histories.
+    /// Returns the name used in logs and histories.
     pub fn name(self) -> &'static str {
         match self {
             EventKind::FaultStarted => "start",
@@ -62,25 +63,25 @@ impl EventKind {
 
 type Listener = dyn Fn(&Event) + Send + Sync;
 
-/// Where events go. Cheap to clone.
+/// A sink for harness events. Cheap to clone.
 #[derive(Clone)]
 pub struct Events(Arc<Listener>);
 
 impl Events {
-    /// Calls `listener` with each event, at once and in the task where it happens.
+    /// Creates a sink that calls `listener` synchronously in the task that emits each event.
     pub fn new(listener: impl Fn(&Event) + Send + Sync + 'static) -> Events {
         Events(Arc::new(listener))
     }
 
-    pub(crate) fn tell(&self, kind: EventKind, node: Option<NodeId>, text: impl Into<String>) {
+    pub(crate) fn emit(&self, kind: EventKind, node: Option<NodeId>, text: impl Into<String>) {
         self.send(Event { kind, fault: None, nodes: node.into_iter().collect(), text: text.into() });
     }
 
-    pub(crate) fn tell_fault(&self, kind: EventKind, fault: Fault, nodes: &[NodeId], text: impl Into<String>) {
+    pub(crate) fn emit_fault(&self, kind: EventKind, fault: Fault, nodes: &[NodeId], text: impl Into<String>) {
         self.send(Event { kind, fault: Some(fault), nodes: nodes.to_vec(), text: text.into() });
     }
 
-    pub(crate) fn tell_clock(&self, node: NodeId, error_ms: i64) {
+    pub(crate) fn emit_clock(&self, node: NodeId, error_ms: i64) {
         let text = format!("{error_ms:+} ms");
         self.send(Event { kind: EventKind::Clock(error_ms), fault: None, nodes: vec![node], text });
     }

@@ -1,4 +1,4 @@
-//! A thread that lives in a network namespace, and starts what shall live there too.
+//! Runs closures and spawns processes inside a network namespace.
 
 use std::os::fd::AsFd as _;
 use std::path::PathBuf;
@@ -12,9 +12,11 @@ use crate::harness::error::{HarnessError, file_error, system_error};
 
 type Job = Box<dyn FnOnce() + Send>;
 
-/// A thread in a network namespace, or in the harness's own. A child process begins in the namespace of the thread
-/// that starts it, and with `setpriv --pdeathsig` ends with that thread: so it must be one that lives as long as the
-/// harness does, which threads of an executor do not.
+/// A dedicated thread that runs jobs in a network namespace.
+///
+/// A child process inherits the network namespace of the thread that spawns it. With `setpriv --pdeathsig`, the child
+/// is also killed when that thread exits. The thread must therefore live as long as the harness, which rules out
+/// tokio's threads because they may exit earlier.
 #[derive(Debug)]
 pub(crate) struct NamespaceThread {
     jobs: Option<Sender<Job>>,
@@ -22,7 +24,8 @@ pub(crate) struct NamespaceThread {
 }
 
 impl NamespaceThread {
-    /// Starts the thread, in the named namespace if one is named.
+    /// Starts the thread in the given network namespace. If `namespace` is `None`, the thread stays in the harness's
+    /// namespace.
     pub(crate) fn start(namespace: Option<&str>) -> Result<NamespaceThread, HarnessError> {
         let path = namespace.map(|name| PathBuf::from("/run/netns").join(name));
         let (jobs, received) = channel::<Job>();
@@ -33,7 +36,7 @@ impl NamespaceThread {
                 move_into_link_name_space(file.as_fd(), Some(LinkNameSpaceType::Network))
                     .map_err(system_error(format!("enter the network namespace {}", path.display())))
             });
-            // Nobody listens any more only if `start` was abandoned.
+            // Sending fails only if `start` is no longer waiting for the result.
             let _ = entered.send(result);
             for job in received {
                 job();
@@ -43,14 +46,14 @@ impl NamespaceThread {
         Ok(NamespaceThread { jobs: Some(jobs), thread: Some(thread) })
     }
 
-    /// Runs a job there and waits for its result.
+    /// Runs a job on the thread and waits for its result.
     pub(crate) fn execute<T: Send + 'static>(
         &self,
         job: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, HarnessError> {
         let (sender, result) = channel();
         let job = Box::new(move || {
-            // As above.
+            // Sending fails only if the caller is no longer waiting for the result.
             let _ = sender.send(job());
         });
         let jobs = self.jobs.as_ref().ok_or_else(gone)?;
@@ -58,7 +61,7 @@ impl NamespaceThread {
         result.recv().map_err(|_| gone())
     }
 
-    /// Starts a process there.
+    /// Spawns a process in the thread's network namespace.
     pub(crate) fn spawn(&self, mut command: Command) -> Result<Child, HarnessError> {
         let program = command.get_program().to_string_lossy().into_owned();
         self.execute(move || command.spawn())?.map_err(system_error(format!("start {program}")))
@@ -69,14 +72,14 @@ impl Drop for NamespaceThread {
     fn drop(&mut self) {
         drop(self.jobs.take());
         if let Some(thread) = self.thread.take() {
-            // It panicked only if a job did, which was reported then.
+            // Joining fails only if a job panicked, and that panic has already been reported.
             let _ = thread.join();
         }
     }
 }
 
 fn gone() -> HarnessError {
-    HarnessError::Invalid("a thread of the harness is gone".to_owned())
+    HarnessError::Invalid("the network namespace thread exited unexpectedly".to_owned())
 }
 
 #[cfg(test)]
@@ -84,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn jobs_run_in_one_thread_and_give_their_results() {
+    fn jobs_run_on_one_thread_and_return_their_results() {
         let thread = NamespaceThread::start(None).unwrap();
         let first = thread.execute(|| std::thread::current().id()).unwrap();
         let second = thread.execute(|| std::thread::current().id()).unwrap();

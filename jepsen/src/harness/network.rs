@@ -1,4 +1,4 @@
-//! The network between nodes and clients, which can be cut, slowed and made to lose packets.
+//! The network between nodes and clients, with injectable partitions, latency and packet loss.
 
 mod overhead;
 mod rule;
@@ -10,32 +10,32 @@ pub use self::overhead::Overhead;
 pub use self::rule::LinkRule;
 pub use self::switch::LinkTraffic;
 use self::switch::Switch;
-use crate::harness::NodeId;
+use super::node_id::NodeId;
 use crate::harness::command::run;
 use crate::harness::error::HarnessError;
 use crate::harness::namespace::NamespaceThread;
-use crate::harness::sandbox::{Abilities, NAME_PREFIX};
+use crate::harness::sandbox::{Capabilities, NAME_PREFIX};
 
-/// Where the clients are, among the places that links lead to. The nodes' places are their numbers.
+/// The endpoint number that represents all clients in the test network. Nodes use their node IDs as endpoint numbers.
 pub const CLIENTS: u64 = 0;
-/// The first three bytes of all addresses.
+/// The first three bytes of every IP address in the test network.
 const NETWORK: [u8; 3] = [10, 213, 77];
-/// The clients' last byte.
+/// The last byte of the clients' IP address.
 const CLIENTS_HOST: u8 = 254;
 
-/// The network between nodes and clients. Dropping it removes the namespaces and devices.
+/// The network between nodes and clients. Dropping this value removes its network namespaces and devices.
 #[derive(Debug)]
 pub struct Network {
     nodes: u64,
-    /// None: everything is on the loopback device, and nothing can be cut.
+    /// The switch, or `None` if all traffic uses the loopback device and network faults are unavailable.
     switch: Option<Switch>,
     namespaces: Vec<String>,
 }
 
 impl Network {
-    /// Makes a network for nodes 1 to `nodes`: with a namespace each if that is permitted, or else with loopback
-    /// addresses.
-    pub(crate) fn create(nodes: u64, seed: u64, abilities: &Abilities) -> Result<Network, HarnessError> {
+    /// Creates a network for nodes 1 to `nodes`. Each node gets its own network namespace if the host permits it, and a
+    /// loopback address otherwise.
+    pub(crate) fn create(nodes: u64, seed: u64, abilities: &Capabilities) -> Result<Network, HarnessError> {
         let mut network = Network { nodes, switch: None, namespaces: Vec::new() };
         if abilities.network.is_err() {
             return Ok(network);
@@ -57,7 +57,7 @@ impl Network {
         Ok(network)
     }
 
-    /// The address of a node, or of the clients.
+    /// Returns the IP address of a node or of the clients.
     pub fn address(&self, place: u64) -> Ipv4Addr {
         let host = if place == CLIENTS { CLIENTS_HOST } else { u8::try_from(place).unwrap_or(CLIENTS_HOST - 1) };
         if self.switch.is_none() {
@@ -67,24 +67,24 @@ impl Network {
         Ipv4Addr::new(first, second, third, host)
     }
 
-    /// Whether links can be cut, slowed and made to lose packets.
+    /// Returns true if traffic passes through the user-space switch. Network faults can only be injected in that case.
     pub fn is_switched(&self) -> bool {
         self.switch.is_some()
     }
 
-    /// The name of a node's network namespace, if it has one.
+    /// Returns the name of a node's network namespace, if it has one.
     pub(crate) fn namespace(&self, node: NodeId) -> Option<String> {
         self.is_switched().then(|| namespace_name(node))
     }
 
-    /// Changes the rule of the link from one place to another, one way.
+    /// Changes the faults applied to packets sent from `from` to `to`. The opposite direction is not affected.
     pub fn change(&self, from: u64, to: u64, change: impl FnOnce(&mut LinkRule)) {
         if let Some(switch) = &self.switch {
             switch.change(from as usize, to as usize, change);
         }
     }
 
-    /// Changes the rules of all links, also the clients'.
+    /// Changes the faults applied to every link, including the links to and from clients.
     pub fn change_all(&self, mut change: impl FnMut(&mut LinkRule)) {
         for from in 0..=self.nodes {
             for to in 0..=self.nodes {
@@ -93,17 +93,17 @@ impl Network {
         }
     }
 
-    /// Lets everything pass everywhere.
+    /// Removes all faults from all links.
     pub fn heal(&self) {
         self.change_all(|rule| *rule = LinkRule::default());
     }
 
-    /// What went over a link so far, one way.
+    /// Returns the packet counters for one direction of a link.
     pub fn traffic(&self, from: u64, to: u64) -> LinkTraffic {
         self.switch.as_ref().map(|switch| switch.traffic(from as usize, to as usize)).unwrap_or_default()
     }
 
-    /// All that went over all links so far.
+    /// Returns the packet counters summed over all links.
     pub fn traffic_total(&self) -> LinkTraffic {
         let mut total = LinkTraffic::default();
         for from in 0..=self.nodes {
@@ -116,7 +116,7 @@ impl Network {
         total
     }
 
-    /// Measures what the switch costs: between the clients and node 1.
+    /// Measures the latency and throughput of the user-space switch between the clients and node 1.
     pub fn measure(&self) -> Result<Overhead, HarnessError> {
         let server = NamespaceThread::start(self.namespace(1).as_deref())?;
         overhead::measure(&server, self.address(1))
@@ -125,11 +125,11 @@ impl Network {
 
 impl Drop for Network {
     fn drop(&mut self) {
-        // The devices go with the switch, which holds them open.
+        // Dropping the switch closes the tunnel devices, which removes them.
         drop(self.switch.take());
         for namespace in &self.namespaces {
             if let Err(error) = run("ip", &["netns", "delete", namespace]) {
-                tracing::warn!(%error, "a network namespace stays behind");
+                tracing::warn!(%error, "cannot delete a network namespace");
             }
         }
     }

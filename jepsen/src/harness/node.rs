@@ -1,4 +1,4 @@
-//! One node: a server process with its own network, disk and clock, that is started again when it ends by itself.
+//! A supervised server process with its own network, disk and clock. It is restarted if it exits unexpectedly.
 
 use std::ffi::OsString;
 use std::fs::{File, OpenOptions};
@@ -11,39 +11,39 @@ use std::time::{Duration, Instant};
 use parking_lot::{Mutex, MutexGuard};
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::harness::NodeId;
+use super::node_id::NodeId;
 use crate::harness::clock::Clock;
 use crate::harness::disk::Disk;
 use crate::harness::error::{HarnessError, file_error, system_error};
 use crate::harness::events::{EventKind, Events};
 use crate::harness::namespace::NamespaceThread;
 
-/// Where every node listens, on its own address.
+/// The client port. All nodes use the same ports, each on its own IP address.
 const CLIENT_PORT: u16 = 7600;
 const PEER_PORT: u16 = 7601;
 const HTTP_PORT: u16 = 7602;
 const AMQP_PORT: u16 = 5672;
-/// How often an ending process is looked at.
+/// Poll interval while waiting for a process to exit.
 const REAP_INTERVAL: Duration = Duration::from_millis(5);
-/// A process that takes longer to end than this hangs.
+/// Time allowed for a process to exit or pause before it is considered hung.
 const END_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long a supervisor waits before it starts a process again that ended by itself: at first, and at most.
+/// Initial and maximum delay before restarting a process that exited unexpectedly.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(3));
-/// A process that ran for so long had started well.
-const STARTED_WELL: Duration = Duration::from_secs(10);
-/// Characters of a node's last line that are told when it ends by itself.
-const TOLD_CHARACTERS: usize = 240;
+/// Uptime after which the restart backoff is reset.
+const STABLE_UPTIME: Duration = Duration::from_secs(10);
+/// Maximum length of the log line that is reported when a node exits unexpectedly.
+const MESSAGE_CHARACTERS_MAX: usize = 240;
 
-/// How servers are started.
+/// The launch settings that all server processes share.
 #[derive(Debug)]
 pub(crate) struct Server {
     pub(crate) binary: PathBuf,
     pub(crate) environment: Vec<(OsString, OsString)>,
-    /// The first members, with their addresses.
+    /// The initial members and their addresses.
     pub(crate) members: Vec<(NodeId, Ipv4Addr)>,
 }
 
-/// One node. Dropping it kills its process and unmounts its disk.
+/// A node of the test cluster. Dropping this value kills the server process and unmounts its disk.
 #[derive(Debug)]
 pub(crate) struct Node {
     id: NodeId,
@@ -59,17 +59,17 @@ pub(crate) struct Node {
 struct State {
     child: Option<Child>,
     started_at: Instant,
-    /// Whether the process is to be started again when it ends.
+    /// Whether to restart the process when it exits.
     wanted: bool,
     restart_at: Option<Instant>,
     backoff: Duration,
-    /// How often it ended by itself.
+    /// Number of unexpected exits.
     exits: u32,
-    /// How and why, the last time.
+    /// Exit status and final log line of the last unexpected exit.
     last_reason: String,
-    /// How often it ended for the same reason again.
+    /// The number of consecutive exits that had the same reason as the previous exit.
     repeated: u32,
-    /// What to start it with, beyond what all are started with.
+    /// Whether to start the server with `--join` instead of the initial member list.
     join: bool,
 }
 
@@ -135,7 +135,7 @@ impl Node {
         self.directory.join("server.log")
     }
 
-    /// Starts the process, and has it started again whenever it ends by itself.
+    /// Starts the process and enables automatic restarts.
     pub(crate) fn start(&self, server: &Server, events: &Events) -> Result<(), HarnessError> {
         let mut state = self.state.lock();
         if state.child.is_some() {
@@ -145,13 +145,13 @@ impl Node {
         self.spawn(server, events, &mut state)
     }
 
-    /// Says whether the node, from its next start on, is to join a cluster rather than to found one.
+    /// Sets whether the node joins an existing cluster instead of bootstrapping one. Takes effect at the next start.
     pub(crate) fn set_join(&self, join: bool) {
         self.state.lock().join = join;
     }
 
     fn spawn(&self, server: &Server, events: &Events, state: &mut State) -> Result<(), HarnessError> {
-        events.tell(EventKind::Started, Some(self.id), "");
+        events.emit(EventKind::Started, Some(self.id), "");
         state.restart_at = None;
         state.wanted = true;
         let log = OpenOptions::new().create(true).append(true).open(self.log_path());
@@ -165,7 +165,7 @@ impl Node {
     }
 
     fn command(&self, server: &Server, join: bool) -> Command {
-        // A server must not outlive the harness, however that ends.
+        // The server must not outlive the harness, even if the harness is killed.
         let mut command = Command::new("setpriv");
         command.args(["--pdeathsig", "KILL"]).arg(&server.binary).arg("server");
         command.args(["--node-id", &self.id.to_string()]).arg("--data-dir").arg(self.data_directory());
@@ -180,11 +180,11 @@ impl Node {
                 command.args(["--member", &member]);
             }
         }
-        // Meant for this process, if set.
+        // Inherited `DWELL_*` variables are meant for the harness and must not configure the server.
         for (name, _) in std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"DWELL_")) {
             command.env_remove(name);
         }
-        // Its network is the harness's own.
+        // Insecure mode is acceptable because only the harness can reach the test network.
         command.env("DWELL_ALLOW_INSECURE", "true");
         command.env("DWELL_AMQP_ADDRESS", self.amqp_address());
         command.envs(server.environment.iter().map(|(name, value)| (name, value)));
@@ -192,38 +192,37 @@ impl Node {
         command
     }
 
-    /// The number of its process, while it runs.
+    /// Returns the process ID, or `None` if the server is not running.
     pub(crate) fn process_id(&self) -> Option<u32> {
         let mut state = self.state.lock();
         let child = state.child.as_mut()?;
         matches!(child.try_wait(), Ok(None)).then(|| child.id())
     }
 
-    /// How often its process ended by itself so far.
+    /// Returns the number of unexpected exits so far.
     pub(crate) fn exits(&self) -> u32 {
         self.state.lock().exits
     }
 
-    /// Kills the process, and has it stay away. No error if there is none.
+    /// Sends SIGKILL and disables automatic restarts. Succeeds even if the process is not running.
     pub(crate) fn send_kill(&self) -> Result<(), HarnessError> {
-        self.unwanted();
+        self.disable_restarts();
         self.signal(Signal::KILL)
     }
 
-    /// Asks the process to end, and has it stay away.
+    /// Sends SIGTERM and disables automatic restarts.
     pub(crate) fn send_terminate(&self) -> Result<(), HarnessError> {
-        self.unwanted();
+        self.disable_restarts();
         self.signal(Signal::TERM)
     }
 
-    /// Has the process stay away once it has ended.
-    fn unwanted(&self) {
+    fn disable_restarts(&self) {
         let mut state = self.state.lock();
         state.wanted = false;
         state.restart_at = None;
     }
 
-    /// Waits until the process, which was told to end, is gone. None if there was none.
+    /// Waits for a signaled process to exit. Returns its exit status, or `None` if there was no process.
     pub(crate) async fn reap(&self) -> Result<Option<ExitStatus>, HarnessError> {
         let deadline = Instant::now() + END_TIMEOUT;
         loop {
@@ -238,7 +237,7 @@ impl Node {
             }
             if Instant::now() >= deadline {
                 return Err(HarnessError::Deadline {
-                    what: format!("node {} has not ended", self.id),
+                    what: format!("node {} has not exited", self.id),
                     waited: END_TIMEOUT,
                 });
             }
@@ -246,7 +245,7 @@ impl Node {
         }
     }
 
-    /// Halts the process where it stands, and waits until all of it has halted. False if it does not run.
+    /// Sends SIGSTOP and waits until all threads have stopped. Returns false if the process is not running.
     pub(crate) async fn pause(&self) -> Result<bool, HarnessError> {
         let Some(process) = self.process_id() else { return Ok(false) };
         self.signal(Signal::STOP)?;
@@ -254,7 +253,7 @@ impl Node {
         while !has_halted(process) {
             if Instant::now() >= deadline {
                 return Err(HarnessError::Deadline {
-                    what: format!("node {} has not halted", self.id),
+                    what: format!("node {} has not paused", self.id),
                     waited: END_TIMEOUT,
                 });
             }
@@ -263,12 +262,12 @@ impl Node {
         Ok(true)
     }
 
-    /// Lets a halted process go on.
+    /// Resumes a paused process.
     pub(crate) fn resume(&self) -> Result<(), HarnessError> {
         self.signal(Signal::CONT)
     }
 
-    /// True while the process is halted.
+    /// Returns true if the process is paused.
     pub(crate) fn is_paused(&self) -> bool {
         self.process_id().is_some_and(has_halted)
     }
@@ -276,7 +275,8 @@ impl Node {
     fn signal(&self, signal: Signal) -> Result<(), HarnessError> {
         let mut state = self.state.lock();
         let Some(child) = state.child.as_mut() else { return Ok(()) };
-        // Not reaped yet, so that the number still is this process's, even if it has ended meanwhile.
+        // The PID cannot be reused until the child is reaped, so sending the signal is safe even if the child exits
+        // after this check.
         if self.exit_status(child)?.is_some() {
             return Ok(());
         }
@@ -285,10 +285,10 @@ impl Node {
     }
 
     fn exit_status(&self, child: &mut Child) -> Result<Option<ExitStatus>, HarnessError> {
-        child.try_wait().map_err(system_error(format!("look at the process of node {}", self.id)))
+        child.try_wait().map_err(system_error(format!("check the process status of node {}", self.id)))
     }
 
-    /// What a supervisor does: notices that the process has ended, and starts it again after a while.
+    /// Checks whether the process has exited unexpectedly. If so, restarts it once the backoff has elapsed.
     pub(crate) fn supervise(&self, server: &Server, events: &Events) -> Result<(), HarnessError> {
         let mut state = self.state.lock();
         if !state.wanted {
@@ -302,8 +302,8 @@ impl Node {
         }
         if state.restart_at.is_some_and(|at| Instant::now() >= at) {
             self.spawn(server, events, &mut state)?;
-            if is_told(state.repeated) {
-                events.tell(EventKind::Restarted, Some(self.id), format!("after {} exits", state.exits));
+            if is_reported(state.repeated) {
+                events.emit(EventKind::Restarted, Some(self.id), format!("after {} exits", state.exits));
             }
         }
         Ok(())
@@ -312,33 +312,34 @@ impl Node {
     fn ended(&self, state: &mut MutexGuard<'_, State>, status: ExitStatus, events: &Events) {
         state.child = None;
         state.exits += 1;
-        if state.started_at.elapsed() >= STARTED_WELL {
+        if state.started_at.elapsed() >= STABLE_UPTIME {
             state.backoff = BACKOFF.0;
         }
         state.restart_at = Some(Instant::now() + state.backoff);
         state.backoff = (state.backoff * 2).min(BACKOFF.1);
         let how = status.signal().map_or_else(|| status.to_string(), |signal| format!("signal {signal}"));
-        let reason = format!("{how}: {}", self.last_words());
+        let reason = format!("{how}: {}", self.exit_message());
         let same = reason == state.last_reason;
         state.repeated = if same { state.repeated + 1 } else { 0 };
-        let text = if same { format!("as before, {} times", state.repeated) } else { reason.clone() };
+        let text = if same { format!("same reason, repeated {} times", state.repeated) } else { reason.clone() };
         state.last_reason = reason;
-        if is_told(state.repeated) {
-            events.tell(EventKind::Exited, Some(self.id), text);
+        if is_reported(state.repeated) {
+            events.emit(EventKind::Exited, Some(self.id), text);
         }
     }
 
-    /// The end of its log.
-    pub(crate) fn last_words(&self) -> String {
+    /// Returns the last line of the server log, truncated for display.
+    pub(crate) fn exit_message(&self) -> String {
         let text = tail(&self.log_path()).unwrap_or_default();
-        text.lines().next_back().unwrap_or_default().chars().take(TOLD_CHARACTERS).collect()
+        text.lines().next_back().unwrap_or_default().chars().take(MESSAGE_CHARACTERS_MAX).collect()
     }
 }
 
 impl Drop for Node {
     fn drop(&mut self) {
         if let Some(mut child) = self.state.get_mut().child.take() {
-            // Both fail only if it is gone already. Its disk can be unmounted only after it is.
+            // The process must exit before its disk can be unmounted. Errors can be ignored, because they occur only if
+            // the process has already exited.
             let _ = child.kill();
             let _ = child.wait();
             remove_shared_clock(child.id());
@@ -346,8 +347,9 @@ impl Drop for Node {
     }
 }
 
-/// Whether an exit that is like those before it is told: the first few, and then one in ten.
-fn is_told(repeated: u32) -> bool {
+/// Returns whether a repeated process exit should be reported. In a crash loop, only the first two exits and every
+/// tenth exit after that are reported.
+fn is_reported(repeated: u32) -> bool {
     repeated <= 1 || repeated.is_multiple_of(10)
 }
 
@@ -359,26 +361,27 @@ fn peer_address(address: Ipv4Addr) -> String {
     format!("{address}:{PEER_PORT}")
 }
 
-/// What the clock's library leaves in shared memory when its process is killed.
+/// Removes the shared memory files that libfaketime leaves behind when a process is killed.
 fn remove_shared_clock(process: u32) {
     for name in [format!("faketime_shm_{process}"), format!("sem.faketime_sem_{process}")] {
-        // Not there if the process ended properly.
+        // Ignore errors, because the file is already gone if the process exited cleanly.
         let _ = std::fs::remove_file(Path::new("/dev/shm").join(name));
     }
 }
 
-/// Whether all threads of a process stand still.
+/// Returns true if all threads of a process are stopped.
 fn has_halted(process: u32) -> bool {
     let Ok(threads) = std::fs::read_dir(format!("/proc/{process}/task")) else { return false };
     let mut states = threads.flatten().map(|thread| {
         let stat = std::fs::read_to_string(thread.path().join("stat")).unwrap_or_default();
-        // After the name, which is in parentheses and may contain anything.
+        // The thread state follows the parenthesized command name. Split from the right, because the name itself may
+        // contain any character.
         stat.rsplit_once(") ").is_some_and(|(_, rest)| rest.starts_with('T'))
     });
     states.all(|halted| halted)
 }
 
-/// The last few kilobytes of a file.
+/// Returns the last 4 KiB of a file.
 fn tail(path: &Path) -> std::io::Result<String> {
     use std::io::{Read as _, Seek as _, SeekFrom};
     let mut file = File::open(path)?;

@@ -1,4 +1,4 @@
-//! What goes wrong when.
+//! The fault schedule.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -8,64 +8,67 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 
-use crate::harness::nemesis::Area;
-use crate::harness::{Cluster, EventKind, Fault, HarnessError, Injected, Recovery};
+use super::cluster::{Cluster, Recovery};
+use super::error::HarnessError;
+use super::events::EventKind;
+use super::fault::{Area, Fault};
+use super::nemesis::Injected;
 
-/// How long the cluster may take to recover from what was done to it, before the next thing is done.
+/// Time allowed for the cluster to recover from one round of faults before the next round begins.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long a node whose files have rotted is waited for.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// Maximum wait for a node with corrupt files to recover.
+const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long an episode may go on after the deadline.
+/// Maximum time that faults may stay active after the deadline of the test run.
 const OVERTIME: Duration = Duration::from_secs(4);
 
-/// Which faults a plan may use.
+/// The faults that a plan may use.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Selection {
-    /// One of these at a time, in turn.
+    /// Injects one fault at a time, in round-robin order.
     Alone(Vec<Fault>),
-    /// Up to three of these at a time.
+    /// Injects up to three randomly chosen faults at a time.
     Mixed(Vec<Fault>),
 }
 
-/// How fast one thing after the other goes wrong.
+/// The durations of faults and of the pauses between them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Pace {
-    /// Milliseconds before each episode in which nothing happens.
+    /// Length of the fault-free period before each round of faults, in milliseconds.
     pub quiet_ms: RangeInclusive<u64>,
-    /// Milliseconds that an episode lasts.
+    /// Duration of each round of faults, in milliseconds.
     pub length_ms: RangeInclusive<u64>,
 }
 
 impl Pace {
-    /// Time for elections, snapshots, and everything to be busy again.
+    /// The default fault timing, which leaves time for elections and snapshots to finish and for throughput to recover.
     pub const USUAL: Pace = Pace { quiet_ms: 2000..=4000, length_ms: 5000..=9000 };
-    /// As little as lets each fault show.
+    /// The fastest pace at which every fault still has an observable effect.
     pub const FAST: Pace = Pace { quiet_ms: 1000..=2000, length_ms: 4000..=5000 };
 }
 
-/// What goes wrong when: the same for the same seed.
+/// A schedule of faults, generated deterministically from a seed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Plan {
-    /// One after the other.
+    /// The rounds of fault injection, in execution order.
     pub episodes: Vec<Episode>,
 }
 
-/// Quiet, then faults.
+/// A fault-free period followed by a set of concurrent faults.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Episode {
-    /// How long nothing happens first.
+    /// Time to wait before injecting the faults.
     pub quiet: Duration,
-    /// What happens at the same time then,
+    /// The faults to inject together.
     pub faults: Vec<Fault>,
-    /// and for how long.
+    /// Duration of the faults.
     pub length: Duration,
-    /// Decides whom it happens to.
+    /// Seed for choosing the affected nodes.
     pub seed: u64,
 }
 
 impl Plan {
-    /// Makes a plan that fills `time_limit`. An episode without faults says that none is possible.
+    /// Creates a plan that lasts at least `time_limit`. If `selection` is empty, the plan injects no faults.
     pub fn new(selection: &Selection, pace: &Pace, seed: u64, time_limit: Duration) -> Plan {
         let mut random = StdRng::seed_from_u64(seed);
         let mut episodes = Vec::new();
@@ -86,50 +89,53 @@ impl Plan {
     }
 }
 
-/// Up to three faults that have nothing to do with each other; one that destroys what was stored comes alone.
+/// Chooses up to three faults of different categories to inject together. A fault that destroys stored data is never
+/// combined with others.
 fn combine(possible: &[Fault], random: &mut StdRng) -> Vec<Fault> {
     let mut chosen: Vec<Fault> = Vec::new();
     for _ in 0..random.random_range(1..=3) {
         let taken: Vec<Area> = chosen.iter().map(|fault| fault.area()).collect();
-        let fits = |fault: &&Fault| !taken.contains(&fault.area()) && (chosen.is_empty() || goes_along(**fault));
+        let fits = |fault: &&Fault| !taken.contains(&fault.area()) && (chosen.is_empty() || is_compatible(**fault));
         let candidates: Vec<&Fault> = possible.iter().filter(fits).collect();
         let Some(fault) = candidates.choose(random) else { break };
         chosen.push(**fault);
-        if !goes_along(**fault) {
+        if !is_compatible(**fault) {
             break;
         }
     }
     chosen
 }
 
-/// Whether a fault may come together with others. Those with steps that wait for the cluster could wait for ever, and while a
-/// majority has empty disks there is none.
-fn goes_along(fault: Fault) -> bool {
+/// Returns true if a fault can be combined with others.
+///
+/// A fault that waits for the cluster to make progress runs alone, because another fault could block it forever.
+/// `EmptyDisks` runs alone because the cluster is unavailable during that fault.
+fn is_compatible(fault: Fault) -> bool {
     !fault.is_corruption()
         && !fault.has_own_length()
         && !matches!(fault, Fault::EmptyDisks | Fault::Backlog | Fault::PauseDelivering)
 }
 
-/// What a plan did.
+/// The result of running a plan.
 #[derive(Debug, Clone, Default)]
 pub struct Outcome {
-    /// Each fault that was injected, and whether it was seen to take effect.
+    /// The injected faults, each paired with a flag that indicates whether its effect was observed.
     pub injected: Vec<(Fault, bool)>,
-    /// How it went to recover after each episode.
+    /// The result of waiting for the cluster to recover after each round of faults.
     pub recoveries: Vec<Recovery>,
-    /// What nemeses saw themselves that must not be.
+    /// Correctness violations that the fault injectors observed directly.
     pub violations: Vec<String>,
 }
 
 impl Plan {
-    /// How often this fault comes.
+    /// Returns the number of times that a fault occurs in the plan.
     pub fn count(&self, wanted: Fault) -> u64 {
         let faults = self.episodes.iter().flat_map(|episode| &episode.faults);
         faults.filter(|fault| **fault == wanted).count() as u64
     }
 
-    /// Carries it out, until it is done or `deadline` has come: what goes wrong then is healed a little later, so that
-    /// the workload sees how it goes on.
+    /// Runs the plan until it completes or `deadline` passes. Faults that are active at the deadline are healed shortly
+    /// afterward, so that the workload observes the recovery.
     pub async fn run(&self, cluster: &Arc<Cluster>, deadline: Instant) -> Result<Outcome, HarnessError> {
         let mut outcome = Outcome::default();
         for episode in &self.episodes {
@@ -146,7 +152,7 @@ impl Plan {
                 let end = deadline + OVERTIME;
                 tokio::time::sleep(episode.length.min(end.saturating_duration_since(Instant::now()))).await;
             }
-            // A change of members or of replicas can end only when enough of them run and reach each other again.
+            // Stop membership changes and replica moves last, because they need a connected quorum to finish.
             injected.sort_by_key(|injected| matches!(injected.fault(), Fault::Membership | Fault::Moves));
             for injected in injected {
                 let fault = injected.fault();
@@ -154,9 +160,9 @@ impl Plan {
                 outcome.injected.push((fault, evidence.seen));
                 outcome.violations.extend(evidence.violation);
             }
-            let recovery = cluster.wait_recovered(RECOVERY_TIMEOUT, PATIENCE).await;
+            let recovery = cluster.wait_recovered(RECOVERY_TIMEOUT, TIMEOUT).await;
             let text = format!("{:.1?}; missing: {:?}", recovery.took, recovery.missing);
-            cluster.events().tell(EventKind::Recovery, None, text);
+            cluster.events().emit(EventKind::Recovery, None, text);
             outcome.recoveries.push(recovery);
         }
         Ok(outcome)
@@ -168,7 +174,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_seed_decides_and_the_time_is_filled() {
+    fn plan_is_deterministic_and_fills_the_time_limit() {
         let selection = Selection::Mixed(Fault::all().to_vec());
         let plan = Plan::new(&selection, &Pace::USUAL, 7, Duration::from_secs(300));
         assert_eq!(plan, Plan::new(&selection, &Pace::USUAL, 7, Duration::from_secs(300)));
@@ -178,12 +184,12 @@ mod tests {
     }
 
     #[test]
-    fn what_destroys_comes_alone_and_no_area_twice() {
+    fn destructive_faults_run_alone_and_areas_do_not_overlap() {
         let plan = Plan::new(&Selection::Mixed(Fault::all().to_vec()), &Pace::FAST, 1, Duration::from_secs(20_000));
         for episode in &plan.episodes {
             let faults = &episode.faults;
             assert!(!faults.is_empty() && faults.len() <= 3);
-            assert!(faults.len() == 1 || faults.iter().all(|fault| goes_along(*fault)), "{faults:?}");
+            assert!(faults.len() == 1 || faults.iter().all(|fault| is_compatible(*fault)), "{faults:?}");
             for (at, fault) in faults.iter().enumerate() {
                 assert!(faults[..at].iter().all(|other| other.area() != fault.area()), "{faults:?}");
             }
@@ -193,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn faults_alone_come_in_turn() {
+    fn single_faults_run_in_round_robin_order() {
         let selection = Selection::Alone(vec![Fault::KillOne, Fault::Loss]);
         let plan = Plan::new(&selection, &Pace::FAST, 1, Duration::from_secs(60));
         let faults: Vec<Fault> = plan.episodes.iter().flat_map(|episode| episode.faults.clone()).take(3).collect();

@@ -1,15 +1,15 @@
-//! Questions to a node that are no gRPC.
+//! HTTP and TCP probes for checking a node's status.
 
 use std::time::Duration;
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-/// Twice the longest latency that a fault makes, for each packet of the exchange.
+/// Timeout of one probe. It is long enough even if every packet is delayed by twice the maximum injected latency.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The `date` that a node's HTTP server says: its own clock, except that it stands still while the clock is behind
-/// where it was.
+/// Returns the `Date` header from a node's HTTP server. The header normally reflects the node's clock. If the clock
+/// jumps backward, the header stays unchanged until the clock catches up.
 pub(crate) async fn date_header(address: &str) -> Option<String> {
     let response = get(address, "/healthz").await?;
     let line =
@@ -17,14 +17,14 @@ pub(crate) async fn date_header(address: &str) -> Option<String> {
     line.map(|(_, date)| date.trim().to_owned())
 }
 
-/// Whether a node says that it is ready to serve clients, and what it says if not.
+/// Checks a node's `/readyz` endpoint, and returns the reason as an error if the node is not ready.
 pub(crate) async fn ready(address: &str) -> Result<(), String> {
-    let response = get(address, "/readyz").await.ok_or("its HTTP server does not answer")?;
+    let response = get(address, "/readyz").await.ok_or("its HTTP server is not responding")?;
     let is_ready = response.split_whitespace().nth(1) == Some("200");
     if is_ready { Ok(()) } else { Err(response.lines().last().unwrap_or_default().to_owned()) }
 }
 
-/// What a node's HTTP server answers, as it comes.
+/// Sends an HTTP GET request and returns the raw response.
 async fn get(address: &str, path: &str) -> Option<String> {
     let exchange = async {
         let mut stream = TcpStream::connect(address).await?;
@@ -38,7 +38,7 @@ async fn get(address: &str, path: &str) -> Option<String> {
     Some(String::from_utf8_lossy(&response).into_owned())
 }
 
-/// How long a TCP connection takes.
+/// Measures the time to establish a TCP connection.
 pub(crate) async fn connect_time(address: &str) -> Option<Duration> {
     let start = tokio::time::Instant::now();
     let connected = tokio::time::timeout(TIMEOUT, TcpStream::connect(address)).await;

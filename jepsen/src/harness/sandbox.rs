@@ -1,4 +1,5 @@
-//! What this machine permits, and who may use the names that the harness takes: namespaces, devices, mounts.
+//! Detects the host's capabilities, and provides exclusive access to the harness's network namespaces, devices and
+//! mounts.
 
 use std::fs::{File, TryLockError};
 use std::path::{Path, PathBuf};
@@ -6,32 +7,35 @@ use std::path::{Path, PathBuf};
 use crate::harness::command::run;
 use crate::harness::error::{HarnessError, file_error};
 
-/// Begins the names of all namespaces and devices. With a number it is a device's name, of at most 15 bytes.
+/// Name prefix of all network namespaces and devices. A device name, including its number, must fit in 15 bytes.
 pub(crate) const NAME_PREFIX: &str = "dwell-jepsen";
-/// Where the nodes' disks are mounted.
+/// The directory under which the nodes' disks are mounted.
 pub(crate) const MOUNTS: &str = "/run/dwell-jepsen";
 
-/// The right to the harness's names on this machine, for one process at a time. Dropping it removes what is left.
+/// A host-wide lock on the harness's network namespaces, devices and mounts. Dropping the lock also removes these
+/// resources.
 #[derive(Debug)]
 pub struct Sandbox {
-    abilities: Abilities,
-    /// Locked.
+    abilities: Capabilities,
+    /// The lock file, which stays locked while it is open.
     _lock: File,
 }
 
-/// What this machine permits; the errors say why not.
+/// The fault injection features that this host supports. If a feature is unavailable, its field holds an error that
+/// explains why.
 #[derive(Debug, Clone)]
-pub struct Abilities {
-    /// A network namespace for each node.
+pub struct Capabilities {
+    /// Whether each node can run in its own network namespace. If not, the error explains why.
     pub network: Result<(), String>,
-    /// A disk for each node, that can be filled and can lose power.
+    /// Whether each node can have its own disk. This is required to simulate full disks and power failures.
     pub disks: Result<(), String>,
-    /// A clock for each node.
+    /// The path of libfaketime, which gives each node its own clock.
     pub clocks: Result<PathBuf, String>,
 }
 
 impl Sandbox {
-    /// Takes the right, removes what a killed run left behind, and finds out what is permitted.
+    /// Acquires the host-wide lock, removes resources left behind by a killed test run, and detects the host's
+    /// capabilities.
     pub fn enter() -> Result<Sandbox, HarnessError> {
         let root = rustix::process::geteuid().is_root();
         let path = if root { PathBuf::from("/run") } else { std::env::temp_dir() }.join("dwell-jepsen.lock");
@@ -44,12 +48,12 @@ impl Sandbox {
         if root {
             remove_leftovers();
         }
-        let abilities = Abilities { network: try_network(root), disks: try_disks(root), clocks: find_clocks() };
+        let abilities = Capabilities { network: try_network(root), disks: try_disks(root), clocks: find_clocks() };
         Ok(Sandbox { abilities, _lock: lock })
     }
 
-    /// What this machine permits.
-    pub fn abilities(&self) -> &Abilities {
+    /// Returns the capabilities of this host.
+    pub fn abilities(&self) -> &Capabilities {
         &self.abilities
     }
 }
@@ -67,7 +71,7 @@ fn try_network(root: bool) -> Result<(), String> {
         return Err("network namespaces need root".to_owned());
     }
     if !Path::new("/dev/net/tun").exists() {
-        return Err("there is no /dev/net/tun".to_owned());
+        return Err("/dev/net/tun is missing".to_owned());
     }
     let name = format!("{NAME_PREFIX}-try");
     let tried = run("ip", &["netns", "add", &name]).and_then(|_| run("ip", &["netns", "delete", &name]));
@@ -80,22 +84,23 @@ fn try_disks(root: bool) -> Result<(), String> {
     }
     let tried = ["mkfs.ext4", "xfs_io"].iter().try_for_each(|program| run(program, &["-V"]).map(drop));
     tried.map_err(|error| error.to_string())?;
-    if Path::new("/dev/loop-control").exists() { Ok(()) } else { Err("there is no /dev/loop-control".to_owned()) }
+    if Path::new("/dev/loop-control").exists() { Ok(()) } else { Err("/dev/loop-control is missing".to_owned()) }
 }
 
-/// The library that gives a process its own clock.
+/// Locates libfaketime, which gives a process its own clock.
 fn find_clocks() -> Result<PathBuf, String> {
     let directories = ["/usr/lib/x86_64-linux-gnu", "/usr/lib/aarch64-linux-gnu", "/usr/lib64", "/usr/lib"];
     let libraries = directories.map(|directory| Path::new(directory).join("faketime/libfaketimeMT.so.1"));
     libraries.into_iter().find(|library| library.exists()).ok_or_else(|| "libfaketime is not installed".to_owned())
 }
 
-/// Ends what a run left behind that was killed. Only ever called by who holds the lock, so that nothing of it is in use.
+/// Removes the processes, network namespaces and mounts left by a killed run. The caller must hold the lock, which
+/// guarantees that no other run is using them.
 fn remove_leftovers() {
     let attempt = |program: &str, arguments: &[&str]| match run(program, arguments) {
         Ok(printed) => printed,
         Err(error) => {
-            tracing::warn!(%error, "something of an earlier run stays behind");
+            tracing::warn!(%error, "cannot clean up after an earlier run");
             String::new()
         }
     };
@@ -110,7 +115,7 @@ fn remove_leftovers() {
     let mounts = std::fs::read_to_string("/proc/mounts").unwrap_or_default();
     let places = mounts.lines().filter_map(|line| line.split(' ').nth(1));
     for place in places.filter(|place| Path::new(place).starts_with(MOUNTS)) {
-        // A process that was just killed may hold files for a moment longer; the mount then goes with it.
+        // Unmount lazily, because a process that was just killed may still have files open.
         attempt("umount", &["--lazy", place]);
     }
 }
@@ -118,8 +123,8 @@ fn remove_leftovers() {
 fn kill(process: &str) {
     let id = process.parse().ok().and_then(rustix::process::Pid::from_raw);
     if let Some(id) = id {
-        tracing::warn!(process, "kills a server of an earlier run");
-        // It may have ended by itself meanwhile.
+        tracing::warn!(process, "killing a leftover server process from a previous run");
+        // The process may have exited already.
         let _ = rustix::process::kill_process(id, rustix::process::Signal::KILL);
     }
 }

@@ -1,4 +1,4 @@
-//! Runs scenarios on the cluster of real processes.
+//! Runs fault scenarios against a cluster of real server processes.
 
 use std::path::PathBuf;
 
@@ -8,7 +8,7 @@ use crate::harness::cluster::Cluster;
 use crate::harness::node::Node;
 use crate::scenarios::Testbed;
 
-/// The `snapshot_log_entries_kept` that nodes must be started with.
+/// The value of the `snapshot_log_entries_kept` setting that the scenarios require on every node.
 pub const LOG_ENTRIES_KEPT: u64 = 500;
 
 impl Testbed for Cluster {

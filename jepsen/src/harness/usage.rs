@@ -1,24 +1,24 @@
-//! What a node takes of its machine.
+//! The resource usage of a node.
 
 use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
-/// What a node takes at a moment.
+/// A sample of a node's resource usage.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Usage {
-    /// Memory of its process, without pages of files.
+    /// Resident memory of the process, excluding file-backed pages.
     pub memory_bytes: u64,
-    /// Files and connections that it has open.
+    /// Number of open file descriptors, including sockets.
     pub descriptors: u64,
-    /// What its data directory has on disk. What snapshots share with the state counts once.
+    /// Disk space used by the data directory. Files shared between snapshots and the live state store are counted once.
     pub disk_bytes: u64,
-    /// The Raft log's part of it.
+    /// The part of `disk_bytes` that the Raft log uses.
     pub log_bytes: u64,
 }
 
 impl Usage {
-    /// None if the process is gone.
+    /// Samples a process's resource usage and the size of its data directory. Returns `None` if the process has exited.
     pub(crate) fn of(process: u32, data: &Path) -> Option<Usage> {
         let status = std::fs::read_to_string(format!("/proc/{process}/status")).ok()?;
         let descriptors = std::fs::read_dir(format!("/proc/{process}/fd")).ok()?.count();
@@ -36,9 +36,9 @@ fn anonymous_bytes(status: &str) -> Option<u64> {
     Some(line.trim().strip_suffix(" kB")?.parse::<u64>().ok()? * 1024)
 }
 
-/// Bytes of the files in a directory, but for those with these inodes.
+/// Returns the disk space used under `directory`, skipping inodes that are already in `counted`.
 fn on_disk(directory: &Path, counted: &mut BTreeSet<u64>) -> u64 {
-    // Under a node that runs, files come and go.
+    // Ignore errors, because a running node may delete files during the scan.
     let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
     let bytes = entries.filter_map(|entry| {
         let metadata = entry.metadata().ok()?;
@@ -55,14 +55,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_process_has_memory_and_files_and_what_is_linked_twice_counts_once() {
+    fn usage_counts_hard_links_once() {
         let directory = tempfile::tempdir().unwrap();
         let log = directory.path().join("log");
         std::fs::create_dir(&log).unwrap();
         std::fs::write(log.join("one"), vec![1; 1 << 20]).unwrap();
         std::fs::hard_link(log.join("one"), directory.path().join("again")).unwrap();
         std::fs::write(directory.path().join("other"), vec![1; 1 << 20]).unwrap();
-        // Some file systems give room only when it is written.
+        // Some file systems delay block allocation until the data is flushed.
         std::fs::File::open(directory.path()).unwrap().sync_all().unwrap();
         let usage = Usage::of(std::process::id(), directory.path()).unwrap();
         assert!(usage.memory_bytes > 0 && usage.descriptors > 0, "{usage:?}");
@@ -71,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn memory_is_read_as_the_kernel_writes_it() {
+    fn parses_anonymous_memory_from_proc_status() {
         assert_eq!(anonymous_bytes("VmRSS:\t 9 kB\nRssAnon:\t    2048 kB\n"), Some(2 << 20));
     }
 }

@@ -1,100 +1,102 @@
-//! What clients of AMQP do. They see neither handles nor tokens, and nobody answers their acknowledgements: so they have calls,
-//! and queues, of their own.
+//! Operations performed by AMQP clients.
+//!
+//! AMQP clients use different call types and queues than gRPC clients, because AMQP exposes neither message sequence
+//! numbers nor lease tokens, and does not confirm acknowledgements.
 
 use serde::{Deserialize, Serialize};
 
-/// Takes what is published directly, and what has waited in [`PARKING`].
+/// The queue that receives directly published messages, as well as messages that expire in the [`PARKING`] queue.
 pub const WORK: &str = "amqp-work";
-/// Nobody consumes it: its messages expire.
+/// A queue without consumers, in which messages wait until they expire.
 pub const PARKING: &str = "amqp-parking";
-/// An exchange that routes when a message is due.
+/// An exchange that routes each message when it becomes due.
 pub const DELAYED: &str = "amqp-delayed";
-/// Where its messages wait.
+/// The queue that holds the delayed exchange's messages until they are due.
 pub const HOLDING: &str = "amqp-delayed@delayed";
-/// Where it leads.
+/// The queues bound to the delayed exchange.
 pub const COPIES: [&str; 2] = ["amqp-copy-a", "amqp-copy-b"];
-/// Takes the dead letters of [`WORK`].
+/// The dead-letter queue of [`WORK`].
 pub const REJECTED: &str = "amqp-rejected";
 
-/// What a client of AMQP asks for.
+/// An operation performed by an AMQP client.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum AmqpCall {
-    /// Publish, never again, and wait for all confirms, or for the end of the transaction.
+    /// Publishes messages without retrying, and waits until all of them are confirmed or the transaction ends.
     Publish {
-        /// Names the connection.
+        /// The connection ID.
         connection: u64,
-        /// How it ends.
-        manner: Manner,
-        /// The messages' numbers, in order, and their ways.
-        messages: Vec<(u64, Way)>,
+        /// The publish mode: individual confirms, a committed transaction, or a rolled-back transaction.
+        mode: PublishMode,
+        /// The messages in publish order. Each entry contains the message's unique number and its route.
+        messages: Vec<(u64, Route)>,
     },
-    /// Wait for a delivery.
+    /// Waits for a delivery.
     Receive {
-        /// Names the connection.
+        /// The connection ID.
         connection: u64,
-        /// Where from.
+        /// The queue to consume from.
         queue: String,
     },
-    /// Settle one. Its outcome is never known.
+    /// Acks, nacks or rejects one delivery. The outcome is always unknown, because the broker does not reply.
     Settle {
-        /// Where it came from.
+        /// The queue that delivered the message.
         queue: String,
-        /// Its number.
+        /// The unique number that the workload assigned to the message.
         message: u64,
-        /// How.
+        /// The consumer's response to the delivery.
         verdict: Verdict,
     },
-    /// Recall by the API, and by its message id, what was published with [`Way::Delayed`].
+    /// Recalls a message by its ID through the gRPC API. The message was published with [`Route::Delayed`].
     Recall {
-        /// Its number.
+        /// The unique number that the workload assigned to the message.
         message: u64,
     },
 }
 
-/// How publishing ends.
+/// The publish mode: publisher confirms, a committed transaction or a rolled-back transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Manner {
-    /// Each message is confirmed.
+pub enum PublishMode {
+    /// Each message gets a publisher confirm.
     Confirmed,
-    /// All are one transaction.
+    /// The messages are published and committed in a single transaction.
     Committed,
-    /// That is rolled back.
+    /// The messages are published in one transaction, which is rolled back.
     RolledBack,
 }
 
-/// How a message gets to its consumers.
+/// The path that a message takes to its consumers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Way {
-    /// To [`WORK`].
+pub enum Route {
+    /// Published directly to [`WORK`].
     Direct,
-    /// To [`PARKING`], with an expiration of so many milliseconds.
+    /// Published to [`PARKING`] with the given expiration, in milliseconds.
     Parked(u64),
-    /// To [`DELAYED`], with an `x-delay` of so many.
+    /// Published to [`DELAYED`] with the given `x-delay`, in milliseconds.
     Delayed(u64),
 }
 
-impl Way {
-    /// Where it arrives.
+impl Route {
+    /// Returns the final destination queues for this route.
     pub fn queues(self) -> &'static [&'static str] {
         match self {
-            Way::Direct | Way::Parked(_) => &[WORK],
-            Way::Delayed(_) => &COPIES,
+            Route::Direct | Route::Parked(_) => &[WORK],
+            Route::Delayed(_) => &COPIES,
         }
     }
 
-    /// How long it takes.
+    /// Returns the delay before the message can be delivered, in milliseconds.
     pub fn delay_ms(self) -> u64 {
         match self {
-            Way::Direct => 0,
-            Way::Parked(delay_ms) | Way::Delayed(delay_ms) => delay_ms,
+            Route::Direct => 0,
+            Route::Parked(delay_ms) | Route::Delayed(delay_ms) => delay_ms,
         }
     }
 }
 
-/// What a consumer says of a delivery.
+/// A consumer's response to a delivery.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Verdict {
@@ -102,6 +104,6 @@ pub enum Verdict {
     Ack,
     /// `basic.reject` with `requeue`.
     Requeue,
-    /// The same without.
+    /// `basic.reject` without `requeue`.
     Reject,
 }

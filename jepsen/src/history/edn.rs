@@ -1,28 +1,30 @@
-//! Histories as EDN, the way Jepsen stores them.
+//! Exports histories in Jepsen's EDN format.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 
 use serde_json::Value as Json;
 
-use super::{Event, HistoryError, Kind, Process, Value};
+use super::event::{Event, History, HistoryError, Kind, Process, Value};
 
-/// The processes of Jepsen's operations. Jepsen pairs an invocation with what its process says next, and takes a process
-/// whose call had no outcome for dead. Ours make several calls at a time, and go on: such calls are written as those of
-/// further processes.
+/// A mapping from workload processes to Jepsen processes.
+///
+/// Jepsen pairs an invocation with the next event of the same process, and treats a process as crashed after a call
+/// with an unknown outcome. Workload processes make concurrent calls and continue after unknown outcomes, so one
+/// workload process may map to several Jepsen processes.
 #[derive(Debug, Default)]
-pub(super) struct Processes {
-    /// By the invocation's index.
+struct Processes {
+    /// Maps the invocation index of each in-flight call to the Jepsen process that made the call.
     busy: BTreeMap<u64, u64>,
-    /// By our own process, those that it may call by.
+    /// The Jepsen processes available for reuse, keyed by workload process.
     idle: BTreeMap<u32, BTreeSet<u64>>,
-    /// How many there are.
+    /// Number of Jepsen processes allocated so far.
     count: u64,
 }
 
 impl Processes {
-    /// Who makes, or made, the call of the next event.
-    pub(super) fn of(&mut self, event: &Event) -> Option<u64> {
+    /// Returns the Jepsen process for `event`, or `None` for the nemesis. Events must be passed in history order.
+    fn of(&mut self, event: &Event) -> Option<u64> {
         let Process::Client(client) = event.process else { return None };
         let idle = self.idle.entry(client).or_default();
         match &event.value {
@@ -45,8 +47,8 @@ impl Processes {
     }
 }
 
-/// Writes one operation and a line's end.
-pub(super) fn write_event(event: &Event, process: Option<u64>, out: &mut impl Write) -> Result<(), HistoryError> {
+/// Writes one event, followed by a newline.
+fn write_event(event: &Event, process: Option<u64>, out: &mut impl Write) -> Result<(), HistoryError> {
     let kind = match event.kind {
         Kind::Invoke => "invoke",
         Kind::Ok => "ok",
@@ -64,7 +66,7 @@ pub(super) fn write_event(event: &Event, process: Option<u64>, out: &mut impl Wr
     write!(out, ", :time {}, :value ", event.time_ns)?;
     match &event.value {
         Value::Call(call) => write_tagged(&serde_json::to_value(call)?, out)?,
-        Value::Deed(deed) => write_tagged(&serde_json::to_value(deed)?, out)?,
+        Value::ClusterEvent(cluster_event) => write_tagged(&serde_json::to_value(cluster_event)?, out)?,
         Value::Answer { call, answer, error } => {
             write_tagged(&serde_json::to_value(answer)?, out)?;
             write!(out, ", :invocation {call}")?;
@@ -78,7 +80,7 @@ pub(super) fn write_event(event: &Event, process: Option<u64>, out: &mut impl Wr
     Ok(())
 }
 
-/// The outermost name is the operation's own, which is written as `:f` already.
+/// Writes a serialized enum without its variant name, because the event's `:f` key already names the operation.
 fn write_tagged(json: &Json, out: &mut impl Write) -> Result<(), HistoryError> {
     match json {
         Json::Object(fields) if fields.len() == 1 => fields.values().try_for_each(|value| write_value(value, out)),
@@ -118,7 +120,8 @@ fn write_value(json: &Json, out: &mut impl Write) -> Result<(), HistoryError> {
     Ok(())
 }
 
-/// EDN knows fewer escapes than JSON; control characters, which it has none for, become spaces.
+/// Writes an EDN string. Control characters other than newline are replaced with spaces, because EDN has fewer escape
+/// sequences than JSON.
 fn write_string(text: &str, out: &mut impl Write) -> Result<(), HistoryError> {
     write!(out, "\"")?;
     for character in text.chars() {
@@ -132,4 +135,15 @@ fn write_string(text: &str, out: &mut impl Write) -> Result<(), HistoryError> {
     }
     write!(out, "\"")?;
     Ok(())
+}
+
+impl History {
+    /// Writes the history in Jepsen's EDN format, one event per line.
+    pub fn write_edn(&self, out: &mut impl Write) -> Result<(), HistoryError> {
+        let mut processes = Processes::default();
+        for event in &self.events {
+            write_event(event, processes.of(event), out)?;
+        }
+        Ok(out.flush()?)
+    }
 }

@@ -1,4 +1,4 @@
-//! Writing a history while it happens.
+//! Records a history during a run.
 
 use std::fmt;
 use std::sync::Arc;
@@ -7,12 +7,12 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::{Answer, Call, Deed, Event, Function, History, Kind, Process, Topology, Value};
+use super::event::{Answer, Call, ClusterEvent, Event, Function, History, Kind, Process, Topology, Value};
 
-/// Writes a history. Clones write the same one.
+/// A handle for recording events. Clones append to the same history.
 #[derive(Clone)]
 pub struct Recorder {
-    /// True time since the run began.
+    /// A function that returns the actual time elapsed since the start of the run.
     elapsed: Arc<dyn Fn() -> Duration + Send + Sync>,
     events: Arc<Mutex<Vec<Event>>>,
 }
@@ -23,9 +23,9 @@ impl fmt::Debug for Recorder {
     }
 }
 
-/// A call under way.
+/// A call in flight.
 #[derive(Debug, Clone, Copy)]
-#[must_use = "its completion is to be recorded with it"]
+#[must_use = "pass the invocation to `ok`, `fail` or `info` to record its outcome"]
 pub struct Invocation {
     index: u64,
     process: Process,
@@ -33,49 +33,49 @@ pub struct Invocation {
 }
 
 impl Recorder {
-    /// The history of a run that began at `start`.
+    /// Creates a recorder for a run that began at `start`.
     pub fn new(start: Instant) -> Recorder {
         Recorder::with_clock(move || Instant::now().duration_since(start))
     }
 
-    /// The history of a run whose true time is told by `elapsed`. It must never fall.
+    /// Creates a recorder that timestamps events by calling `elapsed`, which must be monotonic.
     pub fn with_clock(elapsed: impl Fn() -> Duration + Send + Sync + 'static) -> Recorder {
         Recorder { elapsed: Arc::new(elapsed), events: Arc::default() }
     }
 
-    /// True time since the run began.
+    /// Returns the time elapsed since the start of the run. Injected clock faults do not affect it.
     pub fn now(&self) -> Duration {
         (self.elapsed)()
     }
 
-    /// A client calls. To be recorded before anything is sent.
+    /// Records the start of a call. Must be called before the request is sent.
     pub fn invoke(&self, process: u32, call: Call) -> Invocation {
         let (process, function) = (Process::Client(process), call.function());
         let index = self.push(process, Kind::Invoke, function, Value::Call(call));
         Invocation { index, process, function }
     }
 
-    /// The call took effect.
+    /// Records that a call took effect.
     pub fn ok(&self, invocation: Invocation, answer: Answer) {
         self.complete(invocation, Kind::Ok, Some(answer), None);
     }
 
-    /// The call had no effect, and never will.
+    /// Records that a call failed and will never take effect.
     pub fn fail(&self, invocation: Invocation, error: impl ToString) {
         self.complete(invocation, Kind::Fail, None, Some(error.to_string()));
     }
 
-    /// The call may have had an effect, or may still.
+    /// Records that a call's outcome is unknown: it may have taken effect, or may do so later.
     pub fn info(&self, invocation: Invocation, error: impl ToString) {
         self.complete(invocation, Kind::Info, None, Some(error.to_string()));
     }
 
-    /// What the workload declared.
+    /// Records the queues and exchanges that the workload declared.
     pub fn topology(&self, topology: Topology) {
-        self.deed(Deed::Topology(topology));
+        self.cluster_event(ClusterEvent::Topology(topology));
     }
 
-    /// A fault begins: to be recorded before it is injected.
+    /// Records the start of a fault. Must be called before the fault is injected.
     pub fn fault_started(
         &self,
         fault: impl Into<String>,
@@ -83,73 +83,73 @@ impl Recorder {
         nodes: impl IntoIterator<Item = impl Into<String>>,
     ) {
         let nodes = nodes.into_iter().map(Into::into).collect();
-        self.deed(Deed::StartFault { fault: fault.into(), description: description.into(), nodes });
+        self.cluster_event(ClusterEvent::StartFault { fault: fault.into(), description: description.into(), nodes });
     }
 
-    /// A fault is healed: to be recorded after it is.
+    /// Records the end of a fault. Must be called after the fault is healed.
     pub fn fault_stopped(&self, fault: impl Into<String>, description: impl Into<String>) {
-        self.deed(Deed::StopFault { fault: fault.into(), description: description.into() });
+        self.cluster_event(ClusterEvent::StopFault { fault: fault.into(), description: description.into() });
     }
 
-    /// A node's clock is wrong by so much from now on. To be recorded before it is set wrong, and, with zero, after it is
-    /// set right.
+    /// Records a node's clock error. Call this before skewing the clock, and again with an error of zero after
+    /// resetting the clock.
     pub fn clock_error(&self, node: impl Into<String>, error_ms: i64) {
         self.clock_drift(node, error_ms, 0);
     }
 
-    /// The same of a machine whose clocks go too fast by so many millionths: `error_ms` is the furthest from zero that the
-    /// one on the wall will be.
+    /// Records that a node's clocks run fast by `drift_ppm` parts per million. `error_ms` is the worst-case error that
+    /// the node's wall clock will reach.
     pub fn clock_drift(&self, node: impl Into<String>, error_ms: i64, drift_ppm: i64) {
-        self.deed(Deed::Clock { node: node.into(), error_ms, drift_ppm });
+        self.cluster_event(ClusterEvent::Clock { node: node.into(), error_ms, drift_ppm });
     }
 
-    /// The queues of AMQP's clients are empty for good.
+    /// Records that the AMQP workload's queues are empty and will stay empty.
     pub fn amqp_drained(&self) {
-        self.deed(Deed::AmqpDrained);
+        self.cluster_event(ClusterEvent::AmqpDrained);
     }
 
-    /// The true time of day is this. Once is enough.
+    /// Records the true wall-clock time. One call per history is sufficient.
     pub fn time_of_day(&self, unix_ms: i64) {
-        self.deed(Deed::TimeOfDay { unix_ms });
+        self.cluster_event(ClusterEvent::TimeOfDay { unix_ms });
     }
 
-    /// The cluster has so many members, or the fewest that it will have. To be recorded before any clock is set wrong.
+    /// Records the smallest size of the cluster during the run. Must be called before any clock fault.
     pub fn members(&self, count: u64) {
-        self.deed(Deed::Members { count });
+        self.cluster_event(ClusterEvent::Members { count });
     }
 
-    /// A node's process starts. To be recorded before it does.
+    /// Records that a node is starting. Must be called before its process is spawned.
     pub fn started(&self, node: impl Into<String>) {
-        self.deed(Deed::Started { node: node.into() });
+        self.cluster_event(ClusterEvent::Started { node: node.into() });
     }
 
-    /// The digest of a node's state after it has applied everything up to `applied_index`.
+    /// Records the digest of a node's state machine at log index `applied_index`.
     pub fn digest(&self, node: impl Into<String>, applied_index: u64, digest: impl Into<String>) {
-        self.deed(Deed::Digest { node: node.into(), applied_index, digest: digest.into() });
+        self.cluster_event(ClusterEvent::Digest { node: node.into(), applied_index, digest: digest.into() });
     }
 
-    /// All faults are healed, and none will come.
+    /// Records that all faults are healed and that no more will be injected.
     pub fn healed(&self) {
-        self.deed(Deed::Healed);
+        self.cluster_event(ClusterEvent::Healed);
     }
 
-    /// Forgets what was recorded, for another history of the same cluster. No call may be under way.
-    pub fn begin_anew(&self) {
+    /// Discards all events to start a new history of the same cluster. No call may be in flight.
+    pub fn reset(&self) {
         self.events.lock().clear();
     }
 
-    /// What was recorded so far.
+    /// Returns a copy of the history so far.
     pub fn history(&self) -> History {
         History { events: self.events.lock().clone() }
     }
 
-    /// How many events were recorded so far.
+    /// Returns the number of recorded events.
     pub fn events(&self) -> usize {
         self.events.lock().len()
     }
 
-    fn deed(&self, deed: Deed) {
-        self.push(Process::Nemesis, Kind::Info, deed.function(), Value::Deed(deed));
+    fn cluster_event(&self, cluster_event: ClusterEvent) {
+        self.push(Process::Nemesis, Kind::Info, cluster_event.function(), Value::ClusterEvent(cluster_event));
     }
 
     fn complete(&self, invocation: Invocation, kind: Kind, answer: Option<Answer>, error: Option<String>) {
@@ -159,7 +159,7 @@ impl Recorder {
 
     fn push(&self, process: Process, kind: Kind, function: Function, value: Value) -> u64 {
         let mut events = self.events.lock();
-        // Read under the lock, so that times rise with the indexes.
+        // Read the clock while holding the lock, so that a later event never has an earlier timestamp.
         let time_ns = u64::try_from(self.now().as_nanos()).unwrap_or(u64::MAX);
         let index = events.len() as u64;
         events.push(Event { index, process, kind, function, time_ns, value });

@@ -24,7 +24,7 @@ fn recorded() -> History {
 }
 
 #[tokio::test]
-async fn indexes_count_and_times_are_those_since_the_start() {
+async fn events_have_consecutive_indexes_and_elapsed_times() {
     let recorder = Recorder::new(Instant::now());
     let first = recorder.invoke(1, Call::Browse { queue: "work".into() });
     tokio::time::sleep(Duration::from_millis(5)).await;
@@ -36,7 +36,7 @@ async fn indexes_count_and_times_are_those_since_the_start() {
 }
 
 #[tokio::test]
-async fn a_history_comes_back_from_json_as_it_was() {
+async fn a_history_round_trips_through_json() {
     let history = recorded();
     let mut written = Vec::new();
     history.write_json(&mut written).unwrap();
@@ -45,7 +45,7 @@ async fn a_history_comes_back_from_json_as_it_was() {
 }
 
 #[tokio::test]
-async fn edn_has_the_form_of_jepsens_operations() {
+async fn edn_matches_the_jepsen_format() {
     let mut written = Vec::new();
     recorded().write_edn(&mut written).unwrap();
     let text = String::from_utf8(written).unwrap();
@@ -60,7 +60,7 @@ async fn edn_has_the_form_of_jepsens_operations() {
 }
 
 #[tokio::test]
-async fn no_process_of_the_edn_calls_twice_at_a_time_or_after_an_unknown_outcome() {
+async fn edn_processes_are_not_reused_while_busy_or_after_an_unknown_outcome() {
     let recorder = Recorder::new(Instant::now());
     let call = |client| recorder.invoke(client, Call::Browse { queue: "work".into() });
     let (first, second) = (call(3), call(3));

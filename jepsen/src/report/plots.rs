@@ -1,4 +1,4 @@
-//! Latencies and rates over time, faults shaded.
+//! Plots of latency and throughput over time, with fault intervals shaded.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
@@ -7,22 +7,24 @@ use std::ops::Range;
 use plotters::coord::Shift;
 use plotters::prelude::*;
 
-use super::{Band, ReportError, bands};
+use super::error::ReportError;
+use super::fault_bands::{Band, bands};
 use crate::facts::{CallFacts, Facts};
 use crate::history::{Function, History, Kind};
 
 const SIZE: (u32, u32) = (1200, 500);
-/// Points of one kind past which only every second, third and so on is drawn.
+/// Maximum number of points per series. Larger series are downsampled.
 const POINTS_MAX: usize = 4000;
-/// What takes no time is drawn at this many milliseconds: the axis is logarithmic.
+/// Minimum plotted latency, needed because a logarithmic axis cannot show zero.
 const LATENCY_MS_MIN: f64 = 0.1;
-/// Beyond the end there is room for the legend.
+/// Factor by which the time axis is extended to make room for the legend.
 const WITH_LEGEND: f64 = 1.25;
 const FONT: (&str, u32) = ("sans-serif", 14);
 
 type Area<'a> = DrawingArea<SVGBackend<'a>, Shift>;
 
-/// From invocation to answer of each call, by its kind: circles are ok, triangles unknown, crosses failed.
+/// Plots the latency of each call, using circles for successes, triangles for unknown outcomes and crosses for
+/// failures.
 pub(super) fn latency(history: &History) -> Result<String, ReportError> {
     draw(history, |area, facts, seconds, bands| {
         let latencies = facts.calls.iter().filter(|call| call.ended_ns != u64::MAX && measured(call));
@@ -73,7 +75,8 @@ pub(super) fn latency(history: &History) -> Result<String, ReportError> {
     })
 }
 
-/// Calls that ended in each second, by name: those that are ok; and all that are unknown.
+/// Plots the number of successful calls per second for each operation. An additional series shows all calls with an
+/// unknown outcome.
 pub(super) fn rate(history: &History) -> Result<String, ReportError> {
     draw(history, |area, facts, seconds, bands| {
         let mut rates: BTreeMap<&str, BTreeMap<u64, f64>> = BTreeMap::new();
@@ -108,7 +111,8 @@ pub(super) fn rate(history: &History) -> Result<String, ReportError> {
     })
 }
 
-/// True of calls that do not wait for messages.
+/// Returns true if the call's latency is meaningful. This excludes receive calls, which block until a message arrives,
+/// and AMQP settlements, which get no reply.
 fn measured(call: &CallFacts<'_>) -> bool {
     !matches!(call.call.function(), Function::Receive | Function::AmqpReceive | Function::AmqpSettle)
 }

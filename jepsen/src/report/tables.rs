@@ -1,16 +1,16 @@
-//! The report as text.
+//! Plain-text formatting of the test report.
 
 use std::fmt::Write;
 
 use crate::checkers::{Distribution, Invariant, Report};
 
-/// Most violations of one invariant that are written out.
+/// Maximum number of violations printed per invariant.
 const WRITTEN_MAX: usize = 20;
 
-/// Everything, for a terminal or a file.
+/// Formats the report as plain text.
 pub fn text(report: &Report) -> String {
     let mut text = String::new();
-    // Writing into a string does not fail.
+    // Writing to a `String` cannot fail.
     let _ = write_text(report, &mut text);
     text
 }
@@ -29,22 +29,23 @@ fn write_text(report: &Report, out: &mut String) -> std::fmt::Result {
     let [acknowledged, recalled, dead, present] = summary.endings;
     writeln!(out)?;
     writeln!(out, "copies seen          {}, of which {} confirmed", summary.copies, summary.confirmed)?;
-    writeln!(out, "leases given         {}, of which {} again", summary.delivered, summary.redelivered)?;
+    writeln!(out, "deliveries           {}, of which {} redeliveries", summary.delivered, summary.redelivered)?;
     writeln!(
         out,
-        "ended                {acknowledged} acknowledged, {recalled} recalled, {dead} dead, {present} still there"
+        "final states         {acknowledged} acknowledged, {recalled} recalled, {dead} dead-lettered, \
+         {present} remaining"
     )?;
     writeln!(out, "schedules fired      {}", summary.fired)?;
     let Distribution { count, p50, p90, p99, max } = summary.lateness_ms;
-    writeln!(out, "due to leased, ms    p50 {p50}, p90 {p90}, p99 {p99}, max {max} of {count}")?;
-    writeln!(out, "published again      {} found stored already", summary.duplicates)?;
+    writeln!(out, "lease lateness, ms   p50 {p50}, p90 {p90}, p99 {p99}, max {max} (n={count})")?;
+    writeln!(out, "duplicate publishes  {}", summary.duplicates)?;
     writeln!(out, "longest write gap    {:.0} ms", summary.longest_gap_ms)?;
     for (title, by_faults) in
-        [("publishes paused, ms", &summary.pauses_ms), ("due to shown, ms", &summary.punctuality_ms)]
+        [("publish stalls, ms", &summary.pauses_ms), ("receive lateness, ms", &summary.punctuality_ms)]
     {
         for (faults, Distribution { count, p50, p99, max, .. }) in by_faults {
             let faults = if faults.is_empty() { "no fault" } else { faults };
-            writeln!(out, "{title:<20} p50 {p50:.0}, p99 {p99:.0}, max {max:.0} of {count}: {faults}")?;
+            writeln!(out, "{title:<20} p50 {p50:.0}, p99 {p99:.0}, max {max:.0} (n={count}): {faults}")?;
         }
     }
     for outage in &summary.outages {
@@ -55,7 +56,7 @@ fn write_text(report: &Report, out: &mut String) -> std::fmt::Result {
     for recovery in &summary.recoveries {
         let took = recovery.took_ms.map_or("never".to_owned(), |took_ms| format!("after {took_ms:.0} ms"));
         let healed = recovery.healed_ns as f64 / 1e9;
-        writeln!(out, "{:<20} healed at {healed:.1} s, a write confirmed {took}", recovery.fault)?;
+        writeln!(out, "{:<20} healed at {healed:.1} s, next confirmed write: {took}", recovery.fault)?;
     }
     writeln!(out)?;
     for invariant in Invariant::ALL {
@@ -69,7 +70,7 @@ fn write_text(report: &Report, out: &mut String) -> std::fmt::Result {
         }
     }
     for reason in &report.unchecked {
-        writeln!(out, "not judged: {reason}")?;
+        writeln!(out, "not checked: {reason}")?;
     }
     Ok(())
 }

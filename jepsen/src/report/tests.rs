@@ -1,5 +1,6 @@
 use tokio::time::Instant;
 
+use super::fault_bands::bands;
 use super::*;
 use crate::checkers::check_all;
 use crate::history::{Answer, Call, Publication, Recorder, Settlement, Stored, StoredCopy, Topology};
@@ -55,5 +56,5 @@ fn everything_is_written_and_the_history_can_be_checked_again() {
     }
     let page = read("timeline.html");
     assert!(page.contains("partition: n1 | n2") && !page.contains("<script") && !page.contains("\"<work>"));
-    assert!(read("report.txt").contains("not judged: nothing was declared") && read("report.txt").contains("holds"));
+    assert!(read("report.txt").contains("not checked: nothing was declared") && read("report.txt").contains("holds"));
 }

@@ -1,20 +1,20 @@
-//! One page on which every call stands in its process's column, time going down.
+//! An HTML timeline of calls, with one column per process and time running downward.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
 
-use super::bands;
+use super::fault_bands::bands;
 use crate::checkers::Report;
 use crate::facts::Facts;
 use crate::history::{History, Kind, Process};
 
-/// Pixels for a second.
+/// Vertical scale of the timeline, in pixels per second.
 const SECOND_PIXELS: f64 = 120.0;
 const COLUMN_PIXELS: usize = 110;
 const MARGIN_PIXELS: usize = 70;
-/// The page shows so many calls, from the first one; a browser bears no more.
+/// Maximum number of calls shown. Later calls are omitted to keep the page usable in a browser.
 const CALLS_MAX: usize = 20_000;
-/// What one call says at most.
+/// Maximum length of a call's tooltip, in characters.
 const TEXT_MAX: usize = 400;
 
 const STYLE: &str = "body{font:12px sans-serif;margin:0}h1{font-size:16px;margin:8px}\
@@ -26,7 +26,7 @@ const STYLE: &str = "body{font:12px sans-serif;margin:0}h1{font-size:16px;margin
     .s{position:absolute;left:0;right:0;border-top:1px dotted #ccc;color:#888;font-size:10px}\
     .h{position:sticky;top:0;background:#fff;height:20px;z-index:10}.h b{position:absolute}";
 
-/// Writes the page.
+/// Writes the timeline as an HTML page.
 pub(super) fn write(history: &History, report: &Report, out: &mut impl Write) -> io::Result<()> {
     let facts = Facts::of(history);
     let end_ns = history.events.last().map_or(0, |event| event.time_ns);
@@ -70,7 +70,7 @@ pub(super) fn write(history: &History, report: &Report, out: &mut impl Write) ->
         let marked = if bad.contains(&call.index) { " bad" } else { "" };
         let left = MARGIN_PIXELS + columns.get(&call.process).copied().unwrap_or(0) * COLUMN_PIXELS;
         let height = pixels(call.ended_ns.min(end_ns).saturating_sub(call.invoked_ns)).max(2.0);
-        // What waits for messages goes behind what is done meanwhile.
+        // Use a wider bar for long calls, such as receives, so that overlapping short calls do not hide them.
         let width = if height > SECOND_PIXELS / 4.0 { COLUMN_PIXELS - 6 } else { COLUMN_PIXELS - 26 };
         let text: String = format!("{:?} => {:?}", call.call, call.answer).chars().take(TEXT_MAX).collect();
         writeln!(

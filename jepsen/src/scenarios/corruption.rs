@@ -1,6 +1,8 @@
-//! Latent corruption: a bit flips in a file that no snapshot contains yet, and then the state is copied to another node.
+//! Tests that undetected corruption does not spread between replicas.
 //!
-//! If the copy carries the flipped bit, two of three replicas are corrupt and the namespace cannot elect a leader.
+//! The test flips a bit in a database file that is not yet part of any snapshot, and then has the database copied to
+//! another node. If the corruption spread to that node, two of the three replicas would be corrupt and the namespace
+//! could not elect a leader.
 
 use std::fs::{self, OpenOptions};
 use std::os::unix::fs::FileExt as _;
@@ -15,21 +17,22 @@ use tokio::time::timeout;
 use super::ledger::{Ledger, SMALL_BYTES, retry};
 use super::testbed::{Part, Testbed};
 
-/// Total size of the bodies: enough to make the file that holds them the largest.
+/// Total size of the published message bodies. It is chosen so that the bodies end up in the largest database file.
 const DATA_BYTES: usize = 256 << 10;
-/// Maximum wait for a snapshot of the corrupt state.
+/// Maximum time to wait for the corrupted leader to take a snapshot.
 const SNAPSHOT_WAIT: Duration = Duration::from_secs(3);
 
-/// The reason for copying the leader's state.
+/// The event that makes the leader send a snapshot to another node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Transfer {
-    /// A follower is drained. A cluster of three has no node to move to, and uses [`Transfer::CatchUp`] instead.
+    /// A follower's replica is moved to another node. In a three-node cluster there is no node to move it to, so the
+    /// scenario uses [`Transfer::CatchUp`] instead.
     Move,
-    /// A follower returns after the entries that it needs were purged.
+    /// A follower restarts and needs log entries that the leader has already purged.
     CatchUp,
 }
 
-/// Corrupts the leader's state, causes a transfer, and checks that all replicas end up intact.
+/// Corrupts the leader's state store, triggers a snapshot transfer, and checks that all replicas end up intact.
 pub async fn run(testbed: &impl Testbed, name: &str, transfer: Transfer, random: &mut StdRng) -> anyhow::Result<()> {
     let ledger = Ledger::create(testbed.connect(&testbed.members(), name)?, 3, random).await?;
     let [leader, follower, _] = ledger.three_nodes()?;
@@ -40,7 +43,7 @@ pub async fn run(testbed: &impl Testbed, name: &str, transfer: Transfer, random:
     testbed.shut_down(leader).await?;
     testbed.start(leader).await?;
 
-    // The bit flips while the node runs, so that checks at startup cannot find it.
+    // Flip the bit while the node is running, so that the startup checks cannot detect the corruption.
     let mut corrupt_leader = async || {
         ledger.elect(leader).await?;
         flip_bit(&Part::Group(ledger.group_id).path(&testbed.data_directory(leader)), extension, random)
@@ -54,8 +57,8 @@ pub async fn run(testbed: &impl Testbed, name: &str, transfer: Transfer, random:
             ledger.publish(1, SMALL_BYTES).await?;
         }
         corrupt_leader().await?;
-        // The snapshot fails if the node detects the corruption.
-        let _ = timeout(SNAPSHOT_WAIT, ledger.client.make_snapshot(&testbed.client_address(leader))).await;
+        // Ignore the result, because the snapshot fails if the node detects the corruption.
+        let _ = timeout(SNAPSHOT_WAIT, ledger.client.create_snapshot(&testbed.client_address(leader))).await;
         testbed.start(follower).await?;
         ledger.elect(follower).await?;
     }
@@ -75,7 +78,8 @@ async fn move_away(ledger: &Ledger, node: u64) -> anyhow::Result<()> {
     retry("cancelling the drain", || client.cancel_drain(node)).await.map(drop)
 }
 
-/// Flips one bit, in place, among the bodies in the largest database file with this extension.
+/// Flips one bit in the largest database file with the given extension, in the region that stores message bodies. The
+/// file is modified in place.
 fn flip_bit(group_directory: &Path, extension: &str, random: &mut StdRng) -> anyhow::Result<()> {
     let entries = |directory: &Path| fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path());
     let files = entries(group_directory).flat_map(|database| entries(&database));

@@ -1,4 +1,4 @@
-//! Namespace deletions that race with a lagging node or with a snapshot.
+//! Scenarios that delete a namespace while a node is unreachable or a snapshot is in progress.
 
 use std::time::Duration;
 
@@ -11,25 +11,26 @@ use tokio::time::{sleep, timeout};
 use super::ledger::{Ledger, SMALL_BYTES, retry};
 use super::testbed::Testbed;
 
-/// Time for which clients call a node that cannot have heard of the deletion.
+/// How long to keep sending requests to a partitioned node that still hosts a deleted namespace.
 const STALE_WINDOW: Duration = Duration::from_secs(3);
-/// Number of deletions that race with snapshots.
+/// The number of times to race a deletion against a snapshot.
 const ROUNDS: usize = 8;
-/// Maximum time between the request for snapshots and the deletion.
+/// Maximum delay between requesting snapshots and deleting the namespace.
 const HEAD_START_MS_MAX: u64 = 20;
-/// Maximum wait for a snapshot of a namespace that is being deleted.
+/// How long to wait for a snapshot of a namespace that is being deleted.
 const SNAPSHOT_WAIT: Duration = Duration::from_secs(1);
 
-/// The reason why a node misses a deletion.
+/// The reason why a node misses the deletion of a namespace.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Absence {
-    /// The node is down. After its restart, clients reach it before its peers do.
+    /// The node is down. After it restarts, it is initially reachable by clients but not by other nodes.
     Down,
-    /// The node keeps running, and only clients reach it.
+    /// The node keeps running, and is reachable by clients but not by other nodes.
     Partitioned,
 }
 
-/// Deletes and recreates a namespace without the node of its only replica, and checks that this node no longer serves the old one.
+/// Deletes and recreates a single-replica namespace while the node that hosts it is unreachable. Then checks that the
+/// node no longer serves the old namespace.
 pub async fn recreate(testbed: &impl Testbed, name: &str, absence: Absence, random: &mut StdRng) -> anyhow::Result<()> {
     let old = Ledger::create(testbed.connect(&testbed.members(), name)?, 1, random).await?;
     old.publish(20, SMALL_BYTES).await?;
@@ -42,10 +43,10 @@ pub async fn recreate(testbed: &impl Testbed, name: &str, absence: Absence, rand
     let others: Vec<u64> = testbed.members().into_iter().filter(|node| *node != lagging).collect();
     let client = testbed.connect(&others, name)?;
     retry("deleting the namespace", || client.delete_namespace(name)).await?;
-    // Otherwise the new namespace might be placed on the lagging node.
+    // Wait until the lagging node is reported as unreachable, so that the new namespace is not placed on it.
     let check_unreachable = || async {
         let nodes = client.placement().await?.nodes;
-        ensure!(nodes.iter().all(|node| node.answers == (node.node_id != lagging)), "{nodes:?}");
+        ensure!(nodes.iter().all(|node| node.reachable == (node.node_id != lagging)), "{nodes:?}");
         Ok(())
     };
     retry("detecting the unreachable node", check_unreachable).await?;
@@ -59,7 +60,7 @@ pub async fn recreate(testbed: &impl Testbed, name: &str, absence: Absence, rand
     let reading = async {
         // The read overlaps with the publish, so it may or may not see the new messages.
         let found = Ledger::read(&stale).await?;
-        ensure!(!old.has_sent_any(&found), "node {lagging} served messages of the deleted namespace");
+        ensure!(!old.has_sent_any(&found), "node {lagging} served messages from the deleted namespace");
         Ok(())
     };
     let healing = async {
@@ -78,12 +79,12 @@ pub async fn during_snapshots(testbed: &impl Testbed, name: &str, random: &mut S
         let ledger = Ledger::create(testbed.connect(&testbed.members(), name)?, 3, random).await?;
         ledger.publish(200, SMALL_BYTES).await?;
         let addresses: Vec<String> = ledger.nodes.iter().map(|node| testbed.client_address(*node)).collect();
-        let snapshots = join_all(addresses.iter().map(|address| ledger.client.make_snapshot(address)));
+        let snapshots = join_all(addresses.iter().map(|address| ledger.client.create_snapshot(address)));
         let deleting = async {
             sleep(Duration::from_millis(random.random_range(0..=HEAD_START_MS_MAX))).await;
             ledger.delete(testbed).await
         };
-        // The snapshots may succeed or fail.
+        // Ignore the results of the snapshots, because they race with the deletion and may fail.
         let (_, deleted) = tokio::join!(timeout(SNAPSHOT_WAIT, snapshots), deleting);
         deleted?;
     }

@@ -1,7 +1,9 @@
-//! Partial data directories: a node starts with a part that is missing, older or from another namespace.
+//! Scenarios in which a node starts with a data subdirectory that is missing, outdated or from another namespace.
 //!
-//! One replica lags, so that only the victim and a witness have the last confirmed messages. The witness then stays down. If the
-//! victim has forgotten these messages and still votes, it forms a majority with the lagging replica, and they are lost.
+//! One of three replicas lags behind, so only two nodes have the latest confirmed messages. The scenario damages the
+//! data directory of one of these two nodes (the victim) and keeps the other (the witness) offline. If the victim voted
+//! despite having lost the messages, it would form a majority with the lagging replica, and the messages would be lost
+//! permanently.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -14,31 +16,32 @@ use tokio::time::timeout;
 use super::ledger::{Ledger, SMALL_BYTES, retry};
 use super::testbed::{Part, Testbed};
 
-/// Time in which two nodes can start and elect a leader, if both vote.
+/// Time allowed for two nodes to start and elect a leader, assuming that both are able to vote.
 const ELECTION_WINDOW: Duration = Duration::from_secs(4);
 
-/// Selects parts of a data directory, given the group id of the scenario's namespace.
+/// A function that returns the subdirectories to damage, given the Raft group ID of the scenario's namespace.
 type Parts = fn(u64) -> Vec<Part>;
 
-/// The change to the victim's data directory.
+/// The damage to apply to a node's data directory.
 #[derive(Debug, Clone, Copy)]
-pub enum Mishap {
-    /// The parts are absent for one start and then return, like a volume that was not mounted.
+pub enum DirectoryFault {
+    /// The node starts once without these subdirectories, as if a volume had failed to mount. They are restored
+    /// afterward.
     MissingOnce(Parts),
-    /// The parts are deleted.
+    /// The subdirectories are deleted permanently.
     Lost(Parts),
-    /// The parts are replaced with copies from before the last messages.
+    /// The subdirectories are replaced with copies taken before the latest messages were published.
     Older(Parts),
 }
 
-/// Stages a mishap, and checks that nothing is lost and that the victim becomes a voter again.
-pub async fn run(testbed: &impl Testbed, name: &str, mishap: Mishap, random: &mut StdRng) -> anyhow::Result<()> {
+/// Injects `fault` on one node, and checks that no message is lost and that the node becomes a voter again.
+pub async fn run(testbed: &impl Testbed, name: &str, fault: DirectoryFault, random: &mut StdRng) -> anyhow::Result<()> {
     let ledger = Ledger::create(testbed.connect(&testbed.members(), name)?, 3, random).await?;
     let [witness, victim, lagging] = ledger.three_nodes()?;
-    let (Mishap::MissingOnce(parts) | Mishap::Lost(parts) | Mishap::Older(parts)) = mishap;
+    let (DirectoryFault::MissingOnce(parts) | DirectoryFault::Lost(parts) | DirectoryFault::Older(parts)) = fault;
     let (parts, data) = (parts(ledger.group_id), testbed.data_directory(victim));
     fill(testbed, &ledger, victim).await?;
-    if let Mishap::Older(_) = mishap {
+    if let DirectoryFault::Older(_) = fault {
         testbed.kill(victim).await?;
         save(&data, &parts)?;
         testbed.start(victim).await?;
@@ -48,17 +51,19 @@ pub async fn run(testbed: &impl Testbed, name: &str, mishap: Mishap, random: &mu
     testbed.kill(witness).await?;
     testbed.kill(victim).await?;
 
-    if let Mishap::MissingOnce(_) = mishap {
+    if let DirectoryFault::MissingOnce(_) = fault {
         save(&data, &parts)?;
     }
-    match mishap {
-        Mishap::Older(_) => restore(&data, &parts)?,
-        Mishap::MissingOnce(_) | Mishap::Lost(_) => parts.iter().try_for_each(|part| testbed.remove(victim, *part))?,
+    match fault {
+        DirectoryFault::Older(_) => restore(&data, &parts)?,
+        DirectoryFault::MissingOnce(_) | DirectoryFault::Lost(_) => {
+            parts.iter().try_for_each(|part| testbed.remove(victim, *part))?
+        }
     }
     testbed.start(lagging).await?;
     testbed.start(victim).await?;
     check_if_available(&ledger).await.with_context(|| format!("after node {victim} restarted"))?;
-    if let Mishap::MissingOnce(_) = mishap {
+    if let DirectoryFault::MissingOnce(_) = fault {
         testbed.kill(victim).await?;
         restore(&data, &parts)?;
         testbed.start(victim).await?;
@@ -68,17 +73,18 @@ pub async fn run(testbed: &impl Testbed, name: &str, mishap: Mishap, random: &mu
     conclude(testbed, &ledger, victim).await
 }
 
-/// Swaps the directories of two namespaces on one node, and checks that the node serves each namespace's own messages.
+/// Swaps the directories of two namespaces on one node, and checks that the node still serves the correct messages for
+/// each namespace.
 pub async fn swap(testbed: &impl Testbed, name: &str, random: &mut StdRng) -> anyhow::Result<()> {
     let members = testbed.members();
-    // Two majorities always have a node in common.
+    // Place each namespace on a majority of the nodes, so that the two namespaces share at least one node.
     let replicas = if members.len() > 5 { 5 } else { 3 };
     let first = Ledger::create(testbed.connect(&members, name)?, replicas, random).await?;
-    let second = Ledger::create(first.client.within(format!("{name}-2")), replicas, random).await?;
+    let second = Ledger::create(first.client.with_namespace(format!("{name}-2")), replicas, random).await?;
     let victim =
         *first.nodes.iter().find(|node| second.nodes.contains(node)).context("the namespaces share no node")?;
     for ledger in [&first, &second] {
-        // With the same leader, the log ids in the two states are likely to match as well.
+        // Give both namespaces the same leader, so that their state stores are likely to have matching log IDs.
         ledger.elect(victim).await?;
         fill(testbed, ledger, victim).await?;
     }
@@ -94,15 +100,16 @@ pub async fn swap(testbed: &impl Testbed, name: &str, random: &mut StdRng) -> an
     conclude(testbed, &second, victim).await
 }
 
-/// Publishes messages that all replicas apply, and that the victim writes to its state files.
+/// Publishes messages and waits for all replicas to apply them. Then takes a snapshot on `victim` to flush the messages
+/// to its state store files.
 async fn fill(testbed: &impl Testbed, ledger: &Ledger, victim: u64) -> anyhow::Result<()> {
     ledger.publish(50, SMALL_BYTES).await?;
     ledger.verify().await?;
     let address = testbed.client_address(victim);
-    retry("taking a snapshot", || ledger.client.make_snapshot(&address)).await.map(drop)
+    retry("taking a snapshot", || ledger.client.create_snapshot(&address)).await.map(drop)
 }
 
-/// Accepts a namespace without a leader, but not a leader that lacks confirmed messages.
+/// Checks that no confirmed message is missing. The check is skipped if the namespace does not elect a leader in time.
 async fn check_if_available(ledger: &Ledger) -> anyhow::Result<()> {
     match timeout(ELECTION_WINDOW, Ledger::read(&ledger.client)).await {
         Ok(found) => ledger.check(&found?),

@@ -1,4 +1,4 @@
-//! A scenario's namespace, and the record of its messages that reads are checked against.
+//! Tracks the messages that a scenario publishes to its namespace, so that later reads can be verified.
 
 use std::collections::BTreeMap;
 
@@ -16,22 +16,23 @@ use crate::workload::namespaces::{persist, write_and_compare};
 
 const QUEUE: &str = "ledger";
 
-/// Body size of messages whose size does not matter.
+/// Message body size to use when the size is irrelevant to the test.
 pub const SMALL_BYTES: usize = 32;
 
-/// A namespace with one queue, from which nothing is consumed.
+/// A test namespace and a record of the messages published to it. The namespace has one queue and no consumers.
 pub struct Ledger {
     pub client: Client,
     pub group_id: u64,
-    /// The nodes that held replicas at creation, in random order.
+    /// The nodes that held replicas when the namespace was created, in random order.
     pub nodes: Vec<u64>,
-    /// Every body that was sent, and whether it was confirmed. Bodies are random, so they are unique and incompressible.
+    /// Every message body that was sent, and whether its publish was confirmed. The bodies are random, which makes them
+    /// unique and incompressible.
     sent: Mutex<BTreeMap<Bytes, bool>>,
     random: Mutex<StdRng>,
 }
 
 impl Ledger {
-    /// Creates the namespace of `client`.
+    /// Creates the namespace that `client` is configured to use.
     pub async fn create(client: Client, replicas: u32, random: &mut StdRng) -> anyhow::Result<Ledger> {
         let create = || client.create_namespace(client.namespace(), NamespaceSettings::default().replicas(replicas));
         retry("creating the namespace", create).await?;
@@ -65,7 +66,7 @@ impl Ledger {
         Ok(())
     }
 
-    /// Reads all bodies through `client`, retrying until it succeeds.
+    /// Reads the bodies of all messages in the queue through `client`, retrying on failure.
     pub async fn read(client: &Client) -> anyhow::Result<Vec<Bytes>> {
         let browse = || {
             let stored = client.browse(QUEUE, MessageState::Ready, BrowseOptions::default().with_bodies(true));
@@ -74,7 +75,7 @@ impl Ledger {
         retry("reading the queue", browse).await
     }
 
-    /// Checks that `found` holds each confirmed message once, and nothing that was not sent.
+    /// Checks that `found` contains each confirmed message exactly once, and contains only messages that were sent.
     pub fn check(&self, found: &[Bytes]) -> anyhow::Result<()> {
         compare(self.sent.lock().clone(), found)
     }
@@ -84,29 +85,29 @@ impl Ledger {
         bodies.iter().any(|body| self.sent.lock().contains_key(body))
     }
 
-    /// Checks the contents of the queue, and that every replica has the same readable state.
+    /// Checks the contents of the queue, and verifies that all replicas are readable and hold identical data.
     pub async fn verify(&self) -> anyhow::Result<()> {
         self.check(&Ledger::read(&self.client).await?)?;
         write_and_compare(&self.client).await.map_err(anyhow::Error::msg)
     }
 
-    /// Transfers the leadership to a node, which proves that the node is a voter.
+    /// Transfers leadership to `node`. A successful transfer also proves that the node is a voter.
     pub async fn elect(&self, node: u64) -> anyhow::Result<()> {
         retry(&format!("making node {node} the leader"), || self.client.transfer_leader(Some(node))).await.map(drop)
     }
 
-    /// Returns the three nodes of a namespace with three replicas.
+    /// Returns the nodes that host the namespace's replicas. Fails unless there are exactly three.
     pub fn three_nodes(&self) -> anyhow::Result<[u64; 3]> {
         self.nodes[..].try_into().with_context(|| format!("expected three replicas, found {:?}", self.nodes))
     }
 
-    /// Deletes the namespace, and waits until no member has its directory.
+    /// Deletes the namespace, and waits until every member has removed the namespace's directory.
     pub async fn delete(&self, testbed: &impl Testbed) -> anyhow::Result<()> {
         retry("deleting the namespace", || self.client.delete_namespace(self.client.namespace())).await?;
         let check_removed = || async {
             for node in testbed.members() {
                 let path = Part::Group(self.group_id).path(&testbed.data_directory(node));
-                ensure!(!path.exists(), "node {node} still has the directory of group {}", self.group_id);
+                ensure!(!path.exists(), "node {node} has not deleted the directory for Raft group {}", self.group_id);
             }
             Ok(())
         };
@@ -114,7 +115,7 @@ impl Ledger {
     }
 }
 
-/// Retries a step that must eventually succeed.
+/// Retries an operation that must eventually succeed.
 pub async fn retry<T, E: ToString, A: Future<Output = Result<T, E>>>(
     step: &str,
     attempt: impl Fn() -> A,
@@ -130,7 +131,8 @@ fn compare(mut sent: BTreeMap<Bytes, bool>, found: &[Bytes]) -> anyhow::Result<(
     let lost = count_confirmed(&sent);
     ensure!(
         lost == 0 && unexpected == 0,
-        "{lost} of {confirmed} confirmed messages are lost, and {unexpected} are duplicated, altered or from another namespace"
+        "{lost} of {confirmed} confirmed messages are lost, and {unexpected} are duplicated, altered or from \
+         another namespace"
     );
     Ok(())
 }

@@ -6,24 +6,24 @@ use std::{fs, io};
 
 use dwell_client::{Client, ClientOptions, Error};
 
-/// Clients give up early, because scenarios retry whole steps.
+/// The client's retry deadline. It is short because the scenarios have their own retry loops.
 const RETRY_DEADLINE: Duration = Duration::from_secs(15);
 
 /// A subdirectory of a node's data directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Part {
-    /// The Raft log of all groups.
+    /// The Raft log, which all Raft groups on the node share.
     Log,
-    /// The copies of the votes that are kept outside the log.
+    /// The `votes` directory, which holds a redundant copy of the node's Raft votes.
     Votes,
-    /// The states and snapshots of all groups.
+    /// The state stores and snapshots of all Raft groups.
     Groups,
-    /// The state and snapshots of the group with this id.
+    /// The state store and snapshots of the Raft group with this ID.
     Group(u64),
 }
 
 impl Part {
-    /// Returns the path of this part in a data directory.
+    /// Returns the path of this subdirectory within `data_directory`.
     pub fn path(self, data_directory: &Path) -> PathBuf {
         match self {
             Part::Log => data_directory.join("log"),
@@ -34,9 +34,9 @@ impl Part {
     }
 }
 
-/// A cluster whose processes, network and files a scenario controls.
+/// A test cluster whose processes, network and files can be controlled by a scenario.
 pub trait Testbed {
-    /// Returns the ids of the members.
+    /// Returns the IDs of the members.
     fn members(&self) -> Vec<u64>;
 
     /// Returns the address at which a node serves clients.
@@ -48,16 +48,16 @@ pub trait Testbed {
     /// Returns a node's data directory.
     fn data_directory(&self, node: u64) -> PathBuf;
 
-    /// Returns how many log entries the nodes keep behind a snapshot.
+    /// Returns the number of log entries that a node retains even though a snapshot already covers them.
     fn log_entries_kept(&self) -> u64;
 
-    /// Returns how often members have exited without being told to.
+    /// Returns the total number of unexpected exits of all members.
     fn exits(&self) -> u32;
 
-    /// Kills a node, which stays down until it is started.
+    /// Kills a node. The node stays down until it is explicitly restarted.
     fn kill(&self, node: u64) -> impl Future<Output = anyhow::Result<()>>;
 
-    /// Stops a node so that it flushes its states to disk.
+    /// Stops a node gracefully, so that it flushes its state stores to disk.
     fn shut_down(&self, node: u64) -> impl Future<Output = anyhow::Result<()>>;
 
     /// Starts a node that is down, without waiting for it to become ready.
@@ -66,12 +66,12 @@ pub trait Testbed {
     /// Cuts or restores the links between a node and the other members. Clients still reach the node.
     fn set_partitioned(&self, node: u64, is_partitioned: bool);
 
-    /// Deletes a part of the data directory of a node that is down.
+    /// Deletes a subdirectory from a node's data directory. The node must be stopped.
     fn remove(&self, node: u64, part: Part) -> io::Result<()> {
         fs::remove_dir_all(part.path(&self.data_directory(node)))
     }
 
-    /// Returns a client of `namespace` that calls only these nodes.
+    /// Returns a client for `namespace` that connects only to the given nodes.
     fn connect(&self, nodes: &[u64], namespace: &str) -> Result<Client, Error> {
         let options = self.client_options().namespace(namespace).follow_leader(false).retry_deadline(RETRY_DEADLINE);
         Client::connect_with(nodes.iter().map(|node| self.client_address(*node)), options)

@@ -1,4 +1,4 @@
-//! One process: its client, its chance, and its place in the history.
+//! A workload process, with its client, random number generator and history recorder.
 
 use std::future::Future;
 use std::time::Duration;
@@ -10,21 +10,21 @@ use rand::{RngExt, SeedableRng};
 use tokio::time::timeout;
 
 use crate::history::{
-    Answer, Call, Delivered, Lease, Publication, Recorder, Revised, Revision, Settlement, Stored, StoredCopy,
+    Answer, Call, Delivered, Lease, Mutated, Mutation, Publication, Recorder, Settlement, Stored, StoredCopy,
 };
 
-/// By it, messages are recalled together.
+/// The name of the header that selects the messages for a bulk recall.
 pub(super) const BATCH_HEADER: &str = "batch";
-/// The client gives up before it.
-pub(super) const PATIENCE: Duration = Duration::from_secs(40);
+/// The default call timeout, which is longer than the client's own retry deadline.
+pub(super) const TIMEOUT: Duration = Duration::from_secs(40);
 
-/// A process of the workload.
+/// A simulated user of the cluster (a "process" in Jepsen terms), which sends requests and records them in the history.
 #[derive(Debug)]
 pub(super) struct Actor {
     pub(super) client: Client,
     pub(super) recorder: Recorder,
     pub(super) process: u32,
-    /// Of the whole workload.
+    /// The seed of the whole workload.
     pub(super) seed: u64,
     pub(super) random: StdRng,
     messages: u64,
@@ -35,10 +35,10 @@ impl Actor {
         Actor { client, recorder, process, seed, random, messages: 0 }
     }
 
-    /// One that does something beside this one.
+    /// Creates another actor with the same process number, for use in a concurrent task.
     pub(super) fn branch(&mut self) -> Actor {
         let random = StdRng::seed_from_u64(self.random.random());
-        // Its messages are numbered apart.
+        // Reserve a separate range of message numbers for the new actor.
         self.messages += 1 << 8;
         Actor {
             client: self.client.clone(),
@@ -50,7 +50,7 @@ impl Actor {
         }
     }
 
-    /// A number that no other message has.
+    /// Returns a unique message number.
     pub(super) fn next_message(&mut self) -> u64 {
         self.messages += 1;
         (u64::from(self.process) + 1) << 40 | self.messages
@@ -64,29 +64,30 @@ impl Actor {
         Duration::from_millis(self.random.random_range(from..=to))
     }
 
-    /// How long to wait for an answer: mostly until the client gives up, sometimes so short that outcomes stay unknown.
-    pub(super) fn patience(&mut self) -> Duration {
-        if self.one_in(8) { self.milliseconds(2, 120) } else { PATIENCE }
+    /// Chooses a timeout for a call. One call in eight gets a very short timeout, so that some calls end with an
+    /// unknown outcome.
+    pub(super) fn max_wait(&mut self) -> Duration {
+        if self.one_in(8) { self.milliseconds(2, 120) } else { TIMEOUT }
     }
 
-    /// Publishes in one request, and says where the messages are stored.
+    /// Publishes messages in one request. Returns one result per message, or an empty list on an error or timeout.
     pub(super) async fn publish(
         &self,
         publisher: &Publisher,
         producer: Option<(String, u64)>,
         messages: Vec<Publication>,
-        patience: Duration,
+        max_wait: Duration,
     ) -> Vec<Stored> {
         let envelopes = messages.iter().map(envelope).collect();
         let call = Call::Publish { producer, messages };
         let publishing = async { publisher.publish(envelopes).await?.outcomes().await };
         let outcomes = self
-            .perform(call, patience, publishing, |outcomes| Answer::Published(outcomes.iter().map(stored).collect()));
+            .perform(call, max_wait, publishing, |outcomes| Answer::Published(outcomes.iter().map(stored).collect()));
         outcomes.await.map(|outcomes| outcomes.iter().map(stored).collect()).unwrap_or_default()
     }
 
-    /// Settles one delivery. True if it is certain that it was done.
-    pub(super) async fn settle(&self, delivery: &Delivery, settlement: Settlement, patience: Duration) -> bool {
+    /// Acks, nacks or rejects one delivery, or extends its lease. Returns true if the broker confirmed the request.
+    pub(super) async fn settle(&self, delivery: &Delivery, settlement: Settlement, max_wait: Duration) -> bool {
         let settling = async {
             match settlement {
                 Settlement::Ack => delivery.ack().await,
@@ -95,46 +96,47 @@ impl Actor {
                 Settlement::Extend { timeout_ms } => delivery.extend(Duration::from_millis(timeout_ms)).await,
             }
         };
-        let call = Call::Settle { lease: lease_of(delivery), settlement };
-        self.perform(call, patience, settling, |()| Answer::Done).await.is_some()
+        let call = Call::Settle { lease: to_lease(delivery), settlement };
+        self.perform(call, max_wait, settling, |()| Answer::Done).await.is_some()
     }
 
-    /// Changes plans for one message.
-    pub(super) async fn revise(
+    /// Recalls, reschedules or expires one message.
+    pub(super) async fn mutate(
         &self,
         queue: &str,
         sequence: u64,
-        revision: Revision,
+        mutation: Mutation,
         revoke: bool,
-        patience: Duration,
+        max_wait: Duration,
     ) {
         let target = Target::sequences(queue, [sequence]);
         let target = if revoke { target.revoke() } else { target };
-        let revising = async {
-            match revision {
-                Revision::Recall => self.client.recall(target).await,
-                Revision::Expire => self.client.expire_now(target).await,
-                Revision::Reschedule { delay_ms } => {
+        let mutation_call = async {
+            match mutation {
+                Mutation::Recall => self.client.recall(target).await,
+                Mutation::Expire => self.client.expire_now(target).await,
+                Mutation::Reschedule { delay_ms } => {
                     let time = dwell_client::NewTime::after(Duration::from_millis(delay_ms));
                     self.client.reschedule(target, time).await
                 }
             }
         };
-        let call = Call::Revise { queue: queue.into(), sequence, revision, revoke };
-        self.perform(call, patience, revising, |answer| {
-            Answer::Revised(answer.revised.first().map_or(Revised::Unknown, |revised| revised_of(revised.outcome)))
+        let call = Call::Mutate { queue: queue.into(), sequence, mutation, revoke };
+        self.perform(call, max_wait, mutation_call, |answer| {
+            Answer::Mutated(answer.mutated.first().map_or(Mutated::Unknown, |mutated| to_mutated(mutated.outcome)))
         })
         .await;
     }
 
-    /// Acknowledges one delivery and publishes.
-    pub(super) async fn transact(&self, delivery: &Delivery, messages: Vec<Publication>, patience: Duration) -> bool {
+    /// Acknowledges one delivery and publishes `messages` in a transaction. Returns true if the broker confirmed the
+    /// transaction.
+    pub(super) async fn transact(&self, delivery: &Delivery, messages: Vec<Publication>, max_wait: Duration) -> bool {
         let mut transaction = Transaction::new().ack(delivery);
         for message in &messages {
             transaction = transaction.publish(envelope(message));
         }
-        let call = Call::Transact { leases: vec![lease_of(delivery)], messages };
-        self.perform(call, patience, self.client.transact(transaction), |published| {
+        let call = Call::Transact { leases: vec![to_lease(delivery)], messages };
+        self.perform(call, max_wait, self.client.transact(transaction), |published| {
             let stored = published.iter().map(|published| stored(&PublishOutcome::Stored(published.clone())));
             Answer::Published(stored.collect())
         })
@@ -142,43 +144,44 @@ impl Actor {
         .is_some()
     }
 
-    /// Drops a delivery that may be unsettled: then its consumer gives it back, and tells nobody how that went.
-    pub(super) fn let_go(&self, delivery: Delivery) {
-        let call = Call::Settle { lease: lease_of(&delivery), settlement: Settlement::Nack { delay_ms: None } };
+    /// Drops a delivery that may not have been settled. The client library requeues a dropped delivery without
+    /// reporting the result, so the drop is recorded as a nack with an unknown outcome.
+    pub(super) fn release(&self, delivery: Delivery) {
+        let call = Call::Settle { lease: to_lease(&delivery), settlement: Settlement::Nack { delay_ms: None } };
         let invocation = self.recorder.invoke(self.process, call);
         drop(delivery);
         self.recorder.info(invocation, "dropped");
     }
 
-    /// Makes a call and records it with what comes of it; the result, if it is certain that it was done.
+    /// Runs a call and records its invocation and outcome. Returns the result if the call definitely succeeded.
     pub(super) async fn perform<T>(
         &self,
         call: Call,
-        patience: Duration,
+        max_wait: Duration,
         work: impl Future<Output = Result<T, Error>>,
         answer: impl FnOnce(&T) -> Answer,
     ) -> Option<T> {
         let invocation = self.recorder.invoke(self.process, call);
-        match timeout(patience, work).await {
+        match timeout(max_wait, work).await {
             Ok(Ok(result)) => {
                 self.recorder.ok(invocation, answer(&result));
                 return Some(result);
             }
             Ok(Err(error)) if is_refusal(&error) => self.recorder.fail(invocation, error),
             Ok(Err(error)) => self.recorder.info(invocation, error),
-            Err(_) => self.recorder.info(invocation, format!("given up after {patience:?}")),
+            Err(_) => self.recorder.info(invocation, format!("timed out after {max_wait:?}")),
         }
         None
     }
 }
 
-/// True if it is certain that nothing is in a queue, in whatever state.
+/// Returns true if the queue has no scheduled, ready or leased messages. Returns false if the call fails.
 pub(super) async fn is_empty(client: &Client, queue: &str) -> bool {
     let counts = client.queue_counts(queue).await;
     counts.is_ok_and(|counts| counts.scheduled == 0 && counts.ready == 0 && counts.leased == 0)
 }
 
-/// True if it is certain that nothing was done.
+/// Returns true if the error guarantees that the call had no effect.
 fn is_refusal(error: &Error) -> bool {
     matches!(
         error,
@@ -194,16 +197,16 @@ fn is_refusal(error: &Error) -> bool {
     )
 }
 
-/// The body that carries a message's number, at least eight bytes of it.
+/// Returns a body that starts with the 8-byte message number and is padded to `bytes`.
 pub(super) fn body(message: u64, bytes: usize) -> Bytes {
     let mut body = message.to_be_bytes().to_vec();
     body.resize(bytes.max(8), b'.');
     body.into()
 }
 
-/// The message as the client takes it.
+/// Converts a `Publication` from the history format to the client library's message type.
 fn envelope(publication: &Publication) -> PublishMessage {
-    // Sizes differ, and are the same in a repetition.
+    // Derive the size from the message number, so that sizes vary but a resent message is identical.
     let bytes = 8 + usize::try_from(publication.message % 5).unwrap_or(0) * 50;
     let mut message = PublishMessage::new(&publication.to, body(publication.message, bytes))
         .message_id(publication.message.to_string())
@@ -239,47 +242,48 @@ fn stored(outcome: &PublishOutcome) -> Stored {
     match outcome {
         PublishOutcome::Stored(published) | PublishOutcome::Duplicate(published) => {
             let first = (&published.handle, published.duplicate);
-            let further = published.further.iter().map(|copy| (&copy.handle, copy.duplicate));
+            let additional = published.additional.iter().map(|copy| (&copy.handle, copy.duplicate));
             let copy = |(handle, duplicate): (&dwell_client::Handle, bool)| StoredCopy {
                 queue: handle.queue.clone(),
                 sequence: handle.sequence,
                 duplicate,
             };
-            Stored { copies: std::iter::once(first).chain(further).map(copy).collect(), refused: None }
+            Stored { copies: std::iter::once(first).chain(additional).map(copy).collect(), refused: None }
         }
         PublishOutcome::Unroutable => Stored { copies: Vec::new(), refused: Some("unroutable".into()) },
         PublishOutcome::Rejected { queue } => Stored { copies: Vec::new(), refused: Some(format!("{queue} is full")) },
     }
 }
 
-fn revised_of(outcome: dwell_client::RevisionOutcome) -> Revised {
+fn to_mutated(outcome: dwell_client::MutationOutcome) -> Mutated {
     match outcome {
-        dwell_client::RevisionOutcome::Done => Revised::Done,
-        dwell_client::RevisionOutcome::Leased => Revised::Leased,
-        dwell_client::RevisionOutcome::Gone
-        | dwell_client::RevisionOutcome::Recalled
-        | dwell_client::RevisionOutcome::Acknowledged
-        | dwell_client::RevisionOutcome::Expired
-        | dwell_client::RevisionOutcome::Discarded => Revised::Gone,
-        dwell_client::RevisionOutcome::Unknown => Revised::Unknown,
-        dwell_client::RevisionOutcome::DoneOrGone => Revised::DoneOrGone,
+        dwell_client::MutationOutcome::Done => Mutated::Done,
+        dwell_client::MutationOutcome::Leased => Mutated::Leased,
+        dwell_client::MutationOutcome::Gone
+        | dwell_client::MutationOutcome::Recalled
+        | dwell_client::MutationOutcome::Acknowledged
+        | dwell_client::MutationOutcome::Expired
+        | dwell_client::MutationOutcome::Discarded => Mutated::Gone,
+        dwell_client::MutationOutcome::Unknown => Mutated::Unknown,
+        dwell_client::MutationOutcome::DoneOrGone => Mutated::DoneOrGone,
     }
 }
 
-/// The lease that a delivery is.
-pub(super) fn lease_of(delivery: &Delivery) -> Lease {
+/// Returns the lease of a delivery.
+pub(super) fn to_lease(delivery: &Delivery) -> Lease {
     Lease { queue: delivery.handle.queue.clone(), sequence: delivery.handle.sequence, token: delivery.token }
 }
 
-/// What the history keeps of a delivery.
+/// Converts a delivery to its history record.
 pub(super) fn delivered(delivery: &Delivery) -> Delivered {
     Delivered {
-        // A body that is too short is no message of ours: number 0 is nobody's.
+        // The workload never publishes a body shorter than 8 bytes. Record a truncated body as message number 0, which
+        // no published message uses.
         message: delivery.message.body.clone().try_get_u64().unwrap_or(0),
         sequence: delivery.handle.sequence,
         token: delivery.token,
-        // Of all that came back: the order of leases is told by it.
-        delivery_count: delivery.delivery_count + delivery.given_back_count,
+        // Count every requeue, because the checkers order leases by this value.
+        delivery_count: delivery.delivery_count + delivery.requeued_count,
         published_at_ms: delivery.published_at_ms,
         ready_at_ms: delivery.ready_at_ms,
         deadline_ms: delivery.lease_deadline_ms,
@@ -288,7 +292,7 @@ pub(super) fn delivered(delivery: &Delivery) -> Delivered {
     }
 }
 
-/// Of a schedule's message: the due time.
+/// Returns the due time of a message that was published by a schedule, or `None` for any other message.
 pub(super) fn schedule_due_ms(message: &dwell_client::Message) -> Option<i64> {
     message.headers.get("dwell-schedule-due-ms")?.parse().ok()
 }
@@ -304,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_certainly_did_nothing_is_a_failure() {
+    fn only_definite_errors_count_as_failures() {
         let (deadline, reason) = (Duration::ZERO, String::new());
         assert!(is_refusal(&Error::LeaseLost));
         assert!(is_refusal(&Error::Unavailable { deadline, reason: reason.clone() }));

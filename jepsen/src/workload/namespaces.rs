@@ -1,57 +1,29 @@
-//! Runs whose workload is in a namespace of its own, on some of the nodes, with others beside it; and where they all have to be in the end.
+//! Support for multi-namespace runs, in which the workload uses its own namespace on a subset of the nodes. Includes
+//! the final check of replica placement.
 
+mod retry;
+mod layout;
 mod neighbours;
 mod operations;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use dwell_client::{Client, Error};
 use dwell_proto::DEFAULT_NAMESPACE;
-use tokio::time::{sleep, timeout};
+
+pub use self::layout::{MAIN, REPLICAS};
+pub use self::retry::persist;
 
 pub use self::neighbours::Neighbours;
 pub(crate) use self::neighbours::write_and_compare;
 pub use self::operations::{Operation, drain_and_remove, restore};
 
-/// Where the workload is.
-pub const MAIN: &str = "main";
-/// On so many nodes, while nothing is changed.
-pub const REPLICAS: u32 = 3;
-/// It rests most of the time.
-const QUIET: &str = "quiet";
-/// The same, on one node.
-const SINGLE: &str = "single";
-/// It is made and deleted.
-const PASSING: &str = "passing";
-
-/// How long anything may take while nothing is broken.
-const PATIENCE: Duration = Duration::from_secs(60);
-/// Between two attempts.
-const PAUSE: Duration = Duration::from_millis(200);
-
-/// Tries until it is done, which it must be when nothing is broken. Errors: `what` was not, and why.
-pub async fn persist<T, E: ToString, A: Future<Output = Result<T, E>>>(
-    what: &str,
-    attempt: impl Fn() -> A,
-) -> Result<T, String> {
-    let mut reason = "no answer".to_owned();
-    let trying = async {
-        loop {
-            match attempt().await {
-                Ok(done) => return done,
-                Err(error) => reason = error.to_string(),
-            }
-            sleep(PAUSE).await;
-        }
-    };
-    let done = timeout(PATIENCE, trying).await;
-    done.map_err(|_| format!("{what} was not done within {PATIENCE:?}: {reason}"))
-}
-
-/// Looks once whether nothing is being moved, each namespace has its replicas and a leader, and each member has the files of its
-/// replicas and of no others. Errors: the first thing that is not so.
+/// Checks that replica placement has converged: no move is in progress, every namespace has a leader and all of its
+/// replicas, and each member has files for its assigned replicas and no others. Does not retry.
+///
+/// # Errors
+/// Returns a description of the first condition that does not hold.
 pub async fn check_settled(client: &Client, data_directory: impl Fn(u64) -> PathBuf) -> Result<(), String> {
     let namespaces = client.list_namespaces().await.map_err(|error: Error| error.to_string())?;
     for namespace in &namespaces {
@@ -65,10 +37,11 @@ pub async fn check_settled(client: &Client, data_directory: impl Fn(u64) -> Path
         let placed = namespaces.iter().filter(|namespace| namespace.node_ids.contains(node));
         let placed: BTreeSet<String> = placed.map(|namespace| namespace.group_id.to_string()).collect();
         let mut stored = names_in(&data_directory(*node).join("groups"));
-        // Files that belong to another group stay in quarantine until an operator removes them.
+        // Ignore directories that were quarantined because they belong to another Raft group. They remain until an
+        // operator removes them.
         stored.retain(|name| !name.contains(".foreign-"));
         if stored != placed {
-            return Err(format!("node {node} is to have the groups {placed:?}, and has files of {stored:?}"));
+            return Err(format!("node {node} is assigned groups {placed:?}, but has files for {stored:?}"));
         }
     }
     Ok(())

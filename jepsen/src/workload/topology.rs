@@ -6,45 +6,45 @@ use dwell_client::{
     Backoff, Binding, Client, Error, ExchangeSettings, PublishMessage, QueueSettings, ScheduleDefinition,
 };
 
-use super::Workload;
 use super::actor::body;
+use super::spec::Workload;
 use crate::history::{Answer, Call, ExchangeFacts, PUNCTUAL, QueueFacts, Recorder, ScheduleFacts, Topology};
 
-/// Everything of all kinds.
+/// The general-purpose queue.
 pub(super) const WORK: &str = "work";
-/// With a delivery limit and a backoff.
+/// A queue with a delivery limit and a backoff.
 pub(super) const RETRY: &str = "retry";
-/// For ordering groups.
+/// The queue for messages in ordering groups.
 pub(super) const GROUPS: &str = "groups";
-/// Whose messages expire.
+/// A queue with a message TTL.
 pub(super) const EXPIRING: &str = "expiring";
-/// From where messages are passed on in transactions.
+/// The queue that transactions consume from.
 pub(super) const INCOMING: &str = "incoming";
-/// Where they are passed on to.
+/// The queue that transactions publish to.
 pub(super) const OUTGOING: &str = "outgoing";
-/// Where schedules publish to.
+/// The queue that schedules publish to.
 pub(super) const FIRED: &str = "fired";
-/// Empty until priorities are tried at the end.
+/// A queue that stays empty until the final test of priority ordering.
 pub(super) const PRIORITIES: &str = "priorities";
-/// Where dead letters are kept.
-pub(super) const GRAVE: &str = "grave";
-/// Copies each message to three queues.
+/// The dead-letter queue.
+pub(super) const DEAD_LETTERS: &str = "grave";
+/// A fanout exchange that copies each message to three queues.
 pub(super) const FAN: &str = "fan";
-/// These.
+/// The queues bound to the fanout exchange.
 pub(super) const FAN_QUEUES: [&str; 3] = ["fan-a", "fan-b", "fan-c"];
-/// Those that consumers take from, the busier ones more than once.
+/// The queues that consumers choose from. Busier queues are repeated to give them more weight.
 pub(super) const CONSUMED: [&str; 12] =
     [WORK, WORK, WORK, RETRY, GROUPS, GROUPS, EXPIRING, INCOMING, OUTGOING, FIRED, FAN_QUEUES[0], FAN_QUEUES[1]];
 
-/// Messages of schedules have numbers from here on, which no process reaches.
+/// The first message number reserved for schedules. Messages published by clients have lower numbers.
 const SCHEDULE_MESSAGES: u64 = 1 << 56;
 
-/// The queues.
+/// Returns the definitions of the workload's queues.
 pub(super) fn queues() -> Vec<QueueFacts> {
     let queue = |name: &str, lease_timeout_ms| QueueFacts {
         name: name.into(),
         lease_timeout_ms,
-        dead_letters: Some(GRAVE.into()),
+        dead_letters: Some(DEAD_LETTERS.into()),
         ..QueueFacts::default()
     };
     let mut queues = vec![
@@ -57,7 +57,7 @@ pub(super) fn queues() -> Vec<QueueFacts> {
         queue(FIRED, 2000),
         queue(PUNCTUAL, 2000),
         queue(PRIORITIES, 5000),
-        QueueFacts { dead_letters: None, kept: true, ..queue(GRAVE, 30_000) },
+        QueueFacts { dead_letters: None, kept: true, ..queue(DEAD_LETTERS, 30_000) },
     ];
     queues.extend(FAN_QUEUES.iter().map(|name| queue(name, 2000)));
     queues
@@ -66,7 +66,8 @@ pub(super) fn queues() -> Vec<QueueFacts> {
 fn settings(queue: &QueueFacts) -> QueueSettings {
     let mut settings = QueueSettings::default()
         .lease_timeout(Duration::from_millis(queue.lease_timeout_ms))
-        // When a message was leased is told by when its lease ends: consumers' leases are to end by time too.
+        // Use the same lease timeout for streaming and polling consumers. The checkers subtract this timeout from a
+        // lease's deadline to find when the lease started.
         .work_timeout(Duration::from_millis(queue.lease_timeout_ms))
         .delivery_limit(queue.delivery_limit)
         .message_ttl(Duration::from_millis(queue.message_ttl_ms));
@@ -80,7 +81,7 @@ fn settings(queue: &QueueFacts) -> QueueSettings {
     }
 }
 
-/// The schedules: every other one skips what it missed.
+/// Returns `count` schedule definitions. Even-numbered schedules skip missed occurrences.
 pub(super) fn schedules(count: u32) -> Vec<ScheduleFacts> {
     let schedule = |number: u32| ScheduleFacts {
         schedule: format!("schedule-{number}"),
@@ -93,10 +94,10 @@ pub(super) fn schedules(count: u32) -> Vec<ScheduleFacts> {
     (0..count).map(schedule).collect()
 }
 
-/// Declares everything.
+/// Declares the queues, exchange and schedules, and records them in the history.
 pub(super) async fn declare(workload: &Workload, client: &Client, recorder: &Recorder) -> Result<(), Error> {
     let queues = queues();
-    // Dead letters need their queue first.
+    // Reverse the order so that the dead-letter queue is declared early.
     for queue in queues.iter().rev() {
         client.declare_queue(&queue.name, settings(queue)).await?;
     }
@@ -129,7 +130,7 @@ pub(super) async fn declare(workload: &Workload, client: &Client, recorder: &Rec
     Ok(())
 }
 
-/// Deletes everything.
+/// Deletes the schedules, exchange and queues.
 pub(super) async fn remove(workload: &Workload, client: &Client) -> Result<(), Error> {
     for schedule in schedules(workload.schedules) {
         client.delete_schedule(schedule.schedule).await?;

@@ -1,7 +1,7 @@
-//! Deliveries that a leader has not sent when it is replaced, and that are recalled then.
+//! Tests that a deposed leader does not deliver messages that were recalled while they were in its send buffer.
 //!
-//! The rest of the workload cannot tell what it sends afterwards, since Dwell's client gives a silent connection up. So here a consumer
-//! waits as one of generated stubs does: for ever.
+//! The rest of the workload cannot observe such deliveries, because the Dwell client closes unresponsive connections.
+//! This module therefore uses the generated gRPC stubs directly, since they never time out.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,20 +15,21 @@ use futures::StreamExt as _;
 use tonic::transport::Endpoint;
 use tonic::{Request, Streaming};
 
-/// How many are leased.
+/// Number of messages leased to the stalled consumer.
 pub const MESSAGES: u32 = 32;
-/// What cannot be taken back: one that is half written, and one that is handed to the connection.
-pub const ON_THE_WAY_MAX: usize = 2;
+/// The maximum number of recalled messages that may still reach the consumer. One message may be partially written, and
+/// another may already be buffered in the connection.
+pub const IN_FLIGHT_MAX: usize = 2;
 const QUEUE: &str = "unsent";
-/// Each makes a response by itself, and is more than the consumer's window.
+/// Body size, large enough that each message needs its own response and exceeds the consumer's flow control window.
 const BODY_BYTES: usize = 512 * 1024;
 const WINDOW_BYTES: u32 = 64 * 1024;
-/// Time to lease them, and to send what fits.
+/// Time allowed for the leader to lease the messages and fill the flow control window.
 const LEASE_TIME: Duration = Duration::from_millis(500);
-/// How long the stream is read after the leader goes on, which ends it.
+/// Maximum time to read the stream after the old leader resumes. The node normally closes the stream sooner.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Publishes the messages.
+/// Declares the queue and publishes the test messages.
 pub async fn publish(client: &Client) -> Result<(), Error> {
     client.declare_queue(QUEUE, QueueSettings::default()).await?;
     for _ in 0..MESSAGES {
@@ -37,18 +38,18 @@ pub async fn publish(client: &Client) -> Result<(), Error> {
     Ok(())
 }
 
-/// Recalls them. True if it is certain that all were.
+/// Recalls the test messages. Returns true if all were definitely recalled.
 pub async fn recall(client: &Client) -> bool {
     let recall = async { client.recall_matching(Selection::all(QUEUE).revoke()).await?.finish().await };
-    recall.await.is_ok_and(|progress| progress.revised >= MESSAGES.into())
+    recall.await.is_ok_and(|progress| progress.mutated >= MESSAGES.into())
 }
 
-/// A consumer with credit for all, that does not read.
-pub struct Sleeper(Streaming<ConsumeResponse>);
+/// A consumer that does not read its stream. Its prefetch limit is high enough to lease all test messages.
+pub struct StalledConsumer(Streaming<ConsumeResponse>);
 
-impl Sleeper {
-    /// Attaches at this node, in this namespace. None if it does not answer.
-    pub async fn attach(address: &str, namespace: &str, transport: Arc<dyn Transport>) -> Option<Sleeper> {
+impl StalledConsumer {
+    /// Connects to the node at `address` and attaches a consumer in `namespace`. Returns `None` if the call fails.
+    pub async fn attach(address: &str, namespace: &str, transport: Arc<dyn Transport>) -> Option<StalledConsumer> {
         let endpoint =
             Endpoint::from_shared(format!("http://{address}")).ok()?.initial_stream_window_size(WINDOW_BYTES);
         let attach = Attach { queue: QUEUE.into(), credit: MESSAGES, session_timeout_ms: 100, ..Attach::default() };
@@ -60,10 +61,10 @@ impl Sleeper {
         }
         let responses = MessagesClient::new(connect(&endpoint, &transport).await.ok()?).consume(requests).await.ok()?;
         tokio::time::sleep(LEASE_TIME).await;
-        Some(Sleeper(responses.into_inner()))
+        Some(StalledConsumer(responses.into_inner()))
     }
 
-    /// Reads to the end, and says how many messages it was shown.
+    /// Reads the stream to its end and returns the number of messages received.
     pub async fn wake(self) -> usize {
         let count = async |shown, response: Result<ConsumeResponse, _>| match response.map(|response| response.response)
         {

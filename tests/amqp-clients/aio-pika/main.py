@@ -1,4 +1,4 @@
-"""Publishes jobs, a hundred at a time, while it works on them, with aio-pika's connection that comes back by itself."""
+"""Publishes jobs in batches of 100 while consuming them, using aio-pika's automatic reconnection."""
 
 import asyncio
 import contextlib
@@ -13,7 +13,7 @@ URL, COUNT, WAIT_MS = sys.argv[1], int(sys.argv[2]), int(sys.argv[3])
 async def publish(channel, number):
     queue, headers, due_ms = "jobs", {}, time.time_ns() // 1_000_000
     if number % 3 == 1:
-        headers, due_ms = {"x-delay": WAIT_MS}, due_ms + WAIT_MS
+        headers, due_ms = {"x-dwell-delay": WAIT_MS}, due_ms + WAIT_MS
     if number % 3 == 2:
         queue, due_ms = "waiting", due_ms + WAIT_MS
     message = aio_pika.Message(f"{number} {due_ms}".encode(), headers=headers, delivery_mode=aio_pika.DeliveryMode.PERSISTENT)
@@ -31,7 +31,7 @@ async def consume(queue):
     async with queue.iterator() as messages:
         async for message in messages:
             sys.stdout.write(f"received {message.body.decode()}\n")
-            # One that cannot be acknowledged comes again.
+            # If the acknowledgement fails, the message is redelivered.
             with contextlib.suppress(*aio_pika.exceptions.CONNECTION_EXCEPTIONS):
                 await message.ack()
             undone.discard(int(message.body.split()[0]))

@@ -1,4 +1,4 @@
-// Publishes jobs, a hundred at a time, and works on them, with a connection of amqp091-go that comes back by itself.
+// Publishes jobs in batches of 100 while consuming them, using amqp091-go's automatic recovery.
 package main
 
 import (
@@ -17,7 +17,7 @@ var waitMs int64
 func publish(channel *amqp.Channel, number int) (*amqp.DeferredConfirmation, error) {
 	queue, headers, due := "jobs", amqp.Table{}, time.Now().UnixMilli()
 	if number%3 == 1 {
-		headers["x-delay"] = waitMs
+		headers["x-dwell-delay"] = waitMs
 		due += waitMs
 	}
 	if number%3 == 2 {
@@ -39,7 +39,7 @@ func publishAll(channel *amqp.Channel, count int) {
 		for len(numbers) > 0 {
 			numbers = publishThese(channel, numbers)
 			if len(numbers) > 0 {
-				// What is published before that may never be confirmed.
+				// Wait for recovery to finish, because a message published before then may never be confirmed.
 				for state := range states {
 					if state.To == amqp.StateOpen {
 						break
@@ -50,7 +50,7 @@ func publishAll(channel *amqp.Channel, count int) {
 	}
 }
 
-// Returns those that were not confirmed.
+// publishThese publishes the given jobs and returns those that were not confirmed.
 func publishThese(channel *amqp.Channel, numbers []int) []int {
 	var failed []int
 	confirms := map[int]*amqp.DeferredConfirmation{}

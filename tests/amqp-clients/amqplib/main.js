@@ -1,4 +1,4 @@
-// Publishes jobs and works on them, with amqplib's connection that comes back by itself.
+// Publishes jobs while consuming them, using amqplib's automatic recovery.
 'use strict';
 
 const amqplib = require('amqplib');
@@ -12,12 +12,12 @@ const undone = new Set(numbers);
 
 function publish(channel, number, onConfirm) {
   let [queue, headers, due] = ['jobs', {}, Date.now()];
-  if (number % 3 === 1) [headers, due] = [{ 'x-delay': waitMs }, due + waitMs];
+  if (number % 3 === 1) [headers, due] = [{ 'x-dwell-delay': waitMs }, due + waitMs];
   if (number % 3 === 2) [queue, due] = ['waiting', due + waitMs];
   channel.sendToQueue(queue, Buffer.from(`${number} ${due}`), { headers, persistent: true }, onConfirm);
 }
 
-// A hundred at a time.
+// Publishes all unconfirmed jobs in batches of 100.
 async function publishAll(channel) {
   while (unconfirmed.size) {
     for (const number of [...unconfirmed].slice(0, 100)) {
@@ -36,7 +36,7 @@ async function main() {
   const done = new Promise((resolve) => (allDone = resolve));
   const settled = () => unconfirmed.size + undone.size || allDone();
 
-  // Called after each connect: what was not confirmed by then is published again.
+  // Runs on every new connection, and republishes any jobs that are still unconfirmed.
   async function setup(connection) {
     consumer = await connection.createChannel();
     await consumer.assertQueue('jobs', { durable: true });
@@ -62,7 +62,7 @@ async function main() {
   connection.on('error', (error) => console.error(error.message));
   connection.on('disconnect', () => console.log('disconnected'));
   await done;
-  // By itself `connection.close` overtakes acknowledgements.
+  // Close the channel first, or `connection.close` would overtake pending acknowledgements.
   await consumer.close();
   await connection.close();
 }

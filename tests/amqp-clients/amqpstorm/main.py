@@ -1,4 +1,4 @@
-"""Publishes jobs, waiting for each confirm, while a thread works on them, with AMQPStorm."""
+"""Publishes jobs with AMQPStorm, waiting for each confirm, while another thread consumes them."""
 
 import sys
 import threading
@@ -12,7 +12,7 @@ undone = set(range(COUNT))
 
 
 def connected(work):
-    """Calls `work` with a channel, and again with another one when the connection is lost, which heartbeats tell."""
+    """Calls `work` with a channel, and retries on a new connection if heartbeats detect a disconnect."""
     while True:
         try:
             with amqpstorm.UriConnection(f"{URL}?heartbeat=5") as connection, connection.channel() as channel:
@@ -53,7 +53,7 @@ def publish(channel):
     while number is not None:
         queue, headers, due_ms = "jobs", {}, time.time_ns() // 1_000_000
         if number % 3 == 1:
-            headers, due_ms = {"x-delay": WAIT_MS}, due_ms + WAIT_MS
+            headers, due_ms = {"x-dwell-delay": WAIT_MS}, due_ms + WAIT_MS
         if number % 3 == 2:
             queue, due_ms = "waiting", due_ms + WAIT_MS
         if channel.basic.publish(f"{number} {due_ms}", queue, properties={"headers": headers, "delivery_mode": 2}):

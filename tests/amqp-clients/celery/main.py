@@ -1,4 +1,4 @@
-"""Starts a Celery worker, sends it tasks, some of them for later, and waits for all results."""
+"""Starts a Celery worker, sends it immediate and delayed tasks, and waits for all results."""
 
 import os
 import subprocess
@@ -12,7 +12,7 @@ from tasks import app, work  # noqa: E402
 
 worker = subprocess.Popen([sys.executable, "-u", "-m", "celery", "--app", "tasks", "worker", "--concurrency", "2"])
 try:
-    # It declares what tasks for later go through.
+    # Wait for the worker, because it declares the exchanges and queues that delayed tasks pass through.
     while not app.control.ping():
         pass
     results = []

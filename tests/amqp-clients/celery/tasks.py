@@ -1,4 +1,4 @@
-"""What a Celery worker does: `celery --app tasks worker`."""
+"""The Celery app and its task. Start a worker with `celery --app tasks worker`."""
 
 import os
 import sys
@@ -8,7 +8,8 @@ from celery import Celery, bootsteps
 app = Celery("jobs", broker=os.environ["AMQP_URL"], backend="rpc://")
 app.conf.update(
     broker_transport_options={"confirm_publish": True},
-    # With quorum queues and a topic exchange Celery leaves it to the broker to wait for a task's `countdown`.
+    # When configured with quorum queues and a topic exchange, Celery relies on the broker to implement a task's
+    # `countdown` delay.
     task_default_queue_type="quorum",
     task_default_exchange_type="topic",
     task_acks_late=True,
@@ -22,8 +23,8 @@ def work(number, due_ms):
     return number
 
 
-class TellWhenDisconnected(bootsteps.StartStopStep):
-    """Its `start` is called at each connect."""
+class ReportDisconnects(bootsteps.StartStopStep):
+    """A bootstep that reports reconnects. Celery calls `start` on every new connection."""
 
     requires = {"celery.worker.consumer.connection:Connection"}
     connected = False
@@ -34,4 +35,4 @@ class TellWhenDisconnected(bootsteps.StartStopStep):
         self.connected = True
 
 
-app.steps["consumer"].add(TellWhenDisconnected)
+app.steps["consumer"].add(ReportDisconnects)

@@ -1,4 +1,4 @@
-"""Publishes jobs and works on them, with pika: two channels of one connection, whose callbacks run in threads of pika's."""
+"""Publishes and consumes jobs with pika, on two channels of one connection. Callbacks run on pika's threads."""
 
 import sys
 import threading
@@ -13,7 +13,7 @@ undone = set(range(COUNT))
 changed = threading.Condition()
 
 
-def tell(*_):
+def notify(*_):
     with changed:
         changed.notify_all()
 
@@ -21,7 +21,7 @@ def tell(*_):
 def publish(channel, number, on_publish):
     queue, headers, due_ms = "jobs", {}, time.time_ns() // 1_000_000
     if number % 3 == 1:
-        headers, due_ms = {"x-delay": WAIT_MS}, due_ms + WAIT_MS
+        headers, due_ms = {"x-dwell-delay": WAIT_MS}, due_ms + WAIT_MS
     if number % 3 == 2:
         queue, due_ms = "waiting", due_ms + WAIT_MS
     properties = pika.BasicProperties(headers=headers, delivery_mode=pika.DeliveryMode.Persistent)
@@ -29,7 +29,7 @@ def publish(channel, number, on_publish):
 
 
 def publish_all(channel, lost):
-    """At most a hundred wait for their confirms."""
+    """Publishes all unconfirmed jobs, with at most 100 in flight."""
     waiting, numbers = set(), {}
 
     def on_confirm(frame):
@@ -40,7 +40,7 @@ def publish_all(channel, lost):
                 sys.stdout.write(f"confirmed {number}\n")
                 unconfirmed.discard(number)
             waiting.discard(number)
-        tell()
+        notify()
 
     channel.confirm_delivery(on_confirm)
     for number in sorted(unconfirmed):
@@ -54,7 +54,7 @@ def on_message(channel, method, properties, body):
     sys.stdout.write(f"received {body.decode()}\n")
     channel.basic_ack(method.delivery_tag)
     undone.discard(int(body.split()[0]))
-    tell()
+    notify()
 
 
 def work(connection, lost):
@@ -74,7 +74,7 @@ while unconfirmed or undone:
 
     def on_close(*_, lost=lost):
         lost.set()
-        tell()
+        notify()
 
     try:
         with pika.Connection(pika.URLParameters(URL), on_close_callback=on_close) as connection:

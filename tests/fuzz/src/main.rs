@@ -1,47 +1,46 @@
-//! Fuzzing guided by coverage: libFuzzer changes bytes, keeps those that reach code which none before them reached, and goes
-//! on from there. It complements the property tests of the same decoders, shares their samples and bounds, and looks for
-//! panics.
+//! Coverage-guided fuzzing with libFuzzer. The fuzz targets use the same seed inputs and memory limits as the decoders'
+//! property tests.
 //!
-//! A process has one subject, which the variable `SUBJECT` names. `make fuzz` runs them all.
+//! Each process fuzzes one target, selected by the `FUZZ_TARGET` environment variable. `make fuzz` runs them all.
 
 #![no_main]
-#![allow(clippy::unwrap_used, reason = "a panic is what is looked for")]
+#![allow(clippy::unwrap_used, reason = "fuzz targets report failures by panicking")]
 
-mod change;
-mod conversations;
+mod amqp;
 mod entries;
-mod greetings;
 mod manifests;
+mod mutator;
 mod ports;
 mod requests;
 mod rows;
-mod subject;
+mod target;
+mod tls;
 mod tokens;
 
 use std::sync::LazyLock;
 
 use libfuzzer_sys::{fuzz_mutator, fuzz_target};
 
-use subject::Subject;
+use target::Target;
 
-/// What this process is about.
-static SUBJECT: LazyLock<Subject> = LazyLock::new(|| {
-    let name = std::env::var("SUBJECT").unwrap_or_default();
+/// The target that this process fuzzes.
+static TARGET: LazyLock<Target> = LazyLock::new(|| {
+    let name = std::env::var("FUZZ_TARGET").unwrap_or_default();
     match name.as_str() {
-        "conversations" => conversations::subject(),
-        "entries" => entries::subject(),
-        "greetings" => greetings::subject(),
-        "manifests" => manifests::subject(),
-        "ports" => ports::subject(),
-        "requests" => requests::subject(),
-        "rows" => rows::subject(),
-        "tokens" => tokens::subject(),
-        _ => panic!("SUBJECT is `{name}`, and must name a file of tests/fuzz/src that has a subject"),
+        "amqp" => amqp::target(),
+        "entries" => entries::target(),
+        "tls" => tls::target(),
+        "manifests" => manifests::target(),
+        "ports" => ports::target(),
+        "requests" => requests::target(),
+        "rows" => rows::target(),
+        "tokens" => tokens::target(),
+        _ => panic!("FUZZ_TARGET must name a target module in tests/fuzz/src, such as `amqp` (got `{name}`)"),
     }
 });
 
-fuzz_target!(|input: &[u8]| (SUBJECT.read)(input));
+fuzz_target!(|input: &[u8]| (TARGET.read)(input));
 
 fuzz_mutator!(|data: &mut [u8], size: usize, max_size: usize, seed: u32| {
-    change::change(&SUBJECT, data, size, max_size, seed)
+    mutator::mutate(&TARGET, data, size, max_size, seed)
 });

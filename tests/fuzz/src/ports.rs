@@ -1,5 +1,5 @@
-//! The first bytes that come to each port of a whole node without TLS, from somebody who has no login: the node goes on, and lets go of
-//! the connection. The first byte of an input chooses the port.
+//! Fuzzes a node's plaintext ports as an unauthenticated client. The node must keep running and must release the
+//! connection. The first input byte selects the port.
 
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpStream};
@@ -12,23 +12,25 @@ use dwell_server::Config;
 use tokio::net::TcpSocket;
 use tokio::runtime::Runtime;
 
-use crate::conversations;
-use crate::subject::Subject;
+use crate::amqp;
+use crate::target::Target;
 
 const CLIENTS: u8 = 0;
 const PEERS: u8 = 1;
 const HTTP: u8 = 2;
 const AMQP: u8 = 3;
-/// Who hangs up at once is not listened to. So long it is waited for more of an answer.
+/// The time to wait for more response bytes before closing the connection. If the client disconnected immediately, the
+/// server would ignore its input.
 const QUIET: Duration = Duration::from_millis(2);
-/// Nothing that a port waits for takes as long. Then it hangs.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// How long to wait for a response before the server is considered hung. This is longer than any of the server's own
+/// timeouts on these ports.
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| Runtime::new().unwrap());
 
-/// Of a node that serves, by their numbers.
+/// The addresses of a running node, indexed by the port constants above.
 static PORTS: LazyLock<[SocketAddr; 4]> = LazyLock::new(|| {
-    // libFuzzer ends the process without dropping anything: the next run clears this away.
+    // libFuzzer exits without running destructors, so each run removes the previous run's directory.
     let directory = std::env::current_exe().unwrap().with_file_name("fuzzed-node");
     let _ = std::fs::remove_dir_all(&directory);
     std::fs::create_dir(&directory).unwrap();
@@ -48,7 +50,8 @@ static PORTS: LazyLock<[SocketAddr; 4]> = LazyLock::new(|| {
     };
     std::thread::spawn(|| {
         RUNTIME.block_on(dwell_server::run(config)).unwrap();
-        // It was told to stop, by a signal that libFuzzer does not see any more.
+        // The server caught a termination signal and stopped. Exit the process here, because the server's signal
+        // handler has replaced libFuzzer's.
         std::process::exit(0);
     });
     while !answer(http_address, b"GET /readyz HTTP/1.0\r\n\r\n").is_some_and(|answer| answer.ends_with(b"\nready\n")) {
@@ -57,12 +60,12 @@ static PORTS: LazyLock<[SocketAddr; 4]> = LazyLock::new(|| {
     addresses
 });
 
-/// A frame of HTTP/2.
+/// Encodes an HTTP/2 frame.
 fn frame(kind: u8, flags: u8, stream: u8, payload: &[u8]) -> Vec<u8> {
     [&(payload.len() as u32).to_be_bytes()[1..], &[kind, flags, 0, 0, 0, stream], payload].concat()
 }
 
-/// A connection with one call of gRPC, whose request is empty. Its metadata are not compressed.
+/// Returns the bytes that an HTTP/2 client sends to make one gRPC call with an empty request and uncompressed metadata.
 fn call(method: &str, metadata: &[(&str, &str)]) -> Vec<u8> {
     let usual = [(":method", "POST"), (":scheme", "http"), (":path", method), ("content-type", "application/grpc")];
     let text = |text: &str| [&[text.len() as u8], text.as_bytes()].concat();
@@ -71,43 +74,44 @@ fn call(method: &str, metadata: &[(&str, &str)]) -> Vec<u8> {
     [preface, frame(4, 0, 0, &[]), frame(1, 4, 1, &fields.collect::<Vec<_>>()), frame(0, 1, 1, &[0; 5])].concat()
 }
 
-pub fn subject() -> Subject {
+pub fn target() -> Target {
     let list = "/dwell.v1.Queues/ListQueues";
-    let passed_on = [("dwell-passed-on-by", "2"), ("dwell-caller", "nobody"), ("dwell-caller-address", "127.0.0.2:1")];
-    let said = [
+    let forwarded = [("dwell-passed-on-by", "2"), ("dwell-caller", "nobody"), ("dwell-caller-address", "127.0.0.2:1")];
+    let requests = [
         (CLIENTS, call("/grpc.health.v1.Health/Check", &[("grpc-timeout", "100m")])),
         (CLIENTS, call(list, &[("authorization", "Basic YTpi"), ("dwell-consistency", "stale")])),
         (CLIENTS, call(list, &[("authorization", "Bearer a.b.c")])),
-        (PEERS, call(list, &passed_on)),
+        (PEERS, call(list, &forwarded)),
         (HTTP, b"GET /metrics HTTP/1.1\r\nHost: node\r\n\r\nGET /healthz HTTP/1.1\r\n\r\n".to_vec()),
-        (AMQP, [b"AMQP\0\0\x09\x01", &conversations::subject().samples[0][..]].concat()),
+        (AMQP, [b"AMQP\0\0\x09\x01", &amqp::target().samples[0][..]].concat()),
     ];
-    let samples = said.into_iter().map(|(port, said)| Bytes::from([vec![port], said].concat())).collect();
-    Subject { samples, protobuf_from: None, read }
+    let samples = requests.into_iter().map(|(port, request)| Bytes::from([vec![port], request].concat())).collect();
+    Target { samples, protobuf_offset: None, read }
 }
 
 fn read(input: &[u8]) {
-    if let Some((port, said)) = input.split_first() {
-        assert!(answer(PORTS[usize::from(*port) % PORTS.len()], said).is_some(), "the port takes no connection");
+    if let Some((port, request)) = input.split_first() {
+        assert!(answer(PORTS[usize::from(*port) % PORTS.len()], request).is_some(), "cannot connect to the port");
     }
 }
 
-/// All that a port answers to who says this, and nothing more. None if it is not there.
-fn answer(port: SocketAddr, said: &[u8]) -> Option<Vec<u8>> {
+/// Sends `request` to a port and returns the complete response, or `None` if the connection cannot be established.
+fn answer(port: SocketAddr, request: &[u8]) -> Option<Vec<u8>> {
     let mut stream = connect(port)?;
     let mut answer = Vec::new();
-    // Whoever says nonsense may be cut off in the middle of it.
-    let _ = stream.write_all(said);
+    // The server may close the connection partway through an invalid request.
+    let _ = stream.write_all(request);
     stream.set_read_timeout(Some(QUIET)).unwrap();
     let _ = stream.read_to_end(&mut answer);
     let _ = stream.shutdown(Shutdown::Write);
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
     let hangs = stream.read_to_end(&mut answer).is_err_and(|error| error.kind() == ErrorKind::WouldBlock);
-    assert!(!hangs, "the port does not end a connection whose other end is closed");
+    assert!(!hangs, "the server kept the connection open after the client closed it");
     Some(answer)
 }
 
-/// From another address each time: one that has had wrong passwords waits seconds for its next answer.
+/// Connects to `port` from a new source address. This avoids login throttling, which delays responses to an address by
+/// several seconds after failed logins.
 fn connect(port: SocketAddr) -> Option<TcpStream> {
     static NEXT: AtomicU16 = AtomicU16::new(0);
     let [high, low] = NEXT.fetch_add(1, Ordering::Relaxed).to_be_bytes();

@@ -1,23 +1,24 @@
-//! Requests of clients: refused with the field's name, or a command that goes through the log and the machine.
+//! Fuzzes client requests. If a request is rejected, the error must name the invalid field. An accepted request must
+//! produce a log entry that can be written and applied.
 
 use std::sync::LazyLock;
 
 use bytes::Bytes;
-use dwell_hostile_bytes::{Bound, decode_within};
 use dwell_server::fuzz::{Convert, ELEMENT_BYTES, MACHINE_BYTES, Refused, follow, requests};
+use dwell_test_support::decoding::{Bound, decode_within};
 
-use crate::subject::Subject;
+use crate::target::Target;
 
 static REQUESTS: LazyLock<Vec<(Bytes, Convert)>> = LazyLock::new(requests);
 
-/// The first byte says which kind of request it is.
-pub fn subject() -> Subject {
+/// Returns the fuzz target for client requests. The first input byte selects the request type.
+pub fn target() -> Target {
     let sample = |(kind, (request, convert)): (usize, &(Bytes, Convert))| {
-        // What is made once for the whole process is no request's doing.
+        // Trigger one-time initialization now, so that it does not count toward a request's memory bound.
         drop(convert(request.clone()));
         [&[kind as u8], &request[..]].concat().into()
     };
-    Subject { samples: REQUESTS.iter().enumerate().map(sample).collect(), protobuf_from: Some(1), read }
+    Target { samples: REQUESTS.iter().enumerate().map(sample).collect(), protobuf_offset: Some(1), read }
 }
 
 fn read(input: &[u8]) {

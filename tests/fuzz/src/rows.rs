@@ -1,53 +1,32 @@
-//! Rows: what somebody changed in them is refused when the machine is opened, or shown.
-
-#[path = "../../../crates/machine/tests/golden/text.rs"]
-pub mod golden;
-#[path = "../../../crates/machine/tests/hostile/mod.rs"]
-pub mod hostile;
+//! Fuzzes the key-value records in the state store. Opening and querying the state machine must not panic.
 
 use std::sync::LazyLock;
 
 use bytes::Bytes;
 use dwell_machine::{Machine, MemoryStore, Store as _, Table};
+use dwell_test_support::golden;
+use dwell_test_support::machine::run_all_queries;
 
-use crate::subject::Subject;
-use hostile::look_around;
+use crate::target::Target;
 
-/// An empty store and the golden stores, each before and after an upgrade to the current command format.
-pub static STORES: LazyLock<Vec<MemoryStore>> = LazyLock::new(|| {
-    let texts = [
-        "",
-        include_str!("../../../crates/machine/tests/golden/rows-v1.txt"),
-        include_str!("../../../crates/machine/tests/golden/rows-v2.txt"),
-        include_str!("../../../crates/machine/tests/golden/rows-v4.txt"),
-        include_str!("../../../crates/machine/tests/golden/rows-v4-schedules.txt"),
-        include_str!("../../../crates/machine/tests/golden/rows-v5-leases.txt"),
-        include_str!("../../../crates/machine/tests/golden/rows-v5-letters.txt"),
-        include_str!("../../../crates/machine/tests/golden/rows-v5-outcomes.txt"),
-        include_str!("../../../crates/machine/tests/golden/rows-v5-tries.txt"),
-        include_str!("../../../crates/machine/tests/golden/rows-v6-owned.txt"),
-        include_str!("../../../crates/machine/tests/golden/rows-v7-runs.txt"),
-        include_str!("../../../crates/machine/tests/golden/rows-v11-turns.txt"),
-        include_str!("../../../crates/machine/tests/golden/rows-v14-keepers.txt"),
-        include_str!("../../../crates/machine/tests/golden/rows-v15-namespaces.txt"),
-        include_str!("../../../crates/machine/tests/golden/rows-v16-origins.txt"),
-    ];
-    hostile::before_and_after_upgrade(&texts.map(golden::store)).unwrap()
-});
+/// The sample state stores that fuzz inputs are applied to.
+pub static STORES: LazyLock<Vec<MemoryStore>> = LazyLock::new(golden::all_stores);
 
-/// Of which store the row is, which one it is, at which place its key is changed, and by which bits.
+/// The length of the header of a fuzz input. Its four bytes select a state store, a record, an offset in the record's
+/// key, and the bits to flip at that offset.
 const FRAME_BYTES: usize = 4;
 const VERSION_BYTES: usize = 1;
 
-/// After the frame comes the row's new value.
-pub fn subject() -> Subject {
+/// Returns the fuzz target for state store records. A prefix of the input selects a record, and the remaining bytes
+/// replace the record's value.
+pub fn target() -> Target {
     let mut samples = Vec::new();
     for (number, store) in STORES.iter().enumerate() {
         for (position, (_, _, value)) in store.rows().enumerate() {
             samples.push([&[number as u8, position as u8, 0, 0], &value[..]].concat().into());
         }
     }
-    Subject { samples, protobuf_from: Some(FRAME_BYTES + VERSION_BYTES), read }
+    Target { samples, protobuf_offset: Some(FRAME_BYTES + VERSION_BYTES), read }
 }
 
 fn read(input: &[u8]) {
@@ -60,11 +39,11 @@ fn read(input: &[u8]) {
         let place = usize::from(*place) % key.len();
         key[place] ^= bits;
     }
-    // Another row may have this key.
+    // The mutated key may collide with an existing record, so delete that record first.
     store.delete(table, &key);
     store.put(table, &key, Bytes::copy_from_slice(value));
     if let Ok(machine) = Machine::open(&store) {
-        let _ = look_around(&machine, &store);
+        let _ = run_all_queries(&machine, &store);
     }
 }
 

@@ -1,4 +1,5 @@
-//! Tokens: only what the issuer has signed, for this audience and valid now, proves anything.
+//! Fuzzes bearer token verification. A token may be accepted only if it is currently valid, is signed by the issuer,
+//! and has the expected audience.
 
 use std::sync::LazyLock;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -11,17 +12,17 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use crate::subject::Subject;
+use crate::target::Target;
 
 const ISSUER: &str = "https://login.example";
 const AUDIENCE: &str = "dwell";
-/// What clocks may differ by, in seconds, and what passes while a token is verified.
+/// The allowance for clock skew and for the time that verification takes.
 const LEEWAY_SECONDS: f64 = 90.0;
 
-/// The example key of RFC 8037 (appendix A), which is a secret to nobody.
+/// The published example key from RFC 8037 (appendix A). It is not a secret.
 const PUBLIC_KEY: &str = "11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo";
 const PRIVATE_KEY: &str = "nWGxne_9WmC6hEr0kuwsxERJxWl7MmkZcDusAxyuf2A";
-/// What stands before it in PKCS #8 (RFC 8410, section 7).
+/// The PKCS #8 prefix of the private key (RFC 8410, section 7).
 const PRIVATE_KEY_FRAME: [u8; 16] = [0x30, 0x2e, 2, 1, 0, 0x30, 5, 6, 3, 0x2b, 0x65, 0x70, 4, 0x22, 4, 0x20];
 
 static KEY: LazyLock<KeyPair> = LazyLock::new(|| {
@@ -30,7 +31,8 @@ static KEY: LazyLock<KeyPair> = LazyLock::new(|| {
 });
 
 static TOKENS: LazyLock<Tokens> = LazyLock::new(|| {
-    // The second key is that of RFC 7515 (appendix A.3): no token of the first may pass for one of it.
+    // The second key is from RFC 7515 (appendix A.3). A token signed with the first key must never pass verification
+    // with the second key.
     let keys = json!({ "keys": [
         { "kty": "OKP", "crv": "Ed25519", "kid": "1", "x": PUBLIC_KEY },
         { "kty": "EC", "crv": "P-256", "kid": "2",
@@ -42,14 +44,15 @@ static TOKENS: LazyLock<Tokens> = LazyLock::new(|| {
     Tokens::open(TokenSettings { keys_file, issuer: ISSUER.to_owned(), audience: AUDIENCE.to_owned() }).unwrap()
 });
 
-/// An input with an end of line in it is a header and claims, which are signed; any other is a token as it is.
-pub fn subject() -> Subject {
+/// Returns the fuzz target for bearer tokens. If the input contains a newline, it is split into a JWT header and
+/// claims, which are then signed. Otherwise, the input is used directly as the token.
+pub fn target() -> Target {
     let claims = json!({ "iss": ISSUER, "aud": [AUDIENCE], "sub": "ada", "exp": 4_000_000_000_u64, "nbf": 1.5 });
     let parts = format!("{}\n{claims}", json!({ "alg": "EdDSA", "kid": "1", "typ": "JWT" }));
     let (header, rest) = parts.split_once('\n').unwrap();
     let token = signed(header.as_bytes(), rest.as_bytes());
     assert_eq!(TOKENS.verify(&token).unwrap().user, "ada");
-    Subject { samples: vec![parts.into(), token.into()], protobuf_from: None, read }
+    Target { samples: vec![parts.into(), token.into()], protobuf_offset: None, read }
 }
 
 fn read(input: &[u8]) {
@@ -59,7 +62,7 @@ fn read(input: &[u8]) {
     };
     let Ok(proven) = TOKENS.verify(&token) else { return };
     let (message, signature) = token.rsplit_once('.').unwrap();
-    assert_eq!(signature, signature_of(message), "somebody else has signed it");
+    assert_eq!(signature, signature_of(message), "accepted a token that the issuer did not sign");
     let (header, claims) = message.split_once('.').unwrap();
     let (header, claims): (Header, Claims) = (decoded(header), decoded(claims));
     let Header { alg, kid, crit } = &header;
@@ -72,7 +75,7 @@ fn read(input: &[u8]) {
     assert!(nbf.is_null() || nbf.as_f64().unwrap() < now + LEEWAY_SECONDS, "{claims:?}");
 }
 
-/// What counts of a header, as it stands there.
+/// The relevant header fields, as raw JSON values.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 struct Header {
@@ -81,7 +84,8 @@ struct Header {
     crit: Value,
 }
 
-/// The same of claims. Others are not read: they may be JSON that no [`Value`] holds, such as a very large number.
+/// The relevant claims, as raw JSON values. Other claims are skipped because they may contain JSON that a [`Value`]
+/// cannot represent, such as a very large number.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 struct Claims {
@@ -103,6 +107,6 @@ fn signature_of(message: &str) -> String {
 
 fn decoded<T: DeserializeOwned>(part: &str) -> T {
     let part = BASE64_URL_SAFE_NO_PAD.decode(part).unwrap();
-    // What is not for us may hold what is no text.
+    // Convert lossily, because fields that the server ignores may contain invalid UTF-8.
     serde_json::from_str(&String::from_utf8_lossy(&part)).unwrap()
 }

@@ -1,61 +1,62 @@
-//! Wall clocks that are wrong, and the clocks that nobody sets.
+//! Simulated wall and monotonic clocks.
 
 use std::time::Duration;
 
 use dwell_consensus::clock::Clock;
 use parking_lot::Mutex;
 
-/// What the wall clocks show at the beginning: some day in 2026.
+/// The wall-clock time at the start of the simulation, an arbitrary day in 2026.
 const BEGIN_US: f64 = 1_790_000_000_000_000.0;
-/// How much longer each machine than the one before has been up at the beginning, in microseconds.
+/// The difference in initial uptime between consecutive simulated hosts, in microseconds.
 const UPTIME_US: f64 = 12_345_678_901.0;
 
-/// The time of day at this moment of simulated time, in milliseconds since the epoch, by a clock that is right.
+/// Returns the true wall-clock time after `elapsed` simulated time, in milliseconds since the Unix epoch.
 pub fn true_time_of_day_ms(elapsed: Duration) -> i64 {
     ((BEGIN_US + microseconds(elapsed)) / 1000.0) as i64
 }
 
-/// A machine's clocks: the one on the wall, and the one that nobody sets. Both go on while the node's process is down.
+/// A host's wall clock and monotonic clock. Both keep running while the node's process is down.
 #[derive(Debug)]
 pub struct SimulatedClock {
     state: Mutex<State>,
 }
 
-/// Both clocks count the swings of one oscillator. It may be too fast or too slow.
+/// The state of a host's wall clock and monotonic clock. They share one oscillator, so they drift at the same rate.
 #[derive(Debug, Clone, Copy)]
 struct State {
-    /// Simulated time when something was last changed.
+    /// The simulated time at which the clocks were last adjusted.
     since_us: f64,
-    /// What the clocks were off by then: the wall clock from the true time, the other one from simulated time.
+    /// The wall clock's offset from true time at `since_us`.
     wall_us: f64,
+    /// The monotonic clock's offset from simulated time at `since_us`.
     monotonic_us: f64,
-    /// Microseconds gained in a microsecond.
+    /// The drift rate, in microseconds gained per microsecond.
     drift: f64,
-    /// How often the machine was started anew.
+    /// The number of times that the host has rebooted.
     reboots: u64,
 }
 
 impl SimulatedClock {
-    /// The clocks of machine `id`, right, and staying so.
+    /// Creates accurate, drift-free clocks for host `id`.
     pub fn new(id: u64) -> SimulatedClock {
         let uptime_us = id as f64 * UPTIME_US;
         let state = State { since_us: 0.0, wall_us: 0.0, monotonic_us: uptime_us, drift: 0.0, reboots: 0 };
         SimulatedClock { state: Mutex::new(state) }
     }
 
-    /// Sets the wall clock wrong by `offset_ms`, whatever it was before, and makes both clocks gain or lose `drift`
-    /// milliseconds in each from now on.
+    /// Offsets the wall clock from true time by `offset_ms`. From now on, the wall clock and the monotonic clock both
+    /// drift at the rate `drift`, given as a fraction of elapsed time.
     pub fn disturb(&self, elapsed: Duration, offset_ms: f64, drift: f64) {
         let mut state = self.state.lock();
         *state = State { wall_us: offset_ms * 1000.0, drift, ..state.at(microseconds(elapsed)) };
     }
 
-    /// Sets the wall clock right, and the pace of both. What the other one has gained or lost remains.
-    pub fn mend(&self, elapsed: Duration) {
+    /// Corrects the wall clock and stops the drift. The monotonic clock keeps the offset that it has accumulated.
+    pub fn repair(&self, elapsed: Duration) {
         self.disturb(elapsed, 0.0, 0.0);
     }
 
-    /// The machine starts anew: the clock that nobody sets counts from zero.
+    /// Simulates a reboot, which resets the monotonic clock to zero.
     pub fn reboot(&self, elapsed: Duration) {
         let mut state = self.state.lock();
         let now_us = microseconds(elapsed);
@@ -64,7 +65,7 @@ impl SimulatedClock {
 }
 
 impl State {
-    /// What it has come to at this moment.
+    /// Returns the state of the clocks at `now_us`, including the drift accumulated by then.
     fn at(self, now_us: f64) -> State {
         let gained_us = (now_us - self.since_us) * self.drift;
         State {
@@ -93,7 +94,7 @@ impl Clock for SimulatedClock {
     }
 }
 
-/// Outside of a running simulation there is no time.
+/// Returns the elapsed simulated time, or zero outside a running simulation.
 fn now_us() -> f64 {
     microseconds(turmoil::sim_elapsed().unwrap_or_default())
 }

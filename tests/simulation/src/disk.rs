@@ -1,4 +1,4 @@
-//! A disk for Raft logs that loses what was not synced, is slow, fails, and fills up.
+//! A simulated disk for Raft logs. The disk can lose unsynced writes, slow down, fail or fill up.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -6,27 +6,27 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dwell_storage::log::{Extent, GroupLogs, LogEntry, LogError, TailBudget, Written};
+use dwell_storage::log::{CacheBudget, Extent, GroupLogs, LogEntry, LogError, Written};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio::sync::Notify;
 
-/// A node's disk. It outlives the node's process; [`Disk::open`] is called at each start.
+/// A node's simulated disk, which survives restarts. [`Disk::open`] is called each time the node starts.
 #[derive(Clone)]
 pub struct Disk {
     state: Arc<Mutex<DiskState>>,
 }
 
-/// How the disk behaves.
+/// The latency and failure modes of a disk.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Behaviour {
-    /// What a sync takes, at least and at most.
+    /// The minimum and maximum duration of a sync.
     pub sync: (Duration, Duration),
-    /// Every write fails: the disk is broken, or full.
+    /// Whether every write fails, as on a broken or full disk.
     pub fails: bool,
-    /// Says that it has synced when it has not. For showing that the checkers notice.
+    /// Whether the disk acknowledges syncs without performing them. Used to verify that the checkers detect data loss.
     pub lies: bool,
 }
 
@@ -39,23 +39,23 @@ impl Default for Behaviour {
 struct DiskState {
     random: StdRng,
     behaviour: Behaviour,
-    /// What is safe.
+    /// The data that survives a crash.
     synced: Groups,
-    /// Written since, in order.
+    /// The writes since the last sync, oldest first.
     unsynced: VecDeque<Change>,
-    /// What was safe before the disk was taken out.
+    /// The synced contents of the original disk, saved while an empty disk temporarily replaces it.
     aside: Option<Groups>,
 }
 
 type Groups = BTreeMap<u64, GroupLog>;
 
-/// The log of one group.
+/// The log of one Raft group.
 #[derive(Clone, Default)]
 struct GroupLog {
     purged: Option<(u64, Bytes)>,
     entries: BTreeMap<u64, LogEntry>,
     values: BTreeMap<Vec<u8>, Bytes>,
-    /// Kept besides in the values, and longer.
+    /// A backup of the Raft vote. Unlike the original in `values`, it survives when the log is erased.
     vote: Option<Bytes>,
 }
 
@@ -77,7 +77,7 @@ enum ChangeKind {
 }
 
 impl Disk {
-    /// An empty disk.
+    /// Creates an empty disk.
     pub fn new(seed: u64) -> Disk {
         let random = StdRng::seed_from_u64(seed);
         let state = DiskState {
@@ -90,17 +90,17 @@ impl Disk {
         Disk { state: Arc::new(Mutex::new(state)) }
     }
 
-    /// Changes how it behaves from now on.
+    /// Sets the disk's behavior for future writes.
     pub fn set(&self, behaviour: Behaviour) {
         self.state.lock().behaviour = behaviour;
     }
 
-    /// How it behaves.
+    /// Returns the disk's current behavior.
     pub fn behaviour(&self) -> Behaviour {
         self.state.lock().behaviour
     }
 
-    /// The process died, or the power went: of what was not synced, some first part may have got to the disk.
+    /// Simulates a crash or power loss. Only a random prefix of the unsynced writes survives.
     pub fn crash(&self) {
         let mut state = self.state.lock();
         let state = &mut *state;
@@ -114,34 +114,34 @@ impl Disk {
         state.unsynced.clear();
     }
 
-    /// Puts an empty disk in its place, after a crash.
-    pub fn take_out(&self) {
+    /// Replaces the disk with an empty one. Call this after a crash.
+    pub fn detach(&self) {
         let mut state = self.state.lock();
         let synced = std::mem::take(&mut state.synced);
         state.aside.get_or_insert(synced);
     }
 
-    /// Puts the disk back that was taken out, after a crash.
-    pub fn bring_back(&self) {
+    /// Restores the detached disk. Call this after a crash.
+    pub fn reattach(&self) {
         let mut state = self.state.lock();
         if let Some(aside) = state.aside.take() {
             state.synced = aside;
         }
     }
 
-    /// Deletes the logs of all groups, but not the separate copies of their votes. The process must be down.
+    /// Deletes the logs of all Raft groups, but keeps the backup copy of each group's vote. The node must be stopped.
     pub fn lose_log(&self) {
         for log in self.state.lock().synced.values_mut() {
             *log = GroupLog { vote: log.vote.take(), ..GroupLog::default() };
         }
     }
 
-    /// Deletes the copies of the votes that are kept outside the logs. The process must be down.
+    /// Deletes the backup copy of each Raft group's vote, but keeps the logs. The node must be stopped.
     pub fn lose_votes(&self) {
         self.state.lock().synced.values_mut().for_each(|log| log.vote = None);
     }
 
-    /// The logs on this disk, for a process that just started. Must be called on its runtime.
+    /// Opens the logs for a newly started process. Must be called on that process's runtime.
     pub fn open(&self) -> Arc<dyn GroupLogs> {
         let current = self.state.lock().synced.clone();
         let shared = Arc::new(Shared {
@@ -150,15 +150,15 @@ impl Disk {
             queued: Notify::new(),
         });
         tokio::spawn(write(Arc::downgrade(&shared)));
-        // Small, so that older entries are read back.
-        Arc::new(SimulatedLogs { shared, tail_budget: Arc::new(TailBudget::new(16 << 10)) })
+        // The cache is small so that older entries have to be read from the disk.
+        Arc::new(SimulatedLogs { shared, cache_budget: Arc::new(CacheBudget::new(16 << 10)) })
     }
 }
 
-/// The logs of one process.
+/// The Raft logs opened by one simulated process.
 struct SimulatedLogs {
     shared: Arc<Shared>,
-    tail_budget: Arc<TailBudget>,
+    cache_budget: Arc<CacheBudget>,
 }
 
 struct Shared {
@@ -167,7 +167,7 @@ struct Shared {
     queued: Notify,
 }
 
-/// What the process sees: what it has written, synced or not.
+/// The process's view of the logs, which includes its unsynced writes.
 struct View {
     current: Groups,
     requests: VecDeque<Request>,
@@ -179,12 +179,13 @@ struct Request {
     written: Option<Written>,
 }
 
-/// Syncs what is queued, as long as the process lives.
+/// Syncs queued writes until the process exits.
 async fn write(shared: std::sync::Weak<Shared>) {
     loop {
         let Some(alive) = shared.upgrade() else { return };
         let requests = std::mem::take(&mut alive.view.lock().requests);
-        // As in the real log, lazy requests ride along with those that somebody waits for.
+        // As in the real log, sync only if a caller is waiting for one of these writes. Otherwise, the writes stay
+        // buffered until the next sync.
         if !requests.iter().any(|request| request.written.is_some()) {
             alive.view.lock().requests = requests;
             alive.queued.notified().await;
@@ -201,7 +202,7 @@ async fn write(shared: std::sync::Weak<Shared>) {
             tokio::time::sleep(sync).await;
         }
         if fails {
-            let error = LogError::Failed("the simulated disk does not take it".to_owned());
+            let error = LogError::Failed("simulated disk write failure".to_owned());
             let waiting = {
                 let mut view = alive.view.lock();
                 view.failure = Some(error.clone());
@@ -260,14 +261,14 @@ impl SimulatedLogs {
         Ok(())
     }
 
-    fn look<V>(&self, group: u64, look: impl FnOnce(&GroupLog) -> V) -> V {
-        look(self.shared.view.lock().current.entry(group).or_default())
+    fn with_log<V>(&self, group: u64, read: impl FnOnce(&GroupLog) -> V) -> V {
+        read(self.shared.view.lock().current.entry(group).or_default())
     }
 }
 
 impl GroupLogs for SimulatedLogs {
-    fn tail_budget(&self) -> Arc<TailBudget> {
-        self.tail_budget.clone()
+    fn cache_budget(&self) -> Arc<CacheBudget> {
+        self.cache_budget.clone()
     }
 
     fn used_bytes(&self) -> u64 {
@@ -285,7 +286,7 @@ impl GroupLogs for SimulatedLogs {
     }
 
     fn extent(&self, group: u64) -> Result<Extent, LogError> {
-        Ok(self.look(group, |log| Extent {
+        Ok(self.with_log(group, |log| Extent {
             purged: log.purged.clone(),
             last: log.entries.last_key_value().map(|(index, _)| *index),
         }))
@@ -320,20 +321,21 @@ impl GroupLogs for SimulatedLogs {
     }
 
     fn put_vote(&self, group: u64, key: &[u8], vote: Bytes, written: Written) -> Result<(), LogError> {
-        let repairs_copy = self.look(group, |log| log.vote.is_none() && log.values.get(key) == Some(&vote));
+        let repairs_copy = self.with_log(group, |log| log.vote.is_none() && log.values.get(key) == Some(&vote));
         let change = ChangeKind::PutVote(key.to_vec(), vote);
         if !repairs_copy {
             return self.push(group, change, Some(written));
         }
-        // The log store blocks the node's only thread until a lost copy is rewritten, so the writer task cannot confirm it.
+        // Complete this write synchronously, because the writer task may be unable to run. The log store blocks the
+        // node's only thread while recreating a missing backup of the Raft vote.
         self.push(group, change.clone(), None)?;
         apply(&mut self.shared.disk.state.lock().synced, Change { group, kind: change });
         written(Ok(()));
         Ok(())
     }
 
-    fn kept_votes(&self, group: u64) -> Result<Option<Vec<Bytes>>, LogError> {
-        Ok(Some(self.look(group, |log| log.vote.clone().map_or_else(Vec::new, |vote| vec![vote; 2]))))
+    fn vote_copies(&self, group: u64) -> Result<Option<Vec<Bytes>>, LogError> {
+        Ok(Some(self.with_log(group, |log| log.vote.clone().map_or_else(Vec::new, |vote| vec![vote; 2]))))
     }
 
     fn put_lazily(&self, group: u64, key: &[u8], value: Bytes) -> Result<(), LogError> {
@@ -341,11 +343,11 @@ impl GroupLogs for SimulatedLogs {
     }
 
     fn get(&self, group: u64, key: &[u8]) -> Result<Option<Bytes>, LogError> {
-        Ok(self.look(group, |log| log.values.get(key).cloned()))
+        Ok(self.with_log(group, |log| log.values.get(key).cloned()))
     }
 
     fn read(&self, group: u64, range: Range<u64>, bytes_max: usize) -> BoxFuture<'_, Result<Vec<LogEntry>, LogError>> {
-        let entries = self.look(group, |log| {
+        let entries = self.with_log(group, |log| {
             let mut bytes = 0;
             let mut found = Vec::new();
             for (_, entry) in log.entries.range(range) {

@@ -1,5 +1,5 @@
-//! Faults that need clients of their own, and more bytes than every run could afford. Some runs end with one, in the cluster that the
-//! other faults have left.
+//! Epilogues: extra faults that are injected at the end of some runs, after all other faults. They are not part of
+//! every run because they need dedicated clients and a lot of data.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,38 +8,43 @@ use anyhow::{Context as _, ensure};
 use clap::ValueEnum;
 use dwell_client::{Client, ClientOptions, ConsumeOptions, PublishMessage, QueueSettings};
 use dwell_jepsen::workload::backlog;
-use dwell_jepsen::workload::unsent::{self, ON_THE_WAY_MAX, Sleeper};
+use dwell_jepsen::workload::unsent::{self, IN_FLIGHT_MAX, StalledConsumer};
 use rand::RngExt as _;
 use rand::rngs::StdRng;
 
 use crate::network::SimulatedNetwork;
 use crate::node::{connect, host_name, member};
 
-/// Within so long publishes are taken again.
+/// The time limit for the cluster to accept publishes again after a backlog is consumed.
 const RECOVERY: Duration = Duration::from_secs(30);
-/// Within so long clients have found the majority.
+/// The time limit for clients to find the majority side of a partition.
 const SEARCH: Duration = Duration::from_secs(8);
-/// After so long a publish that is refused is given up.
-const HASTE: Duration = Duration::from_secs(1);
+/// The time limit for retrying a rejected publish.
+const PUBLISH_DEADLINE: Duration = Duration::from_secs(1);
 
-/// What a run ends with.
+/// A final fault, injected at the end of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Epilogue {
-    /// The logs fill the disks up to their watermark, and the messages are consumed.
+    /// Publishes until the disk is so full that publishes are rejected, then consumes the messages.
     Backlog,
-    /// A leader with deliveries to send is replaced without hearing of it, and these are recalled.
+    /// Isolates the leader while it has deliveries waiting to be sent, then recalls those messages through the new
+    /// leader.
     Unsent,
-    /// The leader and as many as make a minority lose the others for good, and keep their clients.
+    /// Creates a permanent network partition with the leader on the minority side. Clients can still reach the nodes on
+    /// that side.
     CutOff,
 }
 
 impl Epilogue {
-    /// Each for one run in thirty-two.
+    /// Randomly chooses a final fault for the run, or returns `None`. Each variant has a probability of 1 in 32.
     pub fn draw(random: &mut StdRng) -> Option<Epilogue> {
         Epilogue::value_variants().get(random.random_range(0..32)).copied()
     }
 
-    /// Errors: what the cluster did wrong.
+    /// Injects this fault and checks how the cluster responds.
+    ///
+    /// # Errors
+    /// Fails if the cluster behaves incorrectly.
     pub async fn play(self, client: &Client) -> anyhow::Result<()> {
         let members: Vec<u64> = client.leader_status().await?.members.iter().map(|member| member.node_id).collect();
         match self {
@@ -50,32 +55,34 @@ impl Epilogue {
     }
 }
 
-/// For another client of the same namespace.
+/// Returns options for another client in the same namespace.
 fn options_of(client: &Client) -> ClientOptions {
     ClientOptions::default().namespace(client.namespace())
 }
 
 async fn fill_and_empty(client: &Client, members: &[u64]) -> anyhow::Result<()> {
     let within = |deadline| connect(members, options_of(client).retry_deadline(deadline));
-    ensure!(backlog::fill(client, &within(HASTE)?).await?, "the watermark has refused nothing");
+    ensure!(backlog::fill(client, &within(PUBLISH_DEADLINE)?).await?, "expected a full disk to reject a publish");
     backlog::consume(client).await?;
     let stored = within(RECOVERY)?.publish_one(PublishMessage::new(backlog::QUEUE, "again")).await;
-    stored.map(drop).context("the room of consumed messages did not come back")
+    stored.map(drop).context("disk space was not reclaimed after the messages were consumed")
 }
 
 async fn recall_behind_the_leader(client: &Client, mut others: Vec<u64>) -> anyhow::Result<()> {
     unsent::publish(client).await?;
     let leader = client.leader_status().await?.node_id;
     others.retain(|id| *id != leader);
-    let sleeper = Sleeper::attach(&member(leader).client_address, client.namespace(), Arc::new(SimulatedNetwork)).await;
-    let sleeper = sleeper.context("the leader took no consumer")?;
+    let sleeper =
+        StalledConsumer::attach(&member(leader).client_address, client.namespace(), Arc::new(SimulatedNetwork)).await;
+    let sleeper = sleeper.context("cannot attach a consumer to the leader")?;
     others.iter().for_each(|other| turmoil::hold(host_name(leader), host_name(*other)));
     let client = connect(&others, options_of(client))?;
-    // It is answered once another one leads, and then the recall is not in doubt.
+    // Send a read request, which blocks until a new leader is elected. Without a leader, the recall below could end
+    // with an unknown outcome.
     client.list_queues("").await?;
     ensure!(unsent::recall(&client).await, "not all messages were recalled");
     let shown = sleeper.wake().await;
-    ensure!(shown <= ON_THE_WAY_MAX, "node {leader} was replaced, and sent {shown} messages that were recalled since");
+    ensure!(shown <= IN_FLIGHT_MAX, "the former leader, node {leader}, delivered {shown} recalled messages");
     Ok(())
 }
 
@@ -85,7 +92,8 @@ async fn leave_the_minority(client: &Client, mut members: Vec<u64>) -> anyhow::R
     let leader = client.leader_status().await?.node_id;
     members.sort_by_key(|id| *id != leader);
     let (minority, majority) = members.split_at((members.len() - 1) / 2);
-    // A client each, since what one call finds out is known to all of its client's.
+    // Use separate clients, so that the consumer and the publisher must each discover the new leader. A shared client
+    // would cache the leader's address for both.
     let of_minority = || connect(&minority[minority.len() - 1..], options_of(client));
     let (consuming, publishing) = (of_minority()?, of_minority()?);
     let mut consumer = consuming.consume(QUEUE, ConsumeOptions::default()).await?;
@@ -97,7 +105,7 @@ async fn leave_the_minority(client: &Client, mut members: Vec<u64>) -> anyhow::R
         let (listed, stored) =
             tokio::join!(client.list_queues(""), publishing.publish_one(PublishMessage::new(QUEUE, "")));
         listed.and(stored)?;
-        anyhow::Ok(consumer.next().await.context("the consumer has ended")??.ack().await?)
+        anyhow::Ok(consumer.next().await.context("the consumer's stream ended")??.ack().await?)
     };
-    tokio::time::timeout(SEARCH, served).await.context("clients have stayed with a leader that is cut off")?
+    tokio::time::timeout(SEARCH, served).await.context("clients did not fail over from the isolated leader")?
 }

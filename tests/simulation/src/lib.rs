@@ -1,18 +1,18 @@
-//! Whole nodes in one process, on simulated time, network and disks: a seed reproduces a run.
+//! Deterministic simulation of a whole cluster in one process.
 //!
-//! Each node runs as it does in production: the machine over RocksDB, openraft over the log store, tonic between the
-//! nodes and towards the clients, the timer service, the sessions. What is simulated is what is around it: time,
-//! wall clocks, the network, and the disk under the log. Everything random follows from one seed, also what the
-//! standard library and others take from the operating system, so the same seed gives the same run.
+//! Each node runs the production code: the state machine on RocksDB, openraft on the log store, tonic for peer and
+//! client traffic, the timer service and the sessions. Only the environment is simulated: time, wall clocks, the
+//! network and the disk that holds the log. All randomness derives from one seed, including the randomness that
+//! libraries request from the operating system, so the same seed always produces the same run.
 
-mod amqp;
-pub mod changes;
 pub mod clock;
 pub mod disk;
-pub mod epilogue;
-pub mod faults;
 pub mod network;
 pub mod node;
+mod amqp;
+pub mod faults;
+pub mod reconfiguration;
+pub mod epilogue;
+pub mod world;
 mod testbed;
 pub mod trial;
-pub mod world;

@@ -1,4 +1,5 @@
-//! Runs one seed, and tells what came of it. One, because randomness is seeded for the process as a whole.
+//! Runs the simulation with one seed and reports the result. Each seed needs its own process, because randomness is
+//! seeded process-wide.
 
 use std::fs;
 use std::io::BufWriter;
@@ -8,49 +9,51 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use anyhow::Context as _;
 use clap::Parser;
-use dwell_allocator as _;
 use dwell_jepsen::scenarios::Scenario;
 use dwell_simulation::epilogue::Epilogue;
 use dwell_simulation::trial::{Outcome, Sabotage, Trial};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 
-/// Panics of whatever task: none may be.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+/// The number of panics in all tasks. Any panic fails the run.
 static PANICS: AtomicUsize = AtomicUsize::new(0);
 
-/// Runs a simulated cluster. Ends with 1 if an invariant does not hold, or the run does not come to
-/// its end
+/// Run a simulated cluster. Exits with status 1 if an invariant is violated or the run does not finish
 #[derive(Debug, Clone, Parser)]
 struct Arguments {
-    /// What everything is drawn from
+    /// Seed for all random choices
     #[arg(long)]
     seed: u64,
 
-    /// Let nothing go wrong
+    /// Disable random fault injection
     #[arg(long)]
     without_faults: bool,
 
-    /// Have the workload in a namespace on three of the nodes, with others beside it, and move them: another run than the seed's usual one
+    /// Create several namespaces and move their replicas between nodes. The workload runs in a namespace with three
+    /// replicas. The same seed produces a different run with this option
     #[arg(long)]
     namespaces: bool,
 
-    /// Break something on purpose, to see it noticed
+    /// Introduce a deliberate defect, to verify that the checkers detect it
     #[arg(long)]
     sabotage: Option<Sabotage>,
 
-    /// End with this fault, whatever the seed says
+    /// Fault to inject at the end of the run; by default, it is chosen based on the seed
     #[arg(long)]
     epilogue: Option<Epilogue>,
 
-    /// End with this staged fault, regardless of the seed
+    /// Scripted failure scenario to run at the end, instead of choosing one from the seed
     #[arg(long, conflicts_with = "epilogue")]
     scenario: Option<Scenario>,
 
-    /// Write the history here, as EDN and as JSON lines
+    /// Directory to write the history to, as EDN and JSON Lines
     #[arg(long, value_name = "DIRECTORY")]
     history: Option<PathBuf>,
 
-    /// Where the nodes keep their states meanwhile: best in memory
+    /// Directory for temporary node data, preferably on an in-memory file system
     #[arg(long, default_value = "/dev/shm")]
     scratch: PathBuf,
 }
@@ -66,7 +69,7 @@ fn main() -> anyhow::Result<ExitCode> {
         PANICS.fetch_add(1, Ordering::Relaxed);
         report_panic(panic);
     }));
-    // A fresh thread: what others keep for each thread is seeded anew.
+    // Use a new thread, so that thread-local random number generators are initialized from the seed.
     let outcome = std::thread::spawn({
         let arguments = arguments.clone();
         move || run(&arguments)
@@ -80,7 +83,7 @@ fn main() -> anyhow::Result<ExitCode> {
         Err(_) => return Ok(ExitCode::from(2)),
     };
     if let Some(directory) = &arguments.history {
-        write_history(&outcome, directory).with_context(|| format!("writing {}", directory.display()))?;
+        write_history(&outcome, directory).with_context(|| format!("cannot write to {}", directory.display()))?;
     }
     let panics = PANICS.load(Ordering::Relaxed);
     let summary = &outcome.report.summary;
@@ -108,11 +111,11 @@ fn main() -> anyhow::Result<ExitCode> {
 
 fn run(arguments: &Arguments) -> anyhow::Result<Outcome> {
     if let Some(scenario) = arguments.scenario.filter(|scenario| scenario.needs_log_files()) {
-        anyhow::bail!("scenario {scenario} needs the files of a real log; run it with dwell-jepsen");
+        anyhow::bail!("scenario {scenario} requires real Raft log files; run it with dwell-jepsen");
     }
-    // A name by lot would be the same one for everybody who runs a seed now.
+    // Name the directory after the PID. A random name would collide between concurrent runs that use the same seed.
     let directory = arguments.scratch.join(format!("dwell-simulation-{}", std::process::id()));
-    // A run that was killed has left its nodes' states behind, and numbers of processes come again.
+    // PIDs are reused, so a killed run may have left its data in this directory.
     if directory.exists() {
         fs::remove_dir_all(&directory)?;
     }

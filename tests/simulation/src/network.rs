@@ -1,4 +1,4 @@
-//! turmoil's network as a transport.
+//! A transport that runs over the `turmoil` crate's simulated network.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -8,7 +8,7 @@ use futures::StreamExt;
 use futures::future::BoxFuture;
 use turmoil::net::{TcpListener, TcpStream};
 
-/// Streams over the simulated network. Hosts are known by name.
+/// A transport over the simulated network. Hosts are addressed by name.
 #[derive(Debug, Clone, Copy)]
 pub struct SimulatedNetwork;
 
@@ -19,7 +19,7 @@ impl Transport for SimulatedNetwork {
 
     fn listen(&self, address: SocketAddr) -> BoxFuture<'static, io::Result<Incoming>> {
         Box::pin(async move {
-            // turmoil's hosts have one address each, and listen on all there are.
+            // A turmoil host has only one address, so bind to the wildcard address.
             let listener = TcpListener::bind((IpAddr::V4(Ipv4Addr::UNSPECIFIED), address.port())).await?;
             let incoming = futures::stream::unfold(listener, |listener| async {
                 let accepted = listener.accept().await.map(|(stream, _)| Connection::new(stream));

@@ -1,4 +1,4 @@
-//! One node: its process, which comes and goes, and what outlives it.
+//! A simulated node and the state that survives its restarts.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -9,43 +9,46 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
 use dwell_client::{Client, ClientOptions};
 use dwell_consensus::group::Group;
-use dwell_server::{Config, Environment, Figures, Member, Meter, Node};
+use dwell_server::{Config, Environment, Member, Node, ResourceMeter, ResourceUsage};
 use parking_lot::Mutex;
 
 use crate::clock::SimulatedClock;
 use crate::disk::Disk;
 use crate::network::SimulatedNetwork;
 
-/// Port for clients, on every node's own address.
+/// The client port, which is the same on every node.
 const CLIENT_PORT: u16 = 7600;
 const PEER_PORT: u16 = 7601;
 const AMQP_PORT: u16 = 5672;
 
-/// Small, so that snapshots are made, the log is purged, and followers that were away need a snapshot.
+/// The number of log entries between snapshots. It is small so that runs exercise snapshots, log purging and snapshot
+/// transfers to lagging followers.
 const SNAPSHOT_LOG_ENTRIES: u64 = 150;
 pub(crate) const SNAPSHOT_LOG_ENTRIES_KEPT: u64 = 30;
-/// So much that the database never writes anything by itself, at a moment that no seed decides: only snapshots do.
+/// The state store's memory budget. Background flushes are not deterministic, so the budget is large enough to avoid
+/// them. Only snapshots cause a flush.
 const STATE_MEMORY_BYTES: usize = 256 << 20;
-/// The room for the log, and what of it is to stay free. The state does not count: when it is compacted no seed decides.
+/// The disk capacity available to the Raft log. The state store does not count toward this limit, because its size
+/// depends on compaction, which is not deterministic.
 const DISK_BYTES: u64 = 32 << 20;
 const DISK_FREE_BYTES: u64 = 8 << 20;
 
 /// A node of the simulated cluster; cheap to clone.
 #[derive(Clone)]
 pub struct SimulatedNode {
-    /// From 1.
+    /// The node ID, starting at 1.
     pub id: u64,
-    /// Where its log is.
+    /// The simulated disk that holds the node's log.
     pub disk: Disk,
-    /// Its machine's clocks.
+    /// The clocks of the node's host.
     pub clock: Arc<SimulatedClock>,
-    /// Where its state is, on the machine's own disk.
+    /// The directory on the real file system that holds the node's state store.
     pub directory: PathBuf,
     members: Vec<Member>,
     process: Arc<Process>,
 }
 
-/// The process, if there is one.
+/// The status of a node's simulated process.
 #[derive(Default)]
 struct Process {
     group: Mutex<Option<Group>>,
@@ -53,12 +56,12 @@ struct Process {
     exits: AtomicU32,
 }
 
-/// The name by which a node is known in the network.
+/// Returns a node's host name on the simulated network.
 pub fn host_name(id: u64) -> String {
     format!("node-{id}")
 }
 
-/// A node's addresses.
+/// Returns a node's ID and addresses.
 pub fn member(id: u64) -> Member {
     Member {
         node_id: id,
@@ -67,18 +70,19 @@ pub fn member(id: u64) -> Member {
     }
 }
 
-/// Where a node's AMQP door is.
+/// Returns the address of a node's AMQP gateway.
 pub fn amqp_address(id: u64) -> String {
     format!("{}:{AMQP_PORT}", host_name(id))
 }
 
-/// A client of these nodes.
+/// Creates a client for the given nodes.
 pub fn connect(ids: &[u64], options: ClientOptions) -> Result<Client, dwell_client::Error> {
     Client::connect_with(ids.iter().map(|id| member(*id).client_address), options.transport(SimulatedNetwork))
 }
 
 impl SimulatedNode {
-    /// Node `id`, with its state below `directory`. Of the first `count` the cluster is made; others wait to be added.
+    /// Creates node `id`, which stores its state under `directory`. Nodes 1 through `count` bootstrap the cluster, and
+    /// the others wait to be added.
     pub fn new(id: u64, count: u64, directory: &Path, seed: u64) -> SimulatedNode {
         SimulatedNode {
             id,
@@ -90,33 +94,34 @@ impl SimulatedNode {
         }
     }
 
-    /// The name of its host.
+    /// Returns the node's host name.
     pub fn host(&self) -> String {
         host_name(self.id)
     }
 
-    /// The running group; none while the process is down or starting.
+    /// Returns the running Raft group, or `None` while the process is down or starting.
     pub fn group(&self) -> Option<Group> {
         self.process.group.lock().clone()
     }
 
-    /// True once the process has ended by itself.
+    /// Returns whether the process exited on its own, as opposed to being killed.
     pub fn has_ended(&self) -> bool {
         self.process.ended.load(Ordering::Relaxed)
     }
 
-    /// Returns how often the process has exited by itself.
+    /// Returns the number of times that the process has exited without being killed.
     pub fn exits(&self) -> u32 {
         self.process.exits.load(Ordering::Relaxed)
     }
 
-    /// Drops the handle to the running group, so that its database closes together with the host.
+    /// Drops the handle to the running Raft group, so that the group's database is closed when the simulated host
+    /// stops.
     pub fn release_group(&self) {
         *self.process.group.lock() = None;
     }
 
-    /// The process, from start to end. It is over when the host is crashed, or when the node gives up; somebody has
-    /// to start it again then.
+    /// Runs the node's process until the host crashes or the node exits. The caller is responsible for restarting the
+    /// node.
     pub async fn run(self) {
         self.process.ended.store(false, Ordering::Relaxed);
         let logs = self.disk.open();
@@ -131,16 +136,16 @@ impl SimulatedNode {
         match Node::start(self.config(), environment).await {
             Ok(node) => {
                 let free = move || DISK_BYTES.saturating_sub(logs.used_bytes());
-                node.keep_watermarks(Meter::new(move || Figures {
+                node.monitor_resources(ResourceMeter::new(move || ResourceUsage {
                     disk_free_bytes: Some(free()),
                     resident_bytes: None,
                 }));
                 *self.process.group.lock() = Some(node.group().clone());
                 if let Err(error) = node.serve().await {
-                    tracing::warn!(node = self.id, %error, "node ended");
+                    tracing::warn!(node = self.id, %error, "node exited");
                 }
             }
-            Err(error) => tracing::warn!(node = self.id, %error, "node did not start"),
+            Err(error) => tracing::warn!(node = self.id, %error, "node failed to start"),
         }
         self.release_group();
         self.process.ended.store(true, Ordering::Relaxed);
@@ -148,12 +153,12 @@ impl SimulatedNode {
         std::future::pending().await
     }
 
-    /// To be called before the host is crashed: remembers what of the state is on disk by now. RocksDB would write
-    /// the rest when it is closed, which a dead process does not.
+    /// Saves a copy of the state store's files as they currently are on disk. Call this before crashing the host. A
+    /// simulated crash closes RocksDB, which flushes data that a real crash would lose.
     pub fn before_crash(&self) -> io::Result<()> {
         let saved = self.saved_directory();
         remove(&saved)?;
-        // The database may be tidying up: then what was copied does not belong together.
+        // If background work modifies the database while it is being copied, the copy is inconsistent, so retry.
         while self.directory.exists() {
             let before = manifests(&self.directory)?;
             copy_tree(&self.directory, &saved)?;
@@ -166,7 +171,7 @@ impl SimulatedNode {
         Ok(())
     }
 
-    /// To be called after the host was crashed: what was not on disk is gone.
+    /// Discards the writes that had not reached the disk. Call this after crashing the host.
     pub fn after_crash(&self) -> io::Result<()> {
         self.disk.crash();
         remove(&self.directory)?;
@@ -176,18 +181,18 @@ impl SimulatedNode {
         Ok(())
     }
 
-    /// To be called after a crash: the node begins again with empty disks.
-    pub fn take_out_disks(&self) -> io::Result<()> {
-        self.disk.take_out();
+    /// Replaces the node's disks with empty ones. Call this after a crash.
+    pub fn detach_disks(&self) -> io::Result<()> {
+        self.disk.detach();
         match self.directory.exists() && !self.aside_directory().exists() {
             true => fs::rename(&self.directory, self.aside_directory()),
             false => remove(&self.directory),
         }
     }
 
-    /// To be called after a crash: the node has its own disks again.
-    pub fn bring_back_disks(&self) -> io::Result<()> {
-        self.disk.bring_back();
+    /// Restores the node's original disks. Call this after a crash.
+    pub fn reattach_disks(&self) -> io::Result<()> {
+        self.disk.reattach();
         if self.aside_directory().exists() {
             remove(&self.directory)?;
             fs::rename(self.aside_directory(), &self.directory)?;
@@ -212,7 +217,7 @@ impl SimulatedNode {
             amqp_address: Some(([0, 0, 0, 0], AMQP_PORT).into()),
             members: self.members.clone(),
             join: self.members.is_empty(),
-            // Explicit, so that a seed does not depend on the memory of the machine.
+            // Set a fixed limit, so that the result of a run does not depend on how much memory the host has.
             memory_limit_bytes: 4 << 30,
             state_memory_bytes: STATE_MEMORY_BYTES,
             snapshot_log_entries: SNAPSHOT_LOG_ENTRIES,
@@ -230,7 +235,7 @@ fn remove(directory: &Path) -> io::Result<()> {
     }
 }
 
-/// The files that tell which others belong to a database, and their lengths.
+/// Returns the paths and sizes of the RocksDB manifests under `directory`.
 fn manifests(directory: &Path) -> io::Result<BTreeMap<PathBuf, u64>> {
     let mut found = BTreeMap::new();
     for entry in fs::read_dir(directory)? {
@@ -238,7 +243,7 @@ fn manifests(directory: &Path) -> io::Result<BTreeMap<PathBuf, u64>> {
         if entry.file_type()?.is_dir() {
             found.append(&mut manifests(&entry.path())?);
         } else if entry.file_name().to_string_lossy().starts_with("MANIFEST") {
-            // The database may have gone over to another one since it was listed.
+            // The file may no longer exist if the database switched to a new manifest after the directory was listed.
             match entry.metadata() {
                 Ok(metadata) => drop(found.insert(entry.path(), metadata.len())),
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
@@ -249,7 +254,7 @@ fn manifests(directory: &Path) -> io::Result<BTreeMap<PathBuf, u64>> {
     Ok(found)
 }
 
-/// Files that never change are linked, others copied. A file may vanish while the database tidies up.
+/// Copies a directory tree, hard-linking immutable files. Skips files that the database deletes during the copy.
 fn copy_tree(from: &Path, to: &Path) -> io::Result<()> {
     fs::create_dir_all(to)?;
     for entry in fs::read_dir(from)? {

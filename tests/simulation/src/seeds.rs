@@ -1,4 +1,4 @@
-//! Runs many seeds, each in a process of its own, and tells which of them failed.
+//! Runs the simulation with many seeds, each in a separate process, and reports the seeds that fail.
 
 use std::fmt;
 use std::fs;
@@ -11,46 +11,47 @@ use anyhow::Context as _;
 use clap::Parser;
 use parking_lot::Mutex;
 
-/// How often progress is told.
+/// The interval between progress reports.
 const PROGRESS: Duration = Duration::from_secs(30);
 
-/// Runs the simulation with many seeds
+/// Run the simulation with many seeds
 #[derive(Debug, Parser)]
 struct Arguments {
-    /// How many
+    /// Number of consecutive seeds to run
     #[arg(long, default_value_t = 1000)]
     seeds: u64,
 
-    /// The first of them; the others follow
+    /// First seed to run
     #[arg(long, default_value_t = 1)]
     first: u64,
 
-    /// So many, from the first on, are run with namespaces. Default: a sixth as many as `--seeds`
+    /// Number of seeds to run a second time with namespaces enabled, starting at `--first`. Default: one sixth of
+    /// `--seeds`
     #[arg(long)]
     namespaces: Option<u64>,
 
-    /// So many besides, drawn by lot, and told; each without namespaces and with them
+    /// Number of additional random seeds. Each seed is printed and then run twice: with and without namespaces
     #[arg(long, default_value_t = 0)]
     fresh: u64,
 
-    /// How many at a time. Default: one for each processor
+    /// Number of seeds to run in parallel. Default: the number of CPUs
     #[arg(long)]
     jobs: Option<usize>,
 
-    /// Run each seed twice: both must have the same history
+    /// Run each seed twice and check that the histories are identical
     #[arg(long)]
     twice: bool,
 
-    /// Where the histories of failed seeds go
+    /// Directory in which to save the event history of each failed run
     #[arg(long, default_value = "target/simulation")]
     output: PathBuf,
 
-    /// What runs one seed. Default: `simulate` beside this program
+    /// Program that runs one seed. Default: `simulate` in the same directory as this program
     #[arg(long)]
     simulate: Option<PathBuf>,
 }
 
-/// One run. It is shown as the arguments that repeat it.
+/// The parameters of a simulation run. The `Display` output is the command-line arguments needed to reproduce the run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Seed {
     namespaces: bool,
@@ -63,7 +64,7 @@ impl fmt::Display for Seed {
     }
 }
 
-/// What the runs add up to.
+/// The totals across all runs.
 #[derive(Debug, Default)]
 struct Totals {
     seeds: u64,
@@ -102,13 +103,13 @@ fn main() -> anyhow::Result<ExitCode> {
         let workers: Vec<_> = (0..jobs.get())
             .map(|_| {
                 scope.spawn(|| -> anyhow::Result<()> {
-                    let mut told = Instant::now();
+                    let mut last_report = Instant::now();
                     while let Some(seed) = seeds.get(next.fetch_add(1, Ordering::Relaxed) as usize) {
-                        let judged = judge(&simulate, *seed, &arguments)?;
+                        let summary = run_seed(&simulate, *seed, &arguments)?;
                         let mut totals = totals.lock();
-                        totals.add(*seed, &judged);
-                        if told.elapsed() >= PROGRESS {
-                            told = Instant::now();
+                        totals.add(*seed, &summary);
+                        if last_report.elapsed() >= PROGRESS {
+                            last_report = Instant::now();
                             println!("{} of {} seeds, {} failed", totals.seeds, seeds.len(), totals.failed.len());
                         }
                     }
@@ -132,29 +133,29 @@ fn main() -> anyhow::Result<ExitCode> {
         totals.simulated_s,
     );
     if totals.failed.is_empty() {
-        println!("no violation");
+        println!("no violations");
         return Ok(ExitCode::SUCCESS);
     }
     let mut failed = totals.failed.clone();
     failed.sort_unstable();
     let names = failed.iter().map(Seed::to_string).collect::<Vec<_>>().join(", ");
     println!("{} FAILED: {names}; histories are in {}", failed.len(), arguments.output.display());
-    println!("again: {} --seed {}", simulate.display(), failed[0]);
+    println!("reproduce with: {} --seed {}", simulate.display(), failed[0]);
     Ok(ExitCode::FAILURE)
 }
 
-/// What one seed came to: its line, or none if it failed.
-fn judge(simulate: &Path, seed: Seed, arguments: &Arguments) -> anyhow::Result<Option<String>> {
+/// Runs the simulation with one seed. Returns the summary line, or `None` if the run failed.
+fn run_seed(simulate: &Path, seed: Seed, arguments: &Arguments) -> anyhow::Result<Option<String>> {
     let run = |more: &[&str]| -> anyhow::Result<Output> {
         let output = Command::new(simulate).arg("--seed").args(seed.to_string().split(' ')).args(more).output();
-        output.with_context(|| format!("running {}", simulate.display()))
+        output.with_context(|| format!("cannot run {}", simulate.display()))
     };
     let output = run(&[])?;
     let line = String::from_utf8_lossy(&output.stdout).trim().to_owned();
     if output.status.success() && arguments.twice {
         let again = String::from_utf8_lossy(&run(&[])?.stdout).trim().to_owned();
         if again != line {
-            println!("seed {seed} is not the same twice:\n  {line}\n  {again}");
+            println!("seed {seed} is not deterministic:\n  {line}\n  {again}");
             return Ok(None);
         }
     }
@@ -164,7 +165,7 @@ fn judge(simulate: &Path, seed: Seed, arguments: &Arguments) -> anyhow::Result<O
     let directory = arguments.output.join(seed.to_string().replace(" -", ""));
     fs::create_dir_all(&directory)?;
     fs::write(directory.join("report.txt"), [line.as_bytes(), b"\n", &output.stderr].concat())?;
-    println!("--seed {seed} has failed:\n{}", String::from_utf8_lossy(&output.stderr).trim());
+    println!("--seed {seed} failed:\n{}", String::from_utf8_lossy(&output.stderr).trim());
     run(&["--history", &directory.to_string_lossy()])?;
     Ok(None)
 }

@@ -1,4 +1,4 @@
-//! Runs scenarios on the simulated cluster.
+//! Runs scripted failure scenarios on the simulated cluster.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -16,17 +16,18 @@ use crate::network::SimulatedNetwork;
 use crate::node::{SNAPSHOT_LOG_ENTRIES_KEPT, SimulatedNode, host_name, member};
 use crate::world::{Action, Request, World};
 
-/// The fraction of runs without an epilogue that end with a scenario.
+/// The probability that a run ends with a scripted failure scenario. Applies only to runs that have no other fault
+/// planned for the end.
 const SCENARIO_PROBABILITY: f64 = 0.125;
 
-/// Chooses the scenario that a run ends with, if any.
+/// Randomly chooses the scripted failure scenario, if any, that ends the run.
 pub fn draw_scenario(random: &mut StdRng) -> Option<Scenario> {
     let mut possible = Scenario::CLASSES.concat();
     possible.retain(|scenario| !scenario.needs_log_files());
     possible.choose(random).copied().filter(|_| random.random_bool(SCENARIO_PROBABILITY))
 }
 
-/// Controls the simulated nodes from the clients' host.
+/// A handle that lets test code inside the simulation control the simulated nodes.
 #[derive(Clone)]
 pub struct SimulatedTestbed {
     nodes: BTreeMap<u64, SimulatedNode>,
@@ -40,7 +41,7 @@ impl SimulatedTestbed {
         SimulatedTestbed { nodes, requests: world.requests() }
     }
 
-    /// Drops the nodes that are not members.
+    /// Restricts the testbed to the nodes in `members`.
     pub fn with_members(mut self, members: &[u64]) -> SimulatedTestbed {
         self.nodes.retain(|id, _| members.contains(id));
         self

@@ -1,4 +1,4 @@
-//! One run: a cluster, its clients, faults, and a judgement.
+//! A single simulation run, which starts a cluster and clients, injects faults and checks the history.
 
 use std::fmt;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -22,89 +22,92 @@ use rand::{RngExt, SeedableRng};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use crate::amqp::SimulatedDoors;
-use crate::changes::Changes;
+use crate::amqp::SimulatedGateways;
 use crate::clock::true_time_of_day_ms;
 use crate::disk::Behaviour;
 use crate::epilogue::Epilogue;
 use crate::faults::{Planned, plan};
 use crate::node::{connect, host_name};
+use crate::reconfiguration::Changes;
 use crate::testbed::{SimulatedTestbed, draw_scenario};
 use crate::world::World;
 
-/// How long a run is, and how busy.
+/// The duration and request rate of a run.
 struct Pace {
-    /// For how long faults may come.
+    /// The length of the period in which faults are injected.
     faults: Duration,
-    /// For how long clients go on beginning new calls.
+    /// The duration of the workload. Clients start no new requests after this time.
     load: Duration,
-    /// Calls a second.
+    /// The number of requests per second.
     rate: f64,
 }
 
 const USUAL: Pace = Pace { faults: Duration::from_millis(3500), load: Duration::from_secs(4), rate: 60.0 };
-/// Resting and moving take seconds.
+/// The timing parameters for runs that use namespaces. These runs are longer because it takes several seconds for an
+/// idle namespace to hibernate or for a replica to move.
 const WITH_NAMESPACES: Pace = Pace { faults: Duration::from_millis(6500), load: Duration::from_secs(7), rate: 35.0 };
-/// Nothing is moved to nodes that have just started.
+/// The delay before the workload starts. The workload moves replicas, and a node that has only just started cannot be
+/// the target of a move.
 const ARRIVAL: Duration = Duration::from_millis(2500);
-/// Processes of each kind.
+/// The number of workload processes of each kind.
 const PROCESSES: u32 = 2;
-/// Within this simulated time a run is over, or stands still.
+/// The simulated time after which a run is considered stuck.
 const END: Duration = Duration::from_secs(240);
-/// How long a first leader, and later a digest, may take.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// The timeout for the first leader election. Also used when collecting the replicas' state digests.
+const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What is broken on purpose, to show that it is noticed.
+/// A deliberate defect, used to verify that the checkers detect it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Sabotage {
-    /// The disks say that they have synced when they have not.
+    /// The disks report that syncs succeeded without actually persisting the data.
     LyingDisks,
-    /// The checkers are told of one wrong clock, and take a wrong majority for a right one.
+    /// The history records the clock faults of only one node, so the checkers wrongly assume that a majority of the
+    /// clocks are correct.
     HiddenClocks,
 }
 
-/// What to run.
+/// The parameters of a simulation run.
 #[derive(Debug, Clone, Copy)]
 pub struct Trial {
-    /// Everything is drawn from it.
+    /// The seed for all random choices.
     pub seed: u64,
-    /// Without, nothing goes wrong.
+    /// Whether to inject random faults.
     pub faults: bool,
-    /// The workload is in a namespace that some node has no replica of.
+    /// Whether the workload runs in a namespace that has replicas on only some of the nodes.
     pub namespaces: bool,
-    /// What is broken on purpose.
+    /// The deliberate defect to introduce, if any.
     pub sabotage: Option<Sabotage>,
-    /// What it ends with, instead of what is drawn.
+    /// The fault to inject at the end of the run. Overrides the random choice.
     pub epilogue: Option<Epilogue>,
-    /// The scenario to end with, instead of a random epilogue or scenario.
+    /// The scripted failure scenario to run at the end. Overrides the randomly chosen final fault or scenario.
     pub scenario: Option<Scenario>,
 }
 
-/// What came of it.
+/// The result of a simulation run.
 pub struct Outcome {
-    /// How many nodes the cluster began with.
+    /// The initial number of nodes.
     pub nodes: u64,
-    /// What went wrong when.
+    /// The fault schedule.
     pub plan: Vec<Planned>,
-    /// How the cluster's members changed.
+    /// The membership changes and namespace operations.
     pub changes: Changes,
-    /// What clients saw.
+    /// The events that clients observed.
     pub history: History,
-    /// What is to be said of it.
+    /// The result of checking the history for violations.
     pub report: Report,
-    /// Why the run did not come to its end, if it did not.
+    /// The reason that the run did not finish, or `None` if it finished.
     pub failure: Option<String>,
-    /// Simulated time.
+    /// The duration of the run, in simulated time.
     pub elapsed: Duration,
 }
 
 impl Outcome {
-    /// True if nothing is wrong.
+    /// Returns true if the run finished, no checks were skipped, and all checks passed.
     pub fn is_valid(&self) -> bool {
         self.failure.is_none() && self.report.is_valid() && self.report.unchecked.is_empty()
     }
 
-    /// A number that two runs have in common only if their histories are the same.
+    /// Returns a hash of the history, used to check that two runs are identical.
     pub fn fingerprint(&self) -> u64 {
         let mut hasher = DefaultHasher::new();
         for event in &self.history.events {
@@ -137,7 +140,10 @@ impl fmt::Display for Outcome {
 }
 
 impl Trial {
-    /// Runs it. `directory` is for the nodes' states. Errors: the simulation itself failed.
+    /// Runs the simulation, storing node data under `directory`.
+    ///
+    /// # Errors
+    /// Fails if the simulator itself fails. Violations are reported in the outcome instead.
     pub fn run(&self, directory: &Path) -> anyhow::Result<Outcome> {
         let mut random = StdRng::seed_from_u64(self.seed);
         let (pace, fewest) = if self.namespaces { (WITH_NAMESPACES, 4) } else { (USUAL, 3) };
@@ -155,7 +161,7 @@ impl Trial {
             world.nodes().for_each(|node| node.disk.set(Behaviour { lies: true, ..Behaviour::default() }));
         }
 
-        // Between the steps of the simulation there is no time but that of the last step.
+        // Simulated time cannot be read between simulation steps, so keep the time of the last step as a fallback.
         let elapsed_us = Arc::new(AtomicU64::new(0));
         let at_last_step = elapsed_us.clone();
         let recorder = Recorder::with_clock(move || {
@@ -165,13 +171,14 @@ impl Trial {
         recorder.time_of_day(true_time_of_day_ms(Duration::ZERO));
         recorder.members(members);
         world.record(recorder.clone(), self.sabotage == Some(Sabotage::HiddenClocks));
-        // Clocks that are wrong from the beginning are wrong before there is a leader.
+        // Apply the initial clock faults before the first leader is elected.
         world.follow(&plan, Duration::ZERO)?;
         let (begun, has_begun) = watch::channel(false);
         let (healed, is_healed) = watch::channel(false);
         let hosts: Vec<u64> = (1..=nodes + changes.added()).collect();
-        let doors = SimulatedDoors { nodes: hosts.clone(), virtual_host: if self.namespaces { MAIN } else { "/" } };
-        let workload = Workload::new(random.random(), pace.load, PROCESSES, pace.rate, Arc::new(doors));
+        let gateways =
+            SimulatedGateways { nodes: hosts.clone(), virtual_host: if self.namespaces { MAIN } else { "/" } };
+        let workload = Workload::new(random.random(), pace.load, PROCESSES, pace.rate, Arc::new(gateways));
         let epilogue = self.epilogue.or(Epilogue::draw(&mut random).filter(|_| self.faults));
         let scenario = self.scenario.or(draw_scenario(&mut random).filter(|_| self.faults && epilogue.is_none()));
         let clients = Clients {
@@ -201,7 +208,7 @@ impl Trial {
             let now = world.elapsed();
             elapsed_us.store(now.as_micros() as u64, Ordering::Relaxed);
             if now >= END {
-                *failure.lock() = Some(anyhow::anyhow!("it still goes on"));
+                *failure.lock() = Some(anyhow::anyhow!("timed out after {END:?} of simulated time"));
                 break;
             }
             if begin.is_none() && *has_begun.borrow() {
@@ -222,22 +229,22 @@ impl Trial {
     }
 }
 
-/// What runs on the clients' host.
+/// The client side of a run, which executes on its own simulated host.
 struct Clients {
     workload: Workload,
     epilogue: Option<Epilogue>,
-    /// Takes precedence over the epilogue.
+    /// The scripted failure scenario to run at the end. If set, it runs instead of `epilogue`.
     scenario: Option<Scenario>,
     testbed: SimulatedTestbed,
     recorder: Recorder,
     changes: Changes,
-    /// What is asked of the namespaces, if there are any.
+    /// The planned namespace operations. Empty in a run without namespaces.
     operations: Changes,
-    /// Where the nodes' states are.
+    /// The parent of the nodes' data directories.
     directory: PathBuf,
-    /// Told when everything is prepared.
+    /// A flag that is set once the workload is ready to start.
     begun: watch::Sender<bool>,
-    /// Tells that no fault will come any more.
+    /// A flag that is set once the last fault has healed.
     is_healed: watch::Receiver<bool>,
 }
 
@@ -253,36 +260,38 @@ impl Clients {
 
     async fn run_in_namespace(self, nodes: Vec<u64>) -> anyhow::Result<()> {
         let options = ClientOptions::default().namespace(MAIN);
-        // One of them has its calls passed on.
+        // The first client stays connected to its node instead of switching to the leader, so that the run also tests
+        // how followers forward requests.
         let clients = (0..PROCESSES).map(|number| connect(&nodes, options.clone().follow_leader(number > 0)));
         let clients = clients.collect::<Result<Vec<_>, _>>()?;
         let administrator = connect(&nodes, options)?;
-        let mut neighbours = persist("making the namespaces", || Neighbours::create(&administrator, true))
+        let mut neighbours = persist("creating the namespaces", || Neighbours::create(&administrator, true))
             .await
             .map_err(anyhow::Error::msg)?;
         sleep(ARRIVAL).await;
         self.prepare(&administrator).await?;
 
-        let restoring = || persist("ending the drains", || restore(&administrator));
+        let restoring = || persist("cancelling the drains", || restore(&administrator));
         let beside = async {
-            let operating = self.operations.carry_out(&administrator, &self.recorder);
+            let operating = self.operations.execute(&administrator, &self.recorder);
             tokio::join!(operating, neighbours.run(self.workload.seed, self.workload.duration));
             self.healed().await?;
             restoring().await.map_err(anyhow::Error::msg)
         };
         self.work(clients, &administrator, beside).await?;
-        // Again: what was given up may have come late.
+        // Cancel all node drains a second time, because a drain request that timed out may have taken effect since the
+        // first cancellation.
         restoring().await.map_err(anyhow::Error::msg)?;
-        let looking = || check_settled(&administrator, |id| self.directory.join(host_name(id)));
-        persist("settling", looking).await.map_err(anyhow::Error::msg)?;
+        let checking = || check_settled(&administrator, |id| self.directory.join(host_name(id)));
+        persist("waiting for replica placement to settle", checking).await.map_err(anyhow::Error::msg)?;
         let wrong = neighbours.judge().await;
         anyhow::ensure!(wrong.is_empty(), wrong.join("; "));
         self.conclude(&administrator).await
     }
 
     async fn prepare(&self, client: &Client) -> anyhow::Result<()> {
-        let prepared = tokio::time::timeout(PATIENCE, self.workload.prepare(client, &self.recorder)).await;
-        prepared.context("no leader was elected")?.context("preparing")?;
+        let prepared = tokio::time::timeout(TIMEOUT, self.workload.prepare(client, &self.recorder)).await;
+        prepared.context("no leader was elected")?.context("cannot prepare the workload")?;
         self.begun.send_replace(true);
         Ok(())
     }
@@ -291,7 +300,8 @@ impl Clients {
         self.is_healed.clone().wait_for(|healed| *healed).await.map(drop).context("the simulation is over")
     }
 
-    /// Runs the load and the changes of members, which are completed when `beside` has ended, and empties the queues.
+    /// Runs the workload concurrently with the membership changes and `beside`, then consumes all remaining messages.
+    /// Unfinished membership changes are retried after `beside` completes.
     async fn work(
         &self,
         clients: Vec<Client>,
@@ -304,10 +314,10 @@ impl Clients {
             anyhow::Ok(self.workload.finish(clients, &self.recorder, load.clone()).await)
         };
         let changing = async {
-            let (changed, ended) = tokio::join!(self.changes.carry_out(administrator, &self.recorder), beside);
+            let (changed, ended) = tokio::join!(self.changes.execute(administrator, &self.recorder), beside);
             ended?;
             self.healed().await?;
-            // What could not be done while things were broken, must be possible now.
+            // Retry the unfinished membership changes. They must succeed now that all faults have healed.
             for change in changed {
                 change.complete(administrator).await?;
             }
@@ -317,7 +327,7 @@ impl Clients {
         changed?;
         let finished = finished?;
         if !finished {
-            anyhow::bail!("the queues did not become empty: {}", standing(administrator).await?);
+            anyhow::bail!("the queues failed to drain: {}", describe_leases(administrator).await?);
         }
         Ok(())
     }
@@ -334,18 +344,18 @@ impl Clients {
         epilogue.play(client).await.with_context(|| format!("{epilogue:?}"))
     }
 
-    /// Records the digests of all members.
+    /// Records each cluster member's state digest, so that the replicas can be compared.
     async fn compare(&self, client: &Client) -> anyhow::Result<()> {
         let comparing = async {
             loop {
                 match client.digest().await {
                     Ok(digest) if digest.nodes.iter().all(|node| node.result.is_ok()) => return digest,
-                    // A node is busy, or has lost its connection.
+                    // Retry, because a node is busy or has lost its connection.
                     _ => sleep(Duration::from_millis(100)).await,
                 }
             }
         };
-        let digest = tokio::time::timeout(PATIENCE, comparing).await.context("not all members gave their digests")?;
+        let digest = tokio::time::timeout(TIMEOUT, comparing).await.context("timed out collecting digests")?;
         for node in digest.nodes {
             let state = node.result?.digest;
             let hexadecimal: String = state.iter().map(|byte| format!("{byte:02x}")).collect();
@@ -355,8 +365,8 @@ impl Clients {
     }
 }
 
-/// What is leased, and until when.
-async fn standing(client: &Client) -> anyhow::Result<String> {
+/// Lists the leased messages with their consumers and deadlines, for use in an error message.
+async fn describe_leases(client: &Client) -> anyhow::Result<String> {
     let mut lines = Vec::new();
     for queue in client.list_queues("").await? {
         let name = queue.name;

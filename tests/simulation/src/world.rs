@@ -1,4 +1,4 @@
-//! The simulated cluster, its clients, and what happens to them.
+//! The simulated cluster and its clients, with fault injection.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -15,52 +15,53 @@ use crate::disk::Behaviour;
 use crate::faults::{Fault, Planned};
 use crate::node::{SimulatedNode, host_name};
 
-/// How long a supervisor waits before it starts a process again that ended by itself.
+/// The delay before the simulated supervisor restarts a process that has exited.
 const RESTART_PAUSE: Duration = Duration::from_millis(300);
-/// In steps of so much does time pass, and do messages arrive.
+/// The length of a simulation step. Clocks advance and network messages are delivered once per step.
 const TICK: Duration = Duration::from_millis(2);
 /// The host that all clients run on.
 const CLIENTS: &str = "clients";
 
-/// A change to a node's process.
+/// An action that stops or starts a node's process.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Action {
     Kill,
-    /// Stops the process, and keeps what its databases flush when they close.
+    /// Stops the process cleanly. Any data that its databases flush on close is preserved.
     ShutDown,
     Start,
 }
 
-/// An action requested from inside the simulation. Hosts can be stopped and started only between steps.
+/// A request from inside the simulation to stop or start a node. It is queued because hosts can be stopped and started
+/// only between simulation steps.
 pub(crate) struct Request {
     pub node: u64,
     pub action: Action,
     pub done: oneshot::Sender<()>,
 }
 
-/// The nodes of a cluster in their simulation, and the faults that are on.
+/// A simulated cluster and its active faults.
 pub struct World<'a> {
     sim: Sim<'a>,
     nodes: BTreeMap<u64, SimulatedNode>,
-    /// Processes that are down, and when they are started again; `None`: when their fault is over.
+    /// The restart time of each node that is down. `None` means that the node stays down until the fault ends.
     down: BTreeMap<u64, Option<Duration>>,
-    /// Faults that are on, by their place in the plan.
+    /// The active faults, as indexes into the fault schedule.
     on: BTreeSet<usize>,
-    /// How many of the plan have been on.
+    /// The number of planned faults that have started.
     begun: usize,
-    /// How often a process was killed.
+    /// The number of processes killed so far.
     crashes: u64,
     recorder: Option<Recorder>,
-    /// Whether one wrong clock is recorded at most, and which one, once there was one.
+    /// If true, clock faults are recorded only for the first node that experiences one (see `recorded_clock`).
     clocks_are_hidden: bool,
-    told_clock: Option<u64>,
+    recorded_clock: Option<u64>,
     requests: mpsc::UnboundedSender<Request>,
     requested: mpsc::UnboundedReceiver<Request>,
 }
 
 impl World<'_> {
-    /// A cluster of `count` nodes, and `spare` more that wait to be added, with their state below `directory`. Nothing
-    /// runs before [`World::step`].
+    /// Creates a cluster of `count` nodes, plus `spare` nodes that can be added later. All nodes store their data under
+    /// `directory`. Nothing runs until [`World::step`] is called.
     pub fn new(seed: u64, count: u64, spare: u64, directory: &Path) -> World<'static> {
         let mut random = StdRng::seed_from_u64(seed);
         let mut sim = turmoil::Builder::new()
@@ -96,40 +97,41 @@ impl World<'_> {
             crashes: 0,
             recorder: None,
             clocks_are_hidden: false,
-            told_clock: None,
+            recorded_clock: None,
             requests,
             requested,
         }
     }
 
-    /// Writes faults into a history, and how wrong clocks are; hidden, only that of one node.
+    /// Starts recording faults and clock errors. If `clocks_are_hidden` is set, only one node's clock errors are
+    /// recorded.
     pub fn record(&mut self, recorder: Recorder, clocks_are_hidden: bool) {
         self.nodes().for_each(|node| recorder.started(node.host()));
         self.recorder = Some(recorder);
         self.clocks_are_hidden = clocks_are_hidden;
     }
 
-    /// True if no fault is on, and every process runs.
+    /// Returns whether all faults have healed and every node is running.
     pub fn is_whole(&self) -> bool {
         self.on.is_empty() && self.down.is_empty()
     }
 
-    /// The nodes.
+    /// Returns all nodes, including spares.
     pub fn nodes(&self) -> impl Iterator<Item = &SimulatedNode> {
         self.nodes.values()
     }
 
-    /// Adds the host of the clients.
+    /// Adds the host that runs `clients`.
     pub fn clients(&mut self, clients: impl Future<Output = anyhow::Result<()>> + 'static) {
         self.sim.client(CLIENTS, async move { Ok(clients.await?) });
     }
 
-    /// Simulated time since the beginning.
+    /// Returns the simulated time since the start of the run.
     pub fn elapsed(&self) -> Duration {
         self.sim.elapsed()
     }
 
-    /// Goes on by a step. True when the clients are done.
+    /// Advances the simulation by one step. Returns `true` once the clients have finished.
     pub fn step(&mut self) -> anyhow::Result<bool> {
         let done = self.sim.step().map_err(|error| anyhow::anyhow!("{error}"))?;
         let now = self.elapsed();
@@ -145,13 +147,13 @@ impl World<'_> {
         due.into_iter().for_each(|id| self.start(id));
         while let Ok(request) = self.requested.try_recv() {
             self.perform(request.node, request.action)?;
-            // The requester may have been cancelled.
+            // Ignore send errors, because the requesting task may have been cancelled.
             let _ = request.done.send(());
         }
         Ok(done)
     }
 
-    /// Returns the sender of requests, which are performed after the current step.
+    /// Returns a channel for requests to stop or start nodes. Requests are handled after the current simulation step.
     pub(crate) fn requests(&self) -> mpsc::UnboundedSender<Request> {
         self.requests.clone()
     }
@@ -187,13 +189,13 @@ impl World<'_> {
                     self.kill(id)?;
                     self.down.insert(id, None);
                 }
-                self.each(ids, SimulatedNode::take_out_disks)?;
+                self.each(ids, SimulatedNode::detach_disks)?;
                 ids.iter().for_each(|id| self.start(*id));
             }
             Fault::Partition(one, other) => pairs(one, other, |a, b| self.sim.partition(a, b)),
             Fault::OneWay(from, to) => pairs(from, to, |a, b| self.sim.partition_oneway(a, b)),
             Fault::Stall(one, other) => pairs(one, other, |a, b| self.sim.hold(a, b)),
-            Fault::Pause(id) => self.everybody_but(*id).for_each(|other| self.sim.hold(host_name(*id), other)),
+            Fault::Pause(id) => self.all_except(*id).for_each(|other| self.sim.hold(host_name(*id), other)),
             Fault::Loss(rate) => self.sim.set_fail_rate(*rate),
             Fault::Latency(latency) => self.sim.set_max_message_latency(*latency),
             Fault::SlowDisk(id, longest) => {
@@ -217,18 +219,18 @@ impl World<'_> {
                     self.kill(*id)?;
                     self.down.insert(*id, None);
                 }
-                self.each(ids, SimulatedNode::bring_back_disks)?;
+                self.each(ids, SimulatedNode::reattach_disks)?;
                 self.nodes.keys().copied().collect::<Vec<_>>().into_iter().for_each(|id| self.start(id));
             }
             Fault::Crash(ids) => ids.iter().for_each(|id| self.start(*id)),
             Fault::Partition(one, other) => pairs(one, other, |a, b| self.sim.repair(a, b)),
             Fault::OneWay(from, to) => pairs(from, to, |a, b| self.sim.repair_oneway(a, b)),
             Fault::Stall(one, other) => pairs(one, other, |a, b| self.sim.release(a, b)),
-            Fault::Pause(id) => self.everybody_but(*id).for_each(|other| self.sim.release(host_name(*id), other)),
+            Fault::Pause(id) => self.all_except(*id).for_each(|other| self.sim.release(host_name(*id), other)),
             Fault::Loss(_) => {
                 self.sim.set_fail_rate(0.0);
                 for id in self.nodes.keys() {
-                    self.everybody_but(*id).for_each(|other| self.sim.repair(host_name(*id), other));
+                    self.all_except(*id).for_each(|other| self.sim.repair(host_name(*id), other));
                 }
             }
             Fault::Latency(_) => self.sim.set_max_message_latency(Duration::from_millis(2)),
@@ -239,7 +241,7 @@ impl World<'_> {
             Fault::Clock { node, .. } => {
                 let elapsed = self.elapsed();
                 if let Some(node) = self.nodes.get(node) {
-                    node.clock.mend(elapsed);
+                    node.clock.repair(elapsed);
                 }
                 self.record_clock(*node, 0, 0);
             }
@@ -249,10 +251,10 @@ impl World<'_> {
 
     fn each(&self, ids: &[u64], change: impl Fn(&SimulatedNode) -> std::io::Result<()>) -> anyhow::Result<()> {
         let mut nodes = self.nodes().filter(|node| ids.contains(&node.id));
-        nodes.try_for_each(|node| change(node).with_context(|| format!("exchanging the disk of node {}", node.id)))
+        nodes.try_for_each(|node| change(node).with_context(|| format!("cannot swap the disk of node {}", node.id)))
     }
 
-    /// Does what the plan says for this moment, `now` being the time since the faults may come.
+    /// Injects and heals the faults that are due at `now`, which is relative to the start of the fault phase.
     pub fn follow(&mut self, plan: &[Planned], now: Duration) -> anyhow::Result<()> {
         let over: Vec<usize> = self.on.iter().copied().filter(|place| plan[*place].to <= now).collect();
         for place in over {
@@ -263,7 +265,7 @@ impl World<'_> {
                 recorder.fault_stopped(fault.name(), format!("{fault:?}"));
             }
         }
-        // They are in the order of their beginnings.
+        // The planned faults are sorted by start time.
         while let Some(planned) = plan.get(self.begun).filter(|planned| planned.from <= now) {
             if let Some(recorder) = &self.recorder {
                 recorder.fault_started(planned.fault.name(), format!("{:?}", planned.fault), Vec::<String>::new());
@@ -276,7 +278,7 @@ impl World<'_> {
         Ok(())
     }
 
-    /// How wrong the clock will be at most before it is set right.
+    /// Records the largest offset from real time that a clock will reach during a planned fault.
     fn record_clock_of(&mut self, planned: &Planned) {
         let Fault::Clock { node, jump_ms, drift_ms } = &planned.fault else { return };
         let drifted_ms = drift_ms * (planned.to - planned.from).as_millis() as i64 / 1000;
@@ -286,28 +288,28 @@ impl World<'_> {
     }
 
     fn record_clock(&mut self, node: u64, error_ms: i64, drift_ppm: i64) {
-        let told = *self.told_clock.get_or_insert(node);
+        let recorded = *self.recorded_clock.get_or_insert(node);
         if let Some(recorder) = &self.recorder
-            && (told == node || !self.clocks_are_hidden)
+            && (recorded == node || !self.clocks_are_hidden)
         {
             recorder.clock_drift(host_name(node), error_ms, drift_ppm);
         }
     }
 
     fn kill(&mut self, id: u64) -> anyhow::Result<()> {
-        // Two faults may want the same.
+        // An overlapping fault may already have killed the node.
         if self.down.contains_key(&id) {
             return Ok(());
         }
         let Some(node) = self.nodes.get(&id).cloned() else { return Ok(()) };
-        node.before_crash().with_context(|| format!("saving the disk of node {id}"))?;
+        node.before_crash().with_context(|| format!("cannot save the disk of node {id}"))?;
         self.sim.crash(node.host());
-        // Every other time it is the whole machine.
+        // Every other crash also reboots the host.
         self.crashes += 1;
         if self.crashes.is_multiple_of(2) {
             node.clock.reboot(self.elapsed());
         }
-        node.after_crash().with_context(|| format!("restoring the disk of node {id}"))
+        node.after_crash().with_context(|| format!("cannot restore the disk of node {id}"))
     }
 
     fn start(&mut self, id: u64) {
@@ -327,8 +329,8 @@ impl World<'_> {
         }
     }
 
-    /// All hosts that a node talks to.
-    fn everybody_but(&self, id: u64) -> impl Iterator<Item = String> {
+    /// Returns the names of all hosts except node `id`, including the clients' host.
+    fn all_except(&self, id: u64) -> impl Iterator<Item = String> {
         let others = self.nodes().filter(move |node| node.id != id).map(SimulatedNode::host);
         others.chain(std::iter::once(CLIENTS.to_owned()))
     }

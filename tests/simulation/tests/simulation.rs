@@ -1,11 +1,12 @@
-//! A run follows from its seed, and what is broken on purpose is noticed.
+//! Tests that the simulation is deterministic and detects deliberate defects.
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
 use std::process::{Command, Output};
 
 use dwell_jepsen::scenarios::Scenario;
 
-/// Within so many seeds a broken cluster is found out. Of lying disks, most seeds tell.
+/// The maximum number of seeds to try when checking that the simulation detects an injected defect. For example, most
+/// seeds expose a disk that ignores sync requests.
 const SEEDS: u64 = 40;
 
 fn simulate(seed: u64, more: &[&str]) -> Output {
@@ -13,10 +14,10 @@ fn simulate(seed: u64, more: &[&str]) -> Output {
     command.arg("--seed").arg(seed.to_string()).args(more).output().unwrap()
 }
 
-/// The report of the first seed that fails.
+/// Returns the report of the first seed that fails.
 fn first_report(sabotage: &str) -> String {
     let failed = (1..=SEEDS).map(|seed| simulate(seed, &["--sabotage", sabotage])).find(|run| !run.status.success());
-    let report = String::from_utf8(failed.expect("no seed tells").stderr).unwrap();
+    let report = String::from_utf8(failed.expect("no seed detected the defect").stderr).unwrap();
     println!("{report}");
     report
 }
@@ -31,24 +32,24 @@ fn a_seed_gives_the_same_run_each_time() {
         assert_eq!(line, String::from_utf8(second.stdout).unwrap());
     }
     let other = simulate(1, &["--without-faults"]);
-    assert_ne!(other.stdout, simulate(1, &[]).stdout, "the fingerprint tells different runs apart");
+    assert_ne!(other.stdout, simulate(1, &[]).stdout, "different runs must have different fingerprints");
 }
 
 #[test]
-fn a_log_that_is_not_synced_loses_messages_and_that_is_noticed() {
+fn message_loss_from_an_unsynced_log_is_detected() {
     let report = first_report("lying-disks");
     assert!(report.contains("VIOLATION") || report.contains("UNFINISHED"), "{report}");
 }
 
 #[test]
-fn a_wrong_majority_that_nobody_knows_of_moves_machine_time_and_that_is_noticed() {
+fn an_unrecorded_majority_clock_error_is_detected() {
     let report = first_report("hidden-clocks");
-    assert!(report.contains("machine time is what a majority of the clocks agree on"), "{report}");
+    assert!(report.contains("cluster time follows the majority of the clocks"), "{report}");
 }
 
 #[test]
-fn a_run_finds_nothing_of_an_earlier_process_with_its_number() {
-    // The shell's number stays with the program that takes its place.
+fn a_run_is_unaffected_by_pid_reuse() {
+    // Create a stale directory named after the shell's PID, and then use `exec` to run the simulator with the same PID.
     let script = r#"mkdir -p "$1/dwell-simulation-$$" && touch "$1/dwell-simulation-$$/node-1" && exec "$0" --seed 1 --scratch "$1""#;
     let run = Command::new("sh")
         .args(["-c", script, env!("CARGO_BIN_EXE_simulate"), env!("CARGO_TARGET_TMPDIR")])
@@ -68,7 +69,7 @@ fn clients_leave_a_leader_that_is_cut_off_alone_or_with_a_follower() {
 #[test]
 fn a_cluster_survives_each_scenario() {
     for scenario in Scenario::CLASSES.concat().into_iter().filter(|scenario| !scenario.needs_log_files()) {
-        // Five nodes, so that a replica can be moved.
+        // This seed produces a five-node cluster, which is large enough to move a replica to another node.
         let run = simulate(16, &["--without-faults", "--scenario", &scenario.to_string()]);
         assert!(run.status.success() && String::from_utf8_lossy(&run.stdout).contains("nodes 5"), "{run:?}");
     }

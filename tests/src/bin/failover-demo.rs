@@ -1,7 +1,7 @@
-//! The main job, to watch: three servers, delayed messages, and the leader killed in the middle.
+//! Demonstrates failover by killing the leader of a three-node cluster while delayed messages are pending.
 //!
-//! Exits with an error if a promise of safety is not kept. Times depend on the machine and on what else it does: they are
-//! shown beside what the machine could do meanwhile.
+//! Exits with an error if a safety guarantee is violated. Timings depend on the host and its load, so they are printed
+//! alongside the host's own latency and do not affect the exit status.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -9,14 +9,14 @@ use std::time::Duration;
 use anyhow::Context as _;
 use dwell_tests::environment::TestCluster;
 use dwell_tests::history::{Verdict, Violation};
-use dwell_tests::machine_pace::{MachinePace, MachineProbe};
+use dwell_tests::host_latency::{HostLatency, HostProbe};
 use dwell_tests::report::milliseconds;
-use dwell_tests::scenario::{Happening, LeaderKill};
+use dwell_tests::scenario::{LeaderKill, ScenarioEvent};
 
 const MESSAGES: u64 = 6_000;
-/// What is aimed at on a machine that does nothing else.
-const LATENESS_P99_US_AIM: u64 = 50_000;
-const CONFIRM_GAP_US_AIM: u64 = 1_000_000;
+/// The target for the 99th percentile of delivery lateness on an otherwise idle host.
+const LATENESS_P99_US_TARGET: u64 = 50_000;
+const CONFIRM_GAP_US_TARGET: u64 = 1_000_000;
 
 #[tokio::main(flavor = "multi_thread", worker_threads = 2)]
 async fn main() -> anyhow::Result<ExitCode> {
@@ -29,50 +29,50 @@ async fn main() -> anyhow::Result<ExitCode> {
         kill_after: Duration::from_secs(5),
         restart_after: Duration::from_secs(10),
     };
-    println!("Starting three servers on this machine ...");
-    let cluster = TestCluster::start(&[]).await.context("the cluster did not start")?;
+    println!("Starting a local three-node cluster ...");
+    let cluster = TestCluster::start(&[]).await.context("cannot start the cluster")?;
     for node in cluster.nodes() {
         println!(
-            "  node {}  clients {}  metrics http://{}/metrics",
+            "  node {}  address {}  metrics http://{}/metrics",
             node.id(),
             node.client_address(),
             node.http_address()
         );
     }
     println!(
-        "{} producers publish {MESSAGES} messages over {:?}, delayed by 0 to {} s; {} consumers take them.",
+        "{} producers publish {MESSAGES} messages over {:?}, with delays of up to {}s. {} consumers receive them.",
         job.producers,
         job.publish_for,
         job.delay_ms_max / 1000,
         job.consumers
     );
-    let probe = MachineProbe::start(&std::env::temp_dir())?;
-    let verdict = job.run(&cluster, tell).await?;
-    let pace = probe.finish()?;
+    let probe = HostProbe::start(&std::env::temp_dir())?;
+    let verdict = job.run(&cluster, notify).await?;
+    let host = probe.finish()?;
     println!();
-    let kept = print_promises(&verdict);
-    print_times(&verdict, &pace);
+    let passed = print_checks(&verdict);
+    print_times(&verdict, &host);
     cluster.stop_all().await?;
-    Ok(if kept { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    Ok(if passed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-fn tell(happening: Happening) {
-    match happening {
-        Happening::Started => println!(),
-        Happening::Progress { elapsed, confirmed, deliveries } => {
+fn notify(event: ScenarioEvent) {
+    match event {
+        ScenarioEvent::Started => println!(),
+        ScenarioEvent::Progress { elapsed, confirmed, deliveries } => {
             println!("{:>4} s  confirmed {confirmed:>5}  delivered {deliveries:>5}", elapsed.as_secs());
         }
-        Happening::Killed { node } => println!("        node {node}, the leader, is killed (SIGKILL)"),
-        Happening::Elected { node, after } => {
-            println!("        node {node} leads, {} ms after the kill", after.as_millis());
+        ScenarioEvent::Killed { node } => println!("        killed the leader, node {node}, with SIGKILL"),
+        ScenarioEvent::Elected { node, after } => {
+            println!("        node {node} took over as leader after {} ms", after.as_millis());
         }
-        Happening::Restarted { node } => println!("        node {node} is started again"),
-        Happening::CaughtUp { node } => println!("        node {node} has caught up"),
+        ScenarioEvent::Restarted { node } => println!("        restarted node {node}"),
+        ScenarioEvent::CaughtUp { node } => println!("        node {node} caught up"),
     }
 }
 
-/// Prints each promise with what was measured, and answers whether all were kept.
-fn print_promises(verdict: &Verdict) -> bool {
+/// Prints the result of each safety check, and returns whether all of them passed.
+fn print_checks(verdict: &Verdict) -> bool {
     let count = |kind: fn(&Violation) -> bool| verdict.violations.iter().filter(|found| kind(found)).count();
     let lost = count(|found| matches!(found, Violation::Lost(_)));
     let early = count(|found| matches!(found, Violation::Early { .. }));
@@ -80,40 +80,41 @@ fn print_promises(verdict: &Verdict) -> bool {
     let other = verdict.violations.len() - lost - early - repeated;
     let all_confirmed = verdict.confirmed == verdict.sent;
     let rows = [
-        ("every message confirmed", format!("{} of {}", verdict.confirmed, verdict.sent), all_confirmed),
-        ("every confirmed message delivered", format!("{lost} lost"), lost == 0),
-        ("none before its time", format!("{early} early"), early == 0),
-        (
-            "none repeated, except for the kill",
-            format!("{repeated} ({} for it)", verdict.allowed_duplicates),
-            repeated == 0,
-        ),
-        ("nothing else amiss", format!("{other} violations"), other == 0),
+        ("Every publish was confirmed", format!("{} of {}", verdict.confirmed, verdict.sent), all_confirmed),
+        ("No confirmed message was lost", format!("{lost} lost"), lost == 0),
+        ("No message was delivered early", format!("{early} early"), early == 0),
+        ("No unexpected redeliveries", format!("{repeated} found"), repeated == 0),
+        ("No other violations", format!("{other} found"), other == 0),
     ];
-    for (promise, measured, kept) in &rows {
-        println!("{promise:<36}{measured:>18}   {}", if *kept { "kept" } else { "BROKEN" });
+    println!("Safety checks:");
+    for (check, measured, passed) in &rows {
+        println!("  {check:<34}{measured:>14}   {}", if *passed { "ok" } else { "FAILED" });
     }
+    println!("  Expected redeliveries (unacknowledged when the leader was killed): {}", verdict.allowed_duplicates);
     for violation in verdict.violations.iter().take(20) {
         println!("  {violation:?}");
     }
-    rows.iter().all(|(_, _, kept)| *kept)
+    rows.iter().all(|(_, _, passed)| *passed)
 }
 
-/// Prints how long things took, and what the machine could do by itself meanwhile.
-fn print_times(verdict: &Verdict, pace: &MachinePace) {
+/// Prints the cluster's timings. For comparison, also prints the host latency measured during the run.
+fn print_times(verdict: &Verdict, host: &HostLatency) {
     let p99 = verdict.lateness.per_mille_us(990);
     let gap = verdict.longest_confirm_gap_us;
-    let aimed_at = |is_met: bool| if is_met { "as aimed at" } else { "longer than aimed at" };
     println!();
-    println!("Times, which are the machine's too:");
+    println!("Timing (depends on this machine and its load):");
     let rows = [
-        ("lateness p99, aim 50 ms *", milliseconds(p99), aimed_at(p99 <= LATENESS_P99_US_AIM)),
-        ("longest pause of confirms, aim 1 s", milliseconds(gap), aimed_at(gap <= CONFIRM_GAP_US_AIM)),
+        ("Delivery lateness, p99 *", p99, LATENESS_P99_US_TARGET),
+        ("Longest gap in publish confirms", gap, CONFIRM_GAP_US_TARGET),
     ];
-    for (name, measured, remark) in rows {
-        println!("{name:<36}{measured:>18}   {remark}");
+    for (name, measured_us, target_us) in rows {
+        let comparison = if measured_us <= target_us { "within" } else { "above" };
+        println!("  {name:<34}{:>14}   {comparison} the expected {} ms", milliseconds(measured_us), target_us / 1000);
     }
-    println!("* outside the second after the kill; lateness {}", verdict.lateness);
-    println!("the machine's own fsync of 4 KiB      {}", pace.fsync);
-    println!("a thread of its own woken late by     {}", pace.late_wake);
+    println!("  * Time from due to delivered, excluding messages due in the first second after the kill:");
+    println!("    {}", verdict.lateness);
+    println!();
+    println!("This machine's latency during the run, for comparison:");
+    println!("  4 KiB fsync      {}", host.fsync);
+    println!("  Thread wake-up   {}", host.late_wake);
 }

@@ -1,14 +1,14 @@
-//! A consumer that takes what it gets and settles nothing, until it is killed: the tests' victim.
+//! A consumer process that tests kill to simulate a crash. It receives messages but never acknowledges them.
 //!
-//! `holding-consumer ADDRESS QUEUE CONSUMER_ID CREDIT SESSION_TIMEOUT_MS` prints `attached`, and then the sequence
-//! and token of each delivery, a line each.
+//! `holding-consumer ADDRESS QUEUE CONSUMER_ID CREDIT SESSION_TIMEOUT_MS` prints `attached`, followed by one line per
+//! delivery with its sequence number and lease token.
 
 use std::io::Write as _;
 
 use anyhow::Context as _;
 use dwell_proto::v1::Attach;
 use dwell_proto::v1::consume_response::Response;
-use dwell_tests::raw::{RawClient, lease_of};
+use dwell_tests::raw::{RawClient, to_lease};
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> anyhow::Result<()> {
@@ -28,7 +28,7 @@ async fn main() -> anyhow::Result<()> {
         match consumer.next_unbounded().await? {
             Response::Deliveries(deliveries) => {
                 for delivery in deliveries.deliveries {
-                    let lease = lease_of(&delivery);
+                    let lease = to_lease(&delivery);
                     println!("{} {}", lease.sequence, lease.token);
                 }
             }

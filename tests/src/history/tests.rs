@@ -1,4 +1,4 @@
-//! The checker itself: histories that keep the promises pass, and each broken promise is found.
+//! Tests that the history checker accepts valid histories and detects each kind of violation.
 
 use super::*;
 
@@ -6,12 +6,12 @@ const MS: u64 = 1000;
 const SECOND: u64 = 1_000_000;
 const KILL: u64 = 100 * SECOND;
 
-/// Confirmed 2 ms after it was sent.
+/// Returns a message that was confirmed 2 ms after it was sent.
 fn published(due: Due, sent_at_us: u64) -> Published {
     Published { due, sent_at_us, confirmed_at_us: Some(sent_at_us + 2 * MS) }
 }
 
-/// Received 3 ms after it was ready, acknowledged 2 ms later.
+/// Returns a delivery that was received 3 ms after it became ready, and acknowledged 2 ms later.
 fn delivered(id: u64, ready_at_ms: u64) -> Delivered {
     let received_at_us = ready_at_ms * MS + 3 * MS;
     let acknowledged_at_us = Some(received_at_us + 2 * MS);
@@ -22,7 +22,8 @@ fn history(published: Vec<Published>, delivered: Vec<Delivered>) -> History {
     History { published: (1..).zip(published).collect(), delivered, kills_us: vec![KILL], woke_late_us: 0 }
 }
 
-/// Message 1, sent at 90 s and due at 99.99 s; received first at 99.993 s, and again at `again_at_us`.
+/// Returns a history in which message 1 is delivered twice: at 99.993 s and at `again_at_us`. The message is sent at 90
+/// s and is due at 99.99 s.
 fn delivered_twice(acknowledged_at_us: Option<u64>, again_at_us: u64) -> History {
     let first = Delivered { acknowledged_at_us, ..delivered(1, 99_990) };
     let second = Delivered { received_at_us: again_at_us, consumer: 1, delivery_count: 1, ..delivered(1, 99_990) };
@@ -30,7 +31,7 @@ fn delivered_twice(acknowledged_at_us: Option<u64>, again_at_us: u64) -> History
 }
 
 #[test]
-fn a_good_history_has_no_violation_and_its_numbers() {
+fn a_valid_history_has_no_violations_and_correct_statistics() {
     let history = history(
         vec![published(Due::AfterMs(500), SECOND), published(Due::AtMs(1_700), SECOND + 400 * MS)],
         vec![delivered(1, 1_501), delivered(2, 1_700)],
@@ -43,7 +44,7 @@ fn a_good_history_has_no_violation_and_its_numbers() {
 }
 
 #[test]
-fn a_confirmed_message_that_nobody_received_is_lost() {
+fn a_confirmed_but_undelivered_message_is_lost() {
     let history = history(vec![published(Due::AfterMs(0), SECOND)], vec![]);
     assert_eq!(history.check(&[]).violations, [Violation::Lost(1)]);
 }
@@ -56,7 +57,7 @@ fn an_unconfirmed_message_may_be_delivered_or_not() {
 }
 
 #[test]
-fn a_message_that_nobody_sent_is_reported() {
+fn delivery_of_an_unpublished_message_is_reported() {
     assert_eq!(history(vec![], vec![delivered(7, 1_000)]).check(&[]).violations, [Violation::NeverSent(7)]);
 }
 
@@ -68,8 +69,8 @@ fn a_message_before_its_absolute_time_is_early_by_any_margin() {
 }
 
 #[test]
-fn a_message_before_its_delay_is_early_whatever_the_server_says_of_its_due_time() {
-    // Asked for 2 s, delivered after 1 s, and the server says that it was due then.
+fn early_delivery_is_detected_regardless_of_the_reported_due_time() {
+    // The requested delay is 2 s, but the server delivers the message after 1 s and reports it as due.
     let history = history(vec![published(Due::AfterMs(2_000), SECOND)], vec![delivered(1, 2_000)]);
     let violations = history.check(&[]).violations;
     assert!(violations.contains(&Violation::Early { id: 1, by_us: SECOND - 3 * MS }), "{violations:?}");
@@ -86,13 +87,13 @@ fn a_repeated_delivery_is_checked_for_being_early_too() {
 
 #[test]
 fn a_due_time_moved_by_the_server_to_hide_its_lateness_is_found() {
-    // Due at 5 s, delivered at 7 s, and said to have been ready only then.
+    // The message is due at 5 s, but the server delivers it at 7 s and reports that as its due time.
     let history = history(vec![published(Due::AtMs(5_000), SECOND)], vec![delivered(1, 7_000)]);
     assert_eq!(history.check(&[]).violations, [Violation::WrongDue { id: 1, ready_at_ms: 7_000 }]);
 }
 
 #[test]
-fn a_time_that_passed_before_the_message_was_stored_counts_from_being_stored() {
+fn lateness_of_an_overdue_message_is_measured_from_when_it_was_stored() {
     let sent_at_us = 10 * SECOND;
     let late = Published { confirmed_at_us: Some(10_300 * MS), ..published(Due::AtMs(9_999), sent_at_us) };
     let history = history(vec![late], vec![delivered(1, 10_250)]);
@@ -118,10 +119,10 @@ fn lateness_is_counted_outside_the_unmeasured_spans_only() {
 }
 
 #[test]
-fn a_lease_that_was_out_at_the_kill_may_come_again() {
+fn a_message_leased_during_the_kill_may_be_redelivered() {
     let verdict = delivered_twice(None, KILL + SECOND).check(&[]);
     assert_eq!((verdict.violations.len(), verdict.allowed_duplicates), (0, 1));
-    // Also when the first consumer's acknowledgement was confirmed after the kill, at about the same time.
+    // A redelivery is also allowed if it races with an acknowledgement that is confirmed after the server is killed.
     let verdict = delivered_twice(Some(KILL + SECOND), KILL + SECOND).check(&[]);
     assert_eq!((verdict.violations.len(), verdict.allowed_duplicates), (0, 1));
 }
@@ -151,7 +152,7 @@ fn a_duplicate_before_the_kill_or_without_any_is_a_violation() {
 }
 
 #[test]
-fn a_message_first_delivered_after_the_kill_may_not_come_twice() {
+fn a_message_first_delivered_after_the_kill_must_not_be_redelivered() {
     let first = delivered(1, 101_000);
     let second = Delivered { received_at_us: 102 * SECOND, acknowledged_at_us: None, ..delivered(1, 101_000) };
     let history = history(vec![published(Due::AtMs(101_000), 90 * SECOND)], vec![first, second]);
@@ -159,7 +160,7 @@ fn a_message_first_delivered_after_the_kill_may_not_come_twice() {
 }
 
 #[test]
-fn a_consumer_that_could_not_run_may_have_read_late_what_was_sent_before_the_kill() {
+fn a_consumer_stall_extends_the_grace_period_after_a_kill() {
     let mut history = delivered_twice(None, KILL + 2 * SECOND);
     history.delivered[0].received_at_us = KILL + 600 * MS;
     assert_eq!(history.check(&[]).violations, [Violation::Duplicate { id: 1, at_us: KILL + 2 * SECOND }]);
@@ -168,7 +169,7 @@ fn a_consumer_that_could_not_run_may_have_read_late_what_was_sent_before_the_kil
 }
 
 #[test]
-fn one_kill_explains_one_repetition_and_not_the_next() {
+fn one_kill_explains_only_one_redelivery() {
     let mut history = delivered_twice(None, KILL + SECOND);
     let third = Delivered { received_at_us: KILL + 9 * SECOND, ..delivered(1, 99_990) };
     history.delivered.push(third);
@@ -178,7 +179,7 @@ fn one_kill_explains_one_repetition_and_not_the_next() {
 }
 
 #[test]
-fn the_recorder_writes_down_what_its_clones_saw() {
+fn recorder_clones_share_one_history() {
     let recorder = Recorder::default();
     let due = Due::AtMs(now_us() / 1000);
     recorder.sent(1, due);

@@ -1,5 +1,4 @@
-//! A consumer that acknowledges everything, without waiting for one acknowledgement before it takes the next
-//! message.
+//! A consumer that acknowledges every message, without waiting for the acknowledgement to be confirmed.
 
 use std::time::Duration;
 
@@ -9,33 +8,33 @@ use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::MissedTickBehavior;
 
+use super::message::id_of;
 use crate::environment::now_us;
 use crate::history::{Delivered, Recorder};
-use crate::workload::id_of;
 
-/// How often a consumer looks how late it wakes.
-const NAP: Duration = Duration::from_millis(20);
+/// The interval at which a consumer measures its wake-up delay.
+const SLEEP_INTERVAL: Duration = Duration::from_millis(20);
 
-/// What one consumer is to do.
+/// The configuration of one consumer.
 #[derive(Debug, Clone)]
-pub struct Consumption {
-    /// Where from.
+pub struct ConsumerSpec {
+    /// The queue to consume from.
     pub queue: String,
-    /// Its number in the history.
+    /// The number that identifies the consumer in the history.
     pub number: usize,
-    /// How many messages it may hold unacknowledged.
+    /// The maximum number of unacknowledged messages.
     pub credit: u32,
 }
 
-/// A consumer at work.
+/// A running consumer.
 #[derive(Debug)]
 pub struct ConsumerTask {
     stop: watch::Sender<bool>,
     task: JoinHandle<anyhow::Result<()>>,
 }
 
-impl Consumption {
-    /// Attaches the consumer, and lets it consume until it is told to stop.
+impl ConsumerSpec {
+    /// Attaches the consumer and runs it in the background until it is stopped.
     pub async fn start(self, client: &Client, recorder: Recorder) -> anyhow::Result<ConsumerTask> {
         let consumer = client.consume(&self.queue, ConsumeOptions::default().credit(self.credit)).await?;
         let (stop, stopped) = watch::channel(false);
@@ -50,11 +49,11 @@ impl Consumption {
         mut stopped: watch::Receiver<bool>,
     ) -> anyhow::Result<()> {
         let mut acknowledgements = JoinSet::new();
-        let mut naps = tokio::time::interval(NAP);
+        let mut naps = tokio::time::interval(SLEEP_INTERVAL);
         naps.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             let delivery = tokio::select! {
-                // Also when the sender is dropped: the test is over.
+                // This also fires when the sender is dropped at the end of a test.
                 _ = stopped.changed() => break,
                 woken = naps.tick() => {
                     recorder.woke_late(woken.elapsed());
@@ -88,10 +87,10 @@ impl Consumption {
         });
         let recorder = recorder.clone();
         acknowledgements.spawn(async move {
-            // A lost lease is no fault by itself: whether the message comes again is for the history to judge.
+            // A lost lease is not necessarily a failure. The history checker decides whether a redelivery is allowed.
             match delivery.ack().await {
                 Ok(()) => recorder.acknowledged(index),
-                Err(error) => eprintln!("acknowledging {:?}: {error}", delivery.handle),
+                Err(error) => eprintln!("cannot acknowledge {:?}: {error}", delivery.handle),
             }
         });
         Ok(())
@@ -99,7 +98,7 @@ impl Consumption {
 }
 
 impl ConsumerTask {
-    /// Ends the consumer, and reports what went wrong with it, if anything did.
+    /// Stops the consumer and returns its error, if any.
     pub async fn stop(self) -> anyhow::Result<()> {
         self.stop.send_replace(true);
         self.task.await?

@@ -1,4 +1,4 @@
-//! A producer with a steady rate, which does not wait for one confirm before it sends the next message.
+//! A producer that publishes at a constant rate, without waiting for each message to be confirmed.
 
 use std::time::Duration;
 
@@ -7,34 +7,37 @@ use dwell_client::{Client, PublishMessage, Publisher, PublisherOptions};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior};
 
+use super::message::body;
 use crate::environment::now_ms;
 use crate::history::{Due, Recorder};
-use crate::workload::body;
 
-/// What one producer is to send.
+/// The configuration of one producer.
 #[derive(Debug, Clone)]
-pub struct Production {
-    /// Where to.
+pub struct ProducerSpec {
+    /// The queue to publish to.
     pub queue: String,
-    /// Number of its first message; the others follow.
+    /// The ID of the first message. Later messages are numbered consecutively.
     pub first_id: u64,
-    /// How many messages.
+    /// The number of messages to publish.
     pub messages: u64,
-    /// One message each.
+    /// The interval between messages.
     pub interval: Duration,
-    /// Delays are spread evenly from 0 to this. Every other message names its due time instead.
+    /// The maximum message delay. Delays are uniformly distributed. Half of the messages specify an absolute due time
+    /// instead of a relative delay.
     pub delay_ms_max: u64,
-    /// Bytes of a body.
+    /// The size of each message body, in bytes.
     pub body_bytes: usize,
 }
 
-impl Production {
-    /// Sends the messages and waits for all confirms. An error is a message that was not confirmed, which the
-    /// client only reports after its retry deadline.
+impl ProducerSpec {
+    /// Publishes the messages and waits until all of them are confirmed.
+    ///
+    /// # Errors
+    /// Fails if a message is not confirmed by the client's retry deadline.
     pub async fn run(self, client: Client, recorder: Recorder) -> anyhow::Result<()> {
         let publisher = client.publisher(PublisherOptions::default());
         let mut ticks = tokio::time::interval_at(Instant::now(), self.interval);
-        // After a stall the rate is made up for, as by a producer with a backlog.
+        // Catch up after a stall, as a producer with a backlog would.
         ticks.set_missed_tick_behavior(MissedTickBehavior::Burst);
         let mut confirms = JoinSet::new();
         for id in self.first_id..self.first_id + self.messages {

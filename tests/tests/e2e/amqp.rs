@@ -1,9 +1,13 @@
-//! Programs that were written for RabbitMQ, by a client of others' making.
+//! RabbitMQ compatibility, tested with a third-party client.
 
-pub mod by_hand;
+pub mod raw_client;
 mod certificates;
 mod closing;
+mod consumers;
+mod dead_letters;
 mod delays;
+mod limits;
+mod permissions;
 mod topology;
 mod vhosts;
 
@@ -11,7 +15,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use dwell_client::{
-    BrowseOptions, Client, ClientOptions, ConsumeOptions, MessageState, Permission, PublishMessage, RevisionOutcome,
+    BrowseOptions, Client, ClientOptions, ConsumeOptions, MessageState, MutationOutcome, Permission, PublishMessage,
     Target,
 };
 use dwell_local_cluster::LocalNode;
@@ -30,13 +34,13 @@ async fn connect(address: &str, user: &str) -> lapin::Result<Connection> {
     Connection::connect(&format!("amqp://{user}@{address}/%2f"), ConnectionProperties::default()).await
 }
 
-/// A channel whose publishes are confirmed, through a node that does not lead.
-async fn channel_of_a_follower(cluster: &TestCluster) -> (Connection, Channel) {
+/// Connects to a follower and opens a channel with publisher confirms enabled.
+async fn follower_channel(cluster: &TestCluster) -> (Connection, Channel) {
     let leader = cluster.leader(READY_TIMEOUT).await.unwrap();
     channel_of(cluster.nodes().iter().find(|node| node.id() != leader).unwrap()).await
 }
 
-/// The same through this node.
+/// Connects to `node` and opens a channel with publisher confirms enabled.
 pub async fn channel_of(node: &LocalNode) -> (Connection, Channel) {
     let connection = connect(&node.amqp_address(), "guest:guest").await.unwrap();
     let channel = connection.create_channel().await.unwrap();
@@ -44,14 +48,14 @@ pub async fn channel_of(node: &LocalNode) -> (Connection, Channel) {
     (connection, channel)
 }
 
-/// So that a node gives up on its clients when they hold it up, and not when its machine is slow.
-pub const PATIENT_STOP: (&str, &str) = ("DWELL_STOP_TIMEOUT_MS", "30000");
+/// A generous shutdown timeout. Even on a slow machine, it expires only if clients block the shutdown.
+pub const LONG_SHUTDOWN_TIMEOUT: (&str, &str) = ("DWELL_SHUTDOWN_TIMEOUT_MS", "30000");
 
-/// Stops a node, which is to give up on nothing.
-pub async fn stop_in_order(node: &LocalNode) {
+/// Stops a node and asserts that no shutdown step timed out.
+pub async fn stop_gracefully(node: &LocalNode) {
     node.stop().await.unwrap();
     let log = std::fs::read_to_string(node.log_path()).unwrap();
-    for warning in ["left to its session timeout", "have not left yet", "still under way"] {
+    for warning in ["left to its session timeout", "timed out waiting for AMQP clients", "still in flight"] {
         assert!(!log.contains(warning), "{warning}: {log}");
     }
 }
@@ -74,7 +78,7 @@ async fn bind(channel: &Channel, queue: &str, exchange: &str, key: &str, argumen
     channel.queue_bind(queue.into(), exchange.into(), key.into(), options, table(arguments)).await.unwrap();
 }
 
-/// How many messages are.
+/// Returns the number of ready messages in `queue`.
 async fn ready(channel: &Channel, queue: &str) -> lapin::Result<u32> {
     let passive = QueueDeclareOptions { passive: true, ..QueueDeclareOptions::default() };
     Ok(channel.queue_declare(queue.into(), passive, FieldTable::default()).await?.message_count())
@@ -84,7 +88,7 @@ async fn consume(channel: &Channel, queue: &str, options: BasicConsumeOptions) -
     channel.basic_consume(queue.into(), "".into(), options, FieldTable::default()).await.unwrap()
 }
 
-/// The next so many, by a consumer of its own that leaves them unacknowledged.
+/// Receives `count` messages with a temporary consumer and leaves them unacknowledged.
 async fn take(channel: &Channel, queue: &str, count: usize) -> Vec<lapin::message::Delivery> {
     let mut consumer = consume(channel, queue, BasicConsumeOptions::default()).await;
     let taking = consumer.by_ref().take(count).map(Result::unwrap).collect();
@@ -93,7 +97,33 @@ async fn take(channel: &Channel, queue: &str, count: usize) -> Vec<lapin::messag
     taken
 }
 
-/// True if it is confirmed.
+/// Gets the next message as soon as one is ready, and leaves it unacknowledged.
+async fn get_next(channel: &Channel, queue: &str) -> lapin::message::Delivery {
+    until(&format!("a message is ready in {queue}"), async || ready(channel, queue).await.unwrap() > 0).await;
+    channel.basic_get(queue.into(), BasicGetOptions::default()).await.unwrap().unwrap().delivery
+}
+
+/// Removes the ready messages from `queue` and returns their bodies.
+async fn drain_bodies(channel: &Channel, queue: &str) -> Vec<String> {
+    let mut bodies = Vec::new();
+    while let Some(got) = channel.basic_get(queue.into(), BasicGetOptions { no_ack: true }).await.unwrap() {
+        bodies.push(String::from_utf8(got.delivery.data).unwrap());
+    }
+    bodies
+}
+
+fn header_of(delivery: &lapin::message::Delivery, name: &str) -> AMQPValue {
+    delivery.properties.headers().as_ref().unwrap().inner().get(name).expect(name).clone()
+}
+
+/// Declares `queue` with `arguments`, and makes it dead-letter to the queue `target`.
+async fn declare_dead_lettering(channel: &Channel, queue: &str, target: &str, arguments: &[(&str, AMQPValue)]) {
+    let mut arguments = arguments.to_vec();
+    arguments.extend([("x-dead-letter-exchange", text("")), ("x-dead-letter-routing-key", text(target))]);
+    declare(channel, queue, &arguments).await;
+}
+
+/// Publishes a message to `queue` and returns whether it was confirmed.
 pub async fn publish(channel: &Channel, queue: &str, body: &str, properties: BasicProperties) -> bool {
     publish_to(channel, "", queue, body, properties).await
 }
@@ -105,10 +135,10 @@ async fn publish_to(channel: &Channel, exchange: &str, key: &str, body: &str, pr
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_connection_outlives_the_leader_and_nothing_confirmed_is_lost() {
+async fn a_connection_survives_failover_without_losing_confirmed_messages() {
     const MESSAGES: usize = 1500;
     let cluster = TestCluster::start(&[]).await.unwrap();
-    let (connection, channel) = channel_of_a_follower(&cluster).await;
+    let (connection, channel) = follower_channel(&cluster).await;
     declare(&channel, "orders", &[]).await;
     let consuming = connection.create_channel().await.unwrap();
     consuming.basic_qos(50, BasicQosOptions::default()).await.unwrap();
@@ -119,7 +149,7 @@ async fn a_connection_outlives_the_leader_and_nothing_confirmed_is_lost() {
             let delivery = consumer.next().await.unwrap().unwrap();
             let times: &mut usize = seen.entry(delivery.data.clone()).or_default();
             *times += 1;
-            assert!(*times == 1 || delivery.redelivered, "a message came again, and was not said to");
+            assert!(*times == 1 || delivery.redelivered, "a redelivery lacks the `redelivered` flag");
             delivery.ack(BasicAckOptions::default()).await.unwrap();
         }
     });
@@ -135,13 +165,13 @@ async fn a_connection_outlives_the_leader_and_nothing_confirmed_is_lost() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn messages_with_times_of_their_own_become_dead_letters_in_the_order_of_those() {
+async fn per_message_ttls_expire_in_deadline_order() {
     let cluster = TestCluster::start(&[]).await.unwrap();
-    let (_connection, channel) = channel_of_a_follower(&cluster).await;
+    let (_connection, channel) = follower_channel(&cluster).await;
     declare(&channel, "work", &[]).await;
     let letters = [("x-dead-letter-exchange", text("")), ("x-dead-letter-routing-key", text("work"))];
     declare(&channel, "parked", &letters).await;
-    // Sent together: their times begin when they are stored.
+    // Publish concurrently, so that all TTLs start at about the same time.
     let publishes = ["7000", "1000", "4000"].map(|expiration| {
         publish(&channel, "parked", expiration, BasicProperties::default().with_expiration(expiration.into()))
     });
@@ -156,17 +186,16 @@ async fn messages_with_times_of_their_own_become_dead_letters_in_the_order_of_th
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_came_by_amqp_can_be_recalled_and_read_by_the_api_and_the_other_way_round() {
+async fn amqp_and_grpc_interoperate() {
     let cluster = TestCluster::start(&[]).await.unwrap();
-    let (_connection, channel) = channel_of_a_follower(&cluster).await;
+    let (_connection, channel) = follower_channel(&cluster).await;
     let client = cluster.client();
     declare(&channel, "mail", &[]).await;
-    let headers =
-        |delay_ms| table(&[("x-delay", AMQPValue::LongInt(delay_ms)), ("kind", AMQPValue::LongString("offer".into()))]);
+    let headers = |delay_ms| table(&[("x-dwell-delay", AMQPValue::LongInt(delay_ms)), ("kind", text("offer"))]);
     let later = BasicProperties::default().with_message_id("m1".into()).with_headers(headers(3_600_000));
     assert!(publish(&channel, "mail", "in an hour", later).await);
     let recalled = client.recall(Target::message_id("mail", "m1")).await.unwrap();
-    assert_eq!(recalled.revised[0].outcome, RevisionOutcome::Done);
+    assert_eq!(recalled.mutated[0].outcome, MutationOutcome::Done);
 
     let soon = BasicProperties::default().with_content_type("text/plain".into()).with_headers(headers(100));
     assert!(publish(&channel, "mail", "soon", soon).await);
@@ -185,7 +214,7 @@ async fn what_came_by_amqp_can_be_recalled_and_read_by_the_api_and_the_other_way
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn only_users_get_in_where_there_are_some_by_password_or_token() {
+async fn login_requires_a_password_or_token() {
     let secrets = tempfile::tempdir().unwrap();
     let [password, keys] = ["password", "jwks.json"].map(|name| secrets.path().join(name));
     let issuer = Issuer::new();
@@ -200,9 +229,11 @@ async fn only_users_get_in_where_there_are_some_by_password_or_token() {
     ];
     let cluster = TestCluster::start_nodes(1, &environment).await.unwrap();
     let address = cluster.nodes()[0].amqp_address();
-    // The first user is made when there is a leader.
-    until("the first user gets in", async || connect(&address, "admin:the%20first%20password").await.is_ok()).await;
-    // The last of them is made to wait for a second, as on a busy node any may have to.
+    // The initial user is not created until a leader is elected.
+    until("the initial user can log in", async || connect(&address, "admin:the%20first%20password").await.is_ok())
+        .await;
+    // Use a wrong password repeatedly, until the server delays its response by one second. This tests the handling of
+    // slow logins, which can also occur on a busy node.
     for _ in 0..5 {
         let refused = tokio::time::timeout(Duration::from_secs(30), connect(&address, "admin:another")).await.unwrap();
         let reason = refused.err().unwrap().to_string();
@@ -215,7 +246,7 @@ async fn only_users_get_in_where_there_are_some_by_password_or_token() {
     let permission = Permission { configure: own(), write: own(), read: own(), ..Permission::default() };
     admin.add_user("worker", None, false, permission, None).await.unwrap();
     let token = |user: &str| issuer.token(user, 600);
-    // The token says who it is, whatever the name.
+    // The token identifies the user, so the user name is ignored.
     let connection = connect(&address, &format!("anybody:{}", token("worker"))).await.unwrap();
     declare(&connection.create_channel().await.unwrap(), "worker-jobs", &[]).await;
     connection.update_secret(token("worker").into(), "renewed".into()).await.unwrap();
@@ -225,10 +256,10 @@ async fn only_users_get_in_where_there_are_some_by_password_or_token() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_task_that_celery_delays_is_one_message_in_its_queue() {
+async fn a_delayed_celery_task_is_stored_directly_in_its_queue() {
     const DELAY_S: i64 = 5000;
     let cluster = TestCluster::start(&[]).await.unwrap();
-    let (_connection, channel) = channel_of_a_follower(&cluster).await;
+    let (connection, channel) = follower_channel(&cluster).await;
     let client = cluster.client();
     for (exchange, queue) in [("celery_delayed_delivery", "tasks"), ("celery_delayed_27", "late")] {
         let options = ExchangeDeclareOptions::default();
@@ -244,14 +275,27 @@ async fn a_task_that_celery_delays_is_one_message_in_its_queue() {
     }
     let task = client.messages_by_id("tasks", "tasks").next().await.unwrap().unwrap();
     assert_eq!(task.ready_at_ms - task.published_at_ms, DELAY_S * 1000);
-    // Where nobody waits for it at the end, it goes step by step: the first one leads to a queue here.
+    // The queue `late` is not bound to Celery's final delivery exchange, so its task follows the ordinary bindings. In
+    // this test, `late` is bound directly to the first delay exchange, so the task arrives immediately.
     assert!(channel.basic_get("late".into(), BasicGetOptions::default()).await.unwrap().is_some());
+
+    // The transaction must fail to commit if the delay queue rejects the Celery task.
+    let limits =
+        [("x-max-length-bytes", AMQPValue::LongInt(1)), ("x-overflow", AMQPValue::LongString("reject-publish".into()))];
+    declare(&channel, "full", &limits).await;
+    let (exchange, options) = ("celery_delayed_27", QueueBindOptions::default());
+    channel.queue_bind("full".into(), exchange.into(), "#.full".into(), options, FieldTable::default()).await.unwrap();
+    let channel = connection.create_channel().await.unwrap();
+    channel.tx_select().await.unwrap();
+    let (key, options) = (digits + "full", BasicPublishOptions::default());
+    channel.basic_publish(exchange.into(), key.into(), options, b"task", BasicProperties::default()).await.unwrap();
+    assert!(channel.tx_commit().await.is_err());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn consumers_go_before_others_and_exclusive_ones_have_none_beside_them() {
+async fn consumer_priority_and_exclusivity_are_honored() {
     let cluster = TestCluster::start(&[]).await.unwrap();
-    let (connection, channel) = channel_of_a_follower(&cluster).await;
+    let (connection, channel) = follower_channel(&cluster).await;
     let consume = async |channel: &Channel, queue: &str, exclusive: bool, priority: i32| {
         let options = BasicConsumeOptions { exclusive, ..BasicConsumeOptions::default() };
         let arguments = table(&[("x-priority", AMQPValue::LongInt(priority))]);
@@ -276,10 +320,10 @@ async fn consumers_go_before_others_and_exclusive_ones_have_none_beside_them() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_channel_does_what_it_is_asked_in_order() {
+async fn a_channel_executes_methods_in_order() {
     const MESSAGES: usize = 300;
     let cluster = TestCluster::start(&[]).await.unwrap();
-    let (connection, _) = channel_of_a_follower(&cluster).await;
+    let (connection, _) = follower_channel(&cluster).await;
     let channel = connection.create_channel().await.unwrap();
     let (exchange, nothing) = (ExchangeDeclareOptions::default(), FieldTable::default());
     channel.exchange_declare("news".into(), ExchangeKind::Fanout, exchange, nothing.clone()).await.unwrap();
@@ -288,7 +332,8 @@ async fn a_channel_does_what_it_is_asked_in_order() {
         let options = QueueBindOptions::default();
         channel.queue_bind("all".into(), "news".into(), "".into(), options, FieldTable::default()).await.unwrap();
     };
-    // Without confirms nobody waits for them but the channel.
+    // Publisher confirms are disabled, so the test relies on ordering: the channel must process these publishes before
+    // it handles the next AMQP method.
     let publish_all = async || {
         for _ in 0..MESSAGES {
             let (options, properties) = (BasicPublishOptions::default(), BasicProperties::default());
@@ -304,11 +349,11 @@ async fn a_channel_does_what_it_is_asked_in_order() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn headers_may_fill_a_frame_and_a_queue_is_empty_whose_last_message_is_held() {
+async fn headers_may_fill_a_frame_and_if_empty_ignores_unacked_messages() {
     let cluster = TestCluster::start(&[]).await.unwrap();
-    let (_connection, channel) = channel_of_a_follower(&cluster).await;
+    let (_connection, channel) = follower_channel(&cluster).await;
     declare(&channel, "errors", &[]).await;
-    // As long as the stack traces that Spring puts into dead letters.
+    // The header is as large as the stack traces that Spring adds to dead letters.
     let trace = AMQPValue::LongString("x".repeat(111_000).into());
     let headers = table(&[("x-exception-stacktrace", trace.clone()), ("z", AMQPValue::LongString("order".into()))]);
     assert!(publish(&channel, "errors", "7", BasicProperties::default().with_headers(headers)).await);
@@ -325,7 +370,7 @@ async fn headers_may_fill_a_frame_and_a_queue_is_empty_whose_last_message_is_hel
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_message_goes_by_the_keys_in_its_headers_too_and_once_to_a_queue() {
+async fn cc_and_bcc_route_once_per_queue() {
     let cluster = TestCluster::start_nodes(1, &[]).await.unwrap();
     let connection = connect(&cluster.nodes()[0].amqp_address(), "guest:guest").await.unwrap();
     let channel = connection.create_channel().await.unwrap();

@@ -1,4 +1,4 @@
-//! A backup of a cluster under load, and new clusters that begin with it.
+//! Tests for backing up a cluster under load and for restoring a backup into a new cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use dwell_client::{Client, Delivery, PublishMessage, QueueSettings, ScheduleDefinition};
 use dwell_local_cluster::{LocalCluster, LocalClusterOptions};
 use dwell_tests::environment::{
-    PATIENCE, READY_TIMEOUT, STEADY, TestCluster, binary, leader_status, now_ms, patient, until,
+    READY_TIMEOUT, STEADY, TIMEOUT, TestCluster, binary, leader_status, now_ms, patient, until,
 };
 use dwell_tests::wall_clocks::WallClocks;
 use dwell_tests::workload::{body, id_of};
@@ -20,34 +20,35 @@ use serde_json::Value;
 use tempfile::TempDir;
 use tokio::task::JoinHandle;
 
-/// Messages that stand in the queue when the backup begins, but for those that were acknowledged; some are leased.
+/// The queue that holds a backlog. Some of its messages are acknowledged or leased before the backup starts.
 const KEPT: &str = "kept";
 const KEPT_MESSAGES: u64 = 2_000;
 const ACKNOWLEDGED: u64 = 500;
 const LEASED: u32 = 10;
-/// Messages that become due after the backup and before the new cluster runs; on a slow machine they are due sooner, and must come
-/// all the same.
+/// The queue for messages that become due after the backup but before the restored cluster starts. They must be
+/// delivered even if they become due before the backup, which can happen on a slow machine.
 const SOON: &str = "soon";
 const SOON_MS: u64 = 10_000;
-/// Messages that become due when it runs.
+/// The queue whose messages become due while the restored cluster is running.
 const LATER: &str = "later";
 const LATER_MS: u64 = 25_000;
 const DELAYED_MESSAGES: u64 = 300;
-/// What is published while the backup is made.
+/// The queue that receives messages during the backup.
 const LOAD: &str = "load";
 const PRODUCERS: u64 = 4;
 const BATCH: u64 = 25;
-/// Where a schedule publishes to.
+/// The queue that the schedule publishes to.
 const JOBS: &str = "jobs";
 const SCHEDULE: &str = "each-second";
-/// Numbers of messages that are published after the backup.
+/// The ID of the first message that is published after the backup.
 const AFTERWARDS: u64 = 1_000_000;
 const BODY_BYTES: usize = 512;
-/// Leases that are held during the backup end by it in the new cluster. It is as long as a test waits for anything else.
+/// The queue's lease timeout. In the restored cluster, leases that were active at the time of the backup expire after
+/// this timeout. Like the other timeouts in these tests, it is deliberately long.
 const LEASE_TIMEOUT: Duration = Duration::from_secs(30);
 const WAIT: Duration = Duration::from_secs(60);
 
-/// `dwell backup`, with what it prints.
+/// Runs `dwell backup` and returns its JSON output, or its standard error if it fails.
 pub async fn backup<S: AsRef<str>>(arguments: &[S]) -> Result<Value, String> {
     let mut command = Command::new(binary().unwrap());
     command.arg("backup").args(arguments.iter().map(AsRef::as_ref)).args(["--output", "json"]);
@@ -75,8 +76,9 @@ fn numbered(queue: &str, id: u64) -> PublishMessage {
 
 async fn publish(client: &Client, messages: Vec<PublishMessage>) {
     for published in client.publish(messages).await.unwrap() {
-        // An answer may be lost with a leader: then it was stored by an earlier attempt, and not with another message.
-        assert_eq!(published.first_state, None);
+        // After a failover, a retried publish may be reported as a duplicate of the earlier attempt, but never as a
+        // duplicate of a different message.
+        assert_eq!(published.original_state, None);
     }
 }
 
@@ -88,7 +90,7 @@ async fn acknowledge(deliveries: &[Delivery]) {
     try_join_all(deliveries.iter().map(Delivery::ack)).await.unwrap();
 }
 
-/// Receives and acknowledges all that a queue holds, at least so many; by number, how often each came back before.
+/// Drains a queue, waiting for at least `at_least` messages. Returns the delivery count of each message by ID.
 async fn take_all(client: &Client, queue: &str, at_least: usize) -> BTreeMap<u64, u32> {
     let mut taken = BTreeMap::new();
     loop {
@@ -98,15 +100,15 @@ async fn take_all(client: &Client, queue: &str, at_least: usize) -> BTreeMap<u64
             return taken;
         }
         for delivery in &deliveries {
-            assert_eq!(taken.insert(id(delivery), delivery.delivery_count), None, "{queue}: one message twice");
+            assert_eq!(taken.insert(id(delivery), delivery.delivery_count), None, "{queue}: duplicate delivery");
         }
         acknowledge(&deliveries).await;
     }
 }
 
-/// Producers that publish until they are told to stop.
+/// Background producers that publish until they are stopped.
 struct Load {
-    /// Each batch's first number, when it was sent, and when it was confirmed.
+    /// The first message ID, send time and confirm time of each batch.
     batches: Arc<Mutex<Vec<(u64, Instant, Instant)>>>,
     stop: Arc<AtomicBool>,
     tasks: Vec<JoinHandle<()>>,
@@ -133,14 +135,14 @@ impl Load {
         self.batches.lock().len() * BATCH as usize
     }
 
-    /// The numbers of messages in batches of a kind.
-    fn ids(&self, is_meant: impl Fn(Instant, Instant) -> bool) -> BTreeSet<u64> {
+    /// Returns the IDs of the messages whose send and confirm times satisfy `predicate`.
+    fn ids(&self, predicate: impl Fn(Instant, Instant) -> bool) -> BTreeSet<u64> {
         let batches = self.batches.lock();
-        let meant = batches.iter().filter(|(_, sent, confirmed)| is_meant(*sent, *confirmed));
-        meant.flat_map(|(first, ..)| *first..*first + BATCH).collect()
+        let selected = batches.iter().filter(|(_, sent, confirmed)| predicate(*sent, *confirmed));
+        selected.flat_map(|(first, ..)| *first..*first + BATCH).collect()
     }
 
-    /// The longest time without any confirm between two moments.
+    /// Returns the longest period between `from` and `to` in which no publish was confirmed.
     fn longest_gap(&self, from: Instant, to: Instant) -> Duration {
         let batches = self.batches.lock();
         let mut at: Vec<Instant> = batches.iter().map(|(.., confirmed)| (*confirmed).clamp(from, to)).collect();
@@ -157,7 +159,7 @@ impl Load {
     }
 }
 
-/// When the delayed messages are due.
+/// The due times of the delayed messages.
 struct Due {
     soon_ms: u64,
     later_ms: u64,
@@ -188,7 +190,7 @@ async fn fill(client: &Client) -> Due {
     due
 }
 
-/// Data directories and arguments to restore to them.
+/// An empty, unstarted cluster to restore a backup into.
 pub struct Fresh {
     pub cluster: LocalCluster,
     _directory: TempDir,
@@ -199,7 +201,7 @@ impl Fresh {
         let directory = TempDir::with_prefix("dwell-restored-").unwrap();
         let mut options = LocalClusterOptions::new(binary().unwrap(), nodes, directory.path());
         options.ready_timeout = READY_TIMEOUT;
-        options.environment.extend(PATIENCE.map(|(name, value)| (name.into(), value.into())));
+        options.environment.extend(TIMEOUT.map(|(name, value)| (name.into(), value.into())));
         Fresh { cluster: LocalCluster::prepare(options).unwrap(), _directory: directory }
     }
 
@@ -227,34 +229,35 @@ impl Fresh {
     }
 }
 
-/// Damage, a missing file and a missing end are found and named, and nothing is restored.
-async fn refuse_what_is_not_whole(directory: &Path, fresh: &Fresh) {
+/// Checks that a restore is refused if a table file is corrupt or truncated, or if the `BACKUP` file is missing. Each
+/// error must name the file, and nothing may be restored.
+async fn check_incomplete_backups_are_refused(directory: &Path, fresh: &Fresh) {
     let tables = std::fs::read_dir(directory.join("snapshot")).unwrap().map(|entry| entry.unwrap().path());
     let table = tables.into_iter().find(|path| path.extension().is_some_and(|name| name == "sst")).unwrap();
     let name = table.file_name().unwrap().to_str().unwrap();
     let whole = std::fs::read(&table).unwrap();
     let mut flipped = whole.clone();
     flipped[whole.len() / 2] ^= 0x10;
-    for damaged in [flipped, whole[..whole.len() - 1].to_vec()] {
-        std::fs::write(&table, damaged).unwrap();
+    for corrupt in [flipped, whole[..whole.len() - 1].to_vec()] {
+        std::fs::write(&table, corrupt).unwrap();
         for refused in [verify(directory).await.unwrap_err(), fresh.restore(directory, 1).await.unwrap_err()] {
             assert!(refused.contains(name), "{name}: {refused}");
         }
-        assert_eq!(std::fs::read_dir(fresh.data(1)).unwrap().count(), 0, "nothing is left of it");
+        assert_eq!(std::fs::read_dir(fresh.data(1)).unwrap().count(), 0, "the failed restore left files behind");
     }
     std::fs::write(&table, whole).unwrap();
     let end = directory.join("BACKUP");
     let hidden = directory.join("hidden");
     std::fs::rename(&end, &hidden).unwrap();
     for refused in [verify(directory).await.unwrap_err(), fresh.restore(directory, 1).await.unwrap_err()] {
-        assert!(refused.contains("has no file BACKUP"), "{refused}");
+        assert!(refused.contains("has no BACKUP file"), "{refused}");
     }
     std::fs::rename(&hidden, &end).unwrap();
     assert_eq!(verify(directory).await.unwrap()["outcome"], "whole");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_new_cluster_goes_on_with_all_that_was_confirmed_before_the_backup() {
+async fn a_restored_cluster_has_everything_confirmed_before_the_backup() {
     let old = TestCluster::start(&STEADY).await.unwrap();
     let client = old.client();
     let due = fill(&client).await;
@@ -266,23 +269,23 @@ async fn a_new_cluster_goes_on_with_all_that_was_confirmed_before_the_backup() {
 
     let directory = TempDir::with_prefix("dwell-backup-").unwrap();
     let to = directory.path().join("monday");
-    let begun = Instant::now();
+    let started = Instant::now();
     let made = create(&to, &old.client_addresses(), None).await.unwrap();
     let ended = Instant::now();
-    let published_meanwhile = load.ids(|_, confirmed| (begun..ended).contains(&confirmed)).len();
-    assert!(published_meanwhile > 0, "publishing goes on meanwhile");
+    let published_meanwhile = load.ids(|_, confirmed| (started..ended).contains(&confirmed)).len();
+    assert!(published_meanwhile > 0, "publishing should continue during the backup");
     println!(
-        "backup of index {}: {} files, {} bytes, in {:?}; {published_meanwhile} messages were confirmed meanwhile, with gaps \
-         of up to {:?} ({:?} in as long a time before it)",
+        "backup of index {}: {} files, {} bytes, took {:?}; {published_meanwhile} messages confirmed during the \
+         backup, longest confirm gap {:?} ({:?} in an equal period before it)",
         made["index"],
         made["files"],
         made["bytes"],
-        ended - begun,
-        load.longest_gap(begun, ended),
-        load.longest_gap(begun - (ended - begun).min(begun - before), begun),
+        ended - started,
+        load.longest_gap(started, ended),
+        load.longest_gap(started - (ended - started).min(started - before), started),
     );
-    check_created(&old, &directory, &to, &made, begun).await;
-    // What happens afterwards is not in it.
+    check_created(&old, &directory, &to, &made, started).await;
+    // These later changes must not appear in the backup.
     publish(&client, (0..100).map(|id| numbered(KEPT, AFTERWARDS + id)).collect()).await;
     acknowledge(&client.receive(KEPT, 100, WAIT).await.unwrap()).await;
     load.end().await;
@@ -291,8 +294,8 @@ async fn a_new_cluster_goes_on_with_all_that_was_confirmed_before_the_backup() {
     drop(client);
 
     let fresh = Fresh::new(3);
-    refuse_what_is_not_whole(&to, &fresh).await;
-    // They become due while there is no cluster.
+    check_incomplete_backups_are_refused(&to, &fresh).await;
+    // Let the messages in `SOON` become due while no cluster is running.
     tokio::time::sleep(Duration::from_millis(due.soon_ms.saturating_sub(now_ms()))).await;
     let restoring = Instant::now();
     for node in 1..=3 {
@@ -300,21 +303,22 @@ async fn a_new_cluster_goes_on_with_all_that_was_confirmed_before_the_backup() {
         assert_eq!((&restored["outcome"], &restored["index"]), (&"restored".into(), &made["index"]));
     }
     let refused = fresh.restore(&to, 2).await.unwrap_err();
-    assert!(refused.contains("is not empty"), "a second time: {refused}");
+    assert!(refused.contains("is not empty"), "second restore: {refused}");
     let client = fresh.start().await;
-    println!("restored to three nodes, started, and ready, in {:?}", restoring.elapsed());
+    println!("three nodes were restored and ready in {:?}", restoring.elapsed());
 
     check_times(&client, &due).await;
     check_kept(&client, &leased).await;
-    check_load(&client, &load, begun, ended).await;
+    check_load(&client, &load, started, ended).await;
     check_cluster(&fresh, &client, &old_id).await;
 }
 
-/// It says what it is; the leader makes one as well; a folder in use is refused; the nodes count.
-async fn check_created(old: &LocalCluster, directory: &TempDir, to: &Path, made: &Value, begun: Instant) {
+/// Checks the summary and metrics of a new backup. Also checks that the leader can create a backup, and that the
+/// command rejects a non-empty directory or an unknown node.
+async fn check_created(old: &LocalCluster, directory: &TempDir, to: &Path, made: &Value, started: Instant) {
     let leader = old.leader(READY_TIMEOUT).await.unwrap();
     let from = made["node_id"].as_u64().unwrap();
-    assert_ne!(from, leader, "a follower makes it");
+    assert_ne!(from, leader, "a follower should create the backup");
     let verified = verify(to).await.unwrap();
     assert_eq!((&verified["outcome"], &verified["bytes"]), (&"whole".into(), &made["bytes"]));
     let refused = create(to, &old.client_addresses(), None).await.unwrap_err();
@@ -322,7 +326,7 @@ async fn check_created(old: &LocalCluster, directory: &TempDir, to: &Path, made:
     let from_leader = create(&directory.path().join("from-leader"), &old.client_addresses(), Some(leader)).await;
     assert_eq!(from_leader.unwrap()["node_id"], leader);
     let refused = create(&directory.path().join("from-nobody"), &old.client_addresses(), Some(99)).await.unwrap_err();
-    assert!(refused.contains("node 99 is no member"), "{refused}");
+    assert!(refused.contains("node 99 is not a member"), "{refused}");
     let (_, text) = old.node(from).unwrap().http_get("/metrics").await.unwrap();
     let value = |series: &str| -> f64 {
         let line = text.lines().find_map(|line| line.strip_prefix(series)).unwrap_or_else(|| panic!("no {series}"));
@@ -332,42 +336,45 @@ async fn check_created(old: &LocalCluster, directory: &TempDir, to: &Path, made:
     assert!(value("dwell_backup_bytes_total") >= made["bytes"].as_f64().unwrap());
     assert!(value("dwell_backup_last_duration_seconds") > 0.0);
     let age_s = now_ms() as f64 / 1000.0 - value("dwell_backup_last_timestamp_seconds{outcome=\"completed\"}");
-    assert!((0.0..=begun.elapsed().as_secs_f64()).contains(&age_s), "{age_s} s ago");
+    assert!((0.0..=started.elapsed().as_secs_f64()).contains(&age_s), "{age_s} s ago");
 }
 
-/// What was not acknowledged is delivered, and nothing else; what was leased comes back.
+/// Checks that the restored cluster delivers exactly the unacknowledged messages, including those that were leased
+/// during the backup.
 async fn check_kept(client: &Client, leased: &BTreeSet<u64>) {
     let again = client.publish_one(numbered(KEPT, AFTERWARDS).dedupe_id("once")).await.unwrap();
-    assert!(again.duplicate, "the dedupe id is known");
+    assert!(again.duplicate, "the dedupe ID should be restored");
     let kept = take_all(client, KEPT, (KEPT_MESSAGES + 1 - ACKNOWLEDGED) as usize).await;
     assert_eq!(kept.keys().copied().collect::<BTreeSet<_>>(), (ACKNOWLEDGED..=KEPT_MESSAGES).collect());
     let returned: BTreeSet<u64> = kept.iter().filter(|(_, returns)| **returns > 0).map(|(id, _)| *id).collect();
-    assert_eq!(returned, *leased, "leases that were held have ended");
-    println!("{} of {} messages, {} of them leased then: none lost", kept.len(), KEPT_MESSAGES + 1, returned.len());
+    assert_eq!(returned, *leased, "messages leased during the backup should be redelivered");
+    println!("{} of {} messages, {} leased at backup time: none lost", kept.len(), KEPT_MESSAGES + 1, returned.len());
 }
 
-/// All that was confirmed before the backup began is there; what was sent after it ended is not.
-async fn check_load(client: &Client, load: &Load, begun: Instant, ended: Instant) {
-    let confirmed_before = load.ids(|_, confirmed| confirmed < begun);
+/// Checks that the backup includes all messages confirmed before the backup started, and no messages sent after it
+/// finished.
+async fn check_load(client: &Client, load: &Load, started: Instant, ended: Instant) {
+    let confirmed_before = load.ids(|_, confirmed| confirmed < started);
     let restored: BTreeSet<u64> = take_all(client, LOAD, confirmed_before.len()).await.into_keys().collect();
     let lost: Vec<u64> = confirmed_before.difference(&restored).copied().collect();
-    assert!(lost.is_empty(), "confirmed before the backup began, and gone: {lost:?}");
+    assert!(lost.is_empty(), "lost messages that were confirmed before the backup: {lost:?}");
     let late: Vec<u64> = load.ids(|sent, _| sent > ended).intersection(&restored).copied().collect();
-    assert!(late.is_empty(), "sent after the backup: {late:?}");
+    assert!(late.is_empty(), "restored messages that were sent after the backup: {late:?}");
     println!(
-        "load: {} messages confirmed before the backup began, {} in it, {} published in all: none lost",
+        "load: {} messages confirmed before the backup began, {} restored, {} published in total: none lost",
         confirmed_before.len(),
         restored.len(),
         load.confirmed()
     );
 }
 
-/// What fell due meanwhile comes at once, what is delayed still comes at its time, and the schedule goes on.
+/// Checks that overdue messages are delivered immediately, that delayed messages keep their due times, and that the
+/// schedule keeps firing.
 async fn check_times(client: &Client, due: &Due) {
-    let begun = Instant::now();
+    let started = Instant::now();
     let soon = take_all(client, SOON, DELAYED_MESSAGES as usize).await;
     assert_eq!(soon.len() as u64, DELAYED_MESSAGES);
-    println!("what fell due while there was no cluster was received within {:?}", begun.elapsed());
+    println!("overdue messages were received within {:?}", started.elapsed());
     let fired = client.describe_schedule(SCHEDULE, 1).await.unwrap().schedule.unwrap().fired;
     let mut received = BTreeSet::new();
     let ahead_ms = due.later_ms.saturating_sub(now_ms());
@@ -375,19 +382,20 @@ async fn check_times(client: &Client, due: &Due) {
         let deliveries = client.receive(LATER, 100, WAIT).await.unwrap();
         let at_ms = now_ms();
         assert!(at_ms >= due.later_ms, "{} ms early", due.later_ms - at_ms);
-        assert!(!deliveries.is_empty(), "only {} came", received.len());
+        assert!(!deliveries.is_empty(), "received only {} messages", received.len());
         received.extend(deliveries.iter().map(id));
         acknowledge(&deliveries).await;
     }
     let late_ms = now_ms() - due.later_ms;
     println!(
-        "what was delayed: restored {ahead_ms} ms before its time, the last received {late_ms} ms after it, none early"
+        "delayed messages: restored {ahead_ms} ms before the due time, all received {late_ms} ms after it, none early"
     );
     let fires = async || client.describe_schedule(SCHEDULE, 1).await.unwrap().schedule.unwrap().fired >= fired + 3;
     until("the schedule fires", fires).await;
 }
 
-/// It is a cluster like any other, and another one: its nodes hold the same, a leader may die, and all may be started again.
+/// Checks that the restored cluster has a new ID and identical replicas, and that it survives a failover and a full
+/// restart.
 async fn check_cluster(fresh: &Fresh, client: &Client, old_id: &str) {
     let statuses = fresh.cluster.statuses().await;
     let ids: BTreeSet<&str> = statuses.iter().map(|status| status.cluster_id.as_str()).collect();
@@ -406,19 +414,19 @@ async fn check_cluster(fresh: &Fresh, client: &Client, old_id: &str) {
     assert!(digest.is_equal(), "{digest:?}");
 }
 
-/// A node, and its backup with a hundred messages.
+/// Creates a backup of a single-node cluster that holds 100 messages.
 async fn small_backup(to: &Path) {
     let old = TestCluster::start_nodes(1, &[]).await.unwrap();
     let client = old.client();
     client.declare_queue(KEPT, QueueSettings::default()).await.unwrap();
     publish(&client, (0..100).map(|id| numbered(KEPT, id)).collect()).await;
     let made = create(to, &old.client_addresses(), None).await.unwrap();
-    assert_eq!(made["node_id"], 1, "there is no follower");
+    assert_eq!(made["node_id"], 1, "the only node should create the backup");
     old.kill_all().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_begins_alone_and_others_are_added_to_it() {
+async fn a_restored_single_node_accepts_new_members() {
     let directory = TempDir::with_prefix("dwell-backup-").unwrap();
     let to = directory.path().join("one");
     small_backup(&to).await;
@@ -428,7 +436,7 @@ async fn a_node_begins_alone_and_others_are_added_to_it() {
     let added = fresh.cluster.add_node().unwrap();
     let node = fresh.cluster.node(added).unwrap();
     node.start().unwrap();
-    until("the new node answers", async || node.status().await.is_ok()).await;
+    until("the new node responds", async || node.status().await.is_ok()).await;
     client.add_member(added, node.peer_address(), node.client_address(), WAIT).await.unwrap();
     assert!(client.digest().await.unwrap().is_equal());
     let kept = take_all(&client, KEPT, 100).await;
@@ -436,7 +444,7 @@ async fn a_node_begins_alone_and_others_are_added_to_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_that_was_not_restored_is_told_so_and_is_restored_later() {
+async fn an_unrestored_member_reports_it_and_can_be_restored_later() {
     let directory = TempDir::with_prefix("dwell-backup-").unwrap();
     let to = directory.path().join("one");
     small_backup(&to).await;
@@ -448,9 +456,9 @@ async fn a_member_that_was_not_restored_is_told_so_and_is_restored_later() {
     fresh.cluster.wait_ready(READY_TIMEOUT).await.unwrap();
     let forgotten = fresh.cluster.node(3).unwrap();
     forgotten.start().unwrap();
-    until("the node without data ends", async || forgotten.check_alive().is_err()).await;
+    until("the node without data exits", async || forgotten.check_alive().is_err()).await;
     let log = std::fs::read_to_string(forgotten.log_path()).unwrap();
-    assert!(log.contains("has an empty disk now"), "{log}");
+    assert!(log.contains("cannot safely rejoin cluster"), "{log}");
     std::fs::remove_dir_all(fresh.data(3)).unwrap();
     fresh.restore(&to, 3).await.unwrap();
     let client = fresh.start().await;
@@ -459,7 +467,7 @@ async fn a_member_that_was_not_restored_is_told_so_and_is_restored_later() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_data_directory_that_is_half_restored_is_not_used() {
+async fn a_partially_restored_data_directory_is_rejected() {
     let directory = TempDir::with_prefix("dwell-backup-").unwrap();
     let to = directory.path().join("one");
     small_backup(&to).await;
@@ -467,16 +475,17 @@ async fn a_data_directory_that_is_half_restored_is_not_used() {
     std::fs::create_dir_all(fresh.data(1).join("restoring")).unwrap();
     let node = fresh.cluster.node(1).unwrap();
     node.start().unwrap();
-    until("the node ends", async || node.check_alive().is_err()).await;
+    until("the node exits", async || node.check_alive().is_err()).await;
     let log = std::fs::read_to_string(node.log_path()).unwrap();
-    assert!(log.contains("restore the backup again"), "{log}");
+    assert!(log.contains("empty the directory and restore again"), "{log}");
     fresh.restore(&to, 1).await.unwrap();
     let client = fresh.start().await;
     assert_eq!(take_all(&client, KEPT, 100).await.len(), 100);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_backup_of_a_cluster_whose_time_was_400_days_ahead_is_cured_by_setting_machine_time() {
+#[ignore = "needs libfaketime: `make test`"]
+async fn setting_cluster_time_repairs_a_backup_with_a_future_clock() {
     const DAYS_399_MS: i64 = 399 * 86_400_000;
     let clocks = WallClocks::new().unwrap();
     let old = clocks.start_wrong(1, 400 * 86_400_000).await.unwrap();
@@ -500,15 +509,16 @@ async fn a_backup_of_a_cluster_whose_time_was_400_days_ahead_is_cured_by_setting
     })
     .await;
     let seen = seen.unwrap();
-    assert!(seen.error_us() < -DAYS_399_MS * 1000, "time goes on where it was: {seen:?}");
-    let done = client.set_machine_time(None, &seen).await.unwrap();
+    assert!(seen.error_us() < -DAYS_399_MS * 1000, "cluster time should resume from the backup: {seen:?}");
+    let done = client.set_cluster_time(None, &seen).await.unwrap();
     assert!(done.after_ms < done.before_ms - DAYS_399_MS, "{done:?}");
 
     let due_ms = now_ms() + 3000;
     publish(&client, vec![numbered(SOON, 2).deliver_at_ms(due_ms as i64)]).await;
     let deliveries = client.receive(SOON, 10, WAIT).await.unwrap();
-    assert_eq!(deliveries.iter().map(id).collect::<Vec<_>>(), [2], "what was due in an hour then is so in 400 days");
-    // Machine time is known to half a round trip, and clocks that differ by 250 ms count as agreeing.
+    assert_eq!(deliveries.iter().map(id).collect::<Vec<_>>(), [2], "the restored message is not due for 400 days");
+    // Allow a margin of error. Clocks within 250 ms of each other are considered to agree, and cluster time can be off
+    // by up to half the network round-trip time.
     assert!(now_ms() + 250 >= due_ms, "{} ms early", due_ms - now_ms());
 }
 
@@ -525,7 +535,7 @@ async fn a_backup_that_was_signed_with_another_key_is_not_restored() {
     backup(&["create", "--to", &to, "--key-file", &right, "--server", &cluster.client_addresses()[0]]).await.unwrap();
     for command in [&["verify", &to][..], &["restore", &to, "--data-dir", &data]] {
         let refused = backup(&[command, &["--key-file", &wrong]].concat()).await.unwrap_err();
-        assert!(refused.contains("signed with another key") && !Path::new(&data).exists(), "{refused}");
+        assert!(refused.contains("signed with a different key") && !Path::new(&data).exists(), "{refused}");
         backup(&[command, &["--key-file", &right]].concat()).await.unwrap();
     }
 }

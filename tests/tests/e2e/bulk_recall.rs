@@ -1,4 +1,5 @@
-//! Recalling by filter most of a large queue, while others go on working.
+//! Tests for bulk recall. Most of the messages in a large queue are recalled by filter while another client keeps
+//! publishing.
 
 use std::time::{Duration, Instant};
 
@@ -10,11 +11,11 @@ use tokio::sync::watch;
 const QUEUE: &str = "reminders";
 const OTHER: &str = "work";
 const MESSAGES: u64 = 200_000;
-/// How many of them stay.
+/// The number of messages that do not match the filter.
 const KEPT: u64 = MESSAGES / 10;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_bulk_recall_reports_progress_and_does_not_stall_the_others() {
+async fn a_bulk_recall_reports_progress_and_does_not_stall_other_clients() {
     let cluster = TestCluster::start(&STEADY).await.unwrap();
     let client = cluster.client();
     for queue in [QUEUE, OTHER] {
@@ -27,12 +28,12 @@ async fn a_bulk_recall_reports_progress_and_does_not_stall_the_others() {
     let filter = Filter::new().state(MessageState::Scheduled).header("campaign", "spring");
     let selection = Selection::matching(QUEUE, filter);
     let counted = client.recall_matching(selection.clone().count_only()).await.unwrap().finish().await.unwrap();
-    assert!(counted.matched == MESSAGES - KEPT && counted.revised == 0, "{counted:?}");
+    assert!(counted.matched == MESSAGES - KEPT && counted.mutated == 0, "{counted:?}");
     assert_eq!(client.queue_counts(QUEUE).await.unwrap().scheduled, MESSAGES);
     let began = Instant::now();
-    let mut revising = client.recall_matching(selection).await.unwrap();
+    let mut mutation_call = client.recall_matching(selection).await.unwrap();
     let mut progress = Vec::new();
-    while let Some(step) = revising.next().await {
+    while let Some(step) = mutation_call.next().await {
         progress.push(step.unwrap());
     }
     let took = began.elapsed();
@@ -40,13 +41,14 @@ async fn a_bulk_recall_reports_progress_and_does_not_stall_the_others() {
     let others = others.await.unwrap();
 
     let last = progress.last().unwrap();
-    assert!(last.done && last.revised == MESSAGES - KEPT && last.leased == 0, "{last:?}");
-    assert!(progress.len() > 20, "{} reports of progress", progress.len());
-    assert!(progress.is_sorted_by_key(|step| step.revised), "progress goes forward");
+    assert!(last.done && last.mutated == MESSAGES - KEPT && last.leased == 0, "{last:?}");
+    assert!(progress.len() > 20, "{} progress reports", progress.len());
+    assert!(progress.is_sorted_by_key(|step| step.mutated), "progress should never decrease");
     assert_eq!(client.queue_counts(QUEUE).await.unwrap().scheduled, KEPT);
-    println!("{} recalled in {took:?}, and {others} confirms of others meanwhile", last.revised);
-    // They come one after the other: who had to wait for the recall's end would have seen one.
-    assert!(others > 10, "{others} confirms of others, {} reports of progress", progress.len());
+    println!("{} recalled in {took:?}, with {others} concurrent publishes confirmed", last.mutated);
+    // The concurrent publisher sends one message at a time. If the recall blocked publishing, only one message would be
+    // confirmed.
+    assert!(others > 10, "only {others} concurrent publishes confirmed, {} progress reports", progress.len());
 }
 
 async fn fill(client: &Client) {
@@ -65,7 +67,7 @@ async fn fill(client: &Client) {
     }
 }
 
-/// Publishes one message after the other, and answers how many were confirmed.
+/// Publishes one message at a time until stopped, and returns the number of confirmed messages.
 async fn publish_until(client: Client, stopped: watch::Receiver<bool>) -> usize {
     let publisher = client.publisher(PublisherOptions::default());
     let mut confirmed = 0;

@@ -1,4 +1,4 @@
-//! A client that cancels calls as it goes keeps its connection, and the streams on it.
+//! Tests that a client's connection and streams stay open when the client cancels many requests.
 
 use dwell_proto::v1::{Attach, GetQueueCountsRequest, QueueSettings};
 use dwell_tests::environment::{READY_TIMEOUT, STEADY, TestCluster};
@@ -6,13 +6,14 @@ use dwell_tests::raw::{RawClient, message};
 use futures::stream::{FuturesUnordered, StreamExt as _};
 
 const QUEUE: &str = "work";
-/// As many as a program has under way whose deadline has passed for all of them.
-const AT_ONCE: usize = 300;
+/// The number of concurrent requests per round. This models an application whose in-flight requests all time out
+/// together.
+const CONCURRENT_CALLS: usize = 300;
 const ROUNDS: usize = 50;
 
-/// Begins calls, lets a few of them be answered, and cancels the others.
+/// Sends many requests, waits for a few responses and cancels the remaining requests.
 async fn cancel_many(client: &RawClient) {
-    let calls: FuturesUnordered<_> = (0..AT_ONCE)
+    let calls: FuturesUnordered<_> = (0..CONCURRENT_CALLS)
         .map(|_| {
             let mut messages = client.messages.clone();
             let request = GetQueueCountsRequest { queue: QUEUE.into(), ..Default::default() };
@@ -20,15 +21,15 @@ async fn cancel_many(client: &RawClient) {
         })
         .collect();
     for answer in calls.take(3).collect::<Vec<_>>().await {
-        answer.expect("a call that is not cancelled is answered");
+        answer.expect("a call that is not cancelled should succeed");
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn calls_that_are_cancelled_end_nothing_else_on_their_connection() {
+async fn cancelled_calls_do_not_affect_other_calls_on_the_connection() {
     let cluster = TestCluster::start(&STEADY).await.unwrap();
     let leader = cluster.leader(READY_TIMEOUT).await.unwrap();
-    // On the follower too: it passes calls on over one connection for all of its clients.
+    // Test a follower too, because it forwards all client requests to the leader over a single connection.
     for node in [leader, leader % 3 + 1] {
         let mut client = RawClient::connect(&cluster.node(node).unwrap().client_address()).await.unwrap();
         client.declare(QUEUE, QueueSettings::default()).await.unwrap();
@@ -38,8 +39,8 @@ async fn calls_that_are_cancelled_end_nothing_else_on_their_connection() {
             cancel_many(&client).await;
         }
         client.publish(vec![message(QUEUE, "after", None)]).await.unwrap();
-        let delivered = consumer.take(1).await.expect("the stream goes on");
-        let lease = dwell_tests::raw::lease_of(&delivered[0]);
+        let delivered = consumer.take(1).await.expect("the stream should stay open");
+        let lease = dwell_tests::raw::to_lease(&delivered[0]);
         assert_eq!(consumer.ack(vec![lease]).await.unwrap().lost, []);
         consumer.close().await.unwrap();
     }

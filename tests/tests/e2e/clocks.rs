@@ -1,4 +1,4 @@
-//! Clocks of servers are wrong, and nothing that was put off comes early or stands still.
+//! Tests that incorrect server clocks do not cause early or stalled deliveries.
 
 use std::fmt;
 use std::io::ErrorKind;
@@ -11,24 +11,26 @@ use futures::future::join_all;
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
-/// Where messages stand that are due long after the test, and none of which may come.
+/// The queue for messages that are due long after the test ends and must not be delivered.
 const FAR: &str = "far";
 const HOUR: Duration = Duration::from_secs(3600);
 const DAYS_300: Duration = Duration::from_secs(300 * 86_400);
-/// Where messages come from that are due soon.
+/// The queue for messages with a short delay.
 const SOON: &str = "soon";
 const DELAY_MS: u64 = 2000;
 const DELAY: Duration = Duration::from_millis(DELAY_MS);
-/// Nothing with this delay may come sooner: machine time goes 3 % faster than the true time at most.
+/// The minimum acceptable latency of a message published with a delay of `DELAY`. It is slightly less than `DELAY`,
+/// because cluster time may run up to 3% faster than real time.
 const DELAY_MIN: Duration = Duration::from_millis(1900);
-/// Later than this comes only what something else than clocks holds up, and that holds up messages without a delay as well.
+/// The maximum acceptable latency of a message published with a delay of `DELAY`, including a margin for clock
+/// corrections. A higher latency is tolerated only if messages without a delay also arrive late.
 const DELAY_MAX: Duration = Duration::from_millis(2200);
-/// Where messages come from that are due at once.
+/// The queue for control messages, which have no delay and provide a latency baseline.
 const NOW: &str = "now";
 const INTERVAL: Duration = Duration::from_millis(250);
-/// So many of these intervals are more than a server waits before it follows clocks that were set, and some time of
-/// following them.
-const FOLLOWED: usize = 64;
+/// How long to keep measuring latency after a clock jump, in units of `INTERVAL`. The servers wait before they start
+/// adjusting cluster time, so the measurement must outlast that wait.
+const CLOCK_STEP_INTERVALS: usize = 64;
 const DAYS_400_MS: i64 = 400 * 86_400_000;
 const YEARS_10_MS: i64 = 3650 * 86_400_000;
 
@@ -41,39 +43,41 @@ async fn declare(client: &Client) {
     }
 }
 
-/// How long messages that were due after [`DELAY`] took by this process's clocks, which nobody sets.
-struct Took {
+/// The latencies of messages published with a delay of [`DELAY`]. They are measured in the test process, whose clock is
+/// not skewed.
+struct Latencies {
     least: Duration,
     half: Duration,
     most: Duration,
-    /// The longest that one without a delay took beside them: what disk, machine and elections did to both.
+    /// The highest latency in the control group, which consists of undelayed messages sent alongside the delayed ones.
+    /// This latency serves as a baseline, because disk stalls, CPU stalls and elections affect both kinds of messages.
     control: Duration,
 }
 
-impl Took {
-    fn of(mut all: Vec<Duration>, control: Duration) -> Took {
+impl Latencies {
+    fn of(mut all: Vec<Duration>, control: Duration) -> Latencies {
         all.sort_unstable();
-        let took = Took { least: all[0], half: all[(all.len() - 1) / 2], most: all[all.len() - 1], control };
+        let took = Latencies { least: all[0], half: all[(all.len() - 1) / 2], most: all[all.len() - 1], control };
         assert!(took.least >= DELAY_MIN, "early: {took}");
         assert!(took.half <= DELAY_MAX + took.control, "late: {took}");
         took
     }
 }
 
-impl fmt::Display for Took {
+impl fmt::Display for Latencies {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Took { least, half, most, control } = self;
-        write!(f, "{least:.3?} to {most:.3?}, half of them up to {half:.3?}; without a delay up to {control:.3?}")
+        let Latencies { least, half, most, control } = self;
+        write!(f, "{least:.3?} to {most:.3?}, median {half:.3?}; control messages up to {control:.3?}")
     }
 }
 
-/// Publishes a message with a delay, and waits for it.
-async fn delayed(client: &Client) -> Took {
+/// Publishes one delayed message and measures its latency.
+async fn delayed(client: &Client) -> Latencies {
     delays(client, 1, |message| message.delay(DELAY)).await
 }
 
-/// Publishes so many messages that are due after [`DELAY`], one after the other, and waits for them.
-async fn delays(client: &Client, count: usize, due: impl Fn(PublishMessage) -> PublishMessage) -> Took {
+/// Publishes `count` messages in sequence, each due after [`DELAY`], and measures their latencies.
+async fn delays(client: &Client, count: usize, due: impl Fn(PublishMessage) -> PublishMessage) -> Latencies {
     let sent = Mutex::new(Vec::new());
     let publishing = async {
         for number in 0..count {
@@ -91,16 +95,17 @@ async fn delays(client: &Client, count: usize, due: impl Fn(PublishMessage) -> P
                 delivery.ack().await.unwrap();
             }
             let oldest = sent.lock().get(all.len()).map_or(Duration::ZERO, Instant::elapsed);
-            assert!(oldest < READY_TIMEOUT, "what is due after {DELAY:?} does not come");
+            assert!(oldest < READY_TIMEOUT, "a message delayed by {DELAY:?} was not delivered");
         }
         all
     };
-    let ((all, ()), control) = beside(client, async { tokio::join!(receiving, publishing) }).await;
-    Took::of(all, control)
+    let ((all, ()), control) = with_control_messages(client, async { tokio::join!(receiving, publishing) }).await;
+    Latencies::of(all, control)
 }
 
-/// Sends messages without a delay, one after the other, while something else is done. Answers how long the slowest took.
-async fn beside<T>(client: &Client, work: impl Future<Output = T>) -> (T, Duration) {
+/// Runs `work` while sending undelayed control messages one at a time. Returns the result of `work` and the highest
+/// latency of any control message.
+async fn with_control_messages<T>(client: &Client, work: impl Future<Output = T>) -> (T, Duration) {
     let (slowest, sent) = (Mutex::new(Duration::ZERO), Mutex::new(Instant::now()));
     let sending = async {
         loop {
@@ -109,7 +114,7 @@ async fn beside<T>(client: &Client, work: impl Future<Output = T>) -> (T, Durati
             for delivery in client.receive(NOW, 10, READY_TIMEOUT).await.unwrap() {
                 delivery.ack().await.unwrap();
             }
-            // The machine may stand still during the pause as well.
+            // Count any oversleep as latency, because the host can also stall during the sleep.
             sleep(INTERVAL / 5).await;
             let took = sent.lock().elapsed() - INTERVAL / 5;
             let mut slowest = slowest.lock();
@@ -118,27 +123,27 @@ async fn beside<T>(client: &Client, work: impl Future<Output = T>) -> (T, Durati
     };
     let done = tokio::select! {
         done = work => done,
-        () = sending => unreachable!("it goes on until the work is done"),
+        () = sending => unreachable!("the control loop never returns"),
     };
     let last = sent.lock().elapsed();
     (done, last.max(*slowest.lock()))
 }
 
-/// What is due in an hour and in 300 days still stands there.
+/// Asserts that the messages due in an hour and in 300 days are still scheduled.
 async fn nothing_far_is_due(client: &Client) {
     let counts = client.queue_counts(FAR).await.unwrap();
-    assert_eq!((counts.scheduled, counts.ready, counts.leased), (2, 0, 0), "what is due in an hour or in 300 days");
+    assert_eq!((counts.scheduled, counts.ready, counts.leased), (2, 0, 0), "both messages should still be scheduled");
 }
 
 async fn lead(cluster: &TestCluster, client: &Client, node: u64) {
     let leads = async || {
         client.transfer_leader(Some(node)).await.is_ok() && cluster.leader(READY_TIMEOUT).await.unwrap() == node
     };
-    until("the node leads", leads).await;
+    until("the node is the leader", leads).await;
 }
 
-/// One clock is wrong: while its node leads, when it is killed, when it leads again, when all start anew; and is right
-/// again.
+/// Offsets the leader's clock by `error_ms`, then fails over, makes the original node the leader again, restarts the
+/// cluster and corrects the clock. Checks delivery times after each step.
 async fn one_wrong_clock(error_ms: i64) {
     let clocks = WallClocks::new().unwrap();
     let cluster = clocks.start(3).await.unwrap();
@@ -148,42 +153,45 @@ async fn one_wrong_clock(error_ms: i64) {
 
     let wrong = cluster.leader(READY_TIMEOUT).await.unwrap();
     let (crossing, ()) = tokio::join!(delayed(&client), clocks.set(wrong, error_ms));
-    println!("while it was set wrong {crossing}, afterwards {}", delayed(&client).await);
+    println!("during the clock step: {crossing}; afterward: {}", delayed(&client).await);
     nothing_far_is_due(&client).await;
 
     cluster.node(wrong).unwrap().kill().await.unwrap();
-    println!("after a failover {}", delayed(&client).await);
+    println!("after a failover: {}", delayed(&client).await);
     cluster.node(wrong).unwrap().start().unwrap();
     cluster.wait_ready(READY_TIMEOUT).await.unwrap();
     lead(&cluster, &client, wrong).await;
-    println!("led by it again {}", delayed(&client).await);
+    println!("with the faulty node as leader again: {}", delayed(&client).await);
     nothing_far_is_due(&client).await;
 
     cluster.kill_all().await.unwrap();
     cluster.start_all().unwrap();
     cluster.wait_ready(READY_TIMEOUT).await.unwrap();
-    println!("after all were killed {}", delayed(&client).await);
+    println!("after a full restart: {}", delayed(&client).await);
     lead(&cluster, &client, wrong).await;
-    println!("led by it again {}", delayed(&client).await);
+    println!("with the faulty node as leader again: {}", delayed(&client).await);
     nothing_far_is_due(&client).await;
 
     let (crossing, ()) = tokio::join!(delayed(&client), clocks.set(wrong, 0));
-    println!("while it was set right {crossing}, afterwards {}", delayed(&client).await);
+    println!("during the correction: {crossing}; afterward: {}", delayed(&client).await);
     nothing_far_is_due(&client).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_whose_clock_is_400_days_ahead_makes_nothing_early_and_nothing_stand_still() {
+#[ignore = "needs libfaketime: `make test`"]
+async fn a_leader_clock_400_days_ahead_causes_no_early_delivery_or_stall() {
     one_wrong_clock(DAYS_400_MS).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_whose_clock_is_400_days_behind_makes_nothing_stand_still() {
+#[ignore = "needs libfaketime: `make test`"]
+async fn a_leader_clock_400_days_behind_causes_no_stall() {
     one_wrong_clock(-DAYS_400_MS).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_whose_clock_is_wrong_by_a_second_to_ten_years_makes_nothing_early_and_nothing_late() {
+#[ignore = "needs libfaketime: `make test`"]
+async fn leader_clock_errors_do_not_affect_delivery_times() {
     let clocks = WallClocks::new().unwrap();
     let cluster = clocks.start(3).await.unwrap();
     let client = cluster.client();
@@ -199,7 +207,8 @@ async fn a_leader_whose_clock_is_wrong_by_a_second_to_ten_years_makes_nothing_ea
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_alone_that_is_started_again_with_a_clock_400_days_ahead_makes_nothing_early() {
+#[ignore = "needs libfaketime: `make test`"]
+async fn a_single_node_restarted_with_a_future_clock_delivers_nothing_early() {
     let clocks = WallClocks::new().unwrap();
     let cluster = clocks.start(1).await.unwrap();
     let client = cluster.client();
@@ -208,19 +217,21 @@ async fn a_node_alone_that_is_started_again_with_a_clock_400_days_ahead_makes_no
     cluster.kill_all().await.unwrap();
     cluster.start_all().unwrap();
     cluster.wait_ready(READY_TIMEOUT).await.unwrap();
-    println!("started again {}", delayed(&client).await);
+    println!("after a restart: {}", delayed(&client).await);
     nothing_far_is_due(&client).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn clocks_that_are_set_right_soon_after_all_machines_were_started_make_due_what_was_due_during_the_stop() {
+#[ignore = "needs libfaketime: `make test`"]
+async fn correcting_clocks_after_a_full_restart_releases_overdue_messages() {
     let clocks = WallClocks::new().unwrap();
     let cluster = clocks.start(3).await.unwrap();
     let client = cluster.client();
     declare(&client).await;
     cluster.kill_all().await.unwrap();
     for node in cluster.nodes() {
-        // What a machine that is started anew does not believe. A node that was killed early has not written it yet.
+        // A reboot invalidates the `CLOCK` file, so simulate one by deleting the file. It may not exist if the node was
+        // killed soon after starting.
         let removed = std::fs::remove_file(node.data_directory().join("CLOCK")).map_err(|error| error.kind());
         assert!(matches!(removed, Ok(()) | Err(ErrorKind::NotFound)), "{removed:?}");
     }
@@ -228,12 +239,13 @@ async fn clocks_that_are_set_right_soon_after_all_machines_were_started_make_due
     cluster.wait_ready(READY_TIMEOUT).await.unwrap();
     nothing_far_is_due(&client).await;
     join_all((1..=3).map(|id| clocks.set(id, 8 * 3_600_000))).await;
-    until("what is due in an hour is due", async || client.queue_counts(FAR).await.unwrap().ready == 1).await;
-    assert_eq!(leader_status(&client).await.clock.unwrap().settings, 1);
+    until("the overdue message is ready", async || client.queue_counts(FAR).await.unwrap().ready == 1).await;
+    assert_eq!(leader_status(&client).await.clock.unwrap().epoch, 1);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn clocks_that_are_all_stepped_by_a_minute_make_nothing_early_and_nothing_late_by_it() {
+#[ignore = "needs libfaketime: `make test`"]
+async fn stepping_all_clocks_does_not_affect_delays() {
     let clocks = WallClocks::new().unwrap();
     let cluster = clocks.start(3).await.unwrap();
     let client = cluster.client();
@@ -243,8 +255,8 @@ async fn clocks_that_are_all_stepped_by_a_minute_make_nothing_early_and_nothing_
         let stepping = async {
             join_all((1..=3).map(|id| clocks.set(id, error_ms))).await;
         };
-        let (took, ()) = tokio::join!(delays(&client, FOLLOWED, |message| message.delay(DELAY)), stepping);
+        let (took, ()) = tokio::join!(delays(&client, CLOCK_STEP_INTERVALS, |message| message.delay(DELAY)), stepping);
         nothing_far_is_due(&client).await;
-        println!("all clocks {error_ms:+} ms: {took}, usually {usual}");
+        println!("all clocks {error_ms:+} ms: {took}, baseline {usual}");
     }
 }

@@ -1,15 +1,12 @@
-//! What the real server says of its configuration before it starts with it.
+//! Server configuration checks.
 
-use std::process::{Command, Output};
+use std::process::Output;
 
-use dwell_tests::environment::binary;
+use dwell_tests::environment::dwell_command;
 
-/// Without the variables that this test is run with.
+/// Runs `dwell server` without inheriting settings from the test's environment.
 fn server(arguments: &[&str], variables: &[(&str, &str)]) -> Output {
-    let mut command = Command::new(binary().unwrap());
-    for (name, _) in std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"DWELL_")) {
-        command.env_remove(name);
-    }
+    let mut command = dwell_command().unwrap();
     command.arg("server").args(arguments).envs(variables.iter().copied()).output().unwrap()
 }
 
@@ -18,7 +15,7 @@ fn text(bytes: &[u8]) -> String {
 }
 
 #[test]
-fn a_configuration_is_checked_and_shown_with_the_source_of_each_value_and_nothing_is_written() {
+fn checking_a_configuration_shows_sources_and_writes_nothing() {
     let directory = tempfile::tempdir().unwrap();
     let (file, data) = (directory.path().join("dwell.toml"), directory.path().join("data"));
     std::fs::write(&file, "snapshot_log_entries = 900\n").unwrap();
@@ -39,7 +36,7 @@ fn a_configuration_is_checked_and_shown_with_the_source_of_each_value_and_nothin
 }
 
 #[test]
-fn what_is_wrong_is_told_with_its_name_and_the_server_does_not_start() {
+fn invalid_settings_are_named_and_prevent_startup() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("dwell.toml");
     std::fs::write(&file, "nod_id = 7\nelection_timeout_max = 1\n").unwrap();
@@ -58,11 +55,28 @@ fn what_is_wrong_is_told_with_its_name_and_the_server_does_not_start() {
 }
 
 #[test]
-fn the_example_is_a_configuration() {
+fn the_example_configuration_is_valid() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("dwell.toml");
     std::fs::write(&file, server(&["--print-example"], &[]).stdout).unwrap();
     assert!(std::fs::metadata(&file).unwrap().len() > 1000);
     let checked = server(&["--check-config", "--config", file.to_str().unwrap()], &[]);
     assert!(checked.status.success(), "{}", text(&checked.stderr));
+}
+
+#[test]
+fn a_renamed_setting_is_accepted_with_a_warning() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("dwell.toml");
+    for (content, variables) in [
+        ("stop_timeout_ms = 7", &[][..]),
+        ("stop_timeout_ms = 1\nshutdown_timeout_ms = 7", &[]),
+        ("stop_timeout_ms = 1", &[("DWELL_SHUTDOWN_TIMEOUT_MS", "7")]),
+        ("shutdown_timeout_ms = 1", &[("DWELL_STOP_TIMEOUT_MS", "7")]),
+    ] {
+        std::fs::write(&file, content).unwrap();
+        let checked = server(&["--check-config", "--config", file.to_str().unwrap()], variables);
+        assert!(text(&checked.stdout).contains("shutdown_timeout_ms = 7 #"), "{content}: {checked:?}");
+        assert!(text(&checked.stderr).contains("`stop_timeout_ms` is deprecated"), "{content}: {checked:?}");
+    }
 }

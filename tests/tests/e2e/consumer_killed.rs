@@ -1,4 +1,4 @@
-//! What becomes of the leases of a consumer that dies, of one that comes back in time, and of one whose node stops.
+//! Lease handling when a consumer crashes or reconnects, or when its node stops.
 
 use std::collections::BTreeSet;
 use std::io::{BufRead as _, BufReader};
@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use dwell_proto::v1::{AckRequest, Attach, Lease, QueueSettings};
 use dwell_tests::environment::{READY_TIMEOUT, STEADY, TestCluster, now_us};
-use dwell_tests::raw::{RawClient, lease_of, message};
+use dwell_tests::raw::{RawClient, message, to_lease};
 
 const QUEUE: &str = "work";
 const SESSION_TIMEOUT_MS: i64 = 8_000;
@@ -23,8 +23,8 @@ fn attach(consumer_id: &str, credit: u32, holding: Vec<Lease>) -> Attach {
     }
 }
 
-/// A cluster with `messages` messages in the queue, and a client of its leader. Leases last an hour, so that it is
-/// the session that ends them.
+/// Starts a cluster with `messages` queued messages and connects to its leader. The lease timeout is an hour, so leases
+/// expire only when the consumer's session times out.
 async fn cluster_with(messages: usize) -> (TestCluster, RawClient) {
     let cluster = TestCluster::start(&STEADY).await.unwrap();
     let leader = cluster.leader(READY_TIMEOUT).await.unwrap();
@@ -35,7 +35,7 @@ async fn cluster_with(messages: usize) -> (TestCluster, RawClient) {
     (cluster, client)
 }
 
-/// A consumer in a process of its own, and the leases that it holds. It is killed with this.
+/// A consumer process that holds leases. It is killed on drop.
 struct Victim(Child);
 
 impl Victim {
@@ -59,11 +59,11 @@ impl Victim {
         self.0.wait().unwrap();
     }
 
-    /// Halts the process where it stands: it keeps its connection.
+    /// Suspends the process, leaving its connection open.
     fn freeze(&self) {
         let id = rustix::process::Pid::from_child(&self.0);
         rustix::process::kill_process(id, rustix::process::Signal::STOP).unwrap();
-        // Its threads stop later than the signal is sent.
+        // Wait for the threads to stop, because the signal is delivered asynchronously.
         rustix::process::waitid(rustix::process::WaitId::Pid(id), rustix::process::WaitIdOptions::STOPPED).unwrap();
     }
 }
@@ -76,51 +76,52 @@ impl Drop for Victim {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_messages_of_a_killed_consumer_reach_another_after_the_session_timeout_with_the_count_raised() {
+async fn a_killed_consumers_messages_are_redelivered_after_the_session_timeout() {
     let (cluster, mut client) = cluster_with(20).await;
     let leader = cluster.leader(READY_TIMEOUT).await.unwrap();
     let address = cluster.node(leader).unwrap().client_address();
     let (mut victim, held) = Victim::start(&address, "victim", 20);
     assert_eq!(held.len(), 20);
     let mut heir = client.attach(attach("heir", 100, vec![])).await.unwrap();
-    assert!(heir.is_silent(Duration::from_millis(500)).await, "what is leased goes to nobody else");
+    assert!(heir.is_silent(Duration::from_millis(500)).await, "leased messages went to a second consumer");
 
     let killed_at_us = now_us();
     victim.kill();
     let inherited = heir.take(20).await.unwrap();
     let waited_ms = (now_us() - killed_at_us) / 1000;
     println!("took over 20 messages {waited_ms} ms after the kill; the session timeout is {SESSION_TIMEOUT_MS} ms");
-    assert!(waited_ms >= SESSION_TIMEOUT_MS as u64, "not before the session timeout");
+    assert!(waited_ms >= SESSION_TIMEOUT_MS as u64, "redelivered before the session timeout");
     assert!(inherited.iter().all(|delivery| delivery.delivery_count == 1), "{inherited:?}");
     let sequences = |leases: &[Lease]| leases.iter().map(|lease| lease.sequence).collect::<Vec<_>>();
-    let leases: Vec<Lease> = inherited.iter().map(lease_of).collect();
-    assert_eq!(sequences(&leases), sequences(&held), "the same messages, in their old order");
+    let leases: Vec<Lease> = inherited.iter().map(to_lease).collect();
+    assert_eq!(sequences(&leases), sequences(&held), "messages should be redelivered in their original order");
 
     let stale = AckRequest { queue: QUEUE.to_owned(), leases: held.clone(), ..Default::default() };
-    assert_eq!(client.messages.ack(stale).await.unwrap().into_inner().lost, held, "the old leases are lost");
-    assert_eq!(client.counts(QUEUE).await.unwrap().leased, 20, "and settling them changed nothing");
+    assert_eq!(client.messages.ack(stale).await.unwrap().into_inner().lost, held, "old leases should be lost");
+    assert_eq!(client.counts(QUEUE).await.unwrap().leased, 20, "stale acks should have no effect");
     assert_eq!(heir.ack(leases).await.unwrap().lost, []);
     assert_eq!(client.counts(QUEUE).await.unwrap(), Default::default());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_messages_of_a_frozen_consumer_reach_another_after_the_session_timeout() {
+async fn a_frozen_consumers_messages_are_redelivered_after_the_session_timeout() {
     let (cluster, mut client) = cluster_with(10).await;
     let leader = cluster.leader(READY_TIMEOUT).await.unwrap();
     let follower = cluster.nodes().iter().find(|node| node.id() != leader).unwrap();
-    // A connection that is silent is given up by whichever node it is to, and the leader is to take neither for a farewell.
+    // Attach one consumer to the leader and another to a follower. Each node will close the connection once its
+    // consumer stops responding. The leader must not mistake either disconnect for a graceful close.
     let victims = [cluster.node(leader).unwrap(), follower]
         .map(|node| Victim::start(&node.client_address(), &format!("victim-{}", node.id()), 5));
     let held: Vec<Lease> = victims.iter().flat_map(|(_, held)| held.clone()).collect();
     let mut heir = client.attach(attach("heir", 10, vec![])).await.unwrap();
-    // Their connections stay open, and their leases have no end of their own.
+    // Freeze the consumer processes. Their connections stay open, and their leases have no deadline.
     let frozen_at_us = now_us();
     victims.iter().for_each(|(victim, _)| victim.freeze());
     let inherited = heir.take(10).await.unwrap();
     let waited_ms = (now_us() - frozen_at_us) / 1000;
-    assert!(waited_ms >= SESSION_TIMEOUT_MS as u64, "they could have come back until then: {waited_ms} ms");
+    assert!(waited_ms >= SESSION_TIMEOUT_MS as u64, "redelivered before the session timeout: {waited_ms} ms");
     assert!(inherited.iter().all(|delivery| delivery.delivery_count == 1), "{inherited:?}");
-    let leases: Vec<Lease> = inherited.iter().map(lease_of).collect();
+    let leases: Vec<Lease> = inherited.iter().map(to_lease).collect();
     let sequences = |leases: &[Lease]| leases.iter().map(|lease| lease.sequence).collect::<BTreeSet<_>>();
     assert_eq!(sequences(&leases), sequences(&held));
     assert_eq!(heir.ack(leases).await.unwrap().lost, []);
@@ -128,7 +129,7 @@ async fn the_messages_of_a_frozen_consumer_reach_another_after_the_session_timeo
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_a_consumer_loses_with_a_follower_that_is_stopped_counts_as_no_try() {
+async fn stopping_a_follower_does_not_raise_delivery_counts() {
     let (cluster, mut client) = cluster_with(5).await;
     let leader = cluster.leader(READY_TIMEOUT).await.unwrap();
     let follower = cluster.nodes().iter().find(|node| node.id() != leader).unwrap();
@@ -137,7 +138,7 @@ async fn what_a_consumer_loses_with_a_follower_that_is_stopped_counts_as_no_try(
     follower.stop().await.unwrap();
     let inherited = heir.take(5).await.unwrap();
     assert!(inherited.iter().all(|delivery| delivery.delivery_count == 0), "{inherited:?}");
-    let leases: Vec<Lease> = inherited.iter().map(lease_of).collect();
+    let leases: Vec<Lease> = inherited.iter().map(to_lease).collect();
     let sequences = |leases: &[Lease]| leases.iter().map(|lease| lease.sequence).collect::<Vec<_>>();
     assert_eq!(sequences(&leases), sequences(&held));
     assert_eq!(heir.ack(leases).await.unwrap().lost, []);
@@ -153,25 +154,26 @@ async fn a_consumer_that_reconnects_in_time_keeps_its_leases() {
     let mut heir = client.attach(attach("heir", 100, vec![])).await.unwrap();
     victim.kill();
 
-    // It is back at once, and remembers six of its ten messages.
+    // The consumer reconnects immediately and reclaims six of its ten leased messages.
     let mut returned = RawClient::connect(&address).await.unwrap();
     let mut phoenix = returned.attach(attach("phoenix", 10, held[..6].to_vec())).await.unwrap();
     assert!(phoenix.attached.resumed, "{:?}", phoenix.attached);
-    assert_eq!(phoenix.attached.lost, [], "it keeps what it says it holds");
+    assert_eq!(phoenix.attached.lost, [], "the consumer should keep the leases that it claims");
     let again = phoenix.take(4).await.unwrap();
-    let forgotten: Vec<u64> = again.iter().map(|delivery| lease_of(delivery).sequence).collect();
+    let forgotten: Vec<u64> = again.iter().map(|delivery| to_lease(delivery).sequence).collect();
     assert_eq!(forgotten, held[6..].iter().map(|lease| lease.sequence).collect::<Vec<_>>());
-    assert!(again.iter().all(|delivery| delivery.delivery_count == 0), "none came back to the queue: {again:?}");
+    assert!(again.iter().all(|delivery| delivery.delivery_count == 0), "no message should be requeued: {again:?}");
 
-    // The session of one that was killed later, and stays away, ends after the first one's would have: nothing else has gone to the
-    // heir, and the old leases still count.
+    // Kill the second consumer, which never reconnects. By the time its session expires, the first consumer's original
+    // session timeout has also passed. Only the second consumer's messages may be reassigned; the first consumer must
+    // keep its leases.
     other.kill();
-    let inherited: Vec<Lease> = heir.take(5).await.unwrap().iter().map(lease_of).collect();
+    let inherited: Vec<Lease> = heir.take(5).await.unwrap().iter().map(to_lease).collect();
     let sequences = |leases: &[Lease]| leases.iter().map(|lease| lease.sequence).collect::<Vec<_>>();
     assert_eq!(sequences(&inherited), sequences(&left));
     assert_eq!(heir.ack(inherited).await.unwrap().lost, []);
     assert_eq!(phoenix.ack(held[..6].to_vec()).await.unwrap().lost, []);
-    assert_eq!(phoenix.ack(again.iter().map(lease_of).collect()).await.unwrap().lost, []);
+    assert_eq!(phoenix.ack(again.iter().map(to_lease).collect()).await.unwrap().lost, []);
     assert_eq!(client.counts(QUEUE).await.unwrap(), Default::default());
     phoenix.close().await.unwrap();
     heir.close().await.unwrap();
@@ -191,6 +193,6 @@ async fn a_consumer_that_reconnects_too_late_has_lost_its_leases() {
     let late = returned.attach(attach("late", 5, held.clone())).await.unwrap();
     assert!(!late.attached.resumed, "{:?}", late.attached);
     assert_eq!(late.attached.lost, held);
-    assert_eq!(heir.ack(inherited.iter().map(lease_of).collect()).await.unwrap().lost, []);
+    assert_eq!(heir.ack(inherited.iter().map(to_lease).collect()).await.unwrap().lost, []);
     assert_eq!(client.counts(QUEUE).await.unwrap(), Default::default());
 }

@@ -1,4 +1,4 @@
-//! How long a consumer has for what it holds, and what counts as a try.
+//! Lease timeouts and delivery counts.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use dwell_client::{Client, ConsumeOptions, Consumer, PublishMessage, PublisherOp
 use dwell_proto::v1::consume_request::Request;
 use dwell_proto::v1::{AckRequest, Attach, DetachConsumer};
 use dwell_tests::environment::{READY_TIMEOUT, TestCluster, until};
-use dwell_tests::raw::{RawClient, lease_of};
+use dwell_tests::raw::{RawClient, to_lease};
 
 const QUEUE: &str = "work";
 
@@ -26,7 +26,7 @@ async fn consume(client: &Client, credit: u32) -> Consumer {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_healthy_consumer_works_off_what_it_prefetched_however_long_that_takes() {
+async fn a_healthy_consumer_keeps_prefetched_leases() {
     const MESSAGES: u64 = 8;
     const LEASE_TIMEOUT: Duration = Duration::from_millis(200);
     let settings = QueueSettings::default().lease_timeout(LEASE_TIMEOUT).delivery_limit(2);
@@ -35,8 +35,8 @@ async fn a_healthy_consumer_works_off_what_it_prefetched_however_long_that_takes
     for number in 0..MESSAGES {
         let delivery = consumer.next().await.unwrap().unwrap();
         assert_eq!((&delivery.message.body[..], delivery.delivery_count), (number.to_string().as_bytes(), 0));
-        assert_eq!(delivery.lease_deadline_ms, 0, "it lasts as long as the stream");
-        // All others wait for longer than a lease of a call would last.
+        assert_eq!(delivery.lease_deadline_ms, 0, "the lease should last as long as the stream");
+        // Hold the prefetched messages for longer than the lease timeout that applies to `receive` calls.
         tokio::time::sleep(LEASE_TIMEOUT).await;
         delivery.ack().await.unwrap();
     }
@@ -46,18 +46,20 @@ async fn a_healthy_consumer_works_off_what_it_prefetched_however_long_that_takes
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_queue_bounds_the_work_of_its_consumers_if_it_is_told_to() {
+async fn work_timeout_bounds_consumer_leases() {
     let settings = QueueSettings::default().work_timeout(Duration::from_millis(300));
     let (_cluster, client) = cluster_with(settings, 0).await;
-    // Both are there before the message, so that it passes from one to the other however slow the machine is.
+    // Attach both consumers before publishing, so that each of them receives the message in turn, even on a slow
+    // machine.
     let (mut one, mut other) = (consume(&client, 1).await, consume(&client, 1).await);
     let sequence = client.publish_one(PublishMessage::new(QUEUE, "long work")).await.unwrap().handle.sequence;
     let mut both = <[_; 2]>::from(tokio::join!(one.next(), other.next())).map(|next| next.unwrap().unwrap());
     both.sort_by_key(|delivery| delivery.delivery_count);
     assert_eq!(both.each_ref().map(|it| (it.handle.sequence, it.delivery_count)), [(sequence, 0), (sequence, 1)]);
     let [held, mut inherited] = both;
-    assert!(held.ack().await.is_err(), "it is not the slow one's any more");
-    // The heir may be too slow as well: the next one has time.
+    assert!(held.ack().await.is_err(), "the slow consumer should have lost its lease");
+    // The second lease may also expire before it is acknowledged. Raise the work timeout so that the next lease lasts
+    // long enough.
     client.update_queue(QUEUE, QueueSettings::default().work_timeout(READY_TIMEOUT)).await.unwrap();
     while let Err(error) = inherited.ack().await {
         assert!(matches!(error, dwell_client::Error::LeaseLost), "{error}");
@@ -66,14 +68,14 @@ async fn a_queue_bounds_the_work_of_its_consumers_if_it_is_told_to() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_given_back_in_order_is_no_try_and_what_a_broken_stream_leaves_is_one() {
+async fn a_broken_stream_raises_delivery_counts_and_a_clean_close_does_not() {
     const MESSAGES: u64 = 20;
     let (cluster, client) = cluster_with(QueueSettings::default().delivery_limit(3), MESSAGES).await;
-    // More often than the limit.
+    // Close the consumer more times than the delivery limit allows.
     for _ in 0..5 {
         let mut consumer = consume(&client, 100).await;
         let delivery = consumer.next().await.unwrap().unwrap();
-        assert_eq!(delivery.delivery_count, 0, "nobody has worked on it");
+        assert_eq!(delivery.delivery_count, 0, "a clean close should not count as an attempt");
         consumer.close().await.unwrap();
     }
     let counts = client.queue_counts(QUEUE).await.unwrap();
@@ -90,7 +92,7 @@ async fn what_is_given_back_in_order_is_no_try_and_what_a_broken_stream_leaves_i
         let counts = client.queue_counts(QUEUE).await.unwrap();
         (counts.ready, counts.leased) == (MESSAGES, 0)
     };
-    until("what a consumer left in order is there again", all_ready).await;
+    until("the detached consumer's messages are requeued", all_ready).await;
 
     let mut breaking = raw.attach(attach).await.unwrap();
     let taken = breaking.take(MESSAGES as usize).await.unwrap();
@@ -99,13 +101,13 @@ async fn what_is_given_back_in_order_is_no_try_and_what_a_broken_stream_leaves_i
     let mut heir = consume(&client, 100).await;
     for _ in 0..MESSAGES {
         let delivery = heir.next().await.unwrap().unwrap();
-        assert_eq!(delivery.delivery_count, 1, "nobody knows what the other has done with it");
+        assert_eq!(delivery.delivery_count, 1, "a broken stream should count as an attempt");
         delivery.ack().await.unwrap();
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_message_that_kills_its_consumers_takes_no_other_with_it() {
+async fn only_the_poison_message_is_dead_lettered() {
     const MESSAGES: u64 = 10;
     const POISON: &[u8] = b"4";
     const ATTEMPTS_MAX: u64 = 3;
@@ -116,11 +118,13 @@ async fn a_message_that_kills_its_consumers_takes_no_other_with_it() {
     let address = cluster.node(leader).unwrap().client_address();
     let attach = Attach { queue: QUEUE.into(), credit: 10, session_timeout_ms: 100, ..Default::default() };
     let (mut deaths, mut done) = (0, 0);
-    // The others may be done before the session of a dead consumer ends, and what it held comes back.
+    // The poison message is only requeued when the crashed consumer's session expires. By then, all other messages may
+    // have been acknowledged, so check both conditions.
     while done < MESSAGES - 1 || deaths < ATTEMPTS_MAX {
         let mut raw = RawClient::connect(&address).await.unwrap();
         let mut consumer = raw.attach(attach.clone()).await.unwrap();
-        // At first all of them, and nobody says which it has begun; afterwards one at a time.
+        // The first consumer receives all messages at once, so the server cannot tell which one crashed the consumer.
+        // After that crash, the server delivers the messages one at a time.
         let mut dies = false;
         while !dies && (done < MESSAGES - 1 || deaths < ATTEMPTS_MAX) {
             for delivery in consumer.take(if deaths == 0 { MESSAGES as usize } else { 1 }).await.unwrap() {
@@ -128,7 +132,7 @@ async fn a_message_that_kills_its_consumers_takes_no_other_with_it() {
                 if dies {
                     break;
                 }
-                let ack = AckRequest { queue: QUEUE.into(), leases: vec![lease_of(&delivery)], ..Default::default() };
+                let ack = AckRequest { queue: QUEUE.into(), leases: vec![to_lease(&delivery)], ..Default::default() };
                 assert_eq!(raw.messages.ack(ack).await.unwrap().into_inner().lost, []);
                 done += 1;
             }
@@ -136,14 +140,14 @@ async fn a_message_that_kills_its_consumers_takes_no_other_with_it() {
         deaths += u64::from(dies);
         raw.break_connection().unwrap();
     }
-    assert_eq!(deaths, ATTEMPTS_MAX, "as often as it may be tried");
+    assert_eq!(deaths, ATTEMPTS_MAX, "expected one crash per allowed attempt");
     let letters = client.receive("letters", 10, READY_TIMEOUT).await.unwrap();
     assert_eq!(letters.iter().map(|letter| &letter.message.body[..]).collect::<Vec<_>>(), [POISON]);
     assert_eq!(client.queue_counts(QUEUE).await.unwrap(), Default::default());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_message_that_kills_a_consumer_which_is_restarted_under_its_id_uses_up_its_tries() {
+async fn a_poison_message_exhausts_its_attempts_across_consumer_restarts() {
     let (cluster, client) =
         cluster_with(QueueSettings::default().attempts_max(2).dead_letter_queue("letters"), 2).await;
     client.declare_queue("letters", QueueSettings::default()).await.unwrap();
@@ -158,17 +162,18 @@ async fn a_message_that_kills_a_consumer_which_is_restarted_under_its_id_uses_up
                 return;
             }
             raw.break_connection().unwrap();
-            // Sooner than the server notices, a restart would only displace the consumer: then it takes one more.
+            // Give the server time to detect the disconnect. If the consumer reconnected sooner, the server would not
+            // count a failed delivery attempt, and the test would need an extra iteration.
             client.queue_counts(QUEUE).await.unwrap();
         }
     };
-    tokio::time::timeout(READY_TIMEOUT, restarts).await.expect("the first message comes for ever");
+    tokio::time::timeout(READY_TIMEOUT, restarts).await.expect("the poison message should run out of attempts");
     let letters = client.receive("letters", 10, READY_TIMEOUT).await.unwrap();
     assert_eq!(letters.iter().map(|letter| &letter.message.body[..]).collect::<Vec<_>>(), [b"0"]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_consumers_lose_with_a_leader_is_no_try() {
+async fn failover_does_not_raise_delivery_counts() {
     const MESSAGES: u64 = 5;
     let (cluster, client) = cluster_with(QueueSettings::default().attempts_max(1), MESSAGES).await;
     let leader = cluster.leader(READY_TIMEOUT).await.unwrap();
@@ -180,13 +185,13 @@ async fn what_consumers_lose_with_a_leader_is_no_try() {
     let mut heir = consume(&client, 10).await;
     for _ in 0..MESSAGES {
         let delivery = heir.next().await.unwrap().unwrap();
-        assert_eq!((delivery.delivery_count, delivery.given_back_count), (0, 1));
+        assert_eq!((delivery.delivery_count, delivery.requeued_count), (0, 1));
         delivery.ack().await.unwrap();
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_lowers_the_credit_gets_no_more_than_that() {
+async fn lowered_credit_is_honored() {
     const WANTED: u32 = 3;
     let (_cluster, client) = cluster_with(QueueSettings::default(), 10).await;
     let mut consumer = consume(&client, WANTED).await;
@@ -201,7 +206,7 @@ async fn who_lowers_the_credit_gets_no_more_than_that() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_freezes_is_told_by_its_silence_to_a_client_that_asks_nothing() {
+async fn an_idle_client_detects_a_frozen_leader() {
     let (cluster, client) = cluster_with(QueueSettings::default(), 0).await;
     let leader = cluster.leader(READY_TIMEOUT).await.unwrap();
     let mut raw = RawClient::connect(&cluster.node(leader).unwrap().client_address()).await.unwrap();
@@ -211,10 +216,10 @@ async fn a_leader_that_freezes_is_told_by_its_silence_to_a_client_that_asks_noth
         idle.heartbeat().await.unwrap();
     }
     cluster.node(leader).unwrap().pause().unwrap();
-    // What was on the way has come by then.
+    // Three seconds is enough for any in-flight heartbeat to arrive.
     let silent = async { while idle.heartbeat_within(Duration::from_secs(3)).await {} };
-    tokio::time::timeout(READY_TIMEOUT, silent).await.expect("a frozen leader goes on sending");
-    // The others have a leader meanwhile, and serve.
+    tokio::time::timeout(READY_TIMEOUT, silent).await.expect("a frozen leader should send no heartbeats");
+    // The other nodes elect a new leader and keep serving requests.
     client.publish_one(PublishMessage::new(QUEUE, "after")).await.unwrap();
     assert_eq!(client.queue_counts(QUEUE).await.unwrap().ready, 1);
     cluster.node(leader).unwrap().resume().unwrap();

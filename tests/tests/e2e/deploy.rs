@@ -1,5 +1,6 @@
-//! What `deploy/` asks of Prometheus is what real servers export, and its alerts have runbooks and tests. That the rules are
-//! rules and do what they say is for `promtool` to find out: see `make deploy-check`.
+//! Checks that the alerts, the dashboard and the metrics documentation match what real nodes export, and that every
+//! alert has a runbook and a test. The behavior of the alerting rules is tested by `make deploy-check`, using
+//! `promtool`.
 
 mod exported;
 mod files;
@@ -13,18 +14,16 @@ use dwell_tests::environment::{READY_TIMEOUT, TestCluster};
 use dwell_tests::raw::{RawClient, message};
 
 use exported::Exported;
-use files::{Query, alerts, dashboard, datasources, operations, queries, recorded, rules, rules_tests};
+use files::{Query, alerts, dashboard, datasources, queries, recorded, rules, rules_tests, runbooks};
 
 const QUEUE: &str = "seen";
 
-/// What the nodes of a cluster export, all together.
+/// Starts a cluster and returns the combined metrics of its nodes.
 ///
-/// A family of metrics without any series is not in a scrape, not even by its `# TYPE`. Those with labels therefore need
-/// something to have happened. That is: a queue, for what is told of queues; and peers, of which a node that is alone has
-/// none, so that there are three nodes. All others are there from the start: labels whose values are known beforehand, as
-/// the outcomes of publishing and the places of damage, have a series for each of them at zero.
+/// A scrape omits metric families that have no series. Queue metrics therefore appear only if there is an active queue,
+/// and peer metrics only if there are several nodes. Series whose label values are known in advance are always present.
 async fn scrape() -> Exported {
-    // What is told of TLS is told only with it.
+    // TLS metrics are exported only if TLS is enabled.
     let directory = tempfile::tempdir().unwrap();
     let authority = Authority::new().unwrap();
     let files = authority.sign(&[&authority], 2090, directory.path()).unwrap();
@@ -50,19 +49,10 @@ async fn scrape() -> Exported {
     exported
 }
 
-/// What nodes export has one of these prefixes; nothing else in the documentation has.
-fn is_metric(name: &str) -> bool {
-    name.starts_with("dwell_") || name.starts_with("process_")
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_metrics_and_labels_of_rules_dashboard_and_documentation_are_those_that_nodes_export() {
+async fn queries_use_exported_metrics_and_the_metrics_reference_is_up_to_date() {
     let mut exported = scrape().await;
-    let documented = operations();
-    let named: BTreeSet<&str> = promql::names(&documented).filter(|name| is_metric(name)).collect();
-    let names: BTreeSet<&str> = exported.names().collect();
-    let differing: Vec<&&str> = named.symmetric_difference(&names).collect();
-    assert!(differing.is_empty(), "exported and not in docs/operations.md, or there and not exported: {differing:?}");
+    dwell_test_support::docs::assert_generated("reference/metrics.md", &exported.reference());
 
     exported.add_recorded(&recorded(&rules()));
     let queries: Vec<Query> = queries(&rules(), &dashboard());
@@ -72,14 +62,14 @@ async fn the_metrics_and_labels_of_rules_dashboard_and_documentation_are_those_t
 }
 
 #[test]
-fn each_alert_has_a_runbook_and_a_test_in_which_it_fires_and_one_in_which_it_does_not() {
-    let (documented, tests) = (operations(), rules_tests());
+fn each_alert_has_a_runbook_and_positive_and_negative_tests() {
+    let (documented, tests) = (runbooks(), rules_tests());
     let anchors: BTreeSet<String> = documented.lines().filter_map(files::anchor).collect();
     for alert in alerts(&rules()) {
         let runbook = &alert.runbook;
-        let anchor = runbook.strip_prefix("docs/operations.md#").unwrap_or_default();
-        assert!(anchors.contains(anchor), "{}: there is no runbook {runbook:?}", alert.name);
-        assert_eq!(anchor, alert.name.to_lowercase(), "the runbook of another alert");
+        let anchor = runbook.strip_prefix("docs/operations/runbooks.md#").unwrap_or_default();
+        assert!(anchors.contains(anchor), "{}: runbook {runbook:?} does not exist", alert.name);
+        assert_eq!(anchor, alert.name.to_lowercase(), "the alert links to another alert's runbook");
         let fires = format!("{{alertname=\"{}\", alertstate=\"firing\", ", alert.name);
         let holds = |test: &&String| test.contains("cluster=\"holds\"") || test.contains("exp_samples: []");
         assert!(tests.iter().filter(holds).any(|test| test.contains(&fires)), "{} has no test", alert.name);
@@ -87,7 +77,7 @@ fn each_alert_has_a_runbook_and_a_test_in_which_it_fires_and_one_in_which_it_doe
 }
 
 #[test]
-fn the_dashboard_asks_the_data_source_that_is_chosen() {
-    let asked = datasources(&dashboard());
-    assert_eq!(asked, BTreeSet::from(["${datasource}".to_owned(), "-- Grafana --".to_owned()]));
+fn the_dashboard_uses_the_selected_data_source() {
+    let used = datasources(&dashboard());
+    assert_eq!(used, BTreeSet::from(["${datasource}".to_owned(), "-- Grafana --".to_owned()]));
 }

@@ -1,14 +1,15 @@
-//! Disks that run short, fill up, become read-only, or fail, under load: nothing confirmed is lost.
+//! Tests that a cluster under load loses no confirmed messages when a disk runs low on space, fills up, becomes
+//! read-only or fails.
 
 use std::time::Duration;
 
-use dwell_client::{Client, ClientOptions, Error, PublishMessage, QueueSettings, RevisionOutcome, Target};
+use dwell_client::{Client, ClientOptions, Error, MutationOutcome, PublishMessage, QueueSettings, Target};
 use dwell_local_cluster::{LocalCluster, LocalClusterOptions, LocalNode};
-use dwell_tests::environment::{READY_TIMEOUT, STEADY, binary, patient, until};
+use dwell_tests::environment::{READY_TIMEOUT, STEADY, binary, has_metric, patient, until};
 use dwell_tests::history::Recorder;
 use dwell_tests::report::milliseconds;
 use dwell_tests::small_disk::SmallDisk;
-use dwell_tests::workload::{ConsumerTask, Consumption, Production, wait_until_drained};
+use dwell_tests::workload::{ConsumerSpec, ConsumerTask, ProducerSpec, wait_until_drained};
 use tempfile::TempDir;
 use tokio::task::JoinHandle;
 
@@ -18,16 +19,16 @@ use crate::integrity::random_message;
 const QUEUE: &str = "disks";
 const DISK_BYTES: u64 = 384 << 20;
 const WATERMARK_BYTES: u64 = 64 << 20;
-/// For a disk that is filled with messages.
+/// The disk size for the test that fills the disk with messages.
 const LARGER_DISK_BYTES: u64 = 1024 << 20;
 const LARGER_WATERMARK_BYTES: u64 = 384 << 20;
 const LARGE_BODY_BYTES: usize = 64 << 10;
 const MESSAGES: u64 = 6_000;
-/// A disk that fails is met by whichever of these comes next: a write of the log, its fsync, or the write that marks
-/// a batch as durable.
+/// The operations that can be the first to hit a disk failure: a log write, its fsync, or the write that marks a batch
+/// as durable.
 const FAILED_OPERATIONS: [&str; 3] = ["pwrite", "fdatasync", "marking a batch as durable: Input/output error"];
 
-/// Three nodes, each with a disk of its own. Dropped in this order.
+/// Three nodes, each with its own disk. The fields must be dropped in declaration order.
 struct Cluster {
     nodes: LocalCluster,
     disks: Vec<SmallDisk>,
@@ -35,25 +36,24 @@ struct Cluster {
 }
 
 impl Cluster {
-    /// None where the machine does not allow it.
-    async fn start(watermark_bytes: u64) -> Option<Cluster> {
+    async fn start(watermark_bytes: u64) -> Cluster {
         Cluster::start_on(DISK_BYTES, watermark_bytes, &[]).await
     }
 
-    async fn start_on(disk_bytes: u64, watermark_bytes: u64, environment: &[(&str, &str)]) -> Option<Cluster> {
+    async fn start_on(disk_bytes: u64, watermark_bytes: u64, environment: &[(&str, &str)]) -> Cluster {
         let directory = TempDir::with_prefix("dwell-disks-").unwrap();
         let mut options = LocalClusterOptions::new(binary().unwrap(), 3, directory.path());
         options = options.with_environment("DWELL_DISK_FREE_WATERMARK_BYTES", watermark_bytes.to_string());
         options.environment.extend(STEADY.iter().chain(environment).map(|(name, value)| (name.into(), value.into())));
-        options = options.with_environment(amqp::PATIENT_STOP.0, amqp::PATIENT_STOP.1);
+        options = options.with_environment(amqp::LONG_SHUTDOWN_TIMEOUT.0, amqp::LONG_SHUTDOWN_TIMEOUT.1);
         options.ready_timeout = READY_TIMEOUT;
         options.amqp = true;
         let mut disks = Vec::new();
         for id in 1..=3 {
-            disks.push(SmallDisk::mount(&directory.path().join(format!("node-{id}/data")), disk_bytes).unwrap()?);
+            disks.push(SmallDisk::mount(&directory.path().join(format!("node-{id}/data")), disk_bytes).unwrap());
         }
         let nodes = LocalCluster::start(options).await.unwrap();
-        Some(Cluster { nodes, disks, _directory: directory })
+        Cluster { nodes, disks, _directory: directory }
     }
 
     fn node(&self, id: u64) -> &LocalNode {
@@ -72,11 +72,11 @@ impl Cluster {
         Client::connect_with(self.nodes.client_addresses(), patient()).unwrap()
     }
 
-    /// Waits until the node has ended by itself, and answers what it said last.
+    /// Waits for the node to exit and returns the tail of its log.
     async fn ended(&self, id: u64) -> String {
-        until("the node ends by itself", async || !self.node(id).is_running()).await;
+        until("the node exits", async || !self.node(id).is_running()).await;
         let error = self.node(id).check_alive().unwrap_err().to_string();
-        println!("node {id} ended: {}", error.lines().rev().find(|line| line.starts_with("error:")).unwrap_or(&error));
+        println!("node {id} exited: {}", error.lines().rev().find(|line| line.starts_with("error:")).unwrap_or(&error));
         error
     }
 
@@ -86,7 +86,7 @@ impl Cluster {
     }
 }
 
-/// A producer and a consumer at work.
+/// A producer and a consumer that run in the background.
 struct Load {
     client: Client,
     recorder: Recorder,
@@ -98,9 +98,9 @@ impl Load {
     async fn start(cluster: &Cluster) -> Load {
         let (client, recorder) = (cluster.client(), Recorder::default());
         client.declare_queue(QUEUE, QueueSettings::default()).await.unwrap();
-        let consumption = Consumption { queue: QUEUE.to_owned(), number: 0, credit: 100 };
+        let consumption = ConsumerSpec { queue: QUEUE.to_owned(), number: 0, credit: 100 };
         let consumer = consumption.start(&client, recorder.clone()).await.unwrap();
-        let production = Production {
+        let production = ProducerSpec {
             queue: QUEUE.to_owned(),
             first_id: 0,
             messages: MESSAGES,
@@ -112,7 +112,8 @@ impl Load {
         Load { client, recorder, producer, consumer }
     }
 
-    /// Everything is confirmed and consumed: nothing is lost. Prints the longest gap.
+    /// Waits until all messages are confirmed and consumed, and asserts that none was lost. Prints the longest gap
+    /// between publish confirmations.
     async fn finish(self, name: &str) {
         self.producer.await.unwrap().unwrap();
         let drained = wait_until_drained(&self.client, QUEUE, Duration::from_secs(60)).await;
@@ -122,31 +123,28 @@ impl Load {
         let gap = milliseconds(verdict.longest_confirm_gap_us);
         let lost = verdict.violations.len();
         println!("{name}: {} confirmed, violations {lost}, longest confirm gap {gap}", verdict.confirmed);
-        assert_eq!(verdict.violations, [], "lost, early or unexplained repeated messages");
+        assert_eq!(verdict.violations, [], "messages were lost, delivered early or unexpectedly duplicated");
         assert_eq!(verdict.confirmed as u64, MESSAGES);
         assert!(self.client.digest().await.unwrap().is_equal());
     }
 }
 
-async fn metric(node: &LocalNode, line: &str) -> bool {
-    node.http_get("/metrics").await.is_ok_and(|(_, text)| text.lines().any(|found| found == line))
-}
-
-/// Tries once: what is refused comes back at once.
+/// Publishes with a short retry deadline, so that a rejection is returned promptly.
 async fn publish_once(cluster: &Cluster) -> Result<(), Error> {
-    let hasty = ClientOptions::default().retry_deadline(Duration::from_millis(200));
-    let client = Client::connect_with(cluster.nodes.client_addresses(), hasty).unwrap();
+    let short_deadline = ClientOptions::default().retry_deadline(Duration::from_millis(200));
+    let client = Client::connect_with(cluster.nodes.client_addresses(), short_deadline).unwrap();
     client.publish_one(PublishMessage::new("held", "more")).await.map(drop)
 }
 
-async fn until_publishes_are_taken(client: &Client) {
+async fn wait_until_writable(client: &Client) {
     let is_taken = async || client.publish_one(PublishMessage::new("held", "more")).await.is_ok();
-    until("publishes are taken again", is_taken).await;
+    until("publishes are accepted again", is_taken).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_disk_that_runs_short_refuses_publishes_and_nothing_else() {
-    let Some(cluster) = Cluster::start(WATERMARK_BYTES).await else { return };
+#[ignore = "needs root and loop devices: `make test` as root"]
+async fn low_disk_space_rejects_only_publishes() {
+    let cluster = Cluster::start(WATERMARK_BYTES).await;
     let client = cluster.client();
     client.declare_queue("held", QueueSettings::default()).await.unwrap();
     let kept = client.publish_one(PublishMessage::new("held", "recall me")).await.unwrap();
@@ -159,23 +157,24 @@ async fn a_disk_that_runs_short_refuses_publishes_and_nothing_else() {
         cluster.disk(short).leave_free(WATERMARK_BYTES / 2).unwrap();
         let watermark = if short == leader { "disk" } else { "member" };
         let line = format!("dwell_watermark_reached{{watermark=\"{watermark}\"}} 1");
-        until("the leader knows of it", async || metric(cluster.node(leader), &line).await).await;
+        until("the leader reports the watermark", async || has_metric(cluster.node(leader), &line).await).await;
         let mut refused = String::new();
-        until("a node answers", async || {
+        until("a publish is rejected", async || {
             refused = publish_once(&cluster).await.unwrap_err().to_string();
-            refused.contains("publishes are refused")
+            refused.contains("publishing blocked")
         })
         .await;
-        println!("node {short} is short of disk: {refused}");
+        println!("node {short} is low on disk space: {refused}");
         assert!(
-            refused.contains("disk_free_watermark_bytes") && refused.contains(&WATERMARK_BYTES.to_string()),
+            refused.contains(&format!("`disk_free_watermark_bytes` is {} MiB", WATERMARK_BYTES >> 20)),
             "{refused}"
         );
         assert_eq!(refused.contains(&format!("node {short}: ")), short != leader, "{refused}");
         if short != leader {
-            // Room can be made: what is there is consumed, acknowledged, recalled, and queues are administered.
+            // Clients can still consume, acknowledge and recall messages, and can still manage queues. This lets them
+            // free up space.
             let recalled = client.recall(Target::handle(&kept.handle)).await.unwrap();
-            assert_eq!(recalled.revised[0].outcome, RevisionOutcome::Done, "{recalled:?}");
+            assert_eq!(recalled.mutated[0].outcome, MutationOutcome::Done, "{recalled:?}");
             let received = client.receive("held", 1, READY_TIMEOUT).await.unwrap();
             received.into_iter().next().unwrap().ack().await.unwrap();
             client.declare_queue("meanwhile", QueueSettings::default()).await.unwrap();
@@ -183,37 +182,39 @@ async fn a_disk_that_runs_short_refuses_publishes_and_nothing_else() {
         let status = client.cluster_status(&cluster.node(short).client_address()).await.unwrap();
         assert!(status.exhausted.contains("disk_free_watermark_bytes"), "{status:?}");
         cluster.disk(short).free().unwrap();
-        until_publishes_are_taken(&client).await;
+        wait_until_writable(&client).await;
     }
-    assert_eq!(cluster.leader().await, leader, "nobody had to end");
-    load.finish("disk short, and freed").await;
+    assert_eq!(cluster.leader().await, leader, "the leader should not have changed");
+    load.finish("low disk space").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_publisher_by_amqp_is_blocked_while_a_disk_is_short_and_loses_nothing() {
-    let Some(cluster) = Cluster::start(WATERMARK_BYTES).await else { return };
+#[ignore = "needs root and loop devices: `make test` as root"]
+async fn low_disk_space_blocks_an_amqp_publisher_without_losing_messages() {
+    let cluster = Cluster::start(WATERMARK_BYTES).await;
     let (client, leader) = (cluster.client(), cluster.leader().await);
     client.declare_queue("held", QueueSettings::default()).await.unwrap();
     let (connection, channel) = amqp::channel_of(cluster.node(leader % 3 + 1)).await;
     cluster.disk(leader).leave_free(WATERMARK_BYTES / 2).unwrap();
-    until("the leader knows of it", async || {
-        metric(cluster.node(leader), "dwell_watermark_reached{watermark=\"disk\"} 1").await
+    until("the leader reports the watermark", async || {
+        has_metric(cluster.node(leader), "dwell_watermark_reached{watermark=\"disk\"} 1").await
     })
     .await;
     let freeing = async {
-        until("the publisher is told", async || connection.status().blocked()).await;
+        until("the connection is blocked", async || connection.status().blocked()).await;
         assert_eq!(client.queue_counts("held").await.unwrap().ready, 0);
         cluster.disk(leader).free().unwrap();
     };
     let (is_confirmed, ()) = tokio::join!(amqp::publish(&channel, "held", "patient", Default::default()), freeing);
     assert!(is_confirmed);
-    until("it is told that it is over", async || !connection.status().blocked()).await;
+    until("the connection is unblocked", async || !connection.status().blocked()).await;
     assert_eq!(client.queue_counts("held").await.unwrap().ready, 1);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_stops_gives_back_what_a_blocked_publisher_holds() {
-    let Some(cluster) = Cluster::start(WATERMARK_BYTES).await else { return };
+#[ignore = "needs root and loop devices: `make test` as root"]
+async fn shutdown_requeues_the_deliveries_of_a_blocked_publisher() {
+    let cluster = Cluster::start(WATERMARK_BYTES).await;
     let (client, leader) = (cluster.client(), cluster.leader().await);
     client.declare_queue("held", QueueSettings::default()).await.unwrap();
     client.publish_one(PublishMessage::new("held", "taken")).await.unwrap();
@@ -223,41 +224,42 @@ async fn a_node_that_stops_gives_back_what_a_blocked_publisher_holds() {
     let _held = get().await.unwrap().unwrap();
     cluster.disk(leader).leave_free(WATERMARK_BYTES / 2).unwrap();
     until("publishes are refused", async || {
-        metric(cluster.node(leader), "dwell_watermark_reached{watermark=\"disk\"} 1").await
+        has_metric(cluster.node(leader), "dwell_watermark_reached{watermark=\"disk\"} 1").await
     })
     .await;
     let publish = channel.basic_publish("".into(), "held".into(), Default::default(), b"waits", Default::default());
     let _unconfirmed = publish.await.unwrap();
     let stopping = async {
-        until("the publisher is told", async || connection.status().blocked()).await;
-        amqp::stop_in_order(node).await;
+        until("the connection is blocked", async || connection.status().blocked()).await;
+        amqp::stop_gracefully(node).await;
     };
-    // The channel does nothing else until the publish is over.
+    // The AMQP channel does not process any other request until the publish completes.
     let (behind_the_publish, ()) = tokio::join!(get(), stopping);
     assert!(behind_the_publish.is_err());
     assert_eq!(client.queue_counts("held").await.unwrap().ready, 1);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn publishes_are_taken_again_when_what_filled_the_disks_is_consumed() {
-    let Some(cluster) = Cluster::start_on(LARGER_DISK_BYTES, LARGER_WATERMARK_BYTES, &[]).await else { return };
+#[ignore = "needs root and loop devices: `make test` as root"]
+async fn publishing_resumes_when_the_backlog_is_consumed() {
+    let cluster = Cluster::start_on(LARGER_DISK_BYTES, LARGER_WATERMARK_BYTES, &[]).await;
     let client = cluster.client();
     client.declare_queue("held", QueueSettings::default()).await.unwrap();
-    let hasty = ClientOptions::default().retry_deadline(Duration::from_secs(2));
-    let publisher = Client::connect_with(cluster.nodes.client_addresses(), hasty).unwrap();
+    let short_deadline = ClientOptions::default().retry_deadline(Duration::from_secs(2));
+    let publisher = Client::connect_with(cluster.nodes.client_addresses(), short_deadline).unwrap();
     let message = || random_message("held", LARGE_BODY_BYTES);
     let refused = loop {
         match publisher.publish((0..16).map(|_| message()).collect()).await {
             Err(error) if error.to_string().contains("disk_free_watermark_bytes") => break error,
-            Err(error) => println!("tried again: {error}"),
+            Err(error) => println!("retrying after error: {error}"),
             Ok(_) => {}
         }
     };
     let held = client.queue_counts("held").await.unwrap().ready;
-    println!("{held} messages are held, then: {refused}");
-    // Of all that is there now.
+    println!("rejected after {held} messages: {refused}");
+    // Make every node's snapshot contain the entire backlog.
     for address in cluster.nodes.client_addresses() {
-        client.make_snapshot(&address).await.unwrap();
+        client.create_snapshot(&address).await.unwrap();
     }
     let mut consumed = 0;
     while client.queue_counts("held").await.unwrap().ready > 0 {
@@ -265,50 +267,52 @@ async fn publishes_are_taken_again_when_what_filled_the_disks_is_consumed() {
         consumed += deliveries.len();
         futures::future::try_join_all(deliveries.iter().map(|delivery| delivery.ack())).await.unwrap();
     }
-    println!("{consumed} are consumed");
-    until_publishes_are_taken(&client).await;
+    println!("consumed {consumed} messages");
+    wait_until_writable(&client).await;
     let disk = client.cluster_status(&cluster.node(1).client_address()).await.unwrap().disk.unwrap();
-    assert!(disk.free_bytes > 0 && disk.log_bytes > 0 && disk.damaged_bytes == 0, "{disk:?}");
+    assert!(disk.free_bytes > 0 && disk.log_bytes > 0 && disk.quarantined_bytes == 0, "{disk:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_whose_disk_is_full_ends_and_comes_back_when_it_is_freed() {
-    let Some(cluster) = Cluster::start(0).await else { return };
+#[ignore = "needs root and loop devices: `make test` as root"]
+async fn a_node_exits_on_a_full_disk_and_recovers_when_space_is_freed() {
+    let cluster = Cluster::start(0).await;
     let load = Load::start(&cluster).await;
     tokio::time::sleep(Duration::from_secs(1)).await;
     let leader = cluster.leader().await;
     for full in [leader % 3 + 1, leader] {
         load.recorder.killed();
         cluster.disk(full).leave_free(0).unwrap();
-        let said = cluster.ended(full).await;
-        assert!(said.contains("the log cannot be written any more: the disk is full"), "{said}");
-        assert!(!said.contains("panicked"), "{said}");
+        let log = cluster.ended(full).await;
+        assert!(log.contains("the log is no longer writable: the disk is full"), "{log}");
+        assert!(!log.contains("panicked"), "{log}");
         cluster.disk(full).free().unwrap();
         cluster.restart(full).await;
     }
-    load.finish("disk full, and freed").await;
+    load.finish("full disk").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_whose_disk_fails_or_is_read_only_ends_and_comes_back_when_it_is_mended() {
-    let Some(cluster) = Cluster::start(0).await else { return };
+#[ignore = "needs root and loop devices: `make test` as root"]
+async fn a_node_exits_on_a_failed_or_read_only_disk_and_recovers_after_repair() {
+    let cluster = Cluster::start(0).await;
     let load = Load::start(&cluster).await;
     tokio::time::sleep(Duration::from_secs(1)).await;
     let leader = cluster.leader().await;
     for failing in [leader % 3 + 1, leader] {
         load.recorder.killed();
         cluster.disk(failing).fail().unwrap();
-        let said = cluster.ended(failing).await;
-        let says_what_failed = FAILED_OPERATIONS.iter().any(|operation| said.contains(operation));
-        assert!(said.contains("the log cannot be written any more") && says_what_failed, "{said}");
-        cluster.disk(failing).mend(true).unwrap();
+        let log = cluster.ended(failing).await;
+        let names_operation = FAILED_OPERATIONS.iter().any(|operation| log.contains(operation));
+        assert!(log.contains("the log is no longer writable") && names_operation, "{log}");
+        cluster.disk(failing).repair(true).unwrap();
         cluster.node(failing).start().unwrap();
-        let said = cluster.ended(failing).await;
-        assert!(said.contains("Read-only file system"), "{said}");
-        cluster.disk(failing).mend(false).unwrap();
+        let log = cluster.ended(failing).await;
+        assert!(log.contains("Read-only file system"), "{log}");
+        cluster.disk(failing).repair(false).unwrap();
         cluster.restart(failing).await;
     }
-    load.finish("disk failed, and mended").await;
+    load.finish("failed disk").await;
 }
 
 /// Publishes 12 MiB, and returns the index of the leader's last log entry.
@@ -321,36 +325,36 @@ async fn publish_backlog(client: &Client) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs root and loop devices: `make test` as root"]
 async fn a_snapshot_that_does_not_fit_is_built_when_space_is_freed() {
-    let Some(cluster) = Cluster::start(0).await else { return };
+    let cluster = Cluster::start(0).await;
     let (client, node) = (cluster.client(), cluster.node(cluster.leader().await));
     let index = publish_backlog(&client).await;
     cluster.disk(node.id()).leave_free(6 << 20).unwrap();
-    let refused = client.make_snapshot(&node.client_address()).await.unwrap_err();
-    assert!(refused.to_string().contains("the snapshot is postponed"), "{refused}");
+    let refused = client.create_snapshot(&node.client_address()).await.unwrap_err();
+    assert!(refused.to_string().contains("snapshot deferred"), "{refused}");
     client.publish_one(PublishMessage::new("held", "meanwhile")).await.unwrap();
     cluster.disk(node.id()).free().unwrap();
     until("the snapshot is built", async || node.status().await.is_ok_and(|it| it.snapshot_index > index)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs root and loop devices: `make test` as root"]
 async fn a_snapshot_that_does_not_fit_is_received_when_space_is_freed() {
-    let Some(cluster) = Cluster::start_on(DISK_BYTES, 0, &[("DWELL_SNAPSHOT_LOG_ENTRIES_KEPT", "0")]).await else {
-        return;
-    };
+    let cluster = Cluster::start_on(DISK_BYTES, 0, &[("DWELL_SNAPSHOT_LOG_ENTRIES_KEPT", "0")]).await;
     let (client, leader) = (cluster.client(), cluster.node(cluster.leader().await));
     let follower = cluster.node(leader.id() % 3 + 1);
     follower.stop().await.unwrap();
     let index = publish_backlog(&client).await;
     until("the log is purged", async || {
         client.publish_one(PublishMessage::new("held", "more")).await.unwrap();
-        client.make_snapshot(&leader.client_address()).await.unwrap();
+        client.create_snapshot(&leader.client_address()).await.unwrap();
         leader.status().await.is_ok_and(|status| status.purged_index >= index)
     })
     .await;
     cluster.disk(follower.id()).leave_free(6 << 20).unwrap();
     follower.start().unwrap();
-    until("the snapshot is refused", async || follower.log_tail().contains("bytes of free disk space")).await;
+    until("the snapshot is refused", async || follower.log_tail().contains("MiB of free disk space")).await;
     cluster.disk(follower.id()).free().unwrap();
     until("the follower catches up", async || follower.status().await.is_ok_and(|it| it.applied_index >= index)).await;
 }

@@ -1,4 +1,5 @@
-//! A replica whose committed entries the leader lacks reports that, and keeps them.
+//! Tests log divergence, where the leader is missing entries that a replica has committed. The replica must report the
+//! divergence and preserve those entries.
 
 use std::process::Command;
 
@@ -7,7 +8,7 @@ use dwell_tests::environment::{TestCluster, leader_status, patient, until};
 
 use crate::command_line::Shell;
 
-/// The queue that only the diverged replica has.
+/// The queue that exists only on the diverged replica.
 const LOST: &str = "lost";
 
 async fn fill(client: &Client, queue: &str, entries: usize) {
@@ -17,15 +18,16 @@ async fn fill(client: &Client, queue: &str, entries: usize) {
     }
 }
 
-/// Nodes 1 and 2 confirm messages. Node 2 is then rolled back, and elects a leader with node 3 before node 1 returns.
+/// Makes node 1 diverge and checks the result. Messages are first committed on nodes 1 and 2. Node 2's data is then
+/// rolled back, and nodes 2 and 3 elect a leader before node 1 restarts.
 async fn check_divergence(namespace: &str, new_entries: usize, purge: bool) {
     let settings = [("DWELL_SNAPSHOT_LOG_ENTRIES_KEPT", "0"), ("DWELL_BALANCE_LEADERS", "false")];
     let cluster = TestCluster::start(&settings).await.unwrap();
-    let [diverged, rolled_back, absent] = cluster.nodes() else { panic!("three nodes") };
+    let [diverged, rolled_back, absent] = cluster.nodes() else { panic!("expected three nodes") };
     cluster.client().create_namespace("shop", NamespaceSettings::default()).await.unwrap();
-    let client = cluster.client().within(namespace);
-    for client in [cluster.client(), client.within("shop")] {
-        until("node 1 leads", async || client.transfer_leader(Some(1)).await.is_ok()).await;
+    let client = cluster.client().with_namespace(namespace);
+    for client in [cluster.client(), client.with_namespace("shop")] {
+        until("node 1 is the leader", async || client.transfer_leader(Some(1)).await.is_ok()).await;
         until("the replicas are equal", async || client.digest().await.is_ok_and(|it| it.is_equal())).await;
     }
     let (data, copy) = (rolled_back.data_directory(), rolled_back.data_directory().with_extension("copy"));
@@ -40,11 +42,11 @@ async fn check_divergence(namespace: &str, new_entries: usize, purge: bool) {
     std::fs::rename(copy, data).unwrap();
     rolled_back.start().unwrap();
     absent.start().unwrap();
-    let client = cluster.client().within(namespace);
+    let client = cluster.client().with_namespace(namespace);
     fill(&client, "other", new_entries).await;
     if purge {
         let leader = cluster.node(leader_status(&client).await.node_id).unwrap().client_address();
-        let index = client.make_snapshot(&leader).await.unwrap().snapshot_index;
+        let index = client.create_snapshot(&leader).await.unwrap().snapshot_index;
         until("the log is purged", async || leader_status(&client).await.purged_index >= index).await;
     }
 
@@ -56,18 +58,19 @@ async fn check_divergence(namespace: &str, new_entries: usize, purge: bool) {
     })
     .await;
     let is_counted = async || !diverged.http_get("/metrics").await.unwrap().1.contains("dwell_replicas_diverged 0");
-    until("the metric counts it", is_counted).await;
+    until("the metric reports the divergence", is_counted).await;
     let shell = Shell { servers: cluster.client_addresses() };
-    shell.refuses(&format!("cluster digest --namespace {namespace}"), "no digest from node 1").await;
+    shell.run_failing(&format!("cluster digest --namespace {namespace}"), "no digest from node 1").await;
     let backup = client.create_backup(Some(1)).await.unwrap_err().to_string();
-    assert!(backup.contains("node 1 cannot follow its leader"), "{backup}");
+    assert!(backup.contains("node 1 cannot replicate from its leader"), "{backup}");
 
     if namespace == "default" {
         let local = Client::connect_with([diverged.client_address()], patient().follow_leader(false)).unwrap();
         assert!(local.with_consistency(Consistency::Stale).queue_counts(LOST).await.unwrap().ready > 0);
-        // Without a catalog lease, the node gives up the leadership of a namespace that it cannot serve.
-        let shop = client.within("shop");
-        until("node 1 has led", async || shop.transfer_leader(Some(1)).await.is_ok()).await;
+        // The diverged node cannot serve the `shop` namespace, because it cannot renew its lease on the namespace
+        // catalog. If it is elected leader of `shop`, it must step down.
+        let shop = client.with_namespace("shop");
+        until("leadership is transferred to node 1", async || shop.transfer_leader(Some(1)).await.is_ok()).await;
         fill(&shop, "served", 1).await;
     }
     assert_eq!(client.cluster_status(&diverged.client_address()).await.unwrap().snapshot_index, 0);

@@ -1,10 +1,10 @@
-//! The examples do what they say, against a real cluster.
+//! Runs the examples against a real cluster and checks their results.
 
 use dwell_examples::{autoscaler, moved_reminder, nightly_job, order_timeout, retry_ladder, traced_reminder};
 use dwell_tests::environment::TestCluster;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_example_runs_against_any_node_and_again_on_the_same_cluster() {
+async fn every_example_runs_on_any_node_and_is_repeatable() {
     let cluster = TestCluster::start(&[]).await.unwrap();
     for address in cluster.client_addresses().iter().take(2) {
         let server = format!("http://{address}");

@@ -1,18 +1,22 @@
-//! A leader resumes after a failed handover, even if no election is possible.
+//! Tests that a leader resumes serving after a failed leadership transfer, even if no election is possible.
 
 use std::convert::Infallible;
 use std::task::{Context, Poll};
 
 use dwell_client::{NamespaceSettings, PublishMessage, QueueSettings};
+use dwell_proto::peer::AnnounceResponse;
+use dwell_proto::request::RequestCodec;
 use dwell_tests::environment::{STEADY, TestCluster, until};
 use futures::future::{Ready, ready};
 use tokio::sync::mpsc;
 use tonic::Status;
 use tonic::body::Body;
+use tonic::codec::{Codec as _, EncodeBody};
 use tonic::codegen::{Service, http};
 use tonic::transport::Server;
 
-/// A peer that appears fit to lead, but fails every other call. It reports requests to take over.
+/// A fake peer that claims to be ready to become leader, but fails all other requests. It notifies the test through a
+/// channel when it receives a leadership transfer request.
 #[derive(Clone)]
 struct FailingSuccessor(mpsc::UnboundedSender<()>);
 
@@ -29,7 +33,12 @@ impl Service<http::Request<Body>> for FailingSuccessor {
         if request.uri().path().ends_with("/TransferLeader") {
             let _ = self.0.send(());
         }
-        // A node that does not implement announcements counts as alive.
+        if request.uri().path().ends_with("/Announce") {
+            let encoder = RequestCodec::<AnnounceResponse, AnnounceResponse>::default().encoder();
+            let messages = futures::stream::iter([Ok(AnnounceResponse::default())]);
+            let body = EncodeBody::new_server(encoder, messages, None, Default::default(), None);
+            return ready(Ok(http::Response::new(Body::new(body))));
+        }
         ready(Ok(Status::unimplemented("").into_http()))
     }
 }
@@ -37,20 +46,21 @@ impl Service<http::Request<Body>> for FailingSuccessor {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_namespace_with_two_live_voters_keeps_its_leader_if_the_successor_loses_its_replica() {
     let settings = [STEADY[0], STEADY[1], ("DWELL_BALANCE_LEADERS", "false"), ("DWELL_SNAPSHOT_LOG_ENTRIES_KEPT", "0")];
-    // `default` keeps its quorum throughout.
+    // Use five nodes, so that the `default` namespace keeps its quorum throughout the test.
     let cluster = TestCluster::start_nodes(5, &settings).await.unwrap();
     let system = cluster.client();
     system.create_namespace("shop", NamespaceSettings::default()).await.unwrap();
-    let (shop, namespace) = (system.within("shop"), system.describe_namespace("shop").await.unwrap());
+    let (shop, namespace) = (system.with_namespace("shop"), system.describe_namespace("shop").await.unwrap());
     let [leader, successor, third] = [0, 1, 2].map(|replica| cluster.node(namespace.node_ids[replica]).unwrap());
     for client in [&system, &shop] {
-        until("the first replica leads", async || client.transfer_leader(Some(leader.id())).await.is_ok()).await;
+        until("the first replica is the leader", async || client.transfer_leader(Some(leader.id())).await.is_ok())
+            .await;
     }
     third.kill().await.unwrap();
     shop.declare_queue("orders", QueueSettings::default()).await.unwrap();
-    // Without its log, the successor cannot restore its state by itself.
+    // Purge the log of the intended new leader, so that it cannot rebuild its state store by replaying the log.
     let address = successor.client_address();
-    shop.make_snapshot(&address).await.unwrap();
+    shop.create_snapshot(&address).await.unwrap();
     until("the log is purged", async || shop.cluster_status(&address).await.unwrap().purged_index > 0).await;
     shop.publish_one(PublishMessage::new("orders", "before")).await.unwrap();
     successor.kill().await.unwrap();
@@ -62,7 +72,7 @@ async fn a_namespace_with_two_live_voters_keeps_its_leader_if_the_successor_lose
         Server::builder().serve_with_shutdown(address, FailingSuccessor(asked), async { drop(stopped.await) }),
     );
     tokio::select! {
-        outcome = shop.transfer_leader(Some(successor.id())) => panic!("the successor was not asked: {outcome:?}"),
+        outcome = shop.transfer_leader(Some(successor.id())) => panic!("no transfer request arrived: {outcome:?}"),
         asked = was_asked.recv() => asked.unwrap(),
     }
     drop(stop);

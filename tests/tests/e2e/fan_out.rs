@@ -1,4 +1,5 @@
-//! Single messages that a publisher merges, and that are refused together: an exchange makes too much of them, or one goes nowhere.
+//! Tests for publish batches that are rejected because they fan out to too many queues or contain an unroutable
+//! message.
 
 use std::time::Duration;
 
@@ -12,11 +13,12 @@ const EXCHANGE: &str = "events";
 const MESSAGES: usize = 1500;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn messages_that_travel_together_keep_their_order_when_they_are_too_much_for_one_request() {
+async fn an_oversized_batch_keeps_its_order() {
     let cluster = TestCluster::start(&STEADY).await.unwrap();
     let client = cluster.client();
     bind(&client, 110).await;
-    // Merged, the first are too many copies; the last go to one queue, and could be stored at once.
+    // The first half of the messages exceeds the fan-out limit when sent as one batch. The second half is routed to a
+    // single queue, so it could be stored immediately and overtake the first half.
     let key = |number| if number < MESSAGES / 2 { "all" } else { "first" };
     let failed =
         publish(&client, |number| PublishMessage::new(key(number), number.to_string()).exchange(EXCHANGE)).await;
@@ -25,7 +27,7 @@ async fn messages_that_travel_together_keep_their_order_when_they_are_too_much_f
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn messages_that_travel_together_keep_their_order_when_one_is_mandatory_and_goes_nowhere() {
+async fn a_batch_with_an_unroutable_mandatory_message_keeps_its_order() {
     let cluster = TestCluster::start(&STEADY).await.unwrap();
     let client = cluster.client();
     bind(&client, 1).await;
@@ -39,7 +41,7 @@ async fn messages_that_travel_together_keep_their_order_when_one_is_mandatory_an
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn messages_for_several_queues_keep_their_order_when_one_of_the_queues_is_not_there() {
+async fn a_batch_with_a_missing_queue_keeps_its_order() {
     let cluster = TestCluster::start(&STEADY).await.unwrap();
     let client = cluster.client();
     bind(&client, 2).await;
@@ -50,7 +52,7 @@ async fn messages_for_several_queues_keep_their_order_when_one_of_the_queues_is_
     assert_eq!(numbers_in_first_queue(&client).await, expected);
 }
 
-/// So many queues that get the key `all`; the first one gets `first`, too.
+/// Declares `queues` queues and binds them with the key `all`. The first queue is also bound with the key `first`.
 async fn bind(client: &Client, queues: usize) {
     client.declare_exchange(EXCHANGE, ExchangeSettings::new(ExchangeKind::Direct)).await.unwrap();
     let bound = (0..queues).map(async |number| {
@@ -62,7 +64,7 @@ async fn bind(client: &Client, queues: usize) {
     client.bind(Binding::to_queue(EXCHANGE, "q0").routing_key("first")).await.unwrap();
 }
 
-/// All of them without waiting. The errors.
+/// Sends all messages before waiting for any confirmation, and returns the errors.
 async fn publish(client: &Client, message: impl Fn(usize) -> PublishMessage) -> Vec<Error> {
     let publisher = client.publisher(PublisherOptions::default());
     let mut confirms = Vec::new();

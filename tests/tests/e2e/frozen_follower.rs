@@ -1,15 +1,15 @@
-//! A follower that passes a consumer's stream on stands still, and its consumer's messages go to another one meanwhile.
+//! Tests that when a follower freezes, messages held by a consumer connected through that follower are reassigned.
 
 use dwell_proto::v1::consume_request::Request;
 use dwell_proto::v1::consume_response::Response;
 use dwell_proto::v1::{Attach, Delivery, PublishMessage, QueueSettings, SettleAck};
 use dwell_tests::environment::{READY_TIMEOUT, TestCluster};
-use dwell_tests::raw::{RawClient, RawConsumer, lease_of, message};
+use dwell_tests::raw::{RawClient, RawConsumer, message, to_lease};
 
 const QUEUE: &str = "work";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_consumer_is_shown_nothing_that_others_got_while_its_follower_stood_still() {
+async fn a_resumed_follower_sends_no_reassigned_deliveries() {
     let cluster = TestCluster::start(&[]).await.unwrap();
     let leader = cluster.leader(READY_TIMEOUT).await.unwrap();
     let follower = cluster.node(leader % 3 + 1).unwrap();
@@ -20,7 +20,7 @@ async fn a_consumer_is_shown_nothing_that_others_got_while_its_follower_stood_st
     let mut first = at_follower.attach(attach.clone()).await.unwrap();
 
     follower.pause().unwrap();
-    // Leased to the only consumer that there is, and sent on its way.
+    // The leader leases the first message to the only consumer and sends the delivery to the paused follower.
     let grouped = |body: &'static str| PublishMessage { group: "g".into(), ..message(QUEUE, body, None) };
     at_leader.publish(vec![grouped("1"), grouped("2")]).await.unwrap();
     assert_eq!(at_leader.counts(QUEUE).await.unwrap().leased, 1);
@@ -29,15 +29,15 @@ async fn a_consumer_is_shown_nothing_that_others_got_while_its_follower_stood_st
         let delivery = next_delivery(&mut second).await;
         assert_eq!(delivery.message.as_ref().unwrap().body, expected);
         if expected == "1" {
-            let acknowledged = SettleAck { request_id: 1, leases: vec![lease_of(&delivery)] };
-            // The next one may come before the answer.
+            let acknowledged = SettleAck { request_id: 1, leases: vec![to_lease(&delivery)] };
+            // Do not wait for the response, because the next delivery may arrive first.
             second.send(Request::Ack(acknowledged)).await.unwrap();
         }
     }
     follower.resume().unwrap();
     let ended = loop {
         match first.next().await {
-            Ok(Response::Deliveries(late)) => panic!("another consumer is at work on a later message: {late:?}"),
+            Ok(Response::Deliveries(late)) => panic!("stale delivery after the group was reassigned: {late:?}"),
             Ok(_) => {}
             Err(status) => break status,
         }

@@ -1,8 +1,8 @@
-//! What `dwell import` brings over from RabbitMQ. That is played by another cluster, through the port for its clients.
+//! Tests `dwell import`, with a second cluster in place of RabbitMQ.
 
 use std::process::Command;
 
-use dwell_client::{ConsumeOptions, PublishMessage};
+use dwell_client::{Client, ClientOptions, ConsumeOptions, PublishMessage, QueueSettings};
 use dwell_tests::certificates::Authority;
 use dwell_tests::environment::{TestCluster, binary, until};
 use lapin::options::{
@@ -10,6 +10,9 @@ use lapin::options::{
 };
 use lapin::types::{AMQPValue, FieldTable};
 use lapin::{BasicProperties, Channel, Connection, ConnectionProperties, ExchangeKind};
+use serde_json::json;
+
+use crate::command_line::Shell;
 
 const MESSAGES: usize = 500;
 
@@ -32,7 +35,7 @@ async fn channel(cluster: &TestCluster) -> (Connection, Channel) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_broker_comes_over_with_its_queues_and_messages_and_a_second_time_with_nothing() {
+async fn import_copies_queues_and_messages_idempotently() {
     let (there, here) = tokio::join!(TestCluster::start_nodes(1, &[]), TestCluster::start_nodes(1, &[]));
     let (there, here) = (there.unwrap(), here.unwrap());
     let (_connection, publishing) = channel(&there).await;
@@ -63,18 +66,15 @@ async fn a_broker_comes_over_with_its_queues_and_messages_and_a_second_time_with
         String::from_utf8(output.stdout).unwrap()
     };
     let first = import(false).await;
-    let expected = ["queues: 1 made, 0 there already", "bindings: 1 made", "federation-upstream-set"];
+    let expected = ["queues: 1 created, 0 already existed", "bindings: 1 created", "federation-upstream-set"];
     assert!(expected.iter().all(|line| first.contains(line)), "{first}");
     let moved = import(true).await;
     assert!(moved.contains("mail: 500 messages moved\n"), "{moved}");
     let second = (import(false).await, import(true).await);
-    assert!(
-        second.0.contains("queues: 0 made, 1 there already") && second.0.contains("keeps its settings"),
-        "{second:?}"
-    );
+    assert!(second.0.contains("queues: 0 created, 1 already existed") && !second.0.contains("1 created"), "{second:?}");
     assert!(second.1.contains("mail: 0 messages moved"), "{second:?}");
 
-    // Programs declare the queue as ever, whatever the policy says.
+    // Applications can still declare the queue with their usual arguments, regardless of the imported policy.
     channel(&here).await;
     let client = here.client();
     assert_eq!(client.describe_queue("mail").await.unwrap().settings.unwrap().messages_max, 100_000);
@@ -89,7 +89,7 @@ async fn a_broker_comes_over_with_its_queues_and_messages_and_a_second_time_with
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn messages_are_drained_by_tls_from_a_gateway_whose_certificate_is_trusted() {
+async fn draining_over_tls_requires_a_trusted_certificate() {
     let (there, here) = tokio::join!(TestCluster::start_nodes(1, &[]), TestCluster::start_nodes(1, &[]));
     let (there, here) = (there.unwrap(), here.unwrap());
     tokio::join!(channel(&there), channel(&here));
@@ -123,5 +123,67 @@ async fn messages_are_drained_by_tls_from_a_gateway_whose_certificate_is_trusted
     let moved = drain(own.authority.unwrap()).await;
     assert!(moved.status.success(), "{moved:?}");
     assert_eq!(here.client().queue_counts("mail").await.unwrap().ready, 1);
-    until("it is acknowledged there", async || there.client().queue_counts("mail").await.unwrap().bytes == 0).await;
+    until("the source queue is empty", async || there.client().queue_counts("mail").await.unwrap().bytes == 0).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn dry_run_predicts_an_import_with_authentication() {
+    let directory = tempfile::tempdir().unwrap();
+    let [password, file] = ["password", "definitions.json"].map(|name| directory.path().join(name));
+    std::fs::write(&password, "first-password").unwrap();
+    let environment = [("DWELL_AUTHENTICATION", "true"), ("DWELL_INITIAL_PASSWORD_FILE", password.to_str().unwrap())];
+    let cluster = TestCluster::start_nodes(1, &environment).await.unwrap();
+    let options = ClientOptions::default().login("admin", "first-password");
+    let admin = Client::connect_with(cluster.client_addresses(), options).unwrap();
+    until("the initial user exists", async || admin.check_login().await.is_ok()).await;
+    admin.declare_queue("taken", QueueSettings::default().messages_max(1)).await.unwrap();
+
+    let granted = |user, all| json!({ "user": user, "vhost": "shop", "configure": all, "write": all, "read": all });
+    let limited =
+        |name, limit: i32| json!({ "name": name, "vhost": "shop", "arguments": { "x-delivery-limit": limit } });
+    let definitions = json!({
+        "rabbit_version": "4.2.5",
+        "vhosts": [{ "name": "/" }, { "name": "shop", "metadata": { "default_queue_type": "quorum" } }],
+        "users": [
+            { "name": "admin", "password": "another password" },
+            { "name": "ada", "password": "her-password" },
+            { "name": "old", "password_hash": "AAAAAAAAAAAAAAAAAAAAAAAAAAA=" },
+        ],
+        "permissions": [granted("admin", "^nothing$"), granted("ada", r"^(?!amq\.).*"), granted("old", "^app-*")],
+        "policies": [{ "name": "wait", "vhost": "shop", "pattern": "^wait", "definition": { "message-ttl": 300 } }],
+        "queues": [
+            { "name": "taken", "vhost": "/" }, { "name": "work", "vhost": "shop" }, limited("high", 50), limited("endless", -1),
+        ],
+    });
+    std::fs::write(&file, definitions.to_string()).unwrap();
+    let shell = Shell { servers: cluster.client_addresses() };
+    let import =
+        format!("import rabbitmq --definitions {} --user admin --password-file {}", file.display(), password.display());
+    let (predicted_code, predicted, _) = shell.run(&format!("{import} --dry-run")).await;
+    assert!(admin.describe_namespace("shop").await.is_err());
+    let (code, printed, error) = shell.run(&import).await;
+    assert!(error.contains("1 object cannot be imported"), "{printed}{error}");
+    assert!(printed.contains("queue taken rejected") && printed.contains("old needs a new password"), "{printed}");
+    assert_eq!(
+        (predicted_code, predicted),
+        (code, printed.replace("created", "to create").replace("existed", "exist"))
+    );
+    assert_eq!(admin.list_users().await.unwrap().len(), 3);
+
+    let uri = format!("amqp://ada:her-password@{}/shop", cluster.nodes()[0].amqp_address());
+    let connection = Connection::connect(&uri, ConnectionProperties::default()).await.unwrap();
+    let channel = connection.create_channel().await.unwrap();
+    for queue in ["work", "wait"] {
+        channel.queue_declare(queue.into(), QueueDeclareOptions::durable(), FieldTable::default()).await.unwrap();
+    }
+    let shop = admin.with_namespace("shop");
+    for (queue, expected) in [("work", (21, 0)), ("wait", (21, 300)), ("high", (51, 0)), ("endless", (0, 0))] {
+        let settings = shop.describe_queue(queue).await.unwrap().settings.unwrap();
+        assert_eq!((settings.attempts_max, settings.message_ttl_ms), expected, "{queue}");
+    }
+
+    // An operator's change to an imported queue is not a conflict.
+    shop.update_queue("work", QueueSettings::default().paused(true)).await.unwrap();
+    let repeated = shell.run_ok(&format!("{import} --vhost shop")).await;
+    assert_eq!(repeated.matches(" created").count(), repeated.matches(": 0 created").count(), "{repeated}");
 }

@@ -1,4 +1,5 @@
-//! Corruption on one disk or on the network does not spread, and the scrubber finds it.
+//! Tests that data corrupted on disk or in transit does not spread to other nodes, and that background scrubbing
+//! detects corruption.
 
 mod network;
 
@@ -17,11 +18,11 @@ use crate::command_line::Shell;
 const NAMESPACE: &str = "shop";
 const QUEUE: &str = "orders";
 const MESSAGES: u64 = 150;
-/// A body size, and the kind of file in which such bodies are stored.
+/// A message body size, and the extension of the RocksDB files that store bodies of that size.
 const BLOBS: (usize, &str) = (8000, "blob");
 const TABLES: (usize, &str) = (2000, "sst");
 
-/// A cluster with a namespace of three replicas.
+/// A test cluster with a namespace that has three replicas.
 struct Test {
     cluster: TestCluster,
     client: Client,
@@ -45,7 +46,7 @@ impl Test {
     }
 
     async fn fill(cluster: TestCluster, name: &str, body_bytes: usize) -> Test {
-        let client = cluster.client().within(name);
+        let client = cluster.client().with_namespace(name);
         client.declare_queue(QUEUE, QueueSettings::default()).await.unwrap();
         for _ in 0..MESSAGES / 5 {
             client.publish((0..5).map(|_| random_message(QUEUE, body_bytes)).collect()).await.unwrap();
@@ -60,19 +61,25 @@ impl Test {
         self.cluster.node(self.replicas[0]).unwrap()
     }
 
-    /// Makes the victim the leader, and flips a bit in a file of its state that no snapshot has.
+    /// Makes the target node the leader, then flips a bit in one of its state store files. Chooses a file that is not
+    /// part of any snapshot.
     async fn corrupt_state(&self, extension: &str) {
         self.victim().stop().await.unwrap();
         self.victim().start().unwrap();
-        until("the victim leads", async || self.client.transfer_leader(Some(self.replicas[0])).await.is_ok()).await;
+        until("the victim is the leader", async || self.client.transfer_leader(Some(self.replicas[0])).await.is_ok())
+            .await;
         let path = largest(&self.victim().data_directory().join(format!("groups/{}/db-1", self.group_id)), extension);
         flip(&path, fs::metadata(&path).unwrap().len() / 2);
     }
 
-    /// Waits until three replicas can read all their rows, and agree.
+    /// Waits until every replica can read its entire state store and all state digests match.
     async fn until_intact(&self) {
-        let agree =
-            async || self.client.digest().await.is_ok_and(|digest| digest.nodes.len() == 3 && digest.is_equal());
+        let agree = async || {
+            self.client
+                .digest()
+                .await
+                .is_ok_and(|digest| digest.nodes.len() == self.replicas.len() && digest.is_equal())
+        };
         until("all replicas are intact", agree).await;
         assert_eq!(self.client.queue_counts(QUEUE).await.unwrap().ready, MESSAGES);
     }
@@ -81,7 +88,7 @@ impl Test {
         until("the corruption is detected", async || total(self.victim(), "dwell_corruption_total").await > 0).await;
     }
 
-    /// Runs `work` and restarts nodes that exit meanwhile. Only the victim may exit.
+    /// Runs `work`, restarting the corrupted node whenever it exits. No other node may exit.
     async fn supervised(&self, work: impl Future<Output = ()>) {
         let supervisor = async {
             loop {
@@ -114,7 +121,7 @@ fn flip(path: &Path, offset: u64) {
     File::options().write(true).open(path).unwrap().write_all_at(&[byte ^ 1], offset).unwrap();
 }
 
-/// Returns the sum of the series that start with `prefix`.
+/// Returns the sum of the node's metric series whose names start with `prefix`.
 async fn total(node: &LocalNode, prefix: &str) -> u64 {
     let (_, text) = node.http_get("/metrics").await.unwrap_or_default();
     text.lines().filter_map(|line| line.strip_prefix(prefix)?.rsplit(' ').next()?.parse::<u64>().ok()).sum()
@@ -147,7 +154,7 @@ async fn a_snapshot_of_the_default_namespace_does_not_adopt_corruption() {
     let cluster = TestCluster::start(&[]).await.unwrap();
     let test = Test::fill(cluster, DEFAULT_NAMESPACE, BLOBS.0).await;
     test.corrupt_state(BLOBS.1).await;
-    assert!(test.client.make_snapshot(&test.victim().client_address()).await.is_err(), "a snapshot was built");
+    assert!(test.client.create_snapshot(&test.victim().client_address()).await.is_err(), "a snapshot was built");
     test.supervised(test.until_detected()).await;
     test.supervised(test.until_intact()).await;
 }
@@ -165,7 +172,7 @@ async fn a_corrupt_replica_yields_no_backup() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_scrubber_finds_corruption_that_nobody_reads() {
+async fn the_scrubber_finds_corruption_in_unread_data() {
     let test = Test::start(3, BLOBS.0, &[("DWELL_SCRUB_INTERVAL_MS", "500")]).await;
     test.corrupt_state(BLOBS.1).await;
     test.supervised(test.until_detected()).await;
@@ -203,7 +210,7 @@ async fn a_scrub_repairs_applied_log_entries_without_a_restart() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn deleting_a_namespace_ends_its_scrub() {
-    // At this rate the scrub would take a minute.
+    // Limit the scrub rate so that verifying all checksums would take a minute.
     let test = Test::start(3, 50_000, &[("DWELL_SCRUB_BYTES_PER_SECOND", "131072")]).await;
     let (address, started) = (test.victim().client_address(), tokio::sync::Notify::new());
     let delete = async {
@@ -224,9 +231,32 @@ async fn the_scrubber_leaves_an_only_replica_in_service() {
     let (client, node) = (cluster.client(), cluster.node(1).unwrap());
     client.declare_queue(QUEUE, QueueSettings::default()).await.unwrap();
     client.publish((0..10).map(|_| random_message(QUEUE, BLOBS.0)).collect()).await.unwrap();
-    client.make_snapshot(&node.client_address()).await.unwrap();
+    client.create_snapshot(&node.client_address()).await.unwrap();
     let path = largest(&node.data_directory().join("groups/1/db-1"), BLOBS.1);
     flip(&path, fs::metadata(&path).unwrap().len() / 2);
-    until("several passes find it", async || total(node, "dwell_scrubs_total{outcome=\"corrupt\"}").await > 2).await;
+    until("several scrubs detect the corruption", async || {
+        total(node, "dwell_scrubs_total{outcome=\"corrupt\"}").await > 2
+    })
+    .await;
     assert_eq!(client.receive(QUEUE, 1, Duration::ZERO).await.unwrap().len(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn draining_a_corrupt_only_replica_neither_stops_nor_deletes_it() {
+    let cluster = TestCluster::start(&[]).await.unwrap();
+    cluster.client().create_namespace(NAMESPACE, NamespaceSettings::default().replicas(1)).await.unwrap();
+    let test = Test::fill(cluster, NAMESPACE, BLOBS.0).await;
+    test.corrupt_state(BLOBS.1).await;
+    test.client.drain_node(test.victim().id()).await.unwrap();
+    until("the move is refused", async || test.victim().log_tail().contains("cannot move or add replicas")).await;
+    assert_eq!(test.client.queue_counts(QUEUE).await.unwrap().ready, MESSAGES);
+
+    // The corruption is detected while taking a snapshot, and the replica is then rebuilt from its log. An operator
+    // authorizes the rebuild by creating the `ACCEPT_LOSS` file.
+    let directory = test.victim().data_directory().join(format!("groups/{}", test.group_id));
+    fs::write(directory.join("ACCEPT_LOSS"), "").unwrap();
+    test.client.create_snapshot(&test.victim().client_address()).await.unwrap_err();
+    until("the replica has moved", async || !directory.exists()).await;
+    largest(&directory.with_extension("retained-1").join("db-1"), BLOBS.1);
+    assert_eq!(test.client.queue_counts(QUEUE).await.unwrap().ready, MESSAGES);
 }

@@ -1,4 +1,4 @@
-//! KEDA's questions to real processes: the metric rises before work is due, and is told without a leader.
+//! Tests that the KEDA scaler's metric rises before messages are due, and stays available when there is no leader.
 
 use std::time::{Duration, Instant};
 
@@ -7,16 +7,16 @@ use dwell_proto::externalscaler::external_scaler_client::ExternalScalerClient;
 use dwell_proto::externalscaler::{GetMetricsRequest, IsActiveResponse, ScaledObjectRef};
 use dwell_proto::v1::{AckRequest, QueueSettings, ReceiveRequest};
 use dwell_tests::environment::{READY_TIMEOUT, STEADY, TestCluster, now_ms};
-use dwell_tests::raw::{RawClient, lease_of, message};
+use dwell_tests::raw::{RawClient, message, to_lease};
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Status, Streaming};
 
 const QUEUE: &str = "renderings";
 const METRIC: &str = "dwell-messages";
-/// Far more than a follower is behind, or a stream takes to look again.
+/// A timeout that is much longer than both the follower's replication lag and the scaler stream's polling interval.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// What a scaled object says of the queue, with a lead time.
+/// Returns a reference to a KEDA `ScaledObject` that counts the messages due within `lead_time`.
 fn object(lead_time: &str) -> ScaledObjectRef {
     let metadata = [("queue", QUEUE), ("messagesPerReplica", "5"), ("leadTime", lead_time)];
     let scaler_metadata = metadata.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
@@ -27,7 +27,7 @@ fn object(lead_time: &str) -> ScaledObjectRef {
 struct Scaler(ExternalScalerClient<Channel>);
 
 impl Scaler {
-    /// Of one node, and no other.
+    /// Creates a client that connects only to the node at `address`.
     fn of(address: &str) -> Scaler {
         let endpoint = Endpoint::from_shared(format!("http://{address}")).unwrap();
         Scaler(ExternalScalerClient::new(endpoint.connect_lazy()))
@@ -43,7 +43,7 @@ impl Scaler {
         self.0.is_active(object(lead_time)).await.unwrap().into_inner().result
     }
 
-    /// Asks until so many are told, and says when that was.
+    /// Polls until the scaler reports `expected` messages, then returns the current Unix time in milliseconds.
     async fn until_messages(&mut self, lead_time: &str, expected: f64) -> u64 {
         let started = Instant::now();
         loop {
@@ -51,7 +51,7 @@ impl Scaler {
             if found.as_ref().is_ok_and(|found| *found == expected) {
                 return now_ms();
             }
-            assert!(started.elapsed() < TIMEOUT, "{found:?} within {lead_time}, not {expected}");
+            assert!(started.elapsed() < TIMEOUT, "expected {expected} messages within {lead_time}, got {found:?}");
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
@@ -59,17 +59,17 @@ impl Scaler {
 
 async fn change(stream: &mut Streaming<IsActiveResponse>) -> bool {
     let next = tokio::time::timeout(TIMEOUT, stream.message()).await;
-    next.expect("nothing was told").unwrap().expect("the stream ended").result
+    next.expect("timed out waiting for an update").unwrap().expect("the stream ended").result
 }
 
-/// The leader's number, and a follower's.
+/// Returns the node IDs of the leader and of one follower.
 async fn leader_and_follower(cluster: &TestCluster) -> (u64, u64) {
     let leader = cluster.leader(READY_TIMEOUT).await.unwrap();
     (leader, leader % 3 + 1)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_tells_of_work_before_it_is_due() {
+async fn a_follower_reports_work_before_it_is_due() {
     const DELAY_MS: i64 = 70_000;
     const LEAD_MS: u64 = 60_000;
     let cluster = TestCluster::start(&STEADY).await.unwrap();
@@ -81,7 +81,8 @@ async fn a_follower_tells_of_work_before_it_is_due() {
     let mut stream = scaler.0.stream_is_active(object("1m")).await.unwrap().into_inner();
     assert!(!change(&mut stream).await);
 
-    // What is due in an hour is known to the follower, and is no work for the next minute.
+    // These messages are replicated to the follower, but the scaler does not count them. They are due in an hour, and
+    // the scaler looks only one minute ahead.
     let later = (0..20).map(|number| message(QUEUE, number.to_string(), Some(3_600_000))).collect();
     client.publish(later).await.unwrap();
     scaler.until_messages("2h", 20.0).await;
@@ -90,15 +91,16 @@ async fn a_follower_tells_of_work_before_it_is_due() {
     let before_ms = now_ms();
     let soon = (0..20).map(|number| message(QUEUE, number.to_string(), Some(DELAY_MS))).collect();
     let soon = client.publish(soon).await.unwrap();
-    // Clocks of one machine: what is within the lead time cannot be earlier than this.
+    // The test and the nodes share a clock, so this is a lower bound on the due time.
     let due_ms = before_ms + DELAY_MS.unsigned_abs();
     assert!(change(&mut stream).await);
     let rose_ms = scaler.until_messages("1m", 20.0).await;
-    assert!(rose_ms >= due_ms - LEAD_MS, "{} ms before they were due", due_ms - rose_ms);
+    assert!(rose_ms >= due_ms - LEAD_MS, "the metric rose {} ms before the due time", due_ms - rose_ms);
     let counts = client.counts(QUEUE).await.unwrap();
-    assert_eq!((counts.scheduled, counts.ready), (40, 0), "it is told before they are due");
+    assert_eq!((counts.scheduled, counts.ready), (40, 0), "the metric should rise before the messages are due");
 
-    // They are wanted now, and a worker takes them. It is not to be scaled away while it has them.
+    // Make the messages due and lease them. The metric must count leased messages, or KEDA would scale down workers
+    // that are still busy.
     let sequences = soon.iter().map(|published| published.handle.as_ref().unwrap().sequence);
     let planner = cluster.client();
     planner.reschedule(Target::sequences(QUEUE, sequences), NewTime::after(Duration::ZERO)).await.unwrap();
@@ -109,14 +111,14 @@ async fn a_follower_tells_of_work_before_it_is_due() {
     }
     assert_eq!(scaler.messages("1m").await.unwrap(), 20.0);
     assert!(scaler.is_active("1m").await);
-    let leases = held.iter().map(lease_of).collect();
+    let leases = held.iter().map(to_lease).collect();
     client.messages.ack(AckRequest { queue: QUEUE.into(), leases, ..Default::default() }).await.unwrap();
     assert!(!change(&mut stream).await);
     scaler.until_messages("1m", 0.0).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_goes_on_telling_when_the_leader_is_killed_and_when_there_is_none_any_more() {
+async fn metrics_are_served_during_failover_and_without_a_leader() {
     let cluster = TestCluster::start(&[]).await.unwrap();
     let (leader, follower) = leader_and_follower(&cluster).await;
     let other = 6 - leader - follower;
@@ -131,17 +133,17 @@ async fn a_node_goes_on_telling_when_the_leader_is_killed_and_when_there_is_none
     let mut stream = scaler.0.stream_is_active(object("2h")).await.unwrap().into_inner();
     assert!(change(&mut stream).await);
 
-    // Both of the others: the one that is left elects nobody.
+    // Kill the other two nodes, so that no leader can be elected.
     let (first, second) = tokio::join!(cluster.node(leader).unwrap().kill(), cluster.node(other).unwrap().kill());
     first.and(second).unwrap();
     assert_eq!(scaler.messages("2h").await.unwrap(), 5.0);
     assert!(scaler.is_active("2h").await);
-    // Time goes on, although nobody releases what is due.
+    // The metric includes a message once it is due, even if there is no leader to mark it as ready.
     scaler.until_messages("0s", 4.0).await;
     let silent = tokio::time::timeout(Duration::from_secs(2), stream.message()).await;
-    assert!(silent.is_err(), "the stream goes on and has nothing new to tell, not {silent:?}");
+    assert!(silent.is_err(), "the stream should stay open without updates, got {silent:?}");
 
-    // With a majority there is a leader again, and the numbers follow.
+    // Once quorum is restored, a leader is elected and the metric reflects new messages.
     cluster.node(leader).unwrap().start().unwrap();
     let address = cluster.node(follower).unwrap().client_address();
     let mut client = RawClient::connect(&address).await.unwrap();
@@ -150,7 +152,7 @@ async fn a_node_goes_on_telling_when_the_leader_is_killed_and_when_there_is_none
         assert!(started.elapsed() < READY_TIMEOUT, "{status}");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
-    // It may have been stored more than once: publishing was repeated without a sequence.
+    // The message may be stored more than once, because the retries had no producer sequence number for deduplication.
     let started = Instant::now();
     while scaler.messages("2h").await.unwrap() < 6.0 {
         assert!(started.elapsed() < TIMEOUT, "{:?}", scaler.messages("2h").await);
@@ -159,9 +161,9 @@ async fn a_node_goes_on_telling_when_the_leader_is_killed_and_when_there_is_none
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_stops_does_not_wait_for_who_watches_it() {
-    // Far longer than the test waits for a node that stops.
-    let cluster = TestCluster::start_nodes(1, &[("DWELL_STOP_TIMEOUT_MS", "600000")]).await.unwrap();
+async fn watch_streams_do_not_block_shutdown() {
+    // Set a very long shutdown timeout, so that the test fails if the node waits for the timeout before stopping.
+    let cluster = TestCluster::start_nodes(1, &[("DWELL_SHUTDOWN_TIMEOUT_MS", "600000")]).await.unwrap();
     let node = cluster.node(1).unwrap();
     let mut client = RawClient::connect(&node.client_address()).await.unwrap();
     client.declare(QUEUE, QueueSettings::default()).await.unwrap();
@@ -169,5 +171,5 @@ async fn a_node_that_stops_does_not_wait_for_who_watches_it() {
     let mut stream = scaler.0.stream_is_active(object("4s")).await.unwrap().into_inner();
     assert!(!change(&mut stream).await);
     node.stop().await.unwrap();
-    assert!(stream.message().await.unwrap().is_none(), "it ends without an error");
+    assert!(stream.message().await.unwrap().is_none(), "the stream should end without an error");
 }

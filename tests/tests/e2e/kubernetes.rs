@@ -1,5 +1,6 @@
-//! Nodes run exactly as the chart's pods would: command, environment, probes, preStop, termination grace, and the Job that
-//! removes members. They are rolled, scaled from 3 to 5 to 3, and lose a volume, under load.
+//! Runs nodes the way the Helm chart does, with the same command, environment, probes, preStop hook, termination grace
+//! period and member removal Job. Tests a rolling restart, scaling from 3 to 5 nodes and back, and volume loss under
+//! load.
 
 mod chart;
 mod kubelet;
@@ -16,7 +17,7 @@ use dwell_tests::certificates::Authority;
 use dwell_tests::environment::{leader_status, now_us};
 use dwell_tests::history::{History, Recorder};
 use dwell_tests::report::milliseconds;
-use dwell_tests::workload::{Consumption, Production, wait_until_drained};
+use dwell_tests::workload::{ConsumerSpec, ProducerSpec, wait_until_drained};
 use tokio::process::Command;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -27,20 +28,20 @@ use service::Service;
 
 const QUEUE: &str = "rolled";
 const READY_TIMEOUT: Duration = Duration::from_secs(90);
-/// Messages that are published in one go, one after the other.
+/// The number of messages published each time the producer runs.
 const PORTION: u64 = 400;
 const INTERVAL: Duration = Duration::from_millis(10);
-/// How often calls through the service are made.
+/// The interval between unary requests sent through the Kubernetes Service.
 const CALL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The StatefulSet with its service, and what its users see.
+/// A simulated StatefulSet and its Service.
 struct World {
     chart: Arc<Chart>,
-    /// Who looks at it.
+    /// The options for clients that check the cluster status.
     options: ClientOptions,
     pods: BTreeMap<u32, Pod>,
     service: Service,
-    /// Of pods that are gone.
+    /// The final status of each deleted pod.
     ended: Vec<Condition>,
 }
 
@@ -57,7 +58,7 @@ impl World {
         world
     }
 
-    /// All at once, as podManagementPolicy says.
+    /// Starts all missing pods in parallel, as the chart's `podManagementPolicy` specifies, and waits for readiness.
     async fn scale_up(&mut self, replicas: u32) {
         let new: Vec<u32> = (0..replicas).filter(|ordinal| !self.pods.contains_key(ordinal)).collect();
         for ordinal in &new {
@@ -69,13 +70,14 @@ impl World {
         }
     }
 
-    /// Who restarts or drains pods counts those that are ready. A learner must not be one.
+    /// Asserts that a ready pod is a Raft voter. Kubernetes counts ready pods during rollouts and node drains, so a
+    /// non-voting learner must not report itself as ready.
     async fn assert_votes(&self, ordinal: u32) {
         let address = format!("{}:{}", self.chart.host(ordinal), self.chart.port("client"));
         let client = Client::connect_with([address], self.options.clone()).unwrap();
         let status = leader_status(&client).await;
         let own = status.members.iter().find(|member| member.peer_address.starts_with(&self.chart.peer(ordinal)));
-        assert!(own.is_some_and(|own| own.voter), "pod {ordinal} is ready, and has no vote: {status:?}");
+        assert!(own.is_some_and(|own| own.voter), "pod {ordinal} is ready but is not a voter: {status:?}");
     }
 
     fn start_pod(&mut self, ordinal: u32) {
@@ -89,10 +91,10 @@ impl World {
         let before = self.service.connections(ordinal);
         let pod = self.pods.remove(&ordinal).unwrap();
         self.ended.push(pod.delete().await);
-        assert_eq!(self.service.connections(ordinal), before, "a pod that is to stop was given connections");
+        assert_eq!(self.service.connections(ordinal), before, "a terminating pod received connections");
     }
 
-    /// One after the other, the last first, each when the one before is ready.
+    /// Restarts the pods one at a time in descending order, waiting for each to become ready.
     async fn roll(&mut self) {
         for ordinal in (0..self.pods.len() as u32).rev() {
             self.delete(ordinal).await;
@@ -101,7 +103,7 @@ impl World {
         }
     }
 
-    /// As an upgrade does: the Job, then the pods, then the Job.
+    /// Scales down like `helm upgrade`: runs the member removal Job, deletes the pods, and runs the Job again.
     async fn scale_down(&mut self, replicas: u32) {
         self.prune(replicas).await;
         let going: Vec<u32> = self.pods.keys().copied().filter(|ordinal| *ordinal >= replicas).collect();
@@ -120,7 +122,7 @@ impl World {
         print!("{}", String::from_utf8_lossy(&done.stdout));
     }
 
-    /// The members by their pods, as the leader knows them, when all are voters and there are so many.
+    /// Waits until the leader reports `count` members, all of them voters. Returns their node IDs by pod ordinal.
     async fn members(&self, client: &Client, count: usize) -> BTreeMap<u32, u64> {
         let deadline = Instant::now() + READY_TIMEOUT;
         loop {
@@ -143,26 +145,26 @@ impl World {
     }
 }
 
-/// What a pod's HTTP port answers; nothing, if it does not.
-async fn ask(chart: &Chart, ordinal: u32, path: &str) -> (u16, String) {
+/// Sends an HTTP GET to a pod. Returns the status code and body, or `(0, "")` if the request fails.
+async fn get_from_pod(chart: &Chart, ordinal: u32, path: &str) -> (u16, String) {
     let address = format!("{}:{}", chart.host(ordinal), chart.port("http"));
     dwell_local_cluster::http_get(&address, path, READY_TIMEOUT).await.unwrap_or_default()
 }
 
-/// Waits until it answers with these words, and tells with which status.
-async fn says(chart: &Chart, ordinal: u32, path: &str, wanted: &str) -> u16 {
+/// Polls `path` until the response contains `wanted`, and returns the status code.
+async fn wait_for_response(chart: &Chart, ordinal: u32, path: &str, wanted: &str) -> u16 {
     let deadline = Instant::now() + READY_TIMEOUT;
     loop {
-        let (code, said) = ask(chart, ordinal, path).await;
-        if said.contains(wanted) {
+        let (code, body) = get_from_pod(chart, ordinal, path).await;
+        if body.contains(wanted) {
             return code;
         }
-        assert!(Instant::now() < deadline, "pod {ordinal} should say {wanted} at {path}: {code} {said}");
+        assert!(Instant::now() < deadline, "pod {ordinal} should return {wanted} at {path}: {code} {body}");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
 }
 
-/// Publishes and consumes until it is told to end.
+/// A background workload that publishes messages and reads queue counts until it is stopped.
 struct Load {
     over: Arc<AtomicBool>,
     producing: JoinHandle<u64>,
@@ -171,14 +173,15 @@ struct Load {
 }
 
 impl Load {
-    /// Messages go through the service, where the pods forward them, as for a client that knows no pod.
+    /// Starts the workload. All requests are sent through the Kubernetes Service, and the pods forward them to the
+    /// leader.
     fn start(through_service: Client, recorder: Recorder) -> Load {
         let over = Arc::new(AtomicBool::new(false));
         let (done, client, written) = (over.clone(), through_service.clone(), recorder.clone());
         let producing = tokio::spawn(async move {
             let mut sent = 0;
             while !done.load(Ordering::Relaxed) {
-                let production = Production {
+                let production = ProducerSpec {
                     queue: QUEUE.to_owned(),
                     first_id: sent,
                     messages: PORTION,
@@ -204,10 +207,10 @@ impl Load {
         Load { over, producing, calling, recorder }
     }
 
-    /// Runs a step, and says how long confirms paused in it.
+    /// Runs `step` and prints the longest gap between publish confirmations during that step.
     async fn during<T>(&self, what: &str, step: impl Future<Output = T>) -> T {
         let began_us = now_us();
-        // Sessions move to another node: what was on its way may be delivered again.
+        // Tell the history checker to allow redeliveries, because consumer sessions will move to another node.
         self.recorder.killed();
         let done = step.await;
         let (gap, took) = (longest_gap_us(&self.recorder.history(), began_us), now_us() - began_us);
@@ -215,7 +218,7 @@ impl Load {
         done
     }
 
-    /// How much was sent.
+    /// Stops the workload and returns the number of messages sent.
     async fn end(self) -> u64 {
         self.over.store(true, Ordering::Relaxed);
         let calls = self.calling.await.unwrap();
@@ -233,30 +236,32 @@ fn longest_gap_us(history: &History, began_us: u64) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the rendered chart: `make deploy-check`"]
 async fn pods_of_the_chart_roll_scale_and_lose_a_volume_under_load_and_nothing_is_lost() {
     let mut world = World::start("insecure").await;
     let seeds = [world.service.address.clone()];
     let client = Client::connect(seeds.clone()).unwrap();
     let through_service = Client::connect_with(seeds, ClientOptions::default().follow_leader(false)).unwrap();
     client.declare_queue(QUEUE, QueueSettings::default()).await.unwrap();
-    let founders = world.members(&client, 3).await;
-    assert_eq!(founders, BTreeMap::from([(0, 1), (1, 2), (2, 3)]));
+    let bootstrap_nodes = world.members(&client, 3).await;
+    assert_eq!(bootstrap_nodes, BTreeMap::from([(0, 1), (1, 2), (2, 3)]));
     let recorder = Recorder::default();
-    let consumption = Consumption { queue: QUEUE.to_owned(), number: 0, credit: 100 };
+    let consumption = ConsumerSpec { queue: QUEUE.to_owned(), number: 0, credit: 100 };
     let consumer = consumption.start(&client, recorder.clone()).await.unwrap();
     let load = Load::start(through_service, recorder.clone());
 
     load.during("rolling 3 pods", world.roll()).await;
-    assert_eq!(world.members(&client, 3).await, founders, "a node keeps its id with its data");
+    assert_eq!(world.members(&client, 3).await, bootstrap_nodes, "a node that keeps its data should keep its ID");
 
     load.during("scaling from 3 to 5", world.scale_up(5)).await;
     let five = world.members(&client, 5).await;
-    assert_eq!(five.values().filter(|id| **id > 1000).count(), 2, "those that joined have ids of their own: {five:?}");
+    assert_eq!(five.values().filter(|id| **id > 1000).count(), 2, "joining nodes should get new IDs: {five:?}");
 
     load.during("scaling from 5 to 3", world.scale_down(3)).await;
-    assert_eq!(world.members(&client, 3).await, founders);
+    assert_eq!(world.members(&client, 3).await, bootstrap_nodes);
 
-    // A founder comes back without its data: no second cluster, and no id whose votes are forgotten.
+    // If an initial member loses its data, it must not bootstrap a second cluster. It also must not reuse its node ID,
+    // because it no longer has a record of its Raft votes.
     let lost = async {
         world.delete(0).await;
         world.chart.lose_volume(0);
@@ -268,10 +273,10 @@ async fn pods_of_the_chart_roll_scale_and_lose_a_volume_under_load_and_nothing_i
     let replaced = world.members(&client, 3).await;
     assert!(replaced[&0] > 1000 && replaced[&1] == 2 && replaced[&2] == 3, "{replaced:?}");
 
-    // A pod that was scaled away comes back to its volume.
+    // A pod that was removed by a scale-down restarts with its old volume.
     load.during("scaling from 3 to 4", world.scale_up(4)).await;
     let four = world.members(&client, 4).await;
-    assert_eq!(four[&3], five[&3], "it goes on with its data, and so with its id");
+    assert_eq!(four[&3], five[&3], "the pod should reuse its data and its node ID");
     load.during("scaling from 4 to 3", world.scale_down(3)).await;
     world.members(&client, 3).await;
 
@@ -281,26 +286,31 @@ async fn pods_of_the_chart_roll_scale_and_lose_a_volume_under_load_and_nothing_i
     println!("{verdict}");
     drained.unwrap();
     consumer.stop().await.unwrap();
-    assert_eq!(verdict.violations, [], "lost, early or unexplained repeated messages");
+    assert_eq!(verdict.violations, [], "messages were lost, delivered early or unexpectedly redelivered");
     assert_eq!(verdict.confirmed as u64, sent);
     assert!(client.digest().await.unwrap().is_equal());
-    assert_eq!(world.service.refused(), 0, "there was always a pod that took connections");
+    assert_eq!(world.service.refused(), 0, "some pod should accept connections at all times");
     let conditions: Vec<Condition> = world.pods.values().map(Pod::condition).chain(world.ended.clone()).collect();
     assert!(conditions.iter().all(|condition| condition.restarts == 0 && !condition.was_killed), "{conditions:?}");
     let logs: Vec<String> = (0..5).map(|ordinal| std::fs::read_to_string(world.chart.log(ordinal)).unwrap()).collect();
-    assert!(logs.iter().any(|log| log.contains("handed over: node")), "no leader was stopped in order");
+    assert!(
+        logs.iter().any(|log| log.contains("leadership transferred to node")),
+        "no preStop hook transferred leadership"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_pod_waits_alive_and_not_ready_until_all_founders_are_there() {
+#[ignore = "needs the rendered chart: `make deploy-check`"]
+async fn a_pod_is_live_but_not_ready_until_all_bootstrap_nodes_are_up() {
     let chart = Arc::new(Chart::load("insecure"));
     let started: BTreeMap<u32, Pod> = [0, 1, 3].map(|ordinal| (ordinal, Pod::start(&chart, ordinal))).into();
-    // Longer than the liveness probe's patience is not needed: it is asked as the startup probe is, and answers.
+    // There is no need to wait for the liveness probe. The startup probe sends the same request, so a pod that passes
+    // one probe also passes the other.
     tokio::time::sleep(Duration::from_secs(6)).await;
     for ordinal in [0, 1, 3] {
         let reason = if ordinal == 3 { "a cluster to join" } else { "[2]" };
-        assert_eq!(says(&chart, ordinal, "/readyz", reason).await, 503);
-        assert_eq!(ask(&chart, ordinal, "/healthz").await.0, 200);
+        assert_eq!(wait_for_response(&chart, ordinal, "/readyz", reason).await, 503);
+        assert_eq!(get_from_pod(&chart, ordinal, "/healthz").await.0, 200);
     }
     let third = Pod::start(&chart, 2);
     for pod in started.values().chain([&third]) {
@@ -312,8 +322,8 @@ async fn a_pod_waits_alive_and_not_ready_until_all_founders_are_there() {
     loop {
         let status = leader_status(&client).await;
         if status.members.len() == 4 && status.members.iter().all(|member| member.voter) {
-            let founders: BTreeSet<u64> = status.members.iter().map(|member| member.node_id).collect();
-            assert!(founders.is_superset(&BTreeSet::from([1, 2, 3])), "{status:?}");
+            let bootstrap_nodes: BTreeSet<u64> = status.members.iter().map(|member| member.node_id).collect();
+            assert!(bootstrap_nodes.is_superset(&BTreeSet::from([1, 2, 3])), "{status:?}");
             break;
         }
         assert!(Instant::now() < deadline, "{status:?}");
@@ -322,6 +332,7 @@ async fn a_pod_waits_alive_and_not_ready_until_all_founders_are_there() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the rendered chart: `make deploy-check`"]
 async fn pods_with_tls_and_users_form_a_cluster_hand_over_join_and_leave() {
     const PASSWORD: &str = "the password of the secret";
     let chart = Chart::load("authentication");
@@ -335,25 +346,25 @@ async fn pods_with_tls_and_users_form_a_cluster_hand_over_join_and_leave() {
     chart.provide("tls/tls.key", &read(&key));
     chart.provide("tls/ca.crt", &read(files.authority.as_ref().unwrap()));
     chart.provide("credentials/password", PASSWORD);
-    // An issuer's, of the examples of RFC 7517.
+    // The token issuer's public key, taken from the examples in RFC 7517.
     let public = r#"{"keys":[{"kty":"EC","crv":"P-256","x":"MKBCTNIcKUSDii11ySs3526iDZ8AiTo7Tu6KPAqv7D4","y":"4Etl6SRW2YiLUrN5vfvVHuhp7x8PxltmWWlbbM4IFyM","kid":"1"}]}"#;
     chart.provide("jwks/jwks.json", public);
-    let nobody = ClientOptions::default().tls(files).unwrap().retry_deadline(READY_TIMEOUT);
-    let options = nobody.clone().login("admin", PASSWORD);
+    let anonymous = ClientOptions::default().tls(files).unwrap().retry_deadline(READY_TIMEOUT);
+    let options = anonymous.clone().login("admin", PASSWORD);
     let mut world = World::start_for(chart, options.clone()).await;
     let seeds = [world.service.address.clone()];
     let client = Client::connect_with(seeds.clone(), options).unwrap();
     client.declare_queue(QUEUE, QueueSettings::default()).await.unwrap();
-    let unknown = Client::connect_with(seeds, nobody).unwrap().list_queues("").await.unwrap_err();
+    let unknown = Client::connect_with(seeds, anonymous).unwrap().list_queues("").await.unwrap_err();
     assert!(matches!(unknown, Error::Unauthenticated(_)), "{unknown}");
 
-    // Whoever leads is stopped in order, by a call that its pod makes.
+    // The leader's pod transfers leadership in its preStop hook.
     let leader = leader_status(&client).await.node_id;
     let members = world.members(&client, 3).await;
     let (ordinal, _) = members.into_iter().find(|(_, node_id)| *node_id == leader).unwrap();
     world.delete(ordinal).await;
     let log = read(&world.chart.log(ordinal));
-    assert!(log.contains("handed over: node"), "{log}");
+    assert!(log.contains("leadership transferred to node"), "{log}");
     world.start_pod(ordinal);
     world.pods[&ordinal].ready(READY_TIMEOUT).await;
     world.scale_up(4).await;
@@ -364,7 +375,8 @@ async fn pods_with_tls_and_users_form_a_cluster_hand_over_join_and_leave() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_pod_of_the_development_values_is_a_cluster() {
+#[ignore = "needs the rendered chart: `make deploy-check`"]
+async fn the_development_values_run_a_single_pod_cluster() {
     let mut world = World::start("development").await;
     let client = Client::connect([world.service.address.clone()]).unwrap();
     client.declare_queue(QUEUE, QueueSettings::default()).await.unwrap();
@@ -376,7 +388,8 @@ async fn one_pod_of_the_development_values_is_a_cluster() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn founders_that_lost_their_volumes_form_no_second_cluster_while_a_node_of_the_first_is_there() {
+#[ignore = "needs the rendered chart: `make deploy-check`"]
+async fn bootstrap_nodes_with_lost_volumes_form_no_second_cluster() {
     let mut world = World::start("insecure").await;
     let pods = std::mem::take(&mut world.pods);
     futures::future::join_all(pods.into_values().map(Pod::delete)).await;
@@ -386,13 +399,14 @@ async fn founders_that_lost_their_volumes_form_no_second_cluster_while_a_node_of
         emptied.push(Pod::start(&world.chart, ordinal));
     }
     for ordinal in [0, 1] {
-        assert_eq!(says(&world.chart, ordinal, "/readyz", "waiting for the pods [2]").await, 503);
+        assert_eq!(wait_for_response(&world.chart, ordinal, "/readyz", "waiting for pods [2]").await, 503);
     }
-    // The third has its data, and without the others no majority. It keeps them from beginning anew.
+    // The third pod still has its data, but cannot form a majority alone. Its presence must prevent the other pods from
+    // bootstrapping a new cluster.
     let _third = Pod::start(&world.chart, 2);
-    says(&world.chart, 2, "/enrolment", "started").await;
+    wait_for_response(&world.chart, 2, "/enrolment", "started").await;
     for ordinal in [0, 1] {
-        assert_eq!(says(&world.chart, ordinal, "/readyz", "waiting for the cluster to take this node in").await, 503);
-        assert_eq!(ask(&world.chart, ordinal, "/enrolment").await, (200, "empty\n".to_owned()));
+        assert_eq!(wait_for_response(&world.chart, ordinal, "/readyz", "waiting to join the cluster").await, 503);
+        assert_eq!(get_from_pod(&world.chart, ordinal, "/enrolment").await, (200, "empty\n".to_owned()));
     }
 }

@@ -1,4 +1,4 @@
-//! The leader is killed while delayed messages are published and consumed.
+//! Tests in which the leader is killed while delayed messages are being published and consumed.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use dwell_tests::environment::TestCluster;
 use dwell_tests::scenario::LeaderKill;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn delayed_messages_survive_the_kill_of_the_leader() {
+async fn delayed_messages_survive_a_leader_crash() {
     let cluster = TestCluster::start(&[]).await.unwrap();
     let job = LeaderKill {
         messages: 6_000,
@@ -17,9 +17,9 @@ async fn delayed_messages_survive_the_kill_of_the_leader() {
         kill_after: Duration::from_secs(3),
         restart_after: Duration::from_secs(6),
     };
-    let verdict = job.run(&cluster, |happening| println!("{happening:?}")).await.unwrap();
+    let verdict = job.run(&cluster, |event| println!("{event:?}")).await.unwrap();
     println!("{verdict}");
 
-    assert_eq!(verdict.violations, [], "lost, early or unexplained repeated messages");
+    assert_eq!(verdict.violations, [], "messages were lost, delivered early or unexpectedly redelivered");
     assert_eq!(verdict.confirmed, 6_000);
 }

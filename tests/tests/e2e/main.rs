@@ -1,42 +1,45 @@
-//! The end-to-end tests: what users rely on, tried with real server processes.
+//! End-to-end tests that check user-visible guarantees against real server processes.
 //!
-//! They are one program, so that it is linked once, and so that each test begins as soon as another one ends. They share the
-//! machine with each other: none may expect to have it for itself, or judge how long something took. A file of tests is a
-//! module here.
+//! All test files are modules of a single binary. This way, the tests are linked only once, and each test can start as
+//! soon as another finishes. Tests run concurrently, so they must not assume an idle machine or make assertions about
+//! speed.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
-mod a_million_due_at_once;
-mod all_killed;
 mod amqp;
 mod backup;
-mod bad_days_of_namespaces;
 mod bulk_recall;
 mod cancelled_calls;
-mod clients_of_followers;
 mod clocks;
 mod command_line;
 mod configuration;
 mod conformance;
 mod consumer_killed;
 mod consumer_leases;
-mod damaged_files;
+mod corrupt_files;
 mod deploy;
 mod disks;
 mod divergence;
+mod docs;
 mod examples;
 mod failed_handover;
 mod fan_out;
+mod follower_forwarding;
 mod frozen_follower;
 mod frozen_leader;
+mod full_outage;
 mod identity;
 mod import;
 mod integrity;
+mod invalid_input;
 mod keda;
 mod kubernetes;
 mod leader_killed;
+mod long_polling;
+mod mass_release;
 mod membership;
 mod memory;
 mod namespace_commands;
+mod namespace_recovery;
 mod operating_system;
 mod placement;
 mod recall_races;
@@ -50,5 +53,3 @@ mod tls;
 mod traces;
 mod upgrade;
 mod users;
-mod waiting_calls;
-mod wrong_input;

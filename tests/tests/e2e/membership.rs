@@ -1,12 +1,15 @@
-//! A cluster grows from three nodes to five and shrinks to three again, under load, while leaders die and leave.
+//! Tests membership changes under load. A cluster grows from three nodes to five and shrinks back to three, while
+//! leaders crash or leave.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use dwell_client::{Client, QueueSettings};
-use dwell_tests::environment::{READY_TIMEOUT, STEADY, STEADY_SILENCE_MAX, TestCluster, leader_status};
+use dwell_tests::environment::{
+    READY_TIMEOUT, STEADY, STEADY_SILENCE_MAX, TestCluster, assert_equal_digests, leader_status,
+};
 use dwell_tests::history::Recorder;
-use dwell_tests::workload::{Consumption, Production, wait_until_drained};
+use dwell_tests::workload::{ConsumerSpec, ProducerSpec, wait_until_drained};
 use tokio::time::Instant;
 
 const QUEUE: &str = "members";
@@ -18,7 +21,7 @@ async fn add(cluster: &TestCluster, client: &Client, id: u64) -> bool {
     client.add_member(id, node.peer_address(), node.client_address(), CATCH_UP_TIMEOUT).await.unwrap()
 }
 
-/// Starts a node that waits, and makes it a member.
+/// Starts a new node, adds it to the cluster, and returns its ID.
 async fn grow(cluster: &mut TestCluster, client: &Client) -> u64 {
     let id = cluster.add_node().unwrap();
     cluster.node(id).unwrap().start().unwrap();
@@ -27,7 +30,8 @@ async fn grow(cluster: &mut TestCluster, client: &Client) -> u64 {
     id
 }
 
-/// Waits until all members answer, and see these voters, no learners, and one leader, whom it answers.
+/// Waits until all members agree on the leader and report that the cluster consists of exactly `voters`, with no
+/// learners. Returns the leader's ID.
 async fn settled(client: &Client, voters: &[u64]) -> u64 {
     let deadline = Instant::now() + READY_TIMEOUT;
     let wanted: BTreeSet<u64> = voters.iter().copied().collect();
@@ -54,22 +58,15 @@ async fn settled(client: &Client, voters: &[u64]) -> u64 {
     }
 }
 
-async fn assert_same_everywhere(client: &Client, voters: usize) {
-    let digest = client.digest().await.unwrap();
-    assert_eq!(digest.nodes.len(), voters);
-    assert!(digest.is_equal(), "{digest:?}");
-    println!("{voters} nodes hold the same as of index {}", digest.index);
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_grows_and_shrinks_under_load_and_loses_nothing() {
     let mut cluster = TestCluster::start(&STEADY).await.unwrap();
     let client = cluster.client();
     client.declare_queue(QUEUE, QueueSettings::default()).await.unwrap();
     let recorder = Recorder::default();
-    let consumption = Consumption { queue: QUEUE.to_owned(), number: 0, credit: 100 };
+    let consumption = ConsumerSpec { queue: QUEUE.to_owned(), number: 0, credit: 100 };
     let consumer = consumption.start(&client, recorder.clone()).await.unwrap();
-    let production = Production {
+    let production = ProducerSpec {
         queue: QUEUE.to_owned(),
         first_id: 0,
         messages: MESSAGES,
@@ -80,9 +77,9 @@ async fn a_cluster_grows_and_shrinks_under_load_and_loses_nothing() {
     let load = tokio::spawn(production.run(client.clone(), recorder.clone()));
 
     let fourth = grow(&mut cluster, &client).await;
-    assert!(!add(&cluster, &client, fourth).await, "it is a member already");
+    assert!(!add(&cluster, &client, fourth).await, "the node should already be a member");
     let leader = settled(&client, &[1, 2, 3, 4]).await;
-    // The leader dies while the fifth node is added.
+    // Kill the leader while the fifth node is being added.
     let fifth = cluster.add_node().unwrap();
     cluster.node(fifth).unwrap().start().unwrap();
     let killed_at_us = recorder.killed();
@@ -91,23 +88,23 @@ async fn a_cluster_grows_and_shrinks_under_load_and_loses_nothing() {
         cluster.node(leader).unwrap().kill().await
     });
     killed.unwrap();
-    println!("node {fifth} is a member, said by the successor or the dead leader {leader}: {added}");
+    println!("node {fifth} is a member after leader {leader} was killed (add_member returned {added})");
     cluster.node(leader).unwrap().start().unwrap();
     settled(&client, &[1, 2, 3, 4, 5]).await;
-    assert_same_everywhere(&client, 5).await;
+    assert_equal_digests(&client, 5).await;
 
-    // The leader leaves, and goes on running.
+    // Remove the leader but leave its process running.
     let leaving = settled(&client, &[1, 2, 3, 4, 5]).await;
-    // Deliveries may be repeated, as after a kill.
+    // Tell the history checker to allow redeliveries, as it does after a crash.
     recorder.killed();
     assert!(client.remove_member(leaving).await.unwrap());
-    assert!(!client.remove_member(leaving).await.unwrap(), "it is no member any more");
+    assert!(!client.remove_member(leaving).await.unwrap(), "the node should already be removed");
     let mut voters: Vec<u64> = (1..=5).filter(|id| *id != leaving).collect();
     let leader = settled(&client, &voters).await;
     assert_ne!(leader, leaving);
-    println!("node {leaving} led and left, node {leader} leads");
+    println!("leader {leaving} was removed; the new leader is node {leader}");
 
-    // A dead follower is removed, and comes back.
+    // Remove a dead follower, then restart it.
     let dead = *voters.iter().find(|id| **id != leader).unwrap();
     recorder.killed();
     cluster.node(dead).unwrap().kill().await.unwrap();
@@ -118,7 +115,7 @@ async fn a_cluster_grows_and_shrinks_under_load_and_loses_nothing() {
     tokio::time::sleep(STEADY_SILENCE_MAX).await;
     let address = cluster.node(voters[0]).unwrap().client_address();
     let status = client.cluster_status(&address).await.unwrap();
-    assert_eq!((status.term, status.leader_id), (term, Some(leader)), "who was removed disturbs nobody");
+    assert_eq!((status.term, status.leader_id), (term, Some(leader)), "a removed node must not trigger an election");
 
     load.await.unwrap().unwrap();
     let drained = wait_until_drained(&client, QUEUE, Duration::from_secs(60)).await;
@@ -126,13 +123,13 @@ async fn a_cluster_grows_and_shrinks_under_load_and_loses_nothing() {
     println!("{verdict}");
     drained.unwrap();
     consumer.stop().await.unwrap();
-    assert_eq!(verdict.violations, [], "lost, early or unexplained repeated messages");
+    assert_eq!(verdict.violations, [], "messages were lost, delivered early or unexpectedly redelivered");
     assert_eq!(verdict.confirmed as u64, MESSAGES);
-    assert_same_everywhere(&client, 3).await;
+    assert_equal_digests(&client, 3).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_hands_over_and_a_change_that_cannot_be_is_refused() {
+async fn leadership_transfers_and_invalid_changes_are_refused() {
     let mut cluster = TestCluster::start(&STEADY).await.unwrap();
     let client = cluster.client();
     let leader = settled(&client, &[1, 2, 3]).await;
@@ -143,19 +140,21 @@ async fn a_leader_hands_over_and_a_change_that_cannot_be_is_refused() {
     assert_ne!(next, other);
     client.declare_queue(QUEUE, QueueSettings::default()).await.unwrap();
 
-    // It does not run: it does not catch up, can be removed, or started and added.
+    // A stopped node cannot catch up, so it remains a non-voting learner. The operator can either remove the node or
+    // start it and repeat the add command.
     let absent = cluster.add_node().unwrap();
     let node = cluster.node(absent).unwrap();
     let added = client.add_member(absent, node.peer_address(), node.client_address(), Duration::from_millis(300)).await;
-    assert!(added.unwrap_err().to_string().contains("has not caught up"));
+    assert!(added.unwrap_err().to_string().contains("did not catch up"));
     let error = client.transfer_leader(Some(absent)).await.unwrap_err();
-    assert!(error.to_string().contains("has no vote"), "{error}");
+    assert!(error.to_string().contains("is not a voter"), "{error}");
     node.start().unwrap();
-    assert!(add(&cluster, &client, absent).await, "to repeat the call completes it");
+    assert!(add(&cluster, &client, absent).await, "a retry should finish adding the node");
     settled(&client, &[1, 2, 3, 4]).await;
-    assert_same_everywhere(&client, 4).await;
+    assert_equal_digests(&client, 4).await;
 
-    // Two of four are dead: nothing can be changed, and nothing is begun.
+    // Kill two of the four nodes, one at a time. The cluster must reject any membership change that would leave it
+    // without a quorum of running voters.
     let leader = settled(&client, &[1, 2, 3, 4]).await;
     let dead: Vec<u64> = (1..=4).filter(|id| *id != leader).take(2).collect();
     cluster.node(dead[0]).unwrap().kill().await.unwrap();
@@ -165,22 +164,22 @@ async fn a_leader_hands_over_and_a_change_that_cannot_be_is_refused() {
     assert!(client.remove_member(dead[0]).await.unwrap());
     cluster.node(dead[1]).unwrap().kill().await.unwrap();
     let last = (1..=4).find(|id| *id != leader && !dead.contains(id)).unwrap();
-    // So long it may count among those that answer.
+    // Wait until the leader notices that the dead node has stopped responding.
     tokio::time::sleep(STEADY_SILENCE_MAX).await;
     let error = client.remove_member(last).await.unwrap_err();
-    assert!(error.to_string().contains("no majority"), "{error}");
+    assert!(error.to_string().contains("no quorum"), "{error}");
     assert!(client.remove_member(dead[1]).await.unwrap());
     let leader = settled(&client, &[leader, last]).await;
-    assert!(client.remove_member(leader).await.unwrap(), "the leader of two leaves");
+    assert!(client.remove_member(leader).await.unwrap(), "the leader of two nodes should be removable");
     let alone = if leader == last { (1..=4).find(|id| *id != leader && !dead.contains(id)).unwrap() } else { last };
     assert_eq!(settled(&client, &[alone]).await, alone);
     let error = client.remove_member(alone).await.unwrap_err();
     assert!(error.to_string().contains("last voter"), "{error}");
-    assert_same_everywhere(&client, 1).await;
+    assert_equal_digests(&client, 1).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_has_just_frozen_is_not_handed_the_leadership() {
+async fn leadership_is_not_transferred_to_a_node_that_just_froze() {
     let cluster = TestCluster::start(&STEADY).await.unwrap();
     let client = Client::connect(cluster.client_addresses()).unwrap();
     let leader = settled(&client, &[1, 2, 3]).await;
@@ -189,7 +188,7 @@ async fn a_node_that_has_just_frozen_is_not_handed_the_leadership() {
     cluster.node(frozen).unwrap().pause().unwrap();
     let refused = client.transfer_leader(Some(frozen)).await.unwrap_err();
     let status = leader_status(&client).await;
-    assert_eq!((status.term, status.leader_id), (term, Some(leader)), "somebody else had to lead: {refused}");
+    assert_eq!((status.term, status.leader_id), (term, Some(leader)), "the leader or term changed: {refused}");
     cluster.node(frozen).unwrap().resume().unwrap();
     settled(&client, &[1, 2, 3]).await;
 }

@@ -1,4 +1,4 @@
-//! Namespaces, as the command line makes, uses and moves them.
+//! Tests for creating, using and moving namespaces with the CLI.
 
 use dwell_tests::environment::{READY_TIMEOUT, TestCluster, until};
 use serde_json::{Value, json};
@@ -6,19 +6,19 @@ use serde_json::{Value, json};
 use crate::command_line::Shell;
 
 impl Shell {
-    /// What it prints.
-    pub(crate) async fn does(&self, line: &str) -> String {
+    /// Runs a command, asserts that it succeeds, and returns its standard output.
+    pub(crate) async fn run_ok(&self, line: &str) -> String {
         let (code, printed, error) = self.run(line).await;
         assert_eq!(code, Some(0), "{line}: {printed}{error}");
         printed
     }
 
-    async fn tells(&self, line: &str) -> Vec<Value> {
-        let printed = self.does(&format!("{line} --output json")).await;
+    async fn query(&self, line: &str) -> Vec<Value> {
+        let printed = self.run_ok(&format!("{line} --output json")).await;
         printed.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
     }
 
-    pub(crate) async fn refuses(&self, line: &str, reason: &str) {
+    pub(crate) async fn run_failing(&self, line: &str, reason: &str) {
         let (code, _, error) = self.run(line).await;
         assert!(code == Some(1) && error.contains(reason), "{line}: {code:?} {error}");
     }
@@ -31,69 +31,70 @@ async fn cluster(nodes: usize) -> (TestCluster, Shell) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_namespace_is_made_used_changed_and_deleted() {
+async fn a_namespace_can_be_created_used_updated_and_deleted() {
     let (_cluster, shell) = cluster(3).await;
-    shell.refuses("namespace create shop --replicas 2", "replicas").await;
-    assert!(shell.does("namespace create shop --replicas 3 --max-queues 7").await.contains("shop: made"));
-    assert_eq!(shell.tells("namespace create shop --replicas 3").await[0]["created"], false);
-    let names: Vec<Value> = shell.tells("namespace list").await.iter().map(|one| one["namespace"].clone()).collect();
+    shell.run_failing("namespace create shop --replicas 2", "replicas").await;
+    assert!(shell.run_ok("namespace create shop --replicas 3 --max-queues 7").await.contains("shop: created"));
+    assert_eq!(shell.query("namespace create shop --replicas 3").await[0]["created"], false);
+    let names: Vec<Value> = shell.query("namespace list").await.iter().map(|one| one["namespace"].clone()).collect();
     assert_eq!(names, ["default", "shop"]);
 
-    shell.does("queue declare orders --namespace shop").await;
-    shell.refuses("queue describe orders", "does not exist").await;
-    shell.refuses("queue list --namespace shpo", "there is no namespace `shpo`; did you mean `shop`?").await;
-    let published = &shell.tells("publish orders --body one --namespace shop").await[0];
+    shell.run_ok("queue declare orders --namespace shop").await;
+    shell.run_failing("queue describe orders", "does not exist").await;
+    shell.run_failing("queue list --namespace shpo", "there is no namespace `shpo`; did you mean `shop`?").await;
+    let published = &shell.query("publish orders --body one --namespace shop").await[0];
     assert_eq!(published["namespace"], "shop");
     let handle = format!("shop/orders/{}", published["sequence"]);
-    shell.refuses(&format!("recall {handle}"), "say --namespace shop").await;
-    assert!(shell.does(&format!("get {handle} --namespace shop")).await.contains("one"));
-    shell.does("cluster digest --namespace shop").await;
+    shell.run_failing(&format!("recall {handle}"), "use --namespace shop").await;
+    assert!(shell.run_ok(&format!("get {handle} --namespace shop")).await.contains("one"));
+    shell.run_ok("cluster digest --namespace shop").await;
 
-    shell.does("namespace update shop --max-messages 100").await;
+    shell.run_ok("namespace update shop --max-messages 100").await;
     let quotas = json!({ "queues": 7, "messages": 100, "bytes": 0, "connections": 0 });
-    assert_eq!(shell.tells("namespace describe shop").await[0]["quotas"], quotas);
-    assert!(shell.does("namespace describe shop").await.contains("of at most 100"));
+    assert_eq!(shell.query("namespace describe shop").await[0]["quotas"], quotas);
+    assert!(shell.run_ok("namespace describe shop").await.contains("(limit 100)"));
 
-    shell.does("user add ada --no-password --read orders --namespace shop").await;
-    let ada = shell.tells("permission list").await.into_iter().find(|user| user["user"] == "ada").unwrap();
+    shell.run_ok("user add ada --no-password --read orders --namespace shop").await;
+    let ada = shell.query("permission list").await.into_iter().find(|user| user["user"] == "ada").unwrap();
     assert_eq!((&ada["read"], &ada["namespaces"]["shop"]["read"]), (&json!(""), &json!("orders")));
 
-    shell.refuses("namespace delete default", "default").await;
-    assert!(shell.does("namespace delete shop").await.contains("shop: deleted"));
-    shell.refuses("namespace delete shop", "there is no namespace `shop`").await;
+    shell.run_failing("namespace delete default", "default").await;
+    assert!(shell.run_ok("namespace delete shop").await.contains("shop: deleted"));
+    shell.run_failing("namespace delete shop", "there is no namespace `shop`").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_is_drained_of_its_replica_and_the_messages_go_along() {
+async fn draining_a_node_moves_its_replica_and_messages() {
     let (_cluster, shell) = cluster(3).await;
-    let node = shell.tells("namespace create shop --replicas 1").await[0]["node_ids"][0].clone();
-    shell.does("queue declare orders --namespace shop").await;
-    shell.does("publish orders --body moved --namespace shop").await;
+    let node = shell.query("namespace create shop --replicas 1").await[0]["node_ids"][0].clone();
+    shell.run_ok("queue declare orders --namespace shop").await;
+    shell.run_ok("publish orders --body moved --namespace shop").await;
 
-    assert!(shell.does(&format!("cluster drain {node}")).await.contains("is drained"));
-    let placement = &shell.tells("cluster moves").await[0];
+    assert!(shell.run_ok(&format!("cluster drain {node}")).await.contains("is drained"));
+    let placement = &shell.query("cluster moves").await[0];
     let drained = placement["nodes"].as_array().unwrap().iter().find(|one| one["node_id"] == node).unwrap();
     assert_eq!((&drained["draining"], &drained["replicas"]), (&json!(true), &json!(0)));
-    assert!(shell.does("receive orders --namespace shop").await.contains("moved"));
+    assert!(shell.run_ok("receive orders --namespace shop").await.contains("moved"));
 
-    shell.does(&format!("cluster drain {node} --cancel")).await;
-    assert!(!shell.does("cluster moves").await.contains("draining"));
-    shell.does("namespace create everywhere --replicas 3").await;
-    shell.refuses(&format!("cluster drain {node}"), "everywhere").await;
+    shell.run_ok(&format!("cluster drain {node} --cancel")).await;
+    assert!(!shell.run_ok("cluster moves").await.contains("draining"));
+    shell.run_ok("namespace create everywhere --replicas 3").await;
+    shell.run_failing(&format!("cluster drain {node}"), "everywhere").await;
 }
 
-/// Three nodes, of which the one is killed that alone has `shop`, with a message. Answers its number, too.
+/// Starts three nodes, publishes to the single-replica namespace `shop`, and kills the node that hosts the replica.
+/// Returns the cluster, a shell and the killed node's ID.
 async fn without_the_only_replica() -> (TestCluster, Shell, u64) {
     let (cluster, shell) = cluster(3).await;
-    let node = shell.tells("namespace create shop --replicas 1").await[0]["node_ids"][0].as_u64().unwrap();
-    shell.does("queue declare orders --namespace shop").await;
-    shell.does("publish orders --body precious --namespace shop").await;
+    let node = shell.query("namespace create shop --replicas 1").await[0]["node_ids"][0].as_u64().unwrap();
+    shell.run_ok("queue declare orders --namespace shop").await;
+    shell.run_ok("publish orders --body precious --namespace shop").await;
     cluster.node(node).unwrap().kill().await.unwrap();
     let client = cluster.client();
-    until("it is missed", async || {
-        let is_silent =
-            client.placement().await.is_ok_and(|now| now.nodes.iter().any(|it| it.node_id == node && !it.answers));
-        is_silent && client.describe_namespace("shop").await.is_ok_and(|shop| shop.leader_id.is_none())
+    until("the node is unreachable and `shop` has no leader", async || {
+        let is_unreachable =
+            client.placement().await.is_ok_and(|now| now.nodes.iter().any(|it| it.node_id == node && !it.reachable));
+        is_unreachable && client.describe_namespace("shop").await.is_ok_and(|shop| shop.leader_id.is_none())
     })
     .await;
     (cluster, shell, node)
@@ -102,32 +103,35 @@ async fn without_the_only_replica() -> (TestCluster, Shell, u64) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_node_with_the_only_replica_is_not_removed_unless_the_loss_is_accepted() {
     let (_cluster, shell, node) = without_the_only_replica().await;
-    shell.refuses(&format!("cluster remove {node}"), "are lost without it, `shop` among them").await;
-    assert_eq!(shell.tells(&format!("cluster remove {node} --accept-loss")).await[0]["changed"], true);
-    assert_eq!(shell.tells(&format!("cluster remove {node}")).await[0]["changed"], false);
-    let is_told = async || shell.run("cluster status --namespace shop").await.2.contains("knows no replicas of");
-    until("its status is an error, and no empty table", is_told).await;
+    shell.run_failing(&format!("cluster remove {node}"), "1 namespace(s), including `shop`, would be lost").await;
+    assert_eq!(shell.query(&format!("cluster remove {node} --accept-loss")).await[0]["changed"], true);
+    assert_eq!(shell.query(&format!("cluster remove {node}")).await[0]["changed"], false);
+    let is_reported = async || shell.run("cluster status --namespace shop").await.2.contains("reports no replicas of");
+    until("`cluster status` reports an error instead of an empty table", is_reported).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_namespace_whose_nodes_are_down_is_told_to_have_no_leader_and_not_to_be_empty() {
+async fn an_unavailable_namespace_is_shown_as_leaderless_not_empty() {
     let (cluster, shell, node) = without_the_only_replica().await;
     let dead_last = [node % 3 + 1, node].map(|id| cluster.node(id).unwrap().client_address());
     let dead_last = Shell { servers: dead_last.into() };
-    dead_last.refuses("cluster status --namespace shpo", "there is no namespace `shpo`").await;
-    assert_eq!(dead_last.tells("cluster status --namespace shop").await[0]["role"], "unreachable");
-    assert_eq!(shell.tells("namespace describe shop").await[0]["messages"], Value::Null);
-    assert!(shell.does("namespace list").await.contains("unknown"));
+    dead_last.run_failing("cluster status --namespace shpo", "there is no namespace `shpo`").await;
+    assert_eq!(dead_last.query("cluster status --namespace shop").await[0]["role"], "unreachable");
+    assert_eq!(shell.query("namespace describe shop").await[0]["messages"], Value::Null);
+    assert!(shell.run_ok("namespace list").await.contains("unknown"));
     let counts = async |leaderless| {
         let line = format!("\ndwell_cluster_leaderless {leaderless}\n");
         let Ok(leader) = cluster.leader(READY_TIMEOUT).await else { return false };
         cluster.node(leader).unwrap().http_get("/metrics").await.is_ok_and(|(_, text)| text.contains(&line))
     };
-    until("it is counted", async || counts(1).await).await;
+    until("the namespace counts as leaderless", async || counts(1).await).await;
 
     cluster.node(node).unwrap().start().unwrap();
-    until("it is not counted any more", async || counts(0).await).await;
-    until("it is told again", async || shell.tells("namespace describe shop").await[0]["messages"] == 1).await;
+    until("the namespace no longer counts as leaderless", async || counts(0).await).await;
+    until("the message count is reported again", async || {
+        shell.query("namespace describe shop").await[0]["messages"] == 1
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -143,24 +147,24 @@ async fn virtual_hosts_are_imported_as_namespaces_with_their_permissions() {
     let file = cluster.directory().unwrap().join("definitions.json");
     std::fs::write(&file, definitions.to_string()).unwrap();
     let import = format!("import rabbitmq --replicas 1 --definitions {}", file.display());
-    let told = shell.does(&import).await;
-    assert!(told.contains("/shop, as namespace shop") && told.contains("virtual host eu/west is left out"), "{told}");
-    assert!(!shell.does(&import).await.contains("1 made"));
+    let output = shell.run_ok(&import).await;
+    assert!(output.contains("/shop -> namespace shop") && output.contains("virtual host eu/west skipped"), "{output}");
+    assert!(!shell.run_ok(&import).await.contains("1 created"));
 
     let client = cluster.client();
     for (namespace, expected) in [("default", &["jobs"][..]), ("shop", &["orders"]), ("mail", &[])] {
-        let queues = client.within(namespace).list_queues("").await.unwrap();
+        let queues = client.with_namespace(namespace).list_queues("").await.unwrap();
         assert_eq!(queues.iter().map(|queue| &*queue.name).collect::<Vec<_>>(), expected);
     }
     let ada = client.list_users().await.unwrap().into_iter().find(|user| user.name == "ada").unwrap();
     assert_eq!(ada.permission.unwrap_or_default().read, "");
     assert_eq!((&*ada.namespaces["shop"].read, &*ada.namespaces["mail"].read), ("orders", ".*"));
 
-    // The door of the same cluster plays RabbitMQ.
-    shell.does("publish orders --body old --namespace shop").await;
-    shell.does("queue declare orders --namespace mail").await;
+    // The cluster's own AMQP gateway stands in for RabbitMQ.
+    shell.run_ok("publish orders --body old --namespace shop").await;
+    shell.run_ok("queue declare orders --namespace mail").await;
     let uri = format!("amqp://guest:guest@{}/%2fshop", cluster.nodes()[0].amqp_address());
-    let moved = shell.does(&format!("{import} --drain {uri} --namespace mail")).await;
-    assert!(moved.contains("orders: 1 messages moved"), "{moved}");
-    assert!(shell.does("receive orders --namespace mail").await.contains("old"));
+    let moved = shell.run_ok(&format!("{import} --drain {uri} --namespace mail")).await;
+    assert!(moved.contains("orders: 1 message moved"), "{moved}");
+    assert!(shell.run_ok("receive orders --namespace mail").await.contains("old"));
 }

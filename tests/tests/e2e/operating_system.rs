@@ -1,4 +1,4 @@
-//! What a node takes of its machine, and leaves there: open files, and files that others could read.
+//! File descriptor limits and file permissions.
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
@@ -8,11 +8,12 @@ use dwell_local_cluster::{LocalCluster, LocalClusterOptions};
 use dwell_tests::environment::{READY_TIMEOUT, binary, until};
 use tokio::net::TcpSocket;
 
-/// One node, started by a shell that does this first.
+/// Starts a single node through a wrapper script, which runs the shell command `line` before launching the server.
 async fn node_after(line: &str, directory: &Path) -> (LocalCluster, Client) {
     let script = directory.join("start");
     let text = format!("#!/bin/sh\n{line}\nexec '{}' \"$@\"\n", binary().unwrap().display());
-    // By another process: a file that this one has open to write may be so in its children, and then cannot be run.
+    // Write the script from another process. If this process opened it for writing, a concurrently forked child could
+    // inherit the descriptor, and executing the script would fail with `ETXTBSY`.
     let write = ["-c", "printf %s \"$1\" > \"$0\" && chmod +x \"$0\""];
     assert!(std::process::Command::new("sh").args(write).arg(&script).arg(text).status().unwrap().success());
     let options = LocalClusterOptions::new(&script, 1, directory.join("cluster"));
@@ -22,9 +23,9 @@ async fn node_after(line: &str, directory: &Path) -> (LocalCluster, Client) {
     (cluster, client)
 }
 
-/// Publishes until a snapshot is made, which takes new files.
+/// Publishes until the node takes a snapshot, which requires opening new files.
 async fn fill_until_snapshot(cluster: &LocalCluster, client: &Client) {
-    until("a snapshot is made", async || {
+    until("a snapshot is taken", async || {
         for _ in 0..20 {
             client.publish_one(PublishMessage::new("jobs", "work")).await.unwrap();
         }
@@ -34,15 +35,15 @@ async fn fill_until_snapshot(cluster: &LocalCluster, client: &Client) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn more_connections_than_a_node_may_have_files_leave_it_those_for_its_stores() {
+async fn connections_cannot_exhaust_file_descriptors() {
     let directory = tempfile::tempdir().unwrap();
     let (cluster, client) = node_after("ulimit -S -n 256; ulimit -H -n 1024", directory.path()).await;
     let node = &cluster.nodes()[0];
     let limits = std::fs::read_to_string(format!("/proc/{}/limits", node.process_id().unwrap())).unwrap();
     let files = limits.lines().find(|line| line.starts_with("Max open files")).unwrap();
-    assert_eq!(files.matches("1024").count(), 2, "the first limit is raised: {files}");
+    assert_eq!(files.matches("1024").count(), 2, "the soft limit should be raised: {files}");
 
-    // This process may have few files, too: only the connections that the node keeps are kept.
+    // Drop each connection once the node closes it, so that the test process does not run out of file descriptors.
     let mut silent = Vec::new();
     for address in [node.client_address(), node.peer_address(), node.http_address()].iter().cycle().take(1500) {
         let socket = TcpSocket::new_v4().unwrap();
@@ -55,7 +56,7 @@ async fn more_connections_than_a_node_may_have_files_leave_it_those_for_its_stor
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_a_node_writes_is_for_its_own_user_alone() {
+async fn data_files_are_private() {
     let directory = tempfile::tempdir().unwrap();
     let (cluster, client) = node_after("umask 000", directory.path()).await;
     fill_until_snapshot(&cluster, &client).await;

@@ -1,4 +1,4 @@
-//! Namespaces are groups of their own, on some of the nodes: they are reached from any, rest, fail over, and are moved, and lose nothing.
+//! Namespace placement, routing, hibernation, failover and replica moves.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -8,19 +8,22 @@ use dwell_client::{
 };
 use dwell_local_cluster::LocalNode;
 use dwell_proto::v1::Namespace;
-use dwell_tests::environment::{PATIENCE, READY_TIMEOUT, STEADY, TestCluster, binary, leader_status, patient, until};
+use dwell_tests::environment::{
+    READY_TIMEOUT, STEADY, TIMEOUT, TestCluster, assert_equal_digests, binary, has_metric, leader_status, patient,
+    until,
+};
 use dwell_tests::history::Recorder;
-use dwell_tests::workload::{Consumption, Production, wait_until_drained};
+use dwell_tests::workload::{ConsumerSpec, ProducerSpec, wait_until_drained};
 use futures::{StreamExt as _, stream};
 
 use crate::command_line::Shell;
 
 const QUEUE: &str = "orders";
 
-/// Makes a namespace with a queue, and answers its client.
+/// Creates a namespace with one queue, and returns a client for the namespace.
 async fn create(client: &Client, name: &str, settings: NamespaceSettings) -> Client {
     client.create_namespace(name, settings).await.unwrap();
-    let within = client.within(name);
+    let within = client.with_namespace(name);
     within.declare_queue(QUEUE, QueueSettings::default()).await.unwrap();
     within
 }
@@ -37,19 +40,15 @@ async fn ready(client: &Client) -> u64 {
     client.queue_counts(QUEUE).await.unwrap().ready
 }
 
-/// Waits until a namespace is where it is to be, with a leader, and that is as `is_so` wants it.
-async fn settled(client: &Client, name: &str, is_so: impl Fn(&Namespace) -> bool) -> Namespace {
+/// Waits until a namespace has a leader, has no replica move in progress, and satisfies `condition`.
+async fn settled(client: &Client, name: &str, condition: impl Fn(&Namespace) -> bool) -> Namespace {
     let mut found = Namespace::default();
     until(&format!("`{name}` is placed"), async || {
         found = client.describe_namespace(name).await.unwrap_or_default();
-        found.r#move.is_none() && found.leader_id.is_some() && is_so(&found)
+        found.r#move.is_none() && found.leader_id.is_some() && condition(&found)
     })
     .await;
     found
-}
-
-async fn has_metric(node: &LocalNode, line: &str) -> bool {
-    node.http_get("/metrics").await.is_ok_and(|(_, text)| text.lines().any(|found| found == line))
 }
 
 async fn snapshot_bytes_sent(node: &LocalNode) -> usize {
@@ -58,9 +57,12 @@ async fn snapshot_bytes_sent(node: &LocalNode) -> usize {
     lines.filter_map(|line| line.rsplit_once(' ')?.1.parse::<usize>().ok()).sum()
 }
 
-async fn all_rest(cluster: &TestCluster, namespaces: usize) {
+async fn all_hibernate(cluster: &TestCluster, namespaces: usize) {
     for node in cluster.nodes().iter().filter(|node| node.is_running()) {
-        until("all rest", async || has_metric(node, &format!("dwell_replicas_resting {namespaces}")).await).await;
+        until("all replicas hibernate", async || {
+            has_metric(node, &format!("dwell_replicas_hibernated {namespaces}")).await
+        })
+        .await;
     }
 }
 
@@ -70,21 +72,15 @@ fn has_files(node: &LocalNode, namespace: &Namespace) -> bool {
     groups.flatten().any(|entry| entry.file_name().to_string_lossy().split('.').next() == Some(&group))
 }
 
-async fn assert_same_everywhere(client: &Client, replicas: usize) {
-    let digest = client.digest().await.unwrap();
-    assert_eq!(digest.nodes.len(), replicas);
-    assert!(digest.is_equal(), "{digest:?}");
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn namespaces_are_apart_and_served_by_any_node_until_they_are_deleted() {
+async fn namespaces_are_isolated_and_served_by_any_node_until_deleted() {
     let cluster = TestCluster::start(&[]).await.unwrap();
     let client = cluster.client();
     client.declare_queue(QUEUE, QueueSettings::default()).await.unwrap();
     let (shop, lone) = (create(&client, "shop", replicas(3)).await, create(&client, "lone", replicas(1)).await);
     publish(&shop, "for the shop").await;
     for node in cluster.nodes() {
-        // Two of them have no replica.
+        // Two of the nodes do not host the namespace, so they must forward its requests.
         let options = patient().follow_leader(false).namespace("lone");
         let through = Client::connect_with([node.client_address()], options).unwrap();
         let mut consumer = through.consume(QUEUE, ConsumeOptions::default()).await.unwrap();
@@ -98,27 +94,27 @@ async fn namespaces_are_apart_and_served_by_any_node_until_they_are_deleted() {
     let names: Vec<_> = client.list_namespaces().await.unwrap().into_iter().map(|it| it.name).collect();
     assert_eq!(names, ["default", "lone", "shop"]);
 
-    // A namespace gets the build's time zones with its first schedule.
+    // A namespace loads the bundled time zone database when its first schedule is declared.
     let daily =
         ScheduleDefinition::cron("0 3 * * *").time_zone("Europe/Berlin").message(PublishMessage::new(QUEUE, "tick"));
     lone.declare_schedule("nightly", daily).await.unwrap();
     let status = leader_status(&lone).await;
-    assert_eq!(status.zones_edition, status.build_zones_edition);
+    assert_eq!(status.tzdb_version, status.build_tzdb_version);
 
     let before = settled(&client, "shop", |shop| shop.messages == 1).await;
     shop.declare_queue("idle", QueueSettings::default()).await.unwrap();
     let mut consumer = shop.consume("idle", ConsumeOptions::default()).await.unwrap();
     assert!(client.delete_namespace("shop").await.unwrap());
     let ended = consumer.next().await.unwrap().map(drop).unwrap_err();
-    assert!(matches!(&ended, Error::NotFound(told) if told.contains("`shop`")), "{ended:?}");
-    assert_eq!(ready(&create(&client, "shop", replicas(3)).await).await, 0, "the name is free, and nothing comes back");
+    assert!(matches!(&ended, Error::NotFound(reported) if reported.contains("`shop`")), "{ended:?}");
+    assert_eq!(ready(&create(&client, "shop", replicas(3)).await).await, 0, "a recreated namespace should be empty");
     for node in cluster.nodes() {
         until("the files are gone", async || !has_files(node, &before)).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_cannot_be_placed_is_refused_and_changes_nothing() {
+async fn impossible_placements_are_refused() {
     let zone_of = |id: u64| vec![("DWELL_ZONE".into(), if id == 3 { "south" } else { "1" }.into())];
     let cluster = TestCluster::start_each(3, &[], zone_of).await.unwrap();
     let client = cluster.client();
@@ -138,15 +134,18 @@ async fn what_cannot_be_placed_is_refused_and_changes_nothing() {
         (client.create_namespace("south", replicas(3)).await.map(drop), "`south`"),
         (client.update_namespace("south", replicas(3)).await.map(drop), "`replicas` is 3, but only 1"),
         (client.delete_namespace("default").await.map(drop), "`default`"),
-        (client.drain_node(3).await.map(drop), "node 3 cannot be drained of namespace `south`"),
-        (client.drain_node(9).await.map(drop), "node 9 is no member"),
-        (client.cancel_drain(9).await.map(drop), "node 9 is no member"),
-        (client.remove_member(3).await.map(drop), "drain it first"),
-        (client.within("shpo").list_queues("").await.map(drop), "there is no namespace `shpo`"),
+        (
+            client.drain_node(3).await.map(drop),
+            "cannot drain node 3 because the remaining nodes cannot host namespace `south`",
+        ),
+        (client.drain_node(9).await.map(drop), "node 9 is not a member"),
+        (client.cancel_drain(9).await.map(drop), "node 9 is not a member"),
+        (client.remove_member(3).await.map(drop), "drain the node first"),
+        (client.with_namespace("shpo").list_queues("").await.map(drop), "there is no namespace `shpo`"),
     ];
     for (outcome, expected) in refusals {
-        let told = outcome.expect_err(expected).to_string();
-        assert!(told.contains(expected), "{told}");
+        let reported = outcome.expect_err(expected).to_string();
+        assert!(reported.contains(expected), "{reported}");
     }
     assert_eq!(client.list_namespaces().await.unwrap().len(), 2);
     let placement = client.placement().await.unwrap();
@@ -157,7 +156,7 @@ async fn what_cannot_be_placed_is_refused_and_changes_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn groups_that_rest_wake_for_their_timers_and_outlive_a_frozen_and_a_killed_leader() {
+async fn hibernated_groups_wake_for_timers_and_survive_leader_failures() {
     let cluster = TestCluster::start(&[]).await.unwrap();
     let client = Client::connect(cluster.client_addresses()).unwrap();
     let mut namespaces = Vec::new();
@@ -165,31 +164,31 @@ async fn groups_that_rest_wake_for_their_timers_and_outlive_a_frozen_and_a_kille
         namespaces.push(create(&client, &format!("tenant-{number}"), replicas(3)).await);
     }
     let are_spread = async || client.placement().await.is_ok_and(|now| now.nodes.iter().all(|node| node.leaders == 2));
-    until("leaders are spread", are_spread).await;
+    until("leaders are balanced", are_spread).await;
     let later = PublishMessage::new(QUEUE, "later").delay(Duration::from_secs(5));
     namespaces[0].publish_one(later).await.unwrap();
     let mut consumer = namespaces[0].consume(QUEUE, ConsumeOptions::default()).await.unwrap();
-    all_rest(&cluster, 6).await;
+    all_hibernate(&cluster, 6).await;
     consumer.next().await.unwrap().unwrap().ack().await.unwrap();
     consumer.close().await.unwrap();
 
-    all_rest(&cluster, 6).await;
+    all_hibernate(&cluster, 6).await;
     cluster.node(1).unwrap().pause().unwrap();
     for namespace in &namespaces {
         publish(namespace, "while one is frozen").await;
     }
     cluster.node(1).unwrap().resume().unwrap();
-    until("leaders are spread again", are_spread).await;
+    until("leaders are balanced again", are_spread).await;
 
-    all_rest(&cluster, 6).await;
+    all_hibernate(&cluster, 6).await;
     cluster.node(2).unwrap().kill().await.unwrap();
     for namespace in &namespaces {
         publish(namespace, "while one is dead").await;
     }
-    all_rest(&cluster, 6).await;
+    all_hibernate(&cluster, 6).await;
     cluster.node(2).unwrap().start().unwrap();
-    // It rests only with all that it has missed.
-    all_rest(&cluster, 6).await;
+    // The restarted node's replicas hibernate only after they have caught up.
+    all_hibernate(&cluster, 6).await;
 
     cluster.kill_all().await.unwrap();
     cluster.start_all().unwrap();
@@ -200,9 +199,9 @@ async fn groups_that_rest_wake_for_their_timers_and_outlive_a_frozen_and_a_kille
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn replicas_go_to_a_node_that_joins_and_leave_one_that_is_drained_under_load() {
+async fn replicas_move_to_a_new_node_and_off_a_drained_node_under_load() {
     const MESSAGES: u64 = 1_500;
-    // New replicas get a snapshot.
+    // Keep the log short, so that new replicas need a snapshot.
     let mut environment = vec![("DWELL_SNAPSHOT_LOG_ENTRIES", "150"), ("DWELL_SNAPSHOT_LOG_ENTRIES_KEPT", "20")];
     environment.push(("DWELL_BALANCE_LEADERS", "false"));
     let mut cluster = TestCluster::start(&environment).await.unwrap();
@@ -212,10 +211,10 @@ async fn replicas_go_to_a_node_that_joins_and_leave_one_that_is_drained_under_lo
         publish(&create(&client, name, replicas(3)).await, "kept").await;
     }
     let recorder = Recorder::default();
-    let consumption = Consumption { queue: QUEUE.to_owned(), number: 0, credit: 100 };
+    let consumption = ConsumerSpec { queue: QUEUE.to_owned(), number: 0, credit: 100 };
     let consumer = consumption.start(&shop, recorder.clone()).await.unwrap();
     let interval = Duration::from_millis(10);
-    let production = Production {
+    let production = ProducerSpec {
         queue: QUEUE.to_owned(),
         first_id: 0,
         messages: MESSAGES,
@@ -224,7 +223,8 @@ async fn replicas_go_to_a_node_that_joins_and_leave_one_that_is_drained_under_lo
         body_bytes: 256,
     };
     let load = tokio::spawn(production.run(shop.clone(), recorder.clone()));
-    // From now on leaders change, and deliveries may be late. Leases outlast a handover, so none is repeated for that.
+    // From here on, leadership transfers may delay deliveries. They do not cause redeliveries, because leases survive a
+    // transfer.
     let moved_at_us = recorder.killed();
 
     let fourth = cluster.add_node().unwrap();
@@ -237,7 +237,7 @@ async fn replicas_go_to_a_node_that_joins_and_leave_one_that_is_drained_under_lo
     };
     until("the new node has its share", async || holds(fourth, 3).await).await;
 
-    // The cluster's leader dies in the middle of the drain.
+    // Kill the cluster's leader while a node is being drained.
     let before = settled(&client, "shop", |_| true).await;
     let drained = before.leader_id.unwrap();
     client.drain_node(drained).await.unwrap();
@@ -246,12 +246,12 @@ async fn replicas_go_to_a_node_that_joins_and_leave_one_that_is_drained_under_lo
     leader.kill().await.unwrap();
     leader.start().unwrap();
     until("the node is empty", async || holds(drained, 0).await).await;
-    until("its files are gone", async || !has_files(cluster.node(drained).unwrap(), &before)).await;
+    until("the drained node's files are deleted", async || !has_files(cluster.node(drained).unwrap(), &before)).await;
 
-    // It has voted in these groups, and gets them anew.
+    // The drained node must be able to rejoin Raft groups in which it has voted before.
     recorder.killed();
     client.cancel_drain(drained).await.unwrap();
-    until("it has its share again", async || holds(drained, 3).await).await;
+    until("the node has its share of replicas again", async || holds(drained, 3).await).await;
 
     load.await.unwrap().unwrap();
     let is_drained = wait_until_drained(&shop, QUEUE, READY_TIMEOUT).await;
@@ -260,14 +260,14 @@ async fn replicas_go_to_a_node_that_joins_and_leave_one_that_is_drained_under_lo
     consumer.stop().await.unwrap();
     assert_eq!(verdict.violations, [], "{verdict}");
     assert_eq!(verdict.confirmed as u64, MESSAGES);
-    assert_same_everywhere(&shop, 3).await;
+    assert_equal_digests(&shop, 3).await;
     for name in ["a", "b", "c"] {
-        assert_eq!(ready(&client.within(name)).await, 1);
+        assert_eq!(ready(&client.with_namespace(name)).await, 1);
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_move_keeps_to_its_limit_and_copies_once_although_the_log_is_filled_many_times_meanwhile() {
+async fn a_move_under_load_respects_its_rate_limit_and_copies_once() {
     const BYTES_PER_SECOND: usize = 1 << 20;
     const SECONDS: usize = 4;
     let limit = BYTES_PER_SECOND.to_string();
@@ -286,8 +286,9 @@ async fn a_move_keeps_to_its_limit_and_copies_once_although_the_log_is_filled_ma
 
     let began = Instant::now();
     client.drain_node(from[0]).await.unwrap();
-    // A snapshot that was begun before the copying would not be put off.
-    until("it is being copied", async || sent().await >= BYTES_PER_SECOND).await;
+    // Publishing can trigger a new snapshot, so first wait for the snapshot transfer to start. New snapshots are
+    // deferred only while a transfer is in progress.
+    until("the snapshot transfer has started", async || sent().await >= BYTES_PER_SECOND).await;
     let publishing = async {
         loop {
             publish(&shop, "meanwhile").await;
@@ -298,7 +299,7 @@ async fn a_move_keeps_to_its_limit_and_copies_once_although_the_log_is_filled_ma
         _ = settled(&client, "shop", |shop| shop.node_ids != from) => {}
         () = publishing => {}
     }
-    // No machine is too slow for this.
+    // Assert only a minimum duration, so that a slow machine cannot fail the test.
     assert!(began.elapsed() > Duration::from_secs(SECONDS as u64 - 1), "{:?}", began.elapsed());
     assert!(ready(&shop).await > SECONDS as u64 * 8);
     let sent = sent().await;
@@ -306,7 +307,7 @@ async fn a_move_keeps_to_its_limit_and_copies_once_although_the_log_is_filled_ma
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_few_large_entries_are_moved_as_a_snapshot_too_for_which_the_limit_holds() {
+async fn large_entries_move_as_a_rate_limited_snapshot() {
     const BYTES: usize = 2 << 20;
     let cluster = TestCluster::start_nodes(2, &[]).await.unwrap();
     let client = cluster.client();
@@ -321,8 +322,8 @@ async fn a_few_large_entries_are_moved_as_a_snapshot_too_for_which_the_limit_hol
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_move_that_has_lost_its_leader_is_not_told_to_be_of_no_bytes() {
-    // Copying takes a minute.
+async fn a_leaderless_move_reports_an_unknown_size() {
+    // Limit the rate so that moving the replica takes a minute.
     let cluster = TestCluster::start(&[("DWELL_MOVE_BYTES_PER_SECOND", "131072")]).await.unwrap();
     let client = cluster.client();
     let shop = create(&client, "shop", replicas(1)).await;
@@ -332,15 +333,15 @@ async fn a_move_that_has_lost_its_leader_is_not_told_to_be_of_no_bytes() {
     }
     let from = settled(&client, "shop", |shop| shop.messages == 4).await.node_ids[0];
     client.drain_node(from).await.unwrap();
-    let told = async || Some(client.placement().await.ok()?.moves.first()?.bytes);
-    until("it is being moved", async || told().await.flatten() >= Some(8 << 20)).await;
+    let reported = async || Some(client.placement().await.ok()?.moves.first()?.bytes);
+    until("the move reports its size", async || reported().await.flatten() >= Some(8 << 20)).await;
     cluster.node(from).unwrap().kill().await.unwrap();
-    until("its bytes are not known", async || told().await == Some(None)).await;
-    assert!(Shell { servers: cluster.client_addresses() }.does("cluster moves").await.contains("unknown"));
+    until("the size of the move is unknown", async || reported().await == Some(None)).await;
+    assert!(Shell { servers: cluster.client_addresses() }.run_ok("cluster moves").await.contains("unknown"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn more_groups_than_may_hold_elections_at_a_time_all_get_leaders_after_a_stop_of_all_nodes() {
+async fn all_groups_elect_leaders_despite_the_election_limit() {
     const NAMESPACES: usize = 130;
     let cluster = TestCluster::start(&[("DWELL_BALANCE_LEADERS", "false")]).await.unwrap();
     let client = cluster.client();
@@ -350,29 +351,29 @@ async fn more_groups_than_may_hold_elections_at_a_time_all_get_leaders_after_a_s
         .await;
     cluster.kill_all().await.unwrap();
     cluster.start_all().unwrap();
-    all_rest(&cluster, NAMESPACES).await;
-    names().for_each_concurrent(8, async |name| assert_eq!(ready(&client.within(name)).await, 1)).await;
+    all_hibernate(&cluster, NAMESPACES).await;
+    names().for_each_concurrent(8, async |name| assert_eq!(ready(&client.with_namespace(name)).await, 1)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_that_does_not_read_does_not_keep_the_files_of_a_namespace_that_is_deleted() {
+async fn a_stalled_client_does_not_pin_a_deleted_namespaces_files() {
     let cluster = TestCluster::start_nodes(1, &[]).await.unwrap();
     let client = cluster.client();
     let shop = create(&client, "shop", replicas(1)).await;
-    // More than all windows and buffers between the two take.
+    // Store enough data to fill all flow control windows and buffers between the client and the server.
     for _ in 0..48 {
         let incompressible: Vec<u8> = rand::random_iter().take(512 << 10).collect();
         shop.publish_one(PublishMessage::new(QUEUE, incompressible)).await.unwrap();
     }
     let namespace = settled(&client, "shop", |_| true).await;
-    let reader = cluster.client().within("shop");
+    let reader = cluster.client().with_namespace("shop");
     let _unread = reader.create_backup(None).await.unwrap();
     client.delete_namespace("shop").await.unwrap();
     until("the files are gone", async || !has_files(cluster.node(1).unwrap(), &namespace)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_stays_away_is_replaced_and_replicas_can_be_made_fewer_and_more() {
+async fn a_node_that_stays_down_is_replaced_and_the_replica_count_can_change() {
     let cluster = TestCluster::start_nodes(4, &[("DWELL_REPLACE_NODE_AFTER_MS", "3000")]).await.unwrap();
     let client = cluster.client();
     let shop = create(&client, "shop", replicas(3)).await;
@@ -382,30 +383,30 @@ async fn a_node_that_stays_away_is_replaced_and_replicas_can_be_made_fewer_and_m
     lost.kill().await.unwrap();
     let after = settled(&client, "shop", |shop| !shop.node_ids.contains(&lost.id())).await;
     assert_eq!(BTreeSet::from_iter(after.node_ids).len(), 3);
-    assert_same_everywhere(&shop, 3).await;
+    assert_equal_digests(&shop, 3).await;
     lost.start().unwrap();
-    until("what it had is removed", async || !has_files(lost, &before)).await;
+    until("the replaced replica is deleted", async || !has_files(lost, &before)).await;
 
     for count in [1, 3] {
         client.update_namespace("shop", replicas(count)).await.unwrap();
         settled(&client, "shop", |shop| shop.node_ids.len() == count as usize).await;
         assert_eq!(ready(&shop).await, 1);
-        assert_same_everywhere(&shop, count as usize).await;
+        assert_equal_digests(&shop, count as usize).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_replica_whose_files_are_lost_has_no_vote_until_it_has_all_again() {
+async fn a_replica_with_lost_files_abstains_until_it_catches_up() {
     let cluster = TestCluster::start(&[("DWELL_SNAPSHOT_LOG_ENTRIES_KEPT", "0")]).await.unwrap();
     let client = cluster.client();
     let shop = create(&client, "shop", replicas(3)).await;
     let namespace = settled(&client, "shop", |_| true).await;
     let (behind, forgetful, knowing) = (cluster.node(1).unwrap(), cluster.node(2).unwrap(), cluster.node(3).unwrap());
     behind.kill().await.unwrap();
-    // Otherwise the state would be replayed from the log.
-    until("its log is purged", async || {
+    // Purge node 2's log, so that the node cannot rebuild its state store by replaying the log.
+    until("node 2's log is purged", async || {
         let address = forgetful.client_address();
-        shop.make_snapshot(&address).await.is_ok()
+        shop.create_snapshot(&address).await.is_ok()
             && shop.cluster_status(&address).await.is_ok_and(|status| status.purged_index > 0)
     })
     .await;
@@ -413,24 +414,24 @@ async fn a_replica_whose_files_are_lost_has_no_vote_until_it_has_all_again() {
     cluster.kill_all().await.unwrap();
     std::fs::remove_dir_all(forgetful.data_directory().join("groups").join(namespace.group_id.to_string())).unwrap();
 
-    // These two are a majority, and neither has the message.
+    // Start nodes 1 and 2. They form a majority, but neither of them has the message.
     behind.start().unwrap();
     forgetful.start().unwrap();
-    until("its replica is made anew", async || has_files(forgetful, &namespace)).await;
+    until("the replica is recreated", async || has_files(forgetful, &namespace)).await;
     let hasty =
         Client::connect_with(cluster.client_addresses(), patient().retry_deadline(Duration::from_secs(6))).unwrap();
-    let counted = hasty.within("shop").queue_counts(QUEUE).await;
+    let counted = hasty.with_namespace("shop").queue_counts(QUEUE).await;
     assert!(matches!(counted, Err(Error::Unavailable { .. })), "{counted:?}");
 
     knowing.start().unwrap();
     assert_eq!(ready(&shop).await, 1);
-    all_rest(&cluster, 1).await;
+    all_hibernate(&cluster, 1).await;
     knowing.kill().await.unwrap();
     assert_eq!(ready(&shop).await, 1);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_namespace_goes_by_the_time_that_the_cluster_is_set_to() {
+async fn namespaces_follow_changes_to_cluster_time() {
     const HOUR: Duration = Duration::from_secs(3600);
     let cluster = TestCluster::start(&STEADY).await.unwrap();
     let client = cluster.client();
@@ -438,40 +439,41 @@ async fn a_namespace_goes_by_the_time_that_the_cluster_is_set_to() {
     shop.publish_one(PublishMessage::new(QUEUE, "in an hour").delay(HOUR)).await.unwrap();
     shop.publish_one(PublishMessage::new(QUEUE, "in three").delay(HOUR * 3)).await.unwrap();
     let clock = leader_status(&client).await.clock.unwrap();
-    let later_ms = clock.machine_time_us() / 1000 + (HOUR * 2).as_millis() as i64;
-    client.set_machine_time(Some(later_ms), &clock).await.unwrap();
-    until("the first one is due", async || ready(&shop).await == 1).await;
+    let later_ms = clock.cluster_time_us() / 1000 + (HOUR * 2).as_millis() as i64;
+    client.set_cluster_time(Some(later_ms), &clock).await.unwrap();
+    until("the first message is due", async || ready(&shop).await == 1).await;
     assert_eq!(shop.queue_counts(QUEUE).await.unwrap().scheduled, 1);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_lost_its_disk_comes_back_as_another_at_its_addresses_and_gets_the_replicas() {
+async fn a_node_that_lost_its_disk_is_replaced_at_the_same_addresses() {
     let cluster = TestCluster::start(&[]).await.unwrap();
     let client = cluster.client();
     let shop = create(&client, "shop", replicas(3)).await;
     publish(&shop, "kept").await;
     let lost = cluster.node(3).unwrap();
     lost.kill().await.unwrap();
-    until("it is removed", async || client.remove_member(3).await.is_ok()).await;
+    until("node 3 is removed", async || client.remove_member(3).await.is_ok()).await;
 
     let directory = tempfile::tempdir().unwrap();
     let _successor = tokio::process::Command::new(binary().unwrap())
+        .env("DWELL_AMQP_ENABLED", "false")
         .args(["server", "--join", "--node-id", "9", "--data-dir"])
         .arg(directory.path())
         .args(["--client-address", &lost.client_address(), "--peer-address", &lost.peer_address()])
         .args(["--http-address", &lost.http_address()])
-        .envs(PATIENCE)
+        .envs(TIMEOUT)
         .env("RUST_LOG", "error")
         .kill_on_drop(true)
         .spawn()
         .unwrap();
     client.add_member(9, lost.peer_address(), lost.client_address(), READY_TIMEOUT).await.unwrap();
     settled(&client, "shop", |shop| shop.node_ids.contains(&9)).await;
-    assert_same_everywhere(&shop, 3).await;
+    assert_equal_digests(&shop, 3).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_is_short_of_room_stops_only_the_namespaces_that_are_on_it() {
+async fn a_node_at_its_watermark_blocks_only_its_namespaces() {
     let of_node = |id: u64| match id {
         3 => vec![("DWELL_DISK_FREE_WATERMARK_BYTES".into(), (1_u64 << 44).to_string().into())],
         _ => vec![("DWELL_ZONE".into(), "roomy".into())],
@@ -488,6 +490,6 @@ async fn a_node_that_is_short_of_room_stops_only_the_namespaces_that_are_on_it()
     let is_refused = async || {
         matches!(everywhere.publish_one(PublishMessage::new(QUEUE, "")).await, Err(Error::ResourceExhausted(_)))
     };
-    until("the watermark is known", is_refused).await;
+    until("the watermark blocks publishes", is_refused).await;
     publish(&apart, "has room").await;
 }

@@ -1,40 +1,42 @@
-//! Messages are recalled while they fall due and are consumed, and the leader dies in between: each message is either
-//! recalled or delivered, whatever anybody was told.
+//! Races recalls against deliveries while the leader crashes. Each message must be either recalled or delivered, but
+//! never both.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use dwell_client::{Client, ConsumeOptions, PublishMessage, PublisherOptions, QueueSettings, RevisionOutcome, Target};
+use dwell_client::{Client, ConsumeOptions, MutationOutcome, PublishMessage, PublisherOptions, QueueSettings, Target};
 use dwell_tests::environment::{READY_TIMEOUT, TestCluster, now_ms};
 use tokio::task::JoinSet;
 
 const QUEUE: &str = "races";
 const MESSAGES: u64 = 4_000;
-/// The messages fall due one after the other over this time.
+/// The period over which the due times are spread.
 const SPREAD_MS: u64 = 8_000;
-/// From the publish until the first message is due.
+/// The time from the start of publishing until the first message is due.
 const LEAD_MS: u64 = 2_000;
-/// So many that each has time for its share, on a slow machine too.
+/// The number of concurrent recall tasks. It must be high enough for recalls to be sent on time, even on a slow
+/// machine.
 const RECALLERS: u64 = 40;
 const CONSUMERS: usize = 4;
-/// Of so many messages one is sure to be recalled, and one to be delivered, however the races of the others end.
-const SURE_OF: u64 = 20;
+/// The spacing of the control messages. In each group of this many messages, one is always recalled and one is always
+/// delivered, so the test is sure to see both outcomes.
+const CONTROL_INTERVAL: u64 = 20;
 const HOUR_MS: u64 = 3_600_000;
 
-/// Sequences of the messages that consumers were given.
+/// The sequence numbers of delivered messages.
 type Delivered = Arc<Mutex<BTreeSet<u64>>>;
 
-/// When a message is recalled.
+/// The moment at which to recall a message.
 #[derive(Clone, Copy)]
 enum Recall {
-    /// In milliseconds since the epoch.
+    /// A Unix time in milliseconds.
     At(u64),
     OnceDelivered,
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn each_message_is_either_recalled_or_delivered_through_two_kills_of_the_leader() {
+async fn each_message_is_either_recalled_or_delivered_across_two_leader_crashes() {
     let cluster = TestCluster::start(&[]).await.unwrap();
     let client = cluster.client();
     client.declare_queue(QUEUE, QueueSettings::default()).await.unwrap();
@@ -57,29 +59,31 @@ async fn each_message_is_either_recalled_or_delivered_through_two_kills_of_the_l
         cluster.node(leader).unwrap().kill().await.unwrap();
         cluster.node(leader).unwrap().start().unwrap();
     }
-    let answers: BTreeMap<u64, RevisionOutcome> = recallers.join_all().await.into_iter().flatten().collect();
+    let outcomes: BTreeMap<u64, MutationOutcome> = recallers.join_all().await.into_iter().flatten().collect();
     wait_until_empty(&client).await;
     consumers.shutdown().await;
 
     let delivered = delivered.lock().unwrap().clone();
-    check(&plans, &answers, &delivered);
-    // Whoever was told *leased*, or got no answer, is counted here: what was not delivered was recalled.
+    check(&plans, &outcomes, &delivered);
+    // Regardless of the recall responses, the queue's counters must show that every undelivered message was recalled.
     let totals = client.describe_queue(QUEUE).await.unwrap().totals.unwrap();
-    assert_eq!(totals.recalled + delivered.len() as u64, MESSAGES, "recalled and delivered");
+    assert_eq!(totals.recalled + delivered.len() as u64, MESSAGES, "every message should be recalled or delivered");
     assert_eq!(totals.acknowledged, delivered.len() as u64);
-    // Who wins how often is up to the machine.
-    let [recalls, deliveries] = [totals.recalled, totals.acknowledged].map(|all| all.checked_sub(MESSAGES / SURE_OF));
+    // The ratio of recalled to delivered messages depends on timing.
+    let [recalls, deliveries] =
+        [totals.recalled, totals.acknowledged].map(|all| all.checked_sub(MESSAGES / CONTROL_INTERVAL));
     println!("races won by the recall: {}, by the delivery: {}", recalls.unwrap(), deliveries.unwrap());
 }
 
-/// When each is to be recalled, by sequence: about when it falls due, some of them before, some after.
+/// Publishes the messages and returns the time at which to recall each one, keyed by sequence number. Most recalls are
+/// planned for just before or after the message is due.
 async fn publish(client: &Client, first_due_ms: u64) -> BTreeMap<u64, Recall> {
     let publisher = client.publisher(PublisherOptions::default());
     let mut plans = BTreeMap::new();
     for first in (0..MESSAGES).step_by(500) {
         let plan = |number: u64| {
             let race_ms = first_due_ms + number * SPREAD_MS / MESSAGES;
-            let (due_ms, recall) = match number % SURE_OF {
+            let (due_ms, recall) = match number % CONTROL_INTERVAL {
                 0 => (race_ms + HOUR_MS, Recall::At(race_ms)),
                 1 => (race_ms, Recall::OnceDelivered),
                 _ => (race_ms, Recall::At(race_ms + number % 41 - 20)),
@@ -98,31 +102,31 @@ async fn consume(client: Client, delivered: Delivered) {
     while let Some(delivery) = consumer.next().await {
         let delivery = delivery.unwrap();
         delivered.lock().unwrap().insert(delivery.handle.sequence);
-        // One that is lost comes again.
+        // If the acknowledgement is lost, the message is redelivered.
         let _ = delivery.ack().await;
     }
 }
 
-async fn recall(client: Client, messages: Vec<(u64, Recall)>, delivered: Delivered) -> Vec<(u64, RevisionOutcome)> {
-    let mut answers = Vec::new();
+async fn recall(client: Client, messages: Vec<(u64, Recall)>, delivered: Delivered) -> Vec<(u64, MutationOutcome)> {
+    let mut outcomes = Vec::new();
     for (sequence, recall) in messages {
         match recall {
             Recall::At(at_ms) => tokio::time::sleep(Duration::from_millis(at_ms.saturating_sub(now_ms()))).await,
             Recall::OnceDelivered => {
                 let deadline = tokio::time::Instant::now() + READY_TIMEOUT;
                 while !delivered.lock().unwrap().contains(&sequence) {
-                    assert!(tokio::time::Instant::now() < deadline, "message {sequence} is not delivered");
+                    assert!(tokio::time::Instant::now() < deadline, "message {sequence} was not delivered");
                     tokio::time::sleep(Duration::from_millis(20)).await;
                 }
             }
         }
-        let revision = client.recall(Target::sequences(QUEUE, [sequence])).await.unwrap();
-        answers.extend(revision.revised.iter().map(|revised| (revised.handle.sequence, revised.outcome)));
+        let mutation = client.recall(Target::sequences(QUEUE, [sequence])).await.unwrap();
+        outcomes.extend(mutation.mutated.iter().map(|mutated| (mutated.handle.sequence, mutated.outcome)));
     }
-    answers
+    outcomes
 }
 
-/// Waits until nothing is left in the queue: each message has met its fate.
+/// Waits until every message has been recalled or acknowledged.
 async fn wait_until_empty(client: &Client) {
     let deadline = tokio::time::Instant::now() + Duration::from_secs(60);
     loop {
@@ -130,21 +134,21 @@ async fn wait_until_empty(client: &Client) {
         if counts.scheduled + counts.ready + counts.leased == 0 {
             return;
         }
-        assert!(tokio::time::Instant::now() < deadline, "left after a minute: {counts:?}");
+        assert!(tokio::time::Instant::now() < deadline, "the queue is not empty after a minute: {counts:?}");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }
 
-fn check(plans: &BTreeMap<u64, Recall>, answers: &BTreeMap<u64, RevisionOutcome>, delivered: &BTreeSet<u64>) {
+fn check(plans: &BTreeMap<u64, Recall>, outcomes: &BTreeMap<u64, MutationOutcome>, delivered: &BTreeSet<u64>) {
     for sequence in plans.keys() {
         let was_delivered = delivered.contains(sequence);
-        match answers.get(sequence) {
-            Some(RevisionOutcome::Done) => assert!(!was_delivered, "message {sequence} was recalled and delivered"),
-            Some(RevisionOutcome::Leased | RevisionOutcome::Acknowledged | RevisionOutcome::Gone) => {
-                assert!(was_delivered, "message {sequence} was gone or leased, and nobody got it");
+        match outcomes.get(sequence) {
+            Some(MutationOutcome::Done) => assert!(!was_delivered, "message {sequence} was recalled and delivered"),
+            Some(MutationOutcome::Leased | MutationOutcome::Acknowledged | MutationOutcome::Gone) => {
+                assert!(was_delivered, "message {sequence} was reported as gone or leased but never delivered");
             }
-            // Nobody else recalls, and a recall that is sent again is answered as the first time: there is no doubt.
-            other => panic!("message {sequence} was answered {other:?}"),
+            // No other outcome is possible, because only one task recalls each message and retries are idempotent.
+            other => panic!("unexpected recall outcome for message {sequence}: {other:?}"),
         }
     }
 }

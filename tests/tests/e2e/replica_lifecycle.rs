@@ -1,5 +1,5 @@
-//! Missing, outdated and swapped parts of a data directory lose no confirmed message, and removing a replica stops
-//! no node.
+//! Checks that no confirmed message is lost when parts of a data directory are missing, outdated or swapped, and that
+//! removing a replica does not stop a node.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -12,7 +12,7 @@ use dwell_tests::environment::{READY_TIMEOUT, TestCluster, patient, until};
 use futures::future::join_all;
 
 const QUEUE: &str = "orders";
-/// Groups 1, 2 and 3.
+/// The namespaces that correspond to Raft groups 1, 2 and 3, respectively.
 const NAMESPACES: [&str; 3] = ["default", "shop", "mail"];
 const BATCH: u64 = 10;
 
@@ -33,7 +33,7 @@ impl Test {
             client.create_namespace(*name, NamespaceSettings::default().replicas(nodes)).await.unwrap();
         }
         for name in NAMESPACES {
-            client.within(name).declare_queue(QUEUE, QueueSettings::default()).await.unwrap();
+            client.with_namespace(name).declare_queue(QUEUE, QueueSettings::default()).await.unwrap();
         }
         let mut test = Test { cluster, client, confirmed: 0 };
         test.publish().await;
@@ -45,21 +45,21 @@ impl Test {
         self.cluster.node(id).unwrap()
     }
 
-    /// Publishes a batch to each namespace. The bodies name the namespace.
+    /// Publishes a batch of messages to each namespace. Each message body contains the name of its namespace.
     async fn publish(&mut self) {
         for name in NAMESPACES {
             let messages: Vec<_> = (0..BATCH).map(|_| PublishMessage::new(QUEUE, name)).collect();
-            self.client.within(name).publish(messages).await.unwrap();
+            self.client.with_namespace(name).publish(messages).await.unwrap();
         }
         self.confirmed += BATCH;
     }
 
-    /// Purges all logs, so that no state can be replayed from its log alone.
+    /// Purges all Raft logs, so that no replica can rebuild its state store from its log alone.
     async fn purge_logs(&self) {
         for name in NAMESPACES {
-            let client = self.client.within(name);
+            let client = self.client.with_namespace(name);
             for address in self.cluster.client_addresses() {
-                client.make_snapshot(&address).await.unwrap();
+                client.create_snapshot(&address).await.unwrap();
                 let is_purged = async || client.cluster_status(&address).await.is_ok_and(|now| now.purged_index > 0);
                 until("the log is purged", is_purged).await;
             }
@@ -70,14 +70,14 @@ impl Test {
     async fn assert_complete(&self) {
         self.cluster.wait_ready(READY_TIMEOUT).await.unwrap();
         for name in NAMESPACES {
-            let client = self.client.within(name);
+            let client = self.client.with_namespace(name);
             assert_eq!(client.queue_counts(QUEUE).await.unwrap().ready, self.confirmed, "in `{name}`");
             until("the replicas are identical", async || client.digest().await.is_ok_and(|all| all.is_equal())).await;
         }
     }
 
-    /// Leaves all nodes stopped, with a batch that only nodes 1 and 2 hold. Returns a copy of the data directory of
-    /// node 2 from before that batch.
+    /// Publishes a batch that is replicated only to nodes 1 and 2, then stops all nodes. Returns the path to a copy of
+    /// node 2's data directory, taken before the batch was published.
     async fn confirm_without_node_3(&mut self) -> PathBuf {
         self.cluster.kill_all().await.unwrap();
         let older = self.node(2).data_directory().with_extension("older");
@@ -88,12 +88,13 @@ impl Test {
         older
     }
 
-    /// Starts nodes 2 and 3, which are a majority. Node 2 must either abstain or still hold every message.
+    /// Starts nodes 2 and 3, which form a majority. Asserts that node 2 either refuses to vote or still has every
+    /// confirmed message.
     async fn assert_no_leader_without_the_last_batch(&self, name: &str) {
         [2, 3].into_iter().for_each(|id| self.node(id).start().unwrap());
         let options = patient().retry_deadline(Duration::from_millis(500)).namespace(name);
         let client = Client::connect_with(self.cluster.client_addresses(), options).unwrap();
-        until("node 2 abstains, or a leader answers", async || {
+        until("node 2 abstains, or a leader responds", async || {
             let counts = client.queue_counts(QUEUE).await;
             counts.iter().for_each(|counts| assert_eq!(counts.ready, self.confirmed, "in `{name}`"));
             counts.is_ok() || abstains(self.node(2)).await
@@ -108,7 +109,7 @@ async fn abstains(node: &LocalNode) -> bool {
     metrics.lines().filter(is_gauge).any(|line| !line.ends_with(" 0"))
 }
 
-/// Replaces `target`, if it exists, by a copy of `source`.
+/// Copies `source` to `target`, replacing `target` if it exists.
 fn replace(target: &Path, source: &Path) {
     if target.exists() {
         fs::remove_dir_all(target).unwrap();
@@ -116,7 +117,8 @@ fn replace(target: &Path, source: &Path) {
     assert!(Command::new("cp").arg("-a").args([source, target]).status().unwrap().success());
 }
 
-/// Moves a part of a node's data directory away. The result puts it back, over whatever the node has created there.
+/// Temporarily moves the path `part` out of a node's data directory. The returned closure moves it back, replacing
+/// anything created at that path in the meantime.
 fn hide(node: &LocalNode, part: &str) -> impl FnOnce() + use<> {
     let (path, hidden) = (node.data_directory().join(part), tempfile::tempdir().unwrap());
     replace(hidden.path(), &path);
@@ -137,9 +139,10 @@ async fn an_only_replica_survives_a_start_without_its_directory() {
     node.kill().await.unwrap();
     let put_back = hide(node, "groups/2");
     node.start().unwrap();
-    assert_eq!(test.client.within("mail").queue_counts(QUEUE).await.unwrap().ready, test.confirmed);
+    assert_eq!(test.client.with_namespace("mail").queue_counts(QUEUE).await.unwrap().ready, test.confirmed);
     let is_explained = |(_, text): (u16, String)| text.contains("`shop` is offline") && text.contains("groups/2");
-    until("it names the missing directory", async || node.http_get("/readyz").await.is_ok_and(is_explained)).await;
+    until("/readyz reports the missing directory", async || node.http_get("/readyz").await.is_ok_and(is_explained))
+        .await;
     node.stop().await.unwrap();
     put_back();
     node.start().unwrap();
@@ -156,7 +159,7 @@ async fn a_cluster_survives_a_start_of_all_nodes_with_a_directory_missing() {
         let hidden: Vec<_> = test.cluster.nodes().iter().map(|node| hide(node, part)).collect();
         test.cluster.start_all().unwrap();
         for node in test.cluster.nodes() {
-            until(&format!("it notices that {part} is missing"), async || abstains(node).await).await;
+            until(&format!("the node detects that {part} is missing"), async || abstains(node).await).await;
         }
         test.cluster.stop_all().await.unwrap();
         hidden.into_iter().for_each(|put_back| put_back());
@@ -168,10 +171,13 @@ async fn a_cluster_survives_a_start_of_all_nodes_with_a_directory_missing() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_with_an_older_or_foreign_log_abstains_until_it_has_recovered() {
     let mut test = Test::start(3).await;
-    for is_foreign in [false, true] {
+    for (is_foreign, is_witness_lost) in [(false, false), (false, true), (true, false)] {
         let older = test.confirm_without_node_3().await;
         let source = if is_foreign { test.node(3).data_directory() } else { older };
         replace(&test.node(2).data_directory().join("log"), &source.join("log"));
+        if is_witness_lost {
+            fs::remove_file(test.node(2).data_directory().join("WITNESS")).unwrap();
+        }
         test.assert_no_leader_without_the_last_batch("default").await;
         test.node(1).start().unwrap();
         test.assert_complete().await;
@@ -181,7 +187,7 @@ async fn a_node_with_an_older_or_foreign_log_abstains_until_it_has_recovered() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_replica_that_lost_its_state_and_its_vote_files_elects_no_incomplete_leader() {
     let mut test = Test::start(3).await;
-    // The state is replayed from the log the first time, and copied from a peer the second time.
+    // In the first iteration, the state store is rebuilt from the log. In the second, it is copied from a peer.
     for _ in 0..2 {
         test.confirm_without_node_3().await;
         drop(["groups/2", "votes"].map(|part| hide(test.node(2), part)));
@@ -199,7 +205,7 @@ async fn a_node_that_lost_its_log_and_its_votes_does_not_start_until_they_are_ba
     for parts in [&["log", "votes"][..], &["log", "votes", "groups"]] {
         let hidden: Vec<_> = parts.iter().map(|part| hide(test.node(2), part)).collect();
         test.assert_no_leader_without_the_last_batch("default").await;
-        assert!(test.node(2).check_alive().unwrap_err().to_string().contains("has lost its votes"));
+        assert!(test.node(2).check_alive().unwrap_err().to_string().contains("could vote twice in one term"));
         test.cluster.kill_all().await.unwrap();
         hidden.into_iter().for_each(|put_back| put_back());
     }
@@ -231,13 +237,13 @@ async fn an_operator_can_start_a_single_node_that_lost_its_log() {
     drop(hide(node, "log"));
     node.start().unwrap();
     wait_for_log(node, "no other replica to recover from").await;
-    until("it refuses to start", async || !node.is_running()).await;
+    until("the node refuses to start", async || !node.is_running()).await;
     let consents = [1, 2, 3].map(|group| node.data_directory().join(format!("groups/{group}/ACCEPT_LOSS")));
     consents.iter().for_each(|file| fs::write(file, "").unwrap());
     node.start().unwrap();
     test.publish().await;
     test.assert_complete().await;
-    assert!(!consents.iter().any(|file| file.exists()), "consent applies to one start");
+    assert!(!consents.iter().any(|file| file.exists()), "ACCEPT_LOSS should apply to only one start");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -246,10 +252,10 @@ async fn deleting_a_namespace_during_its_snapshot_stops_no_node() {
     let (client, addresses) = (cluster.client(), cluster.client_addresses());
     for _ in 0..20 {
         client.create_namespace("shop", NamespaceSettings::default()).await.unwrap();
-        let shop = client.within("shop");
+        let shop = client.with_namespace("shop");
         shop.declare_queue(QUEUE, QueueSettings::default()).await.unwrap();
         shop.publish((0..200).map(|_| PublishMessage::new(QUEUE, "body")).collect::<Vec<_>>()).await.unwrap();
-        let snapshots = join_all(addresses.iter().map(|address| shop.make_snapshot(address)));
+        let snapshots = join_all(addresses.iter().map(|address| shop.create_snapshot(address)));
         tokio::join!(snapshots, client.delete_namespace("shop")).1.unwrap();
         for node in cluster.nodes() {
             until("only `default` is left", async || {
@@ -265,10 +271,10 @@ async fn deleting_a_namespace_during_its_snapshot_stops_no_node() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_log_that_is_put_back_after_the_node_has_recovered_brings_its_only_replicas_back() {
+async fn restoring_the_log_after_recovery_revives_single_replica_namespaces() {
     let mut test = Test::start(3).await;
     test.client.create_namespace("single", NamespaceSettings::default().replicas(1)).await.unwrap();
-    let single = test.client.within("single");
+    let single = test.client.with_namespace("single");
     single.declare_queue(QUEUE, QueueSettings::default()).await.unwrap();
     single.publish_one(PublishMessage::new(QUEUE, "only here")).await.unwrap();
     let id = test.client.describe_namespace("single").await.unwrap().node_ids[0];
@@ -289,13 +295,13 @@ async fn a_replica_that_lost_only_its_state_helps_to_elect_a_complete_leader() {
     let mut test = Test::start(3).await;
     test.purge_logs().await;
     test.node(3).kill().await.unwrap();
-    // As a follower, node 2 has no entry that node 1 lacks.
-    until("node 1 leads", async || test.client.within("shop").transfer_leader(Some(1)).await.is_ok()).await;
+    // Make node 1 the leader, so that it has every log entry that node 2 has.
+    until("node 1 leads", async || test.client.with_namespace("shop").transfer_leader(Some(1)).await.is_ok()).await;
     test.publish().await;
     test.node(2).kill().await.unwrap();
     test.node(1).kill().await.unwrap();
     drop(hide(test.node(2), "groups/2"));
     [1, 2].into_iter().for_each(|id| test.node(id).start().unwrap());
     test.publish().await;
-    assert_eq!(test.client.within("shop").queue_counts(QUEUE).await.unwrap().ready, test.confirmed);
+    assert_eq!(test.client.with_namespace("shop").queue_counts(QUEUE).await.unwrap().ready, test.confirmed);
 }

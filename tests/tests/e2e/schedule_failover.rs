@@ -1,4 +1,4 @@
-//! A schedule fires each due time once, whoever leads.
+//! Tests that a schedule fires exactly once per due time, even when the leader changes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -52,9 +52,9 @@ async fn each_due_time_fires_once_while_leaders_are_killed_and_all_nodes_restart
     let expected: BTreeMap<u64, u32> = (0..DUE_TIMES).map(|number| (start_ms + number * EVERY_MS, 1)).collect();
     assert_eq!(fired, expected);
     let totals = client.describe_queue(QUEUE).await.unwrap().totals.unwrap();
-    assert_eq!(totals.published, DUE_TIMES, "and none besides");
+    assert_eq!(totals.published, DUE_TIMES, "there should be no extra firings");
     let report = client.describe_schedule(SCHEDULE, 5).await.unwrap();
     assert_eq!(report.schedule.unwrap().fired, DUE_TIMES);
-    assert!(report.next_due_ms.is_empty(), "it is finished");
+    assert!(report.next_due_ms.is_empty(), "the schedule should be finished");
     assert_eq!(report.history.len(), 20);
 }

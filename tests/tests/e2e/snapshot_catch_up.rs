@@ -1,4 +1,4 @@
-//! A node that was down while the log was purged.
+//! Tests that a node catches up from a snapshot if the log was purged while the node was down.
 
 use std::time::Duration;
 
@@ -11,8 +11,8 @@ use tokio::time::Instant;
 const QUEUE: &str = "kept";
 const BODY_BYTES: usize = 512;
 
-/// Publishes one request after the other, so that each is an entry of the log, until `enough`; then answers how
-/// many messages were confirmed.
+/// Publishes one message at a time, each in its own log entry, until `enough` returns `true`. `first` is the number of
+/// messages confirmed so far. Returns the new total.
 async fn publish_until(cluster: &LocalCluster, leader: u64, first: u64, enough: impl AsyncFn(u64) -> bool) -> u64 {
     let address = cluster.node(leader).unwrap().client_address();
     let mut client = RawClient::connect(&address).await.unwrap();
@@ -27,11 +27,11 @@ async fn publish_until(cluster: &LocalCluster, leader: u64, first: u64, enough: 
         if enough(number - first).await {
             return number;
         }
-        assert!(Instant::now() < deadline, "after {number} entries still not purged");
+        assert!(Instant::now() < deadline, "the log is still not purged after {number} entries");
     }
 }
 
-/// Waits until the node has applied at least up to `index`.
+/// Waits until the node has applied the log entry at `index`.
 async fn wait_until_applied(cluster: &LocalCluster, node: u64, index: u64) {
     let deadline = Instant::now() + READY_TIMEOUT;
     loop {
@@ -44,8 +44,9 @@ async fn wait_until_applied(cluster: &LocalCluster, node: u64, index: u64) {
     }
 }
 
-/// Makes `heir` the leader: of the two others one is dead, and one was dead while entries were committed without
-/// it, so that only `heir` can win. (Paused instead of dead it might find the entries in its sockets' buffers.)
+/// Forces node `heir` to become leader, by committing log entries while the other follower is down and then killing the
+/// leader. The other follower is killed rather than paused, because a paused node could later read the entries from its
+/// socket buffers.
 async fn make_leader(cluster: &LocalCluster, heir: u64, number: u64) -> u64 {
     let leader = cluster.leader(READY_TIMEOUT).await.unwrap();
     assert_ne!(leader, heir);
@@ -56,7 +57,7 @@ async fn make_leader(cluster: &LocalCluster, heir: u64, number: u64) -> u64 {
     wait_until_applied(cluster, heir, index).await;
     cluster.node(leader).unwrap().kill().await.unwrap();
     cluster.node(other).unwrap().start().unwrap();
-    assert_eq!(cluster.leader(READY_TIMEOUT).await.unwrap(), heir, "the only node with all entries leads");
+    assert_eq!(cluster.leader(READY_TIMEOUT).await.unwrap(), heir, "the only node with all entries should lead");
     number
 }
 
@@ -83,27 +84,27 @@ async fn a_node_that_missed_the_purged_log_catches_up_by_snapshot_and_can_lead_a
     .await;
     let at_return = cluster.node(leader).unwrap().status().await.unwrap();
     println!(
-        "node {absent} saw up to {last_seen}; {number} messages later node {leader} has purged up to {} of {}",
+        "node {absent} stopped at index {last_seen}; after {number} messages, node {leader} has purged up to {} of {}",
         at_return.purged_index, at_return.last_log_index
     );
 
     let returned_at = Instant::now();
     cluster.node(absent).unwrap().start().unwrap();
     wait_until_applied(&cluster, absent, at_return.committed_index).await;
-    println!("caught up {:?} after its start", returned_at.elapsed());
+    println!("caught up {:?} after restarting", returned_at.elapsed());
     cluster.wait_ready(READY_TIMEOUT).await.unwrap();
     let caught_up = cluster.node(absent).unwrap().status().await.unwrap();
-    assert!(caught_up.snapshot_index >= at_return.purged_index, "by snapshot: {caught_up:?}");
+    assert!(caught_up.snapshot_index >= at_return.purged_index, "no snapshot was installed: {caught_up:?}");
 
     let number = make_leader(&cluster, absent, number).await;
-    assert_eq!(client.queue_counts(QUEUE).await.unwrap().ready, number, "the new leader has every message");
+    assert_eq!(client.queue_counts(QUEUE).await.unwrap().ready, number, "the new leader should have every message");
     let number = publish_until(&cluster, absent, number, async |count| count >= 100).await;
     cluster.start_all().unwrap();
     cluster.wait_ready(READY_TIMEOUT).await.unwrap();
     consume_all(&client, number).await;
 }
 
-/// Every message from 0 to `messages` comes, once and in order.
+/// Checks that messages `0..messages` are delivered exactly once and in order.
 async fn consume_all(client: &Client, messages: u64) {
     let mut expected = 0;
     while expected < messages {

@@ -1,4 +1,5 @@
-//! A node serves a namespace only while it knows that the namespace has not been deleted.
+//! Tests that a node never serves a deleted namespace. A node may serve a namespace only while it holds a lease on the
+//! namespace catalog. The lease guarantees that the namespace still exists.
 
 use std::time::Duration;
 
@@ -16,17 +17,18 @@ use crate::command_line::Shell;
 const SHOP: &str = "shop";
 const QUEUE: &str = "orders";
 
-/// Creates the namespace with a single replica. Returns the replica's node, which does not lead `default`.
+/// Creates the namespace with a single replica and returns the node that hosts it. That node is not the leader of the
+/// `default` namespace.
 async fn create(cluster: &TestCluster) -> &LocalNode {
     let client = cluster.client();
     client.create_namespace(SHOP, NamespaceSettings::default().replicas(1)).await.unwrap();
-    client.within(SHOP).declare_queue(QUEUE, QueueSettings::default()).await.unwrap();
+    client.with_namespace(SHOP).declare_queue(QUEUE, QueueSettings::default()).await.unwrap();
     let host = client.describe_namespace(SHOP).await.unwrap().node_ids[0];
     client.transfer_leader_from(host).await.unwrap();
     cluster.node(host).unwrap()
 }
 
-/// Returns a client that makes one attempt per call, at this node.
+/// Returns a client that connects only to `node` and does not retry.
 fn client_of(node: &LocalNode) -> Client {
     let options = patient().namespace(SHOP).follow_leader(false).retry_deadline(Duration::ZERO);
     Client::connect_with([node.client_address()], options).unwrap()
@@ -71,7 +73,7 @@ async fn a_restarted_node_does_not_serve_a_namespace_that_was_deleted_meanwhile(
 
     cluster.start_all().unwrap();
     cluster.wait_ready(READY_TIMEOUT).await.unwrap();
-    assert!(client_of(host).list_queues("").await.unwrap_err().is_no_namespace());
+    assert!(client_of(host).list_queues("").await.unwrap_err().is_namespace_not_found());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -82,7 +84,8 @@ async fn a_retried_deletion_still_waits_for_a_frozen_node() {
     let admin = Client::connect_with([leader.client_address()], patient()).unwrap();
     publish(host).await.unwrap();
     host.pause().unwrap();
-    // This keeps the deletion out of the frozen node's socket buffer.
+    // Build up a replication backlog, so that the log entry that deletes the namespace does not reach the paused node's
+    // socket buffer.
     admin.declare_queue(QUEUE, QueueSettings::default()).await.unwrap();
     for _ in 0..100 {
         admin.publish_one(PublishMessage::new(QUEUE, "backlog")).await.unwrap();
@@ -108,7 +111,7 @@ async fn a_stream_survives_an_election_in_default_and_ends_without_a_quorum() {
     let mut confirms = raw.messages.publish_stream(in_shop(requests)).await.unwrap().into_inner();
 
     cluster.node(cluster.leader(READY_TIMEOUT).await.unwrap()).unwrap().kill().await.unwrap();
-    // This returns only after the leases of the old leader have expired.
+    // Deleting a namespace blocks until every catalog lease granted by the old leader has expired.
     cluster.client().delete_namespace("other").await.unwrap();
     let publish = v1::PublishRequest { messages: vec![message(QUEUE, "kept", None)], ..Default::default() };
     sender.unbounded_send(v1::PublishStreamRequest { request_id: 1, publish: Some(publish) }).unwrap();
@@ -126,5 +129,5 @@ async fn a_drain_names_the_node_that_blocks_it() {
     let host = create(&cluster).await;
     host.kill().await.unwrap();
     let (shell, id) = (Shell { servers: cluster.client_addresses() }, host.id());
-    shell.refuses(&format!("cluster drain {id} --timeout 5s"), &format!("no answer from node {id}")).await;
+    shell.run_failing(&format!("cluster drain {id} --timeout 5s"), &format!("no response from node {id}")).await;
 }

@@ -1,4 +1,4 @@
-//! What keeps namespaces apart on real servers: permissions, quotas, metrics, and the scaler.
+//! Namespace isolation on real servers: permissions, quotas, metrics and the KEDA scaler.
 
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ const PASSWORD: &str = "the first password";
 const SHOP: &str = "shop";
 const QUEUE: &str = "orders";
 
-/// Three nodes with users, and their administrator.
+/// Starts three nodes with authentication enabled, and logs in as the administrator.
 async fn with_users() -> (TestCluster, Client, tempfile::TempDir) {
     let secret = tempfile::tempdir().unwrap();
     let file = secret.path().join("password");
@@ -45,10 +45,10 @@ fn on(pattern: &str) -> Permission {
     Permission { configure: pattern.into(), write: pattern.into(), read: pattern.into(), recall: None }
 }
 
-/// Declares the queue as soon as the namespace's leader has heard of the permission.
+/// Declares the queue, retrying until the user's new permission has propagated to the namespace's leader.
 async fn declare_when_permitted(client: &Client) {
     let declared = async || client.declare_queue(QUEUE, QueueSettings::default()).await.is_ok();
-    until("the permission holds", declared).await;
+    until("the permission takes effect", declared).await;
 }
 
 fn in_shop<T>(message: T) -> Request<T> {
@@ -61,8 +61,8 @@ async fn raw(cluster: &TestCluster) -> RawClient {
     RawClient::connect(&cluster.client_addresses()[0]).await.unwrap()
 }
 
-/// The sum of a series over all nodes.
-async fn told(cluster: &TestCluster, series: &str) -> f64 {
+/// Returns the sum of a metric series across all nodes.
+async fn metric_sum(cluster: &TestCluster, series: &str) -> f64 {
     let mut sum = 0.0;
     for node in cluster.nodes() {
         let (code, text) = node.http_get("/metrics").await.unwrap();
@@ -74,16 +74,16 @@ async fn told(cluster: &TestCluster, series: &str) -> f64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_permission_holds_in_its_namespace_alone_and_goes_with_it() {
+async fn a_permission_is_scoped_to_its_namespace_and_deleted_with_it() {
     let (cluster, admin, _secret) = with_users().await;
     admin.create_namespace(SHOP, NamespaceSettings::default()).await.unwrap();
-    let denied = admin.within(SHOP).declare_queue(QUEUE, QueueSettings::default()).await.unwrap_err();
+    let denied = admin.with_namespace(SHOP).declare_queue(QUEUE, QueueSettings::default()).await.unwrap_err();
     assert!(matches!(denied, Error::PermissionDenied(_)), "{denied}");
     assert!(denied.to_string().ends_with("to configure `orders` in namespace `shop`"), "{denied}");
 
-    admin.within(SHOP).add_user("ann", Some(PASSWORD.into()), false, on(QUEUE), None).await.unwrap();
+    admin.with_namespace(SHOP).add_user("ann", Some(PASSWORD.into()), false, on(QUEUE), None).await.unwrap();
     let ann = logged_in(&cluster, "ann").await;
-    let shop = ann.within(SHOP);
+    let shop = ann.with_namespace(SHOP);
     declare_when_permitted(&shop).await;
     assert!(matches!(ann.declare_queue(QUEUE, QueueSettings::default()).await, Err(Error::PermissionDenied(_))));
     assert!(matches!(ann.delete_namespace(SHOP).await, Err(Error::PermissionDenied(_))));
@@ -91,27 +91,30 @@ async fn a_permission_holds_in_its_namespace_alone_and_goes_with_it() {
     let listed = admin.list_users().await.unwrap().into_iter().find(|user| user.name == "ann").unwrap();
     assert_eq!((listed.permission, &listed.namespaces[SHOP]), (Some(Permission::default()), &on(QUEUE)));
 
-    // A schedule fires for a user of whom its group knows nothing, and no longer than she may write.
+    // A schedule must fire only while its owner has write permission, even though users are stored in a different Raft
+    // group than the schedule.
     let tick = ScheduleDefinition::every(Duration::from_millis(200)).message(PublishMessage::new(QUEUE, "tick"));
     shop.declare_schedule(QUEUE, tick).await.unwrap();
     let mut consumer = shop.consume(QUEUE, ConsumeOptions::default()).await.unwrap();
     tokio::time::timeout(READY_TIMEOUT, consumer.next()).await.unwrap().unwrap().unwrap();
-    admin.within(SHOP).set_permission("ann", Permission::default()).await.unwrap();
+    admin.with_namespace(SHOP).set_permission("ann", Permission::default()).await.unwrap();
     let ended = async { consumer.filter_map(async |delivery| delivery.err()).boxed().next().await };
     let ended = tokio::time::timeout(READY_TIMEOUT, ended).await.unwrap();
     assert!(matches!(ended, Some(Error::PermissionDenied(_))), "{ended:?}");
-    until("the schedule is paused", async || admin.within(SHOP).list_schedules("").await.unwrap()[0].paused).await;
+    until("the schedule is paused", async || admin.with_namespace(SHOP).list_schedules("").await.unwrap()[0].paused)
+        .await;
 
-    // Who deletes a namespace that he has a permission in gets his answer.
-    admin.within(SHOP).set_permission("admin", on(".*")).await.unwrap();
+    // The call to delete the namespace must complete normally, even though it revokes the caller's own permissions in
+    // that namespace.
+    admin.with_namespace(SHOP).set_permission("admin", on(".*")).await.unwrap();
     assert!(admin.delete_namespace(SHOP).await.unwrap());
     assert!(admin.list_users().await.unwrap().iter().all(|user| user.namespaces.is_empty()));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_full_namespace_refuses_publishes_until_there_is_room_and_answers_repeated_ones() {
+async fn a_full_namespace_refuses_new_publishes_but_confirms_retries() {
     let cluster = TestCluster::start(&STEADY).await.unwrap();
-    let shop = cluster.client().within(SHOP);
+    let shop = cluster.client().with_namespace(SHOP);
     shop.create_namespace(SHOP, NamespaceSettings::default().messages_max(3)).await.unwrap();
     shop.declare_queue(QUEUE, QueueSettings::default()).await.unwrap();
     let messages = raw(&cluster).await.messages;
@@ -124,35 +127,36 @@ async fn a_full_namespace_refuses_publishes_until_there_is_room_and_answers_repe
     };
     let other = publish(QUEUE, "default", 0).await.unwrap_err();
     assert_eq!(other.code(), Code::InvalidArgument);
-    assert!(other.message().starts_with("`namespace` is `default`, and the call is for namespace `shop`"), "{other}");
+    assert!(other.message().starts_with("`namespace` is `default`, but the call is for namespace `shop`"), "{other}");
     assert_eq!(publish(QUEUE, SHOP, 1).await.unwrap()[0].handle.as_ref().unwrap().namespace, SHOP);
 
-    // To a queue that is not there, so that nothing more is stored until the leader has counted.
+    // Poll until the leader updates the quota usage. Publish to a nonexistent queue, so that polling does not store
+    // more messages.
     let is_full = async || publish("none", "", 0).await.unwrap_err().code() == Code::ResourceExhausted;
     until("the namespace is full", is_full).await;
     let refused = publish(QUEUE, "", 2).await.unwrap_err();
     assert_eq!(
         refused.message(),
-        "publishes are refused: namespace `shop` has 3 messages, and its quota of messages is 3"
+        "publishing blocked: namespace `shop` has reached its quota of messages (3 used, limit 3)"
     );
     assert!(publish(QUEUE, "", 1).await.unwrap()[0].duplicate);
     let transaction = Transaction::new().publish(PublishMessage::new(QUEUE, ""));
     assert!(matches!(shop.transact(transaction).await, Err(Error::ResourceExhausted(_))));
-    assert_eq!(told(&cluster, r#"dwell_quota_refusals_total{quota="messages"}"#).await, 3.0);
+    assert_eq!(metric_sum(&cluster, r#"dwell_quota_refusals_total{quota="messages"}"#).await, 3.0);
 
     let publisher = shop.publisher(Default::default());
     let waiting = publisher.submit_one(PublishMessage::new(QUEUE, "")).await.unwrap();
-    let mut held_back = publisher.held_back();
-    tokio::time::timeout(READY_TIMEOUT, held_back.wait_for(Option::is_some)).await.unwrap().unwrap();
+    let mut backpressure = publisher.backpressure();
+    tokio::time::timeout(READY_TIMEOUT, backpressure.wait_for(Option::is_some)).await.unwrap().unwrap();
     let first = shop.receive(QUEUE, 1, READY_TIMEOUT).await.unwrap();
     shop.transact(Transaction::new().ack(&first[0])).await.unwrap();
     waiting.await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn of_queues_that_are_declared_at_once_as_many_are_made_as_the_quota_allows() {
+async fn concurrent_declarations_respect_the_queue_quota() {
     let cluster = TestCluster::start(&STEADY).await.unwrap();
-    let shop = cluster.client().within(SHOP);
+    let shop = cluster.client().with_namespace(SHOP);
     shop.create_namespace(SHOP, NamespaceSettings::default().queues_max(5)).await.unwrap();
     let declared =
         join_all((0..20).map(|number| shop.declare_queue(format!("q{number}"), QueueSettings::default()))).await;
@@ -168,15 +172,18 @@ async fn of_queues_that_are_declared_at_once_as_many_are_made_as_the_quota_allow
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn metrics_keep_namespaces_apart_and_counters_stay_when_one_is_deleted() {
+async fn metrics_are_per_namespace_and_counters_survive_namespace_deletion() {
     let cluster = TestCluster::start(&STEADY).await.unwrap();
     let client = cluster.client();
     client.create_namespace(SHOP, NamespaceSettings::default().replicas(1)).await.unwrap();
-    for (client, count) in [(client.clone(), 2), (client.within(SHOP), 5)] {
+    for (client, count) in [(client.clone(), 2), (client.with_namespace(SHOP), 5)] {
         client.declare_queue(QUEUE, QueueSettings::default()).await.unwrap();
         client.publish(vec![PublishMessage::new(QUEUE, ""); count]).await.unwrap();
     }
-    until("all have applied", async || told(&cluster, "dwell_node_messages").await == 3.0 * 2.0 + 5.0).await;
+    until("all replicas have the messages", async || {
+        metric_sum(&cluster, "dwell_node_messages").await == 3.0 * 2.0 + 5.0
+    })
+    .await;
     let stored = r#"dwell_publish_messages_total{outcome="stored"}"#;
     for (series, sum) in [
         (r#"dwell_queue_messages{namespace="shop",queue="orders",state="ready"}"#, 5.0),
@@ -186,14 +193,15 @@ async fn metrics_keep_namespaces_apart_and_counters_stay_when_one_is_deleted() {
         ("dwell_node_replicas", 4.0),
         (stored, 7.0),
     ] {
-        assert_eq!(told(&cluster, series).await, sum, "{series}");
+        assert_eq!(metric_sum(&cluster, series).await, sum, "{series}");
     }
     client.delete_namespace(SHOP).await.unwrap();
-    until("the replica is gone", async || told(&cluster, "dwell_node_replicas").await == 3.0).await;
-    assert_eq!(told(&cluster, stored).await, 7.0);
+    until("the replica is gone", async || metric_sum(&cluster, "dwell_node_replicas").await == 3.0).await;
+    assert_eq!(metric_sum(&cluster, stored).await, 7.0);
 }
 
-/// Asks one node how many messages there are, as a user and as KEDA does: without `dwell-namespace`.
+/// Queries one node's KEDA scaler for the message count, authenticating as `user`. Like KEDA itself, this function
+/// sends no `dwell-namespace` metadata.
 async fn scaled(address: &str, user: &str, namespace: &str) -> Result<i64, Status> {
     let keys = [("queue", QUEUE), ("messagesPerReplica", "5"), ("namespace", namespace)];
     let scaler_metadata = keys.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
@@ -207,11 +215,11 @@ async fn scaled(address: &str, user: &str, namespace: &str) -> Result<i64, Statu
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_scaler_tells_of_the_namespace_that_its_key_names_to_those_who_may_read_there() {
+async fn the_scaler_requires_read_permission_in_the_named_namespace() {
     let (cluster, admin, _secret) = with_users().await;
     admin.create_namespace(SHOP, NamespaceSettings::default().replicas(1)).await.unwrap();
-    admin.within(SHOP).add_user("ann", Some(PASSWORD.into()), false, on(QUEUE), None).await.unwrap();
-    let shop = logged_in(&cluster, "ann").await.within(SHOP);
+    admin.with_namespace(SHOP).add_user("ann", Some(PASSWORD.into()), false, on(QUEUE), None).await.unwrap();
+    let shop = logged_in(&cluster, "ann").await.with_namespace(SHOP);
     declare_when_permitted(&shop).await;
     shop.publish(vec![PublishMessage::new(QUEUE, ""); 4]).await.unwrap();
 
@@ -220,7 +228,7 @@ async fn the_scaler_tells_of_the_namespace_that_its_key_names_to_those_who_may_r
     assert_eq!(scaled(&here, "ann", SHOP).await.unwrap(), 4);
     assert_eq!(scaled(&here, "ann", "default").await.unwrap_err().code(), Code::PermissionDenied);
     assert_eq!(scaled(&here, "admin", SHOP).await.unwrap_err().code(), Code::PermissionDenied);
-    until("a node without a replica passes it on", async || scaled(&elsewhere, "ann", SHOP).await.ok() == Some(4))
+    until("a node without a replica forwards the call", async || scaled(&elsewhere, "ann", SHOP).await.ok() == Some(4))
         .await;
     assert_eq!(scaled(&elsewhere, "admin", SHOP).await.unwrap_err().code(), Code::PermissionDenied);
 }
@@ -229,27 +237,28 @@ async fn the_scaler_tells_of_the_namespace_that_its_key_names_to_those_who_may_r
 async fn a_schedule_does_not_fire_for_a_user_who_was_removed_while_its_node_was_down() {
     let (cluster, admin, _secret) = with_users().await;
     admin.create_namespace(SHOP, NamespaceSettings::default().replicas(1)).await.unwrap();
-    let shop = admin.within(SHOP);
+    let shop = admin.with_namespace(SHOP);
     shop.set_permission("admin", on(".*")).await.unwrap();
     shop.add_user("ann", Some(PASSWORD.into()), false, on(QUEUE), None).await.unwrap();
-    let ann = logged_in(&cluster, "ann").await.within(SHOP);
+    let ann = logged_in(&cluster, "ann").await.with_namespace(SHOP);
     declare_when_permitted(&ann).await;
     let tick = ScheduleDefinition::every(Duration::from_millis(200)).message(PublishMessage::new(QUEUE, "tick"));
     ann.declare_schedule(QUEUE, tick).await.unwrap();
-    until("it fires", async || shop.queue_counts(QUEUE).await.unwrap().ready > 0).await;
+    until("the schedule fires", async || shop.queue_counts(QUEUE).await.unwrap().ready > 0).await;
 
     let host = cluster.node(admin.describe_namespace(SHOP).await.unwrap().node_ids[0]).unwrap();
-    // Without this file the node would not know the time, and commit nothing on its own.
-    until("it has stored the time", async || host.data_directory().join("CLOCK").exists()).await;
+    // Wait for the `CLOCK` file. Without it, the restarted node would not have the cluster time and could not commit
+    // writes while the other nodes are down.
+    until("the node has stored the time", async || host.data_directory().join("CLOCK").exists()).await;
     host.stop().await.unwrap();
     admin.remove_user("ann").await.unwrap();
     let removed_at = now_ms() as i64;
     cluster.kill_all().await.unwrap();
     host.start().unwrap();
     let leads = |(_, metrics): (u16, String)| metrics.contains(r#"dwell_namespace_is_leader{namespace="shop"} 1"#);
-    until("it leads the namespace on its own", async || host.http_get("/metrics").await.is_ok_and(leads)).await;
+    until("the node leads the namespace on its own", async || host.http_get("/metrics").await.is_ok_and(leads)).await;
     cluster.start_all().unwrap();
-    until("it is paused", async || shop.list_schedules("").await.is_ok_and(|all| all[0].paused)).await;
+    until("the schedule is paused", async || shop.list_schedules("").await.is_ok_and(|all| all[0].paused)).await;
     let fired = shop.receive(QUEUE, 1000, Duration::ZERO).await.unwrap();
     assert!(fired.iter().map(|delivery| delivery.published_at_ms).max().unwrap() < removed_at);
 }

@@ -1,4 +1,4 @@
-//! W3C trace context goes with a message through delay and failover, and a collector is told what the nodes did with it.
+//! Tests that W3C trace context survives message delays and failover, and that spans reach the collector.
 
 use std::time::{Duration, Instant};
 
@@ -14,12 +14,12 @@ use dwell_proto::v1::{
 };
 use dwell_tests::collector::{CollectedSpan, Collector};
 use dwell_tests::environment::{READY_TIMEOUT, TestCluster};
-use dwell_tests::raw::{RawClient, lease_of, message};
+use dwell_tests::raw::{RawClient, message, to_lease};
 
 const QUEUE: &str = "reminders";
 const TRACE_ID: &str = "0af7651916cd43dd8448eb211c80319c";
 const SPAN_ID: &str = "b7ad6b7169203331";
-/// Nothing here takes as long, unless it hangs.
+/// A generous timeout that expires only if an operation hangs.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 fn traceparent(flags: &str) -> String {
@@ -42,7 +42,7 @@ async fn receive(client: &mut RawClient) -> Delivery {
 }
 
 async fn ack(client: &mut RawClient, delivery: &Delivery) {
-    let leases = vec![lease_of(delivery)];
+    let leases = vec![to_lease(delivery)];
     client.messages.ack(AckRequest { queue: QUEUE.into(), leases, ..Default::default() }).await.unwrap();
 }
 
@@ -50,7 +50,8 @@ fn hexadecimal(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// It is a child of the publisher's span, of which nobody has told this cluster but the message.
+/// Asserts that a span is a child of the publisher's span. The server can learn about that parent only from the message
+/// headers.
 fn assert_in_trace(collected: &CollectedSpan) {
     let span = &collected.span;
     assert_eq!(hexadecimal(&span.trace_id), TRACE_ID, "{span:?}");
@@ -65,7 +66,7 @@ fn linked(collected: &CollectedSpan) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_trace_goes_on_after_the_delay_although_the_leader_was_killed_in_between() {
+async fn a_trace_survives_a_delay_and_a_failover() {
     const DELAY_MS: u64 = 3_600_000;
     let collector = Collector::start().await.unwrap();
     let cluster = TestCluster::start(&[("DWELL_OTLP_ENDPOINT", &collector.endpoint())]).await.unwrap();
@@ -79,17 +80,17 @@ async fn a_trace_goes_on_after_the_delay_although_the_leader_was_killed_in_betwe
     let delayed = with_header(delayed, "tracestate", "vendor=1");
     let published = with_header(delayed, "application", "stays");
     let handle = client.publish(vec![published.clone()]).await.unwrap().remove(0).handle.unwrap();
-    // What a node has not told yet when it is killed, nobody knows.
+    // Wait for the span to be exported, because a killed node loses its buffered spans.
     let publication = collector.span("publish reminders", TIMEOUT).await.unwrap();
     cluster.node(old_leader).unwrap().kill().await.unwrap();
     let leader = cluster.leader(READY_TIMEOUT).await.unwrap();
 
-    // The hour is over sooner than that.
+    // Reschedule the message instead of waiting an hour.
     let planner = cluster.client();
     planner.reschedule(Target::sequences(QUEUE, [handle.sequence]), NewTime::after(Duration::ZERO)).await.unwrap();
     let delivery = receive(&mut client).await;
     let headers = &delivery.message.as_ref().unwrap().headers;
-    assert_eq!(headers, &published.message.as_ref().unwrap().headers, "headers are the application's");
+    assert_eq!(headers, &published.message.as_ref().unwrap().headers, "the headers should be unchanged");
     ack(&mut client, &delivery).await;
 
     let acknowledgement = collector.span("ack reminders", TIMEOUT).await.unwrap();
@@ -121,7 +122,7 @@ async fn a_trace_goes_on_after_the_delay_although_the_leader_was_killed_in_betwe
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn messages_that_nobody_traces_make_no_spans_and_a_node_that_stops_tells_what_it_has() {
+async fn untraced_messages_make_no_spans_and_shutdown_flushes_spans() {
     let collector = Collector::start().await.unwrap();
     let cluster = TestCluster::start_nodes(1, &[("DWELL_OTLP_ENDPOINT", &collector.endpoint())]).await.unwrap();
     let node = &cluster.nodes()[0];
@@ -144,12 +145,12 @@ async fn messages_that_nobody_traces_make_no_spans_and_a_node_that_stops_tells_w
     let sampled = with_header(plain(), "traceparent", &traceparent("01"));
     publish(&mut client, sampled).await;
     let delivery = receive(&mut client).await;
-    let leases = vec![lease_of(&delivery)];
+    let leases = vec![to_lease(&delivery)];
     let nack = NackRequest { queue: QUEUE.into(), leases, delay_ms: Some(0), ..Default::default() };
     client.messages.nack(nack).await.unwrap();
     let again = receive(&mut client).await;
     ack(&mut client, &again).await;
-    // A second would pass otherwise until the spans go.
+    // Stopping the node flushes spans that would otherwise be buffered for a second.
     node.stop().await.unwrap();
 
     let spans = collector.spans();
@@ -161,7 +162,7 @@ async fn messages_that_nobody_traces_make_no_spans_and_a_node_that_stops_tells_w
     assert_eq!(linked(&spans[4])[1], hexadecimal(&spans[3].span.span_id));
 }
 
-/// Of a program in whose current span something is published.
+/// Returns the trace context of a publishing application with an active, sampled span.
 fn publisher() -> Context {
     let (trace_id, span_id) = (TraceId::from_hex(TRACE_ID).unwrap(), SpanId::from_hex(SPAN_ID).unwrap());
     let state: TraceState = "vendor=1".parse().unwrap();
@@ -196,8 +197,8 @@ async fn the_rust_client_carries_a_trace_through_exchanges_and_dead_letters() {
     let delivery = consumer.next().await.unwrap().unwrap();
     assert_from_publisher(&delivery);
     delivery.reject().await.unwrap();
-    let mut undertaker = client.consume("dead", ConsumeOptions::default()).await.unwrap();
-    let letter = undertaker.next().await.unwrap().unwrap();
+    let mut dead_letters = client.consume("dead", ConsumeOptions::default()).await.unwrap();
+    let letter = dead_letters.next().await.unwrap().unwrap();
     assert_from_publisher(&letter);
     let transaction = {
         let _current = publisher().attach();
@@ -243,7 +244,7 @@ async fn spans_by_outcome(cluster: &TestCluster, outcome: &str) -> f64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_collector_that_is_down_costs_nothing_but_its_spans_and_one_warning() {
+async fn an_unreachable_collector_only_causes_dropped_spans_and_one_warning() {
     let endpoint = format!("http://127.0.0.1:{}", dwell_local_cluster::free_ports(1).unwrap()[0]);
     let cluster = TestCluster::start_nodes(1, &[("DWELL_OTLP_ENDPOINT", &endpoint)]).await.unwrap();
     let client = cluster.client();
@@ -251,18 +252,18 @@ async fn a_collector_that_is_down_costs_nothing_but_its_spans_and_one_warning() 
     let traced = || PublishMessage::new(QUEUE, "body").header("traceparent", traceparent("01"));
     let started = Instant::now();
     let mut lost = 0.0;
-    // Several batches are refused, one after the other.
+    // Make several consecutive exports fail.
     while lost < 1500.0 {
         client.publish((0..500).map(|_| traced()).collect()).await.unwrap();
         let before = lost;
         while lost == before {
             lost = spans_by_outcome(&cluster, "failed").await;
-            assert!(started.elapsed() < 2 * TIMEOUT, "{lost} spans are told to be lost");
+            assert!(started.elapsed() < 2 * TIMEOUT, "only {lost} spans were reported as failed");
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
     assert_eq!(spans_by_outcome(&cluster, "exported").await, 0.0);
     assert_eq!(client.queue_counts(QUEUE).await.unwrap().ready as f64 % 500.0, 0.0);
     let log = std::fs::read_to_string(cluster.nodes()[0].log_path()).unwrap();
-    assert_eq!(log.matches("the collector takes no traces").count(), 1, "{log}");
+    assert_eq!(log.matches("failed to export spans").count(), 1, "{log}");
 }

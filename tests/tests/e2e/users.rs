@@ -1,4 +1,4 @@
-//! Users, through failover and restarts of real servers.
+//! Authentication and authorization on real servers, across failovers and restarts.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use dwell_client::{
 use dwell_tests::certificates::{Authority, environment};
 use dwell_tests::environment::{READY_TIMEOUT, TestCluster, binary, leader_status, now_ms, patient, until};
 use dwell_tests::history::Recorder;
-use dwell_tests::workload::{Consumption, Production, wait_until_drained};
+use dwell_tests::workload::{ConsumerSpec, ProducerSpec, wait_until_drained};
 use rcgen::{PublicKeyData as _, SigningKey as _};
 use serde_json::json;
 
@@ -33,7 +33,7 @@ fn client(cluster: &TestCluster, user: &str, password: &str) -> Client {
     Client::connect_with(cluster.client_addresses(), options).unwrap()
 }
 
-/// Waits until the nodes know the user: the first one is made when there is a leader.
+/// Waits until the client can authenticate. The initial user is created only after a leader is elected.
 pub async fn known(client: &Client) {
     let wait = async {
         while let Err(error) = client.list_queues("").await {
@@ -45,7 +45,7 @@ pub async fn known(client: &Client) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn users_work_through_the_death_of_the_leader_and_are_there_after_a_restart_of_all() {
+async fn users_survive_failover_and_a_full_restart() {
     let (cluster, _secret) = start().await;
     let admin = client(&cluster, "admin", PASSWORD);
     known(&admin).await;
@@ -62,9 +62,9 @@ async fn users_work_through_the_death_of_the_leader_and_are_there_after_a_restar
     known(&worker).await;
 
     let recorder = Recorder::default();
-    let consumption = Consumption { queue: "jobs".to_owned(), number: 0, credit: 50 };
+    let consumption = ConsumerSpec { queue: "jobs".to_owned(), number: 0, credit: 50 };
     let consumer = consumption.start(&worker, recorder.clone()).await.unwrap();
-    let production = Production {
+    let production = ProducerSpec {
         queue: "jobs".to_owned(),
         first_id: 0,
         messages: 1_500,
@@ -96,7 +96,7 @@ async fn users_work_through_the_death_of_the_leader_and_are_there_after_a_restar
     cluster.kill_all().await.unwrap();
     cluster.start_all().unwrap();
     cluster.wait_ready(READY_TIMEOUT).await.unwrap();
-    // The file with the first password makes nobody any more.
+    // The initial password file has no effect once users exist.
     let again = client(&cluster, "admin", "the second password");
     known(&again).await;
     let names: Vec<String> = again.list_users().await.unwrap().into_iter().map(|user| user.name).collect();
@@ -112,12 +112,12 @@ async fn users_work_through_the_death_of_the_leader_and_are_there_after_a_restar
     let audited = logs.lines().find(|found| found.contains(line));
     assert!(
         audited.is_some_and(|found| found.contains(r#"{"from":"127.0.0.1:"#)),
-        "denied acts of administration are written down"
+        "denied administrative calls should appear in the audit log"
     );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cluster_that_has_messages_gets_tls_and_users_by_a_restart_of_all_and_keeps_them() {
+async fn enabling_tls_and_authentication_with_a_full_restart_keeps_messages() {
     let mut cluster = TestCluster::start(&[]).await.unwrap();
     let open = cluster.client();
     open.declare_queue("jobs", QueueSettings::default()).await.unwrap();
@@ -137,8 +137,8 @@ async fn a_cluster_that_has_messages_gets_tls_and_users_by_a_restart_of_all_and_
 
     let hasty = ClientOptions::default().retry_deadline(Duration::from_secs(2));
     let plain = Client::connect_with(cluster.client_addresses(), hasty).unwrap();
-    let is_told = async || plain.list_queues("").await.unwrap_err().to_string().contains("security");
-    until("who comes without TLS is told so", is_told).await;
+    let is_reported = async || plain.list_queues("").await.unwrap_err().to_string().contains("security");
+    until("a plaintext client gets a security error", is_reported).await;
     let options = ClientOptions::default().retry_deadline(DEADLINE).tls(files).unwrap();
     let nobody = Client::connect_with(cluster.client_addresses(), options.clone()).unwrap().list_queues("").await;
     assert!(matches!(nobody, Err(Error::Unauthenticated(_))), "{nobody:?}");
@@ -151,7 +151,7 @@ async fn a_cluster_that_has_messages_gets_tls_and_users_by_a_restart_of_all_and_
     received.ack().await.unwrap();
 }
 
-/// The administrator, and a user who may do anything with queues.
+/// Returns clients for the administrator and for a new user `shop` with full permissions on all queues.
 async fn admin_and_shop(cluster: &TestCluster) -> (Client, Client) {
     let (admin, shop) = (client(cluster, "admin", PASSWORD), client(cluster, "shop", PASSWORD));
     known(&admin).await;
@@ -162,7 +162,7 @@ async fn admin_and_shop(cluster: &TestCluster) -> (Client, Client) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_a_removed_user_has_declared_is_purged_and_nothing_else() {
+async fn purge_deletes_only_the_removed_users_objects() {
     let (cluster, _secret) = start().await;
     let (admin, shop) = admin_and_shop(&cluster).await;
     for (user, name) in [(&admin, "kept"), (&shop, "left")] {
@@ -175,18 +175,18 @@ async fn what_a_removed_user_has_declared_is_purged_and_nothing_else() {
     let mut purge = tokio::process::Command::new(binary().unwrap());
     purge.args(["user", "remove", "shop", "--purge", "--user", "admin"]);
     purge.env("DWELL_SERVER", cluster.client_addresses().join(",")).env("DWELL_PASSWORD", PASSWORD);
-    let said = purge.output().await.unwrap();
-    assert!(said.status.success(), "{said:?}");
+    let output = purge.output().await.unwrap();
+    assert!(output.status.success(), "{output:?}");
     for (name, count) in [("kept", 1), ("left", 0)] {
         assert_eq!(admin.list_queues(name).await.unwrap().len(), count, "{name}");
         assert_eq!(admin.list_exchanges(name).await.unwrap().len(), count, "{name}");
         assert_eq!(admin.list_schedules(name).await.unwrap().len(), count, "{name}");
     }
-    assert!(!purge.output().await.unwrap().status.success(), "a name of which nothing is known may be mistyped");
+    assert!(!purge.output().await.unwrap().status.success(), "purging an unknown user should fail");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_schedule_fires_no_longer_than_its_user_may_write_and_not_for_another_of_his_name() {
+async fn a_schedule_fires_only_while_its_original_owner_may_write() {
     let (cluster, _secret) = start().await;
     let (admin, shop) = admin_and_shop(&cluster).await;
     for name in ["mine", "taken"] {
@@ -208,7 +208,7 @@ async fn a_schedule_fires_no_longer_than_its_user_may_write_and_not_for_another_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn only_an_administrator_restores_a_namespace_and_nobody_has_his_rights_in_it() {
+async fn namespace_restore_requires_an_administrator_and_grants_no_permissions() {
     let (cluster, secret) = start().await;
     let (admin, shop) = admin_and_shop(&cluster).await;
     shop.declare_queue("jobs", QueueSettings::default()).await.unwrap();
@@ -220,17 +220,17 @@ async fn only_an_administrator_restores_a_namespace_and_nobody_has_his_rights_in
     std::fs::write(&wrong, "w".repeat(32)).unwrap();
     let shell = Shell { servers: cluster.client_addresses() };
     let by = |user: &str, key: &str| format!("--key-file {key} --user {user} --password-file {password}");
-    shell.does(&format!("backup create --to {to} {}", by("admin", &right))).await;
+    shell.run_ok(&format!("backup create --to {to} {}", by("admin", &right))).await;
 
     let restore = |user, key| format!("namespace restore copy --backup {to} --replicas 1 {}", by(user, key));
-    shell.refuses(&restore("shop", &right), "administrator").await;
-    shell.refuses(&restore("admin", &wrong), "signed with another key").await;
-    shell.does(&restore("admin", &right)).await;
-    let denied = shop.within("copy").receive("jobs", 1, Duration::ZERO).await.unwrap_err();
+    shell.run_failing(&restore("shop", &right), "administrator").await;
+    shell.run_failing(&restore("admin", &wrong), "signed with a different key").await;
+    shell.run_ok(&restore("admin", &right)).await;
+    let denied = shop.with_namespace("copy").receive("jobs", 1, Duration::ZERO).await.unwrap_err();
     assert!(matches!(denied, Error::PermissionDenied(_)), "{denied}");
-    let copy = admin.within("copy");
-    until("his schedule is paused", async || copy.list_schedules("").await.unwrap()[0].paused).await;
-    assert!(!admin.list_schedules("").await.unwrap()[0].paused, "but not the one that it is a copy of");
+    let copy = admin.with_namespace("copy");
+    until("the restored schedule is paused", async || copy.list_schedules("").await.unwrap()[0].paused).await;
+    assert!(!admin.list_schedules("").await.unwrap()[0].paused, "the original schedule should not be paused");
 
     let mut counted = String::new();
     for node in cluster.nodes() {
@@ -252,7 +252,7 @@ async fn a_node_that_missed_a_password_change_answers_only_status_calls() {
     let options = ClientOptions::default().login("admin", PASSWORD).retry_deadline(Duration::ZERO).follow_leader(false);
     let revoked = Client::connect_with([node.client_address()], options).unwrap().with_consistency(Consistency::Stale);
     until("the node reports its status", async || revoked.discover().await.is_ok()).await;
-    // AMQP logins are verified by `check_login`.
+    // Also test `check_login`, because the AMQP gateway uses it to verify logins.
     for refused in [revoked.list_queues("").await.unwrap_err(), revoked.check_login().await.unwrap_err()] {
         assert!(matches!(refused, Error::Unavailable { .. }), "{refused}");
     }
@@ -273,27 +273,27 @@ async fn a_frozen_node_does_not_serve_a_user_who_was_removed_meanwhile() {
     assert!(matches!(refused, Error::Unauthenticated(_)), "{refused}");
 }
 
-/// The issuer of tokens: its public keys as a JWKS, and tokens signed with its key.
+/// A JWT issuer that signs tokens and provides its public key as a JWKS.
 pub struct Issuer(rcgen::KeyPair);
 
 impl Issuer {
-    /// Its name.
+    /// The `iss` claim of issued tokens.
     pub const NAME: &str = "https://login.example";
-    /// Whom its tokens are for.
+    /// The `aud` claim of issued tokens.
     pub const AUDIENCE: &str = "dwell";
 
-    /// With a new key.
+    /// Creates an issuer with a new key pair.
     pub fn new() -> Issuer {
         Issuer(rcgen::KeyPair::generate_for(&rcgen::PKCS_ED25519).unwrap())
     }
 
-    /// Its public key.
+    /// Returns the public key as a JWKS document.
     pub fn jwks(&self) -> String {
         let key = BASE64_URL_SAFE_NO_PAD.encode(self.0.der_bytes());
         json!({ "keys": [{ "kty": "OKP", "crv": "Ed25519", "kid": "1", "x": key }] }).to_string()
     }
 
-    /// A token for a user that expires in so many seconds.
+    /// Returns a token for `user` that expires in `expires_in_s` seconds.
     pub fn token(&self, user: &str, expires_in_s: i64) -> String {
         let expires_at = now_ms() as i64 / 1000 + expires_in_s;
         let claims = json!({ "sub": user, "iss": Issuer::NAME, "aud": Issuer::AUDIENCE, "exp": expires_at });
@@ -305,7 +305,7 @@ impl Issuer {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn certificates_and_tokens_name_users_and_the_keys_of_tokens_are_exchanged() {
+async fn certificates_and_tokens_authenticate_and_token_keys_rotate() {
     let directory = tempfile::tempdir().unwrap();
     let place = |name: &str| directory.path().join(name);
     let write = |name: &str, text: &str| {
@@ -326,7 +326,7 @@ async fn certificates_and_tokens_name_users_and_the_keys_of_tokens_are_exchanged
     set("DWELL_JWT_AUDIENCE", Issuer::AUDIENCE.to_owned());
     let variables: Vec<_> = environment.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
     let cluster = TestCluster::start(&variables).await.unwrap();
-    // It names a user of that name; without one, the certificate alone lets nobody do anything.
+    // The certificate's common name identifies the user. If no such user exists, the certificate grants no access.
     let of = |user: &str| {
         let files = authority.sign_for(user, &["127.0.0.1".to_owned()], &[&authority], 2090, &place(user)).unwrap();
         ClientOptions::default().retry_deadline(DEADLINE).tls(files).unwrap()
@@ -344,16 +344,16 @@ async fn certificates_and_tokens_name_users_and_the_keys_of_tokens_are_exchanged
     let denied = worker.declare_queue("others", QueueSettings::default()).await.unwrap_err();
     assert!(matches!(denied, Error::PermissionDenied(_)), "{denied}");
     let unknown = connect(of("stranger")).list_queues("").await.unwrap_err().to_string();
-    assert!(unknown.contains("no user `stranger`"), "{unknown}");
+    assert!(unknown.contains("user `stranger` (the certificate's common name) does not exist"), "{unknown}");
 
-    // A token counts before the certificate, which may be that of a proxy.
+    // A token takes precedence over the client certificate, because the certificate may belong to a proxy.
     let with_token = |issuer: &Issuer, user: &str| {
         write("token", &issuer.token(user, 600));
         connect(of("nobody").token_file(place("token")))
     };
     assert!(with_token(&old, "worker").receive("jobs", 1, Duration::ZERO).await.unwrap().is_empty());
     let unknown = with_token(&old, "stranger").list_queues("").await.unwrap_err().to_string();
-    assert!(unknown.contains("whom the token names"), "{unknown}");
+    assert!(unknown.contains("user `stranger` (the token's subject) does not exist"), "{unknown}");
     let renewed = with_token(&new, "worker");
     let refused = renewed.list_queues("").await.unwrap_err();
     assert!(matches!(refused, Error::Unauthenticated(_)), "{refused}");
@@ -362,9 +362,9 @@ async fn certificates_and_tokens_name_users_and_the_keys_of_tokens_are_exchanged
         connect(of("nobody").token_file(place("kept"))).consume("jobs", ConsumeOptions::default()).await.unwrap();
     write("jwks.json", &new.jwks());
     known(&renewed).await;
-    let ended = tokio::time::timeout(DEADLINE, consumer.next()).await.expect("a stream ends with the key of its token");
+    let ended = tokio::time::timeout(DEADLINE, consumer.next()).await.expect("removing the key should end the stream");
     assert!(matches!(ended, Some(Err(Error::Unauthenticated(_)))), "{ended:?}");
-    // Each node takes the new keys when it looks at the file.
+    // Each node loads the new signing keys the next time it polls the JWKS file.
     let old_token = with_token(&old, "worker");
     let gone = async {
         loop {

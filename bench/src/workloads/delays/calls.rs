@@ -1,4 +1,4 @@
-//! Calls of one kind, a limited number of them at a time.
+//! Sends requests with bounded concurrency and measures their latency.
 
 use std::time::{Duration, Instant};
 
@@ -8,7 +8,7 @@ use futures::StreamExt as _;
 use super::super::measure::latency;
 use crate::results::Outcome;
 
-/// How calls went.
+/// Timing statistics for a series of requests.
 pub struct Calls {
     count: u64,
     seconds: f64,
@@ -16,10 +16,10 @@ pub struct Calls {
 }
 
 impl Calls {
-    /// Makes one call for each item, so many at a time. Ends at the first that fails.
+    /// Sends one request per item, with up to `concurrency` requests in flight. Stops at the first error.
     pub async fn make<T, F>(
         items: impl IntoIterator<Item = T>,
-        at_a_time: usize,
+        concurrency: usize,
         mut call: impl FnMut(T) -> F,
     ) -> anyhow::Result<Calls>
     where
@@ -34,33 +34,33 @@ impl Calls {
                 called.await.map(|()| began.elapsed())
             }
         };
-        let mut calls = futures::stream::iter(items).map(timed).buffer_unordered(at_a_time);
+        let mut calls = futures::stream::iter(items).map(timed).buffer_unordered(concurrency);
         while let Some(took) = calls.next().await {
             made.add(took?);
         }
-        // By the clock, and not what all calls took together.
+        // The requests run concurrently, so use the elapsed time instead of the sum of their durations.
         made.seconds = began.elapsed().as_secs_f64();
         Ok(made)
     }
 
-    /// No call so far.
+    /// Returns empty statistics.
     pub fn none() -> anyhow::Result<Calls> {
         Ok(Calls { count: 0, seconds: 0.0, latencies: Latencies::new()? })
     }
 
-    /// Takes in a call that was made after the ones before.
+    /// Records the duration of a request. Assumes that requests run sequentially.
     pub fn add(&mut self, took: Duration) {
         self.latencies.record_us(took.as_micros() as i64);
         self.count += 1;
         self.seconds += took.as_secs_f64();
     }
 
-    /// Adds the percentiles of their latency.
+    /// Adds the latency percentiles to `outcome`.
     pub fn latency(&self, outcome: &mut Outcome, name: &str) {
         latency(outcome, name, self.latencies.percentiles());
     }
 
-    /// Calls a second.
+    /// Returns the number of requests per second.
     pub fn per_second(&self) -> f64 {
         self.count as f64 / self.seconds
     }
@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn no_more_calls_are_made_at_a_time_than_may_be() {
+    async fn concurrency_is_limited() {
         let (running, most) = (Cell::new(0), Cell::new(0));
         let call = async |_| {
             running.set(running.get() + 1);
@@ -88,12 +88,12 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_call_that_fails_ends_them() {
+    async fn the_first_failed_call_stops_the_series() {
         let call = async |number| {
-            anyhow::ensure!(number < 1, "no {number}");
+            anyhow::ensure!(number < 1, "request {number} failed");
             Ok(())
         };
         let outcome = Calls::make(0..3, 1, call).await;
-        assert_eq!(outcome.err().map(|error| error.to_string()), Some("no 1".to_owned()));
+        assert_eq!(outcome.err().map(|error| error.to_string()), Some("request 1 failed".to_owned()));
     }
 }

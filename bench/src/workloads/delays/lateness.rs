@@ -1,4 +1,4 @@
-//! How long after their due times messages come.
+//! Lateness: the time from a message's due time to its delivery.
 
 use std::path::Path;
 use std::time::Duration;
@@ -6,61 +6,68 @@ use std::time::Duration;
 use dwell_load::{Due, Percentiles, Produce, Until};
 
 use super::super::measure::{Measurement, latency, measure};
-use super::super::{Contestant, bytes, consume, load, short};
-use super::{BODY_BYTES, Pending, has_delays, produce};
+use super::pending::{BODY_BYTES, Pending, has_delays, produce};
+use crate::assignment::Kind;
 use crate::results::Outcome;
-use crate::systems::{Cluster, Kind};
+use crate::systems::Cluster;
+use crate::workloads::contestant::Contestant;
+use crate::workloads::defaults::{consume, load};
+use crate::workloads::units::{bytes, short};
 
-/// Messages that are published before they fall due are published at this rate at least, or nothing is measured.
+/// The lowest expected publish rate. It is used to schedule the first message for after publishing has finished. The
+/// measurement fails if that message becomes due while publishing is still in progress.
 const PUBLISHED_PER_SECOND_MIN: u64 = 20_000;
-/// Between the last publish and the first due time, at least.
-const CALM_MS: u64 = 2000;
-/// Beside a burst, another queue is published to at this rate.
+/// The margin between the last publish and the first due time.
+const MARGIN_MS: u64 = 2000;
+/// The publish rate on a second queue, used to measure how a burst of due messages affects other queues.
 const BYSTANDER_PER_SECOND: f64 = 500.0;
-/// It is so while the burst lasts, unless that is consumed faster than this.
+/// The highest expected delivery rate during a burst, used to estimate how soon the burst can end. The benchmark must
+/// finish measuring latency on an unrelated queue before then.
 const BURST_PER_SECOND_MAX: f64 = 200_000.0;
 
-/// When messages are published, and fall due.
+/// The pattern of publish times and due times.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Timing {
-    /// Published before, and due evenly over a stretch of time.
+    /// Messages are published in advance and become due at a constant rate.
     Rate {
-        /// Messages due each second.
+        /// The number of messages due per second.
         per_second: u64,
-        /// How long the stretch is.
+        /// The period over which messages become due.
         seconds: f64,
     },
-    /// Published before, and due within one second.
+    /// Messages are published in advance and all become due within one second.
     Burst {
-        /// How many.
+        /// The number of messages.
         messages: u64,
     },
-    /// Published at a rate, each due after a delay by lot: both at the same time.
+    /// Messages are published at a constant rate with random delays, so publishing and delivery overlap.
     Delays {
-        /// Messages published each second.
+        /// The number of messages published per second.
         per_second: u64,
-        /// For so long.
+        /// How long to publish messages, in seconds.
         seconds: f64,
         /// The shortest delay.
         seconds_min: u64,
-        /// The longest.
+        /// The longest delay.
         seconds_max: u64,
-        /// See [`crate::load::Assignment::by_header`]. RabbitMQ needs a plugin for that, which is not there.
+        /// Whether to use the `x-delay` header; see [`crate::assignment::Assignment::by_header`]. If `true`, RabbitMQ
+        /// is skipped, because the plugin for this header is not installed.
         by_header: bool,
     },
 }
 
-/// How late messages come, beside others that are pending.
+/// A workload that measures the time between a delayed message's due time and its delivery. It can run with a backlog
+/// of pending messages.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Lateness {
-    /// When messages are published, and fall due.
+    /// The pattern of publish times and due times.
     pub timing: Timing,
-    /// Of the same queue.
+    /// The backlog of pending messages in the same queue.
     pub pending: Pending,
 }
 
 impl Lateness {
-    /// As the results name it.
+    /// Returns the workload's name in the results.
     pub fn name(&self) -> String {
         let timing = match self.timing {
             Timing::Rate { per_second, .. } => format!("{} due/s", short(per_second)),
@@ -75,8 +82,8 @@ impl Lateness {
         format!("d: {timing}{pending}, {}", bytes(BODY_BYTES))
     }
 
-    /// Whether it can be measured of a system.
-    pub fn takes_part(&self, kind: Kind) -> bool {
+    /// Returns whether the workload can run on the given system.
+    pub fn supports(&self, kind: Kind) -> bool {
         match self.timing {
             Timing::Delays { by_header: true, .. } => kind == Kind::DwellAmqp,
             Timing::Delays { .. } => has_delays(kind),
@@ -84,7 +91,7 @@ impl Lateness {
         }
     }
 
-    /// Measures it.
+    /// Runs the workload on a new cluster.
     pub async fn measure(&self, contestant: &Contestant, directory: &Path) -> anyhow::Result<Outcome> {
         let cluster = contestant.start(directory).await?;
         if self.pending.messages > 0 {
@@ -97,7 +104,7 @@ impl Lateness {
 }
 
 impl Timing {
-    /// How late messages come in a cluster that runs.
+    /// Measures lateness on a running cluster.
     pub(super) async fn measure(self, cluster: &Cluster) -> anyhow::Result<Outcome> {
         let mut due = load(cluster, 1, self.produce(), Some(consume()));
         due.by_header = matches!(self, Timing::Delays { by_header: true, .. });
@@ -107,7 +114,7 @@ impl Timing {
         Ok(outcome)
     }
 
-    /// How long the confirms of another queue take from the first due time of a burst on.
+    /// Measures the confirm latency on an unrelated queue while a burst of due messages is being delivered.
     async fn bystander(self, cluster: &Cluster) -> anyhow::Result<Option<Percentiles>> {
         let (Timing::Burst { messages }, Some(first_due_ms)) = (self, self.first_due_ms()) else { return Ok(None) };
         let until = Until::Seconds(messages as f64 / BURST_PER_SECOND_MAX);
@@ -120,16 +127,16 @@ impl Timing {
 
     fn outcome(self, measured: &Measurement) -> anyhow::Result<Outcome> {
         let report = &measured.report;
-        anyhow::ensure!(report.foreign == 0, "{} messages came that are due in hours", report.foreign);
+        anyhow::ensure!(report.foreign == 0, "{} pending messages were delivered hours early", report.foreign);
         let mut outcome = Outcome::default();
         if let Some(first_due_ms) = self.first_due_ms() {
             let due_seconds = first_due_ms as f64 / 1000.0;
             anyhow::ensure!(
                 report.publish_seconds < due_seconds,
-                "messages fell due after {due_seconds:.0} s, and were published after {:.0} s",
+                "publishing must finish before the first message is due ({due_seconds:.0} s), but took {:.0} s",
                 report.publish_seconds
             );
-            // After the first was due.
+            // Record the time from the first message's due time until all messages were received.
             outcome.set("all_received_after_s", report.total_seconds - due_seconds);
         }
         outcome.set("schedule_messages_per_second", report.publish_rate);
@@ -153,7 +160,8 @@ impl Timing {
         }
     }
 
-    /// When the first message is due after the start of the load, if all are to be published before.
+    /// Returns the first due time relative to the start of the load test, or `None` if messages are not published in
+    /// advance.
     fn first_due_ms(self) -> Option<u64> {
         match self.produce().due {
             Some(Due::Within { from_ms, .. }) => Some(from_ms),
@@ -162,9 +170,10 @@ impl Timing {
     }
 }
 
-/// So many messages, due within so many seconds, and published before.
+/// Returns the settings for a producer that finishes publishing before any message is due. The due times are spread
+/// over the given number of seconds.
 fn before_due(messages: u64, seconds: f64) -> Produce {
-    let from_ms = messages * 1000 / PUBLISHED_PER_SECOND_MIN + CALM_MS;
+    let from_ms = messages * 1000 / PUBLISHED_PER_SECOND_MIN + MARGIN_MS;
     let span_ms = (seconds * 1000.0).round() as u64;
     produce(Until::Messages(messages), None, Due::Within { from_ms, span_ms })
 }
@@ -182,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn names_tell_what_is_due_and_what_is_pending() {
+    fn names_describe_timing_and_backlog() {
         let pending = Pending { messages: 1_000_000, spread: Spread::Uniform };
         let beside = Lateness { timing: Timing::Rate { per_second: 10_000, seconds: 8.0 }, pending };
         assert_eq!(beside.name(), "d: 10k due/s, 1m pending, uniform, 100 B");
@@ -194,15 +203,15 @@ mod tests {
     }
 
     #[test]
-    fn a_system_without_delays_does_not_take_part() {
+    fn systems_without_delays_are_skipped() {
         let kinds = [Kind::Dwell, Kind::RabbitMq, Kind::Nats];
-        assert_eq!(kinds.map(|kind| lateness(DELAYS).takes_part(kind)), [true, true, false]);
+        assert_eq!(kinds.map(|kind| lateness(DELAYS).supports(kind)), [true, true, false]);
         let burst = lateness(Timing::Burst { messages: 1 });
-        assert_eq!(kinds.map(|kind| burst.takes_part(kind)), [true, false, false]);
+        assert_eq!(kinds.map(|kind| burst.supports(kind)), [true, false, false]);
     }
 
     #[test]
-    fn what_falls_due_at_a_rate_is_published_before() {
+    fn paced_messages_are_published_before_they_are_due() {
         let rate = Timing::Rate { per_second: 10_000, seconds: 8.0 };
         assert_eq!((rate.produce().messages(), rate.first_due_ms()), (Some(80_000), Some(6000)));
         assert_eq!(rate.produce().due, Some(Due::Within { from_ms: 6000, span_ms: 8000 }));

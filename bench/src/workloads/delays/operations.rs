@@ -1,4 +1,4 @@
-//! What can be done while many messages are pending, what they take, and how long a restart takes with them.
+//! Measures operation latency, resource usage and restart time while many messages are pending.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -6,40 +6,48 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 
 use super::super::measure::{MIB, Measurement, latency};
-use super::super::{Contestant, bytes, queue_names};
+use super::Timing;
 use super::inventory::Inventory;
-use super::{BODY_BYTES, Pending, Timing};
+use super::pending::{BODY_BYTES, Pending};
+use crate::assignment::Kind;
 use crate::results::Outcome;
-use crate::systems::{Cluster, Kind, NODES};
+use crate::systems::{Cluster, NODES};
 use crate::usage::Usage;
+use crate::workloads::contestant::Contestant;
+use crate::workloads::defaults::queue_names;
+use crate::workloads::units::bytes;
 
-/// Messages that are browsed, and then rescheduled or recalled: a tenth of those that are pending, but at most so many.
+/// The maximum number of messages to browse and then reschedule or recall. The workload uses a tenth of the backlog,
+/// capped at this number.
 const BROWSED_MAX: u64 = 100_000;
-/// What falls due beside those that are pending.
+/// The publish rate and delays of the probe messages. These messages are used to measure how late deliveries are when
+/// the queue has a large backlog.
 const DUE_MEANWHILE: Timing =
     Timing::Delays { per_second: 1000, seconds: 10.0, seconds_min: 5, seconds_max: 5, by_header: false };
-/// A node that does not serve by then will not.
+/// The maximum time to wait for a restarted node to become ready.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// Schedule, let others fall due, browse, forecast, reschedule, recall; then a node is killed and restarted, and then all of them.
+/// A workload that builds a backlog of scheduled messages. It measures delivery lateness and the performance of
+/// browsing, forecasting, rescheduling and recalling. Finally, it kills and restarts one node, and then does the same
+/// to the whole cluster.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Operations {
-    /// At this depth.
+    /// The backlog of pending messages.
     pub pending: Pending,
 }
 
 impl Operations {
-    /// As the results name it.
+    /// Returns the workload's name in the results.
     pub fn name(&self) -> String {
         format!("d: operations at {}, {}", self.pending.name(), bytes(BODY_BYTES))
     }
 
-    /// Whether it can be measured of a system.
-    pub fn takes_part(&self, kind: Kind) -> bool {
+    /// Returns whether the workload can run on the given system.
+    pub fn supports(&self, kind: Kind) -> bool {
         kind == Kind::Dwell
     }
 
-    /// Measures it.
+    /// Runs the workload on a new cluster.
     pub async fn measure(&self, contestant: &Contestant, directory: &Path) -> anyhow::Result<Outcome> {
         let mut cluster = contestant.start(directory).await?;
         let mut outcome = Outcome::default();
@@ -47,8 +55,8 @@ impl Operations {
         let mut inventory = Inventory::new(cluster.addresses(), &queue_names(1)[0], self.pending.messages)?;
         inventory.count().await.context("after scheduling")?;
         lateness(&cluster, &mut outcome).await?;
-        self.revise(&mut inventory, &mut outcome).await?;
-        inventory.count().await.context("after revising")?;
+        self.mutate(&mut inventory, &mut outcome).await?;
+        inventory.count().await.context("after mutating")?;
         memory(&cluster, &mut outcome)?;
         restart_node(&mut cluster, &mut outcome).await?;
         restart_all(&mut cluster, &mut inventory, &mut outcome).await?;
@@ -68,10 +76,10 @@ impl Operations {
         outcome.curves.insert("memory of a node (MiB) by depth, scheduling".to_owned(), scheduled.memory_by_depth(0));
     }
 
-    /// One after the other, so that none slows down another.
-    async fn revise(&self, inventory: &mut Inventory, outcome: &mut Outcome) -> anyhow::Result<()> {
+    /// Measures the operations sequentially, so that they do not affect each other.
+    async fn mutate(&self, inventory: &mut Inventory, outcome: &mut Outcome) -> anyhow::Result<()> {
         let seen = inventory.browse(outcome, (self.pending.messages / 10).min(BROWSED_MAX)).await?;
-        let (last, quarter) = (*seen.last().context("nothing is pending")?, seen.len() / 4);
+        let (last, quarter) = (*seen.last().context("no messages are pending")?, seen.len() / 4);
         inventory.forecast(outcome, seen[seen.len() / 2]).await?;
         inventory.reschedule(outcome, &seen[..quarter]).await?;
         inventory.recall(outcome, &seen[quarter..2 * quarter]).await?;
@@ -79,14 +87,15 @@ impl Operations {
     }
 }
 
-/// Here too, since tens of millions take long to be scheduled.
+/// Measures delivery lateness. Reuses the existing backlog, because scheduling tens of millions of messages again would
+/// be slow.
 async fn lateness(cluster: &Cluster, outcome: &mut Outcome) -> anyhow::Result<()> {
     let measured = DUE_MEANWHILE.measure(cluster).await?;
     outcome.metrics.extend(measured.metrics.into_iter().filter(|(name, _)| name.starts_with("lateness")));
     Ok(())
 }
 
-/// Kills a node that does not lead, and starts it again.
+/// Kills a follower and measures its restart time.
 async fn restart_node(cluster: &mut Cluster, outcome: &mut Outcome) -> anyhow::Result<()> {
     let node = (cluster.leader(&queue_names(1)[0]).await? + 1) % NODES;
     cluster.kill(node);
@@ -97,7 +106,7 @@ async fn restart_node(cluster: &mut Cluster, outcome: &mut Outcome) -> anyhow::R
     Ok(())
 }
 
-/// Kills all nodes at once, and starts them again.
+/// Kills all nodes simultaneously and measures the cluster's restart time.
 async fn restart_all(cluster: &mut Cluster, inventory: &mut Inventory, outcome: &mut Outcome) -> anyhow::Result<()> {
     cluster.kill_all();
     let began = Instant::now();
@@ -117,7 +126,7 @@ async fn restart_all(cluster: &mut Cluster, inventory: &mut Inventory, outcome: 
     Ok(())
 }
 
-/// After the operations and not only the scheduling: the mean, and the most that one node had since its start.
+/// Records the mean memory usage per node and the peak usage across all nodes after the operations have run.
 fn memory(cluster: &Cluster, outcome: &mut Outcome) -> anyhow::Result<()> {
     let peaks = cluster.usages()?.into_iter().map(|usage| usage.peak_bytes);
     outcome.set("memory_peak_mib", peaks.max().unwrap_or_default() as f64 / MIB);
@@ -125,7 +134,7 @@ fn memory(cluster: &Cluster, outcome: &mut Outcome) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Resident memory of one node, if this is what all of them use.
+/// Returns the mean resident memory per node, given the total usage of all nodes.
 fn mean_mib(all: Usage) -> f64 {
     all.resident_bytes as f64 / NODES as f64 / MIB
 }
@@ -140,6 +149,6 @@ mod tests {
         let operations = Operations { pending: Pending { messages: 1_000_000, spread: Spread::Bunched } };
         assert_eq!(operations.name(), "d: operations at 1m pending, bunched, 100 B");
         let kinds = [Kind::Dwell, Kind::RabbitMq, Kind::Nats];
-        assert_eq!(kinds.map(|kind| operations.takes_part(kind)), [true, false, false]);
+        assert_eq!(kinds.map(|kind| operations.supports(kind)), [true, false, false]);
     }
 }

@@ -1,4 +1,4 @@
-//! What the command is told.
+//! Command-line arguments.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::{Args, Parser, Subcommand};
 use dwell_jepsen::scenarios::Scenario;
 
-/// Breaks a cluster of `dwell` servers on purpose, and checks what its clients saw
+/// Inject faults into a cluster of `dwell` servers and check the history that its clients recorded
 #[derive(Debug, Parser)]
 #[command(version)]
 pub struct Arguments {
@@ -18,43 +18,43 @@ pub struct Arguments {
 pub enum Command {
     #[command(flatten)]
     Break(BreakCommand),
-    /// Check a stored history again
+    /// Check the saved history of an earlier run
     Check(CheckArguments),
 }
 
-/// What needs a cluster.
+/// The subcommands that start a cluster.
 #[derive(Debug, Subcommand)]
 pub enum BreakCommand {
-    /// One run: a cluster, a workload, faults, a check
+    /// Start a cluster, inject faults under load, and check the history
     Run(RunArguments),
-    /// Each fault alone, in turn, then several at a time
+    /// Test each fault on its own, then several at a time
     Suite(SuiteArguments),
-    /// One cluster for a long time, which must not need more and more for it
+    /// Run one cluster for a long time to detect resource leaks
     Soak(SoakArguments),
 }
 
 #[derive(Debug, Clone, Args)]
 pub struct CheckArguments {
-    /// The directory of a run
+    /// Results directory of the run
     pub directory: PathBuf,
 }
 
-/// What all runs have in common.
+/// Options shared by `run`, `suite` and `soak`.
 #[derive(Debug, Clone, Args)]
 pub struct CommonArguments {
-    /// The `dwell` binary
+    /// Path to the `dwell` binary
     #[arg(long, value_name = "PATH")]
     pub binary: PathBuf,
 
-    /// How many nodes
+    /// Number of nodes
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u64).range(3..=9))]
     pub nodes: u64,
 
-    /// What the workload, the faults and their victims are drawn from. Default: by lot
+    /// Seed that determines the workload, the faults and the affected nodes (default: random)
     #[arg(long)]
     pub seed: Option<u64>,
 
-    /// Where history, report, logs and disk images go. What an earlier run left there is overwritten
+    /// Directory for the history, report, logs and disk images. Earlier results are overwritten
     #[arg(long, default_value = "jepsen-results")]
     pub directory: PathBuf,
 
@@ -62,11 +62,11 @@ pub struct CommonArguments {
     #[arg(long, default_value_t = 512, value_parser = clap::value_parser!(u64).range(128..))]
     pub disk_mib: u64,
 
-    /// Calls a second, all together
+    /// Total number of client requests per second
     #[arg(long, default_value_t = 200.0)]
     pub rate: f64,
 
-    /// Processes that publish; as many consume by streams, and as many by single calls
+    /// Number of client processes of each kind: publishers, streaming consumers and polling consumers
     #[arg(long, default_value_t = 8)]
     pub processes: u32,
 }
@@ -76,23 +76,24 @@ pub struct RunArguments {
     #[command(flatten)]
     pub common: CommonArguments,
 
-    /// For how long faults are injected
+    /// Duration of the fault injection phase
     #[arg(long, default_value = "60s", value_parser = humantime::parse_duration)]
     pub time_limit: Duration,
 
-    /// Which faults, separated by commas and in turn; or `mixed`, `none`
+    /// Comma-separated list of faults to inject one at a time. Also accepts `mixed` or `none`
     #[arg(long, default_value = "mixed", value_delimiter = ',')]
     pub nemesis: Vec<String>,
 
-    /// Staged faults to run before the others, separated by commas. All of them run, even past the time limit
+    /// Comma-separated scenarios to run before the other faults. Every scenario runs, even if the time limit is
+    /// exceeded
     #[arg(long, value_delimiter = ',')]
     pub scenarios: Vec<Scenario>,
 
-    /// Not in turn, but up to three of them at a time, and with little rest in between
+    /// Inject up to three of the faults at a time, with shorter quiet periods between them
     #[arg(long)]
     pub together: bool,
 
-    /// Have the workload in a namespace on three of the nodes, with others beside it
+    /// Run the workload in a namespace that is replicated on three of the nodes, alongside other namespaces
     #[arg(long)]
     pub namespaces: bool,
 }
@@ -102,19 +103,19 @@ pub struct SuiteArguments {
     #[command(flatten)]
     pub common: CommonArguments,
 
-    /// Each fault once, and some seconds of several at a time: some ten minutes
+    /// Inject each fault once, then briefly combine faults (about 10 minutes)
     #[arg(long, conflicts_with = "minutes")]
     pub short: bool,
 
-    /// How long all runs take together, about; each fault comes at least once
+    /// Approximate total duration, in minutes. The suite runs longer if necessary to inject every fault at least once
     #[arg(long, default_value_t = 10)]
     pub minutes: u64,
 
-    /// Repeat only the run with this name. --seed is then the seed that was printed for that run
+    /// Repeat only the run with this name. Also set --seed to the seed that was printed for that run
     #[arg(long, value_name = "NAME", conflicts_with = "minutes")]
     pub only: Option<String>,
 
-    /// Have the workload of all runs in a namespace, and not only of some
+    /// Use a non-default namespace for the workload in every run (by default, only some runs do)
     #[arg(long)]
     pub namespaces: bool,
 }
@@ -124,7 +125,7 @@ pub struct SoakArguments {
     #[command(flatten)]
     pub common: CommonArguments,
 
-    /// For how long
+    /// Duration of the soak test, in minutes
     #[arg(long, default_value_t = 120, value_parser = clap::value_parser!(u64).range(1..))]
     pub minutes: u64,
 }

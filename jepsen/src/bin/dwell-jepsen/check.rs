@@ -1,4 +1,4 @@
-//! Checks a stored history again.
+//! The `check` subcommand, which checks the saved history of an earlier run.
 
 use std::fs::File;
 use std::io::BufReader;
@@ -10,7 +10,7 @@ use dwell_jepsen::report::text;
 
 use crate::arguments::CheckArguments;
 
-/// Reads a run's history, and says whether nothing was found.
+/// Checks a saved history and prints the report. Returns `true` if there are no violations.
 pub fn check(arguments: &CheckArguments) -> anyhow::Result<bool> {
     let path = arguments.directory.join("history.jsonl");
     let file = File::open(&path).with_context(|| format!("cannot open {}", path.display()))?;

@@ -1,4 +1,5 @@
-//! `dwell-jepsen`: breaks a cluster of `dwell` servers on purpose, and checks what its clients saw.
+//! `dwell-jepsen` injects faults into a cluster of `dwell` servers and checks the history that the test clients
+//! recorded.
 
 mod arguments;
 mod check;
@@ -29,7 +30,8 @@ fn main() -> ExitCode {
 }
 
 fn execute() -> anyhow::Result<bool> {
-    // lapin takes each connection that breaks for an error. The history has them.
+    // Silence the AMQP client (lapin), which logs an error for every broken connection. The history already records
+    // those failures.
     let filter = tracing_subscriber::EnvFilter::try_from_default_env().unwrap_or_else(|_| "warn,lapin=off".into());
     tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).init();
     let arguments = Arguments::parse();
@@ -37,12 +39,12 @@ fn execute() -> anyhow::Result<bool> {
         Command::Check(arguments) => return check::check(&arguments),
         Command::Break(command) => command,
     };
-    let runtime = tokio::runtime::Runtime::new().context("cannot start the executor")?;
-    // The sandbox goes last, after every task that may use a namespace or a mount: it removes what they leave.
+    let runtime = tokio::runtime::Runtime::new().context("cannot start the async runtime")?;
+    // Dropping the sandbox removes its network namespaces and mounts, so it must outlive every task that uses them.
     let sandbox = Sandbox::enter()?;
     let outcome = runtime.block_on(async {
         tokio::select! {
-            outcome = break_it(&command, &sandbox) => outcome,
+            outcome = run_faults(&command, &sandbox) => outcome,
             interrupted = interruption() => interrupted.and_then(|()| anyhow::bail!("interrupted")),
         }
     });
@@ -51,7 +53,7 @@ fn execute() -> anyhow::Result<bool> {
     outcome
 }
 
-async fn break_it(command: &BreakCommand, sandbox: &Sandbox) -> anyhow::Result<bool> {
+async fn run_faults(command: &BreakCommand, sandbox: &Sandbox) -> anyhow::Result<bool> {
     match command {
         BreakCommand::Run(arguments) => run::run(arguments, sandbox).await,
         BreakCommand::Suite(arguments) => suite::suite(arguments, sandbox).await,
@@ -59,7 +61,7 @@ async fn break_it(command: &BreakCommand, sandbox: &Sandbox) -> anyhow::Result<b
     }
 }
 
-/// Waits until somebody wants this process to end.
+/// Waits for SIGINT, SIGTERM or SIGHUP.
 async fn interruption() -> anyhow::Result<()> {
     let mut terminate = signal(SignalKind::terminate())?;
     let mut hang_up = signal(SignalKind::hangup())?;

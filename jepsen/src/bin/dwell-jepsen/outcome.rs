@@ -1,4 +1,4 @@
-//! What came of runs, for people.
+//! Human-readable run results.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -10,10 +10,10 @@ use dwell_jepsen::harness::{Fault, NodeId, Outcome};
 
 use crate::scenarios::ScenarioResults;
 
-/// Violations that are printed in full; the history has them all.
+/// The maximum number of checker violations to print for a run.
 const PRINTED_MAX: usize = 20;
 
-/// What came of a run.
+/// The result of one run.
 #[derive(Debug)]
 pub struct RunOutcome {
     pub name: String,
@@ -21,23 +21,24 @@ pub struct RunOutcome {
     pub report: Report,
     pub faults: Outcome,
     pub scenarios: ScenarioResults,
-    /// Faults that were asked for, and why they were not injected.
+    /// Requested faults that were not injected, each with the reason.
     pub not_run: Vec<(Fault, String)>,
-    /// What was not up again at the end.
+    /// Descriptions of the recovery checks that were still failing at the end of the run.
     pub not_back: Vec<String>,
     /// Whether all queues became empty at the end.
     pub emptied: bool,
-    /// How often processes ended by themselves.
+    /// The number of unexpected exits of each node.
     pub exits: BTreeMap<NodeId, u32>,
 }
 
 impl RunOutcome {
-    /// Whether nothing is wrong with what clients saw.
+    /// Returns `true` if the run had no violations and the cluster recovered.
     pub fn passed(&self) -> bool {
         self.report.is_valid() && self.emptied && self.not_back.is_empty() && self.seen_by_nemeses().next().is_none()
     }
 
-    /// What was still missing long after a fault was healed, before the next one came; and what else the history does not tell.
+    /// Returns the violations detected during fault injection, such as a failure to recover from a fault. Violations
+    /// found by the history checkers are not included.
     fn seen_by_nemeses(&self) -> impl Iterator<Item = String> {
         let missing = self.faults.recoveries.iter().flat_map(|recovery| {
             recovery.missing.iter().map(|missing| format!("{:.0?} after a fault was healed, {missing}", recovery.took))
@@ -45,7 +46,7 @@ impl RunOutcome {
         missing.chain(self.faults.violations.iter().chain(&self.scenarios.violations).cloned())
     }
 
-    /// Everything that the table does not tell, one a line.
+    /// Formats the violations and warnings that the summary table omits, one per line.
     pub fn text(&self) -> String {
         let mut lines = Vec::new();
         for (fault, reason) in &self.not_run {
@@ -53,10 +54,10 @@ impl RunOutcome {
         }
         lines.extend(self.scenarios.skipped.iter().map(|(scenario, reason)| format!("NOT RUN: {scenario}: {reason}")));
         for (fault, _) in self.faults.injected.iter().filter(|(_, seen)| !seen) {
-            lines.push(format!("NOT SEEN: {} was injected, and nothing showed that it took effect", fault.name()));
+            lines.push(format!("NOT SEEN: {} was injected but had no observable effect", fault.name()));
         }
         lines.extend(self.report.unchecked.iter().map(|unchecked| format!("NOT CHECKED: {unchecked}")));
-        lines.extend(self.exits.iter().map(|(node, exits)| format!("EXITS: n{node} ended by itself {exits} times")));
+        lines.extend(self.exits.iter().map(|(node, exits)| format!("EXITS: n{node} had {exits} unexpected exit(s)")));
         lines.extend(
             self.not_back.iter().map(|missing| format!("VIOLATION: after the last fault was healed, {missing}")),
         );
@@ -71,7 +72,7 @@ impl RunOutcome {
         }
         let mut text = String::new();
         for line in lines {
-            // Writing into a string does not fail.
+            // Writing to a `String` cannot fail.
             let _ = writeln!(text, "{line}");
         }
         text
@@ -107,7 +108,7 @@ impl RunOutcome {
     }
 }
 
-/// The table of some runs.
+/// Builds the summary table, with one row per run.
 pub fn table(outcomes: &[RunOutcome]) -> Table {
     let mut table = Table::new();
     table.load_preset(UTF8_FULL_CONDENSED);
@@ -118,15 +119,15 @@ pub fn table(outcomes: &[RunOutcome]) -> Table {
         "operations",
         "confirmed",
         "delivered",
-        "delivered\nagain",
-        "found\nstored",
+        "redelivered",
+        "duplicate\npublishes",
         "failed",
         "unknown",
-        "outages\nof 1 s",
+        "outages\n>= 1 s",
         "longest\noutage",
-        "write after\nhealing",
-        "all nodes\nback",
-        "viola-\ntions",
+        "write\nrecovery",
+        "cluster\nrecovery",
+        "violations",
     ]);
     table.add_rows(outcomes.iter().map(RunOutcome::row));
     table

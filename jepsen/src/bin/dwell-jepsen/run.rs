@@ -1,4 +1,4 @@
-//! One run.
+//! A single test run, which starts a cluster, injects faults under load and checks the history.
 
 use std::fs::File;
 use std::io::Write as _;
@@ -10,7 +10,7 @@ use anyhow::Context as _;
 use clap::ValueEnum as _;
 use dwell_client::{Client, ClientOptions};
 use dwell_jepsen::checkers::check_all;
-use dwell_jepsen::harness::ClusterDoors;
+use dwell_jepsen::harness::ClusterGateways;
 use dwell_jepsen::harness::{
     Cluster, ClusterOptions, Event, EventKind, Events, Fault, LOG_ENTRIES_KEPT, NodeId, Pace, Plan, Sandbox, Selection,
 };
@@ -27,18 +27,19 @@ use crate::arguments::{CommonArguments, RunArguments};
 use crate::outcome::{RunOutcome, table};
 use crate::scenarios;
 
-/// How long all nodes may take to be up and to agree: at first, and after the last fault.
+/// The time limit for the cluster to become healthy, at startup and after the last fault.
 const UP_TIMEOUT: Duration = Duration::from_secs(90);
-/// No fault begins this short a time before the workload ends.
+/// The period at the end of the workload during which no new fault is injected.
 const LAST_FAULT: Duration = Duration::from_secs(8);
-/// How many nodes a run has at most that become members during it.
+/// The maximum number of nodes that can join the cluster during a run.
 const NEW_NODES_MAX: u64 = 40;
-/// Clients, each with connections of its own.
+/// The number of clients. Each has its own connections.
 const CLIENTS: usize = 4;
-/// So many times as likely as another fault are moves, where several come at a time.
+/// The weight of the `moves` fault (moving replicas between nodes) in runs that choose a random mix of faults. Every
+/// other fault has a weight of 1.
 const MOVES_WEIGHT: usize = 10;
 
-/// Runs once, and says whether nothing was found.
+/// Runs the `run` subcommand. Returns `true` if the run passed.
 pub async fn run(arguments: &RunArguments, sandbox: &Sandbox) -> anyhow::Result<bool> {
     let planned = PlannedRun {
         name: arguments.nemesis.join(","),
@@ -56,7 +57,7 @@ pub async fn run(arguments: &RunArguments, sandbox: &Sandbox) -> anyhow::Result<
     Ok(outcome.passed())
 }
 
-/// The faults of a `--nemesis`.
+/// Parses the `--nemesis` option into a selection of faults.
 fn select(RunArguments { nemesis, together, namespaces, .. }: &RunArguments) -> anyhow::Result<Selection> {
     match nemesis.as_slice() {
         [name] if name == "mixed" => Ok(mix(Fault::without_namespaces(), *namespaces)),
@@ -64,16 +65,17 @@ fn select(RunArguments { nemesis, together, namespaces, .. }: &RunArguments) -> 
         names => {
             let fault = |name: &String| {
                 let known = || Fault::all().iter().map(|fault| fault.name()).collect::<Vec<_>>().join(", ");
-                Fault::from_str(name, false).map_err(|_| anyhow::anyhow!("there is no fault {name}, but {}", known()))
+                Fault::from_str(name, false)
+                    .map_err(|_| anyhow::anyhow!("unknown fault `{name}` in --nemesis; expected one of: {}", known()))
             };
             let faults: Vec<Fault> = names.iter().map(fault).collect::<Result<_, _>>()?;
-            anyhow::ensure!(*namespaces || !faults.contains(&Fault::Moves), "the fault `moves` needs --namespaces");
+            anyhow::ensure!(*namespaces || !faults.contains(&Fault::Moves), "the fault `moves` requires --namespaces");
             Ok(if *together { Selection::Mixed(faults) } else { Selection::Alone(faults) })
         }
     }
 }
 
-/// These faults, several at a time; and moves, if there are namespaces.
+/// Selects `faults` for concurrent injection, and adds the `moves` fault if the run uses namespaces.
 pub fn mix(mut faults: Vec<Fault>, in_namespace: bool) -> Selection {
     if in_namespace {
         faults.extend([Fault::Moves; MOVES_WEIGHT]);
@@ -81,60 +83,61 @@ pub fn mix(mut faults: Vec<Fault>, in_namespace: bool) -> Selection {
     Selection::Mixed(faults)
 }
 
-/// What one run is to do.
+/// The configuration of one run.
 #[derive(Debug)]
 pub struct PlannedRun {
     pub name: String,
     pub selection: Selection,
-    /// Staged faults, which run before the selection.
+    /// Scenarios to run before the faults in `selection`.
     pub scenarios: Vec<Scenario>,
     pub pace: Pace,
-    /// The workload is in a namespace of its own.
+    /// Whether the workload runs in its own namespace.
     pub in_namespace: bool,
     pub seed: u64,
-    /// For how long the workload runs.
+    /// The duration of the workload.
     pub time_limit: Duration,
     pub directory: PathBuf,
 }
 
-/// Starts a cluster, breaks it, and checks what its clients saw.
+/// Starts a cluster, injects the planned faults under load, and checks the history.
 pub async fn once(common: &CommonArguments, planned: &PlannedRun, sandbox: &Sandbox) -> anyhow::Result<RunOutcome> {
     println!("run {}, seed {}, {}", planned.name, planned.seed, planned.directory.display());
     let act = Act::plan(common, planned, sandbox);
     let recorder = Recorder::new(tokio::time::Instant::now());
-    // One node may be removed before another one is added.
+    // A membership change may remove a node before adding its replacement, so the cluster can temporarily shrink by one
+    // node.
     begin(&recorder, common.nodes - u64::from(act.plan.count(Fault::Membership) > 0));
     let spares = act.plan.count(Fault::Membership).min(NEW_NODES_MAX);
-    let cast = Cast { spares, spared: None, has_watermark: act.plan.count(Fault::Backlog) > 0 };
+    let cast = Requirements { spares, spared: None, has_watermark: act.plan.count(Fault::Backlog) > 0 };
     let cluster = start(common, &planned.directory, planned.seed, cast, &recorder, sandbox).await?;
     act.perform(common, planned, &cluster, &recorder).await
 }
 
-/// Writes down what the checkers have to know of a history from its beginning.
+/// Records the wall-clock time and the minimum cluster size, which the checkers need at the start of a history.
 pub fn begin(recorder: &Recorder, members: u64) {
-    // This process's clock is right, and the servers' differ from it.
+    // Only the servers' clocks are faked, so this process's clock serves as the reference.
     let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
     recorder.time_of_day(i64::try_from(now_ms).unwrap_or(i64::MAX));
     recorder.members(members);
 }
 
-/// What the faults of a run need of its cluster.
+/// The cluster settings required by the faults in a test run.
 #[derive(Default)]
-pub struct Cast {
-    /// Nodes that may be added later.
+pub struct Requirements {
+    /// The number of spare nodes that can join later.
     pub spares: u64,
-    /// One that is spared faults.
+    /// A node that is exempt from process and disk faults.
     pub spared: Option<NodeId>,
-    /// Publishes are refused when half of a disk is taken. Otherwise disks are to become full, and not only nearly so.
+    /// Whether nodes reject publishes once their disk is half full. If `false`, the disks can fill completely.
     pub has_watermark: bool,
 }
 
-/// Starts a cluster.
+/// Starts a cluster and waits until it is healthy.
 pub async fn start(
     common: &CommonArguments,
     directory: &Path,
     seed: u64,
-    Cast { spares, spared, has_watermark }: Cast,
+    Requirements { spares, spared, has_watermark }: Requirements,
     recorder: &Recorder,
     sandbox: &Sandbox,
 ) -> anyhow::Result<Arc<Cluster>> {
@@ -154,7 +157,7 @@ pub async fn start(
         directory: directory.to_owned(),
         seed,
         disk_bytes,
-        // Snapshots and purges within a minute, and not in an hour.
+        // Lower the thresholds so that snapshots and log purges occur within a minute instead of an hour.
         environment: vec![
             ("DWELL_SNAPSHOT_LOG_ENTRIES".into(), "2000".into()),
             ("DWELL_SNAPSHOT_LOG_ENTRIES_KEPT".into(), LOG_ENTRIES_KEPT.to_string().into()),
@@ -163,18 +166,18 @@ pub async fn start(
     };
     let cluster = Cluster::start(options, sandbox, events).await?;
     let first = cluster.wait_recovered(UP_TIMEOUT, UP_TIMEOUT).await;
-    anyhow::ensure!(first.missing.is_empty(), "the cluster does not come up: {}", first.missing.join(", "));
+    anyhow::ensure!(first.missing.is_empty(), "the cluster failed to start: {}", first.missing.join(", "));
     println!("{} nodes up after {:.1?}", common.nodes, first.took);
     let overhead = tokio::task::block_in_place(|| cluster.network().measure())?;
     println!(
-        "network: a round trip takes {:.0?}, one connection carries {:.0} MB/s",
+        "network: round-trip time {:.0?}, throughput {:.0} MB/s per connection",
         overhead.round_trip,
         overhead.bytes_per_second / 1e6
     );
     Ok(cluster)
 }
 
-/// What clients and faults are to do to a cluster.
+/// The fault plan of a run, ready to execute against a cluster.
 pub struct Act {
     selection: Selection,
     not_run: Vec<(Fault, String)>,
@@ -182,14 +185,14 @@ pub struct Act {
 }
 
 impl Act {
-    /// Leaves out what cannot be tried here.
+    /// Builds the fault plan, skipping faults that the host or the server binary does not support.
     pub fn plan(common: &CommonArguments, planned: &PlannedRun, sandbox: &Sandbox) -> Act {
         let (selection, not_run) = possible(&planned.selection, sandbox, &common.binary);
         let plan = Plan::new(&selection, &planned.pace, planned.seed, planned.time_limit);
         Act { selection, not_run, plan }
     }
 
-    /// Does it, and checks what clients saw.
+    /// Runs the workload and the faults, checks the history, and writes the results.
     pub async fn perform(
         self,
         common: &CommonArguments,
@@ -201,13 +204,13 @@ impl Act {
         let (seed, time_limit) = (*seed, *time_limit);
         let Act { selection, mut not_run, plan } = self;
         let workload =
-            Workload::new(seed, time_limit, common.processes, common.rate, Arc::new(ClusterDoors(cluster.clone())));
+            Workload::new(seed, time_limit, common.processes, common.rate, Arc::new(ClusterGateways(cluster.clone())));
         let mut neighbours = None;
         if planned.in_namespace {
-            let damages = !planned.scenarios.is_empty()
+            let corruptions = !planned.scenarios.is_empty()
                 || Fault::all().iter().any(|fault| fault.is_corruption() && plan.count(*fault) > 0);
-            let created = Neighbours::create(&clients(cluster)?[0], !damages).await;
-            neighbours = Some(created.context("cannot make the namespaces")?);
+            let created = Neighbours::create(&clients(cluster)?[0], !corruptions).await;
+            neighbours = Some(created.context("cannot create the namespaces")?);
             cluster.enter(MAIN);
         }
         let clients = clients(cluster)?;
@@ -220,7 +223,8 @@ impl Act {
             let outcome = plan.run(cluster, deadline).await?;
             tokio::time::sleep_until(load_end.into()).await;
             cluster.network().heal();
-            // Everything must come out from now on, and not only once all nodes are up.
+            // Record that all faults are healed. Delivery deadlines are measured from this point, even if some nodes
+            // are not up yet.
             recorder.healed();
             let finishing = workload.finish(clients, recorder, load.clone());
             let (last, emptied) = tokio::join!(cluster.wait_recovered(UP_TIMEOUT, UP_TIMEOUT), finishing);
@@ -241,10 +245,10 @@ impl Act {
         })?;
         if let Selection::Alone(planned) = &selection {
             let injected: Vec<Fault> = outcome.injected.iter().map(|(fault, _)| *fault).collect();
-            let left_out = planned.iter().filter(|fault| !injected.contains(fault));
-            not_run.extend(left_out.map(|fault| (*fault, "there was no time left".to_owned())));
+            let omitted = planned.iter().filter(|fault| !injected.contains(fault));
+            not_run.extend(omitted.map(|fault| (*fault, "the time limit was reached".to_owned())));
         }
-        let gone = last.gone.iter().map(|node| format!("node {node} did not come back: {}", cluster.last_words(*node)));
+        let gone = last.gone.iter().map(|node| format!("node {node} did not recover: {}", cluster.exit_message(*node)));
         let outcome = RunOutcome {
             name: name.clone(),
             seed,
@@ -264,18 +268,18 @@ impl Act {
     }
 }
 
-/// Says loudly what this machine does not permit.
+/// Prints a warning for each class of faults that the host does not support.
 fn announce(sandbox: &Sandbox) {
     let abilities = sandbox.abilities();
     let clocks = abilities.clocks.as_ref().map(drop).map_err(Clone::clone);
-    for (what, able) in [("networks", &abilities.network), ("disks", &abilities.disks), ("clocks", &clocks)] {
+    for (what, able) in [("network", &abilities.network), ("disk", &abilities.disks), ("clock", &clocks)] {
         if let Err(reason) = able {
-            println!("WARNING: nodes have no {what} of their own, faults of these are NOT RUN: {reason}");
+            println!("WARNING: {what} faults are unavailable on this host and will be skipped: {reason}");
         }
     }
 }
 
-/// What can be tried here, and what cannot, with the reason.
+/// Splits `selection` into supported and unsupported faults. Each unsupported fault is returned with an explanation.
 fn possible(selection: &Selection, sandbox: &Sandbox, binary: &Path) -> (Selection, Vec<(Fault, String)>) {
     let mut not_run = Vec::new();
     let mut filter = |faults: &[Fault]| {
@@ -295,7 +299,7 @@ fn possible(selection: &Selection, sandbox: &Sandbox, binary: &Path) -> (Selecti
     (selection, not_run)
 }
 
-/// Clients, each with connections of its own.
+/// Creates the workload's clients, each with its own connections.
 pub fn clients(cluster: &Arc<Cluster>) -> anyhow::Result<Vec<Client>> {
     let options =
         ClientOptions::default().retry_deadline(Duration::from_secs(10)).attempt_timeout(Duration::from_secs(2));
@@ -304,7 +308,7 @@ pub fn clients(cluster: &Arc<Cluster>) -> anyhow::Result<Vec<Client>> {
     Ok((0..CLIENTS).map(client).collect::<Result<_, _>>()?)
 }
 
-/// Writes what the harness does and sees into the history and a file, and prints it.
+/// Returns a sink that writes harness events to the history, `nemesis.log` and standard output.
 fn listen(recorder: &Recorder, directory: &Path) -> anyhow::Result<Events> {
     let path = directory.join("nemesis.log");
     let file = File::create(&path).with_context(|| format!("cannot create {}", path.display()))?;
@@ -341,27 +345,32 @@ fn line(recorder: &Recorder, event: &Event) -> String {
     format!("{time:8.3} {:<11} {fault} [{}] {}", event.kind.name(), nodes.join(" "), event.text)
 }
 
-/// Writes the members' digests into the history. Answers which members gave none, and why.
+/// Records each member's state digest in the history. Returns an explanation for each missing digest.
 async fn compare(cluster: &Cluster, recorder: &Recorder) -> Vec<String> {
     match cluster.digests().await {
         Ok((index, nodes)) => {
             let mut missing = Vec::new();
-            for (node, told) in nodes {
-                match told {
+            for (node, result) in nodes {
+                match result {
                     Ok(digest) => recorder.digest(format!("n{node}"), index, digest),
-                    Err(reason) => missing.push(format!("n{node} gave no digest: {reason}")),
+                    Err(reason) => missing.push(format!("n{node} returned no digest: {reason}")),
                 }
             }
             missing
         }
-        Err(error) => vec![format!("there are no digests: {error}")],
+        Err(error) => vec![format!("cannot fetch the digests: {error}")],
     }
 }
 
-/// Removes what an earlier run wrote, and refuses a directory with anything else.
+/// Deletes the results of an earlier run. As a safeguard, refuses to delete a non-empty directory that has no
+/// `nemesis.log`.
 fn remove_earlier(directory: &Path) -> anyhow::Result<()> {
     let is_empty = std::fs::read_dir(directory)?.next().is_none();
     let is_ours = directory.join("nemesis.log").exists();
-    anyhow::ensure!(is_empty || is_ours, "{} is neither empty nor of an earlier run", directory.display());
+    anyhow::ensure!(
+        is_empty || is_ours,
+        "{} is not empty and does not contain an earlier run; choose another --directory",
+        directory.display()
+    );
     std::fs::remove_dir_all(directory).with_context(|| format!("cannot remove {}", directory.display()))
 }

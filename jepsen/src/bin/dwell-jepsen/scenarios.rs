@@ -1,4 +1,4 @@
-//! Runs staged faults while the workload continues.
+//! Runs scenarios (scripted fault sequences) while the workload continues.
 
 use std::time::Duration;
 
@@ -6,10 +6,10 @@ use dwell_jepsen::harness::Cluster;
 use dwell_jepsen::history::Recorder;
 use dwell_jepsen::scenarios::{Scenario, Testbed};
 
-/// Time for all nodes to become ready after a scenario.
+/// The time limit for all nodes to become ready after a scenario.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The results of the scenarios of one run.
+/// The scenario results for one run.
 #[derive(Debug, Default)]
 pub struct ScenarioResults {
     /// The number of scenarios that were run.
@@ -31,7 +31,7 @@ pub async fn run_all(
         if !results.violations.is_empty() {
             results.skipped.push((scenario, "an earlier scenario failed"));
         } else if scenario.needs_partitions() && !cluster.network().is_switched() {
-            results.skipped.push((scenario, "the nodes have no networks of their own"));
+            results.skipped.push((scenario, "network faults are unavailable on this host"));
         } else {
             results.violations = run_one(scenario, seed.wrapping_add(scenario as u64), cluster, recorder).await?;
             results.run += 1;
@@ -40,7 +40,7 @@ pub async fn run_all(
     Ok(results)
 }
 
-/// Returns the violations.
+/// Runs one scenario, heals the cluster, and returns any violations.
 async fn run_one(scenario: Scenario, seed: u64, cluster: &Cluster, recorder: &Recorder) -> anyhow::Result<Vec<String>> {
     let print = |text: &str| println!("{:8.3} scenario    {scenario}: {text}", recorder.now().as_secs_f64());
     print("started");

@@ -1,4 +1,4 @@
-//! Each fault alone, in turn, then several at a time.
+//! The `suite` subcommand, which tests each fault on its own and then several at a time.
 
 use std::time::{Duration, Instant};
 
@@ -12,24 +12,24 @@ use crate::arguments::SuiteArguments;
 use crate::outcome::table;
 use crate::run::{PlannedRun, mix, once};
 
-/// Time for one fault alone, with the quiet before and the recovery after it, and in the short suite.
+/// The time allowed for a single fault, including the quiet period before it and the recovery after it.
 const FAULT_ALONE: Duration = Duration::from_secs(13);
 const FAULT_ALONE_SHORT: Duration = Duration::from_secs(8);
-/// What each run needs besides: no fault begins shortly before its end.
+/// Extra time at the end of each run, during which no new fault starts.
 const END: Duration = Duration::from_secs(8);
-/// Time for one run with several faults at a time, and in the short suite.
+/// The duration of a run with concurrent faults.
 const MIXED: Duration = Duration::from_secs(90);
 const MIXED_SHORT: Duration = Duration::from_secs(45);
-/// About what a run takes beyond its time: starting, emptying the queues, checking.
+/// The approximate time that each run spends starting the cluster, draining the queues and checking the history.
 const OVERHEAD: Duration = Duration::from_secs(15);
 
-/// The name of the run with staged faults.
+/// The name of the run that executes the scenarios.
 const SCENARIOS: &str = "scenarios";
 /// Typical duration of a scenario.
 const SCENARIO: Duration = Duration::from_secs(10);
 
-/// Faults that share a run, in turn. Those that destroy what was stored come in one of their own: they may leave nodes
-/// behind that do not come back.
+/// The faults grouped by test run. Within a run, they are injected one at a time. Corruption faults have their own run
+/// because the affected nodes may never recover.
 const GROUPS: [(&str, &[Fault]); 7] = [
     (
         "processes",
@@ -46,17 +46,18 @@ const GROUPS: [(&str, &[Fault]); 7] = [
         ],
     ),
     ("network-clocks", &[Fault::Latency, Fault::Loss, Fault::ClockStep, Fault::ClockSkew, Fault::ClockJump]),
-    // In a run of their own, in which nothing is allowed for.
+    // Test these faults separately from the other clock faults. The other faults can skew a majority of the clocks,
+    // which relaxes the timing checks for the rest of the run.
     ("clocks-minority", &[Fault::ClockMinority, Fault::ClockMinorityJump]),
     ("power-disks", &[Fault::PowerOne, Fault::PowerMinority, Fault::PowerAll, Fault::DiskFull, Fault::EmptyDisks]),
     ("operations", &[Fault::HandOver, Fault::Snapshots, Fault::PauseMajority, Fault::PauseDelivering, Fault::Backlog]),
     ("corruption", &[Fault::CorruptLog, Fault::CorruptState]),
 ];
 
-/// The faults of a run that is always in a namespace: those that move replicas, or make them anew.
-const OF_NAMESPACES: [Fault; 3] = [Fault::Moves, Fault::Membership, Fault::CorruptState];
+/// The faults that move or rebuild replicas. They are always tested with namespaces enabled.
+const NAMESPACE_FAULTS: [Fault; 3] = [Fault::Moves, Fault::Membership, Fault::CorruptState];
 
-/// Runs them all, and says whether nothing was found.
+/// Runs the suite. Returns `true` if every run passed.
 pub async fn suite(arguments: &SuiteArguments, sandbox: &Sandbox) -> anyhow::Result<bool> {
     let start = Instant::now();
     let first_seed = arguments.common.seed.unwrap_or_else(|| rand::random::<u64>() >> 32);
@@ -66,12 +67,12 @@ pub async fn suite(arguments: &SuiteArguments, sandbox: &Sandbox) -> anyhow::Res
     for round in 0.. {
         let all_in_namespace = arguments.namespaces || round % 2 == 1;
         let usual = round_of_runs(arguments.short, all_in_namespace).into_iter().map(|run| (run, all_in_namespace));
-        let besides = runs_of_namespaces(arguments.short).map(|run| (run, true));
+        let besides = namespace_runs(arguments.short).map(|run| (run, true));
         for ((name, selection, time_limit), in_namespace) in usual.chain(besides) {
             if arguments.only.as_ref().is_some_and(|only| *only != name) {
                 continue;
             }
-            // The first round is whole in any case: each fault comes at least once.
+            // The first round ignores the time budget so that each fault is injected at least once.
             if round > 0 && start.elapsed() + time_limit + OVERHEAD > budget {
                 continue;
             }
@@ -88,7 +89,7 @@ pub async fn suite(arguments: &SuiteArguments, sandbox: &Sandbox) -> anyhow::Res
             break;
         }
     }
-    anyhow::ensure!(!outcomes.is_empty(), "--only matches no run; names that end in `-in-namespace` need --namespaces");
+    anyhow::ensure!(!outcomes.is_empty(), "no run matches --only (runs named `*-in-namespace` require --namespaces)");
     for outcome in outcomes.iter().filter(|outcome| outcome.passed()) {
         print!("{}", outcome.text());
     }
@@ -99,14 +100,14 @@ pub async fn suite(arguments: &SuiteArguments, sandbox: &Sandbox) -> anyhow::Res
         start.elapsed(),
         arguments.common.directory.display()
     );
-    // Last, where it is seen by who is shown only the end.
+    // Print failures last so that they appear in the tail of a log.
     for outcome in outcomes.iter().filter(|outcome| !outcome.passed()) {
         print!("FAILED: run {}, seed {}\n{}", outcome.name, outcome.seed, outcome.text());
     }
     Ok(outcomes.iter().all(|outcome| outcome.passed()))
 }
 
-/// Its name, its faults, and its time.
+/// The name, faults and time limit of a run.
 type Run = (String, Selection, Duration);
 
 fn round_of_runs(short: bool, in_namespace: bool) -> Vec<Run> {
@@ -121,15 +122,15 @@ fn round_of_runs(short: bool, in_namespace: bool) -> Vec<Run> {
     alone.chain(several).collect()
 }
 
-fn runs_of_namespaces(short: bool) -> [Run; 3] {
+fn namespace_runs(short: bool) -> [Run; 3] {
     let time_limit = if short { MIXED_SHORT } else { MIXED };
     let mixed = ("namespaces-mixed".to_owned(), mix(mixable_with_right_majority(), true), time_limit);
     let count = u32::try_from(scenarios(short, 0).len()).unwrap_or(1);
     let staged = (SCENARIOS.to_owned(), Selection::Alone(Vec::new()), SCENARIO * count);
-    [in_turn("namespaces".to_owned(), &OF_NAMESPACES, short), mixed, staged]
+    [in_turn("namespaces".to_owned(), &NAMESPACE_FAULTS, short), mixed, staged]
 }
 
-/// Returns all scenarios, or one of each class for the short suite.
+/// Returns the scenarios to run: one from each class if `short` is set, and all of them otherwise.
 fn scenarios(short: bool, seed: u64) -> Vec<Scenario> {
     if !short {
         return Scenario::CLASSES.concat();
@@ -143,12 +144,14 @@ fn in_turn(name: String, faults: &[Fault], short: bool) -> Run {
     (name, Selection::Alone(faults.to_vec()), one * u32::try_from(faults.len()).unwrap_or(1) + END)
 }
 
-/// A backlog comes alone anyway, and brings a watermark along, at which disks would not become full.
+/// Returns the faults that can be combined in one run. `backlog` must run alone, because its disk usage limit would
+/// prevent other faults from filling the disks.
 fn mixable() -> Vec<Fault> {
     Fault::without_namespaces().into_iter().filter(|fault| *fault != Fault::Backlog).collect()
 }
 
-/// With a wrong majority only the pace of machine time can be judged; so there are runs without.
+/// Returns the faults that can be combined with others, except those that skew a majority of the clocks. If most clocks
+/// are wrong, the checkers can verify only the rate of cluster time, not its value.
 fn mixable_with_right_majority() -> Vec<Fault> {
     mixable().into_iter().filter(|fault| !fault.misleads_majority()).collect()
 }

@@ -1,5 +1,5 @@
-//! The semantics, as few lines as possible of them: one call after the other, each with a commit between its invocation
-//! and its answer.
+//! A minimal model of the broker's semantics. Calls run sequentially, and each call takes effect between its invocation
+//! and its response.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -32,7 +32,7 @@ struct Broker {
     random: StdRng,
     events: Vec<Event>,
     now_ns: u64,
-    /// By sequence.
+    /// The stored messages, by sequence number.
     messages: BTreeMap<u64, Message>,
     current: BTreeMap<String, u64>,
     last_sequence: u64,
@@ -41,13 +41,14 @@ struct Broker {
     last_due_ms: i64,
     fired: u64,
     dedupe: BTreeMap<String, u64>,
-    /// Leases given to clients, stale ones too.
+    /// The leases returned to clients, including stale ones.
     leases: Vec<Lease>,
-    /// Handles told to clients.
+    /// The message handles returned to clients.
     known: Vec<(&'static str, u64)>,
 }
 
-/// What comes of a call: an answer, or none that certainly or perhaps means that nothing was done.
+/// The simulated outcome of a call: it completes (`Answered`), the response is lost (`Unknown`), or the request is lost
+/// (`Lost`).
 #[derive(Clone, Copy, PartialEq)]
 enum Fate {
     Answered,
@@ -55,7 +56,7 @@ enum Fate {
     Lost,
 }
 
-/// A history of some hundred calls.
+/// Generates a valid history of a few hundred calls.
 pub(super) fn history(seed: u64) -> History {
     let mut broker = Broker {
         random: StdRng::seed_from_u64(seed),
@@ -77,8 +78,16 @@ pub(super) fn history(seed: u64) -> History {
         broker.pass(20_000_000);
         broker.step();
         if step % 50 == 0 {
-            broker.deed(Deed::Digest { node: "n1".into(), applied_index: step, digest: format!("d{step}") });
-            broker.deed(Deed::Digest { node: "n2".into(), applied_index: step, digest: format!("d{step}") });
+            broker.cluster_event(ClusterEvent::Digest {
+                node: "n1".into(),
+                applied_index: step,
+                digest: format!("d{step}"),
+            });
+            broker.cluster_event(ClusterEvent::Digest {
+                node: "n2".into(),
+                applied_index: step,
+                digest: format!("d{step}"),
+            });
         }
     }
     broker.finish();
@@ -87,8 +96,8 @@ pub(super) fn history(seed: u64) -> History {
 
 impl Broker {
     fn declare(&mut self) {
-        self.deed(Deed::TimeOfDay { unix_ms: EPOCH_MS });
-        self.deed(Deed::Members { count: 3 });
+        self.cluster_event(ClusterEvent::TimeOfDay { unix_ms: EPOCH_MS });
+        self.cluster_event(ClusterEvent::Members { count: 3 });
         let queue = |name: &&str| QueueFacts {
             name: (*name).into(),
             lease_timeout_ms: LEASE_MS as u64,
@@ -98,7 +107,7 @@ impl Broker {
         let mut queues: Vec<QueueFacts> = QUEUES.iter().map(queue).collect();
         queues.push(QueueFacts { name: "grave".into(), lease_timeout_ms: 400, kept: true, ..QueueFacts::default() });
         let fan = ExchangeFacts { name: "fan".into(), queues: vec!["fan-a".into(), "fan-b".into()] };
-        self.deed(Deed::Topology(Topology { queues, exchanges: vec![fan] }));
+        self.cluster_event(ClusterEvent::Topology(Topology { queues, exchanges: vec![fan] }));
         let schedule = ScheduleFacts {
             schedule: "s".into(),
             queue: "fired".into(),
@@ -132,7 +141,7 @@ impl Broker {
             })
             .collect();
         for sequence in overdue {
-            self.give_back(sequence, 0);
+            self.requeue(sequence, 0);
         }
     }
 
@@ -140,8 +149,8 @@ impl Broker {
         self.events.iter().rev().take(400).any(|event| event.function == Function::StopSchedule)
     }
 
-    fn deed(&mut self, deed: Deed) {
-        self.push(Process::Nemesis, Kind::Info, deed.function(), Value::Deed(deed));
+    fn cluster_event(&mut self, cluster_event: ClusterEvent) {
+        self.push(Process::Nemesis, Kind::Info, cluster_event.function(), Value::ClusterEvent(cluster_event));
     }
 
     fn push(&mut self, process: Process, kind: Kind, function: Function, value: Value) -> u64 {
@@ -158,7 +167,7 @@ impl Broker {
         }
     }
 
-    /// None from `commit` is a refusal.
+    /// Records a call and its outcome. `commit` applies the call, or returns `None` to reject it.
     fn call(&mut self, call: Call, fate: Fate, commit: impl FnOnce(&mut Broker) -> Option<Answer>) -> Option<Answer> {
         let function = call.function();
         let index = self.push(Process::Client(0), Kind::Invoke, function, Value::Call(call));
@@ -203,7 +212,7 @@ impl Broker {
         self.last_sequence
     }
 
-    fn give_back(&mut self, sequence: u64, delay_ms: u64) {
+    fn requeue(&mut self, sequence: u64, delay_ms: u64) {
         let now_ms = self.now_ms();
         let message = self.messages.get_mut(&sequence).unwrap();
         message.lease = None;
@@ -234,7 +243,7 @@ impl Broker {
                 self.receive(queue, most, fate);
             }
             13..17 => self.settle(),
-            17..19 => self.revise(),
+            17..19 => self.mutate(),
             _ => self.transact(),
         }
     }
@@ -273,7 +282,8 @@ impl Broker {
         }
     }
 
-    /// The answer that was given, whether or not anybody was told; of a repetition, the first one's.
+    /// Publishes `messages` and returns the result that the broker committed, even if the client never receives it. A
+    /// retry returns the result of the first attempt.
     fn send(
         &mut self,
         producer: Option<(String, u64)>,
@@ -389,41 +399,41 @@ impl Broker {
             match settlement {
                 Settlement::Ack => broker.end(lease.sequence, false),
                 Settlement::Reject => broker.end(lease.sequence, true),
-                Settlement::Nack { delay_ms } => broker.give_back(lease.sequence, delay_ms.unwrap_or(0)),
+                Settlement::Nack { delay_ms } => broker.requeue(lease.sequence, delay_ms.unwrap_or(0)),
                 Settlement::Extend { timeout_ms } => held.1 = now_ms + timeout_ms as i64,
             }
             Some(Answer::Done)
         });
     }
 
-    fn revise(&mut self) {
+    fn mutate(&mut self) {
         if self.known.is_empty() {
             return;
         }
         let from = self.known.len().saturating_sub(20);
         let (queue, sequence) = self.known[self.random.random_range(from..self.known.len())];
-        let revision = match self.random.random_range(0..4) {
-            0..2 => Revision::Recall,
-            2 => Revision::Expire,
-            _ => Revision::Reschedule { delay_ms: self.random.random_range(0..500) },
+        let mutation = match self.random.random_range(0..4) {
+            0..2 => Mutation::Recall,
+            2 => Mutation::Expire,
+            _ => Mutation::Reschedule { delay_ms: self.random.random_range(0..500) },
         };
-        let (revoke, fate) = (revision == Revision::Recall && self.random.random_range(0..4) == 0, self.fate());
-        self.call(Call::Revise { queue: queue.into(), sequence, revision, revoke }, fate, |broker| {
+        let (revoke, fate) = (mutation == Mutation::Recall && self.random.random_range(0..4) == 0, self.fate());
+        self.call(Call::Mutate { queue: queue.into(), sequence, mutation, revoke }, fate, |broker| {
             let now_ms = broker.now_ms();
-            let revised = match broker.messages.get_mut(&sequence) {
-                None => Revised::Gone,
-                Some(message) if message.lease.is_some() && !revoke => Revised::Leased,
+            let mutated = match broker.messages.get_mut(&sequence) {
+                None => Mutated::Gone,
+                Some(message) if message.lease.is_some() && !revoke => Mutated::Leased,
                 Some(message) => {
-                    if let Revision::Reschedule { delay_ms } = revision {
+                    if let Mutation::Reschedule { delay_ms } = mutation {
                         message.ready_ms = now_ms + delay_ms as i64;
                         broker.current.retain(|_, current| *current != sequence);
                     } else {
-                        broker.end(sequence, revision == Revision::Expire);
+                        broker.end(sequence, mutation == Mutation::Expire);
                     }
-                    Revised::Done
+                    Mutated::Done
                 }
             };
-            Some(Answer::Revised(revised))
+            Some(Answer::Mutated(mutated))
         });
     }
 
@@ -446,12 +456,12 @@ impl Broker {
     }
 
     fn finish(&mut self) {
-        self.deed(Deed::Healed);
+        self.cluster_event(ClusterEvent::Healed);
         self.call(Call::StopSchedule { schedule: "s".into() }, Fate::Answered, |broker| {
             Some(Answer::Schedule { fired: broker.fired })
         });
         self.last_due_ms = i64::MAX / 2;
-        // One queue is left as it is: something is to be found there.
+        // Leave some queues undrained, so that they still contain messages when they are read at the end of the run.
         let left: BTreeSet<&str> = ["fan-b", "grave"].into();
         while self.messages.values().any(|message| !left.contains(message.queue)) {
             self.pass(200_000_000);

@@ -1,53 +1,54 @@
-//! Things that must not be, put into a history in which they are not. Each says whether the history allowed for it.
+//! Injects invariant violations into valid histories. Each injection function returns whether it could be applied to
+//! the history.
 
 use rand::RngExt;
 use rand::rngs::StdRng;
 
-use crate::checkers::Invariant;
-use crate::checkers::stored_once::may_be_recalled;
+use crate::checkers::deduplication::may_be_recalled;
+use crate::checkers::invariant::Invariant;
 use crate::facts::{Ending, Facts};
 use crate::history::*;
 
-type Mutation = fn(&mut History, &mut StdRng) -> bool;
+type Mutator = fn(&mut History, &mut StdRng) -> bool;
 
-pub(super) const ALL: &[(&str, Invariant, Mutation)] = &[
-    ("an acknowledged message was not acknowledged, and is nowhere", Invariant::Loss, unacknowledged),
-    ("a recalled message was not recalled, and is nowhere", Invariant::Loss, unrecalled),
-    ("a message came before what was asked for", Invariant::Early, asked_for_later),
+pub(super) const ALL: &[(&str, Invariant, Mutator)] = &[
+    ("a message disappeared although its acknowledgement failed", Invariant::Loss, unacknowledged),
+    ("a message disappeared without being recalled", Invariant::Loss, unrecalled),
+    ("a message arrived before its requested due time", Invariant::Early, asked_for_later),
     ("a message was leased before it was ready", Invariant::Early, leased_early),
-    ("a message came a minute after the healing", Invariant::Late, a_minute_late),
+    ("a message arrived a minute after all faults were healed", Invariant::Late, a_minute_late),
     ("a queue could not be read", Invariant::Late, unreadable),
     ("a recalled message was delivered", Invariant::Recall, recalled_and_delivered),
-    ("a message that was gone was delivered", Invariant::Recall, gone_and_delivered),
-    ("a rescheduling by filter left one out", Invariant::Recall, one_left_out),
-    ("a stored message was unknown", Invariant::Recall, unknown),
-    ("an acknowledged message is still there", Invariant::Endings, acknowledged_and_there),
+    ("a message reported as gone was delivered", Invariant::Recall, gone_and_delivered),
+    ("a reschedule by filter omitted a message", Invariant::Recall, one_left_out),
+    ("a stored message was reported as unknown", Invariant::Recall, unknown),
+    ("an acknowledged message is still in its queue", Invariant::Endings, acknowledged_and_there),
     ("a message was acknowledged twice", Invariant::Endings, acknowledged_twice),
-    ("a repeated request was stored again", Invariant::StoredOnce, repeated_and_stored),
-    ("two messages of one dedupe id were stored", Invariant::StoredOnce, both_stored),
-    ("a stale token acknowledged", Invariant::Leases, stale_ack),
-    ("two leases of one message at a time", Invariant::Leases, leased_twice),
-    ("a lease was given while one had time to go", Invariant::Leases, leased_too_soon),
+    ("a retried request was stored again", Invariant::StoredOnce, repeated_and_stored),
+    ("two messages with the same dedupe ID were stored", Invariant::StoredOnce, both_stored),
+    ("an acknowledgement with a stale token was accepted", Invariant::Leases, stale_ack),
+    ("a message had two concurrent leases", Invariant::Leases, leased_twice),
+    ("a lease was granted before the previous one expired", Invariant::Leases, leased_too_soon),
     ("a group was delivered out of order", Invariant::Order, group_swapped),
-    ("a lower priority went first", Invariant::Order, priorities_swapped),
+    ("a lower-priority message was delivered first", Invariant::Order, priorities_swapped),
     ("a due time did not fire", Invariant::Schedules, not_fired),
     ("a due time fired twice", Invariant::Schedules, fired_twice),
     ("a copy of a fan-out is missing", Invariant::Atomic, copy_missing),
-    ("a refused transaction published", Invariant::Atomic, refused_and_published),
+    ("a rejected transaction published messages", Invariant::Atomic, refused_and_published),
     ("a dead letter is missing", Invariant::Atomic, no_dead_letter),
     ("a digest differs", Invariant::Digests, digest_differs),
-    ("a third node differs", Invariant::Digests, third_digest_differs),
-    ("a minority's clock moved machine time", Invariant::Clock, minority_followed),
-    ("machine time stood still", Invariant::Clock, stood_still),
-    ("machine time jumped to what a wrong majority says", Invariant::Clock, majority_followed_at_once),
+    ("a third node's digest differs", Invariant::Digests, third_digest_differs),
+    ("cluster time followed a minority of wrong clocks", Invariant::Clock, minority_followed),
+    ("cluster time stalled", Invariant::Clock, stalled),
+    ("cluster time jumped to match a majority of wrong clocks", Invariant::Clock, majority_followed_immediately),
 ];
 
-/// A position chosen among those that fit.
-fn choose<T: Clone>(random: &mut StdRng, fitting: Vec<T>) -> Option<T> {
-    if fitting.is_empty() { None } else { Some(fitting[random.random_range(0..fitting.len())].clone()) }
+/// Picks a random candidate, or returns `None` if there are none.
+fn choose<T: Clone>(random: &mut StdRng, candidates: Vec<T>) -> Option<T> {
+    if candidates.is_empty() { None } else { Some(candidates[random.random_range(0..candidates.len())].clone()) }
 }
 
-/// Changes the completion of a call.
+/// Replaces the outcome and response of a call.
 fn complete(history: &mut History, call_index: u64, kind: Kind, changed: Option<Answer>) {
     for event in &mut history.events {
         if let Value::Answer { call, answer, .. } = &mut event.value
@@ -58,7 +59,7 @@ fn complete(history: &mut History, call_index: u64, kind: Kind, changed: Option<
     }
 }
 
-/// Makes a call and its answer, just before another event.
+/// Inserts a call and its response immediately before the event at index `before`.
 fn insert(history: &mut History, before: u64, call: Call, answer: Answer) {
     let at = before as usize;
     let (time_ns, function) = (history.events[at].time_ns, call.function());
@@ -70,7 +71,7 @@ fn insert(history: &mut History, before: u64, call: Call, answer: Answer) {
             *call += 2;
         }
     }
-    // Nothing else happens at that very moment.
+    // Shift later events so that they do not overlap the inserted call.
     for event in &mut history.events[at..] {
         event.time_ns += 2;
     }
@@ -81,7 +82,7 @@ fn insert(history: &mut History, before: u64, call: Call, answer: Answer) {
     history.events.splice(at..at, [invoke, ok]);
 }
 
-/// Every delivery, to be changed.
+/// Returns mutable references to all deliveries in the history.
 fn deliveries(history: &mut History) -> impl Iterator<Item = &mut Delivered> {
     history.events.iter_mut().flat_map(|event| match &mut event.value {
         Value::Answer { answer: Some(Answer::Received(deliveries)), .. } => deliveries.iter_mut(),
@@ -89,7 +90,8 @@ fn deliveries(history: &mut History) -> impl Iterator<Item = &mut Delivered> {
     })
 }
 
-/// Calls that settled a copy, of which exactly this is known.
+/// Finds the stored messages whose only possible final state is `wanted`. Returns each message's sequence number and
+/// the index of the call that removed the message.
 fn ended(history: &History, wanted: Ending) -> Vec<(u64, u64)> {
     let facts = Facts::of(history);
     let ended = facts.copies.iter().filter_map(|(name, copy)| {
@@ -109,22 +111,22 @@ fn unacknowledged(history: &mut History, random: &mut StdRng) -> bool {
 }
 
 fn one_left_out(history: &mut History, _: &mut StdRng) -> bool {
-    insert(history, 1, Call::RescheduleAll { messages: 400 }, Answer::Rescheduled { revised: 399, unchanged: 0 });
+    insert(history, 1, Call::RescheduleAll { messages: 400 }, Answer::Rescheduled { mutated: 399, unchanged: 0 });
     true
 }
 
 fn unrecalled(history: &mut History, random: &mut StdRng) -> bool {
     let recalls = ended(history, Ending::Recalled);
-    let gone = Some(Answer::Revised(Revised::Gone));
+    let gone = Some(Answer::Mutated(Mutated::Gone));
     choose(random, recalls).inspect(|(_, index)| complete(history, *index, Kind::Ok, gone.clone())).is_some()
 }
 
 fn asked_for_later(history: &mut History, random: &mut StdRng) -> bool {
     let facts = Facts::of(history);
-    let fitting =
+    let candidates =
         facts.copies.values().filter(|copy| copy.leases.values().any(|lease| lease.delivered.delivery_count == 0));
-    let fitting = fitting.filter(|copy| copy.revisions.is_empty() && facts.publication(copy).is_some());
-    let Some(chosen) = choose(random, fitting.filter_map(|copy| copy.message).collect()) else { return false };
+    let candidates = candidates.filter(|copy| copy.mutations.is_empty() && facts.publication(copy).is_some());
+    let Some(chosen) = choose(random, candidates.filter_map(|copy| copy.message).collect()) else { return false };
     for event in &mut history.events {
         if let Value::Call(Call::Publish { messages, .. } | Call::Transact { messages, .. }) = &mut event.value {
             for message in messages.iter_mut().filter(|message| message.message == chosen) {
@@ -162,30 +164,30 @@ fn unreadable(history: &mut History, random: &mut StdRng) -> bool {
     chosen.inspect(|index| complete(history, *index, Kind::Info, None)).is_some()
 }
 
-fn revised_before_delivery(history: &mut History, random: &mut StdRng, revised: Revised) -> bool {
+fn mutated_before_delivery(history: &mut History, random: &mut StdRng, mutated: Mutated) -> bool {
     let facts = Facts::of(history);
     let polled = facts.copies.iter().flat_map(|(name, copy)| copy.leases.values().map(move |lease| (name, lease)));
     let polled = polled.filter(|(_, lease)| lease.consumer.is_none());
     let polled = polled.map(|(name, lease)| (name.0.to_owned(), name.1, facts.calls[lease.call].index));
     let Some((queue, sequence, before)) = choose(random, polled.collect()) else { return false };
-    let call = Call::Revise { queue, sequence, revision: Revision::Recall, revoke: false };
-    insert(history, before, call, Answer::Revised(revised));
+    let call = Call::Mutate { queue, sequence, mutation: Mutation::Recall, revoke: false };
+    insert(history, before, call, Answer::Mutated(mutated));
     true
 }
 
 fn recalled_and_delivered(history: &mut History, random: &mut StdRng) -> bool {
-    revised_before_delivery(history, random, Revised::Done)
+    mutated_before_delivery(history, random, Mutated::Done)
 }
 
 fn gone_and_delivered(history: &mut History, random: &mut StdRng) -> bool {
-    revised_before_delivery(history, random, Revised::Gone)
+    mutated_before_delivery(history, random, Mutated::Gone)
 }
 
 fn unknown(history: &mut History, random: &mut StdRng) -> bool {
     let facts = Facts::of(history);
-    let revised = facts.calls.iter().filter(|call| call.is_ok() && matches!(call.call, Call::Revise { .. }));
-    let Some(index) = choose(random, revised.map(|call| call.index).collect()) else { return false };
-    complete(history, index, Kind::Ok, Some(Answer::Revised(Revised::Unknown)));
+    let mutated = facts.calls.iter().filter(|call| call.is_ok() && matches!(call.call, Call::Mutate { .. }));
+    let Some(index) = choose(random, mutated.map(|call| call.index).collect()) else { return false };
+    complete(history, index, Kind::Ok, Some(Answer::Mutated(Mutated::Unknown)));
     true
 }
 
@@ -212,7 +214,8 @@ fn acknowledged_twice(history: &mut History, random: &mut StdRng) -> bool {
     true
 }
 
-/// The last of several requests, whose one message becomes another copy.
+/// Alters the response to the last duplicate publish, so that the message appears to have been stored again. `fits`
+/// extracts the key that identifies duplicates.
 fn stored_elsewhere(
     history: &mut History,
     fits: impl Fn(&Option<(String, u64)>, &Publication) -> Option<String>,
@@ -291,20 +294,20 @@ fn leased_too_soon(history: &mut History, random: &mut StdRng) -> bool {
         Some((pair[0].delivered.token, pair[1].leased_at_ms))
     });
     let Some((chosen, leased_ms)) = choose(random, timed_out.collect()) else { return false };
-    // It was given later than it was, just before the next one.
+    // Move the first lease so that it starts just before the second.
     for delivered in deliveries(history).filter(|delivered| delivered.token == chosen) {
         delivered.deadline_ms = leased_ms + 300;
     }
     true
 }
 
-/// Exchanges when two messages were first leased, if the first must have gone first.
+/// Swaps the lease times of two messages that must be delivered in order.
 fn swapped(history: &mut History, random: &mut StdRng, grouped: bool) -> bool {
     let facts = Facts::of(history);
     let mut first = Vec::new();
     for (name, copy) in &facts.copies {
         let Some(message) = facts.publication(copy).map(|message| message.publication) else { continue };
-        let simple = copy.leases.len() == 1 && copy.revisions.is_empty() && message.delay_ms.is_none();
+        let simple = copy.leases.len() == 1 && copy.mutations.is_empty() && message.delay_ms.is_none();
         let Some(lease) = copy.leases.values().next().filter(|lease| simple && lease.delivered.delivery_count == 0)
         else {
             continue;
@@ -343,7 +346,8 @@ fn priorities_swapped(history: &mut History, random: &mut StdRng) -> bool {
     swapped(history, random, false)
 }
 
-/// A firing that is neither the first nor the last.
+/// Picks a schedule firing other than the first or last. Returns the due times of the preceding firing and the chosen
+/// firing.
 fn firing(history: &mut History, random: &mut StdRng) -> Option<(i64, i64)> {
     let mut due: Vec<i64> = deliveries(history).filter_map(|delivered| delivered.schedule_due_ms).collect();
     due.sort_unstable();
@@ -392,7 +396,8 @@ fn refused_and_published(history: &mut History, random: &mut StdRng) -> bool {
     let facts = Facts::of(history);
     let done = facts.calls.iter().filter(|call| match call.call {
         Call::Transact { messages, .. } => {
-            // Seen by other ways than by this answer.
+            // This test removes the transaction's response from the history, so another event must prove that one of
+            // the transaction's messages was stored.
             let delivered = |message: &Publication| {
                 let mut copies = facts.copies.values().filter(|copy| copy.message == Some(message.message));
                 copies.any(|copy| !copy.leases.is_empty() || copy.found.is_some())
@@ -423,7 +428,7 @@ fn no_dead_letter(history: &mut History, random: &mut StdRng) -> bool {
 fn digest_differs(history: &mut History, random: &mut StdRng) -> bool {
     let digests = history.events.iter().filter(|event| event.function == Function::Digest).map(|event| event.index);
     let Some(chosen) = choose(random, digests.collect()) else { return false };
-    if let Value::Deed(Deed::Digest { digest, .. }) = &mut history.events[chosen as usize].value {
+    if let Value::ClusterEvent(ClusterEvent::Digest { digest, .. }) = &mut history.events[chosen as usize].value {
         digest.push('x');
     }
     true
@@ -431,28 +436,29 @@ fn digest_differs(history: &mut History, random: &mut StdRng) -> bool {
 
 fn third_digest_differs(history: &mut History, _: &mut StdRng) -> bool {
     let Some(last) = history.events.last().cloned() else { return false };
-    let deed = Deed::Digest { node: "n3".into(), applied_index: 50, digest: "other".into() };
+    let cluster_event = ClusterEvent::Digest { node: "n3".into(), applied_index: 50, digest: "other".into() };
     history.events.push(Event {
         index: last.index + 1,
         process: Process::Nemesis,
         kind: Kind::Info,
         function: Function::Digest,
         time_ns: last.time_ns,
-        value: Value::Deed(deed),
+        value: Value::ClusterEvent(cluster_event),
     });
     true
 }
 
-/// Says that these clocks are wrong, in the place of digests.
+/// Records a clock error of `wrong_ms` for each of `nodes`, by replacing the history's first digest events with clock
+/// events.
 fn set_clocks_wrong(history: &mut History, nodes: &[&str], wrong_ms: i64) {
     let digests = history.events.iter_mut().filter(|event| event.function == Function::Digest);
     for (event, node) in digests.zip(nodes) {
-        let deed = Deed::Clock { node: (*node).into(), error_ms: wrong_ms, drift_ppm: 0 };
-        (event.function, event.value) = (Function::Clock, Value::Deed(deed));
+        let cluster_event = ClusterEvent::Clock { node: (*node).into(), error_ms: wrong_ms, drift_ppm: 0 };
+        (event.function, event.value) = (Function::Clock, Value::ClusterEvent(cluster_event));
     }
 }
 
-/// When each published message was published, of those that came the first time.
+/// Returns the publish timestamps of all deliveries, excluding dead letters and messages from schedules.
 fn publication_times(history: &mut History) -> Vec<&mut i64> {
     let times = deliveries(history).filter(|delivered| delivered.died.is_none() && delivered.schedule_due_ms.is_none());
     times.map(|delivered| &mut delivered.published_at_ms).collect()
@@ -466,7 +472,7 @@ fn minority_followed(history: &mut History, random: &mut StdRng) -> bool {
     true
 }
 
-fn stood_still(history: &mut History, random: &mut StdRng) -> bool {
+fn stalled(history: &mut History, random: &mut StdRng) -> bool {
     let times = publication_times(history);
     let from = random.random_range(0..times.len());
     let Some(still_ms) = times.get(from).map(|at_ms| **at_ms - 1000) else { return false };
@@ -474,7 +480,7 @@ fn stood_still(history: &mut History, random: &mut StdRng) -> bool {
     true
 }
 
-fn majority_followed_at_once(history: &mut History, random: &mut StdRng) -> bool {
+fn majority_followed_immediately(history: &mut History, random: &mut StdRng) -> bool {
     set_clocks_wrong(history, &["n1", "n2"], 60_000);
     let times = publication_times(history);
     let from = random.random_range(times.len() / 3..times.len() / 2);

@@ -1,4 +1,5 @@
-//! A backlog up to the watermark of the disks. The look after each fault, whether all nodes take publishes, sees that the room comes back.
+//! A fault that publishes messages until the nodes reach their disk usage limit. Afterwards, a test message is
+//! published to verify that the disk space has been reclaimed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,8 +9,9 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use rand::rngs::StdRng;
 
-use super::{Choice, Evidence, Nemesis, Situation};
-use crate::harness::{Cluster, HarnessError};
+use super::interface::{Choice, ClusterView, Evidence, Nemesis};
+use crate::harness::cluster::Cluster;
+use crate::harness::error::HarnessError;
 use crate::workload::backlog;
 
 #[derive(Default)]
@@ -18,15 +20,16 @@ pub(super) struct Backlog {
 }
 
 impl Nemesis for Backlog {
-    fn choose(&mut self, situation: &Situation, _random: &mut StdRng) -> Choice {
-        Choice::new("messages up to the watermark of the disks", situation.members.clone())
+    fn choose(&mut self, view: &ClusterView, _random: &mut StdRng) -> Choice {
+        Choice::new("publish until the disks reach their watermark", view.members.clone())
     }
 
     fn start<'a>(&'a mut self, cluster: &'a Arc<Cluster>) -> BoxFuture<'a, Result<(), HarnessError>> {
         async move {
-            let hasty = ClientOptions::default().retry_deadline(Duration::from_secs(2)).namespace(cluster.namespace());
-            let hasty = Client::connect_with(cluster.client_addresses(), hasty)?;
-            self.refused = backlog::fill(cluster.client(), &hasty).await?;
+            let fail_fast =
+                ClientOptions::default().retry_deadline(Duration::from_secs(2)).namespace(cluster.namespace());
+            let fail_fast = Client::connect_with(cluster.client_addresses(), fail_fast)?;
+            self.refused = backlog::fill(cluster.client(), &fail_fast).await?;
             Ok(())
         }
         .boxed()
@@ -35,7 +38,7 @@ impl Nemesis for Backlog {
     fn stop<'a>(&'a mut self, cluster: &'a Arc<Cluster>) -> BoxFuture<'a, Result<Evidence, HarnessError>> {
         async move {
             let consumed = backlog::consume(cluster.client()).await?;
-            Ok(Evidence::new(self.refused, format!("refused {}, {consumed} MiB consumed", self.refused)))
+            Ok(Evidence::new(self.refused, format!("publish rejected: {}, {consumed} MiB consumed", self.refused)))
         }
         .boxed()
     }

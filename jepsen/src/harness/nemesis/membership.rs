@@ -1,4 +1,4 @@
-//! Faults of membership.
+//! Faults that change the cluster's membership.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -11,33 +11,40 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use tokio::task::JoinHandle;
 
-use super::{Choice, Evidence, Nemesis, Reach, Situation};
+use super::interface::{Choice, ClusterView, Evidence, Nemesis, Scope};
+use crate::harness::cluster::Cluster;
 use crate::harness::command::run;
-use crate::harness::{Cluster, HarnessError, NodeId};
+use crate::harness::error::HarnessError;
+use crate::harness::node_id::NodeId;
 
-/// How long a new node has to catch up, in one attempt.
+/// Time allowed for a new node to catch up, per attempt.
 const CATCH_UP: Duration = Duration::from_secs(10);
-/// Between two attempts.
+/// Delay between attempts.
 const PAUSE: Duration = Duration::from_millis(500);
-/// How long the change may take once every other fault is healed.
+/// Time allowed for the membership change to finish after all other faults are healed.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Whether the binary can change the membership.
+/// Checks that the server binary supports membership changes.
 pub(super) fn possible(binary: &Path) -> Result<(), String> {
     let help = run(&binary.to_string_lossy(), &["cluster", "--help"]).map_err(|error| error.to_string())?;
     let has = |command: &str| help.lines().any(|line| line.trim_start().starts_with(command));
-    if has("add ") && has("remove ") { Ok(()) } else { Err("the binary has no `cluster add` and `remove`".to_owned()) }
+    if has("add ") && has("remove ") {
+        Ok(())
+    } else {
+        Err("the binary lacks `cluster add` or `cluster remove`".to_owned())
+    }
 }
 
-/// A change of one member.
+/// The addition or removal of one member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Step {
     Add(NodeId),
     Remove(NodeId),
 }
 
-/// Adds a node and removes another one, or the other way round, whatever else goes wrong meanwhile: each is tried until
-/// it is done. A removed node never comes back; those that are added are new.
+/// A nemesis that adds one node and removes another, in random order.
+///
+/// Each membership change is retried until it succeeds, regardless of concurrent faults. Removed nodes never rejoin.
 #[derive(Default)]
 pub(super) struct Exchange {
     steps: Vec<Step>,
@@ -45,12 +52,13 @@ pub(super) struct Exchange {
 }
 
 impl Nemesis for Exchange {
-    fn choose(&mut self, situation: &Situation, random: &mut StdRng) -> Choice {
-        let added = situation.spares.choose(random).map(|node| Step::Add(*node));
-        let removed = situation.victims(Reach::One, random).first().map(|node| Step::Remove(*node));
+    fn choose(&mut self, view: &ClusterView, random: &mut StdRng) -> Choice {
+        let added = view.spares.choose(random).map(|node| Step::Add(*node));
+        let removed = view.victims(Scope::One, random).first().map(|node| Step::Remove(*node));
         self.steps = added.into_iter().chain(removed).collect();
-        // Without a new node the cluster would only shrink, at last to nothing.
-        if situation.spares.is_empty() {
+        // Do not remove a member unless a spare node can replace it. Otherwise the cluster would eventually run out of
+        // members.
+        if view.spares.is_empty() {
             self.steps.clear();
         }
         if random.random_bool(0.5) {
@@ -73,14 +81,16 @@ impl Nemesis for Exchange {
 
     fn stop<'a>(&'a mut self, _cluster: &'a Arc<Cluster>) -> BoxFuture<'a, Result<Evidence, HarnessError>> {
         async move {
-            let Some(mut changing) = self.changing.take() else { return Ok(Evidence::new(false, "nothing was begun")) };
+            let Some(mut changing) = self.changing.take() else {
+                return Ok(Evidence::new(false, "change not started"));
+            };
             let done = match tokio::time::timeout(TIMEOUT, &mut changing).await {
                 Ok(Ok(done)) => done?,
-                Ok(Err(error)) => return Err(HarnessError::Invalid(format!("the change broke off: {error}"))),
+                Ok(Err(error)) => return Err(HarnessError::Invalid(format!("membership task failed: {error}"))),
                 Err(_) => {
                     changing.abort();
                     return Err(HarnessError::Deadline {
-                        what: "members have not changed".to_owned(),
+                        what: "the membership change has not finished".to_owned(),
                         waited: TIMEOUT,
                     });
                 }
@@ -93,11 +103,11 @@ impl Nemesis for Exchange {
 
 fn describe(steps: &[Step]) -> String {
     let steps = steps.iter().map(|step| match step {
-        Step::Add(node) => format!("n{node} becomes a member"),
-        Step::Remove(node) => format!("n{node} is removed"),
+        Step::Add(node) => format!("add n{node}"),
+        Step::Remove(node) => format!("remove n{node}"),
     });
     let steps: Vec<String> = steps.collect();
-    if steps.is_empty() { "no new node is left to become a member".to_owned() } else { steps.join(", then ") }
+    if steps.is_empty() { "no spare node is left to add".to_owned() } else { steps.join(", then ") }
 }
 
 async fn change(cluster: &Arc<Cluster>, steps: &[Step]) -> Result<Vec<String>, HarnessError> {
@@ -108,7 +118,7 @@ async fn change(cluster: &Arc<Cluster>, steps: &[Step]) -> Result<Vec<String>, H
             Step::Add(node) => {
                 cluster.prepare_to_join(*node)?;
                 let failures = persist(cluster, *step).await;
-                done.push(format!("n{node} a member after {:.1?} and {failures} failures", start.elapsed()));
+                done.push(format!("n{node} added after {:.1?} and {failures} failures", start.elapsed()));
             }
             Step::Remove(node) => {
                 let failures = persist(cluster, *step).await;
@@ -120,7 +130,7 @@ async fn change(cluster: &Arc<Cluster>, steps: &[Step]) -> Result<Vec<String>, H
     Ok(done)
 }
 
-/// Tries until it is done, and counts in how many attempts it was not.
+/// Retries a membership change until it succeeds, and returns the number of failed attempts.
 async fn persist(cluster: &Cluster, step: Step) -> u32 {
     let mut failures = 0;
     loop {
@@ -129,7 +139,7 @@ async fn persist(cluster: &Cluster, step: Step) -> u32 {
             Step::Remove(node) => cluster.try_to_remove(node).await,
         };
         let Err(error) = tried else { return failures };
-        tracing::info!(%error, "members are not changed yet");
+        tracing::info!(%error, "membership change failed; retrying");
         failures += 1;
         tokio::time::sleep(PAUSE).await;
     }
@@ -142,13 +152,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_node_comes_and_one_goes_in_either_order() {
+    fn adds_one_node_and_removes_one_in_either_order() {
         let mut first_added = 0;
         for seed in 0..100 {
-            let situation =
-                Situation { members: vec![1, 2, 3], spares: vec![4, 5], leader: Some(2), ..Situation::default() };
+            let view =
+                ClusterView { members: vec![1, 2, 3], spares: vec![4, 5], leader: Some(2), ..ClusterView::default() };
             let mut exchange = Exchange::default();
-            exchange.choose(&situation, &mut StdRng::seed_from_u64(seed));
+            exchange.choose(&view, &mut StdRng::seed_from_u64(seed));
             let [first, second] = exchange.steps[..] else { panic!("{:?}", exchange.steps) };
             first_added += u32::from(matches!((first, second), (Step::Add(4 | 5), Step::Remove(1..=3))));
             assert!(matches!((first, second), (Step::Add(_), Step::Remove(_)) | (Step::Remove(_), Step::Add(_))));

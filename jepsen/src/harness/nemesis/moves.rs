@@ -1,4 +1,4 @@
-//! Namespaces are moved, made and deleted, whatever else goes wrong meanwhile.
+//! Moves, creates and deletes namespaces concurrently with other faults.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,21 +10,23 @@ use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use tokio::task::JoinSet;
 
-use super::{Choice, Evidence, Nemesis, Situation};
-use crate::harness::{Cluster, HarnessError};
+use super::interface::{Choice, ClusterView, Evidence, Nemesis};
+use crate::harness::cluster::Cluster;
+use crate::harness::error::HarnessError;
 use crate::workload::namespaces::{Operation, persist, restore};
 
-/// From one operation to the next, and how long each is waited for.
+/// The interval between operations. Also used as the timeout for each operation.
 const INTERVAL: Duration = Duration::from_millis(1500);
-/// As many as the longest episode has time for.
+/// Number of namespace operations to plan, which is enough to fill the longest period of fault injection.
 const OPERATIONS: usize = 6;
-/// How often it is looked what is being moved.
-const LOOK_INTERVAL: Duration = Duration::from_millis(50);
+/// Interval between polls for replica moves in progress.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The moves that were under way: of which namespace, and since when.
+/// The observed replica moves, each identified by its namespace and start time.
 type Seen = Arc<Mutex<BTreeSet<(String, i64)>>>;
 
-/// Drains a node, goes on with what is drawn, and takes drains and changes of replicas back at the end.
+/// A nemesis that drains a node and then runs random namespace operations. When the fault ends, all drains are
+/// cancelled and the replica counts are restored.
 #[derive(Default)]
 pub(super) struct Moves {
     operations: Vec<Operation>,
@@ -33,25 +35,25 @@ pub(super) struct Moves {
 }
 
 impl Nemesis for Moves {
-    fn choose(&mut self, situation: &Situation, random: &mut StdRng) -> Choice {
-        let drained = situation.one(random);
+    fn choose(&mut self, view: &ClusterView, random: &mut StdRng) -> Choice {
+        let drained = view.one(random);
         self.operations = drained.iter().map(|node| Operation::Drain(*node)).collect();
-        self.operations.extend((1..OPERATIONS).map(|_| Operation::draw(random, &situation.members)));
-        Choice::new(format!("one every {INTERVAL:?}: {:?}", self.operations), drained)
+        self.operations.extend((1..OPERATIONS).map(|_| Operation::draw(random, &view.members)));
+        Choice::new(format!("one operation every {INTERVAL:?}: {:?}", self.operations), drained)
     }
 
     fn start<'a>(&'a mut self, cluster: &'a Arc<Cluster>) -> BoxFuture<'a, Result<(), HarnessError>> {
         self.running.spawn(operate(cluster.clone(), self.operations.clone()));
-        self.running.spawn(look(cluster.clone(), self.seen.clone()));
+        self.running.spawn(sample(cluster.clone(), self.seen.clone()));
         std::future::ready(Ok(())).boxed()
     }
 
     fn stop<'a>(&'a mut self, cluster: &'a Arc<Cluster>) -> BoxFuture<'a, Result<Evidence, HarnessError>> {
         async move {
             self.running.shutdown().await;
-            let violation = persist("ending the drains", || restore(cluster.client())).await.err();
+            let violation = persist("undoing drains and replica changes", || restore(cluster.client())).await.err();
             let seen = self.seen.lock().len();
-            Ok(Evidence { violation, ..Evidence::new(seen > 0, format!("{seen} moves were seen")) })
+            Ok(Evidence { violation, ..Evidence::new(seen > 0, format!("{seen} moves observed")) })
         }
         .boxed()
     }
@@ -62,14 +64,14 @@ async fn operate(cluster: Arc<Cluster>, operations: Vec<Operation>) {
     for operation in operations {
         ticks.tick().await;
         let outcome = tokio::time::timeout(INTERVAL, operation.attempt(cluster.client())).await;
-        tracing::info!(?operation, ?outcome, "asked for");
+        tracing::info!(?operation, ?outcome, "attempted a namespace operation");
     }
 }
 
-async fn look(cluster: Arc<Cluster>, seen: Seen) {
+async fn sample(cluster: Arc<Cluster>, seen: Seen) {
     loop {
         let moves = cluster.client().placement().await.unwrap_or_default().moves;
-        seen.lock().extend(moves.into_iter().map(|one| (one.namespace, one.began_at_ms)));
-        tokio::time::sleep(LOOK_INTERVAL).await;
+        seen.lock().extend(moves.into_iter().map(|one| (one.namespace, one.started_at_ms)));
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

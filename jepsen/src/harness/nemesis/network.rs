@@ -1,4 +1,4 @@
-//! Faults of the network.
+//! Network faults: partitions, latency and packet loss.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,12 +9,14 @@ use rand::RngExt as _;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom as _;
 
-use super::{Choice, Evidence, Nemesis, Reach, Situation, list};
+use super::interface::{Choice, ClusterView, Evidence, Nemesis, Scope, list};
+use crate::harness::cluster::Cluster;
+use crate::harness::error::HarnessError;
 use crate::harness::network::LinkTraffic;
+use crate::harness::node_id::NodeId;
 use crate::harness::probe::connect_time;
-use crate::harness::{Cluster, HarnessError, NodeId};
 
-/// Which links are cut.
+/// The topology of a partition, which determines the links to cut.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Shape {
     Leader,
@@ -24,12 +26,12 @@ pub(super) enum Shape {
     OneWay,
 }
 
-/// Cuts links between nodes. Clients go on reaching all nodes, also those that are cut off: from these they could hear
-/// something wrong.
+/// A nemesis that cuts links between nodes. Clients can still reach every node, so that incorrect responses from
+/// isolated nodes are detected.
 pub(super) struct Partition {
     shape: Shape,
     cuts: Vec<(NodeId, NodeId)>,
-    /// The one that is cut off from the others.
+    /// The isolated node, if the shape is `Shape::Leader`.
     isolated: Option<NodeId>,
     before: LinkTraffic,
 }
@@ -51,17 +53,17 @@ impl Partition {
 }
 
 impl Nemesis for Partition {
-    fn choose(&mut self, situation: &Situation, random: &mut StdRng) -> Choice {
-        let mut nodes = situation.members.clone();
+    fn choose(&mut self, view: &ClusterView, random: &mut StdRng) -> Choice {
+        let mut nodes = view.members.clone();
         nodes.shuffle(random);
         let half = nodes.len() / 2;
         let (text, hit) = match self.shape {
             Shape::Leader => {
-                let isolated = situation.leader.unwrap_or(nodes[0]);
+                let isolated = view.leader.unwrap_or(nodes[0]);
                 nodes.retain(|node| *node != isolated);
                 self.cuts = both_ways(&[isolated], &nodes);
                 self.isolated = Some(isolated);
-                (format!("the leader n{isolated} alone | {}", list(&nodes)), vec![isolated])
+                (format!("isolated leader n{isolated} | {}", list(&nodes)), vec![isolated])
             }
             Shape::Halves => {
                 let (minority, majority) = nodes.split_at(half);
@@ -70,25 +72,25 @@ impl Nemesis for Partition {
             }
             Shape::Ring => {
                 self.cuts = ring_cuts(&nodes);
-                (format!("each reaches its neighbours only in the ring {}", list(&nodes)), nodes.clone())
+                (format!("each node reaches only its neighbors in the ring {}", list(&nodes)), nodes.clone())
             }
             Shape::Bridge => {
                 let (left, rest) = nodes.split_at(half);
                 let (bridge, right) = rest.split_at(1);
                 self.cuts = both_ways(left, right);
                 (
-                    format!("{} | {} | {}, both reach n{}", list(left), list(bridge), list(right), bridge[0]),
+                    format!("{} | {} | {}, bridged by n{}", list(left), list(bridge), list(right), bridge[0]),
                     nodes.clone(),
                 )
             }
             Shape::OneWay => {
-                let victims = situation.victims(Reach::One, random);
+                let victims = view.victims(Scope::One, random);
                 let victim = victims.first().copied().unwrap_or(nodes[0]);
                 nodes.retain(|node| *node != victim);
                 let deaf = random.random_bool(0.5);
                 self.cuts = nodes.iter().map(|node| if deaf { (*node, victim) } else { (victim, *node) }).collect();
                 let what =
-                    if deaf { "hears no other node, and is heard" } else { "is heard by no other node, and hears" };
+                    if deaf { "can send to peers but not receive" } else { "can receive from peers but not send" };
                 (format!("n{victim} {what}"), vec![victim])
             }
         };
@@ -114,7 +116,8 @@ impl Nemesis for Partition {
                 cluster.network().change(*from, *to, |rule| rule.cut = false);
             }
             let (passed, dropped) = (after.passed - self.before.passed, after.dropped - self.before.dropped);
-            // One packet may have been judged before the cut and counted after it.
+            // Tolerate one delivered packet per link, because a packet can pass the filter just before the link is cut
+            // and be counted afterward.
             let mut seen = dropped > 0 && passed <= self.cuts.len() as u64;
             let mut text = format!("{dropped} packets dropped and {passed} passed on {} links", self.cuts.len());
             if let Some(isolated) = self.isolated {
@@ -123,8 +126,8 @@ impl Nemesis for Partition {
                 let replaced = leader.and_then(|status| status.leader_id).filter(|leader| *leader != isolated);
                 seen &= replaced.is_some();
                 let term = leader.map_or(0, |status| status.term);
-                let new = replaced.map_or_else(|| "nobody".to_owned(), |leader| format!("n{leader}"));
-                text.push_str(&format!("; {new} leads the others in term {term}"));
+                let new = replaced.map_or_else(|| "none".to_owned(), |leader| format!("n{leader}"));
+                text.push_str(&format!("; new leader in term {term}: {new}"));
             }
             Ok(Evidence::new(seen, text))
         }
@@ -136,15 +139,16 @@ fn both_ways(left: &[NodeId], right: &[NodeId]) -> Vec<(NodeId, NodeId)> {
     left.iter().flat_map(|a| right.iter().flat_map(move |b| [(*a, *b), (*b, *a)])).collect()
 }
 
-/// Cuts all but the links to as many neighbours, on both sides, as make a majority with the node itself.
+/// Returns the links to cut for a ring partition, in which each node can reach just enough of its neighbors to form a
+/// majority.
 fn ring_cuts(ring: &[NodeId]) -> Vec<(NodeId, NodeId)> {
     let length = ring.len();
-    let neighbours = (length / 2).div_ceil(2);
+    let neighbors = (length / 2).div_ceil(2);
     let mut cuts = Vec::new();
     for (at, from) in ring.iter().enumerate() {
         for (other, to) in ring.iter().enumerate() {
             let distance = at.abs_diff(other).min(length - at.abs_diff(other));
-            if distance > neighbours {
+            if distance > neighbors {
                 cuts.push((*from, *to));
             }
         }
@@ -152,7 +156,7 @@ fn ring_cuts(ring: &[NodeId]) -> Vec<(NodeId, NodeId)> {
     cuts
 }
 
-/// Makes all links slow.
+/// A nemesis that adds latency and jitter to all links.
 #[derive(Default)]
 pub(super) struct Latency {
     latency: Duration,
@@ -162,11 +166,11 @@ pub(super) struct Latency {
 }
 
 impl Nemesis for Latency {
-    fn choose(&mut self, situation: &Situation, random: &mut StdRng) -> Choice {
+    fn choose(&mut self, view: &ClusterView, random: &mut StdRng) -> Choice {
         self.latency = Duration::from_millis(random.random_range(10..=100));
         self.jitter = self.latency.mul_f64(random.random_range(0.0..=1.0));
-        let text = format!("each packet is {:?} late, and up to {:?} more", self.latency, self.jitter);
-        Choice::new(text, situation.members.clone())
+        let text = format!("{:?} of latency plus up to {:?} of jitter", self.latency, self.jitter);
+        Choice::new(text, view.members.clone())
     }
 
     fn start<'a>(&'a mut self, cluster: &'a Arc<Cluster>) -> BoxFuture<'a, Result<(), HarnessError>> {
@@ -187,19 +191,19 @@ impl Nemesis for Latency {
             let during = connect_time(&self.address).await;
             cluster.network().change_all(|rule| (rule.latency, rule.jitter) = (Duration::ZERO, Duration::ZERO));
             let seen = during.is_some_and(|during| during >= self.latency * 2);
-            Ok(Evidence::new(seen, format!("to connect took {:.1?}, and {:.1?} before", during, self.before)))
+            Ok(Evidence::new(seen, format!("connecting took {:.1?} (baseline {:.1?})", during, self.before)))
         }
         .boxed()
     }
 }
 
-/// A node that runs.
+/// Returns a member that is running and not paused.
 fn running(cluster: &Cluster) -> Option<NodeId> {
     let members = cluster.members();
     members.into_iter().find(|id| cluster.node(*id).is_ok_and(|node| node.process_id().is_some() && !node.is_paused()))
 }
 
-/// Makes all links between nodes, and to clients, lose packets.
+/// A nemesis that drops packets at random on all links, including those to clients.
 #[derive(Default)]
 pub(super) struct Loss {
     loss: f64,
@@ -207,9 +211,9 @@ pub(super) struct Loss {
 }
 
 impl Nemesis for Loss {
-    fn choose(&mut self, situation: &Situation, random: &mut StdRng) -> Choice {
+    fn choose(&mut self, view: &ClusterView, random: &mut StdRng) -> Choice {
         self.loss = random.random_range(0.01..=0.15);
-        Choice::new(format!("{:.1} % of the packets are lost", self.loss * 100.0), situation.members.clone())
+        Choice::new(format!("{:.1}% packet loss", self.loss * 100.0), view.members.clone())
     }
 
     fn start<'a>(&'a mut self, cluster: &'a Arc<Cluster>) -> BoxFuture<'a, Result<(), HarnessError>> {
@@ -241,9 +245,9 @@ mod tests {
 
     fn cuts(shape: Shape, seed: u64) -> Vec<(NodeId, NodeId)> {
         let members = vec![1, 2, 3, 4, 5];
-        let situation = Situation { members, spares: Vec::new(), leader: Some(3), ..Situation::default() };
+        let view = ClusterView { members, spares: Vec::new(), leader: Some(3), ..ClusterView::default() };
         let mut partition = Partition::new(shape);
-        partition.choose(&situation, &mut StdRng::seed_from_u64(seed));
+        partition.choose(&view, &mut StdRng::seed_from_u64(seed));
         partition.cuts
     }
 
@@ -252,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn partitions_have_the_shapes_that_they_are_named_after() {
+    fn each_partition_shape_cuts_the_expected_links() {
         for seed in 0..20 {
             let leader = cuts(Shape::Leader, seed);
             assert_eq!((reached(&leader, 3), reached(&leader, 1)), (0, 3));

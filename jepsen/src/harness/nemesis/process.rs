@@ -1,4 +1,4 @@
-//! Faults of processes.
+//! Process faults: kills, pauses and rolling restarts.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,31 +8,33 @@ use futures::future::BoxFuture;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 
-use super::{Choice, Evidence, Nemesis, Reach, Situation, list};
-use crate::harness::{Cluster, HarnessError, NodeId};
+use super::interface::{Choice, ClusterView, Evidence, Nemesis, Scope, list};
+use crate::harness::cluster::Cluster;
+use crate::harness::error::HarnessError;
+use crate::harness::node_id::NodeId;
 
-/// How long a node may take to be back in a rolling restart.
-const BACK_TIMEOUT: Duration = Duration::from_secs(30);
+/// Time allowed for each node to recover during a rolling restart.
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Kills processes, and starts them again at the end.
+/// A nemesis that kills processes with SIGKILL, and restarts them when the fault ends.
 pub(super) struct Kill {
-    reach: Reach,
+    reach: Scope,
     nodes: Vec<NodeId>,
     gone: bool,
 }
 
 impl Kill {
-    pub(super) fn new(reach: Reach) -> Kill {
+    pub(super) fn new(reach: Scope) -> Kill {
         Kill { reach, nodes: Vec::new(), gone: false }
     }
 }
 
 impl Nemesis for Kill {
-    fn choose(&mut self, situation: &Situation, random: &mut StdRng) -> Choice {
-        self.nodes = situation.victims(self.reach, random);
-        let leader = situation.leader.is_some_and(|leader| self.nodes.contains(&leader));
-        let with = if leader { ", the leader among them" } else { "" };
-        Choice::new(format!("SIGKILL of {}{with}", list(&self.nodes)), self.nodes.clone())
+    fn choose(&mut self, view: &ClusterView, random: &mut StdRng) -> Choice {
+        self.nodes = view.victims(self.reach, random);
+        let leader = view.leader.is_some_and(|leader| self.nodes.contains(&leader));
+        let with = if leader { ", including the leader" } else { "" };
+        Choice::new(format!("SIGKILL to {}{with}", list(&self.nodes)), self.nodes.clone())
     }
 
     fn start<'a>(&'a mut self, cluster: &'a Arc<Cluster>) -> BoxFuture<'a, Result<(), HarnessError>> {
@@ -49,7 +51,7 @@ impl Nemesis for Kill {
             for node in &self.nodes {
                 cluster.start_node(*node)?;
             }
-            Ok(Evidence::new(self.gone, format!("the processes of {} were gone", list(&self.nodes))))
+            Ok(Evidence::new(self.gone, format!("the processes of {} exited", list(&self.nodes))))
         }
         .boxed()
     }
@@ -64,24 +66,24 @@ fn none_runs(cluster: &Cluster, nodes: &[NodeId]) -> Result<bool, HarnessError> 
     Ok(true)
 }
 
-/// Halts processes, and lets them go on at the end.
+/// A nemesis that pauses processes with SIGSTOP, and resumes them when the fault ends.
 pub(super) struct Pause {
-    /// One of them, by lot.
-    reaches: &'static [Reach],
+    /// The possible scopes of the fault (how many nodes to pause). The nemesis picks one at random.
+    reaches: &'static [Scope],
     nodes: Vec<NodeId>,
 }
 
 impl Pause {
-    pub(super) fn new(reaches: &'static [Reach]) -> Pause {
+    pub(super) fn new(reaches: &'static [Scope]) -> Pause {
         Pause { reaches, nodes: Vec::new() }
     }
 }
 
 impl Nemesis for Pause {
-    fn choose(&mut self, situation: &Situation, random: &mut StdRng) -> Choice {
-        let reach = self.reaches.choose(random).copied().unwrap_or(Reach::One);
-        self.nodes = situation.victims(reach, random);
-        Choice::new(format!("SIGSTOP of {}", list(&self.nodes)), self.nodes.clone())
+    fn choose(&mut self, view: &ClusterView, random: &mut StdRng) -> Choice {
+        let reach = self.reaches.choose(random).copied().unwrap_or(Scope::One);
+        self.nodes = view.victims(reach, random);
+        Choice::new(format!("SIGSTOP to {}", list(&self.nodes)), self.nodes.clone())
     }
 
     fn start<'a>(&'a mut self, cluster: &'a Arc<Cluster>) -> BoxFuture<'a, Result<(), HarnessError>> {
@@ -104,13 +106,16 @@ impl Nemesis for Pause {
                 halted &= node.is_paused();
                 node.resume()?;
             }
-            Ok(Evidence::new(halted && silent, format!("{}: halted {halted}, silent {silent}", list(&self.nodes))))
+            Ok(Evidence::new(
+                halted && silent,
+                format!("{}: paused={halted}, unresponsive={silent}", list(&self.nodes)),
+            ))
         }
         .boxed()
     }
 }
 
-/// Asks one process after the other to end, and starts each again before the next.
+/// A nemesis that gracefully restarts the nodes one at a time.
 #[derive(Default)]
 pub(super) struct RollingRestart {
     nodes: Vec<NodeId>,
@@ -119,10 +124,10 @@ pub(super) struct RollingRestart {
 }
 
 impl Nemesis for RollingRestart {
-    fn choose(&mut self, situation: &Situation, random: &mut StdRng) -> Choice {
-        self.nodes = situation.victims(Reach::All, random);
-        self.nodes.retain(|node| !situation.damaged.contains(node));
-        Choice::new(format!("SIGTERM of {}, in turn", list(&self.nodes)), self.nodes.clone())
+    fn choose(&mut self, view: &ClusterView, random: &mut StdRng) -> Choice {
+        self.nodes = view.victims(Scope::All, random);
+        self.nodes.retain(|node| !view.corrupt.contains(node));
+        Choice::new(format!("SIGTERM to {}, one at a time", list(&self.nodes)), self.nodes.clone())
     }
 
     fn start<'a>(&'a mut self, cluster: &'a Arc<Cluster>) -> BoxFuture<'a, Result<(), HarnessError>> {
@@ -135,10 +140,13 @@ impl Nemesis for RollingRestart {
                 let status = node.reap().await?;
                 let ended = start.elapsed();
                 cluster.start_node(*id)?;
-                let recovery = cluster.wait_recovered(BACK_TIMEOUT, BACK_TIMEOUT).await;
+                let recovery = cluster.wait_recovered(RECOVERY_TIMEOUT, RECOVERY_TIMEOUT).await;
                 let properly = status.is_some_and(|status| status.success());
                 self.all &= properly && recovery.missing.is_empty();
-                self.done.push(format!("n{id} ended {ended:.1?} ({properly}), back {:.1?}", recovery.took));
+                self.done.push(format!(
+                    "n{id} exited in {ended:.1?} (clean={properly}), recovered in {:.1?}",
+                    recovery.took
+                ));
             }
             Ok(())
         }

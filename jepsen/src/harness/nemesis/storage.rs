@@ -1,4 +1,4 @@
-//! Faults of disks.
+//! Disk faults: power loss, corruption, full disks and empty disks.
 
 use std::fs;
 use std::sync::Arc;
@@ -10,37 +10,39 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 
-use super::{Choice, Evidence, Nemesis, Reach, Situation, list};
+use super::interface::{Choice, ClusterView, Evidence, Nemesis, Scope, list};
+use crate::harness::cluster::Cluster;
 use crate::harness::disk::{Disk, Rot, rot};
-use crate::harness::error::file_error;
+use crate::harness::error::{HarnessError, file_error};
 use crate::harness::node::Node;
-use crate::harness::{Cluster, HarnessError, NodeId};
+use crate::harness::node_id::NodeId;
 
-/// What data are called while a node has an empty disk in their place.
+/// The extension given to a node's real data directory while the node temporarily runs with an empty one.
 const ASIDE: &str = "aside";
 
-/// Cuts the power of nodes, and gives it back at the end.
+/// A nemesis that simulates a power failure on some nodes, and restarts them when the fault ends.
 pub(super) struct PowerCut {
-    reach: Reach,
+    reach: Scope,
     nodes: Vec<NodeId>,
 }
 
 impl PowerCut {
-    pub(super) fn new(reach: Reach) -> PowerCut {
+    pub(super) fn new(reach: Scope) -> PowerCut {
         PowerCut { reach, nodes: Vec::new() }
     }
 }
 
 impl Nemesis for PowerCut {
-    fn choose(&mut self, situation: &Situation, random: &mut StdRng) -> Choice {
-        self.nodes = situation.victims(self.reach, random);
-        Choice::new(format!("{} without power", list(&self.nodes)), self.nodes.clone())
+    fn choose(&mut self, view: &ClusterView, random: &mut StdRng) -> Choice {
+        self.nodes = view.victims(self.reach, random);
+        Choice::new(format!("power failure on {}", list(&self.nodes)), self.nodes.clone())
     }
 
     fn start<'a>(&'a mut self, cluster: &'a Arc<Cluster>) -> BoxFuture<'a, Result<(), HarnessError>> {
         async move {
-            // Power goes from process and disk at once. The process is halted first: it must neither act on the errors of
-            // a disk without power, nor write to a disk that still has it after others lost theirs.
+            // A real power failure stops the process and the disk simultaneously, so pause all affected nodes first.
+            // Otherwise, a node could react to errors from its powered-off disk, or keep writing after other nodes have
+            // lost power.
             for id in &self.nodes {
                 cluster.node(*id)?.pause().await?;
             }
@@ -72,7 +74,7 @@ impl Nemesis for PowerCut {
     }
 }
 
-/// Has the files of a minority rot while they are down.
+/// A nemesis that kills a minority of nodes, corrupts their files, and restarts them.
 pub(super) struct Corruption {
     what: Rot,
     nodes: Vec<NodeId>,
@@ -87,27 +89,28 @@ impl Corruption {
 }
 
 impl Nemesis for Corruption {
-    fn choose(&mut self, situation: &Situation, random: &mut StdRng) -> Choice {
-        // If some are damaged already, these may rot further, but nobody else.
-        let mut candidates = situation.members.clone();
-        if situation.damaged.is_empty() {
-            let most = if situation.has_namespaces { 1 } else { situation.spare().max(1) };
+    fn choose(&mut self, view: &ClusterView, random: &mut StdRng) -> Choice {
+        // If some nodes already have corrupt data, choose only from those nodes, so that a majority of the cluster
+        // stays intact.
+        let mut candidates = view.members.clone();
+        if view.corrupt.is_empty() {
+            let most = if view.has_namespaces { 1 } else { view.spare().max(1) };
             let count = random.random_range(1..=most);
             self.nodes = candidates.sample(random, count).copied().collect();
         } else {
-            candidates.retain(|node| situation.damaged.contains(node));
+            candidates.retain(|node| view.corrupt.contains(node));
             self.nodes = candidates;
         }
         self.nodes.sort_unstable();
         self.seed = random.random();
-        Choice::new(format!("files of {} rot: {:?}", list(&self.nodes), self.what), self.nodes.clone())
+        Choice::new(format!("file corruption on {}: {:?}", list(&self.nodes), self.what), self.nodes.clone())
     }
 
     fn start<'a>(&'a mut self, cluster: &'a Arc<Cluster>) -> BoxFuture<'a, Result<(), HarnessError>> {
         async move {
             let mut random = StdRng::seed_from_u64(self.seed);
             for id in &self.nodes {
-                cluster.set_damaged(*id);
+                cluster.set_corrupt(*id);
             }
             cluster.kill(&self.nodes).await?;
             for id in &self.nodes {
@@ -125,19 +128,20 @@ impl Nemesis for Corruption {
     }
 }
 
-/// Fills disks, and gives the space back at the end.
+/// A nemesis that fills disks, and frees the space when the fault ends.
 #[derive(Default)]
 pub(super) struct FullDisk {
     nodes: Vec<NodeId>,
     filled: u64,
-    /// All were at first. Later a server may have deleted something.
+    /// Whether all the target disks were filled. This is checked when the fault starts, because a server may free space
+    /// later by deleting files.
     full: bool,
 }
 
 impl Nemesis for FullDisk {
-    fn choose(&mut self, situation: &Situation, random: &mut StdRng) -> Choice {
-        let reach = [Reach::One, Reach::Minority, Reach::All].choose(random).copied().unwrap_or(Reach::One);
-        self.nodes = situation.victims(reach, random);
+    fn choose(&mut self, view: &ClusterView, random: &mut StdRng) -> Choice {
+        let reach = [Scope::One, Scope::Minority, Scope::All].choose(random).copied().unwrap_or(Scope::One);
+        self.nodes = view.victims(reach, random);
         Choice::new(format!("the disks of {} are full", list(&self.nodes)), self.nodes.clone())
     }
 
@@ -165,30 +169,33 @@ impl Nemesis for FullDisk {
                 disk.empty()?;
             }
             let (taken, nodes) = (self.filled >> 20, list(&self.nodes));
-            let refused = if self.full { "nothing could be written" } else { "something could be written" };
-            let text = format!("{taken} MiB taken on {nodes}, {refused}; full until the end: {}", list(&still));
+            let refused = if self.full { "writes failed" } else { "writes still succeeded" };
+            let text = format!("filled {taken} MiB on {nodes}, {refused}; still full at the end: {}", list(&still));
             Ok(Evidence::new(self.full, text))
         }
         .boxed()
     }
 }
 
-/// Starts a majority on empty disks, as if it had lost its own, which it gets back at the end. If it formed a cluster meanwhile,
-/// what that had confirmed would be missing then.
+/// A nemesis that restarts a majority of nodes with empty data directories, and restores their data when the fault
+/// ends.
+///
+/// If the empty nodes incorrectly bootstrap a new cluster, any writes confirmed by that cluster are later reported as
+/// lost.
 #[derive(Default)]
 pub(super) struct EmptyDisks {
     members: Vec<NodeId>,
     nodes: Vec<NodeId>,
-    /// Whether those that have their data run meanwhile.
+    /// Whether the nodes that still have their data are running during the fault.
     with_others: bool,
 }
 
 impl Nemesis for EmptyDisks {
-    fn choose(&mut self, situation: &Situation, random: &mut StdRng) -> Choice {
-        self.members = situation.members.clone();
-        self.nodes = situation.victims(Reach::Majority, random);
+    fn choose(&mut self, view: &ClusterView, random: &mut StdRng) -> Choice {
+        self.members = view.members.clone();
+        self.nodes = view.victims(Scope::Majority, random);
         self.with_others = random.random_bool(0.5);
-        let others = if self.with_others { "run" } else { "are down" };
+        let others = if self.with_others { "are up" } else { "are down" };
         Choice::new(format!("{} have empty disks, and the others {others}", list(&self.nodes)), self.members.clone())
     }
 
@@ -223,7 +230,7 @@ impl Nemesis for EmptyDisks {
             for id in &self.members {
                 cluster.start_node(*id)?;
             }
-            let text = format!("{} were started on empty disks; with a leader: {}", list(&self.nodes), list(&led));
+            let text = format!("{} started with empty disks; reporting a leader: {}", list(&self.nodes), list(&led));
             Ok(Evidence::new(true, text))
         }
         .boxed()
@@ -231,6 +238,6 @@ impl Nemesis for EmptyDisks {
 }
 
 fn disk(node: &Node) -> Result<&Mutex<Disk>, HarnessError> {
-    let missing = || HarnessError::Node { node: node.id(), problem: "has no disk of its own".to_owned() };
+    let missing = || HarnessError::Node { node: node.id(), problem: "has no dedicated disk".to_owned() };
     node.disk.as_ref().ok_or_else(missing)
 }

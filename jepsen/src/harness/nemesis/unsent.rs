@@ -1,4 +1,5 @@
-//! A leader stands still with deliveries that it has not sent, and these are recalled meanwhile.
+//! Pauses a leader that has messages waiting to be sent to a consumer, and recalls those messages while the leader is
+//! paused.
 
 use std::sync::Arc;
 
@@ -7,20 +8,22 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use rand::rngs::StdRng;
 
-use super::{Choice, Evidence, Nemesis, Situation};
-use crate::harness::{Cluster, HarnessError, NodeId};
-use crate::workload::unsent::{self, MESSAGES, ON_THE_WAY_MAX, Sleeper};
+use super::interface::{Choice, ClusterView, Evidence, Nemesis};
+use crate::harness::cluster::Cluster;
+use crate::harness::error::HarnessError;
+use crate::harness::node_id::NodeId;
+use crate::workload::unsent::{self, IN_FLIGHT_MAX, MESSAGES, StalledConsumer};
 
 #[derive(Default)]
 pub(super) struct Unsent {
     leader: Option<NodeId>,
-    sleeper: Option<Sleeper>,
+    sleeper: Option<StalledConsumer>,
 }
 
 impl Nemesis for Unsent {
-    fn choose(&mut self, situation: &Situation, _random: &mut StdRng) -> Choice {
-        self.leader = situation.leader;
-        Choice::new("SIGSTOP of the leader, with deliveries to send", self.leader.into_iter().collect())
+    fn choose(&mut self, view: &ClusterView, _random: &mut StdRng) -> Choice {
+        self.leader = view.leader;
+        Choice::new("SIGSTOP to the leader while it has unsent deliveries", self.leader.into_iter().collect())
     }
 
     fn start<'a>(&'a mut self, cluster: &'a Arc<Cluster>) -> BoxFuture<'a, Result<(), HarnessError>> {
@@ -28,7 +31,8 @@ impl Nemesis for Unsent {
             let Some(leader) = self.leader else { return Ok(()) };
             let node = cluster.node(leader)?;
             unsent::publish(cluster.client()).await?;
-            self.sleeper = Sleeper::attach(&node.client_address(), cluster.namespace(), Arc::new(Tcp::default())).await;
+            self.sleeper =
+                StalledConsumer::attach(&node.client_address(), cluster.namespace(), Arc::new(Tcp::default())).await;
             node.pause().await.map(drop)
         }
         .boxed()
@@ -36,15 +40,15 @@ impl Nemesis for Unsent {
 
     fn stop<'a>(&'a mut self, cluster: &'a Arc<Cluster>) -> BoxFuture<'a, Result<Evidence, HarnessError>> {
         async move {
-            let Some(leader) = self.leader else { return Ok(Evidence::new(false, "nobody led")) };
+            let Some(leader) = self.leader else { return Ok(Evidence::new(false, "no leader")) };
             let recalled = unsent::recall(cluster.client()).await;
             cluster.node(leader)?.resume()?;
             let Some(sleeper) = self.sleeper.take().filter(|_| recalled) else {
-                return Ok(Evidence::new(false, "nothing was leased, or not all was recalled"));
+                return Ok(Evidence::new(false, "the consumer did not attach, or not all messages were recalled"));
             };
             let shown = sleeper.wake().await;
-            let text = format!("n{leader} sent {shown} of {MESSAGES} messages that were recalled while it stood still");
-            Ok(Evidence { violation: (shown > ON_THE_WAY_MAX).then(|| text.clone()), ..Evidence::new(true, text) })
+            let text = format!("n{leader} sent {shown} of {MESSAGES} messages that were recalled while it was paused");
+            Ok(Evidence { violation: (shown > IN_FLIGHT_MAX).then(|| text.clone()), ..Evidence::new(true, text) })
         }
         .boxed()
     }

@@ -1,4 +1,4 @@
-//! What the switch costs.
+//! Measures the latency and throughput of the user-space network switch.
 
 use std::io::{Read as _, Write as _};
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
@@ -11,12 +11,12 @@ const ROUND_TRIPS: u32 = 500;
 const BULK_BYTES: usize = 64 * 1024 * 1024;
 const PIECE: usize = 64 * 1024;
 
-/// What the switch costs, measured between the clients and one node while nothing else happens.
+/// The latency and throughput of the switch, measured between the clients and one node on an idle network.
 #[derive(Debug, Clone, Copy)]
 pub struct Overhead {
-    /// Median time for one byte there and back over TCP.
+    /// Median TCP round-trip time for one byte.
     pub round_trip: Duration,
-    /// Bytes a second over one TCP connection.
+    /// Throughput of one TCP connection.
     pub bytes_per_second: f64,
 }
 
@@ -24,7 +24,7 @@ pub(super) fn measure(server: &NamespaceThread, address: Ipv4Addr) -> Result<Ove
     let error = || system_error("measure the network");
     let listener = server.execute(move || TcpListener::bind((address, 0)))?.map_err(error())?;
     let target = listener.local_addr().map_err(error())?;
-    // A socket stays in the namespace where it was made, whichever thread uses it.
+    // A socket stays in the network namespace where it was created, so any thread can use the listener.
     let echo = std::thread::spawn(move || -> std::io::Result<()> {
         let (mut stream, _) = listener.accept()?;
         stream.set_nodelay(true)?;
@@ -40,7 +40,7 @@ pub(super) fn measure(server: &NamespaceThread, address: Ipv4Addr) -> Result<Ove
         stream.write_all(&byte)
     });
     let measured = exchange(target).map_err(error());
-    let echoed = echo.join().map_err(|_| HarnessError::Invalid("the measurement broke off".to_owned()))?;
+    let echoed = echo.join().map_err(|_| HarnessError::Invalid("the echo thread panicked".to_owned()))?;
     let measured = measured?;
     echoed.map_err(error())?;
     Ok(measured)

@@ -1,24 +1,24 @@
-//! What happens to the packets from one place to another.
+//! Rules for injecting packet faults on a network link.
 
 use std::time::Duration;
 
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 
-/// What happens to the packets from one place to another. By default they pass.
+/// The faults applied to one direction of a link. By default, all packets pass without delay.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
 pub struct LinkRule {
-    /// Nothing passes.
+    /// Whether all packets are dropped.
     pub cut: bool,
-    /// Every packet is late by this much,
+    /// Fixed delay added to every packet.
     pub latency: Duration,
-    /// and by up to this much more.
+    /// Maximum random delay added on top of `latency`.
     pub jitter: Duration,
-    /// The part of the packets that is lost, 0 to 1.
+    /// Probability that a packet is dropped, from 0 to 1.
     pub loss: f64,
 }
 
-/// What is to be done with one packet.
+/// The action to take on one packet.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) enum Verdict {
     Pass,
@@ -26,16 +26,16 @@ pub(super) enum Verdict {
     Delay(Duration),
 }
 
-/// Decides the fate of packets; the same for the same seed and the same packets.
+/// A filter that applies a link's rule to each packet. It is deterministic for a given seed and packet sequence.
 #[derive(Debug)]
-pub(super) struct Judge {
+pub(super) struct PacketFilter {
     pub(super) rule: LinkRule,
     random: StdRng,
 }
 
-impl Judge {
-    pub(super) fn new(seed: u64) -> Judge {
-        Judge { rule: LinkRule::default(), random: StdRng::seed_from_u64(seed) }
+impl PacketFilter {
+    pub(super) fn new(seed: u64) -> PacketFilter {
+        PacketFilter { rule: LinkRule::default(), random: StdRng::seed_from_u64(seed) }
     }
 
     pub(super) fn judge(&mut self) -> Verdict {
@@ -55,13 +55,13 @@ mod tests {
     use super::*;
 
     fn verdicts(seed: u64, rule: LinkRule) -> Vec<Verdict> {
-        let mut judge = Judge::new(seed);
+        let mut judge = PacketFilter::new(seed);
         judge.rule = rule;
         (0..1000).map(|_| judge.judge()).collect()
     }
 
     #[test]
-    fn the_seed_decides_what_is_lost() {
+    fn packet_loss_is_determined_by_the_seed() {
         let rule = LinkRule { loss: 0.2, ..LinkRule::default() };
         assert_eq!(verdicts(1, rule), verdicts(1, rule));
         assert_ne!(verdicts(1, rule), verdicts(2, rule));

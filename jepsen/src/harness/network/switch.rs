@@ -1,5 +1,4 @@
-//! The switch: reads IP packets from the places' tunnel devices, and writes each to the device of the place that it
-//! is for, or not, or later.
+//! A user-space switch that forwards, delays or drops IP packets between the tunnel devices of nodes and clients.
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -13,26 +12,26 @@ use tokio::time::Instant;
 use tun_rs::{AsyncDevice, DeviceBuilder};
 
 use crate::harness::error::{HarnessError, system_error};
-use crate::harness::network::rule::{Judge, LinkRule, Verdict};
+use crate::harness::network::rule::{LinkRule, PacketFilter, Verdict};
 
-/// Largest packet. Much larger than Ethernet's: a packet costs the same whatever its size, and the switch shares the
-/// processor with the servers.
+/// The maximum packet size. It is much larger than the standard Ethernet MTU to save CPU time, which the switch shares
+/// with the servers. Forwarding has a fixed cost per packet.
 pub(super) const MTU: u16 = 9000;
-/// Packets that may wait on a delayed link; further ones are dropped, as a router's buffer would.
+/// Maximum number of packets queued on a delayed link. Excess packets are dropped, as in a router.
 const QUEUE_PACKETS_MAX: usize = 4096;
 
-/// Packets of one link so far.
+/// Cumulative packet counters for one link.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct LinkTraffic {
-    /// Delivered.
+    /// Number of packets delivered.
     pub passed: u64,
-    /// Dropped by its rule, or because too many were waiting.
+    /// Number of packets dropped, either because of the link's rule or because of a full queue.
     pub dropped: u64,
 }
 
 #[derive(Debug)]
 struct Link {
-    judge: Mutex<Judge>,
+    judge: Mutex<PacketFilter>,
     delayed: mpsc::Sender<DelayedPacket>,
     passed: AtomicU64,
     dropped: AtomicU64,
@@ -44,7 +43,7 @@ struct DelayedPacket {
     packet: Box<[u8]>,
 }
 
-/// All links, by sender and receiver.
+/// All links, indexed by sender and receiver.
 #[derive(Debug)]
 struct Links {
     places: usize,
@@ -57,7 +56,7 @@ impl Links {
     }
 }
 
-/// Forwards packets in its own thread until it is dropped.
+/// A switch that forwards packets on a dedicated thread until it is dropped.
 #[derive(Debug)]
 pub(super) struct Switch {
     links: Arc<Links>,
@@ -66,8 +65,8 @@ pub(super) struct Switch {
 }
 
 impl Switch {
-    /// Makes a tunnel device for each place, and forwards between them. `place_of` finds the place that a packet is
-    /// for by its address.
+    /// Creates a tunnel device for each endpoint and starts forwarding between them. `place_of` maps a destination
+    /// address to the index of its endpoint.
     pub(super) fn start(
         device_names: &[String],
         seed: u64,
@@ -83,13 +82,13 @@ impl Switch {
             .iter()
             .map(|name| {
                 let device = DeviceBuilder::new().name(name).mtu(MTU).enable(false).build_async();
-                device.map(Arc::new).map_err(system_error(format!("make the tunnel device {name}")))
+                device.map(Arc::new).map_err(system_error(format!("create the tunnel device {name}")))
             })
             .collect::<Result<_, _>>()?;
         let (senders, receivers): (Vec<_>, Vec<_>) =
             (0..places * places).map(|_| mpsc::channel(QUEUE_PACKETS_MAX)).unzip();
         let links = senders.into_iter().enumerate().map(|(index, delayed)| Link {
-            judge: Mutex::new(Judge::new(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15).wrapping_add(index as u64))),
+            judge: Mutex::new(PacketFilter::new(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15).wrapping_add(index as u64))),
             delayed,
             passed: AtomicU64::new(0),
             dropped: AtomicU64::new(0),
@@ -104,23 +103,23 @@ impl Switch {
         }
         drop(entered);
         let (stop, stopped) = oneshot::channel();
-        // One thread for all packets: it neither waits for the workload's tasks nor needs any lock to be fair.
+        // Forward packets on one dedicated thread, so that they are not delayed by workload tasks or lock contention.
         let thread = std::thread::Builder::new().name("switch".to_owned()).spawn(move || {
-            // Either way, the switch is not wanted any more.
+            // Stop when the shutdown signal arrives or its sender is dropped.
             let _ = runtime.block_on(stopped);
         });
         let thread = thread.map_err(system_error("start the switch's thread"))?;
         Ok(Switch { links, stop: Some(stop), thread: Some(thread) })
     }
 
-    /// Changes the rule of a link.
+    /// Changes the faults applied to packets sent from `from` to `to`.
     pub(super) fn change(&self, from: usize, to: usize, change: impl FnOnce(&mut LinkRule)) {
         if let Some(link) = self.links.get(from, to) {
             change(&mut link.judge.lock().rule);
         }
     }
 
-    /// What went over a link so far.
+    /// Returns the packet counters of a link.
     pub(super) fn traffic(&self, from: usize, to: usize) -> LinkTraffic {
         self.links.get(from, to).map_or_else(LinkTraffic::default, |link| LinkTraffic {
             passed: link.passed.load(Ordering::Relaxed),
@@ -133,7 +132,8 @@ impl Drop for Switch {
     fn drop(&mut self) {
         drop(self.stop.take());
         if let Some(thread) = self.thread.take() {
-            // It panicked only if a forwarding task did, which was reported then.
+            // Ignore the result. The thread panics only if a forwarding task has panicked, and that panic has already
+            // been reported.
             let _ = thread.join();
         }
     }
@@ -151,7 +151,7 @@ async fn forward(
         let length = match device.recv(&mut buffer).await {
             Ok(length) => length,
             Err(error) => {
-                // A device that is down or just being moved says so by an error; it may come up.
+                // Reads fail while the device is down or moving to another namespace, so retry.
                 tracing::debug!(from, %error, "cannot read from a tunnel device");
                 tokio::time::sleep(Duration::from_millis(10)).await;
                 continue;
@@ -174,7 +174,7 @@ async fn forward(
     }
 }
 
-/// Delivers the packets of one link when they are due, in the order in which they were sent.
+/// Delivers delayed packets on a link as they become due, preserving their order.
 async fn deliver_late(
     mut packets: mpsc::Receiver<DelayedPacket>,
     device: Arc<AsyncDevice>,
@@ -184,7 +184,7 @@ async fn deliver_late(
     let Some(link) = links.get(from, to) else { return };
     while let Some(DelayedPacket { due, packet }) = packets.recv().await {
         tokio::time::sleep_until(due).await;
-        // What is on its way when the link is cut is lost.
+        // Packets that are in flight when the link is cut are lost.
         if link.judge.lock().rule.cut {
             count(&link.dropped);
         } else {
@@ -207,7 +207,7 @@ fn count(counter: &AtomicU64) {
     counter.fetch_add(1, Ordering::Relaxed);
 }
 
-/// Where an IPv4 packet is going.
+/// Returns the destination address of a packet, or `None` if it is not IPv4.
 fn destination(packet: &[u8]) -> Option<Ipv4Addr> {
     let address: [u8; 4] = packet.get(16..20)?.try_into().ok()?;
     (packet[0] >> 4 == 4).then(|| Ipv4Addr::from(address))

@@ -1,6 +1,8 @@
-//! The namespaces beside that of the workload, `default` among them. Each gets a message now and then, and rests in between.
+//! Background traffic for other namespaces, including `default`. These namespaces receive a message occasionally and
+//! hibernate the rest of the time.
 //!
-//! No history tells of them: what was confirmed in one must be found there in the end, once, and nothing else.
+//! These messages are not recorded in the history. Instead, a final check verifies that each namespace holds every
+//! confirmed message exactly once, and holds only messages that were published to it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,67 +14,75 @@ use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use super::operations::create_passing;
-use super::{MAIN, PASSING, PAUSE, QUIET, REPLICAS, SINGLE, persist};
+use super::layout::{MAIN, QUIET, REPLICAS, SINGLE, TRANSIENT};
+use super::operations::create_transient;
+use super::retry::{PAUSE, persist};
 use crate::workload::actor::is_empty;
 use crate::workload::topology::WORK;
 
-/// From one message to the next, at most. A namespace rests after a second and a half.
+/// Maximum interval between messages. This is long enough to let a namespace hibernate, which happens after 1.5 seconds
+/// of inactivity.
 const INTERVAL_MS_MAX: u64 = 4000;
-/// Of every other message: it falls due while its namespace rests.
+/// The delivery delay, which is applied to half of the messages. It gives the idle namespace enough time to hibernate
+/// before a message becomes due.
 const DELAY: Duration = Duration::from_secs(2);
 const LEASE_TIMEOUT: Duration = Duration::from_secs(2);
-/// Takes the last write of each namespace.
+/// The queue for the final test write in each namespace.
 const LAST: &str = "last";
 
-/// They, and what they were given.
+/// The namespaces that receive background traffic, with a record of the messages published to each.
 #[derive(Debug)]
 pub struct Neighbours {
     client: Client,
     all: Vec<Neighbour>,
 }
 
-/// Its queue has the name of the workload's busiest one, so that a call which goes astray finds a queue.
+/// A namespace that receives background traffic. Its queue has the same name as the workload's busiest queue. A request
+/// routed to the wrong namespace therefore succeeds, and the checks can detect its effect.
 #[derive(Debug)]
 struct Neighbour {
     client: Client,
-    /// The ids of the messages that were published, and whether each was confirmed.
+    /// The IDs of the published messages, and whether each was confirmed.
     published: BTreeMap<String, bool>,
 }
 
 impl Neighbours {
-    /// Makes them, and the workload's namespace. `with_single`: one of them has one replica, which nothing may damage. Errors: the first
-    /// call that failed.
+    /// Creates the background namespaces and the workload's namespace.
+    ///
+    /// `with_single` adds a namespace with one replica, and must be false if the run injects corruption.
+    ///
+    /// # Errors
+    /// Returns the error of the first call that fails.
     pub async fn create(client: &Client, with_single: bool) -> Result<Neighbours, Error> {
         let replicas = |replicas| NamespaceSettings::default().replicas(replicas);
         client.create_namespace(MAIN, replicas(REPLICAS)).await?;
         client.create_namespace(QUIET, replicas(REPLICAS)).await?;
-        create_passing(client).await?;
+        create_transient(client).await?;
         if with_single {
             client.create_namespace(SINGLE, replicas(1)).await?;
         }
         let mut all = Vec::new();
         for name in [DEFAULT_NAMESPACE, QUIET].into_iter().chain(with_single.then_some(SINGLE)) {
-            let client = client.within(name);
+            let client = client.with_namespace(name);
             client.declare_queue(WORK, QueueSettings::default().lease_timeout(LEASE_TIMEOUT)).await?;
             all.push(Neighbour { client, published: BTreeMap::new() });
         }
         Ok(Neighbours { client: client.clone(), all })
     }
 
-    /// Publishes to them for so long.
+    /// Publishes occasional messages to each background namespace for `duration`.
     pub async fn run(&mut self, seed: u64, duration: Duration) {
         let (mut random, end) = (StdRng::seed_from_u64(seed), Instant::now() + duration);
         join_all(self.all.iter_mut().map(|neighbour| neighbour.run(StdRng::from_rng(&mut random), end))).await;
     }
 
-    /// When nothing is broken any more: reads what they hold, writes to every namespace, and compares the digests of its replicas.
-    /// Answers what is wrong.
+    /// Checks the contents of the background namespaces, writes to every namespace, and compares replica digests.
+    /// Returns the violations. Must be called after all faults are healed.
     pub async fn judge(&self) -> Vec<String> {
         let mut wrong = join_all(self.all.iter().map(Neighbour::judge)).await;
-        let renewed = persist("making a namespace", || create_passing(&self.client));
+        let renewed = persist("creating a namespace", || create_transient(&self.client));
         wrong.push(renewed.await);
-        let mut clients = vec![self.client.within(MAIN), self.client.within(PASSING)];
+        let mut clients = vec![self.client.with_namespace(MAIN), self.client.with_namespace(TRANSIENT)];
         clients.extend(self.all.iter().map(|neighbour| neighbour.client.clone()));
         wrong.extend(join_all(clients.iter().map(write_and_compare)).await);
         wrong.into_iter().filter_map(Result::err).collect()
@@ -96,7 +106,7 @@ impl Neighbour {
 
     async fn judge(&self) -> Result<(), String> {
         let name = self.client.namespace();
-        // By sequence: one whose acknowledgement got lost comes again.
+        // Key by sequence number, so that a redelivery after a lost acknowledgement does not count as a second copy.
         let found = parking_lot::Mutex::new(BTreeMap::new());
         let emptying = || async {
             while !is_empty(&self.client, WORK).await {
@@ -109,13 +119,15 @@ impl Neighbour {
         };
         persist(&format!("emptying `{name}`"), emptying).await?;
         let found: Vec<String> = found.into_inner().into_values().collect();
-        if let Some(stranger) = found.iter().find(|id| !self.published.contains_key(*id)) {
-            return Err(format!("`{name}` has delivered {stranger:?}, which was not published there"));
+        if let Some(unexpected) = found.iter().find(|id| !self.published.contains_key(*id)) {
+            return Err(format!("namespace `{name}` delivered {unexpected:?}, which was not published there"));
         }
         for (id, is_confirmed) in &self.published {
             let copies = found.iter().filter(|found| *found == id).count();
             if copies > 1 || copies < usize::from(*is_confirmed) {
-                return Err(format!("`{name}` has delivered {copies} copies of {id} (confirmed: {is_confirmed})"));
+                return Err(format!(
+                    "namespace `{name}` delivered {copies} copies of {id} (confirmed: {is_confirmed})"
+                ));
             }
         }
         Ok(())
@@ -130,11 +142,11 @@ pub(crate) async fn write_and_compare(client: &Client) -> Result<(), String> {
         client.publish_one(PublishMessage::new(LAST, "")).await
     };
     persist(&format!("writing to `{name}`"), writing).await?;
-    let asking = || async {
+    let fetching = || async {
         let digest = client.digest().await?;
         digest.nodes.iter().try_for_each(|node| node.result.clone().map(drop))?;
         Ok::<_, Error>(digest)
     };
-    let digest = persist(&format!("asking for the digests of `{name}`"), asking).await?;
+    let digest = persist(&format!("fetching the digests of `{name}`"), fetching).await?;
     if digest.is_equal() { Ok(()) } else { Err(format!("the replicas of `{name}` differ: {digest:?}")) }
 }

@@ -1,4 +1,4 @@
-//! What operators do to namespaces, whatever else goes wrong meanwhile.
+//! Administrative namespace operations that run concurrently with faults.
 
 use dwell_client::{Client, Error, NamespaceSettings, PublishMessage, QueueSettings};
 use rand::RngExt as _;
@@ -6,28 +6,29 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use tokio::time::sleep;
 
-use super::{MAIN, PASSING, PAUSE, QUIET, REPLICAS};
+use super::layout::{MAIN, QUIET, REPLICAS, TRANSIENT};
+use super::retry::PAUSE;
 
-/// Those whose replicas are changed.
+/// The namespaces whose replica count changes during the run.
 const RESIZED: [&str; 2] = [MAIN, QUIET];
 
-/// One thing that an operator asks for. It may be refused.
+/// An administrative request, which the cluster may reject.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Operation {
-    /// This node is drained, and no other.
+    /// Cancels any node drains in progress, then starts moving all replicas off the given node.
     Drain(u64),
-    /// None is.
+    /// Cancels any node drains in progress.
     CancelDrains,
-    /// A namespace is to be on so many nodes.
+    /// Sets the replica count of a namespace.
     Replicas(&'static str, u32),
-    /// A namespace is deleted if it is there, made anew, and given a message.
+    /// Deletes the transient namespace if it exists, recreates it, and publishes a message to it.
     Renew,
-    /// It is deleted.
+    /// Deletes the transient namespace.
     Delete,
 }
 
 impl Operation {
-    /// One for a cluster of these members.
+    /// Chooses a random operation for a cluster with these members.
     pub fn draw(random: &mut StdRng, members: &[u64]) -> Operation {
         match random.random_range(0..10) {
             0..4 => members.choose(random).map_or(Operation::CancelDrains, |node| Operation::Drain(*node)),
@@ -41,7 +42,10 @@ impl Operation {
         }
     }
 
-    /// Asks for it once. Errors: those of the calls.
+    /// Attempts the operation once.
+    ///
+    /// # Errors
+    /// Returns the error of the first call that fails.
     pub async fn attempt(self, client: &Client) -> Result<(), Error> {
         match self {
             Operation::Drain(node) => {
@@ -53,19 +57,19 @@ impl Operation {
                 client.update_namespace(name, NamespaceSettings::default().replicas(replicas)).await.map(drop)
             }
             Operation::Renew => {
-                client.delete_namespace(PASSING).await?;
-                create_passing(client).await?;
-                let client = client.within(PASSING);
-                client.declare_queue(PASSING, QueueSettings::default()).await?;
-                client.publish_one(PublishMessage::new(PASSING, "")).await.map(drop)
+                client.delete_namespace(TRANSIENT).await?;
+                create_transient(client).await?;
+                let client = client.with_namespace(TRANSIENT);
+                client.declare_queue(TRANSIENT, QueueSettings::default()).await?;
+                client.publish_one(PublishMessage::new(TRANSIENT, "")).await.map(drop)
             }
-            Operation::Delete => client.delete_namespace(PASSING).await.map(drop),
+            Operation::Delete => client.delete_namespace(TRANSIENT).await.map(drop),
         }
     }
 }
 
-pub(super) async fn create_passing(client: &Client) -> Result<(), Error> {
-    client.create_namespace(PASSING, NamespaceSettings::default().replicas(REPLICAS)).await.map(drop)
+pub(super) async fn create_transient(client: &Client) -> Result<(), Error> {
+    client.create_namespace(TRANSIENT, NamespaceSettings::default().replicas(REPLICAS)).await.map(drop)
 }
 
 async fn cancel_drains(client: &Client) -> Result<(), Error> {
@@ -75,7 +79,7 @@ async fn cancel_drains(client: &Client) -> Result<(), Error> {
     Ok(())
 }
 
-/// Takes back what operations have asked of nodes and replicas. Errors: those of the calls.
+/// Cancels any node drains in progress and restores each namespace's initial replica count.
 pub async fn restore(client: &Client) -> Result<(), Error> {
     cancel_drains(client).await?;
     for name in RESIZED {
@@ -84,7 +88,11 @@ pub async fn restore(client: &Client) -> Result<(), Error> {
     Ok(())
 }
 
-/// Removes a member once it holds nothing: what only it has would be lost if it went while it does not answer. Errors: those of the calls.
+/// Moves all replicas off a node, then removes the node from the cluster. Removing an unreachable node without draining
+/// it would lose any data that is stored only on that node.
+///
+/// # Errors
+/// Returns the error of the first call that fails.
 pub async fn drain_and_remove(client: &Client, node: u64) -> Result<(), Error> {
     loop {
         match client.drain_node(node).await {

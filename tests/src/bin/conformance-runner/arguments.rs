@@ -1,4 +1,4 @@
-//! What an operation is given.
+//! Operation arguments.
 
 use std::time::Duration;
 
@@ -7,41 +7,41 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
-/// The arguments of an operation that were not used so far.
+/// An operation's remaining arguments. Each argument is removed when it is read.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(transparent)]
 pub struct Arguments(Map<String, Value>);
 
 impl Arguments {
-    /// One that must be there.
+    /// Removes and returns a required argument.
     pub fn take<T: DeserializeOwned>(&mut self, name: &str) -> anyhow::Result<T> {
         self.find(name)?.with_context(|| format!("`{name}` is missing"))
     }
 
-    /// One that may be left out.
+    /// Removes and returns an optional argument.
     pub fn find<T: DeserializeOwned>(&mut self, name: &str) -> anyhow::Result<Option<T>> {
         let value = self.0.remove(name).map(serde_json::from_value);
-        value.transpose().with_context(|| format!("`{name}`"))
+        value.transpose().with_context(|| format!("invalid `{name}`"))
     }
 
-    /// A text; empty if it is left out.
+    /// Removes and returns a string argument, which defaults to the empty string.
     pub fn text(&mut self, name: &str) -> anyhow::Result<String> {
         Ok(self.find(name)?.unwrap_or_default())
     }
 
-    /// True if it is there and true.
+    /// Removes and returns a boolean argument, which defaults to `false`.
     pub fn flag(&mut self, name: &str) -> anyhow::Result<bool> {
         Ok(self.find(name)?.unwrap_or_default())
     }
 
-    /// A number of seconds.
+    /// Removes and returns an optional duration argument, given in seconds.
     pub fn duration(&mut self, name: &str) -> anyhow::Result<Option<Duration>> {
         Ok(self.find(name)?.map(Duration::from_secs_f64))
     }
 
-    /// Errors if something was not used: a scenario means what it says.
+    /// Fails if any argument is unused, so that no part of a scenario is silently ignored.
     pub fn end(self) -> anyhow::Result<()> {
-        anyhow::ensure!(self.0.is_empty(), "this client has no {:?} here", self.0.keys().collect::<Vec<_>>());
+        anyhow::ensure!(self.0.is_empty(), "unsupported arguments: {:?}", self.0.keys().collect::<Vec<_>>());
         Ok(())
     }
 }

@@ -1,4 +1,4 @@
-//! Clients, and what is asked of exchanges, schedules and users.
+//! Operations on clients, exchanges, schedules and users.
 
 use std::sync::Arc;
 
@@ -7,11 +7,11 @@ use dwell_client::{
 };
 use serde_json::{Value, json};
 
-use crate::answers;
 use crate::arguments::Arguments;
 use crate::queue::outgoing;
+use crate::responses;
 
-/// A client of `servers`.
+/// Creates a client for the addresses in the `servers` argument.
 pub fn connect(mut arguments: Arguments) -> anyhow::Result<Client> {
     let servers: Vec<String> = arguments.take("servers")?;
     let mut options = ClientOptions::default().follow_leader(arguments.find("follow_leader")?.unwrap_or(true));
@@ -28,7 +28,7 @@ pub fn connect(mut arguments: Arguments) -> anyhow::Result<Client> {
     Ok(Client::connect_with(servers, options)?)
 }
 
-/// Acknowledges and publishes: answers how many messages are stored.
+/// Acknowledges and publishes messages in one transaction. Returns the number of messages stored.
 pub async fn transact(client: &Client, acks: Vec<Arc<Delivery>>, mut arguments: Arguments) -> anyhow::Result<Value> {
     let mut transaction = acks.iter().fold(Transaction::new(), |transaction, ack| transaction.ack(ack));
     for mut message in arguments.take::<Vec<Arguments>>("messages")? {
@@ -37,10 +37,10 @@ pub async fn transact(client: &Client, acks: Vec<Arc<Delivery>>, mut arguments: 
         message.end()?;
     }
     arguments.end()?;
-    Ok(answers::stored(&client.transact(transaction).await?))
+    Ok(responses::stored(&client.transact(transaction).await?))
 }
 
-/// Calls that concern no queue.
+/// Runs an operation on an exchange, schedule or user.
 pub async fn other(client: &Client, kind: &str, method: &str, mut arguments: Arguments) -> anyhow::Result<Value> {
     let name: String = arguments.take(kind)?;
     let answer = match (kind, method) {
@@ -66,7 +66,7 @@ pub async fn other(client: &Client, kind: &str, method: &str, mut arguments: Arg
             let key = arguments.text("key")?;
             let message = outgoing(&key, &mut arguments)?.exchange(name);
             arguments.end()?;
-            answers::published(&client.publish_one(message).await?)
+            responses::published(&client.publish_one(message).await?)
         }
         ("schedule", "declare") => {
             let definition = match arguments.duration("every")? {
@@ -88,14 +88,14 @@ pub async fn other(client: &Client, kind: &str, method: &str, mut arguments: Arg
         ("schedule", "trigger") => {
             arguments.end()?;
             let firing = client.trigger_schedule(name).await?;
-            json!({ "outcome": answers::word(firing.outcome().as_str_name(), "FIRING_OUTCOME_") })
+            json!({ "outcome": responses::word(firing.outcome().as_str_name(), "FIRING_OUTCOME_") })
         }
         ("schedule", "delete") => {
             arguments.end()?;
             client.delete_schedule(name).await?;
             Value::Null
         }
-        ("user", "add" | "permit") => {
+        ("user", "add" | "set_permission") => {
             let password = arguments.find("password")?;
             let [read, write] = [arguments.text("read")?, arguments.text("write")?];
             arguments.end()?;
@@ -111,7 +111,7 @@ pub async fn other(client: &Client, kind: &str, method: &str, mut arguments: Arg
             client.remove_user(name).await?;
             Value::Null
         }
-        _ => anyhow::bail!("this runner has no {kind}.{method}"),
+        _ => anyhow::bail!("unsupported operation: {kind}.{method}"),
     };
     Ok(answer)
 }

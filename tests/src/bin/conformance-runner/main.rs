@@ -1,8 +1,9 @@
-//! Does what it is told with the Rust client: a line of JSON for each operation, and one for its answer.
+//! Runs operations with the Rust client. Each request and response is one line of JSON.
 //!
-//! `sdks/conformance/README.md` says which operations there are, and who tells.
+//! See `sdks/conformance/README.md` for the operations and the test driver that sends them.
 
-mod answers;
+mod variable;
+mod responses;
 mod arguments;
 mod client;
 mod message;
@@ -14,11 +15,11 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 
-use crate::answers::error_name;
 use crate::arguments::Arguments;
+use crate::responses::error_name;
 use crate::runner::Runner;
 
-/// Until its input ends. Operations may be under way at the same time.
+/// Runs operations concurrently until standard input is closed.
 #[tokio::main(flavor = "multi_thread", worker_threads = 2)]
 async fn main() -> anyhow::Result<()> {
     let runner = Arc::new(Runner::default());
@@ -28,14 +29,14 @@ async fn main() -> anyhow::Result<()> {
         let number = operation.take::<u64>("number")?;
         let runner = runner.clone();
         tokio::spawn(async move {
-            // A whole line at a time: `println` locks the output.
-            println!("{}", said(number, runner.run(operation).await));
+            // `println!` locks standard output, so concurrent responses do not interleave.
+            println!("{}", response(number, runner.run(operation).await));
         });
     }
     Ok(())
 }
 
-fn said(number: u64, result: anyhow::Result<Value>) -> Value {
+fn response(number: u64, result: anyhow::Result<Value>) -> Value {
     match result {
         Ok(answer) => json!({ "number": number, "answer": answer }),
         Err(error) => json!({ "number": number, "error": error_name(&error), "text": format!("{error:#}") }),

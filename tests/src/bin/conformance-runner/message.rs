@@ -1,4 +1,4 @@
-//! What is done with consumers, and with messages that were taken.
+//! Operations on consumers and received messages.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,16 +8,16 @@ use dwell_client::{Consumer, Delivery};
 use serde_json::Value;
 use tokio::sync::Mutex;
 
-use crate::answers;
 use crate::arguments::Arguments;
-use crate::runner::Kept;
+use crate::responses;
+use crate::variable::Variable;
 
-/// Answers, with the message that it took.
+/// Runs a consumer operation. Returns the response and the received message, if any.
 pub async fn consumer(
     method: &str,
     consumer: &Mutex<Option<Consumer>>,
     mut arguments: Arguments,
-) -> anyhow::Result<(Value, Option<Kept>)> {
+) -> anyhow::Result<(Value, Option<Variable>)> {
     let timeout = arguments.duration("timeout")?.unwrap_or(Duration::MAX);
     arguments.end()?;
     let mut consumer = consumer.lock().await;
@@ -26,26 +26,26 @@ pub async fn consumer(
             let consumer = consumer.as_mut().context("the consumer is closed")?;
             let next = tokio::time::timeout(timeout, consumer.next()).await;
             let Some(delivery) = next.ok().flatten().transpose()? else { return Ok((Value::Null, None)) };
-            Ok((answers::delivery(&delivery), Some(Kept::Message(Arc::new(delivery)))))
+            Ok((responses::delivery(&delivery), Some(Variable::Message(Arc::new(delivery)))))
         }
         "close" => {
             consumer.take().context("the consumer is closed")?.close().await?;
             Ok((Value::Null, None))
         }
-        _ => anyhow::bail!("this runner has no consumer.{method}"),
+        _ => anyhow::bail!("unsupported operation: consumer.{method}"),
     }
 }
 
-/// Ends the lease of a message.
+/// Acknowledges, nacks, requeues or rejects a delivery.
 pub async fn settle(method: &str, delivery: &Delivery, mut arguments: Arguments) -> anyhow::Result<Value> {
     let (delay, reason) = (arguments.duration("delay")?, arguments.text("reason")?);
     arguments.end()?;
     match method {
         "ack" => delivery.ack().await?,
         "nack" => delivery.nack(delay).await?,
-        "give_back" => delivery.give_back().await?,
-        "reject" => delivery.reject_because(&reason).await?,
-        _ => anyhow::bail!("this runner has no message.{method}"),
+        "requeue" => delivery.requeue().await?,
+        "reject" => delivery.reject_with_reason(&reason).await?,
+        _ => anyhow::bail!("unsupported operation: message.{method}"),
     }
     Ok(Value::Null)
 }

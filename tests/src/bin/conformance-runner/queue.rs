@@ -1,4 +1,4 @@
-//! What is asked of queues.
+//! Operations on queues.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -6,38 +6,39 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use dwell_client::{
-    Backoff, BrowseOptions, Client, ConsumeOptions, Filter, Handle, MessageState, NewTime, Overflow, PublishMessage,
-    QueueSettings, Revising, Selection, Target,
+    Backoff, BrowseOptions, BulkMutation, Client, ConsumeOptions, Filter, Handle, MessageState, NewTime, Overflow,
+    PublishMessage, QueueSettings, Selection, Target,
 };
 use futures::TryStreamExt as _;
 use futures::future::try_join_all;
 use serde_json::{Value, json};
 
-use crate::answers;
 use crate::arguments::Arguments;
-use crate::runner::Kept;
+use crate::responses;
+use crate::variable::Variable;
 
-/// Answers, with what the scenario may have a name for. `located` is the message that is meant, if one is.
+/// Runs a queue operation. Returns the response and, optionally, a value to store in a scenario variable. If the
+/// operation targets a specific message, `located` identifies that message.
 pub async fn queue(
     client: &Client,
     of: &str,
     method: &str,
     located: Option<Handle>,
     mut arguments: Arguments,
-) -> anyhow::Result<(Value, Option<Kept>)> {
+) -> anyhow::Result<(Value, Option<Variable>)> {
     let queue: String = arguments.take("queue")?;
     let answer = match method {
         "publish" => {
             let message = outgoing(&queue, &mut arguments)?;
             arguments.end()?;
             let published = client.publish_one(message).await?;
-            return Ok((answers::published(&published), Some(Kept::Published(published.handle))));
+            return Ok((responses::published(&published), Some(Variable::Published(published.handle))));
         }
         "publish_all" => {
             let bodies: Vec<String> = arguments.take("bodies")?;
             let message = |text: String| options(PublishMessage::new(&*queue, body(&text)?), &mut arguments.clone());
             let messages: anyhow::Result<Vec<_>> = bodies.into_iter().map(message).collect();
-            answers::stored(&try_join_all(messages?.into_iter().map(|message| client.publish_one(message))).await?)
+            responses::stored(&try_join_all(messages?.into_iter().map(|message| client.publish_one(message))).await?)
         }
         "consume" => {
             let mut options = ConsumeOptions::default();
@@ -46,25 +47,25 @@ pub async fn queue(
             arguments.end()?;
             let consumer = client.consume(queue, options).await?;
             let consumer = Arc::new(tokio::sync::Mutex::new(Some(consumer)));
-            return Ok((Value::Null, Some(Kept::Consumer { client: of.to_owned(), consumer })));
+            return Ok((Value::Null, Some(Variable::Consumer { client: of.to_owned(), consumer })));
         }
         "receive" => {
             let wait = arguments.duration("wait")?.unwrap_or_default();
             arguments.end()?;
             let received = client.receive(queue, 1, wait).await?.pop();
             let Some(delivery) = received else { return Ok((Value::Null, None)) };
-            return Ok((answers::delivery(&delivery), Some(Kept::Message(Arc::new(delivery)))));
+            return Ok((responses::delivery(&delivery), Some(Variable::Message(Arc::new(delivery)))));
         }
-        "recall" | "reschedule" | "expire" => revise(client, method, queue, located, arguments).await?,
+        "recall" | "reschedule" | "expire" => mutate(client, method, queue, located, arguments).await?,
         "recall_matching" | "redrive" => {
             let selection = selection(queue, &mut arguments)?;
             arguments.end()?;
-            let revising: Revising = match method {
+            let mutation_call: BulkMutation = match method {
                 "redrive" => client.redrive_matching(selection, None).await?,
                 _ => client.recall_matching(selection).await?,
             };
-            let progress = revising.finish().await?;
-            json!({ "matched": progress.matched, "revised": progress.revised, "leased": progress.leased })
+            let progress = mutation_call.finish().await?;
+            json!({ "matched": progress.matched, "mutated": progress.mutated, "leased": progress.leased })
         }
         "get" => {
             let id: Option<String> = arguments.find("id")?;
@@ -73,16 +74,16 @@ pub async fn queue(
                 Some(handle) => vec![client.get_message(&handle).await?],
                 None => client.messages_by_id(queue, id.context("`id` is missing")?).try_collect().await?,
             };
-            found.iter().map(answers::standing).collect()
+            found.iter().map(responses::standing).collect()
         }
         "browse" => {
             let options = BrowseOptions::default().with_bodies(arguments.flag("with_bodies")?);
             arguments.end()?;
             let mut found = Vec::new();
-            for state in [MessageState::Scheduled, MessageState::Ready, MessageState::Leased] {
+            for state in [MessageState::Scheduled, MessageState::Ready, MessageState::Leased, MessageState::Retained] {
                 found.extend(client.browse(&queue, state, options.clone()).try_collect::<Vec<_>>().await?);
             }
-            found.iter().map(answers::standing).collect()
+            found.iter().map(responses::standing).collect()
         }
         "forecast" => {
             let within: Duration = arguments.duration("within")?.context("`within` is missing")?;
@@ -120,12 +121,12 @@ async fn administer(client: &Client, method: &str, queue: String, mut arguments:
             let counts = described.counts.unwrap_or_default();
             json!({ "scheduled": counts.scheduled, "ready": counts.ready, "leased": counts.leased })
         }
-        _ => anyhow::bail!("this runner has no queue.{method}"),
+        _ => anyhow::bail!("unsupported operation: queue.{method}"),
     };
     Ok(answer)
 }
 
-async fn revise(
+async fn mutate(
     client: &Client,
     method: &str,
     queue: String,
@@ -142,12 +143,12 @@ async fn revise(
     let delay = arguments.duration("delay")?.map(NewTime::after);
     let time = delay.or(arguments.find("at")?.map(NewTime::at_ms));
     arguments.end()?;
-    let revision = match method {
+    let mutation = match method {
         "recall" => client.recall(target).await?,
         "reschedule" => client.reschedule(target, time.context("`delay` or `at` is missing")?).await?,
         _ => client.expire_now(target).await?,
     };
-    Ok(answers::revision(&revision))
+    Ok(responses::mutation(&mutation))
 }
 
 fn selection(queue: String, arguments: &mut Arguments) -> anyhow::Result<Selection> {
@@ -158,13 +159,13 @@ fn selection(queue: String, arguments: &mut Arguments) -> anyhow::Result<Selecti
     Ok(if arguments.flag("dry_run")? { selection.count_only() } else { selection })
 }
 
-/// A message for a queue, or with this key for an exchange.
+/// Builds a message to publish. `key` is a queue name, or a routing key for an exchange.
 pub fn outgoing(key: &str, arguments: &mut Arguments) -> anyhow::Result<PublishMessage> {
     let text: String = arguments.take("body")?;
     options(PublishMessage::new(key, body(&text)?), arguments)
 }
 
-/// What is no text is written as `hex:00ff`.
+/// Decodes a message body. Binary bodies are written as `hex:00ff`.
 fn body(text: &str) -> anyhow::Result<Vec<u8>> {
     let Some(digits) = text.strip_prefix("hex:") else { return Ok(text.into()) };
     let bytes = (0..digits.len()).step_by(2).map(|at| u8::from_str_radix(&digits[at..at + 2], 16));
@@ -231,7 +232,7 @@ fn settings(arguments: &mut Arguments) -> anyhow::Result<QueueSettings> {
     }
     if let Some(overflow) = arguments.find::<String>("overflow")? {
         let overflow = Overflow::from_str_name(&format!("OVERFLOW_{}", overflow.to_uppercase()));
-        settings = settings.overflow(overflow.context("there is no such `overflow`")?);
+        settings = settings.overflow(overflow.context("unknown `overflow` policy")?);
     }
     Ok(settings)
 }

@@ -1,36 +1,29 @@
-//! Which operation it is, and what operations share.
+//! Operation dispatch and shared state.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 
 use anyhow::Context as _;
-use dwell_client::{Client, Consumer, Delivery, Handle};
+use dwell_client::{Client, Delivery, Handle};
 use parking_lot::Mutex;
 use serde_json::Value;
 
 use crate::arguments::Arguments;
+use crate::variable::Variable;
 use crate::{client, message, queue};
 
-/// What the operations of one scenario share.
+/// The state shared by the operations of one scenario.
 #[derive(Default)]
 pub struct Runner {
     clients: Mutex<HashMap<String, Client>>,
-    kept: Mutex<HashMap<String, Kept>>,
-}
-
-/// What a scenario has a name for.
-#[derive(Clone)]
-pub enum Kept {
-    /// A consumer, with the name of its client. None once it is closed.
-    Consumer { client: String, consumer: Arc<tokio::sync::Mutex<Option<Consumer>>> },
-    /// A message that was taken.
-    Message(Arc<Delivery>),
-    /// Where a message is stored that was published.
-    Published(Handle),
+    kept: Mutex<HashMap<String, Variable>>,
 }
 
 impl Runner {
-    /// Answers as JSON has it. Errors: those of the client, or of the operation.
+    /// Runs an operation and returns its result as JSON.
+    ///
+    /// # Errors
+    /// Fails if the operation is invalid or the client returns an error.
     pub async fn run(&self, mut arguments: Arguments) -> anyhow::Result<Value> {
         let operation: String = arguments.take("do")?;
         let of = arguments.find("client")?.unwrap_or_else(|| "client".to_owned());
@@ -44,11 +37,11 @@ impl Runner {
             ("close", _) => self.close(&of).await,
             ("consumer", method) => {
                 let consumer = arguments.take::<String>("consumer")?;
-                let Kept::Consumer { consumer, .. } = self.kept(&consumer)? else {
-                    anyhow::bail!("`{consumer}` is no consumer");
+                let Variable::Consumer { consumer, .. } = self.variable(&consumer)? else {
+                    anyhow::bail!("`{consumer}` is not a consumer");
                 };
                 let (answer, kept) = message::consumer(method, &consumer, arguments).await?;
-                self.keep(name, kept);
+                self.set_variable(name, kept);
                 Ok(answer)
             }
             ("message", method) => {
@@ -56,9 +49,9 @@ impl Runner {
                 message::settle(method, &delivery, arguments).await
             }
             ("queue", method) => {
-                let located = arguments.find::<String>("message")?.map(|message| self.located(&message)).transpose()?;
+                let located = arguments.find::<String>("message")?.map(|message| self.handle(&message)).transpose()?;
                 let (answer, kept) = queue::queue(&self.client(&of)?, &of, method, located, arguments).await?;
-                self.keep(name, kept);
+                self.set_variable(name, kept);
                 Ok(answer)
             }
             ("transaction", _) => {
@@ -71,40 +64,41 @@ impl Runner {
     }
 
     fn client(&self, name: &str) -> anyhow::Result<Client> {
-        self.clients.lock().get(name).cloned().with_context(|| format!("there is no client `{name}`"))
+        self.clients.lock().get(name).cloned().with_context(|| format!("unknown client `{name}`"))
     }
 
-    fn kept(&self, name: &str) -> anyhow::Result<Kept> {
-        self.kept.lock().get(name).cloned().with_context(|| format!("nothing is called `{name}`"))
+    fn variable(&self, name: &str) -> anyhow::Result<Variable> {
+        self.kept.lock().get(name).cloned().with_context(|| format!("unknown variable `{name}`"))
     }
 
-    fn keep(&self, name: String, kept: Option<Kept>) {
+    fn set_variable(&self, name: String, kept: Option<Variable>) {
         if let Some(kept) = kept.filter(|_| !name.is_empty()) {
             self.kept.lock().insert(name, kept);
         }
     }
 
     fn message(&self, name: &str) -> anyhow::Result<Arc<Delivery>> {
-        match self.kept(name)? {
-            Kept::Message(delivery) => Ok(delivery),
-            _ => anyhow::bail!("`{name}` was not taken"),
+        match self.variable(name)? {
+            Variable::Message(delivery) => Ok(delivery),
+            _ => anyhow::bail!("`{name}` is not a received message"),
         }
     }
 
-    fn located(&self, name: &str) -> anyhow::Result<Handle> {
-        match self.kept(name)? {
-            Kept::Message(delivery) => Ok(delivery.handle.clone()),
-            Kept::Published(handle) => Ok(handle),
-            Kept::Consumer { .. } => anyhow::bail!("`{name}` is no message"),
+    fn handle(&self, name: &str) -> anyhow::Result<Handle> {
+        match self.variable(name)? {
+            Variable::Message(delivery) => Ok(delivery.handle.clone()),
+            Variable::Published(handle) => Ok(handle),
+            Variable::Consumer { .. } => anyhow::bail!("`{name}` is not a message"),
         }
     }
 
-    /// The Rust client ends with its last clone; what its consumers hold they give back when they are closed.
+    /// Drops a client and closes its consumers, so that their messages are requeued. The client shuts down when its
+    /// last clone is dropped.
     async fn close(&self, of: &str) -> anyhow::Result<Value> {
         self.clients.lock().remove(of);
-        let kept: Vec<Kept> = self.kept.lock().values().cloned().collect();
+        let kept: Vec<Variable> = self.kept.lock().values().cloned().collect();
         for kept in kept {
-            if let Kept::Consumer { client, consumer } = kept
+            if let Variable::Consumer { client, consumer } = kept
                 && client == of
                 && let Some(consumer) = consumer.lock().await.take()
             {
@@ -114,11 +108,11 @@ impl Runner {
         Ok(Value::Null)
     }
 
-    /// The scenario is over.
+    /// Closes all clients and clears all variables at the end of a scenario.
     async fn reset(&self) -> anyhow::Result<Value> {
         let clients: Vec<String> = self.clients.lock().keys().cloned().collect();
         for client in clients {
-            // One that has ended by an error says so again.
+            // Ignore errors, because closing a consumer that has already failed only repeats the earlier error.
             let _ended = self.close(&client).await;
         }
         self.kept.lock().clear();

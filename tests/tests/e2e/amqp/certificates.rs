@@ -1,24 +1,24 @@
-//! Logging in by a certificate. lapin is built without TLS here: the few frames are written by hand.
+//! Client certificate authentication. These tests use the raw client because lapin is built without TLS.
 
 use amq_protocol::protocol::{AMQPClass, queue};
 use dwell_tests::certificates::{Authority, environment};
 use dwell_transport::{Tls, TlsFiles, Transport as _};
 
-use super::by_hand::{ByHand, SHUT, method};
+use super::raw_client::{RawAmqpClient, SHUT, method};
 use super::*;
 
-/// The last thing that is said to somebody who logs in by EXTERNAL and declares a queue.
+/// Logs in with the EXTERNAL mechanism, declares a queue and returns the server's last reply.
 async fn declare_by_certificate(address: String, files: TlsFiles, name: &str) -> String {
     let socket = Tls::open(files).unwrap().connect(address).await.unwrap();
     let declare = queue::Declare { queue: name.into(), durable: true, ..Default::default() };
-    match ByHand::open(socket, "EXTERNAL", "").await {
-        Ok(mut client) => client.ask(&[method(AMQPClass::Queue(queue::AMQPMethod::Declare(declare)))]).await,
-        Err(said) => said,
+    match RawAmqpClient::open(socket, "EXTERNAL", "").await {
+        Ok(mut client) => client.request(&[method(AMQPClass::Queue(queue::AMQPMethod::Declare(declare)))]).await,
+        Err(reply) => reply,
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_certificate_names_a_user_who_has_its_rights_and_no_others() {
+async fn a_certificate_grants_only_its_users_permissions() {
     let directory = tempfile::tempdir().unwrap();
     let place = |name: &str| directory.path().join(name);
     std::fs::write(place("password"), "the first password").unwrap();
@@ -31,12 +31,12 @@ async fn a_certificate_names_a_user_who_has_its_rights_and_no_others() {
     variables.extend([
         ("DWELL_AUTHENTICATION", "true"),
         ("DWELL_INITIAL_PASSWORD_FILE", &password),
-        ("DWELL_AMQP_LOGIN_BY_CERTIFICATE", "true"),
+        ("DWELL_AMQP_CERTIFICATE_AUTH", "true"),
     ]);
     let cluster = TestCluster::start_nodes(1, &variables).await.unwrap();
     let options = ClientOptions::default().tls(of("nobody")).unwrap().login("admin", "the first password");
     let admin = Client::connect_with(cluster.client_addresses(), options).unwrap();
-    until("the first user gets in", async || admin.list_queues("").await.is_ok()).await;
+    until("the initial user can log in", async || admin.list_queues("").await.is_ok()).await;
     let permission = Permission { configure: "jobs".to_owned(), ..Permission::default() };
     admin.add_user("worker", None, false, permission, None).await.unwrap();
 

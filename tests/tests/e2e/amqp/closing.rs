@@ -1,21 +1,19 @@
-//! What a client is told when its channel or its connection ends.
-
-use std::sync::Arc;
+//! Tests for closing AMQP channels and connections.
 
 use amq_protocol::frame::{AMQPContentHeader, AMQPFrame};
-use amq_protocol::protocol::{AMQPClass, basic, channel};
-use dwell_amqp::{Cluster, Door, DoorOptions};
+use amq_protocol::protocol::{AMQPClass, basic, channel, connection};
+use dwell_amqp::{Backend, Gateway, GatewayOptions};
 use dwell_transport::{Connection as Socket, Tcp, Transport as _};
 
-use super::by_hand::{ByHand, method};
+use super::raw_client::{RawAmqpClient, method};
 use super::*;
 
-async fn guest(socket: Socket) -> ByHand {
-    ByHand::open(socket, "PLAIN", "\0guest\0guest").await.unwrap()
+async fn guest(socket: Socket) -> RawAmqpClient {
+    RawAmqpClient::open(socket, "PLAIN", "\0guest\0guest").await.unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_closes_a_channel_behind_a_publish_that_fails_is_told_of_that() {
+async fn closing_a_channel_reports_a_failed_publish() {
     let cluster = TestCluster::start_nodes(1, &[]).await.unwrap();
     let mut client = guest(Tcp::default().connect(cluster.nodes()[0].amqp_address()).await.unwrap()).await;
     let publish = basic::Publish { exchange: "nowhere".into(), ..Default::default() };
@@ -24,39 +22,62 @@ async fn who_closes_a_channel_behind_a_publish_that_fails_is_told_of_that() {
         AMQPFrame::Header(1, AMQPContentHeader { class_id: 60, body_size: 0, properties: Default::default() }),
         method(AMQPClass::Channel(channel::AMQPMethod::Close(Default::default()))),
     ];
-    let said = client.ask(&frames).await;
-    assert!(said.contains("NOT_FOUND"), "{said}");
-    let said = client.hear().await;
-    assert!(said.contains("CloseOk"), "{said}");
+    let reply = client.request(&frames).await;
+    assert!(reply.contains("NOT_FOUND"), "{reply}");
+    let reply = client.read_frame().await;
+    assert!(reply.contains("CloseOk"), "{reply}");
 }
 
-/// The door is in this process, so that its time can be skipped.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_client_can_keep_writing_after_either_side_closes_the_connection() {
+    let cluster = TestCluster::start_nodes(1, &[]).await.unwrap();
+    let close = AMQPFrame::Method(0, AMQPClass::Connection(connection::AMQPMethod::Close(Default::default())));
+    let violation = method(AMQPClass::Channel(channel::AMQPMethod::Open(channel::Open {})));
+    for (frame, expected) in [(close, "CloseOk"), (violation, "CHANNEL_ERROR")] {
+        let mut client = guest(Tcp::default().connect(cluster.nodes()[0].amqp_address()).await.unwrap()).await;
+        client.send(&[frame]).await;
+        // Write more than the socket buffers can hold.
+        for _ in 0..512 {
+            client.send(&[AMQPFrame::Body(1, vec![0; 60_000])]).await;
+        }
+        let reply = client.read_frame().await;
+        assert!(reply.contains(expected), "{reply}");
+    }
+}
+
+/// Runs the gateway in this process so that the test can fast-forward its clock.
 #[tokio::test]
-async fn a_consumers_connection_is_closed_when_no_leader_was_reached_for_half_a_minute() {
+async fn a_consumer_connection_is_closed_after_30_seconds_without_a_leader() {
     let cluster = TestCluster::start_nodes(1, &[]).await.unwrap();
     cluster.client().declare_queue("work", Default::default()).await.unwrap();
-    let memory = dwell_flow::DeliveryMemory::new(1 << 20, 1 << 20);
-    let options = DoorOptions { body_bytes_max: 1024, identity: Default::default(), takes_certificates: false, memory };
-    let door = Door::new(options, &Default::default(), Default::default()).unwrap();
+    let memory = dwell_pools::DeliveryMemory::new(1 << 20, 1 << 20);
+    let options = GatewayOptions {
+        body_bytes_max: 1024,
+        identity: Default::default(),
+        accepts_certificates: false,
+        delay_on_any_exchange: false,
+        memory,
+    };
+    let gateway = Gateway::new(options, &Default::default(), Default::default()).unwrap();
     let (ours, theirs) = tokio::io::duplex(1 << 16);
-    let behind = Cluster { addresses: cluster.client_addresses(), way: Arc::new(|_| ClientOptions::default()) };
-    tokio::spawn(door.serve(futures::stream::iter([Ok(Socket::new(theirs))]).boxed(), behind));
+    let behind = Backend::Grpc { addresses: cluster.client_addresses(), options: Box::default() };
+    tokio::spawn(gateway.serve(futures::stream::iter([Ok(Socket::new(theirs))]).boxed(), behind));
     let mut client = guest(Socket::new(ours)).await;
     let consume = basic::Consume { queue: "work".into(), ..Default::default() };
-    let said = client.ask(&[method(AMQPClass::Basic(basic::AMQPMethod::Consume(consume)))]).await;
-    assert!(said.contains("ConsumeOk"), "{said}");
+    let reply = client.request(&[method(AMQPClass::Basic(basic::AMQPMethod::Consume(consume)))]).await;
+    assert!(reply.contains("ConsumeOk"), "{reply}");
 
     let alive = tokio::time::Instant::now();
     cluster.kill_all().await.unwrap();
     tokio::time::pause();
-    let said = tokio::time::timeout(Duration::from_secs(40), client.hear()).await.unwrap();
-    assert!(said.contains("320") && said.contains("CONNECTION_FORCED"), "{said}");
+    let reply = tokio::time::timeout(Duration::from_secs(40), client.read_frame()).await.unwrap();
+    assert!(reply.contains("320") && reply.contains("CONNECTION_FORCED"), "{reply}");
     assert!(alive.elapsed() > Duration::from_secs(29), "after {:?}", alive.elapsed());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_is_told_to_stop_gives_back_what_its_clients_hold_and_ends() {
-    let cluster = TestCluster::start(&[PATIENT_STOP]).await.unwrap();
+async fn shutdown_requeues_unacked_deliveries() {
+    let cluster = TestCluster::start(&[LONG_SHUTDOWN_TIMEOUT]).await.unwrap();
     for leads in [false, true] {
         let leader = cluster.leader(READY_TIMEOUT).await.unwrap();
         let node = cluster.nodes().iter().find(|node| (node.id() == leader) == leads).unwrap();
@@ -67,21 +88,21 @@ async fn a_node_that_is_told_to_stop_gives_back_what_its_clients_hold_and_ends()
         let mut consumer = consume(&channel, &queue, BasicConsumeOptions::default()).await;
         let _held = consumer.next().await.unwrap().unwrap();
 
-        stop_in_order(node).await;
+        stop_gracefully(node).await;
         let (_connection, other) = channel_of(cluster.node(node.id() % 3 + 1).unwrap()).await;
         assert_eq!(ready(&other, &queue).await.unwrap(), 1);
-        let told = consumer.next().await.unwrap().unwrap_err().to_string();
-        assert!(told.contains("shutdown"), "{told}");
+        let error = consumer.next().await.unwrap().unwrap_err().to_string();
+        assert!(error.contains("shutdown"), "{error}");
         node.start().unwrap();
         cluster.wait_ready(READY_TIMEOUT).await.unwrap();
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_that_does_not_read_holds_no_stop_up() {
-    // Far more than a socket takes.
+async fn a_stalled_client_does_not_block_shutdown() {
+    // Use far more data than the socket buffers can hold.
     const MESSAGES: u32 = 48;
-    let cluster = TestCluster::start(&[PATIENT_STOP]).await.unwrap();
+    let cluster = TestCluster::start(&[LONG_SHUTDOWN_TIMEOUT]).await.unwrap();
     let (node, (_connection, other)) = (cluster.node(1).unwrap(), channel_of(cluster.node(2).unwrap()).await);
     declare(&other, "large", &[]).await;
     for _ in 0..MESSAGES {
@@ -89,9 +110,9 @@ async fn a_client_that_does_not_read_holds_no_stop_up() {
     }
     let mut client = guest(Tcp::default().connect(node.amqp_address()).await.unwrap()).await;
     let consume = basic::Consume { queue: "large".into(), ..Default::default() };
-    client.ask(&[method(AMQPClass::Basic(basic::AMQPMethod::Consume(consume)))]).await;
+    client.request(&[method(AMQPClass::Basic(basic::AMQPMethod::Consume(consume)))]).await;
     let mut before = 0;
-    until("as many wait for the socket as may", async || {
+    until("backpressure stops the deliveries", async || {
         let (_, metrics) = node.http_get("/metrics").await.unwrap();
         let delivered = metrics.lines().find_map(|line| line.strip_prefix("dwell_amqp_delivered_total "));
         let delivered: u32 = delivered.unwrap().parse().unwrap();
@@ -99,6 +120,6 @@ async fn a_client_that_does_not_read_holds_no_stop_up() {
     })
     .await;
 
-    stop_in_order(node).await;
+    stop_gracefully(node).await;
     assert_eq!(ready(&other, "large").await.unwrap(), MESSAGES);
 }

@@ -1,13 +1,17 @@
-//! What RabbitMQ's plugin for delayed messages promises, by the cases of its own suite; and retries that wait.
+//! Delayed exchanges, delay headers and delayed retries. The exchange tests follow the test suite of RabbitMQ's delayed
+//! message plugin.
 
 use dwell_client::NewTime;
 use lapin::message::Delivery;
-use lapin::options::{BasicNackOptions, ExchangeBindOptions};
+use lapin::options::{BasicNackOptions, BasicRejectOptions, ExchangeBindOptions};
 
 use super::*;
 
-/// In the order of being published. The differences are long beside what a busy machine takes to store them.
+/// Message delays, in publish order. The values are far enough apart that slow publishing on a busy machine cannot
+/// change the delivery order.
 const DELAYS_MS: [i64; 6] = [5000, 1000, 3000, 2000, 1000, 4000];
+/// A delay that never elapses during a test.
+const HOUR_MS: i64 = 3_600_000;
 
 async fn declare_delayed(channel: &Channel, exchange: &str, kind: &str) -> lapin::Result<()> {
     let delayed = ExchangeKind::Custom("x-delayed-message".to_owned());
@@ -15,7 +19,7 @@ async fn declare_delayed(channel: &Channel, exchange: &str, kind: &str) -> lapin
     channel.exchange_declare(exchange.into(), delayed, options, table(&[("x-delayed-type", text(kind))])).await
 }
 
-/// An exchange and a queue of one name, bound by these keys.
+/// Declares a delayed exchange and a queue, both called `name`, and binds them with `keys`.
 async fn declare_both(channel: &Channel, name: &str, kind: &str, keys: &[&str]) {
     declare_delayed(channel, name, kind).await.unwrap();
     declare(channel, name, &[]).await;
@@ -28,6 +32,16 @@ fn after(delay: AMQPValue) -> BasicProperties {
     BasicProperties::default().with_headers(table(&[("x-delay", delay)]))
 }
 
+fn after_an_hour() -> BasicProperties {
+    after(AMQPValue::LongLongInt(HOUR_MS)).with_message_id("job".into())
+}
+
+/// Waits until the exchange `later` holds the message of [`after_an_hour`], and makes that message due.
+async fn skip_the_hour(client: &Client) {
+    until("the message is delayed", async || client.queue_counts("later@delayed").await.unwrap().scheduled == 1).await;
+    client.reschedule(Target::message_id("later@delayed", "job"), NewTime::after(Duration::ZERO)).await.unwrap();
+}
+
 async fn publish_delays(channel: &Channel, exchange: &str, delays_ms: &[i64]) {
     let publishes = delays_ms
         .iter()
@@ -35,7 +49,8 @@ async fn publish_delays(channel: &Channel, exchange: &str, delays_ms: &[i64]) {
     assert!(futures::future::join_all(publishes).await.into_iter().all(|is_confirmed| is_confirmed));
 }
 
-/// Those of the next so many, which are told with a minus.
+/// Receives `count` messages and returns their original delays. The broker negates the `x-delay` header on delivery, so
+/// this function restores the sign.
 async fn delays_of(channel: &Channel, queue: &str, count: usize) -> Vec<i64> {
     let delay = |delivery: &Delivery| match delivery.properties.headers().as_ref().unwrap().inner()["x-delay"] {
         AMQPValue::LongLongInt(delay_ms) => -delay_ms,
@@ -51,9 +66,9 @@ fn sorted(delays_ms: &[i64]) -> Vec<i64> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_delayed_exchange_routes_as_its_type_says_and_in_the_order_of_the_delays() {
+async fn a_delayed_exchange_routes_by_its_type_in_due_order() {
     let cluster = TestCluster::start(&[]).await.unwrap();
-    let (connection, channel) = channel_of_a_follower(&cluster).await;
+    let (connection, channel) = follower_channel(&cluster).await;
     for kind in ["x-not-valid-type", "x-delayed-message"] {
         let refused = declare_delayed(&connection.create_channel().await.unwrap(), "wrong", kind).await.unwrap_err();
         assert!(refused.to_string().contains("PRECONDITION_FAILED"), "{refused}");
@@ -86,12 +101,12 @@ async fn a_delayed_exchange_routes_as_its_type_says_and_in_the_order_of_the_dela
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_waits_in_a_delayed_exchange_is_counted_and_recalled_and_goes_by_the_bindings_of_its_time() {
+async fn delayed_messages_are_counted_recallable_and_routed_when_due() {
     let cluster = TestCluster::start(&[]).await.unwrap();
-    let (connection, channel) = channel_of_a_follower(&cluster).await;
+    let (connection, channel) = follower_channel(&cluster).await;
     let client = cluster.client();
     declare_both(&channel, "later", "direct", &[]).await;
-    // The delay may be a text.
+    // `x-delay` also accepts a string.
     for id in ["wanted", "unwanted"] {
         assert!(publish_to(&channel, "later", "", id, after(text("3600000")).with_message_id(id.into())).await);
     }
@@ -100,26 +115,26 @@ async fn what_waits_in_a_delayed_exchange_is_counted_and_recalled_and_goes_by_th
     assert!(deleting.queue_delete("later@delayed".into(), QueueDeleteOptions::default()).await.is_err());
     bind(&channel, "later", "later", "", &[]).await;
     let recalled = client.recall(Target::message_id("later@delayed", "unwanted")).await.unwrap();
-    assert_eq!(recalled.revised[0].outcome, RevisionOutcome::Done);
+    assert_eq!(recalled.mutated[0].outcome, MutationOutcome::Done);
     client.reschedule(Target::message_id("later@delayed", "wanted"), NewTime::after(Duration::ZERO)).await.unwrap();
     assert_eq!(take(&channel, "later", 1).await[0].data, b"wanted");
     assert_eq!(client.queue_counts("later@delayed").await.unwrap().scheduled, 0);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn delays_outlive_a_restart_whether_they_end_before_or_after_it() {
+async fn delayed_messages_survive_a_restart_whether_due_before_or_after_it() {
     let delays_ms = [15_000, 1, 12_000, 1000];
     let mut cluster = TestCluster::start(&[]).await.unwrap();
-    let (_connection, channel) = channel_of_a_follower(&cluster).await;
+    let (_connection, channel) = follower_channel(&cluster).await;
     declare_both(&channel, "later", "direct", &[""]).await;
     publish_delays(&channel, "later", &delays_ms).await;
     cluster.restart(&[]).await.unwrap();
-    let (_connection, channel) = channel_of_a_follower(&cluster).await;
+    let (_connection, channel) = follower_channel(&cluster).await;
     assert_eq!(delays_of(&channel, "later", delays_ms.len()).await, sorted(&delays_ms));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_sent_back_waits_where_its_queue_says_so() {
+async fn requeued_messages_follow_the_delayed_retry_policy() {
     let cluster = TestCluster::start_nodes(1, &[]).await.unwrap();
     let (_connection, channel) = channel_of(&cluster.nodes()[0]).await;
     for (kind, waiting) in [("all", 1), ("returned", 1), ("failed", 0)] {
@@ -131,4 +146,117 @@ async fn what_is_sent_back_waits_where_its_queue_says_so() {
         assert_eq!(u64::from(ready(&channel, kind).await.unwrap()), 1 - waiting, "{kind}");
         assert_eq!(cluster.client().queue_counts(kind).await.unwrap().scheduled, waiting, "{kind}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_ordinary_exchange_ignores_x_delay_and_logs_it_once_per_queue() {
+    let cluster = TestCluster::start_nodes(1, &[]).await.unwrap();
+    let (_connection, channel) = channel_of(&cluster.nodes()[0]).await;
+    declare(&channel, "work", &[]).await;
+    declare_dead_lettering(&channel, "first-wait", "work", &[]).await;
+    declare_dead_lettering(&channel, "second-wait", "work", &[]).await;
+    for queue in ["first-wait", "first-wait", "second-wait"] {
+        assert!(publish(&channel, queue, "", after_an_hour().with_expiration("100".into())).await);
+        assert_eq!(header_of(&get_next(&channel, "work").await, "x-delay"), AMQPValue::LongLongInt(HOUR_MS));
+    }
+    let warnings = |queue: &str| {
+        let log = std::fs::read_to_string(cluster.nodes()[0].log_path()).unwrap();
+        let terms = [queue, "x-dwell-delay", "amqp_delay_on_any_exchange"];
+        log.lines().filter(|line| terms.iter().all(|term| line.contains(*term))).count()
+    };
+    until("the last ignored delay is logged", async || warnings("second-wait") == 1).await;
+    assert_eq!(warnings("first-wait"), 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn x_delay_applies_when_a_dead_letter_reaches_a_delayed_exchange() {
+    let cluster = TestCluster::start_nodes(1, &[]).await.unwrap();
+    let (_connection, channel) = channel_of(&cluster.nodes()[0]).await;
+    declare_delayed(&channel, "later", "direct").await.unwrap();
+    declare(&channel, "work", &[("x-dead-letter-exchange", text("later"))]).await;
+    bind(&channel, "work", "later", "work", &[]).await;
+    assert!(publish(&channel, "work", "", after_an_hour()).await);
+    get_next(&channel, "work").await.reject(BasicRejectOptions { requeue: false }).await.unwrap();
+    assert_eq!(ready(&channel, "work").await.unwrap(), 0);
+    skip_the_hour(&cluster.client()).await;
+    let retry = get_next(&channel, "work").await;
+    assert_eq!(header_of(&retry, "x-first-death-reason"), text("rejected"));
+    assert_eq!(header_of(&retry, "x-delay"), AMQPValue::LongLongInt(-HOUR_MS));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn x_delay_applies_only_to_routes_through_a_delayed_exchange() {
+    let cluster = TestCluster::start_nodes(1, &[]).await.unwrap();
+    let (_connection, channel) = channel_of(&cluster.nodes()[0]).await;
+    declare(&channel, "now", &[]).await;
+    bind(&channel, "now", "amq.fanout", "", &[]).await;
+    declare_both(&channel, "later", "fanout", &[""]).await;
+    let options = ExchangeBindOptions::default();
+    channel.exchange_bind("later".into(), "amq.fanout".into(), "".into(), options, table(&[])).await.unwrap();
+    assert!(publish_to(&channel, "amq.fanout", "", "", after_an_hour()).await);
+    assert_eq!(header_of(&get_next(&channel, "now").await, "x-delay"), AMQPValue::LongLongInt(HOUR_MS));
+    assert_eq!(ready(&channel, "later").await.unwrap(), 0);
+    skip_the_hour(&cluster.client()).await;
+    assert_eq!(delays_of(&channel, "later", 1).await, [HOUR_MS]);
+    assert_eq!(ready(&channel, "now").await.unwrap(), 0, "routing resumes at the delayed exchange");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_elapsed_x_delay_stays_negated_in_a_dead_letter() {
+    let cluster = TestCluster::start_nodes(1, &[]).await.unwrap();
+    let (_connection, channel) = channel_of(&cluster.nodes()[0]).await;
+    declare_delayed(&channel, "later", "direct").await.unwrap();
+    declare(&channel, "parked", &[]).await;
+    declare_dead_lettering(&channel, "work", "parked", &[]).await;
+    bind(&channel, "work", "later", "work", &[]).await;
+    assert!(publish_to(&channel, "later", "work", "", after_an_hour()).await);
+    skip_the_hour(&cluster.client()).await;
+    get_next(&channel, "work").await.reject(BasicRejectOptions { requeue: false }).await.unwrap();
+    let parked = get_next(&channel, "parked").await;
+    assert_eq!(header_of(&parked, "x-delay"), AMQPValue::LongLongInt(-HOUR_MS));
+    for exchange in ["", "later"] {
+        assert!(publish_to(&channel, exchange, "work", "again", parked.properties.clone()).await);
+        assert_eq!(drain_bodies(&channel, "work").await, ["again"], "exchange '{exchange}'");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn dwell_headers_delay_on_any_exchange() {
+    let cluster = TestCluster::start_nodes(1, &[]).await.unwrap();
+    let (_connection, channel) = channel_of(&cluster.nodes()[0]).await;
+    let client = cluster.client();
+    declare(&channel, "work", &[]).await;
+    bind(&channel, "work", "amq.topic", "work", &[]).await;
+    for exchange in ["", "amq.topic"] {
+        let store = async |id: &str, name: &str, value: AMQPValue| {
+            let id = format!("{id}{exchange}");
+            let properties =
+                BasicProperties::default().with_message_id(id.as_str().into()).with_headers(table(&[(name, value)]));
+            assert!(publish_to(&channel, exchange, "work", "job", properties).await);
+            client.messages_by_id("work", id.as_str()).next().await.unwrap().unwrap()
+        };
+        let relative = store("relative", "x-dwell-delay", AMQPValue::LongLongInt(HOUR_MS)).await;
+        assert_eq!(relative.ready_at_ms - relative.published_at_ms, HOUR_MS);
+        let due_s = relative.ready_at_ms / 1000;
+        let times = [
+            ("milliseconds", AMQPValue::LongLongInt(due_s * 1000)),
+            ("timestamp", AMQPValue::Timestamp(due_s.cast_unsigned())),
+        ];
+        for (id, time) in times {
+            assert_eq!(store(id, "x-dwell-deliver-at", time).await.ready_at_ms, due_s * 1000, "{id}");
+        }
+        store("past", "x-dwell-deliver-at", AMQPValue::LongLongInt(relative.published_at_ms - 1000)).await;
+        assert_eq!(drain_bodies(&channel, "work").await, ["job"], "only the overdue message is ready");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_setting_enables_x_delay_on_any_exchange() {
+    let cluster = TestCluster::start_nodes(1, &[("DWELL_AMQP_DELAY_ON_ANY_EXCHANGE", "true")]).await.unwrap();
+    let (_connection, channel) = channel_of(&cluster.nodes()[0]).await;
+    declare(&channel, "work", &[]).await;
+    bind(&channel, "work", "amq.fanout", "", &[]).await;
+    publish_delays(&channel, "amq.fanout", &[HOUR_MS, 100]).await;
+    assert_eq!(delays_of(&channel, "work", 1).await, [100]);
+    assert_eq!(cluster.client().queue_counts("work").await.unwrap().scheduled, 1);
 }

@@ -1,4 +1,4 @@
-//! Queues and exchanges, and whose they are.
+//! Tests for AMQP queues and exchanges, including exclusive queues.
 
 use lapin::options::BasicCancelOptions;
 
@@ -14,23 +14,23 @@ fn assert_refused<T>(answer: lapin::Result<T>, reason: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_exclusive_queue_is_locked_on_every_node_and_goes_with_its_connection() {
+async fn an_exclusive_queue_is_locked_on_every_node_and_deleted_on_disconnect() {
     let cluster = TestCluster::start(&[]).await.unwrap();
     let (owner, channel) = channel_of(&cluster.nodes()[0]).await;
     let (other, _) = channel_of(&cluster.nodes()[1]).await;
-    let anew = async || other.create_channel().await.unwrap();
+    let again = async || other.create_channel().await.unwrap();
     declare_exclusive(&channel, "mine").await.unwrap();
     declare_exclusive(&owner.create_channel().await.unwrap(), "mine").await.unwrap();
-    assert_refused(declare_exclusive(&anew().await, "mine").await, "RESOURCE_LOCKED");
-    assert_refused(ready(&anew().await, "mine").await, "RESOURCE_LOCKED");
-    assert_refused(anew().await.basic_get("mine".into(), BasicGetOptions::default()).await, "RESOURCE_LOCKED");
-    assert_refused(anew().await.queue_delete("mine".into(), QueueDeleteOptions::default()).await, "RESOURCE_LOCKED");
+    assert_refused(declare_exclusive(&again().await, "mine").await, "RESOURCE_LOCKED");
+    assert_refused(ready(&again().await, "mine").await, "RESOURCE_LOCKED");
+    assert_refused(again().await.basic_get("mine".into(), BasicGetOptions::default()).await, "RESOURCE_LOCKED");
+    assert_refused(again().await.queue_delete("mine".into(), QueueDeleteOptions::default()).await, "RESOURCE_LOCKED");
     owner.close(200, "".into()).await.unwrap();
-    assert_refused(ready(&anew().await, "mine").await, "NOT_FOUND");
+    assert_refused(ready(&again().await, "mine").await, "NOT_FOUND");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn when_a_door_dies_its_consumers_messages_come_back_and_its_exclusive_queues_go() {
+async fn a_gateway_crash_requeues_deliveries_and_deletes_exclusive_queues() {
     let cluster = TestCluster::start(&[]).await.unwrap();
     let leader = cluster.leader(READY_TIMEOUT).await.unwrap();
     let doomed = cluster.node(leader % 3 + 1).unwrap();
@@ -47,26 +47,26 @@ async fn when_a_door_dies_its_consumers_messages_come_back_and_its_exclusive_que
     doomed.kill().await.unwrap();
     let killed = std::time::Instant::now();
     assert!(take(&channel, "work", 1).await[0].redelivered);
-    println!("the message was back after {:?}", killed.elapsed());
-    // Its client comes back by another node, and is not told that the name is taken.
+    println!("the message was redelivered after {:?}", killed.elapsed());
+    // The client can reconnect to another node and reuse the name of its exclusive queue.
     assert_eq!(declare_exclusive(&channel, "mine").await.unwrap().message_count(), 0);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_declared_otherwise_or_internal_is_refused_in_rabbitmqs_words() {
+async fn inequivalent_and_internal_errors_match_rabbitmq() {
     let cluster = TestCluster::start_nodes(1, &[]).await.unwrap();
     let (connection, channel) = channel_of(&cluster.nodes()[0]).await;
-    let anew = async || connection.create_channel().await.unwrap();
+    let again = async || connection.create_channel().await.unwrap();
     declare(&channel, "short", &[("x-message-ttl", AMQPValue::LongInt(1000))]).await;
     declare(&channel, "short", &[("x-message-ttl", AMQPValue::LongLongInt(1000))]).await;
     assert_refused(
-        anew().await.queue_declare("short".into(), QueueDeclareOptions::durable(), FieldTable::default()).await,
+        again().await.queue_declare("short".into(), QueueDeclareOptions::durable(), FieldTable::default()).await,
         "inequivalent arg 'x-message-ttl' for queue 'short' in vhost '/': received none but current is",
     );
 
     let exchange = async |internal| {
         let options = ExchangeDeclareOptions { internal, ..ExchangeDeclareOptions::default() };
-        anew().await.exchange_declare("inner".into(), ExchangeKind::Fanout, options, FieldTable::default()).await
+        again().await.exchange_declare("inner".into(), ExchangeKind::Fanout, options, FieldTable::default()).await
     };
     exchange(true).await.unwrap();
     assert_refused(exchange(false).await, "inequivalent arg 'internal' for exchange 'inner'");
@@ -94,7 +94,7 @@ async fn headers_match_by_type_and_value() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_a_consumer_without_acknowledgements_has_got_does_not_come_again_when_it_is_cancelled() {
+async fn cancelling_a_no_ack_consumer_redelivers_nothing() {
     let cluster = TestCluster::start_nodes(1, &[]).await.unwrap();
     let (_connection, channel) = channel_of(&cluster.nodes()[0]).await;
     declare(&channel, "news", &[]).await;
@@ -109,9 +109,9 @@ async fn what_a_consumer_without_acknowledgements_has_got_does_not_come_again_wh
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cancelled_consumer_makes_way_and_can_still_acknowledge_when_the_leader_has_died() {
+async fn a_cancelled_consumer_yields_and_can_ack_after_failover() {
     let cluster = TestCluster::start(&[]).await.unwrap();
-    let (_connection, channel) = channel_of_a_follower(&cluster).await;
+    let (_connection, channel) = follower_channel(&cluster).await;
     declare(&channel, "single", &[("x-single-active-consumer", AMQPValue::Boolean(true))]).await;
     declare(&channel, "exclusive", &[]).await;
     let (mut held, mut staying) = (Vec::new(), Vec::new());
@@ -135,12 +135,12 @@ async fn a_cancelled_consumer_makes_way_and_can_still_acknowledge_when_the_leade
     for queue in ["single", "exclusive"] {
         let is_done =
             async || cluster.client().queue_counts(queue).await.is_ok_and(|counts| counts.ready + counts.leased == 0);
-        until("all are acknowledged", is_done).await;
+        until("all messages are acknowledged", is_done).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_transaction_is_committed_though_a_message_of_it_goes_to_no_name() {
+async fn a_transaction_commits_despite_an_invalid_destination() {
     let cluster = TestCluster::start_nodes(1, &[]).await.unwrap();
     let (connection, _) = channel_of(&cluster.nodes()[0]).await;
     let channel = connection.create_channel().await.unwrap();
@@ -154,7 +154,7 @@ async fn a_transaction_is_committed_though_a_message_of_it_goes_to_no_name() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn dead_letters_are_routed_by_rabbitmqs_names_of_their_reasons() {
+async fn dead_letter_routing_uses_rabbitmq_reason_names() {
     let cluster = TestCluster::start_nodes(1, &[]).await.unwrap();
     let (_connection, channel) = channel_of(&cluster.nodes()[0]).await;
     declare(&channel, "surplus", &[]).await;
@@ -173,7 +173,7 @@ async fn dead_letters_are_routed_by_rabbitmqs_names_of_their_reasons() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_door_that_was_away_for_too_long_leaves_a_new_queue_of_the_same_name_alone() {
+async fn an_expired_gateway_leaves_a_recreated_queue_alone() {
     let cluster = TestCluster::start(&[]).await.unwrap();
     let leader = cluster.node(cluster.leader(READY_TIMEOUT).await.unwrap()).unwrap();
     let frozen = cluster.node(leader.id() % 3 + 1).unwrap();
@@ -186,7 +186,10 @@ async fn a_door_that_was_away_for_too_long_leaves_a_new_queue_of_the_same_name_a
 
     frozen.pause().unwrap();
     let client = Client::connect([leader.client_address()]).unwrap();
-    until("the queues go", async || client.list_queues("").await.is_ok_and(|queues| queues.is_empty())).await;
+    until("the exclusive queues are deleted", async || {
+        client.list_queues("").await.is_ok_and(|queues| queues.is_empty())
+    })
+    .await;
     for queue in queues {
         client.declare_queue(queue, Default::default()).await.unwrap();
         client.publish_one(PublishMessage::new(queue, "somebody else's")).await.unwrap();
@@ -194,7 +197,7 @@ async fn a_door_that_was_away_for_too_long_leaves_a_new_queue_of_the_same_name_a
     frozen.resume().unwrap();
 
     let next = tokio::time::timeout(READY_TIMEOUT, consumer.next()).await.unwrap();
-    assert!(next.is_none(), "its consumer is not cancelled: {next:?}");
+    assert!(next.is_none(), "the consumer should be cancelled: {next:?}");
     owner.close(200, "".into()).await.unwrap();
     for queue in queues {
         assert_eq!(client.queue_counts(queue).await.unwrap().ready, 1, "{queue}");
@@ -202,9 +205,9 @@ async fn a_door_that_was_away_for_too_long_leaves_a_new_queue_of_the_same_name_a
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_exclusive_queue_and_its_consumer_outlive_the_leader() {
+async fn an_exclusive_queue_and_its_consumer_survive_failover() {
     let cluster = TestCluster::start(&[]).await.unwrap();
-    let (owner, channel) = channel_of_a_follower(&cluster).await;
+    let (owner, channel) = follower_channel(&cluster).await;
     declare_exclusive(&channel, "mine").await.unwrap();
     let mut consumer = consume(&channel, "mine", BasicConsumeOptions::default()).await;
     cluster.node(cluster.leader(READY_TIMEOUT).await.unwrap()).unwrap().kill().await.unwrap();
@@ -215,39 +218,99 @@ async fn an_exclusive_queue_and_its_consumer_outlive_the_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn direct_replies_are_for_their_consumer_alone_and_end_with_it() {
+async fn a_direct_reply_queue_is_private_and_deleted_with_its_consumer() {
     const REPLIES: &str = "amq.rabbitmq.reply-to";
     let cluster = TestCluster::start_nodes(1, &[]).await.unwrap();
     let (_asking, channel) = channel_of(&cluster.nodes()[0]).await;
     let (other, answering) = channel_of(&cluster.nodes()[0]).await;
-    let anew = async || other.create_channel().await.unwrap();
+    let again = async || other.create_channel().await.unwrap();
     declare(&channel, "requests", &[]).await;
     let no_ack = BasicConsumeOptions { no_ack: true, ..BasicConsumeOptions::default() };
     let request = || BasicProperties::default().with_reply_to(REPLIES.into());
-    let ask = async || {
+    let call = async || {
         let replies = consume(&channel, REPLIES, no_ack).await;
         assert!(publish(&channel, "requests", "?", request()).await);
         let got = answering.basic_get("requests".into(), BasicGetOptions { no_ack: true }).await.unwrap().unwrap();
         (replies, got.properties.reply_to().clone().unwrap())
     };
 
-    let (mut replies, queue) = ask().await;
+    let (mut replies, queue) = call().await;
     let name = || queue.clone();
-    assert_refused(anew().await.basic_consume(name(), "".into(), no_ack, table(&[])).await, "ACCESS_REFUSED");
-    assert_refused(anew().await.basic_get(name(), Default::default()).await, "ACCESS_REFUSED");
-    assert_refused(anew().await.queue_purge(name(), Default::default()).await, "ACCESS_REFUSED");
-    assert_refused(anew().await.queue_delete(name(), Default::default()).await, "ACCESS_REFUSED");
-    let bound = anew().await.queue_bind(name(), "amq.fanout".into(), "".into(), Default::default(), table(&[])).await;
+    assert_refused(again().await.basic_consume(name(), "".into(), no_ack, table(&[])).await, "ACCESS_REFUSED");
+    assert_refused(again().await.basic_get(name(), Default::default()).await, "ACCESS_REFUSED");
+    assert_refused(again().await.queue_purge(name(), Default::default()).await, "ACCESS_REFUSED");
+    assert_refused(again().await.queue_delete(name(), Default::default()).await, "ACCESS_REFUSED");
+    let bound = again().await.queue_bind(name(), "amq.fanout".into(), "".into(), Default::default(), table(&[])).await;
     assert_refused(bound, "ACCESS_REFUSED");
     assert!(publish(&answering, queue.as_str(), "!", BasicProperties::default()).await);
     assert_eq!(replies.next().await.unwrap().unwrap().data, b"!");
     channel.basic_cancel(replies.tag(), BasicCancelOptions::default()).await.unwrap();
-    assert_refused(ready(&anew().await, queue.as_str()).await, "NOT_FOUND");
+    assert_refused(ready(&again().await, queue.as_str()).await, "NOT_FOUND");
 
-    // The channel may have another one, which the cluster ends.
-    let (mut replies, queue) = ask().await;
+    // The channel can start another reply consumer. Deleting the reply queue cancels that consumer.
+    let (mut replies, queue) = call().await;
     cluster.client().delete_queue(queue.as_str(), false, false).await.unwrap();
     assert!(replies.next().await.is_none());
     let confirm = channel.basic_publish("".into(), "requests".into(), Default::default(), b"?", request()).await;
     assert_refused(confirm.unwrap().await, "fast reply consumer does not exist");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_consistent_hash_exchange_sends_equal_properties_to_one_queue() {
+    let cluster = TestCluster::start_nodes(1, &[]).await.unwrap();
+    let (_connection, channel) = channel_of(&cluster.nodes()[0]).await;
+    let kind = ExchangeKind::Custom("x-consistent-hash".into());
+    let arguments = table(&[("hash-property", text("timestamp"))]);
+    channel.exchange_declare("shards".into(), kind, Default::default(), arguments).await.unwrap();
+    for queue in ["a", "b"] {
+        declare(&channel, queue, &[]).await;
+        bind(&channel, queue, "shards", "1", &[]).await;
+    }
+    let publish_all = async |key: &str| {
+        for timestamp in 0..40 {
+            let properties = BasicProperties::default().with_delivery_mode(2).with_timestamp(timestamp);
+            assert!(publish_to(&channel, "shards", key, "", properties).await);
+        }
+        [ready(&channel, "a").await.unwrap(), ready(&channel, "b").await.unwrap()]
+    };
+    let [a, b] = publish_all("first").await;
+    assert!(a > 0 && b > 0 && a + b == 40, "{a}, {b}");
+    assert_eq!(publish_all("second").await, [2 * a, 2 * b]);
+    let bound = channel.queue_bind("a".into(), "shards".into(), "#".into(), Default::default(), table(&[])).await;
+    assert_refused(bound, "PRECONDITION_FAILED");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn all_arguments_identify_a_binding_but_only_headers_exchanges_validate_them() {
+    let cluster = TestCluster::start_nodes(1, &[]).await.unwrap();
+    let ((_connection, channel), client) = (channel_of(&cluster.nodes()[0]).await, cluster.client());
+    let arguments = |number| [("x-match", AMQPValue::LongInt(number))];
+    declare(&channel, "q", &[]).await;
+    for number in [1, 2, 3, 3] {
+        bind(&channel, "q", "amq.direct", "", &arguments(number)).await;
+    }
+    channel.queue_unbind("q".into(), "amq.direct".into(), "".into(), table(&arguments(1))).await.unwrap();
+    assert_eq!(client.list_bindings("amq.direct").await.unwrap().len(), 2);
+
+    // A binding without a digest of its arguments matches all variants.
+    let native = dwell_client::Binding::to_queue("amq.direct", "q");
+    assert!(client.unbind(native.clone()).await.unwrap());
+    assert!(client.bind(native).await.unwrap().created);
+    channel.queue_unbind("q".into(), "amq.direct".into(), "".into(), table(&[])).await.unwrap();
+    assert!(client.list_bindings("amq.direct").await.unwrap().is_empty());
+
+    let invalid = table(&arguments(23));
+    let bound = channel.queue_bind("q".into(), "amq.match".into(), "".into(), Default::default(), invalid).await;
+    assert_refused(bound, "Invalid x-match field type");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn publishing_fails_as_soon_as_another_client_deletes_the_exchange() {
+    let cluster = TestCluster::start_nodes(1, &[]).await.unwrap();
+    let (_connection, channel) = channel_of(&cluster.nodes()[0]).await;
+    channel.exchange_declare("e".into(), ExchangeKind::Direct, Default::default(), table(&[])).await.unwrap();
+    assert!(publish_to(&channel, "e", "", "", BasicProperties::default()).await);
+    cluster.client().delete_exchange("e", false).await.unwrap();
+    let publishing = channel.basic_publish("e".into(), "".into(), Default::default(), b"", Default::default());
+    assert_refused(async { publishing.await?.await }.await, "NOT_FOUND");
 }

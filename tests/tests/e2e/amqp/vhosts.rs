@@ -1,4 +1,4 @@
-//! Virtual hosts, which are namespaces.
+//! AMQP virtual hosts, which map to namespaces.
 
 use dwell_client::{Client, ClientOptions, NamespaceSettings, Permission};
 use dwell_local_cluster::LocalNode;
@@ -27,10 +27,10 @@ fn assert_refused<T>(outcome: lapin::Result<T>, reason: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_virtual_host_has_queues_of_its_own_at_every_node_until_it_is_deleted() {
+async fn a_vhost_is_isolated_and_reachable_on_every_node_until_deleted() {
     let cluster = TestCluster::start(&[]).await.unwrap();
     let (client, nodes) = (cluster.client(), cluster.nodes());
-    // Two of the doors are at nodes without it.
+    // Use a single replica, so that two of the three AMQP gateways run on nodes that do not host the namespace.
     client.create_namespace("shop", NamespaceSettings::default().replicas(1)).await.unwrap();
     assert_refused(open(&nodes[0], GUEST, "mail").await, "NOT_ALLOWED - vhost mail not found");
 
@@ -45,7 +45,7 @@ async fn a_virtual_host_has_queues_of_its_own_at_every_node_until_it_is_deleted(
         inside.push((connection, channel));
     }
     assert_eq!(ready(&outside, "orders").await.unwrap(), 0);
-    assert_eq!(client.within("shop").queue_counts("orders").await.unwrap().ready, 3);
+    assert_eq!(client.with_namespace("shop").queue_counts("orders").await.unwrap().ready, 3);
     assert_eq!(take(&inside[0].1, "orders", 3).await.len(), 3);
     assert_refused(ready(&inside[1].1, "nothing").await, "no queue 'nothing' in vhost '/shop'");
 
@@ -57,7 +57,7 @@ async fn a_virtual_host_has_queues_of_its_own_at_every_node_until_it_is_deleted(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_virtual_host_is_opened_by_who_has_a_permission_there_and_by_no_more_than_it_may_have() {
+async fn vhosts_enforce_permissions_and_connection_limits() {
     let secret = tempfile::tempdir().unwrap();
     let file = secret.path().join("password");
     std::fs::write(&file, "the first password").unwrap();
@@ -69,7 +69,7 @@ async fn a_virtual_host_is_opened_by_who_has_a_permission_there_and_by_no_more_t
     admin.create_namespace("shop", NamespaceSettings::default().connections_max(1)).await.unwrap();
     admin.create_namespace("mail", NamespaceSettings::default()).await.unwrap();
     let permission = Permission { configure: ".*".into(), write: ".*".into(), read: ".*".into(), recall: None };
-    admin.within("shop").add_user("ada", Some("herpassword".into()), false, permission, None).await.unwrap();
+    admin.with_namespace("shop").add_user("ada", Some("herpassword".into()), false, permission, None).await.unwrap();
 
     let (node, ada) = (&cluster.nodes()[0], "ada:herpassword");
     assert_refused(open(node, ada, "mail").await, "NOT_ALLOWED - access to vhost 'mail' refused for user 'ada'");

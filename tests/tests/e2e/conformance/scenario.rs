@@ -1,4 +1,4 @@
-//! What a client must do, as `sdks/conformance/scenarios` has it, and whether it does.
+//! Loads and runs the client scenarios in `sdks/conformance/scenarios`.
 
 use std::collections::HashMap;
 use std::path::Path;
@@ -8,27 +8,27 @@ use dwell_tests::environment::now_ms;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
+use super::environment::Environment;
 use super::program::Program;
-use super::surroundings::Surroundings;
 
-/// Enough to know an answer by.
+/// The length at which values are truncated in failure messages.
 const SHOWN_CHARACTERS_MAX: usize = 500;
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 
-/// One thing that users rely on.
+/// A test of one client behavior that users rely on.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Scenario {
-    /// What they rely on.
+    /// A description of the behavior.
     pub name: String,
-    /// An operation, the end of one that was begun, or a [`Happening`].
+    /// The steps to run. Each step runs an operation, waits for an earlier operation, or triggers a [`ScenarioEvent`].
     steps: Vec<Map<String, Value>>,
 }
 
-/// What happens beside the client that is tested. See `sdks/conformance/README.md`.
+/// An event outside the client under test. See `sdks/conformance/README.md`.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "lowercase")]
-enum Happening {
+enum ScenarioEvent {
     Cluster(String),
     Gateway(Interference),
     Known(String),
@@ -53,7 +53,7 @@ enum Crash {
     Kill,
 }
 
-/// All of them, with the names of their files.
+/// Returns all scenarios, each with the name of its file.
 pub fn scenarios() -> Vec<(String, Scenario)> {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../sdks/conformance/scenarios");
     let entries = std::fs::read_dir(&directory).unwrap_or_else(|error| panic!("{}: {error}", directory.display()));
@@ -69,81 +69,86 @@ pub fn scenarios() -> Vec<(String, Scenario)> {
 }
 
 impl Scenario {
-    /// Goes through the steps with a program that begins anew. Errors: which step was answered otherwise, and how.
-    pub async fn run(&self, surroundings: &mut Surroundings, program: &mut Program) -> Result<(), String> {
-        // In whole milliseconds, as messages have it.
+    /// Runs the scenario on a runner that is new or has been reset.
+    ///
+    /// # Errors
+    /// Returns the first step that had an unexpected result, along with that result.
+    pub async fn run(&self, environment: &mut Environment, program: &mut Program) -> Result<(), String> {
+        // Use whole milliseconds to match the precision of message timestamps.
         let tomorrow_ms = now_ms() + DAY_MS;
-        let mut course = Course { surroundings, program, tomorrow_ms, begun: HashMap::new() };
+        let mut course = ScenarioRun { environment, program, tomorrow_ms, started: HashMap::new() };
         course.step(Map::from_iter([("do".to_owned(), json!("connect"))])).await?;
         for (number, step) in (1..).zip(&self.steps) {
             let problem = course.step(step.clone()).await;
             problem.map_err(|problem| format!("step {number}: {}\n{problem}", shown(&json!(step))))?;
         }
-        if course.begun.is_empty() {
+        if course.started.is_empty() {
             Ok(())
         } else {
-            Err(format!("the scenario does not end {:?}", course.begun.keys()))
+            Err(format!("operations without an `end` step: {:?}", course.started.keys()))
         }
     }
 }
 
-/// One scenario under way.
-struct Course<'a> {
-    surroundings: &'a mut Surroundings,
+/// The state of a running scenario.
+struct ScenarioRun<'a> {
+    environment: &'a mut Environment,
     program: &'a mut Program,
     tomorrow_ms: u64,
-    /// The numbers of operations, by the names of their beginnings.
-    begun: HashMap<String, u64>,
+    /// Maps the name of each in-flight operation to its number. The name comes from the `begin` field in the scenario
+    /// file.
+    started: HashMap<String, u64>,
 }
 
-impl Course<'_> {
+impl ScenarioRun<'_> {
     async fn step(&mut self, mut step: Map<String, Value>) -> Result<(), String> {
         let [answer, error, text] = ["answer", "error", "text"].map(|name| step.remove(name));
         let (begin, end) = (step.remove("begin"), step.remove("end"));
         let number = if let Some(end) = end {
-            self.begun.remove(end.as_str().unwrap_or_default()).ok_or("nothing was begun under this name")?
+            self.started.remove(end.as_str().unwrap_or_default()).ok_or("no matching `begin` step")?
         } else if step.contains_key("do") {
             let operation = self.operation(step)?;
             self.program.begin(operation).await?
         } else {
-            let happening = serde_json::from_value(Value::Object(step)).map_err(|error| error.to_string())?;
-            return self.happen(happening).await;
+            let event = serde_json::from_value(Value::Object(step)).map_err(|error| error.to_string())?;
+            return self.happen(event).await;
         };
         if let Some(Value::String(name)) = begin {
-            self.begun.insert(name, number);
+            self.started.insert(name, number);
             return Ok(());
         }
-        let said = self.program.end(number).await?;
+        let response = self.program.end(number).await?;
         let is_expected = match &error {
             Some(error) => {
                 let text = text.as_ref().and_then(Value::as_str).unwrap_or_default();
-                said["error"] == *error && said["text"].as_str().is_some_and(|said| said.contains(text))
+                response["error"] == *error && response["text"].as_str().is_some_and(|response| response.contains(text))
             }
             None => {
-                let answer = answer.as_ref().map(|answer| self.meant(answer)).transpose()?;
-                said.get("answer").is_some_and(|said| answer.is_none_or(|answer| has(said, &answer)))
+                let answer = answer.as_ref().map(|answer| self.resolve(answer)).transpose()?;
+                response.get("answer").is_some_and(|response| answer.is_none_or(|answer| has(response, &answer)))
             }
         };
-        if is_expected { Ok(()) } else { Err(format!("the client said {}", shown(&said))) }
+        if is_expected { Ok(()) } else { Err(format!("the client returned {}", shown(&response))) }
     }
 
-    /// As the program is told it: with what names stand for, and where the cluster is.
+    /// Converts a step into an operation for the runner by resolving placeholders and adding connection settings.
     fn operation(&self, step: Map<String, Value>) -> Result<Map<String, Value>, String> {
         let mut operation = Map::new();
         if step["do"] == "connect" {
-            operation = self.surroundings.connection();
+            operation = self.environment.connection();
             if step.contains_key("user") || step.contains_key("token_file") {
                 operation.retain(|name, _| name == "servers");
             }
         }
         for (name, value) in step {
-            operation.insert(name, self.meant(&value)?);
+            operation.insert(name, self.resolve(&value)?);
         }
         Ok(operation)
     }
 
-    /// A text that begins with `$` is the name of something that a file cannot hold.
-    fn meant(&self, value: &Value) -> Result<Value, String> {
+    /// Replaces placeholders with their values. A placeholder is a string that starts with `$` and stands for a value
+    /// that cannot be written directly in a scenario file.
+    fn resolve(&self, value: &Value) -> Result<Value, String> {
         match value {
             Value::String(text) => {
                 let Some(name) = text.strip_prefix('$') else { return Ok(value.clone()) };
@@ -151,36 +156,36 @@ impl Course<'_> {
                     Some((Ok(mebibytes), "MiB")) => Some(json!("dwell   ".repeat(mebibytes * 1024 * 1024 / 8))),
                     Some((Ok(count), "bodies")) => Some((0..count).map(|number| number.to_string()).collect()),
                     _ if name == "tomorrow" => Some(json!(self.tomorrow_ms)),
-                    _ => self.surroundings.meaning(name),
+                    _ => self.environment.meaning(name),
                 };
-                meaning.ok_or_else(|| format!("nothing is called `{text}`"))
+                meaning.ok_or_else(|| format!("unknown placeholder `{text}`"))
             }
-            Value::Array(items) => items.iter().map(|item| self.meant(item)).collect(),
+            Value::Array(items) => items.iter().map(|item| self.resolve(item)).collect(),
             Value::Object(fields) => {
-                let meant = fields.iter().map(|(name, value)| Ok((name.clone(), self.meant(value)?)));
+                let meant = fields.iter().map(|(name, value)| Ok((name.clone(), self.resolve(value)?)));
                 meant.collect::<Result<Map<_, _>, String>>().map(Value::Object)
             }
             _ => Ok(value.clone()),
         }
     }
 
-    async fn happen(&mut self, happening: Happening) -> Result<(), String> {
-        match happening {
-            Happening::Cluster(what) => self.surroundings.befall(&what).await?,
-            Happening::Gateway(Interference::HoldAnswers) => self.surroundings.gateway.hold_answers(),
-            Happening::Gateway(Interference::Cut) => self.surroundings.gateway.cut(),
-            Happening::Known(user) => self.surroundings.known(&user).await,
-            Happening::Pass(seconds) => self.surroundings.pass(seconds).await,
-            Happening::Program(Crash::Kill) => self.program.crash().await,
-            Happening::Token { user, valid } => self.surroundings.write_token(&user, valid),
-            Happening::Until(wanted) => self.surroundings.until(wanted).await?,
-            Happening::Wait(seconds) => tokio::time::sleep(Duration::from_secs_f64(seconds)).await,
+    async fn happen(&mut self, event: ScenarioEvent) -> Result<(), String> {
+        match event {
+            ScenarioEvent::Cluster(what) => self.environment.inject(&what).await?,
+            ScenarioEvent::Gateway(Interference::HoldAnswers) => self.environment.proxy.hold_answers(),
+            ScenarioEvent::Gateway(Interference::Cut) => self.environment.proxy.cut(),
+            ScenarioEvent::Known(user) => self.environment.known(&user).await,
+            ScenarioEvent::Pass(seconds) => self.environment.pass(seconds).await,
+            ScenarioEvent::Program(Crash::Kill) => self.program.crash().await,
+            ScenarioEvent::Token { user, valid } => self.environment.write_token(&user, valid),
+            ScenarioEvent::Until(wanted) => self.environment.until(wanted).await?,
+            ScenarioEvent::Wait(seconds) => tokio::time::sleep(Duration::from_secs_f64(seconds)).await,
         }
         Ok(())
     }
 }
 
-/// True if all that is wanted is there: of an object the fields that are named, of an array each item.
+/// Returns whether `found` matches `wanted`. Objects may have extra fields, but arrays must match item for item.
 pub fn has(found: &Value, wanted: &Value) -> bool {
     match (found, wanted) {
         (Value::Object(found), Value::Object(wanted)) => {

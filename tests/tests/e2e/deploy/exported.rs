@@ -1,14 +1,36 @@
-//! What nodes export, as they say it themselves.
+//! The metrics that nodes export.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::files::{Query, Recorded};
 use super::promql::{self, Selector};
 
-/// What Prometheus adds to all that it scrapes, and `cluster`, which rules and dashboard allow for.
+/// Labels that come from the scrape configuration rather than from the nodes.
 const TARGET_LABELS: [&str; 3] = ["cluster", "instance", "job"];
 
-/// Metrics by name.
+/// The text that precedes the table in `docs/reference/metrics.md`.
+const INTRODUCTION: &str = "\
+# Metrics
+
+Every node serves these metrics at `GET /metrics` on its HTTP port, in the Prometheus text format. See
+[Monitoring](../operations/monitoring.md) for scraping, alerts and the dashboard.
+
+- **Queue metrics are replicated.** Every replica reports the same gauges and counters, and they survive a failover.
+  Take the value from the namespace's leader (`dwell_namespace_is_leader`) or the maximum across nodes, never the sum.
+  Queue histograms are the exception: a node records them only while it leads, so sum them across nodes.
+- **A node exports at most 100 namespaces and 1,000 queues.** It exports its oldest namespaces, starting with `default`.
+  Above the queue limit, each namespace gets an equal share: its first queues by name or, for histograms, its oldest
+  queues. The `dwell_node_*` totals include all of the node's replicas.
+- **On Kubernetes, scrape with `honor_labels: true`,** as the chart's ServiceMonitor does. Otherwise, the pod's
+  namespace replaces Dwell's `namespace` label.
+
+The `dwell_raft_*` gauges describe the system group, which holds the `default` namespace. Proposal, apply, snapshot,
+publish, schedule firing and stream metrics are totals across the node's replicas. A metric with labels may be absent
+until its first event, and TLS metrics require TLS. Queue limits, overdue messages that await release, and individual
+schedules have no metrics.
+";
+
+/// Scraped metrics and the outputs of recording rules, by name.
 #[derive(Debug, Default)]
 pub struct Exported {
     families: BTreeMap<String, Family>,
@@ -17,40 +39,50 @@ pub struct Exported {
 
 #[derive(Debug, Default)]
 struct Family {
-    is_histogram: bool,
-    /// With the values that they were seen to have.
+    /// The Prometheus metric type, such as `counter`.
+    kind: String,
+    help: String,
+    /// The observed values of each label.
     labels: BTreeMap<String, BTreeSet<String>>,
 }
 
 impl Exported {
-    /// Takes in a scrape.
+    /// Adds the metrics from one scrape.
     pub fn add(&mut self, text: &str) {
         for line in text.lines() {
             if let Some(described) = line.strip_prefix("# TYPE ") {
                 let (name, kind) = described.split_once(' ').unwrap();
-                self.families.entry(name.to_owned()).or_default().is_histogram = kind == "histogram";
+                kind.clone_into(&mut self.families.entry(name.to_owned()).or_default().kind);
+            } else if let Some(described) = line.strip_prefix("# HELP ") {
+                let (name, help) = described.split_once(' ').unwrap();
+                help.clone_into(&mut self.families.entry(name.to_owned()).or_default().help);
             } else if !line.starts_with('#') {
-                let sample = promql::uses(line).unwrap().selectors.remove(0);
+                let sample = promql::uses(line.rsplit_once(' ').unwrap().0).unwrap().selectors.remove(0);
                 let family = self.families.iter_mut().find(|(name, family)| is_series(name, family, &sample.name));
-                let (_, family) = family.unwrap_or_else(|| panic!("no type was told: {line}"));
+                let (_, family) = family.unwrap_or_else(|| panic!("sample without a TYPE line: {line}"));
                 for matcher in sample.matchers {
-                    family.labels.entry(matcher.label).or_default().insert(matcher.value);
+                    family.labels.entry(matcher.name).or_default().insert(matcher.value);
                 }
             }
         }
     }
 
-    /// Takes in what rules record.
+    /// Adds the metrics that recording rules produce.
     pub fn add_recorded(&mut self, recorded: &[Recorded]) {
         self.recorded.extend(recorded.iter().map(|rule| (rule.name.clone(), rule.labels.clone())));
     }
 
-    /// The names of all metrics, a histogram's without the suffixes of its series.
-    pub fn names(&self) -> impl Iterator<Item = &str> {
-        self.families.keys().map(String::as_str)
+    /// Renders the metrics reference, sorted by name. Label values are omitted because they vary between runs.
+    pub fn reference(&self) -> String {
+        let mut text = format!("{INTRODUCTION}\n| Name | Type | Labels | Description |\n|---|---|---|---|\n");
+        for (name, Family { kind, help, labels }) in &self.families {
+            let labels: Vec<String> = labels.keys().filter(|it| *it != "le").map(|it| format!("`{it}`")).collect();
+            text.push_str(&format!("| `{name}` | {kind} | {} | {} |\n", labels.join(", "), help.replace('|', "\\|")));
+        }
+        text
     }
 
-    /// An error if the query asks for a metric, a label or a value of one that there is not.
+    /// Checks that every metric, label and label value in the query exists.
     pub fn check(&self, query: &Query) -> Result<(), String> {
         let wrong = |what: String| Err(format!("{}: {what} in `{}`", query.place, query.expression.trim()));
         let uses = promql::uses(&query.expression).or_else(wrong_syntax(query))?;
@@ -62,29 +94,29 @@ impl Exported {
             }
         }
         match uses.grouping.iter().chain(&query.labels).find(|label| !known.contains(*label)) {
-            Some(label) => wrong(format!("nothing has the label `{label}`")),
+            Some(label) => wrong(format!("unknown label `{label}`")),
             None => Ok(()),
         }
     }
 
-    /// The labels of a selector's series besides those of the target.
+    /// Returns the label names of the selected metric, excluding the labels that Prometheus adds when it scrapes.
     fn labels(&self, selector: &Selector) -> Result<BTreeSet<String>, String> {
         let Selector { name, matchers } = selector;
         let found = self.families.iter().find(|(family_name, family)| is_series(family_name, family, name));
         let labels: BTreeSet<String> = match (found, self.recorded.get(name)) {
             (Some((_, family)), _) => family.labels.keys().cloned().collect(),
             (None, Some(labels)) => labels.clone(),
-            // Prometheus makes it.
+            // Prometheus generates `up` for each target.
             (None, None) if name == "up" => BTreeSet::new(),
-            (None, None) => return Err(format!("there is no metric `{name}`")),
+            (None, None) => return Err(format!("unknown metric `{name}`")),
         };
-        for matcher in matchers.iter().filter(|matcher| !TARGET_LABELS.contains(&matcher.label.as_str())) {
-            if !labels.contains(&matcher.label) {
-                return Err(format!("`{name}` has no label `{}`", matcher.label));
+        for matcher in matchers.iter().filter(|matcher| !TARGET_LABELS.contains(&matcher.name.as_str())) {
+            if !labels.contains(&matcher.name) {
+                return Err(format!("`{name}` has no label `{}`", matcher.name));
             }
-            let values = found.and_then(|(_, family)| family.labels.get(&matcher.label));
-            if matcher.operator == "=" && !values.is_some_and(|values| values.contains(&matcher.value)) {
-                return Err(format!("the label `{}` of `{name}` is never `{}`", matcher.label, matcher.value));
+            let values = found.and_then(|(_, family)| family.labels.get(&matcher.name));
+            if matcher.op.to_string() == "=" && !values.is_some_and(|values| values.contains(&matcher.value)) {
+                return Err(format!("the label `{}` of `{name}` is never `{}`", matcher.name, matcher.value));
             }
         }
         Ok(labels)
@@ -95,17 +127,18 @@ fn wrong_syntax<T>(query: &Query) -> impl FnOnce(String) -> Result<T, String> {
     move |problem| Err(format!("{}: {problem}", query.place))
 }
 
-/// True if the family has series of this name. A histogram has none of its own name.
+/// Returns whether `series` belongs to the given metric family. A histogram's series names always have a suffix, such
+/// as `_bucket`.
 fn is_series(family_name: &str, family: &Family, series: &str) -> bool {
     match series.strip_prefix(family_name) {
-        Some("") => !family.is_histogram,
-        Some("_bucket" | "_count" | "_sum") => family.is_histogram,
+        Some("") => family.kind != "histogram",
+        Some("_bucket" | "_count" | "_sum") => family.kind == "histogram",
         _ => false,
     }
 }
 
 #[test]
-fn a_query_is_refused_that_asks_for_what_is_not_there() {
+fn unknown_metrics_and_labels_are_rejected() {
     let mut exported = Exported::default();
     exported.add(
         "# HELP a is b\n# TYPE a gauge\na{state=\"on\"} 1\n# TYPE h histogram\nh_bucket{le=\"+Inf\"} 0\nh_sum 0\nh_count 0\n",
@@ -124,12 +157,12 @@ fn a_query_is_refused_that_asks_for_what_is_not_there() {
         assert_eq!(check(expression, label), Ok(()));
     }
     for (expression, label, problem) in [
-        ("b", "", "here: there is no metric `b` in `b`"),
-        ("h", "", "here: there is no metric `h` in `h`"),
+        ("b", "", "here: unknown metric `b` in `b`"),
+        ("h", "", "here: unknown metric `h` in `h`"),
         (r#"a{stat="on"}"#, "", r#"here: `a` has no label `stat` in `a{stat="on"}`"#),
         (r#"a{state="of"}"#, "", r#"here: the label `state` of `a` is never `of` in `a{state="of"}`"#),
-        ("max by (queue) (a)", "", "here: nothing has the label `queue` in `max by (queue) (a)`"),
-        ("a", "peer", "here: nothing has the label `peer` in `a`"),
+        ("max by (queue) (a)", "", "here: unknown label `queue` in `max by (queue) (a)`"),
+        ("a", "peer", "here: unknown label `peer` in `a`"),
     ] {
         assert_eq!(check(expression, label), Err(problem.to_owned()));
     }

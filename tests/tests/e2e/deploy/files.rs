@@ -1,4 +1,4 @@
-//! The files of `deploy/`, and the page that its alerts refer to.
+//! Reads the Prometheus rules, the dashboard and the runbooks.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -7,27 +7,27 @@ use serde_json::Value;
 
 use super::promql;
 
-/// An expression, and where it stands.
+/// A PromQL expression and the rule, panel or variable that contains it.
 #[derive(Debug)]
 pub struct Query {
     pub place: String,
     pub expression: String,
-    /// Labels that are shown of what comes out.
+    /// The labels that the query result must have, because annotations, legends or variables refer to them.
     pub labels: BTreeSet<String>,
 }
 
-/// A rule that records, or one that alerts.
+/// A recording or alerting rule.
 #[derive(Debug, Default)]
 pub struct Rule {
     pub name: String,
     pub is_alert: bool,
     pub expression: String,
     pub runbook: String,
-    /// Labels in its annotations.
+    /// Labels that the rule's annotations use.
     pub labels: BTreeSet<String>,
 }
 
-/// What a rule records, and the labels that it keeps.
+/// The name and labels of the metric that a recording rule produces.
 #[derive(Debug)]
 pub struct Recorded {
     pub name: String,
@@ -39,17 +39,18 @@ fn read(path: &str) -> String {
     std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
-/// `docs/operations.md`.
-pub fn operations() -> String {
-    read("docs/operations.md")
+/// Returns the text of the runbooks page.
+pub fn runbooks() -> String {
+    read("docs/operations/runbooks.md")
 }
 
-/// The tests of the rules, one text for each.
+/// Returns the text of each `promtool` test case.
 pub fn rules_tests() -> Vec<String> {
     read("deploy/prometheus/dwell.rules.test.yaml").split("\n  - interval: ").skip(1).map(str::to_owned).collect()
 }
 
-/// The rules. The file is YAML of a plain kind, which is read by its lines: `promtool` reads all of it.
+/// Parses the rules line by line. A full YAML parser is unnecessary, because the file uses only a simple subset of YAML
+/// and `promtool` validates its syntax.
 pub fn rules() -> Vec<Rule> {
     let text = read("deploy/prometheus/dwell.rules.yaml");
     let mut rules: Vec<Rule> = Vec::new();
@@ -77,17 +78,17 @@ pub fn rules() -> Vec<Rule> {
     rules
 }
 
-/// The names that stand right behind a mark.
+/// Returns the name that follows each occurrence of `mark`.
 fn names_after(text: &str, mark: &str) -> impl Iterator<Item = String> {
     text.split(mark).skip(1).filter_map(|after| promql::names(after).next()).map(str::to_owned)
 }
 
-/// Those that alert.
+/// Returns the alerting rules.
 pub fn alerts(rules: &[Rule]) -> impl Iterator<Item = &Rule> {
     rules.iter().filter(|rule| rule.is_alert)
 }
 
-/// What is recorded. Each of these rules says by `by` which labels it keeps.
+/// Returns the outputs of the recording rules. Each rule must list its labels in a `by` clause.
 pub fn recorded(rules: &[Rule]) -> Vec<Recorded> {
     let recording = rules.iter().filter(|rule| !rule.is_alert);
     let recorded = recording
@@ -95,12 +96,12 @@ pub fn recorded(rules: &[Rule]) -> Vec<Recorded> {
     recorded.collect()
 }
 
-/// The dashboard.
+/// Parses the Grafana dashboard.
 pub fn dashboard() -> Value {
     serde_json::from_str(&read("deploy/grafana/dwell.json")).unwrap()
 }
 
-/// The data sources that it asks.
+/// Returns the UIDs of the data sources that the dashboard queries.
 pub fn datasources(dashboard: &Value) -> BTreeSet<String> {
     let mut found = BTreeSet::new();
     walk(dashboard, &mut |object| {
@@ -109,7 +110,7 @@ pub fn datasources(dashboard: &Value) -> BTreeSet<String> {
     found
 }
 
-/// All expressions of rules and dashboard.
+/// Returns all expressions in the rules and the dashboard.
 pub fn queries(rules: &[Rule], dashboard: &Value) -> Vec<Query> {
     let of_rule = |rule: &Rule| Query {
         place: rule.name.clone(),
@@ -127,7 +128,7 @@ pub fn queries(rules: &[Rule], dashboard: &Value) -> Vec<Query> {
                 labels: names_after(legend, "{{").collect(),
             });
         }
-        // A variable: the values of a label.
+        // Dashboard variables have the form `label_values(expression, label)`.
         if let Some(query) = object["query"]["query"].as_str() {
             let inside = query.strip_prefix("label_values(").and_then(|rest| rest.strip_suffix(')'));
             let (expression, label) = inside.and_then(|inside| inside.rsplit_once(',')).unwrap();
@@ -141,18 +142,18 @@ pub fn queries(rules: &[Rule], dashboard: &Value) -> Vec<Query> {
     queries
 }
 
-fn walk(value: &Value, look: &mut impl FnMut(&Value)) {
+fn walk(value: &Value, visit: &mut impl FnMut(&Value)) {
     match value {
         Value::Object(members) => {
-            look(value);
-            members.values().for_each(|member| walk(member, look));
+            visit(value);
+            members.values().for_each(|member| walk(member, visit));
         }
-        Value::Array(items) => items.iter().for_each(|item| walk(item, look)),
+        Value::Array(items) => items.iter().for_each(|item| walk(item, visit)),
         _ => {}
     }
 }
 
-/// What a heading is linked to by, as GitHub makes it.
+/// Returns the GitHub anchor of a Markdown heading, or `None` if the line is not a heading.
 pub fn anchor(line: &str) -> Option<String> {
     let title = line.strip_prefix('#')?.trim_start_matches('#').strip_prefix(' ')?;
     let kept = title.to_lowercase().replace(' ', "-");

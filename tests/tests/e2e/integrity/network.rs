@@ -1,4 +1,4 @@
-//! A bit that flips between nodes is neither stored nor delivered.
+//! Tests that data corrupted in transit between nodes is neither stored nor delivered.
 
 use std::io;
 use std::sync::Arc;
@@ -17,7 +17,8 @@ use super::{QUEUE, total};
 
 const BODY: &str = "pay 100";
 
-/// Starts a proxy that changes [`BODY`] to `pay 900` once each time `armed` is set. Returns its address.
+/// Starts a corrupting proxy and returns its address. Each time `armed` is set, the proxy replaces the next occurrence
+/// of [`BODY`] with `pay 900`.
 async fn proxy(target: String, armed: Arc<AtomicBool>) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();

@@ -1,10 +1,11 @@
-//! What the chart says of its pods, as `make kube-render` wrote it down, brought to this machine.
+//! Adapts the pod specs from `make kube-render` so that they can run on the local host.
 //!
-//! What differs from a pod, and nothing else:
-//! - a pod's host name is an address of its own on loopback, `127.A.B.N` for the pod N, and it listens there instead of on
-//!   all addresses. The ports are the chart's.
-//! - the paths of volumes are directories of the test, one for each claim; the binary's is where cargo built it.
-//! - no user of its own, no read-only root file system, no limits: no container is made.
+//! The only differences from a real pod are:
+//!
+//! - Pod N uses the loopback address `127.A.B.N` as its host name, and listens only on that address. Ports are
+//!   unchanged.
+//! - Each volume claim is a temporary directory, and the binary is the one that Cargo built.
+//! - There is no container, and therefore no separate user, read-only root file system or resource limits.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -13,21 +14,21 @@ use dwell_tests::environment::binary;
 use serde_json::Value;
 use tempfile::TempDir;
 
-/// More pods than a test has.
+/// An upper bound on the number of pods in a test.
 const PODS_MAX: u32 = 16;
-/// Of the service for clients: no pod's.
+/// The last octet of the Kubernetes Service's IP address. It does not conflict with any pod address.
 const SERVICE_HOST: u8 = 250;
 
-/// The chart, with one of its value files.
+/// The Helm chart, rendered with one of its values files.
 pub struct Chart {
     objects: Vec<Value>,
     binary: PathBuf,
-    /// The volumes, as long as the test lasts.
+    /// The directory that holds all volumes for the duration of the test.
     volumes: TempDir,
     network: [u8; 2],
 }
 
-/// A process as a container would have it.
+/// The executable, arguments and environment of a process in a container.
 #[derive(Debug)]
 pub struct Program {
     pub path: PathBuf,
@@ -36,24 +37,25 @@ pub struct Program {
 }
 
 impl Chart {
-    /// Reads what was rendered of `ci/CASE-values.yaml`.
+    /// Loads the manifests rendered from `ci/CASE-values.yaml`.
     pub fn load(case: &str) -> Chart {
         let binary = binary().unwrap();
-        // This test is in target/release/deps.
+        // The test binary is in target/PROFILE/deps.
         let program = std::env::current_exe().unwrap();
         let path = program.ancestors().nth(3).unwrap().join("kubernetes").join(format!("{case}.json"));
         let text = std::fs::read_to_string(&path)
-            .unwrap_or_else(|error| panic!("{}: {error}: `make kube-render` writes it", path.display()));
+            .unwrap_or_else(|error| panic!("{}: {error}; run `make kube-render` first", path.display()));
         Chart {
             objects: serde_json::from_str(&text).unwrap(),
             binary,
             volumes: TempDir::with_prefix("dwell-pods-").unwrap(),
-            // Other tests have 127.0.0.1, and this one run at the same time has other numbers most likely.
+            // Choose a random loopback subnet. This avoids 127.0.0.1, which other tests use, and makes a collision with
+            // a concurrent run unlikely.
             network: [rand::random_range(64..250), rand::random_range(1..250)],
         }
     }
 
-    /// The one object of a kind.
+    /// Returns the chart's only Kubernetes object of the given kind.
     pub fn object(&self, kind: &str) -> &Value {
         let mut found = self.objects.iter().filter(|object| object["kind"] == kind);
         let object = found.next().unwrap_or_else(|| panic!("the chart has no {kind}"));
@@ -61,32 +63,32 @@ impl Chart {
         object
     }
 
-    /// How many pods there are at first.
+    /// Returns the initial number of pods.
     pub fn replicas(&self) -> u32 {
         self.object("StatefulSet")["spec"]["replicas"].as_u64().unwrap() as u32
     }
 
-    /// How a pod is made.
+    /// Returns the spec of the StatefulSet's pod template.
     pub fn pod_spec(&self) -> &Value {
         &self.object("StatefulSet")["spec"]["template"]["spec"]
     }
 
-    /// Its one container.
+    /// Returns the pod's only container.
     pub fn container(&self) -> &Value {
         &self.pod_spec()["containers"][0]
     }
 
-    /// A pod's address on loopback.
+    /// Returns a pod's loopback address.
     pub fn host(&self, ordinal: u32) -> String {
         self.address(u8::try_from(ordinal).unwrap())
     }
 
-    /// Where the other nodes reach a pod.
+    /// Returns a pod's peer address.
     pub fn peer(&self, ordinal: u32) -> String {
         format!("{}:{}", self.host(ordinal), self.port("peer"))
     }
 
-    /// The client service's address.
+    /// Returns the IP address of the client Service.
     pub fn service_host(&self) -> String {
         self.address(SERVICE_HOST)
     }
@@ -96,19 +98,19 @@ impl Chart {
         format!("127.{a}.{b}.{host}")
     }
 
-    /// A port of the container by its name.
+    /// Returns the port number for a named container port.
     pub fn port(&self, name: &str) -> u16 {
         let ports = self.container()["ports"].as_array().unwrap();
         let port = ports.iter().find(|port| port["name"] == name).unwrap();
         port["containerPort"].as_u64().unwrap() as u16
     }
 
-    /// What a pod's claim holds.
+    /// Returns the directory that backs a pod's volume claim.
     pub fn volume(&self, ordinal: u32) -> PathBuf {
         self.volumes.path().join(format!("data-{}", self.pod_name(ordinal)))
     }
 
-    /// Where a pod's output goes.
+    /// Returns the path of a pod's log file.
     pub fn log(&self, ordinal: u32) -> PathBuf {
         self.volumes.path().join(format!("{}.log", self.pod_name(ordinal)))
     }
@@ -117,24 +119,25 @@ impl Chart {
         format!("{}-{ordinal}", self.object("StatefulSet")["metadata"]["name"].as_str().unwrap())
     }
 
-    /// The node's process.
+    /// Writes the configuration files and returns the pod's server command.
     pub fn server(&self, ordinal: u32) -> Program {
         self.write_config();
         self.program(self.container(), &[], Some(ordinal))
     }
 
-    /// What runs before the pod is stopped.
+    /// Returns the pod's preStop hook.
     pub fn pre_stop(&self, ordinal: u32) -> Program {
         let command = &self.container()["lifecycle"]["preStop"]["exec"]["command"];
         self.program(self.container(), command.as_array().unwrap(), Some(ordinal))
     }
 
-    /// What runs before and after an upgrade to fewer pods.
+    /// Returns the command for the Kubernetes Job that removes members. The Job runs before and after a scale-down.
     pub fn prune(&self) -> Program {
         self.program(&self.object("Job")["spec"]["template"]["spec"]["containers"][0], &[], None)
     }
 
-    /// A command of a container, or the container's own.
+    /// Builds a process that runs `command` with a container's environment. If `command` is empty, the container's
+    /// default command is used.
     fn program(&self, container: &Value, command: &[Value], ordinal: Option<u32>) -> Program {
         let environment = self.environment(container, ordinal);
         let mut words: Vec<String> = match command {
@@ -153,7 +156,7 @@ impl Chart {
         for variable in container["env"].as_array().unwrap() {
             let value = match variable["value"].as_str() {
                 Some(value) => self.localize(&expand(value, &environment), ordinal),
-                // A label that the pod has not got.
+                // The zone comes from a label that the simulated pod does not have.
                 None if variable["name"] == "DWELL_ZONE" => String::new(),
                 None => {
                     assert_eq!(variable["valueFrom"]["fieldRef"]["fieldPath"], "metadata.name", "{variable}");
@@ -165,7 +168,7 @@ impl Chart {
         environment
     }
 
-    /// Names and paths of the cluster become this machine's.
+    /// Replaces Kubernetes host names and paths with their local equivalents.
     fn localize(&self, text: &str, ordinal: Option<u32>) -> String {
         let set = self.object("StatefulSet");
         let (name, namespace) = (set["metadata"]["name"].as_str().unwrap(), &set["metadata"]["namespace"]);
@@ -198,29 +201,29 @@ impl Chart {
         }
     }
 
-    /// Puts a file where a mounted secret or config map has it, below `/etc/dwell`.
+    /// Writes a file to `path` under `/etc/dwell`, simulating a mounted Secret or ConfigMap.
     pub fn provide(&self, path: &str, content: &str) {
         let path = self.config_directory().join(path);
         std::fs::create_dir_all(path.parent().unwrap()).unwrap();
-        // As a whole, as a kubelet does: another pod may be reading it.
+        // Replace the file atomically, as the kubelet does, because another pod may be reading it.
         let new = tempfile::NamedTempFile::new_in(path.parent().unwrap()).unwrap();
         std::fs::write(&new, content).unwrap();
         new.persist(path).unwrap();
     }
 
-    /// Loses a pod's claim.
+    /// Deletes a pod's volume.
     pub fn lose_volume(&self, ordinal: u32) {
         let volume: &Path = &self.volume(ordinal);
         std::fs::remove_dir_all(volume).unwrap();
     }
 }
 
-/// `$(NAME)`, as the kubelet does.
+/// Expands `$(NAME)` references as the kubelet does.
 fn expand(text: &str, environment: &BTreeMap<String, String>) -> String {
     let mut text = text.to_owned();
     for (name, value) in environment {
         text = text.replace(&format!("$({name})"), value);
     }
-    assert!(!text.contains("$("), "{text} asks for a variable that there is not");
+    assert!(!text.contains("$("), "{text} refers to an undefined variable");
     text
 }

@@ -1,5 +1,5 @@
-//! Runs a pod's container as a kubelet does: probes at their intervals, a restart when it ends or hangs, and at its end
-//! preStop, SIGTERM, and SIGKILL when the grace is over.
+//! A simulated kubelet that probes a pod's container and restarts the container if it exits or hangs. When the pod is
+//! deleted, the kubelet runs the preStop hook, sends SIGTERM, and sends SIGKILL after the grace period.
 
 use std::process::Stdio;
 use std::sync::Arc;
@@ -15,14 +15,14 @@ use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
 use super::chart::{Chart, Program};
 
-/// What others see of a pod.
+/// The observable status of a pod.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Condition {
-    /// Clients may be sent to it.
+    /// Whether the pod is ready for client connections.
     pub is_ready: bool,
-    /// How often its container was started again.
+    /// The number of container restarts.
     pub restarts: u32,
-    /// It did not end within its grace.
+    /// Whether the container was killed for exceeding the termination grace period.
     pub was_killed: bool,
 }
 
@@ -35,7 +35,7 @@ pub struct Pod {
 }
 
 impl Pod {
-    /// Starts it over its volume.
+    /// Starts a pod, reusing its volume if one exists.
     pub fn start(chart: &Arc<Chart>, ordinal: u32) -> Pod {
         let (seen, condition) = watch::channel(Condition::default());
         let (terminate, terminated) = watch::channel(false);
@@ -47,19 +47,19 @@ impl Pod {
         *self.condition.borrow()
     }
 
-    /// Lets others watch it.
+    /// Subscribes to pod status changes.
     pub fn watch(&self) -> watch::Receiver<Condition> {
         self.condition.clone()
     }
 
-    /// Waits until its readiness probe succeeds.
+    /// Waits until the pod's readiness probe succeeds.
     pub async fn ready(&self, within: Duration) {
         let mut condition = self.condition.clone();
         let ready = timeout(within, condition.wait_for(|condition| condition.is_ready)).await;
         assert!(ready.is_ok(), "pod {} is not ready after {within:?}: {:?}", self.ordinal, self.condition());
     }
 
-    /// Deletes it, and waits until it is gone.
+    /// Deletes the pod, waits for it to terminate, and returns its final status.
     pub async fn delete(mut self) -> Condition {
         self.terminate.send_replace(true);
         (&mut self.runs).await.unwrap();
@@ -74,7 +74,7 @@ struct Kubelet {
     terminated: watch::Receiver<bool>,
 }
 
-/// Why a container is not to run any more.
+/// The reason that a container stops.
 enum End {
     Ended(String),
     Unhealthy(String),
@@ -87,7 +87,7 @@ impl Kubelet {
         loop {
             let mut container = spawn(&self.chart, self.ordinal, &self.chart.server(self.ordinal));
             let end = tokio::select! {
-                status = container.wait() => End::Ended(format!("ended by itself: {status:?}")),
+                status = container.wait() => End::Ended(format!("exited: {status:?}")),
                 failed = self.probe() => End::Unhealthy(failed),
                 () = deleted(&mut terminated) => End::Deleted,
             };
@@ -105,7 +105,8 @@ impl Kubelet {
         }
     }
 
-    /// Probes until one that it dies of has failed too often, and says which.
+    /// Probes the container until the startup or liveness probe reaches its failure threshold. Returns the reason for
+    /// the failure.
     async fn probe(&self) -> String {
         let container = self.chart.container().clone();
         let startup = self.until(&container["startupProbe"], true).await;
@@ -115,17 +116,18 @@ impl Kubelet {
         let liveness = self.until(&container["livenessProbe"], false);
         tokio::select! {
             failed = liveness => format!("the liveness probe failed: {failed:?}"),
-            () = self.follow_readiness(&container["readinessProbe"]) => unreachable!("goes on for ever"),
+            () = self.follow_readiness(&container["readinessProbe"]) => unreachable!("the loop never ends"),
         }
     }
 
-    /// Asks until a probe succeeds, if that is wanted, or fails as often in a row as it may.
+    /// Repeats a probe until it reaches its failure threshold. If `success_ends` is set, also stops at the first
+    /// success.
     async fn until(&self, probe: &Value, success_ends: bool) -> Result<(), String> {
         let (mut ticks, failures_max) = (ticks(probe), failures_max(probe));
         let mut failures = 0;
         loop {
             ticks.tick().await;
-            match self.ask(probe).await {
+            match self.run_probe(probe).await {
                 Ok(()) if success_ends => return Ok(()),
                 Ok(()) => failures = 0,
                 Err(failed) => {
@@ -143,7 +145,7 @@ impl Kubelet {
         let mut failures = 0;
         loop {
             ticks.tick().await;
-            match self.ask(probe).await {
+            match self.run_probe(probe).await {
                 Ok(()) => {
                     failures = 0;
                     self.set_ready(true);
@@ -156,7 +158,7 @@ impl Kubelet {
         }
     }
 
-    async fn ask(&self, probe: &Value) -> Result<(), String> {
+    async fn run_probe(&self, probe: &Value) -> Result<(), String> {
         let port = self.chart.port(probe["httpGet"]["port"].as_str().unwrap());
         let address = format!("{}:{port}", self.chart.host(self.ordinal));
         let path = probe["httpGet"]["path"].as_str().unwrap();
@@ -176,7 +178,11 @@ impl Kubelet {
         let deadline = Instant::now() + Duration::from_secs(grace);
         let mut hook = spawn(&self.chart, self.ordinal, &self.chart.pre_stop(self.ordinal));
         let status = tokio::time::timeout_at(deadline, hook.wait()).await;
-        assert!(status.is_ok_and(|status| status.is_ok_and(|status| status.success())), "preStop of {}", self.ordinal);
+        assert!(
+            status.is_ok_and(|status| status.is_ok_and(|status| status.success())),
+            "preStop failed in pod {}",
+            self.ordinal
+        );
         let Some(id) = container.id() else { return };
         rustix::process::kill_process(Pid::from_raw(id.try_into().unwrap()).unwrap(), Signal::TERM).unwrap();
         if tokio::time::timeout_at(deadline, container.wait()).await.is_err() {
@@ -202,14 +208,15 @@ fn failures_max(probe: &Value) -> u64 {
     probe["failureThreshold"].as_u64().unwrap()
 }
 
-/// A container has the variables that it is given, and no others but those that every server of a test has.
+/// Spawns a container process. Its environment contains only the variables from the Helm chart and those common to all
+/// test servers.
 fn spawn(chart: &Chart, ordinal: u32, program: &Program) -> Child {
     std::fs::create_dir_all(chart.volume(ordinal)).unwrap();
     let log = std::fs::OpenOptions::new().create(true).append(true).open(chart.log(ordinal)).unwrap();
     Command::new(&program.path)
         .args(&program.arguments)
         .env_clear()
-        .envs(dwell_tests::environment::PATIENCE)
+        .envs(dwell_tests::environment::TIMEOUT)
         .envs(&program.environment)
         .current_dir("/")
         .stdin(Stdio::null())

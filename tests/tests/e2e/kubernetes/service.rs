@@ -1,4 +1,4 @@
-//! The service for clients: an address behind which each new connection goes to some pod that is ready.
+//! A simulated Kubernetes Service: a TCP proxy that routes each new client connection to a random ready pod.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,16 +14,16 @@ use super::kubelet::{Condition, Pod};
 #[derive(Default)]
 struct Endpoints {
     pods: Mutex<BTreeMap<u32, watch::Receiver<Condition>>>,
-    /// Connections to each pod.
+    /// The number of connections routed to each pod.
     connections: Mutex<BTreeMap<u32, u64>>,
-    /// Connections that could not be given to anybody.
+    /// The number of connections that no pod accepted.
     refused: AtomicU64,
 }
 
 /// A running service.
 pub struct Service {
     endpoints: Arc<Endpoints>,
-    /// Where clients connect to.
+    /// The address that clients connect to.
     pub address: String,
 }
 
@@ -36,22 +36,22 @@ impl Service {
         Service { endpoints, address }
     }
 
-    /// Goes by this pod's readiness from now on.
+    /// Adds a pod, which receives connections whenever it is ready.
     pub fn add(&self, pod: &Pod) {
         self.endpoints.pods.lock().insert(pod.ordinal, pod.watch());
     }
 
-    /// A pod that is deleted gets no new connections, ready or not.
+    /// Stops routing new connections to a terminating pod, even if it is still ready.
     pub fn withdraw(&self, ordinal: u32) {
         self.endpoints.pods.lock().remove(&ordinal);
     }
 
-    /// Connections that this pod was given.
+    /// Returns the number of connections routed to a pod.
     pub fn connections(&self, ordinal: u32) -> u64 {
         self.endpoints.connections.lock().get(&ordinal).copied().unwrap_or(0)
     }
 
-    /// Connections for which no pod was ready, or which the pod did not take.
+    /// Returns the number of connections that failed because no pod was ready or the chosen pod refused them.
     pub fn refused(&self) -> u64 {
         self.endpoints.refused.load(Ordering::Relaxed)
     }
@@ -78,7 +78,7 @@ async fn serve(listener: TcpListener, endpoints: Arc<Endpoints>, chart: Arc<Char
             match TcpStream::connect(&address).await {
                 Ok(mut pod) => drop(tokio::io::copy_bidirectional(&mut client, &mut pod).await),
                 Err(error) => {
-                    println!("the service sent a client to pod {ordinal}, which did not take it: {error}");
+                    println!("the service failed to connect to pod {ordinal}: {error}");
                     endpoints.refused.fetch_add(1, Ordering::Relaxed);
                 }
             }

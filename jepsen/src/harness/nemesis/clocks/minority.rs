@@ -1,4 +1,4 @@
-//! Clocks of a minority, wrong by anything.
+//! Injects arbitrary clock errors on a minority of the nodes.
 
 use std::sync::Arc;
 
@@ -8,24 +8,26 @@ use rand::rngs::StdRng;
 use rand::seq::SliceRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 
-use super::super::{Choice, Evidence, Nemesis, Situation};
-use super::{JUMP_INTERVAL, Jumping, describe, observe, set_all, set_right};
-use crate::harness::{Cluster, HarnessError, NodeId};
+use super::control::{JUMP_INTERVAL, Jumping, describe, observe, reset_clocks, set_all};
+use crate::harness::cluster::Cluster;
+use crate::harness::error::HarnessError;
+use crate::harness::nemesis::interface::{Choice, ClusterView, Evidence, Nemesis};
+use crate::harness::node_id::NodeId;
 
-/// A clock is wrong by so much at the least,
+/// Minimum clock error.
 const ERROR_MS_MIN: f64 = 1000.0;
-/// and by ten years at most.
+/// Maximum clock error: ten years.
 const ERROR_MS_MAX: f64 = 10.0 * 365.0 * 86_400_000.0;
 
-/// Sets the clocks of a minority wrong, and right at the end.
+/// A nemesis that skews the clocks on a minority of the nodes, each by a fixed offset.
 #[derive(Default)]
 pub(in super::super) struct Minority {
     errors: Vec<(NodeId, i64)>,
 }
 
 impl Nemesis for Minority {
-    fn choose(&mut self, situation: &Situation, random: &mut StdRng) -> Choice {
-        let nodes = minority(situation, random);
+    fn choose(&mut self, view: &ClusterView, random: &mut StdRng) -> Choice {
+        let nodes = minority(view, random);
         self.errors = nodes.iter().map(|node| (*node, error_ms(random))).collect();
         Choice::new(describe(&self.errors), nodes)
     }
@@ -37,14 +39,14 @@ impl Nemesis for Minority {
     fn stop<'a>(&'a mut self, cluster: &'a Arc<Cluster>) -> BoxFuture<'a, Result<Evidence, HarnessError>> {
         async move {
             let evidence = observe(cluster, &self.errors).await?;
-            set_right(cluster).await?;
+            reset_clocks(cluster).await?;
             Ok(evidence)
         }
         .boxed()
     }
 }
 
-/// Has the clocks of a minority jump from one error to another one.
+/// A nemesis that repeatedly applies random clock offsets to a minority of the nodes.
 #[derive(Default)]
 pub(in super::super) struct MinorityJump {
     nodes: Vec<NodeId>,
@@ -53,10 +55,10 @@ pub(in super::super) struct MinorityJump {
 }
 
 impl Nemesis for MinorityJump {
-    fn choose(&mut self, situation: &Situation, random: &mut StdRng) -> Choice {
-        self.nodes = minority(situation, random);
+    fn choose(&mut self, view: &ClusterView, random: &mut StdRng) -> Choice {
+        self.nodes = minority(view, random);
         self.seed = random.random();
-        Choice::new(format!("jump every {JUMP_INTERVAL:?}, by up to ten years"), self.nodes.clone())
+        Choice::new(format!("clocks jump every {JUMP_INTERVAL:?}, by up to ten years"), self.nodes.clone())
     }
 
     fn start<'a>(&'a mut self, cluster: &'a Arc<Cluster>) -> BoxFuture<'a, Result<(), HarnessError>> {
@@ -75,18 +77,19 @@ impl Nemesis for MinorityJump {
     }
 }
 
-/// The leader, three times out of four, and others: a minority still when another node is removed meanwhile.
-fn minority(situation: &Situation, random: &mut StdRng) -> Vec<NodeId> {
-    let mut nodes = situation.members.clone();
+/// Chooses a random, non-empty set of nodes. Where possible, the set is small enough to remain a minority even if
+/// another member is removed during the fault. The leader is deliberately included 75% of the time.
+fn minority(view: &ClusterView, random: &mut StdRng) -> Vec<NodeId> {
+    let mut nodes = view.members.clone();
     nodes.shuffle(random);
     if random.random_bool(0.75) {
-        nodes.sort_by_key(|node| Some(*node) != situation.leader);
+        nodes.sort_by_key(|node| Some(*node) != view.leader);
     }
-    nodes.truncate((situation.members.len().saturating_sub(2) / 2).max(1));
+    nodes.truncate((view.members.len().saturating_sub(2) / 2).max(1));
     nodes
 }
 
-/// Of any order of magnitude, ahead or behind.
+/// Returns a random positive or negative clock error with a log-uniform magnitude.
 fn error_ms(random: &mut StdRng) -> i64 {
     let magnitude_ms = random.random_range(ERROR_MS_MIN.ln()..ERROR_MS_MAX.ln()).exp() as i64;
     if random.random_bool(0.5) { magnitude_ms } else { -magnitude_ms }
@@ -99,19 +102,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_minority_is_one_even_without_one_more_node_and_has_the_leader_mostly() {
+    fn a_minority_survives_a_removal_and_usually_includes_the_leader() {
         let mut led = 0;
         for seed in 0..200 {
             let random = &mut StdRng::seed_from_u64(seed);
             for members in [3, 5, 7] {
-                let situation = Situation {
+                let view = ClusterView {
                     members: (1..=members).collect(),
                     spares: Vec::new(),
                     leader: Some(3),
-                    damaged: BTreeSet::new(),
+                    corrupt: BTreeSet::new(),
                     has_namespaces: false,
                 };
-                let wrong = minority(&situation, random);
+                let wrong = minority(&view, random);
                 assert!(!wrong.is_empty() && wrong.len() as u64 <= (members - 1) / 2, "{wrong:?} of {members}");
                 led += usize::from(members == 5 && wrong.contains(&3));
             }
@@ -120,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_are_of_all_sizes_from_a_second_to_ten_years() {
+    fn errors_range_from_a_second_to_ten_years() {
         let random = &mut StdRng::seed_from_u64(1);
         let errors: Vec<i64> = (0..400).map(|_| error_ms(random)).collect();
         assert!(errors.iter().all(|error| (1000..=315_360_000_000).contains(&error.abs())));

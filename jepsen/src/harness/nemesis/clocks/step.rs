@@ -1,4 +1,4 @@
-//! All clocks at once, misled by what they are set by.
+//! Makes all clocks jump simultaneously, as a faulty time source would.
 
 use std::sync::Arc;
 
@@ -7,26 +7,28 @@ use futures::future::BoxFuture;
 use rand::RngExt as _;
 use rand::rngs::StdRng;
 
-use super::super::{Choice, Evidence, Nemesis, Situation};
-use super::{observe, set_all, set_right};
-use crate::harness::{Cluster, HarnessError, NodeId};
+use super::control::{observe, reset_clocks, set_all};
+use crate::harness::cluster::Cluster;
+use crate::harness::error::HarnessError;
+use crate::harness::nemesis::interface::{Choice, ClusterView, Evidence, Nemesis};
+use crate::harness::node_id::NodeId;
 
-/// By so much, ahead or behind.
+/// Size of the clock step, forward or backward.
 const STEP_MS: i64 = 60_000;
 
-/// Steps all clocks by the same amount, and back at the end.
+/// A nemesis that shifts all clocks by the same amount, and resets them when the fault ends.
 #[derive(Default)]
 pub(in super::super) struct Step {
     errors: Vec<(NodeId, i64)>,
 }
 
 impl Nemesis for Step {
-    fn choose(&mut self, situation: &Situation, random: &mut StdRng) -> Choice {
+    fn choose(&mut self, view: &ClusterView, random: &mut StdRng) -> Choice {
         let error_ms = if random.random_bool(0.5) { STEP_MS } else { -STEP_MS };
-        // Also that of a node that is about to become a member.
-        let nodes = situation.members.iter().chain(&situation.spares);
+        // Include the spare nodes, because a spare may join the cluster during the fault.
+        let nodes = view.members.iter().chain(&view.spares);
         self.errors = nodes.map(|node| (*node, error_ms)).collect();
-        Choice::new(format!("all clocks {error_ms:+} ms"), situation.members.clone())
+        Choice::new(format!("all clocks {error_ms:+} ms"), view.members.clone())
     }
 
     fn start<'a>(&'a mut self, cluster: &'a Arc<Cluster>) -> BoxFuture<'a, Result<(), HarnessError>> {
@@ -36,7 +38,7 @@ impl Nemesis for Step {
     fn stop<'a>(&'a mut self, cluster: &'a Arc<Cluster>) -> BoxFuture<'a, Result<Evidence, HarnessError>> {
         async move {
             let evidence = observe(cluster, &self.errors).await?;
-            set_right(cluster).await?;
+            reset_clocks(cluster).await?;
             Ok(evidence)
         }
         .boxed()

@@ -11,7 +11,7 @@ import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.CountDownLatch;
 
-/** Publishes jobs, a hundred at a time, and works on them, with RabbitMQ's Java client, whose connections come back by themselves. */
+/** Publishes jobs in batches of 100 while consuming them, using the RabbitMQ Java client's automatic recovery. */
 public class Jobs {
     private static int waitMs;
 
@@ -75,7 +75,7 @@ public class Jobs {
         BasicProperties properties = MessageProperties.PERSISTENT_BASIC;
         long due = System.currentTimeMillis();
         if (number % 3 == 1) {
-            properties = properties.builder().headers(Map.of("x-delay", waitMs)).build();
+            properties = properties.builder().headers(Map.of("x-dwell-delay", waitMs)).build();
             due += waitMs;
         }
         if (number % 3 == 2) {

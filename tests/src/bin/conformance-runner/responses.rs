@@ -1,0 +1,100 @@
+//! The JSON encoding of responses.
+
+use std::collections::BTreeSet;
+
+use dwell_client::{Death, Delivery, Error, Message, Mutation, MutationOutcome, Published, StoredMessage};
+use serde_json::{Value, json};
+
+/// Returns the name of an error, as listed in `sdks/README.md`.
+pub fn error_name(error: &anyhow::Error) -> &'static str {
+    let Some(error) = error.downcast_ref::<Error>() else { return "not an error of the client" };
+    match error {
+        Error::NotFound(_) => "NotFound",
+        // Address and TLS errors come from the client's configuration, not from the cluster.
+        Error::InvalidArgument(_) | Error::Address { .. } | Error::Tls(_) => "InvalidArgument",
+        Error::AlreadyExists(_) => "AlreadyExists",
+        Error::FailedPrecondition(_) => "FailedPrecondition",
+        Error::ResourceExhausted(_) => "ResourceExhausted",
+        Error::Unauthenticated(_) => "Unauthenticated",
+        Error::PermissionDenied(_) => "PermissionDenied",
+        Error::Unroutable(_) => "Unroutable",
+        Error::Rejected { .. } => "QueueFull",
+        Error::LeaseLost => "LeaseLost",
+        Error::Displaced => "Displaced",
+        Error::Unavailable { .. } => "Unavailable",
+        Error::Timeout { .. } | Error::Unknown(_) => "OutcomeUnknown",
+        _ => "another error",
+    }
+}
+
+/// Strips the prefix `kind` from a protobuf enum value's name and converts the rest to lowercase.
+pub fn word(name: &str, kind: &str) -> String {
+    name.strip_prefix(kind).unwrap_or(name).to_lowercase()
+}
+
+/// Encodes the result of a publish.
+pub fn published(published: &Published) -> Value {
+    let handles = [&published.handle].into_iter().chain(published.additional.iter().map(|copy| &copy.handle));
+    json!({
+        "queues": handles.map(|handle| &handle.queue).collect::<Vec<_>>(),
+        "duplicate": published.original_state.is_some(),
+        "original_state": published.original_state.map(|state| word(state.as_str_name(), "ORIGINAL_STATE_")),
+    })
+}
+
+/// Returns the number of distinct messages stored.
+pub fn stored(published: &[Published]) -> Value {
+    published.iter().map(|one| (&one.handle.queue, one.handle.sequence)).collect::<BTreeSet<_>>().len().into()
+}
+
+/// Encodes a delivered message.
+pub fn delivery(delivery: &Delivery) -> Value {
+    let mut answer = content(&delivery.message, &delivery.deaths);
+    answer["attempt"] = (delivery.delivery_count + 1).into();
+    answer["exchange"] = delivery.exchange.clone().into();
+    answer["key"] = delivery.routing_key.clone().into();
+    answer["group"] = delivery.group.clone().into();
+    answer["due_at"] = delivery.ready_at_ms.into();
+    answer
+}
+
+/// Encodes a stored message, as returned by `get` or `browse`.
+pub fn standing(stored: &StoredMessage) -> Value {
+    let mut answer = content(&stored.message.clone().unwrap_or_default(), &stored.deaths);
+    answer["attempts"] = stored.delivery_count.into();
+    answer["state"] = word(stored.state().as_str_name(), "MESSAGE_STATE_").into();
+    answer["due_at"] = stored.ready_at_ms.into();
+    answer
+}
+
+fn content(message: &Message, deaths: &[Death]) -> Value {
+    let death = |death: &Death| {
+        let reason = word(death.reason().as_str_name(), "DEATH_REASON_");
+        json!({ "queue": death.queue, "reason": reason, "explanation": death.explanation })
+    };
+    json!({
+        "body": body(&message.body),
+        "id": message.message_id,
+        "headers": message.headers,
+        "priority": message.priority,
+        "content_type": message.content_type,
+        "correlation_id": message.correlation_id,
+        "reply_to": message.reply_to,
+        "deaths": deaths.iter().map(death).collect::<Vec<_>>(),
+    })
+}
+
+/// Encodes a message body. A body that is not valid UTF-8 is hex-encoded, as in `hex:00ff`.
+fn body(bytes: &[u8]) -> String {
+    let hex = || bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
+    std::str::from_utf8(bytes).map_or_else(|_| format!("hex:{}", hex()), str::to_owned)
+}
+
+/// Encodes the result of recalling, rescheduling or expiring messages. `outcomes` has one entry per message. `outcome`
+/// is the first failure, or `done` if there were no failures.
+pub fn mutation(mutation: &Mutation) -> Value {
+    let name = |outcome: MutationOutcome| format!("{outcome:?}").to_lowercase();
+    let outcomes: Vec<String> = mutation.mutated.iter().map(|mutated| name(mutated.outcome)).collect();
+    let first = outcomes.iter().find(|outcome| *outcome != "done").map_or("done", String::as_str);
+    json!({ "outcome": first, "outcomes": outcomes })
+}

@@ -1,0 +1,68 @@
+//! Golden files that record the log entries written by each release, and the resulting contents of the state store.
+//!
+//! A scenario such as `v0.1/routing` consists of two files in `tests/support/golden`. `NAME.entries` has one log entry
+//! per line. `NAME.rows` has one state store record (table tag, key and value) per line. All bytes are in hexadecimal.
+
+#![allow(clippy::unwrap_used, reason = "a malformed fixture fails the test")]
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+use dwell_machine::{Command, Machine, MemoryStore, Store as _, Table};
+
+/// Returns the path of a golden file.
+pub fn path(file: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("golden").join(file)
+}
+
+/// Returns the names of all scenarios that have golden files, in sorted order.
+pub fn scenarios() -> Vec<String> {
+    let mut names = Vec::new();
+    for release in ["v0.1", "v0.2"] {
+        for file in fs::read_dir(path(release)).unwrap() {
+            let file = file.unwrap().file_name().into_string().unwrap();
+            names.extend(file.strip_suffix(".entries").map(|name| format!("{release}/{name}")));
+        }
+    }
+    names.sort();
+    names
+}
+
+/// Returns the log entries of a scenario.
+pub fn entries(scenario: &str) -> Vec<Bytes> {
+    fs::read_to_string(path(&format!("{scenario}.entries"))).unwrap().lines().map(unhex).collect()
+}
+
+/// Loads a scenario's recorded key-value data into an in-memory state store.
+pub fn rows(scenario: &str) -> MemoryStore {
+    let mut store = MemoryStore::default();
+    for line in fs::read_to_string(path(&format!("{scenario}.rows"))).unwrap().lines() {
+        let [tag, key, value] = line.splitn(3, ' ').collect::<Vec<_>>().try_into().unwrap();
+        let table = Table::ALL.into_iter().find(|table| tag.parse() == Ok(*table as u8)).unwrap();
+        store.put(table, &unhex(key), unhex(value));
+    }
+    store
+}
+
+/// Returns the log entries of all scenarios.
+pub fn all_entries() -> Vec<Bytes> {
+    scenarios().iter().flat_map(|scenario| entries(scenario)).collect()
+}
+
+/// Returns two state stores for each scenario: the store as it was recorded, and a copy upgraded to the current command
+/// format.
+pub fn all_stores() -> Vec<MemoryStore> {
+    let recorded: Vec<_> = scenarios().iter().map(|scenario| rows(scenario)).collect();
+    let mut upgraded = recorded.clone();
+    for store in &mut upgraded {
+        let mut machine = Machine::open(store).unwrap();
+        machine.apply(store, machine.now_ms(), vec![Command::adopt_current_format()]).unwrap();
+    }
+    [recorded, upgraded].concat()
+}
+
+/// Decodes hexadecimal text.
+pub fn unhex(text: &str) -> Bytes {
+    (0..text.len()).step_by(2).map(|at| u8::from_str_radix(&text[at..at + 2], 16).unwrap()).collect()
+}

@@ -1,0 +1,15 @@
+//! Helpers shared by the tests of several crates and by the fuzzer.
+//!
+//! - [`decoding`] generates malformed input, and checks that a decoder neither panics nor over-allocates.
+//! - [`golden`] loads the log entries and state store contents recorded for each release.
+//! - [`machine`] exercises a state machine that was given malformed input.
+//! - [`stores`] dumps and copies stored state.
+//!
+//! This crate installs a global allocator that counts allocations. A binary can have only one global allocator, so this
+//! crate cannot be linked together with the allocator of the `dwell` binary.
+
+pub mod decoding;
+pub mod docs;
+pub mod golden;
+pub mod machine;
+pub mod stores;
