@@ -1,8 +1,8 @@
-# Three nodes on one machine, to try a cluster in containers:
+# A three-node cluster on one machine, for evaluation:
 #   docker compose --file deploy/compose.yaml up --build
 #   docker compose --file deploy/compose.yaml exec dwell-1 /usr/local/bin/dwell cluster status
-# One machine is one fault: for anything else see deploy/helm and deploy/kubernetes. There is no TLS, nobody is
-# asked who they are, and the ports are published on loopback only.
+# For production, use deploy/helm or deploy/kubernetes. This setup does not survive the loss of the machine. It has no
+# TLS or authentication, so its ports are published on loopback only.
 name: dwell
 
 x-node: &node
@@ -11,7 +11,7 @@ x-node: &node
     context: ..
     dockerfile: deploy/container/Containerfile
   restart: unless-stopped
-  # More than the node's own stop_timeout_ms.
+  # This must exceed the node's shutdown_timeout_ms.
   stop_grace_period: 30s
   read_only: true
   cap_drop: [ALL]

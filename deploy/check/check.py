@@ -1,10 +1,10 @@
-"""Renders the chart and checks what comes out. `make kube-check` and `make kube-render` call it; nothing is sent anywhere.
+"""Render and validate the Helm chart offline. Used by the `make kube-*` targets.
 
-  check.py render OUT     the chart for each of its value files, as JSON, into the directory OUT
-  check.py manifests      deploy/kubernetes/dwell.yaml anew
-  check.py check          everything, and that the manifests are what the chart gives
+  check.py render OUT     write the chart's output for each values file to the directory OUT, as JSON
+  check.py manifests      regenerate deploy/kubernetes/dwell.yaml
+  check.py check          run all checks, including that the manifests are up to date
 
-HELM names the helm to use.
+Set HELM to use a specific helm binary.
 """
 
 import copy
@@ -27,16 +27,17 @@ VALUES = sorted((CHART / "ci").glob("*-values.yaml"))
 MANIFESTS = DEPLOY / "kubernetes" / "dwell.yaml"
 HELM = os.environ.get("HELM", "helm")
 NAMESPACE = "messages"
-# The oldest version that the chart allows, one in the middle, and the newest whose schemas there are.
+# Kubernetes versions to validate against: the oldest supported version, an intermediate version, and the newest version
+# for which schemas are available.
 VERSIONS = ["1.27", "1.33", "1.37"]
-# Kinds of other people's controllers, whose schemas Kubernetes does not have: what the chart uses of them is written down.
+# Hand-written schemas for third-party custom resources. They cover only the fields that the chart uses.
 RESOURCES = json.loads((HERE / "resources.json").read_text())
 
 MANIFESTS_HEAD = """\
-# Three nodes, without Helm. Made from the chart by `make kube-manifests`; `make kube-check` compares. Put your image in, make the two
-# secrets that it names (docs/kubernetes.md, "Without Helm"), then
+# A three-node cluster without Helm, generated from the chart by `make kube-manifests`.
+# Set your image, create the two referenced Secrets (see docs/operations/kubernetes.md), then run:
 #   kubectl apply --filename dwell.yaml
-# More pods join when `replicas` grows; `--founders` stays as it is. Before it becomes less, remove the members that go:
+# To scale up, raise `replicas`. Never change `--bootstrap-nodes`. Before scaling down, remove the surplus members:
 #   kubectl --namespace dwell exec dwell-0 -- /usr/local/bin/dwell pod prune --replicas COUNT \\
 #     --host 'dwell-{ordinal}.dwell-peers.dwell.svc.cluster.local'
 ---
@@ -48,16 +49,17 @@ metadata:
     pod-security.kubernetes.io/enforce: restricted
 """
 
-# Values that must be refused, and what the refusal must speak of.
+# Invalid Helm values, each paired with text that the resulting error message must contain.
 REFUSED = [
     ({"replicaCount": 0}, "replicaCount"),
     ({"replicas": 3}, "replicas"),
-    ({"founders": 1}, "founders"),
-    ({"replicaCount": 1}, "founders"),
+    ({"bootstrapNodes": 1}, "bootstrapNodes"),
+    ({"replicaCount": 1}, "bootstrapNodes"),
     ({"config": {"node_id": 7}}, "config.node_id"),
     ({"config": {"amqp_address": "0.0.0.0:5672"}}, "config.amqp_address"),
     ({"lifecycle": {"terminationGracePeriodSeconds": 20}}, "terminationGracePeriodSeconds"),
     ({"config": {"stop_timeout_ms": 120000}}, "terminationGracePeriodSeconds"),
+    ({"config": {"shutdown_timeout_ms": 120000}}, "terminationGracePeriodSeconds"),
     ({"tls": {"enabled": False}}, "insecure: true"),
     ({"authentication": {"enabled": False}}, "insecure: true"),
     ({"insecure": True, "tls": {"enabled": False}}, "tls.enabled"),
@@ -67,15 +69,15 @@ REFUSED = [
             "insecure": True,
             "authentication": {"enabled": False, "jwks": {"configMap": "x", "issuer": "https://x", "audience": "dwell"}},
         },
-        "without authentication.enabled",
+        "requires authentication.enabled",
     ),
-    ({"authentication": {"jwks": {"issuer": "https://x"}}}, "without configMap"),
+    ({"authentication": {"jwks": {"issuer": "https://x"}}}, "require configMap"),
     (
         {
             "tls": {"enabled": True, "existingSecret": "x"},
             "authentication": {"enabled": True, "passwordSecret": {"name": "x"}, "jwks": {"configMap": "x"}},
         },
-        "issuer and audience say",
+        "issuer and audience are required",
     ),
     ({"config": {"authentication": True}}, "config.authentication"),
     ({"clientEnv": [{"name": "DWELL_USER", "value": "x"}]}, "DWELL_PASSWORD"),
@@ -102,19 +104,20 @@ def documents(text):
 
 
 def rendered():
-    """What each value file gives: a name, and its documents."""
+    """Return the rendered documents for each values file, keyed by the file's base name."""
     return {path.name.removesuffix("-values.yaml"): documents(template("--values", path)) for path in VALUES}
 
 
 def manifests():
     kept = []
-    # What the chart would make anew each time.
+    # Reference existing Secrets, because generated ones would differ on every run.
     secrets = ["--set=tls.existingSecret=dwell-tls", "--set=tls.clientCertificates=false",
                "--set=authentication.passwordSecret.name=dwell-admin"]
     for line in template("--no-hooks", *secrets, namespace="dwell").splitlines():
         if not re.match(r"# Source:|\s+(helm\.sh/chart|app\.kubernetes\.io/managed-by):", line):
             kept.append(line.rstrip())
-    return MANIFESTS_HEAD + "\n".join(kept) + "\n"
+    # Remove blank lines between YAML documents, because they vary between Helm versions.
+    return MANIFESTS_HEAD + re.sub(r"\n+---\n", "\n---\n", "\n".join(kept)) + "\n"
 
 
 class Findings(list):
@@ -149,29 +152,29 @@ def pods(document):
 
 
 def check_pod(pod, findings, where):
-    """What the restricted pod security standard asks, and more."""
+    """Check a pod against the restricted Pod Security Standard and the chart's own requirements."""
     spec = pod["spec"]
     security = spec.get("securityContext", {})
     findings.expect(security.get("runAsNonRoot") is True and security.get("runAsUser", 0) > 0, f"{where} runs as root")
     findings.expect(security.get("seccompProfile") == {"type": "RuntimeDefault"}, f"{where} has no seccomp profile")
-    findings.expect(spec.get("enableServiceLinks") is False, f"{where} has variables of services, named as settings are")
-    findings.expect(spec.get("automountServiceAccountToken") is False, f"{where} has a token that it has no use for")
+    findings.expect(spec.get("enableServiceLinks") is False, f"{where} must disable service links")
+    findings.expect(spec.get("automountServiceAccountToken") is False, f"{where} mounts a service account token")
     for container in spec["containers"]:
         security = container.get("securityContext", {})
-        findings.expect(security.get("readOnlyRootFilesystem") is True, f"{where} may write to its root file system")
-        findings.expect(security.get("allowPrivilegeEscalation") is False, f"{where} may get more rights")
-        findings.expect(security.get("capabilities") == {"drop": ["ALL"]}, f"{where} has capabilities")
+        findings.expect(security.get("readOnlyRootFilesystem") is True, f"{where} has a writable root file system")
+        findings.expect(security.get("allowPrivilegeEscalation") is False, f"{where} allows privilege escalation")
+        findings.expect(security.get("capabilities") == {"drop": ["ALL"]}, f"{where} does not drop all capabilities")
         resources = container.get("resources", {})
-        findings.expect("memory" in resources.get("limits", {}), f"{where} has no limit of memory")
-        findings.expect("cpu" not in resources.get("limits", {}), f"{where} has a limit of processor time: see README.md")
+        findings.expect("memory" in resources.get("limits", {}), f"{where} has no memory limit")
+        findings.expect("cpu" not in resources.get("limits", {}), f"{where} has a CPU limit; see README.md")
         mounts = {mount["name"] for mount in container.get("volumeMounts", [])}
         volumes = {volume["name"] for volume in spec.get("volumes", [])}
         volumes |= {claim["metadata"]["name"] for claim in pod.get("claims", [])}
-        findings.expect(mounts <= volumes, f"{where} mounts {mounts - volumes}, which there is not")
+        findings.expect(mounts <= volumes, f"{where} mounts undefined volumes: {mounts - volumes}")
         names = [variable["name"] for variable in container.get("env", [])]
-        # Server-side apply refuses them.
-        findings.expect(len(names) == len(set(names)), f"{where} has variables twice: {names}")
-        # The command line looks at the file alone, whoever's it is.
+        # Server-side apply rejects duplicate variables.
+        findings.expect(len(names) == len(set(names)), f"{where} has duplicate environment variables: {names}")
+        # If both variables are set, the CLI uses the password file, even if it holds another user's password.
         findings.expect(not {"DWELL_PASSWORD", "DWELL_PASSWORD_FILE"} <= set(names), f"{where} has two passwords")
 
 
@@ -184,18 +187,18 @@ def check_server(documents_of_case, findings, case):
     spec = server["spec"]["template"]["spec"]
     [container] = spec["containers"]
     for probe in ("startupProbe", "readinessProbe", "livenessProbe"):
-        findings.expect(probe in container, f"{case}: there is no {probe}")
+        findings.expect(probe in container, f"{case}: {probe} is missing")
     path = {name: container[name]["httpGet"]["path"] for name in ("startupProbe", "readinessProbe", "livenessProbe")}
     wanted = {"startupProbe": "/healthz", "readinessProbe": "/readyz", "livenessProbe": "/healthz"}
-    findings.expect(path == wanted, f"{case}: the probes ask {path}")
+    findings.expect(path == wanted, f"{case}: unexpected probe paths: {path}")
     command = container["lifecycle"]["preStop"]["exec"]["command"]
     withdrawal = seconds(command[-1].split("=")[1])
     grace = spec["terminationGracePeriodSeconds"]
-    findings.expect(grace >= withdrawal + 30, f"{case}: {grace} s of grace are too few for {withdrawal} s of withdrawal")
-    findings.expect(server["spec"]["podManagementPolicy"] == "Parallel", f"{case}: founders would wait for each other")
+    findings.expect(grace >= withdrawal + 30, f"{case}: grace period is {grace} s, need {withdrawal + 30} s")
+    findings.expect(server["spec"]["podManagementPolicy"] == "Parallel", f"{case}: bootstrap nodes would wait for each other")
     labels = server["spec"]["template"]["metadata"]["labels"].items()
     names = {document["metadata"]["name"] for document in documents_of_case if document["kind"] == "Service"}
-    findings.expect(server["spec"]["serviceName"] in names, f"{case}: there is no service {server['spec']['serviceName']}")
+    findings.expect(server["spec"]["serviceName"] in names, f"{case}: missing Service {server['spec']['serviceName']}")
     job_labels = [pod["metadata"]["labels"] for document in documents_of_case for pod in pods(document)
                   if document["kind"] == "Job"]
     for document in documents_of_case:
@@ -204,7 +207,7 @@ def check_server(documents_of_case, findings, case):
             selector = document["spec"]["selector"]
             ports = {port["name"] for port in container["ports"]}
             asked = {port["targetPort"] for port in document["spec"]["ports"]}
-            findings.expect(asked <= ports, f"{case}: {place(document)} asks for the ports {asked - ports}")
+            findings.expect(asked <= ports, f"{case}: {place(document)} targets undefined ports: {asked - ports}")
         elif document["kind"] == "PodDisruptionBudget":
             selector = document["spec"]["selector"]["matchLabels"]
         elif document["kind"] == "NetworkPolicy":
@@ -213,7 +216,7 @@ def check_server(documents_of_case, findings, case):
             selected = document["spec"]["selector"]["matchLabels"].items()
             found = [other for other in documents_of_case
                      if other["kind"] == "Service" and selected <= other["metadata"]["labels"].items()]
-            findings.expect(len(found) == 1, f"{case}: the monitor selects {len(found)} services, so that pods count twice")
+            findings.expect(len(found) == 1, f"{case}: the ServiceMonitor selects {len(found)} Services, expected 1")
         if selector is not None:
             findings.expect(selector.items() <= labels, f"{case}: {place(document)} does not select the pods")
             findings.expect(not any(selector.items() <= other.items() for other in job_labels),
@@ -221,12 +224,12 @@ def check_server(documents_of_case, findings, case):
 
 
 def check_rules(documents_of_case, findings, case):
-    """The rules as an operator gets them are those of deploy/prometheus, and promtool takes them."""
+    """Check that the PrometheusRule matches deploy/prometheus and passes promtool."""
     for document in documents_of_case:
         if document["kind"] != "PrometheusRule":
             continue
         original = yaml.safe_load((DEPLOY / "prometheus" / "dwell.rules.yaml").read_text())
-        findings.expect(document["spec"] == original, f"{case}: the rules are not those of deploy/prometheus")
+        findings.expect(document["spec"] == original, f"{case}: the rules differ from deploy/prometheus")
         with tempfile.NamedTemporaryFile("w", suffix=".yaml") as file:
             yaml.safe_dump(document["spec"], file)
             file.flush()
@@ -235,7 +238,7 @@ def check_rules(documents_of_case, findings, case):
 
 
 def leaves(value, path=""):
-    """The values by their paths, down to what is empty or no map."""
+    """Yield the dotted path and value of each leaf. An empty map counts as a leaf."""
     if isinstance(value, dict) and value:
         for key, inner in value.items():
             yield from leaves(inner, f"{path}.{key}" if path else key)
@@ -244,19 +247,19 @@ def leaves(value, path=""):
 
 
 def check_readme(findings):
-    """Its table has each value, with its default, and no other."""
+    """Check that the README lists exactly the values and defaults in values.yaml."""
     values = dict(leaves(yaml.safe_load((CHART / "values.yaml").read_text())))
     rows = re.findall(r"^\| `([A-Za-z.]+)` \| (.+?) \| ", (CHART / "README.md").read_text(), re.MULTILINE)
-    told = {path: default.strip("`") for path, default in rows}
-    for path in values.keys() | told.keys():
-        if path not in told or path not in values:
-            findings.append(f"README.md and values.yaml: only one of them has {path}")
+    listed = {path: default.strip("`") for path, default in rows}
+    for path in values.keys() | listed.keys():
+        if path not in listed or path not in values:
+            findings.append(f"{path} must be in both README.md and values.yaml")
             continue
         default = values[path]
         spelled = {str(default), json.dumps(default), "empty" if default in ("", {}, []) else ""}
         if isinstance(default, list) and default:
             spelled.add("see values.yaml")
-        findings.expect(told[path] in spelled, f"README.md: {path} is {default!r} in values.yaml, not {told[path]}")
+        findings.expect(listed[path] in spelled, f"README.md: {path} is {default!r} in values.yaml, not {listed[path]}")
 
 
 def check_refusals(findings):
@@ -265,12 +268,12 @@ def check_refusals(findings):
             yaml.safe_dump(values, file)
             file.flush()
             done = helm("template", "dwell", CHART, "--values", file.name)
-        findings.expect(done.returncode != 0, f"helm takes {values}")
-        findings.expect(done.returncode == 0 or mention in done.stderr, f"{values}: says {done.stderr.strip()}")
+        findings.expect(done.returncode != 0, f"helm accepted invalid values: {values}")
+        findings.expect(done.returncode == 0 or mention in done.stderr, f"{values}: wrong error: {done.stderr.strip()}")
 
 
 def check_itself(findings, server):
-    """What is wrong is found: a check that cannot fail says nothing."""
+    """Verify that the checks detect deliberately broken manifests."""
     for path, value in [
         (("spec", "replicas"), "three"),
         (("spec", "template", "spec", "containers", 0, "livenessProbe", "periodSecond"), 3),
@@ -282,54 +285,54 @@ def check_itself(findings, server):
             inner = inner[key]
         inner[path[-1]] = value
         found = Findings()
-        validate(wrong, found, "on purpose")
-        findings.expect(len(found) == len(VERSIONS), f"a wrong {'.'.join(map(str, path))} was not noticed: {found}")
-    careless = copy.deepcopy(server["spec"]["template"])
-    careless["spec"]["containers"][0]["securityContext"] = {}
+        validate(wrong, found, "self-test")
+        findings.expect(len(found) == len(VERSIONS), f"invalid {'.'.join(map(str, path))} was not detected: {found}")
+    insecure = copy.deepcopy(server["spec"]["template"])
+    insecure["spec"]["containers"][0]["securityContext"] = {}
     found = Findings()
-    check_pod(careless, found, "on purpose")
-    findings.expect(len(found) >= 3, "a careless pod was not noticed")
+    check_pod(insecure, found, "self-test")
+    findings.expect(len(found) >= 3, "an insecure pod was not detected")
 
 
 def check_closed(findings):
-    """A network policy that names nobody lets nobody in, but the nodes themselves."""
+    """Check that the network policy admits only the release's own pods when `networkPolicy.clients` is empty."""
     closed = documents(template("--set-json", "networkPolicy.clients=[]"))
     rules = [rule for one in closed if one["kind"] == "NetworkPolicy" for rule in one["spec"]["ingress"]]
     selectors = [peer.get("podSelector") for rule in rules for peer in rule.get("from") or [{}]]
-    findings.expect(len(selectors) == 1 and bool(selectors[0]), f"a network policy that names nobody lets in {selectors}")
+    findings.expect(len(selectors) == 1 and bool(selectors[0]), f"a network policy with no clients admits {selectors}")
 
 
 def check_compose(findings):
     services = yaml.safe_load((DEPLOY / "compose.yaml").read_text())["services"]
-    findings.expect(len(services) == 3, f"compose.yaml has {len(services)} nodes")
+    findings.expect(len(services) == 3, f"compose.yaml has {len(services)} nodes, expected 3")
     members = [[word for word in service["command"] if word.startswith("--member=")] for service in services.values()]
-    findings.expect(all(others == members[0] for others in members), "compose.yaml: the nodes differ in their members")
+    findings.expect(all(others == members[0] for others in members), "compose.yaml: the member lists differ")
     for number, (name, service) in enumerate(services.items(), start=1):
-        findings.expect(f"--node-id={number}" in service["command"], f"compose.yaml: {name} has another number")
+        findings.expect(f"--node-id={number}" in service["command"], f"compose.yaml: {name} has the wrong node ID")
         wanted = f"--member={number}={name}:7601,{name}:7600"
-        findings.expect(wanted in members[0], f"compose.yaml: {wanted} is no member")
+        findings.expect(wanted in members[0], f"compose.yaml: {wanted} is missing")
         findings.expect(service.get("read_only") is True and service.get("cap_drop") == ["ALL"],
-                        f"compose.yaml: {name} has more rights than it needs")
+                        f"compose.yaml: {name} must be read-only and drop all capabilities")
 
 
 def check_container(findings, server):
-    """The image and the chart agree on the binary and its user."""
+    """Check that the image and the chart use the same binary path and user ID."""
     text = (DEPLOY / "container" / "Containerfile").read_text()
     defaults = dict(re.findall(r"^ARG (\w+)=(\S+)", text, re.MULTILINE))
     bases = [defaults.get(name, "") for name in re.findall(r"^FROM \$\{(\w+)\}", text, re.MULTILINE)]
     findings.expect(len(bases) == 2 and all(re.search(r":[^:]*\d|:nonroot$", base) for base in bases),
-                    f"Containerfile: {bases} are not two bases of fixed versions, which arguments can replace")
+                    f"Containerfile: expected two pinned base images set through ARG, found {bases}")
     spec = server["spec"]["template"]["spec"]
     [entry] = re.findall(r'^ENTRYPOINT \["(.+)"\]$', text, re.MULTILINE)
-    findings.expect([entry] == spec["containers"][0]["command"], f"Containerfile: the binary is {entry}")
+    findings.expect([entry] == spec["containers"][0]["command"], f"Containerfile: unexpected entrypoint {entry}")
     [user] = re.findall(r"^USER (\d+):", text, re.MULTILINE)
-    findings.expect(int(user) == spec["securityContext"]["runAsUser"], f"Containerfile: the user is {user}")
+    findings.expect(int(user) == spec["securityContext"]["runAsUser"], f"Containerfile: unexpected user {user}")
 
 
 def check():
     findings = Findings()
     cases = rendered()
-    findings.expect(len(cases) >= 4, f"only {len(cases)} value files")
+    findings.expect(len(cases) >= 4, f"expected at least 4 values files, found {len(cases)}")
     cases["manifests"] = documents(MANIFESTS.read_text())
     for path in VALUES:
         done = helm("lint", "--strict", CHART, "--values", path)
@@ -348,13 +351,15 @@ def check():
     check_itself(findings, server)
     check_container(findings, server)
     check_refusals(findings)
+    legacy = template("--set=replicaCount=5,founders=5")
+    findings.expect("--bootstrap-nodes=5" in legacy, "the deprecated value `founders` is ignored")
     check_closed(findings)
     check_readme(findings)
     check_compose(findings)
-    findings.expect(MANIFESTS.read_text() == manifests(), f"{MANIFESTS.name} is not what the chart gives: make kube-manifests")
+    findings.expect(MANIFESTS.read_text() == manifests(), f"{MANIFESTS.name} is stale; run `make kube-manifests`")
     if findings:
         sys.exit("\n".join(findings))
-    print(f"{len(cases)} cases are valid for Kubernetes {', '.join(VERSIONS)}; {len(REFUSED)} wrong values are refused")
+    print(f"{len(cases)} cases are valid for Kubernetes {', '.join(VERSIONS)}; {len(REFUSED)} invalid cases rejected")
 
 
 def main(arguments):

@@ -1,5 +1,5 @@
-# Workers of the queue `renderings`: from none to 50, one for every 10 messages that are ready, that a worker has, or that
-# become due within the next three minutes. See docs/keda.md.
+# Scales the workers of the `renderings` queue from 0 to 50, with one worker per 10 messages that are ready, leased or
+# due within three minutes. See docs/guides/autoscaling.md.
 apiVersion: keda.sh/v1alpha1
 kind: ScaledObject
 metadata:
@@ -9,28 +9,29 @@ spec:
     name: renderers
   minReplicaCount: 0
   maxReplicaCount: 50
-  # How often KEDA asks, and how long nothing must be to do before the last worker goes, in seconds.
+  # The polling interval, and the idle time before scaling to zero, in seconds.
   pollingInterval: 15
   cooldownPeriod: 120
   triggers:
-    # `external-push` in place of `external` has the first worker started within a second, and not at the next question.
+    # `external-push` starts the first worker within a second, whereas `external` waits for the next poll.
     - type: external-push
       metadata:
-        # The service for clients, in the form NAME.NAMESPACE: it leads to nodes that are ready.
+        # Dwell's client Service (NAME.NAMESPACE), which routes to ready nodes.
         scalerAddress: dwell.dwell.svc.cluster.local:7600
         queue: renderings
-        # Dwell's namespace that the queue is in, not Kubernetes'.
+        # The Dwell namespace of the queue. This is not a Kubernetes namespace.
         namespace: default
         messagesPerReplica: "10"
-        # As long as a worker takes to start, with its machine, and pollingInterval.
+        # Set this to a worker's startup time, including node provisioning, plus pollingInterval.
         leadTime: 3m
         activationMessages: "0"
         countLeased: "true"
-        # With TLS, as the TriggerAuthentication below.
+        # For TLS, uncomment these lines and the TriggerAuthentication below.
         # enableTLS: "true"
       # authenticationRef:
       #   name: dwell
-# With TLS and users: a secret of the type kubernetes.io/tls, whose certificate has the common name `keda`, for
+# With TLS and authentication, create a kubernetes.io/tls Secret whose certificate has the common name `keda`, and add
+# the matching user:
 #   dwell user add keda --no-password --read 'renderings'
 # ---
 # apiVersion: keda.sh/v1alpha1

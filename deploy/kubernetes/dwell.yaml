@@ -1,7 +1,7 @@
-# Three nodes, without Helm. Made from the chart by `make kube-manifests`; `make kube-check` compares. Put your image in, make the two
-# secrets that it names (docs/kubernetes.md, "Without Helm"), then
+# A three-node cluster without Helm, generated from the chart by `make kube-manifests`.
+# Set your image, create the two referenced Secrets (see docs/operations/kubernetes.md), then run:
 #   kubectl apply --filename dwell.yaml
-# More pods join when `replicas` grows; `--founders` stays as it is. Before it becomes less, remove the members that go:
+# To scale up, raise `replicas`. Never change `--bootstrap-nodes`. Before scaling down, remove the surplus members:
 #   kubectl --namespace dwell exec dwell-0 -- /usr/local/bin/dwell pod prune --replicas COUNT \
 #     --host 'dwell-{ordinal}.dwell-peers.dwell.svc.cluster.local'
 ---
@@ -29,7 +29,7 @@ spec:
       app.kubernetes.io/component: server
   policyTypes: [Ingress, Egress]
   ingress:
-    # The nodes among themselves, on all ports: pods ask each other how far they are by HTTP.
+    # Allow traffic between the release's pods. They use the HTTP port to query each other's bootstrap status.
     - from:
         - podSelector:
             matchLabels:
@@ -50,7 +50,7 @@ spec:
               app.kubernetes.io/name: dwell
               app.kubernetes.io/instance: dwell
               app.kubernetes.io/component: server
-    # Names of the other pods, wherever the DNS is.
+    # Allow DNS to any destination, so that pods can resolve their peers.
     - ports:
         - port: 53
           protocol: UDP
@@ -167,11 +167,12 @@ metadata:
 spec:
   replicas: 3
   serviceName: dwell-peers
-  # Founders wait for each other, and after a power cut all are needed at once. Updates go one by one all the same.
+  # Pods must start together, because they wait for each other at bootstrap and after a full outage. Updates still
+  # replace one pod at a time.
   podManagementPolicy: Parallel
   updateStrategy:
     type: RollingUpdate
-  # A volume that is there again is worth a copy of everything: a pod that comes back goes on with it.
+  # Keep the volumes, so that a returning pod reuses its data instead of copying everything from its peers.
   persistentVolumeClaimRetentionPolicy:
     whenScaled: Retain
     whenDeleted: Retain
@@ -191,7 +192,7 @@ spec:
     spec:
       serviceAccountName: dwell
       automountServiceAccountToken: false
-      # Variables of a service named dwell would begin as settings do.
+      # Service links would inject DWELL_* variables, the prefix that Dwell uses for its settings.
       enableServiceLinks: false
       terminationGracePeriodSeconds: 60
       securityContext:
@@ -199,7 +200,7 @@ spec:
         runAsUser: 65532
         runAsGroup: 65532
         fsGroup: 65532
-        # Of a large volume this takes long, and is needed once.
+        # Changing ownership is slow on a large volume and is only needed once.
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile:
           type: RuntimeDefault
@@ -228,7 +229,7 @@ spec:
         - name: dwell
           image: "dwell:0.1.0"
           imagePullPolicy: IfNotPresent
-          # Why a node ended is the last line of its log.
+          # A node that fails prints the reason at the end of its log.
           terminationMessagePolicy: FallbackToLogsOnError
           command: [/usr/local/bin/dwell]
           args:
@@ -236,14 +237,14 @@ spec:
             - run
             - --config=/etc/dwell/dwell.toml
             - --pod-name=$(POD_NAME)
-            - --founders=3
+            - --bootstrap-nodes=3
             - --host=dwell-{ordinal}.dwell-peers.dwell.svc.cluster.local
           env:
             - name: POD_NAME
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.name
-            # Empty where Kubernetes does not copy the zone of a node to its pods.
+            # The zone is empty unless Kubernetes copies the node's zone label to its pods.
             - name: DWELL_ZONE
               valueFrom:
                 fieldRef:
@@ -252,11 +253,13 @@ spec:
               value: /var/lib/dwell/data
             - name: DWELL_CLIENT_ADDRESS
               value: "0.0.0.0:7600"
+            - name: DWELL_AMQP_ENABLED
+              value: "false"
             - name: DWELL_PEER_ADDRESS
               value: "0.0.0.0:7601"
             - name: DWELL_HTTP_ADDRESS
               value: "0.0.0.0:7602"
-            # Of the commands that are run in this pod, preStop's included: its own node.
+            # Point CLI commands in this pod, including the preStop hook, at the local node.
             - name: DWELL_SERVER
               value: $(POD_NAME).dwell-peers.dwell.svc.cluster.local:7600
             - name: DWELL_TLS_CA
@@ -276,8 +279,8 @@ spec:
               containerPort: 7601
             - name: http
               containerPort: 7602
-          # Opening the stores may take long, and is not served: kill only what takes longer than it ever should. Whose
-          # files are damaged, or whose disk fails, ends by itself.
+          # The node does not respond while it opens its storage, which can be slow. A long timeout is safe, because the
+          # node exits on corruption or disk failure.
           startupProbe:
             httpGet:
               path: /healthz
@@ -285,7 +288,7 @@ spec:
             periodSeconds: 2
             timeoutSeconds: 2
             failureThreshold: 900
-          # Whether clients may be sent here: there is a leader, and little to catch up on.
+          # A node is ready for clients when it has a leader and has nearly caught up.
           readinessProbe:
             httpGet:
               path: /readyz
@@ -293,7 +296,7 @@ spec:
             periodSeconds: 2
             timeoutSeconds: 2
             failureThreshold: 2
-          # Whether it runs at all. Copying a snapshot, waiting for a leader or for the other founders is running.
+          # A node stays live while it receives a snapshot, or waits for a leader or for other bootstrap nodes.
           livenessProbe:
             httpGet:
               path: /healthz

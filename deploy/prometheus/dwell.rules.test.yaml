@@ -1,11 +1,12 @@
-# For `promtool test rules`. Each alert fires in the cluster `fires` after its time, and not before, and never in the cluster `holds`.
+# Tests for `promtool test rules`. Each alert must fire for the cluster `fires` only after its `for` duration, and never
+# for the cluster `holds`.
 rule_files:
   - dwell.rules.yaml
 
 evaluation_interval: 15s
 
 tests:
-  # Replicas that cannot follow their leader, and the catalog lease.
+  # Diverged replicas, stalled replicas and a missing catalog lease.
   - interval: 30s
     input_series:
       - series: 'dwell_replicas_diverged{job="dwell", cluster="fires", instance="1"}'
@@ -37,7 +38,7 @@ tests:
           - labels: ALERTS{alertname="DwellNoCatalogLease", alertstate="firing", cluster="fires", instance="1", job="dwell", severity="warning"}
             value: 1
 
-  # The last scrape, after five minutes, is looked at for another five. The alert is of no cluster, since there is none to name.
+  # The last sample, at 5m, stays in the lookback window until 10m. Without targets, the alert has no `cluster` label.
   - interval: 15s
     input_series:
       - series: 'up{job="dwell", cluster="any", instance="1"}'
@@ -52,7 +53,7 @@ tests:
           - labels: ALERTS{alertname="DwellNotScraped", alertstate="firing", job="dwell", severity="critical"}
             value: 1
 
-  # One scrape that failed is nothing yet.
+  # A single failed scrape does not trigger the alert.
   - interval: 15s
     input_series:
       - series: 'up{job="dwell", cluster="fires", instance="1"}'
@@ -84,7 +85,7 @@ tests:
           - labels: ALERTS{alertname="DwellNodeRestarts", alertstate="firing", cluster="fires", job="dwell", instance="1", severity="warning"}
             value: 1
 
-  # No leader; too much to apply; recovering.
+  # A node is not ready if it has no leader, has too many unapplied entries, or is recovering.
   - interval: 15s
     input_series:
       - series: 'dwell_raft_leader_id{job="dwell", cluster="fires", instance="1"}'
@@ -133,7 +134,7 @@ tests:
           - labels: ALERTS{alertname="DwellNodeNotReady", alertstate="firing", cluster="fires", job="dwell", instance="3", severity="warning"}
             value: 1
 
-  # A cluster without queues has nothing to tell.
+  # A cluster without queues exports no queue metrics and must not trigger the alert.
   - interval: 15s
     input_series:
       - series: 'up{job="dwell", cluster="fires", instance="1"}'
@@ -149,13 +150,13 @@ tests:
       - series: 'dwell_queue_consumers{job="dwell", cluster="holds", instance="2", namespace="shop", queue="a"}'
         values: 1+0x40
     promql_expr_test:
-      - expr: ALERTS{alertname="DwellStateSilent", alertstate="firing"}
+      - expr: ALERTS{alertname="DwellStateMachineUnresponsive", alertstate="firing"}
         eval_time: 4m45s
         exp_samples: []
-      - expr: ALERTS{alertname="DwellStateSilent", alertstate="firing"}
+      - expr: ALERTS{alertname="DwellStateMachineUnresponsive", alertstate="firing"}
         eval_time: 6m
         exp_samples:
-          - labels: ALERTS{alertname="DwellStateSilent", alertstate="firing", cluster="fires", job="dwell", instance="1", severity="warning"}
+          - labels: ALERTS{alertname="DwellStateMachineUnresponsive", alertstate="firing", cluster="fires", job="dwell", instance="1", severity="warning"}
             value: 1
 
   - interval: 15s
@@ -242,7 +243,8 @@ tests:
           - labels: ALERTS{alertname="DwellReplicaOffline", alertstate="firing", cluster="fires", job="dwell", instance="1", state="offline", severity="critical"}
             value: 1
 
-  # One of three is down and one recovers, against one of three down. And nothing is left of the third cluster.
+  # A three-node cluster keeps its quorum with one node down, but loses it if a second node is recovering. In the third
+  # cluster, all nodes are down.
   - interval: 15s
     input_series:
       - series: 'up{job="dwell", cluster="fires", instance="1"}'
@@ -279,7 +281,7 @@ tests:
           - labels: ALERTS{alertname="DwellMajorityLost", alertstate="firing", cluster="dead", job="dwell", severity="critical"}
             value: 1
 
-  # An election takes a moment.
+  # A brief election does not trigger the alert.
   - interval: 15s
     input_series:
       - series: 'dwell_raft_is_leader{job="dwell", cluster="fires", instance="1"}'
@@ -300,7 +302,7 @@ tests:
           - labels: ALERTS{alertname="DwellNoLeader", alertstate="firing", cluster="fires", job="dwell", severity="critical"}
             value: 1
 
-  # The same of namespaces. Followers say 0.
+  # A brief election in a namespace does not trigger the alert. Followers always report 0.
   - interval: 15s
     input_series:
       - series: 'dwell_cluster_leaderless{job="dwell", cluster="fires", instance="1"}'
@@ -319,7 +321,7 @@ tests:
           - labels: ALERTS{alertname="DwellNamespaceNoLeader", alertstate="firing", cluster="fires", job="dwell", severity="critical"}
             value: 1
 
-  # One of two peers may be lost; what a follower says is old; and so is what is not tried any more.
+  # The alert ignores the loss of one of two peers, a follower's stale view, and peers that are no longer called.
   - interval: 15s
     input_series:
       - series: 'dwell_raft_is_leader{job="dwell", cluster="fires", instance="1"}'
@@ -363,16 +365,16 @@ tests:
       - series: 'dwell_peer_failures_total{job="dwell", cluster="holds", instance="3", peer="3:7601"}'
         values: 7+0x20
     promql_expr_test:
-      - expr: ALERTS{alertname="DwellLeaderCutOff", alertstate="firing"}
+      - expr: ALERTS{alertname="DwellLeaderIsolated", alertstate="firing"}
         eval_time: 15s
         exp_samples: []
-      - expr: ALERTS{alertname="DwellLeaderCutOff", alertstate="firing"}
+      - expr: ALERTS{alertname="DwellLeaderIsolated", alertstate="firing"}
         eval_time: 4m
         exp_samples:
-          - labels: ALERTS{alertname="DwellLeaderCutOff", alertstate="firing", cluster="fires", job="dwell", instance="1", severity="critical"}
+          - labels: ALERTS{alertname="DwellLeaderIsolated", alertstate="firing", cluster="fires", job="dwell", instance="1", severity="critical"}
             value: 1
 
-  # Nodes are not scraped at the same moment: for one scrape there seem to be two.
+  # Nodes are scraped at different moments, so two of them can appear to lead for one scrape.
   - interval: 15s
     input_series:
       - series: 'dwell_raft_is_leader{job="dwell", cluster="fires", instance="1"}'
@@ -393,7 +395,7 @@ tests:
           - labels: ALERTS{alertname="DwellTwoLeaders", alertstate="firing", cluster="fires", job="dwell", severity="warning"}
             value: 1
 
-  # A busy leader has always entries under way, a follower may have some for ever, and an idle leader none.
+  # The alert ignores a busy leader's in-flight entries, a follower's uncommitted entries, and an idle leader.
   - interval: 15s
     input_series:
       - series: 'dwell_raft_is_leader{job="dwell", cluster="fires", instance="1"}'
@@ -430,7 +432,7 @@ tests:
           - labels: ALERTS{alertname="DwellCommitsStall", alertstate="firing", cluster="fires", job="dwell", instance="1", severity="critical"}
             value: 1
 
-  # A new node begins at 0, and has not seen the elections before.
+  # A new node starts at term 0. Catching up with the current term must not count as elections.
   - interval: 15s
     input_series:
       - series: 'dwell_raft_term{job="dwell", cluster="fires", instance="1"}'
@@ -448,7 +450,7 @@ tests:
           - labels: ALERTS{alertname="DwellLeaderChanges", alertstate="firing", cluster="fires", job="dwell", severity="warning"}
             value: 1
 
-  # A scrape apart is no lag, and a recovering node has an alert of its own.
+  # A difference of one scrape interval is not lag. Recovering nodes have a separate alert.
   - interval: 15s
     input_series:
       - series: 'dwell_raft_committed_index{job="dwell", cluster="fires", instance="2"}'
@@ -547,7 +549,7 @@ tests:
           - labels: ALERTS{alertname="DwellLogSyncSlow", alertstate="firing", cluster="fires", job="dwell", instance="1", severity="warning"}
             value: 1
 
-  # What an idle node has in its queue waits for nobody; and a slow disk is not one that hangs.
+  # Neither queued requests on an idle node nor a slow disk count as a stall.
   - interval: 15s
     input_series:
       - series: 'dwell_log_write_queue{job="dwell", cluster="fires", instance="1"}'
@@ -572,7 +574,7 @@ tests:
           - labels: ALERTS{alertname="DwellLogStalls", alertstate="firing", cluster="fires", job="dwell", instance="1", severity="critical"}
             value: 1
 
-  # A queue that is empty now and then is kept up with.
+  # If the write queue drains occasionally, the disk is keeping up.
   - interval: 15s
     input_series:
       - series: 'dwell_log_write_queue{job="dwell", cluster="fires", instance="1"}'
@@ -629,7 +631,7 @@ tests:
           - labels: ALERTS{alertname="DwellLogNotPurged", alertstate="firing", cluster="fires", job="dwell", instance="1", severity="warning"}
             value: 1
 
-  # Up to 16 MiB are usual, and an idle node keeps what it has.
+  # Up to 16 MiB of unwritten state is normal, and an idle node does not flush it.
   - interval: 15s
     input_series:
       - series: 'dwell_state_unwritten_bytes{job="dwell", cluster="fires", instance="1"}'
@@ -808,7 +810,7 @@ tests:
           - labels: ALERTS{alertname="DwellProposalQueueFills", alertstate="firing", cluster="fires", job="dwell", instance="1", severity="warning"}
             value: 1
 
-  # A node that was restarted has lost the last hundred until it has replayed its log.
+  # A restarted node's counter is 100 lower until the node has replayed its log.
   - interval: 15s
     input_series:
       - series: 'dwell_queue_dead_lettered_total{job="dwell", cluster="fires", instance="1", namespace="default", queue="a"}'
@@ -826,7 +828,7 @@ tests:
           - labels: ALERTS{alertname="DwellDeadLettersRise", alertstate="firing", cluster="fires", job="dwell", namespace="default", queue="a", severity="warning"}
             value: 1
 
-  # Some dead letters do not hide what is dropped beside them; and what expires is dropped as well.
+  # Dead-lettering some messages must not hide that others are dropped. Expired messages count as dropped.
   - interval: 15s
     input_series:
       - series: 'dwell_queue_expired_total{job="dwell", cluster="fires", instance="1", namespace="default", queue="a"}'
@@ -887,7 +889,36 @@ tests:
           - labels: ALERTS{alertname="DwellDeadLettersLost", alertstate="firing", cluster="fires", job="dwell", namespace="default", queue="a", severity="warning"}
             value: 1
 
-  # Full for a moment only.
+  # Dead letters that are routed within minutes do not trigger the alert, and retained ones do not count as dropped.
+  - interval: 15s
+    input_series:
+      - series: 'dwell_queue_messages{job="dwell", cluster="fires", instance="1", namespace="default", queue="a", state="retained"}'
+        values: 0+1x80
+      - series: 'dwell_queue_rejected_total{job="dwell", cluster="fires", instance="1", namespace="default", queue="a"}'
+        values: 0+1x80
+      - series: 'dwell_queue_expired_total{job="dwell", cluster="fires", instance="1", namespace="default", queue="a"}'
+        values: 0+0x80
+      - series: 'dwell_queue_exhausted_total{job="dwell", cluster="fires", instance="1", namespace="default", queue="a"}'
+        values: 0+0x80
+      - series: 'dwell_queue_overflowed_total{job="dwell", cluster="fires", instance="1", namespace="default", queue="a"}'
+        values: 0+0x80
+      - series: 'dwell_queue_dead_lettered_total{job="dwell", cluster="fires", instance="1", namespace="default", queue="a"}'
+        values: 0+0x80
+      - series: 'dwell_queue_dead_letters_lost_total{job="dwell", cluster="fires", instance="1", namespace="default", queue="a"}'
+        values: 0+0x80
+      - series: 'dwell_queue_messages{job="dwell", cluster="holds", instance="1", namespace="default", queue="a", state="retained"}'
+        values: 0+0x56 3+0x10 0+0x12
+    promql_expr_test:
+      - expr: ALERTS{alertname="DwellDeadLettersRetained", alertstate="firing"}
+        eval_time: 16m
+        exp_samples:
+          - labels: ALERTS{alertname="DwellDeadLettersRetained", alertstate="firing", cluster="fires", job="dwell", namespace="default", queue="a", severity="warning"}
+            value: 1
+      - expr: ALERTS{alertname="DwellMessagesDropped"}
+        eval_time: 16m
+        exp_samples: []
+
+  # A queue that is only briefly full does not trigger the alert.
   - interval: 15s
     input_series:
       - series: 'dwell_queue_refused_total{job="dwell", cluster="fires", instance="1", namespace="default", queue="a"}'
@@ -904,7 +935,7 @@ tests:
           - labels: ALERTS{alertname="DwellQueueFull", alertstate="firing", cluster="fires", job="dwell", namespace="default", queue="a", severity="warning"}
             value: 1
 
-  # Few are ready; consumers that hold their credit; receive calls.
+  # The alert ignores small backlogs, queues with busy consumers, and queues that are polled with `Receive`.
   - interval: 15s
     input_series:
       - series: 'dwell_namespace_is_leader{job="dwell", cluster="fires", instance="1", namespace="default"}'
@@ -935,19 +966,19 @@ tests:
         values: 0+0x140
       - series: 'dwell_queue_delivered_total{job="dwell", cluster="holds", instance="1", namespace="default", queue="received"}'
         values: 50+7x140
-      # Of the same name in another namespace, which another node leads: its consumers are of no help.
+      # Consumers of a queue with the same name in another namespace, led by another node, must not count.
       - series: 'dwell_namespace_is_leader{job="dwell", cluster="fires", instance="2", namespace="shop"}'
         values: 1+0x140
       - series: 'dwell_queue_consumers{job="dwell", cluster="fires", instance="2", namespace="shop", queue="a"}'
         values: 2+0x140
     promql_expr_test:
-      - expr: ALERTS{alertname="DwellQueueUnattended", alertstate="firing"}
+      - expr: ALERTS{alertname="DwellQueueNoConsumers", alertstate="firing"}
         eval_time: 14m45s
         exp_samples: []
-      - expr: ALERTS{alertname="DwellQueueUnattended", alertstate="firing"}
+      - expr: ALERTS{alertname="DwellQueueNoConsumers", alertstate="firing"}
         eval_time: 32m
         exp_samples:
-          - labels: ALERTS{alertname="DwellQueueUnattended", alertstate="firing", cluster="fires", job="dwell", namespace="default", queue="a", severity="warning"}
+          - labels: ALERTS{alertname="DwellQueueNoConsumers", alertstate="firing", cluster="fires", job="dwell", namespace="default", queue="a", severity="warning"}
             value: 1
 
   - interval: 15s
@@ -986,30 +1017,30 @@ tests:
     input_series:
       - series: 'dwell_queue_returned_total{job="dwell", cluster="fires", instance="1", namespace="default", queue="a"}'
         values: 0+8x140
-      - series: 'dwell_queue_given_back_total{job="dwell", cluster="fires", instance="1", namespace="default", queue="a"}'
+      - series: 'dwell_queue_requeued_total{job="dwell", cluster="fires", instance="1", namespace="default", queue="a"}'
         values: 0+1x140
       - series: 'dwell_queue_delivered_total{job="dwell", cluster="fires", instance="1", namespace="default", queue="a"}'
         values: 0+10x140
       - series: 'dwell_queue_returned_total{job="dwell", cluster="holds", instance="1", namespace="default", queue="a"}'
         values: 0+8x140
-      - series: 'dwell_queue_given_back_total{job="dwell", cluster="holds", instance="1", namespace="default", queue="a"}'
+      - series: 'dwell_queue_requeued_total{job="dwell", cluster="holds", instance="1", namespace="default", queue="a"}'
         values: 0+0x140
       - series: 'dwell_queue_delivered_total{job="dwell", cluster="holds", instance="1", namespace="default", queue="a"}'
         values: 0+100x140
       - series: 'dwell_queue_returned_total{job="dwell", cluster="closes", instance="1", namespace="default", queue="a"}'
         values: 0+8x140
-      - series: 'dwell_queue_given_back_total{job="dwell", cluster="closes", instance="1", namespace="default", queue="a"}'
+      - series: 'dwell_queue_requeued_total{job="dwell", cluster="closes", instance="1", namespace="default", queue="a"}'
         values: 0+7x140
       - series: 'dwell_queue_delivered_total{job="dwell", cluster="closes", instance="1", namespace="default", queue="a"}'
         values: 0+10x140
     promql_expr_test:
-      - expr: ALERTS{alertname="DwellDeliveriesReturn", alertstate="firing"}
+      - expr: ALERTS{alertname="DwellRedeliveryRateHigh", alertstate="firing"}
         eval_time: 14m45s
         exp_samples: []
-      - expr: ALERTS{alertname="DwellDeliveriesReturn", alertstate="firing"}
+      - expr: ALERTS{alertname="DwellRedeliveryRateHigh", alertstate="firing"}
         eval_time: 32m
         exp_samples:
-          - labels: ALERTS{alertname="DwellDeliveriesReturn", alertstate="firing", cluster="fires", job="dwell", namespace="default", queue="a", severity="warning"}
+          - labels: ALERTS{alertname="DwellRedeliveryRateHigh", alertstate="firing", cluster="fires", job="dwell", namespace="default", queue="a", severity="warning"}
             value: 1
 
   - interval: 15s
@@ -1030,7 +1061,7 @@ tests:
           - labels: ALERTS{alertname="DwellUnroutable", alertstate="firing", cluster="fires", job="dwell", severity="warning"}
             value: 1
 
-  # One firing in an hour is lost. Those that are skipped are skipped by policy.
+  # A single lost firing triggers the alert. Firings skipped by the misfire policy do not.
   - interval: 15s
     input_series:
       - series: 'dwell_schedule_firings_total{job="dwell", cluster="fires", instance="1", outcome="unroutable"}'
@@ -1051,7 +1082,7 @@ tests:
           - labels: ALERTS{alertname="DwellScheduleFiringsLost", alertstate="firing", cluster="fires", job="dwell", outcome="unroutable", severity="warning"}
             value: 1
 
-  # Eight days at first, for the promtool clock begins at 0. One that is exchanged in between does not fire.
+  # The promtool clock starts at 0, so the certificates expire after eight days. One of them is renewed in time.
   - interval: 1m
     input_series:
       - series: 'dwell_tls_certificate_expiry_timestamp_seconds{job="dwell", cluster="fires", instance="1", port="peers"}'
@@ -1068,7 +1099,7 @@ tests:
           - labels: ALERTS{alertname="DwellCertificateExpires", alertstate="firing", cluster="fires", job="dwell", instance="1", port="peers", severity="warning"}
             value: 1
 
-  # A key that comes a moment after its certificate is no failure.
+  # A key file that is written shortly after its certificate does not trigger the alert.
   - interval: 15s
     input_series:
       - series: 'dwell_tls_reloads_total{job="dwell", cluster="fires", instance="1", port="clients", outcome="failed"}'
@@ -1109,7 +1140,7 @@ tests:
           - labels: ALERTS{alertname="DwellTokenKeysNotReloaded", alertstate="firing", cluster="fires", job="dwell", instance="1", severity="warning"}
             value: 1
 
-  # A forgotten client that asks now and then; calls that are let in.
+  # Occasional failed logins and successful logins do not trigger the alert.
   - interval: 15s
     input_series:
       - series: 'dwell_authentications_total{job="dwell", cluster="fires", instance="1", outcome="refused"}'
@@ -1128,7 +1159,7 @@ tests:
           - labels: ALERTS{alertname="DwellLoginsRefused", alertstate="firing", cluster="fires", job="dwell", severity="warning"}
             value: 1
 
-  # A rolling upgrade is over within six hours.
+  # A rolling upgrade that finishes within six hours does not trigger the alert.
   - interval: 5m
     input_series:
       - series: 'dwell_build_info{job="dwell", cluster="fires", instance="1", version="0.1.0", command_format="2"}'
@@ -1151,7 +1182,7 @@ tests:
           - labels: ALERTS{alertname="DwellVersionsDiffer", alertstate="firing", cluster="fires", job="dwell", severity="warning"}
             value: 1
 
-  # Clients without TLS come by now and then.
+  # Occasional plaintext connections from clients do not trigger the alert.
   - interval: 15s
     input_series:
       - series: 'dwell_tls_handshake_failures_total{job="dwell", cluster="fires", instance="1", port="peers"}'
@@ -1170,7 +1201,7 @@ tests:
           - labels: ALERTS{alertname="DwellHandshakesFail", alertstate="firing", cluster="fires", instance="1", job="dwell", port="peers", severity="warning"}
             value: 1
 
-  # One scaler that asks for a queue that is not there, among others.
+  # One misconfigured scaler among several working ones does not trigger the alert.
   - interval: 15s
     input_series:
       - series: 'dwell_scaler_requests_total{job="dwell", cluster="fires", instance="1", outcome="refused"}'
@@ -1195,7 +1226,7 @@ tests:
           - labels: ALERTS{alertname="DwellScalerFails", alertstate="firing", cluster="fires", job="dwell", severity="warning"}
             value: 1
 
-  # A collector that was restarted is no reason.
+  # A collector restart does not trigger the alert.
   - interval: 15s
     input_series:
       - series: 'dwell_trace_spans_total{job="dwell", cluster="fires", instance="1", outcome="failed"}'
@@ -1216,7 +1247,7 @@ tests:
           - labels: ALERTS{alertname="DwellTracesLost", alertstate="firing", cluster="fires", instance="1", job="dwell", severity="warning"}
             value: 1
 
-  # A jump by a day, told of for an hour, and one by ten minutes.
+  # A jump of one day triggers the alert for an hour. A jump of ten minutes does not trigger it.
   - interval: 1m
     input_series:
       - series: 'dwell_clock_jump_seconds{job="dwell", cluster="fires", instance="1"}'
@@ -1224,21 +1255,21 @@ tests:
       - series: 'dwell_clock_jump_seconds{job="dwell", cluster="holds", instance="1"}'
         values: 0+0x4 600+0x100
     promql_expr_test:
-      - expr: ALERTS{alertname="DwellMachineTimeJumped", alertstate="firing"}
+      - expr: ALERTS{alertname="DwellClusterTimeJumped", alertstate="firing"}
         eval_time: 10m
         exp_samples:
-          - labels: ALERTS{alertname="DwellMachineTimeJumped", alertstate="firing", cluster="fires", job="dwell", severity="warning"}
+          - labels: ALERTS{alertname="DwellClusterTimeJumped", alertstate="firing", cluster="fires", job="dwell", severity="warning"}
             value: 1
-      - expr: ALERTS{alertname="DwellMachineTimeJumped", alertstate="firing"}
+      - expr: ALERTS{alertname="DwellClusterTimeJumped", alertstate="firing"}
         eval_time: 90m
         exp_samples: []
 
-  # A clock that is wrong for good, and one for half a minute; what a follower sees does not count.
+  # A clock that stays wrong triggers the alert, unlike one that is wrong for 30 s. Only the leader's view counts.
   - interval: 15s
     input_series:
       - series: 'dwell_raft_is_leader{job="dwell", cluster="fires", instance="1"}'
         values: 1+0x40
-      - series: 'dwell_clock_wrong{job="dwell", cluster="fires", instance="1", node="2"}'
+      - series: 'dwell_clock_outlier{job="dwell", cluster="fires", instance="1", node="2"}'
         values: 1+0x40
       - series: 'dwell_clock_holdover{job="dwell", cluster="fires", instance="1"}'
         values: 1+0x40
@@ -1248,9 +1279,9 @@ tests:
         values: 1+0x40
       - series: 'dwell_raft_is_leader{job="dwell", cluster="holds", instance="2"}'
         values: 0+0x40
-      - series: 'dwell_clock_wrong{job="dwell", cluster="holds", instance="1", node="2"}'
+      - series: 'dwell_clock_outlier{job="dwell", cluster="holds", instance="1", node="2"}'
         values: 1 1 0+0x38
-      - series: 'dwell_clock_wrong{job="dwell", cluster="holds", instance="2", node="3"}'
+      - series: 'dwell_clock_outlier{job="dwell", cluster="holds", instance="2", node="3"}'
         values: 1+0x40
       - series: 'dwell_clock_holdover{job="dwell", cluster="holds", instance="1"}'
         values: 1 1 0+0x38
@@ -1261,21 +1292,21 @@ tests:
       - series: 'dwell_clock_error_seconds{job="dwell", cluster="holds", instance="2"}'
         values: 90+0x40
     promql_expr_test:
-      - expr: ALERTS{alertname="DwellClockWrong", alertstate="firing"}
+      - expr: ALERTS{alertname="DwellClockOutlier", alertstate="firing"}
         eval_time: 45s
         exp_samples: []
-      - expr: ALERTS{alertname="DwellClockWrong", alertstate="firing"}
+      - expr: ALERTS{alertname="DwellClockOutlier", alertstate="firing"}
         eval_time: 2m
         exp_samples:
-          - labels: ALERTS{alertname="DwellClockWrong", alertstate="firing", cluster="fires", job="dwell", node="2", severity="warning"}
+          - labels: ALERTS{alertname="DwellClockOutlier", alertstate="firing", cluster="fires", job="dwell", node="2", severity="warning"}
             value: 1
       - expr: ALERTS{alertname="DwellClocksDisagree", alertstate="firing"}
         eval_time: 2m
         exp_samples:
           - labels: ALERTS{alertname="DwellClocksDisagree", alertstate="firing", cluster="fires", job="dwell", severity="warning"}
             value: 1
-      - expr: ALERTS{alertname="DwellMachineTimeOff", alertstate="firing"}
+      - expr: ALERTS{alertname="DwellClusterTimeSkewed", alertstate="firing"}
         eval_time: 2m
         exp_samples:
-          - labels: ALERTS{alertname="DwellMachineTimeOff", alertstate="firing", cluster="fires", job="dwell", severity="critical"}
+          - labels: ALERTS{alertname="DwellClusterTimeSkewed", alertstate="firing", cluster="fires", job="dwell", severity="critical"}
             value: 1

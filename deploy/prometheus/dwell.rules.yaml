@@ -1,15 +1,15 @@
-# Alerts for a Dwell cluster. docs/operations.md ("Alerts and dashboard") says how to load them and what they expect of the
-# scrape configuration, and has a runbook for each alert. `make deploy-check` tests them.
+# Alerting rules for Dwell. See docs/operations/monitoring.md for the scrape configuration and
+# docs/operations/runbooks.md for the runbooks. `make deploy-check` tests the rules.
 #
-# All nodes of a cluster have the same labels `job` and, where one Prometheus watches several clusters, `cluster`. Only what asks
-# for `up` names the job, `dwell`: a node that does not answer has no metric of its own.
+# All nodes of a cluster must share the `job` label, and the `cluster` label if Prometheus monitors several clusters.
+# Only queries on `up` depend on the job name `dwell`, because nothing else identifies a node that is down.
 #
-# A queue's counters are replicated. One of a node that was just restarted may go back a little, until the node has replayed its
-# log, which `increase` would take for a restart of the counter at 0. So they are joined over the nodes first, and then watched.
+# Queue counters are replicated. After a restart, a node can report lower values until it has replayed its log, which
+# `increase` would treat as a counter reset. The rules therefore take the maximum across nodes first.
 groups:
   - name: dwell-recorded
     rules:
-      - record: cluster:dwell_voters_fit:count
+      - record: cluster:dwell_voters_healthy:count
         expr: |
           count by (job, cluster) (
             up{job="dwell"} == 1 unless on (job, cluster, instance) dwell_recovering == 1
@@ -22,10 +22,11 @@ groups:
           histogram_quantile(0.99, sum by (job, cluster, le) (rate(dwell_release_lateness_seconds_bucket[5m])))
       - record: queue:dwell_queue_delivered_total:max
         expr: max by (job, cluster, namespace, queue) (dwell_queue_delivered_total)
-      # Given back in order is not tried.
-      - record: queue:dwell_queue_tries_failed:max
-        expr: max by (job, cluster, namespace, queue) (dwell_queue_returned_total - dwell_queue_given_back_total)
-      # Of one node, and so of one moment: the differences never go back. What was to be a dead letter and got lost is counted apart.
+      # A graceful requeue does not count as a failed attempt.
+      - record: queue:dwell_queue_attempts_failed:max
+        expr: max by (job, cluster, namespace, queue) (dwell_queue_returned_total - dwell_queue_requeued_total)
+      # Subtract before aggregating, so that all terms come from one scrape and the result never decreases. Lost dead
+      # letters are counted separately.
       - record: queue:dwell_queue_dropped:max
         expr: |
           max by (job, cluster, namespace, queue) (
@@ -36,9 +37,11 @@ groups:
         expr: max by (job, cluster, namespace, queue) (dwell_queue_dead_letters_lost_total)
       - record: queue:dwell_queue_dead_lettered_total:max
         expr: max by (job, cluster, namespace, queue) (dwell_queue_dead_lettered_total)
+      - record: queue:dwell_queue_retained:max
+        expr: max by (job, cluster, namespace, queue) (dwell_queue_messages{state="retained"})
       - record: queue:dwell_queue_refused_total:max
         expr: max by (job, cluster, namespace, queue) (dwell_queue_refused_total)
-      # As its namespace's leader has it: a follower may be behind.
+      # Use the namespace leader's value, because followers may lag.
       - record: queue:dwell_queue_ready:leader
         expr: |
           max by (job, cluster, namespace, queue) (
@@ -58,9 +61,9 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: Prometheus has no Dwell node to scrape
-          description: There is no target with the job `dwell`, so no other alert of Dwell can fire.
-          runbook_url: docs/operations.md#dwellnotscraped
+          summary: Prometheus is not scraping Dwell
+          description: No target has the job name `dwell`, so the cluster is not monitored.
+          runbook_url: docs/operations/runbooks.md#dwellnotscraped
 
       - alert: DwellNodeDown
         expr: up{job="dwell"} == 0
@@ -68,20 +71,20 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Dwell node {{ $labels.instance }} does not answer
-          description: The node's HTTP port has not answered Prometheus for a minute. The cluster can spare one node less.
-          runbook_url: docs/operations.md#dwellnodedown
+          summary: Dwell node {{ $labels.instance }} is down
+          description: Scrapes of the node have failed for one minute. Fault tolerance is reduced.
+          runbook_url: docs/operations/runbooks.md#dwellnodedown
 
       - alert: DwellNodeRestarts
         expr: resets(dwell_log_fsync_seconds_count[30m]) >= 3
         labels:
           severity: warning
         annotations:
-          summary: Dwell node {{ $labels.instance }} restarts again and again
-          description: The process was started {{ $value }} times within 30 minutes. The end of its log says why it stops.
-          runbook_url: docs/operations.md#dwellnoderestarts
+          summary: Dwell node {{ $labels.instance }} is restarting repeatedly
+          description: The node restarted {{ $value }} times in the last 30 minutes. Check its log for the cause.
+          runbook_url: docs/operations/runbooks.md#dwellnoderestarts
 
-      # What `/readyz` looks at.
+      # These conditions also make `/readyz` fail.
       - alert: DwellNodeNotReady
         expr: |
           dwell_raft_leader_id == 0
@@ -92,11 +95,13 @@ groups:
           severity: warning
         annotations:
           summary: Dwell node {{ $labels.instance }} is not ready
-          description: For five minutes the node has known no leader, had more than 1000 entries to apply, or recovered from damage.
-          runbook_url: docs/operations.md#dwellnodenotready
+          description: >-
+            For five minutes, the node has had no leader, had over 1000 unapplied entries, or been recovering from
+            corruption.
+          runbook_url: docs/operations/runbooks.md#dwellnodenotready
 
-      # Only `default` is on every node.
-      - alert: DwellStateSilent
+      # Only the `default` namespace has a replica on every node.
+      - alert: DwellStateMachineUnresponsive
         expr: |
           up{job="dwell"} == 1
           unless on (job, cluster, instance) dwell_queue_consumers{namespace="default"}
@@ -105,18 +110,21 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Dwell node {{ $labels.instance }} tells nothing of its queues
-          description: Other nodes have queues. This one has none yet, or its state machine does not answer within 2 s.
-          runbook_url: docs/operations.md#dwellstatesilent
+          summary: Dwell node {{ $labels.instance }} is not exporting queue metrics
+          description: >-
+            Other nodes report queues. This node is still catching up, or its state machine does not respond within 2 s.
+          runbook_url: docs/operations/runbooks.md#dwellstatemachineunresponsive
 
       - alert: DwellCorruptionFound
         expr: dwell_corruption_total > 0
         labels:
           severity: critical
         annotations:
-          summary: Files of Dwell node {{ $labels.instance }} were damaged
-          description: Damage was found in the {{ $labels.where }} of the node. It recovers from its peers, and does not vote meanwhile.
-          runbook_url: docs/operations.md#dwellcorruptionfound
+          summary: Dwell node {{ $labels.instance }} detected corrupt files
+          description: >-
+            The node found corruption in its {{ $labels.where }}. A replica that has to recover from its peers cannot
+            vote until it has caught up.
+          runbook_url: docs/operations/runbooks.md#dwellcorruptionfound
 
       - alert: DwellReplicaOffline
         expr: dwell_replicas_degraded{state="offline"} > 0
@@ -126,7 +134,7 @@ groups:
         annotations:
           summary: Dwell node {{ $labels.instance }} cannot start {{ $value }} of its replicas
           description: The node's /readyz names each namespace, the fault and the remedy.
-          runbook_url: docs/operations.md#dwellreplicaoffline
+          runbook_url: docs/operations/runbooks.md#dwellreplicaoffline
 
       - alert: DwellRecoveringTooLong
         expr: dwell_recovering == 1 or dwell_replicas_degraded{state="recovering"} > 0
@@ -134,9 +142,9 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Dwell node {{ $labels.instance }} has been recovering for half an hour
-          description: The node does not vote until it has fetched all that it had, so the cluster can spare one node less.
-          runbook_url: docs/operations.md#dwellrecoveringtoolong
+          summary: Dwell node {{ $labels.instance }} has been recovering for 30 minutes
+          description: A recovering replica cannot vote until it has caught up. Fault tolerance is reduced.
+          runbook_url: docs/operations/runbooks.md#dwellrecoveringtoolong
 
       - alert: DwellScrubFoundProblem
         expr: increase(dwell_scrubs_total{outcome!="clean"}[1h]) > 0
@@ -145,7 +153,7 @@ groups:
         annotations:
           summary: The scrubber found a problem on Dwell node {{ $labels.instance }}
           description: A scrub ended with the outcome {{ $labels.outcome }}. The disk may be failing.
-          runbook_url: docs/operations.md#dwellscrubfoundproblem
+          runbook_url: docs/operations/runbooks.md#dwellscrubfoundproblem
 
       - alert: DwellScrubStalled
         expr: max_over_time(dwell_scrub_bytes_total[7d]) == min_over_time(dwell_scrub_bytes_total[7d])
@@ -155,7 +163,7 @@ groups:
         annotations:
           summary: Dwell node {{ $labels.instance }} is not being scrubbed
           description: The scrubber has verified nothing for a week, or since the node was added.
-          runbook_url: docs/operations.md#dwellscrubstalled
+          runbook_url: docs/operations/runbooks.md#dwellscrubstalled
 
       - alert: DwellPeerDataCorrupted
         expr: increase(dwell_peer_checksum_failures_total[1h]) > 0
@@ -164,30 +172,30 @@ groups:
         annotations:
           summary: Dwell node {{ $labels.instance }} received corrupt data from a peer
           description: The data was discarded and sent again. The network between the nodes is faulty.
-          runbook_url: docs/operations.md#dwellpeerdatacorrupted
+          runbook_url: docs/operations/runbooks.md#dwellpeerdatacorrupted
 
-      # An upgrade takes hours at most. Until all nodes understand a format, what needs it is refused.
+      # A rolling upgrade should finish within hours. Until it does, calls that need the new command format fail.
       - alert: DwellVersionsDiffer
         expr: count by (job, cluster) (count by (job, cluster, version, command_format) (dwell_build_info)) > 1
         for: 6h
         labels:
           severity: warning
         annotations:
-          summary: The nodes of a Dwell cluster run different versions
-          description: "{{ $value }} versions have been running side by side for six hours: an upgrade was left half done."
-          runbook_url: docs/operations.md#dwellversionsdiffer
+          summary: Dwell nodes are running different versions
+          description: The cluster has run {{ $value }} different versions for six hours. An upgrade may be incomplete.
+          runbook_url: docs/operations/runbooks.md#dwellversionsdiffer
 
   - name: dwell-raft
     rules:
       - alert: DwellMajorityLost
-        expr: cluster:dwell_voters_fit:count <= count by (job, cluster) (up{job="dwell"}) / 2
+        expr: cluster:dwell_voters_healthy:count <= count by (job, cluster) (up{job="dwell"}) / 2
         for: 30s
         labels:
           severity: critical
         annotations:
-          summary: Dwell has no majority of its nodes
-          description: Only {{ $value }} of the nodes answer and can vote. There will be no leader until more do.
-          runbook_url: docs/operations.md#dwellmajoritylost
+          summary: The Dwell cluster has lost quorum
+          description: Only {{ $value }} of the nodes are up and able to vote. Electing a leader requires a majority.
+          runbook_url: docs/operations/runbooks.md#dwellmajoritylost
 
       - alert: DwellNoLeader
         expr: max by (job, cluster) (dwell_raft_is_leader) == 0
@@ -196,22 +204,22 @@ groups:
           severity: critical
         annotations:
           summary: Dwell has no leader
-          description: No node has led for 30 s. Nothing is stored, delivered or released.
-          runbook_url: docs/operations.md#dwellnoleader
+          description: The cluster has had no leader for 30 s. Messages cannot be published, delivered or released.
+          runbook_url: docs/operations/runbooks.md#dwellnoleader
 
-      # By the cluster's leader: if all nodes of a namespace are down, none is left to tell of it.
+      # The cluster leader exports this metric, so the alert fires even if all replicas of a namespace are down.
       - alert: DwellNamespaceNoLeader
         expr: max by (job, cluster) (dwell_cluster_leaderless) > 0
         for: 1m
         labels:
           severity: critical
         annotations:
-          summary: Namespaces of Dwell have no leader
-          description: No node leads {{ $value }} namespaces. Nothing is stored, delivered or released in them.
-          runbook_url: docs/operations.md#dwellnamespacenoleader
+          summary: Some Dwell namespaces have no leader
+          description: "{{ $value }} namespaces have no leader and cannot accept, deliver or release messages."
+          runbook_url: docs/operations/runbooks.md#dwellnamespacenoleader
 
-      # A leader that a majority does not answer still says that it leads, and takes no writes.
-      - alert: DwellLeaderCutOff
+      # A leader that has lost its quorum still reports itself as the leader, but cannot commit writes.
+      - alert: DwellLeaderIsolated
         expr: |
           count by (job, cluster, instance) (
             dwell_peer_reachable == 0 and increase(dwell_peer_failures_total[2m]) > 0
@@ -222,9 +230,9 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: Leader {{ $labels.instance }} of Dwell reaches no majority
-          description: The leader's calls to most of the other nodes fail. It takes no writes, and releases nothing.
-          runbook_url: docs/operations.md#dwellleadercutoff
+          summary: Dwell leader {{ $labels.instance }} cannot reach a quorum
+          description: Calls to most of its peers are failing, so the leader cannot commit writes or release messages.
+          runbook_url: docs/operations/runbooks.md#dwellleaderisolated
 
       - alert: DwellTwoLeaders
         expr: sum by (job, cluster) (dwell_raft_is_leader) > 1
@@ -232,9 +240,10 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $value }} nodes of Dwell say that they lead"
-          description: At most one of them, that of the highest term, has a majority. The others are cut off, and take no writes.
-          runbook_url: docs/operations.md#dwelltwoleaders
+          summary: "{{ $value }} Dwell nodes claim to be the leader"
+          description: >-
+            Only the leader with the highest term can have a quorum. The others are isolated and cannot commit writes.
+          runbook_url: docs/operations/runbooks.md#dwelltwoleaders
 
       - alert: DwellCommitsStall
         expr: |
@@ -245,20 +254,21 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: Leader {{ $labels.instance }} of Dwell commits nothing
-          description: Entries wait in the leader's log, and for two minutes no majority has had them on disk.
-          runbook_url: docs/operations.md#dwellcommitsstall
+          summary: Dwell leader {{ $labels.instance }} has stopped committing
+          description: The leader has uncommitted entries, and its commit index has not advanced for two minutes.
+          runbook_url: docs/operations/runbooks.md#dwellcommitsstall
 
       - alert: DwellLeaderChanges
         expr: cluster:dwell_raft_term:max - min_over_time(cluster:dwell_raft_term:max[15m]) > 3
         labels:
           severity: warning
         annotations:
-          summary: Dwell elects leaders again and again
-          description: The term grew by {{ $value }} within 15 minutes. Confirms and releases pause at each election.
-          runbook_url: docs/operations.md#dwellleaderchanges
+          summary: Dwell is holding frequent leader elections
+          description: >-
+            The Raft term increased by {{ $value }} in the last 15 minutes. Each election pauses confirms and releases.
+          runbook_url: docs/operations/runbooks.md#dwellleaderchanges
 
-      # By time rather than by entries, because nodes are not scraped at the same moment.
+      # Measure lag in time rather than in entries, because nodes are scraped at different moments.
       - alert: DwellFollowerLags
         expr: |
           dwell_raft_applied_index
@@ -268,9 +278,9 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Dwell node {{ $labels.instance }} lags behind
-          description: For five minutes the node has not applied what was committed a minute before.
-          runbook_url: docs/operations.md#dwellfollowerlags
+          summary: Dwell node {{ $labels.instance }} is lagging
+          description: The node has been more than a minute behind the committed log for five minutes.
+          runbook_url: docs/operations/runbooks.md#dwellfollowerlags
 
       - alert: DwellReplicaDiverged
         expr: dwell_replicas_diverged > 0
@@ -280,7 +290,7 @@ groups:
         annotations:
           summary: Dwell node {{ $labels.instance }} has a diverged replica
           description: The leader lacks entries that are committed on this node, which may hold the only copy of confirmed messages.
-          runbook_url: docs/operations.md#dwellreplicadiverged
+          runbook_url: docs/operations/runbooks.md#dwellreplicadiverged
 
       - alert: DwellReplicaStalled
         expr: dwell_replicas_stalled > 0
@@ -290,7 +300,7 @@ groups:
         annotations:
           summary: Dwell node {{ $labels.instance }} has a stalled replica
           description: A replica is behind its leader and has applied nothing for five minutes.
-          runbook_url: docs/operations.md#dwellreplicastalled
+          runbook_url: docs/operations/runbooks.md#dwellreplicastalled
 
       - alert: DwellNoCatalogLease
         expr: dwell_catalog_lease_valid == 0
@@ -300,9 +310,9 @@ groups:
         annotations:
           summary: Dwell node {{ $labels.instance }} has no catalog lease
           description: The node cannot confirm that its namespaces and users are current, so it refuses calls.
-          runbook_url: docs/operations.md#dwellnocataloglease
+          runbook_url: docs/operations/runbooks.md#dwellnocataloglease
 
-      # Only a leader calls its peers all the time: what another node says of them may be old.
+      # Only the leader calls its peers continuously, so a follower's view may be stale.
       - alert: DwellPeerUnreachable
         expr: |
           dwell_peer_reachable == 0
@@ -312,9 +322,9 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Dwell's leader {{ $labels.instance }} does not reach {{ $labels.peer }}
-          description: Calls to this peer address fail. It gets no entries, and counts as lost.
-          runbook_url: docs/operations.md#dwellpeerunreachable
+          summary: Dwell leader {{ $labels.instance }} cannot reach {{ $labels.peer }}
+          description: Calls to the peer are failing, so it receives no log entries. Fault tolerance is reduced.
+          runbook_url: docs/operations/runbooks.md#dwellpeerunreachable
 
   - name: dwell-log
     rules:
@@ -325,13 +335,13 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Dwell node {{ $labels.instance }} syncs its log slowly
+          summary: Dwell node {{ $labels.instance }} has high fsync latency
           description: >-
-            One in a hundred writes to the log takes longer than {{ $value | humanizeDuration }}. An election timeout is to be at
-            least ten times as long.
-          runbook_url: docs/operations.md#dwelllogsyncslow
+            The p99 latency of log writes is {{ $value | humanizeDuration }}. It should stay below a tenth of the
+            election timeout.
+          runbook_url: docs/operations/runbooks.md#dwelllogsyncslow
 
-      # Up to some five requests that nobody waits for stay in the queue of an idle node.
+      # An idle node can keep about five non-urgent requests queued.
       - alert: DwellLogStalls
         expr: dwell_log_write_queue > 8 and rate(dwell_log_fsync_seconds_count[2m]) == 0
         for: 1m
@@ -339,8 +349,10 @@ groups:
           severity: critical
         annotations:
           summary: Dwell node {{ $labels.instance }} cannot write its log
-          description: "{{ $value }} requests wait for the log, and no write has ended for two minutes: the disk hangs."
-          runbook_url: docs/operations.md#dwelllogstalls
+          description: >-
+            {{ $value }} requests are queued, and no log write has completed for two minutes. The disk is not
+            responding.
+          runbook_url: docs/operations/runbooks.md#dwelllogstalls
 
       - alert: DwellLogQueueFills
         expr: min_over_time(dwell_log_write_queue[5m]) > 8
@@ -348,9 +360,9 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: The disk of Dwell node {{ $labels.instance }} does not keep up with its log
-          description: For ten minutes there have always been at least {{ $value }} requests waiting to be written to the log.
-          runbook_url: docs/operations.md#dwelllogqueuefills
+          summary: Log writes are backing up on Dwell node {{ $labels.instance }}
+          description: The log write queue has not drained for ten minutes and holds at least {{ $value }} requests.
+          runbook_url: docs/operations/runbooks.md#dwelllogqueuefills
 
       - alert: DwellSnapshotOverdue
         expr: dwell_raft_applied_index - dwell_raft_snapshot_index > 150000
@@ -358,9 +370,11 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Dwell node {{ $labels.instance }} makes no snapshots
-          description: "{{ $value }} entries were applied since the last snapshot, three times snapshot_log_entries. The log grows."
-          runbook_url: docs/operations.md#dwellsnapshotoverdue
+          summary: Dwell node {{ $labels.instance }} is overdue for a snapshot
+          description: >-
+            {{ $value }} entries have been applied since the last snapshot, over three times the default
+            snapshot_log_entries. The log keeps growing.
+          runbook_url: docs/operations/runbooks.md#dwellsnapshotoverdue
 
       - alert: DwellLogNotPurged
         expr: dwell_raft_snapshot_index - dwell_raft_purged_index > 50000
@@ -368,12 +382,13 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Dwell node {{ $labels.instance }} does not purge its log
-          description: "{{ $value }} entries that a snapshot covers are still in the log."
-          runbook_url: docs/operations.md#dwelllognotpurged
+          summary: Dwell node {{ $labels.instance }} is not purging its log
+          description: The log still holds {{ $value }} entries that are covered by a snapshot.
+          runbook_url: docs/operations/runbooks.md#dwelllognotpurged
 
-      # Of 48 MiB, the bound for a `state_memory_bytes` of 256 MiB and more. An idle node keeps what it has.
-      # Below a memory limit of 2 GiB, the default bound is 3/128 of the limit.
+      # The threshold is two thirds of the buffer. The buffer holds 48 MiB if `state_memory_bytes` is at least 256 MiB,
+      # and defaults to 3/128 of the memory limit if that is below 2 GiB. Idle nodes are excluded because they do not
+      # flush the buffer.
       - alert: DwellStateDiskSlow
         expr: |
           (
@@ -385,9 +400,11 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: The disk of Dwell node {{ $labels.instance }} does not keep up with its state
-          description: "{{ $value | humanize1024 }}B of rows wait for RocksDB. At 48 MiB applying waits for the disk."
-          runbook_url: docs/operations.md#dwellstatediskslow
+          summary: State writes are backing up on Dwell node {{ $labels.instance }}
+          description: >-
+            {{ $value | humanize1024 }}B of state is waiting to be written to RocksDB. The node pauses applying entries
+            when the buffer (at most 48 MiB) is full.
+          runbook_url: docs/operations/runbooks.md#dwellstatediskslow
 
       - alert: DwellWatermarkReached
         expr: dwell_watermark_reached{watermark=~"memory|disk"} == 1
@@ -395,9 +412,9 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: Dwell node {{ $labels.instance }} is short of {{ $labels.watermark }}
-          description: The cluster refuses publishes, as long as this node is a member and up.
-          runbook_url: docs/operations.md#dwellwatermarkreached
+          summary: Dwell node {{ $labels.instance }} has reached its {{ $labels.watermark }} watermark
+          description: The cluster rejects publishes until this node frees resources, stops or is removed.
+          runbook_url: docs/operations/runbooks.md#dwellwatermarkreached
 
       - alert: DwellWatermarkNear
         expr: |
@@ -407,9 +424,11 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Dwell node {{ $labels.instance }} will soon be short of disk or memory
-          description: "{{ $value | humanize1024 }}B are free on its disk, or in its memory in use: near the watermark."
-          runbook_url: docs/operations.md#dwellwatermarknear
+          summary: Dwell node {{ $labels.instance }} is running low on disk space or memory
+          description: >-
+            Free disk space or resident memory is at {{ $value | humanize1024 }}B, close to the watermark at which
+            publishes are rejected.
+          runbook_url: docs/operations/runbooks.md#dwellwatermarknear
 
       - alert: DwellPublishesRefused
         expr: sum by (job, cluster, watermark) (increase(dwell_publishes_refused_total[5m])) > 0
@@ -417,9 +436,9 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: Dwell refuses publishes because of the watermark {{ $labels.watermark }}
-          description: "{{ $value | humanize }} publish calls were refused within five minutes."
-          runbook_url: docs/operations.md#dwellpublishesrefused
+          summary: Dwell is rejecting publishes at the {{ $labels.watermark }} watermark
+          description: "{{ $value | humanize }} publish calls were rejected in the last five minutes."
+          runbook_url: docs/operations/runbooks.md#dwellpublishesrefused
 
       - alert: DwellForeignNode
         expr: increase(dwell_peer_identity_refusals_total[5m]) > 0
@@ -427,9 +446,11 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: A node of another cluster, or with a lost disk, calls Dwell node {{ $labels.instance }}
-          description: "{{ $value | humanize }} calls were refused within five minutes. The log says from which node."
-          runbook_url: docs/operations.md#dwellforeignnode
+          summary: Dwell node {{ $labels.instance }} is rejecting calls from an unrecognized peer
+          description: >-
+            In the last five minutes, {{ $value | humanize }} calls came from a node that belongs to another cluster or
+            has lost its data. The log identifies the caller.
+          runbook_url: docs/operations/runbooks.md#dwellforeignnode
 
   - name: dwell-delays
     rules:
@@ -439,9 +460,9 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Dwell releases delayed messages late
-          description: One in a hundred due messages is released more than {{ $value | humanizeDuration }} after its time.
-          runbook_url: docs/operations.md#dwellreleaseslate
+          summary: Dwell is releasing delayed messages late
+          description: The p99 delay between a message's due time and its release is {{ $value | humanizeDuration }}.
+          runbook_url: docs/operations/runbooks.md#dwellreleaseslate
 
       - alert: DwellReleasesVeryLate
         expr: cluster:dwell_release_lateness_seconds:p99 > 30
@@ -449,20 +470,20 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: Dwell releases delayed messages very late
-          description: One in a hundred due messages is released more than {{ $value | humanizeDuration }} after its time.
-          runbook_url: docs/operations.md#dwellreleasesverylate
+          summary: Dwell is releasing delayed messages over 30 s late
+          description: The p99 delay between a message's due time and its release is {{ $value | humanizeDuration }}.
+          runbook_url: docs/operations/runbooks.md#dwellreleasesverylate
 
-      - alert: DwellClockWrong
+      - alert: DwellClockOutlier
         expr: |
-          max by (job, cluster, node) (dwell_clock_wrong and on (job, cluster, instance) dwell_raft_is_leader == 1) == 1
+          max by (job, cluster, node) (dwell_clock_outlier and on (job, cluster, instance) dwell_raft_is_leader == 1) == 1
         for: 1m
         labels:
           severity: warning
         annotations:
-          summary: The clock of Dwell node {{ $labels.node }} is wrong
-          description: It is not among those that a majority of the nodes agrees with, and does not count.
-          runbook_url: docs/operations.md#dwellclockwrong
+          summary: The clock on Dwell node {{ $labels.node }} is out of sync
+          description: The node's wall clock disagrees with the majority and is excluded from cluster time.
+          runbook_url: docs/operations/runbooks.md#dwellclockoutlier
 
       - alert: DwellClocksDisagree
         expr: |
@@ -471,11 +492,12 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: No majority of the Dwell nodes' clocks agrees
-          description: Machine time goes on by the leader's monotonic clock alone.
-          runbook_url: docs/operations.md#dwellclocksdisagree
+          summary: The clocks of the Dwell nodes disagree
+          description: >-
+            No majority of the wall clocks agrees, so cluster time relies on the leader's monotonic clock (holdover).
+          runbook_url: docs/operations/runbooks.md#dwellclocksdisagree
 
-      - alert: DwellMachineTimeOff
+      - alert: DwellClusterTimeSkewed
         expr: |
           max by (job, cluster) (
             abs(dwell_clock_error_seconds) and on (job, cluster, instance) dwell_raft_is_leader == 1
@@ -484,14 +506,14 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: Dwell's machine time is not what the nodes' clocks agree on
-          description: |
-            It is off by {{ $value | humanizeDuration }}, and follows by 3 % at most: what is due at a time of day comes early or
-            late by that much.
-          runbook_url: docs/operations.md#dwellmachinetimeoff
+          summary: Dwell cluster time differs from the nodes' wall clocks
+          description: >-
+            Cluster time is off by {{ $value | humanizeDuration }}, so schedules and messages with an absolute due time
+            are early or late by that amount. The error shrinks by at most 1.8 s per minute.
+          runbook_url: docs/operations/runbooks.md#dwellclustertimeskewed
 
-      - alert: DwellMachineTimeJumped
-        # For an hour after it happened.
+      - alert: DwellClusterTimeJumped
+        # The alert fires for one hour after the jump.
         expr: |
           max by (job, cluster) (
             abs(dwell_clock_jump_seconds) > 3600 unless abs(dwell_clock_jump_seconds offset 1h) > 3600
@@ -499,11 +521,11 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Dwell's machine time jumped
-          description: |
-            By {{ $value | humanizeDuration }}, after a stop of all nodes or as it was set. If the nodes were not down for so long,
-            a clock is wrong, and much came early.
-          runbook_url: docs/operations.md#dwellmachinetimejumped
+          summary: Dwell cluster time jumped
+          description: >-
+            Cluster time jumped by {{ $value | humanizeDuration }} after a full outage or a manual change. If this is
+            unexpected, a clock is wrong and messages may have been released early.
+          runbook_url: docs/operations/runbooks.md#dwellclustertimejumped
 
       - alert: DwellProposalQueueFills
         expr: min_over_time(dwell_proposal_queue[2m]) > 2048
@@ -511,9 +533,11 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Dwell's leader {{ $labels.instance }} is saturated
-          description: For minutes at least {{ $value }} commands have been waiting for a log entry. At 4096 clients are held back.
-          runbook_url: docs/operations.md#dwellproposalqueuefills
+          summary: Dwell leader {{ $labels.instance }} is saturated
+          description: >-
+            At least {{ $value }} commands are waiting to be added to the log. At 4096, the leader applies backpressure
+            to clients.
+          runbook_url: docs/operations/runbooks.md#dwellproposalqueuefills
 
   - name: dwell-queues
     rules:
@@ -522,31 +546,46 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Messages of Dwell's queue {{ $labels.namespace }}/{{ $labels.queue }} become dead letters
-          description: "{{ $value | humanize }} of them within 15 minutes: expired, rejected, returned too often, or displaced."
-          runbook_url: docs/operations.md#dwelldeadlettersrise
+          summary: Dwell queue {{ $labels.namespace }}/{{ $labels.queue }} is dead-lettering many messages
+          description: >-
+            {{ $value | humanize }} messages were dead-lettered in the last 15 minutes because of expiry, rejection, the
+            delivery limit or overflow.
+          runbook_url: docs/operations/runbooks.md#dwelldeadlettersrise
 
       - alert: DwellDeadLettersLost
         expr: increase(queue:dwell_queue_dead_letters_lost_total:max[15m]) > 0
         labels:
           severity: warning
         annotations:
-          summary: Dead letters of Dwell's queue {{ $labels.namespace }}/{{ $labels.queue }} are lost
+          summary: Dwell queue {{ $labels.namespace }}/{{ $labels.queue }} is losing dead letters
           description: >-
-            {{ $value | humanize }} messages within 15 minutes were to become dead letters and were dropped: where the queue sends
-            them there is no queue, or only such as they have been in.
-          runbook_url: docs/operations.md#dwelldeadletterslost
+            {{ $value | humanize }} dead letters were dropped in the last 15 minutes because their route matches no
+            queue or forms a cycle.
+          runbook_url: docs/operations/runbooks.md#dwelldeadletterslost
 
-      - alert: DwellMessagesDropped
-        expr: increase(queue:dwell_queue_dropped:max[15m]) > 0
+      - alert: DwellDeadLettersRetained
+        expr: queue:dwell_queue_retained:max > 0
+        for: 5m
         labels:
           severity: warning
         annotations:
-          summary: Dwell drops messages of the queue {{ $labels.namespace }}/{{ $labels.queue }}
+          summary: Dwell queue {{ $labels.namespace }}/{{ $labels.queue }} cannot route its dead letters
           description: >-
-            {{ $value | humanize }} messages within 15 minutes expired, were rejected, returned too often, or displaced, and were not to
-            become dead letters.
-          runbook_url: docs/operations.md#dwellmessagesdropped
+            {{ $value | humanize }} dead letters are retained because their route matches no queue or forms a cycle, or
+            because the queue's owner may not write to their destination.
+          runbook_url: docs/operations/runbooks.md#dwelldeadlettersretained
+
+      # A retained dead letter has died without being routed, which the counters cannot distinguish from a drop.
+      - alert: DwellMessagesDropped
+        expr: increase(queue:dwell_queue_dropped:max[15m]) > 0 unless max_over_time(queue:dwell_queue_retained:max[20m]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: Dwell queue {{ $labels.namespace }}/{{ $labels.queue }} is dropping messages
+          description: >-
+            {{ $value | humanize }} messages were dropped without dead-lettering in the last 15 minutes because of
+            expiry, rejection, the delivery limit or overflow.
+          runbook_url: docs/operations/runbooks.md#dwellmessagesdropped
 
       - alert: DwellQueueFull
         expr: increase(queue:dwell_queue_refused_total:max[5m]) > 0
@@ -554,12 +593,13 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Dwell's queue {{ $labels.namespace }}/{{ $labels.queue }} is full
-          description: "{{ $value | humanize }} messages were refused within five minutes, because the queue is at its limit."
-          runbook_url: docs/operations.md#dwellqueuefull
+          summary: Dwell queue {{ $labels.namespace }}/{{ $labels.queue }} is full
+          description: >-
+            {{ $value | humanize }} messages were rejected in the last five minutes because the queue is at its limit.
+          runbook_url: docs/operations/runbooks.md#dwellqueuefull
 
-      # Receive calls are no consumers, but deliver.
-      - alert: DwellQueueUnattended
+      # Check deliveries too, because clients that poll with `Receive` do not count as consumers.
+      - alert: DwellQueueNoConsumers
         expr: |
           queue:dwell_queue_ready:leader > 1000
           and queue:dwell_queue_consumers:leader == 0
@@ -568,9 +608,9 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Nobody consumes from Dwell's queue {{ $labels.namespace }}/{{ $labels.queue }}
-          description: "{{ $value | humanize }} messages are ready, there is no consumer, and nothing was received for 15 minutes."
-          runbook_url: docs/operations.md#dwellqueueunattended
+          summary: Dwell queue {{ $labels.namespace }}/{{ $labels.queue }} has no consumers
+          description: "{{ $value | humanize }} messages are ready, but none has been delivered for 15 minutes."
+          runbook_url: docs/operations/runbooks.md#dwellqueuenoconsumers
 
       - alert: DwellBacklogGrows
         expr: |
@@ -581,22 +621,24 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: The consumers of Dwell's queue {{ $labels.namespace }}/{{ $labels.queue }} do not keep up
-          description: "{{ $value | humanize }} messages are ready, more than half an hour ago."
-          runbook_url: docs/operations.md#dwellbackloggrows
+          summary: Dwell queue {{ $labels.namespace }}/{{ $labels.queue }} has a growing backlog
+          description: >-
+            The backlog has grown to {{ $value | humanize }} ready messages over the last 30 minutes. Consumers are not
+            keeping up.
+          runbook_url: docs/operations/runbooks.md#dwellbackloggrows
 
-      - alert: DwellDeliveriesReturn
+      - alert: DwellRedeliveryRateHigh
         expr: |
-          increase(queue:dwell_queue_tries_failed:max[15m]) > 100
-          and increase(queue:dwell_queue_tries_failed:max[15m])
+          increase(queue:dwell_queue_attempts_failed:max[15m]) > 100
+          and increase(queue:dwell_queue_attempts_failed:max[15m])
           > 0.5 * increase(queue:dwell_queue_delivered_total:max[15m])
         for: 15m
         labels:
           severity: warning
         annotations:
-          summary: Consumers of Dwell's queue {{ $labels.namespace }}/{{ $labels.queue }} return what they get
-          description: Of what was delivered within 15 minutes more than half came back, {{ $value | humanize }} messages.
-          runbook_url: docs/operations.md#dwelldeliveriesreturn
+          summary: Dwell queue {{ $labels.namespace }}/{{ $labels.queue }} has a high redelivery rate
+          description: "{{ $value | humanize }} deliveries failed in the last 15 minutes, more than half of the total."
+          runbook_url: docs/operations/runbooks.md#dwellredeliveryratehigh
 
       - alert: DwellUnroutable
         expr: sum by (job, cluster) (increase(dwell_publish_messages_total{outcome="unroutable"}[5m])) > 0
@@ -604,11 +646,12 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Messages that are published to Dwell reach no queue
-          description: "{{ $value | humanize }} messages within five minutes matched no queue, and were not stored."
-          runbook_url: docs/operations.md#dwellunroutable
+          summary: Dwell is receiving unroutable messages
+          description: >-
+            {{ $value | humanize }} messages published in the last five minutes matched no queue and were not stored.
+          runbook_url: docs/operations/runbooks.md#dwellunroutable
 
-      # A schedule may fire once a day: one firing that stored nothing is enough.
+      # Alert on a single lost firing, because a schedule may fire only once a day.
       - alert: DwellScheduleFiringsLost
         expr: |
           sum by (job, cluster, outcome) (
@@ -618,9 +661,11 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Schedules of Dwell have fired, and nothing was stored
-          description: "{{ $value | humanize }} firings within 15 minutes stored nothing: {{ $labels.outcome }}."
-          runbook_url: docs/operations.md#dwellschedulefiringslost
+          summary: Dwell schedules fired without storing a message
+          description: >-
+            {{ $value | humanize }} firings in the last 15 minutes had the outcome {{ $labels.outcome }} and stored no
+            message.
+          runbook_url: docs/operations/runbooks.md#dwellschedulefiringslost
 
   - name: dwell-tls
     rules:
@@ -630,9 +675,11 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: The certificate of a Dwell node's port for {{ $labels.port }} ends soon
-          description: "{{ $labels.instance }} has it for {{ $value | humanizeDuration }} yet. New connections fail then."
-          runbook_url: docs/operations.md#dwellcertificateexpires
+          summary: A Dwell TLS certificate for {{ $labels.port }} expires soon
+          description: >-
+            The certificate on {{ $labels.instance }} expires in {{ $value | humanizeDuration }}. After that, new
+            connections will fail.
+          runbook_url: docs/operations/runbooks.md#dwellcertificateexpires
 
       - alert: DwellCertificateNotReloaded
         expr: |
@@ -642,9 +689,10 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: A Dwell node does not take its new certificate for {{ $labels.port }}
-          description: "The files of {{ $labels.instance }} have changed, and are of no use: the old certificate stays in use."
-          runbook_url: docs/operations.md#dwellcertificatenotreloaded
+          summary: Dwell failed to reload its TLS certificate for {{ $labels.port }}
+          description: >-
+            The updated files on {{ $labels.instance }} could not be loaded. The previous certificate remains in use.
+          runbook_url: docs/operations/runbooks.md#dwellcertificatenotreloaded
 
       - alert: DwellTokenKeysNotReloaded
         expr: |
@@ -654,22 +702,22 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Dwell node {{ $labels.instance }} does not take the new keys for tokens
-          description: "The JWKS file has changed, and is of no use: tokens that the new keys have signed are refused."
-          runbook_url: docs/operations.md#dwelltokenkeysnotreloaded
+          summary: Dwell node {{ $labels.instance }} failed to reload its JWKS file
+          description: The previous keys remain in use, so tokens signed with new keys are rejected.
+          runbook_url: docs/operations/runbooks.md#dwelltokenkeysnotreloaded
 
-      # One client with an old password, or one who guesses. Not by the node: a client goes from one to the next.
+      # Detects an outdated password or password guessing. Sum across nodes, because clients move between them.
       - alert: DwellLoginsRefused
         expr: sum by (job, cluster) (rate(dwell_authentications_total{outcome="refused"}[5m])) > 1
         for: 10m
         labels:
           severity: warning
         annotations:
-          summary: Dwell refuses many logins
-          description: "{{ $value | humanize }} calls a second came without a user that was proved."
-          runbook_url: docs/operations.md#dwellloginsrefused
+          summary: Dwell has a high rate of authentication failures
+          description: "{{ $value | humanize }} calls per second are failing authentication."
+          runbook_url: docs/operations/runbooks.md#dwellloginsrefused
 
-      # Between nodes each one counts: with clients some may come to the wrong port.
+      # The threshold for client ports is higher, because stray connections are expected there.
       - alert: DwellHandshakesFail
         expr: |
           increase(dwell_tls_handshake_failures_total{port="peers"}[10m]) > 5
@@ -678,11 +726,12 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Dwell node {{ $labels.instance }} refuses connections of {{ $labels.port }}
-          description: "{{ $value | humanize }} connections within ten minutes were refused for want of proper TLS."
-          runbook_url: docs/operations.md#dwellhandshakesfail
+          summary: TLS handshakes are failing on Dwell node {{ $labels.instance }}
+          description: >-
+            {{ $value | humanize }} handshakes failed on the {{ $labels.port }} port in the last ten minutes.
+          runbook_url: docs/operations/runbooks.md#dwellhandshakesfail
 
-  - name: dwell-around
+  - name: dwell-integrations
     rules:
       - alert: DwellScalerFails
         expr: |
@@ -692,9 +741,9 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Dwell does not tell KEDA how many workers are needed
-          description: "{{ $value | humanize }} of KEDA's questions within ten minutes were refused or failed, most of them."
-          runbook_url: docs/operations.md#dwellscalerfails
+          summary: Most KEDA scaler requests to Dwell are failing
+          description: "{{ $value | humanize }} scaler requests were rejected or failed in the last ten minutes."
+          runbook_url: docs/operations/runbooks.md#dwellscalerfails
 
       - alert: DwellTracesLost
         expr: sum without (outcome) (increase(dwell_trace_spans_total{outcome=~"failed|dropped"}[15m])) > 0
@@ -702,6 +751,6 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Dwell node {{ $labels.instance }} loses traces
-          description: "{{ $value | humanize }} spans within 15 minutes did not reach the collector."
-          runbook_url: docs/operations.md#dwelltraceslost
+          summary: Dwell node {{ $labels.instance }} is losing trace spans
+          description: "{{ $value | humanize }} spans did not reach the collector in the last 15 minutes."
+          runbook_url: docs/operations/runbooks.md#dwelltraceslost

@@ -1,5 +1,5 @@
-//! Small complete programs on Dwell's Rust client, one in each module. They run against any cluster, finish within
-//! seconds, and fail if things do not go as they say.
+//! Example programs for Dwell's Rust client, one per module. Each runs against any cluster, finishes within seconds,
+//! and checks its own results.
 
 pub mod autoscaler;
 pub mod moved_reminder;

@@ -1,30 +1,31 @@
-//! A reminder is moved to another time, with everything it carries, as often as the user likes.
+//! Reschedules a reminder repeatedly. The message keeps its handle, body and headers.
 
 use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context, ensure};
-use dwell_client::{Client, MessageState, NewTime, PublishMessage, QueueSettings, RevisionOutcome, Target};
+use dwell_client::{Client, MessageState, MutationOutcome, NewTime, PublishMessage, QueueSettings, Target};
 
-const QUEUE: &str = "reminders";
+const QUEUE: &str = "example-reminders";
 const HOUR: Duration = Duration::from_secs(3600);
 const SOON: Duration = Duration::from_millis(1200);
 
-/// Sets a reminder in an hour, moves it to tomorrow, then to now. Answers how long after the last move it came.
+/// Schedules a reminder for an hour from now, postpones it until tomorrow, and then reschedules it with a delay of
+/// `SOON`. Returns the time from that last change until the reminder is delivered.
 pub async fn run(server: &str) -> anyhow::Result<Duration> {
     let client = Client::connect([server])?;
-    // What an earlier run left.
+    // Clean up after any previous run.
     let _ = client.delete_queue(QUEUE, false, false).await;
     client.declare_queue(QUEUE, QueueSettings::default()).await?;
 
     let reminder = PublishMessage::new(QUEUE, "water the plants").delay(HOUR).header("user", "ada");
     let handle = client.publish_one(reminder).await?.handle;
-    println!("a reminder in an hour, number {}", handle.sequence);
+    println!("scheduled reminder {} for one hour from now", handle.sequence);
 
     let tomorrow = NewTime::at(SystemTime::now() + 24 * HOUR);
     let moved = client.reschedule(Target::handle(&handle), tomorrow).await?;
-    ensure!(moved.revised[0].outcome == RevisionOutcome::Done, "it waits, and can be moved");
+    ensure!(moved.mutated[0].outcome == MutationOutcome::Done, "the reminder was not rescheduled");
     let stored = client.get_message(&handle).await?;
-    ensure!(stored.state() == MessageState::Scheduled, "it still waits");
+    ensure!(stored.state() == MessageState::Scheduled, "the reminder is no longer scheduled");
     println!("moved to tomorrow: due at {}", stored.ready_at_ms);
 
     let moved_at = Instant::now();
@@ -33,16 +34,16 @@ pub async fn run(server: &str) -> anyhow::Result<Duration> {
 
     let deliveries = client.receive(QUEUE, 10, Duration::from_secs(60)).await?;
     let waited = moved_at.elapsed();
-    let delivery = deliveries.first().context("the reminder came")?;
+    let delivery = deliveries.first().context("the reminder was not delivered")?;
     println!("after {waited:.1?}: {}", String::from_utf8_lossy(&delivery.message.body));
-    ensure!(deliveries.len() == 1 && delivery.handle == handle, "it came once, under the handle that it always had");
-    ensure!(delivery.message.headers["user"] == "ada", "it carries what it was given");
-    // The cluster's clock may go a little faster than this one.
-    ensure!(waited > SOON * 9 / 10, "it came after {waited:?}, too early");
+    ensure!(deliveries.len() == 1 && delivery.handle == handle, "expected one delivery with the original handle");
+    ensure!(delivery.message.headers["user"] == "ada", "the `user` header changed");
+    // Allow for the cluster's clock running slightly faster than the local one.
+    ensure!(waited > SOON * 9 / 10, "the reminder arrived too early, after {waited:?}");
 
     let too_late = client.reschedule(Target::handle(&handle), NewTime::after(HOUR)).await?;
-    ensure!(too_late.revised[0].outcome == RevisionOutcome::Leased, "who has it cannot be made to forget it");
-    println!("moving it again: too late, it is being shown");
+    ensure!(too_late.mutated[0].outcome == MutationOutcome::Leased, "a leased message should not be rescheduled");
+    println!("cannot move the reminder again: it has already been delivered");
     delivery.ack().await?;
     client.delete_queue(QUEUE, true, false).await?;
     Ok(waited)

@@ -1,38 +1,38 @@
-//! An order is cancelled unless it is paid in time.
+//! Cancels an order unless it is paid in time.
 //!
-//! With each order goes a message that becomes due when the time to pay is over. Paying recalls it. Whether the customer
-//! or the clock was first is decided in one place: recall's answer is the truth. `Done` means that nobody will ever see
-//! the timeout, and the order can be shipped; anything else means that the timeout was or will be handled.
+//! Placing an order publishes a timeout message that is due at the payment deadline. A payment recalls (cancels) that
+//! message, and the outcome of the recall shows whether the payment was in time. `Done` guarantees that the timeout
+//! will never be delivered, so the order can ship. Otherwise, the timeout has been or will be handled.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
-use dwell_client::{Client, ConsumeOptions, Consumer, PublishMessage, QueueSettings, RevisionOutcome, Target};
+use dwell_client::{Client, ConsumeOptions, Consumer, MutationOutcome, PublishMessage, QueueSettings, Target};
 use futures::future::try_join_all;
 
-const QUEUE: &str = "order-timeouts";
+const QUEUE: &str = "example-order-timeouts";
 const TIME_TO_PAY: Duration = Duration::from_millis(1500);
-/// For good customers.
+/// A payment timeout long enough that it cannot expire while the example runs.
 const AN_HOUR: Duration = Duration::from_secs(3600);
-/// Orders that are paid one after the other about when their time is over.
+/// The number of orders whose payments race with their timeouts.
 const RACING: usize = 20;
-/// So long before.
+/// How long before the deadline the last-moment payments start.
 const LAST_MOMENT: Duration = Duration::from_millis(40);
 
-/// How orders ended.
+/// The orders, grouped by final state.
 #[derive(Debug, Default)]
 pub struct Orders {
-    /// Paid in time.
+    /// The orders that were paid in time.
     pub shipped: BTreeSet<String>,
-    /// Not paid in time.
+    /// The orders that were not paid in time.
     pub cancelled: BTreeSet<String>,
 }
 
-/// Takes orders: one is paid in time, one too late, and some in the last moment.
+/// Places one order that is paid in time, one that is paid too late, and several that are paid at the last moment.
 pub async fn run(server: &str) -> anyhow::Result<Orders> {
     let client = Client::connect([server])?;
-    // What an earlier run left.
+    // Clean up after any previous run.
     let _ = client.delete_queue(QUEUE, false, false).await;
     client.declare_queue(QUEUE, QueueSettings::default()).await?;
     let mut timeouts = client.consume(QUEUE, ConsumeOptions::default()).await?;
@@ -40,10 +40,10 @@ pub async fn run(server: &str) -> anyhow::Result<Orders> {
 
     order(&client, "paid-in-time", AN_HOUR).await?;
     order(&client, "paid-too-late", TIME_TO_PAY).await?;
-    ensure!(pay(&client, "paid-in-time", &mut orders).await?, "there was plenty of time");
+    ensure!(pay(&client, "paid-in-time", &mut orders).await?, "an early payment was refused");
 
     cancel_next(&mut timeouts, &mut orders).await?;
-    ensure!(!pay(&client, "paid-too-late", &mut orders).await?, "it was cancelled");
+    ensure!(!pay(&client, "paid-too-late", &mut orders).await?, "a cancelled order was shipped");
 
     let racing: Vec<String> = (0..RACING).map(|number| format!("racing-{number}")).collect();
     try_join_all(racing.iter().map(|name| order(&client, name, TIME_TO_PAY))).await?;
@@ -54,46 +54,48 @@ pub async fn run(server: &str) -> anyhow::Result<Orders> {
     while orders.shipped.len() + orders.cancelled.len() < RACING + 2 {
         cancel_next(&mut timeouts, &mut orders).await?;
     }
-    ensure!(orders.shipped.is_disjoint(&orders.cancelled), "no order ends both ways: {orders:?}");
+    ensure!(orders.shipped.is_disjoint(&orders.cancelled), "an order was both shipped and cancelled: {orders:?}");
     timeouts.close().await?;
-    client.delete_queue(QUEUE, true, false).await.context("no timeout is left")?;
+    client.delete_queue(QUEUE, true, false).await.context("the queue should be empty")?;
     Ok(orders)
 }
 
-/// Takes an order.
+/// Places an order and schedules its timeout.
 async fn order(client: &Client, name: &str, time_to_pay: Duration) -> anyhow::Result<()> {
     let timeout = PublishMessage::new(QUEUE, name.to_owned()).message_id(name).delay(time_to_pay);
     let published = client.publish_one(timeout).await?;
-    println!("{name}: ordered; to be paid within {time_to_pay:?} (timeout {})", published.handle.sequence);
+    println!("{name}: ordered; payment due in {time_to_pay:?} (timeout message {})", published.handle.sequence);
     Ok(())
 }
 
-/// The customer pays: true if that was in time.
+/// Handles a payment by recalling (cancelling) the order's timeout message. Returns `true` if the payment arrived in
+/// time.
 async fn pay(client: &Client, name: &str, orders: &mut Orders) -> anyhow::Result<bool> {
-    let revision = client.recall(Target::message_id(QUEUE, name)).await?;
-    let outcome = revision.revised.first().map_or(RevisionOutcome::Gone, |revised| revised.outcome);
+    let mutation = client.recall(Target::message_id(QUEUE, name)).await?;
+    let outcome = mutation.mutated.first().map_or(MutationOutcome::Gone, |mutated| mutated.outcome);
     match outcome {
-        RevisionOutcome::Done => {
-            println!("{name}: paid in time, and shipped");
+        MutationOutcome::Done => {
+            println!("{name}: paid in time; shipped");
             orders.shipped.insert(name.to_owned());
             Ok(true)
         }
-        // Somebody has the timeout, or has had it.
-        RevisionOutcome::Leased | RevisionOutcome::Acknowledged | RevisionOutcome::Gone => {
-            println!("{name}: paid too late ({outcome:?}); the money goes back");
+        // The timeout message has already been delivered to a consumer.
+        MutationOutcome::Leased | MutationOutcome::Acknowledged | MutationOutcome::Gone => {
+            println!("{name}: paid too late ({outcome:?}); refunded");
             Ok(false)
         }
-        // Paid twice, or never ordered: nothing that happens here. (Only servers of an older version cannot tell.)
-        outcome => bail!("{name}: paid, and the timeout is {outcome:?}"),
+        // Any other outcome means that the order is unknown, that it was paid twice, or that a retry made the result of
+        // the recall ambiguous. Only the last case can occur in this example.
+        outcome => bail!("{name}: unexpected recall outcome {outcome:?}"),
     }
 }
 
-/// The time of an order is over.
+/// Waits for the next timeout message and cancels the corresponding order.
 async fn cancel_next(timeouts: &mut Consumer, orders: &mut Orders) -> anyhow::Result<()> {
-    let next = tokio::time::timeout(Duration::from_secs(60), timeouts.next()).await.context("a timeout was due")?;
+    let next = tokio::time::timeout(Duration::from_secs(60), timeouts.next()).await.context("no message arrived")?;
     let timeout = next.context("the consumer ended")??;
     let name = String::from_utf8_lossy(&timeout.message.body).into_owned();
-    println!("{name}: not paid in time, and cancelled");
+    println!("{name}: not paid in time; cancelled");
     timeout.ack().await?;
     orders.cancelled.insert(name);
     Ok(())

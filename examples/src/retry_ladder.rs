@@ -1,24 +1,24 @@
-//! What fails is tried again after longer and longer waits, and put aside when it has failed too often.
+//! Retries a failing message with increasing backoff, then dead-letters it.
 //!
-//! All of it is a setting of the queue. The consumer says that it failed, or dies: both count.
+//! The retry policy is configured entirely on the queue. A nack and a consumer crash both count as a failed attempt.
 
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use dwell_client::{Backoff, Client, ConsumeOptions, DeathReason, Delivery, PublishMessage, QueueSettings};
 
-const QUEUE: &str = "webhooks";
-const FAILED: &str = "failed-webhooks";
+const QUEUE: &str = "example-webhooks";
+const FAILED: &str = "example-failed-webhooks";
 const FIRST_WAIT: Duration = Duration::from_millis(200);
-/// How often a message may come back.
+/// The maximum number of redeliveries.
 const LIMIT: u32 = 3;
 
-/// What became of the message that always fails.
+/// The outcome for the poison message, which can never be processed successfully.
 #[derive(Debug)]
 pub struct Poison {
-    /// The waits before it was tried again.
+    /// The delay before each retry.
     pub waits: Vec<Duration>,
-    /// The message as it stands among the failed ones, with its history.
+    /// The message as received from the dead-letter queue, with its history.
     pub dead: Delivery,
 }
 
@@ -26,7 +26,7 @@ pub struct Poison {
 pub async fn run(server: &str) -> anyhow::Result<Poison> {
     let client = Client::connect([server])?;
     for queue in [QUEUE, FAILED] {
-        // What an earlier run left.
+        // Clean up after any previous run.
         let _ = client.delete_queue(queue, false, false).await;
     }
     client.declare_queue(FAILED, QueueSettings::default()).await?;
@@ -36,20 +36,20 @@ pub async fn run(server: &str) -> anyhow::Result<Poison> {
 
     client.publish(vec![PublishMessage::new(QUEUE, "good"), PublishMessage::new(QUEUE, "poison")]).await?;
     let waits = consume(&client).await?;
-    ensure!(waits.len() == LIMIT as usize, "it came back {LIMIT} times: {waits:?}");
+    ensure!(waits.len() == LIMIT as usize, "expected {LIMIT} retries, got {waits:?}");
     for (number, wait) in waits.iter().enumerate() {
-        // The way of the messages takes time as well, so that a wait may look a little shorter here.
+        // Allow some tolerance, because the delay is measured on the client.
         let least = FIRST_WAIT * 2_u32.pow(number as u32) * 3 / 4;
-        ensure!(*wait >= least, "wait {number} was {wait:?}, which is shorter than {least:?}");
+        ensure!(*wait >= least, "retry {number} was delayed by {wait:?}; expected at least {least:?}");
     }
 
     let dead = client.receive(FAILED, 10, Duration::from_secs(60)).await?;
-    ensure!(dead.len() == 1, "only the one that fails is put aside");
-    let dead = dead.into_iter().next().context("the poison message is put aside")?;
-    let death = dead.deaths.first().context("it has a history")?;
-    println!("put aside: {}: {:?} in {}", text(&dead), death.reason(), death.queue);
-    ensure!(death.reason() == DeathReason::DeliveryLimit && death.queue == QUEUE, "the history tells the truth");
-    ensure!(dead.message.headers["x-first-death-queue"] == QUEUE, "and so do the headers");
+    ensure!(dead.len() == 1, "expected exactly one dead letter");
+    let dead = dead.into_iter().next().context("the poison message was not dead-lettered")?;
+    let death = dead.deaths.first().context("the dead letter has no history")?;
+    println!("dead-lettered: {}: {:?} in {}", text(&dead), death.reason(), death.queue);
+    ensure!(death.reason() == DeathReason::DeliveryLimit && death.queue == QUEUE, "unexpected history: {death:?}");
+    ensure!(dead.message.headers["x-first-death-queue"] == QUEUE, "unexpected `x-first-death-queue` header");
     dead.ack().await?;
     for queue in [QUEUE, FAILED] {
         client.delete_queue(queue, true, false).await?;
@@ -57,13 +57,14 @@ pub async fn run(server: &str) -> anyhow::Result<Poison> {
     Ok(Poison { waits, dead })
 }
 
-/// Consumes until the poison message will not come again. Answers the waits between its attempts.
+/// Consumes messages until the poison message has exhausted its delivery attempts. Returns the delays between the
+/// attempts.
 async fn consume(client: &Client) -> anyhow::Result<Vec<Duration>> {
     let mut consumer = client.consume(QUEUE, ConsumeOptions::default()).await?;
     let (mut waits, mut failed_at) = (Vec::new(), None);
     let mut delivered = false;
     loop {
-        let next = tokio::time::timeout(Duration::from_secs(60), consumer.next()).await.context("a message was due")?;
+        let next = tokio::time::timeout(Duration::from_secs(60), consumer.next()).await.context("no delivery")?;
         let delivery = next.context("the consumer ended")??;
         if delivery.message.body == "good" {
             println!("{}: delivered", text(&delivery));
@@ -72,12 +73,12 @@ async fn consume(client: &Client) -> anyhow::Result<Vec<Duration>> {
             continue;
         }
         waits.extend(failed_at.map(|at: Instant| at.elapsed()));
-        println!("{}: attempt {} fails", text(&delivery), delivery.delivery_count + 1);
+        println!("{}: attempt {} failed", text(&delivery), delivery.delivery_count + 1);
         failed_at = Some(Instant::now());
-        // Again after the queue's backoff, or among the dead letters if this was once too often.
+        // The queue redelivers the message after its backoff, or dead-letters it after the last attempt.
         delivery.nack(None).await?;
         if delivery.delivery_count == LIMIT {
-            ensure!(delivered, "the other message does not wait for the one that fails");
+            ensure!(delivered, "the poison message blocked the good message");
             consumer.close().await?;
             return Ok(waits);
         }

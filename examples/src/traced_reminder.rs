@@ -1,9 +1,11 @@
-//! One trace from the request that asks for a reminder, through its delay, to the work that it causes.
+//! Propagates an OpenTelemetry trace context from a publisher, through a delay, to a consumer.
 //!
-//! The client puts the trace context of the current span on the message, and the consumer's span is linked to it. A link and
-//! no child: what a message causes after hours is no part of the request that sent it. (Where waits are short, a child by
-//! `Context::with_remote_span_context` shows both in one picture.) Spans are printed here; a program would export them by
-//! `opentelemetry-otlp`. With `otlp_endpoint`, Dwell's nodes tell the same collector of what they did in between.
+//! The client adds the current span's context to the message, and the consumer links its own span to it. A link fits
+//! better than a child span, because work done hours later is not part of the original request. For short delays,
+//! create a child span with `Context::with_remote_span_context` to see both in one trace.
+//!
+//! This example prints its spans; a real application would export them with `opentelemetry-otlp`. Set `otlp_endpoint`
+//! on the nodes to send the broker's spans to the same collector.
 
 use std::time::Duration;
 
@@ -16,34 +18,34 @@ use dwell_client::{Client, PublishMessage, QueueSettings};
 use opentelemetry_sdk::error::OTelSdkResult;
 use opentelemetry_sdk::trace::{SdkTracer, SdkTracerProvider, SpanData, SpanExporter};
 
-const QUEUE: &str = "traced-reminders";
+const QUEUE: &str = "example-traced-reminders";
 const DELAY: Duration = Duration::from_millis(500);
 
-/// The two spans of a reminder.
+/// The span contexts seen by the publisher and the consumer.
 #[derive(Debug)]
 pub struct Traced {
-    /// In which it was published.
+    /// The span in which the reminder was published.
     pub asked: SpanContext,
-    /// What the span in which it was processed is linked to.
+    /// The span that the consumer's span links to.
     pub linked: SpanContext,
 }
 
-/// Asks for a reminder in one span, and processes it in another.
+/// Publishes a reminder in one span and processes it in another.
 pub async fn run(server: &str) -> anyhow::Result<Traced> {
     let provider = SdkTracerProvider::builder().with_simple_exporter(Printer).build();
     let tracer = provider.tracer("reminders");
     let client = Client::connect([server])?;
     client.declare_queue(QUEUE, QueueSettings::default()).await?;
 
-    let asked = ask(&client, &tracer).await?;
+    let asked = request_reminder(&client, &tracer).await?;
     let linked = process(&client, &tracer).await?;
-    ensure!(linked.trace_id() == asked.trace_id(), "the trace was lost on the way");
+    ensure!(linked.trace_id() == asked.trace_id(), "the trace context was not propagated");
     provider.shutdown()?;
     Ok(Traced { asked, linked })
 }
 
-/// What is published within a span carries its context, without a word of it.
-async fn ask(client: &Client, tracer: &SdkTracer) -> anyhow::Result<SpanContext> {
+/// Publishes a reminder inside a span. The client attaches the trace context automatically.
+async fn request_reminder(client: &Client, tracer: &SdkTracer) -> anyhow::Result<SpanContext> {
     let span = tracer.span_builder(format!("send {QUEUE}")).with_kind(SpanKind::Producer).start(tracer);
     let context = Context::current_with_span(span);
     let reminder = PublishMessage::new(QUEUE, "water the plants").delay(DELAY);
@@ -54,8 +56,8 @@ async fn ask(client: &Client, tracer: &SdkTracer) -> anyhow::Result<SpanContext>
 
 async fn process(client: &Client, tracer: &SdkTracer) -> anyhow::Result<SpanContext> {
     let received = client.receive(QUEUE, 1, Duration::from_secs(60)).await?;
-    let reminder = received.first().context("a reminder was due")?;
-    let origin = reminder.span_context().context("it was published within a span")?;
+    let reminder = received.first().context("the reminder was not delivered")?;
+    let origin = reminder.span_context().context("the reminder has no trace context")?;
     let links = vec![Link::with_context(origin.clone())];
     let building = tracer.span_builder(format!("process {QUEUE}")).with_kind(SpanKind::Consumer).with_links(links);
     let mut span = building.start(tracer);
@@ -65,7 +67,7 @@ async fn process(client: &Client, tracer: &SdkTracer) -> anyhow::Result<SpanCont
     Ok(origin)
 }
 
-/// Shows spans as they end.
+/// An exporter that prints each span when it ends.
 #[derive(Debug)]
 struct Printer;
 

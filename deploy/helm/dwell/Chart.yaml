@@ -1,9 +1,9 @@
 apiVersion: v2
 name: dwell
-description: A replicated message broker for messages whose time matters
+description: A replicated message broker for delayed, scheduled and recallable messages
 type: application
 version: 0.1.0
-# The version of the image, unless image.tag says another.
+# The default image tag.
 appVersion: "0.1.0"
-# preStop and probes need nothing newer; what is rendered is checked against this version's schemas and the newest known.
+# The rendered chart is validated against the schemas of this version and of newer ones.
 kubeVersion: ">=1.27.0-0"

@@ -1,14 +1,15 @@
-# Every value is described in README.md, and checked by values.schema.json.
+# README.md describes every value, and values.schema.json validates them.
 
-# How many pods run. An odd number; three survive the loss of one, five of two. May be changed at any time by an upgrade.
+# Number of pods, which can be changed with `helm upgrade`. Use an odd number: three pods tolerate one failure, and five
+# tolerate two.
 replicaCount: 3
-# How many pods form the cluster when it is installed. Never change it afterwards: pods that come later join.
-founders: 3
+# Number of pods that bootstrap the cluster. Never change it after installation; additional pods join automatically.
+bootstrapNodes: 3
 
 image:
-  # Where your image is: see deploy/container.
+  # Image repository. See deploy/container to build the image.
   repository: dwell
-  # Empty: the chart's appVersion.
+  # Defaults to the chart's appVersion.
   tag: ""
   pullPolicy: IfNotPresent
 imagePullSecrets: []
@@ -16,18 +17,18 @@ imagePullSecrets: []
 nameOverride: ""
 fullnameOverride: ""
 clusterDomain: cluster.local
-# What the ports listen on. "[::]" where pods have IPv6 addresses only.
+# Address to listen on. Use "[::]" for IPv6-only pods.
 listenAddress: "0.0.0.0"
 
-# RabbitMQ's clients, too: docs/amqp.md. At the service's port 5671 with TLS, 5672 without.
+# AMQP 0-9-1 for RabbitMQ clients, on Service port 5671 with TLS or 5672 without. See docs/reference/amqp.md.
 amqp:
   enabled: false
 
-# Settings of the node by their names in docs/operations.md, as snapshot_log_entries: 50000.
+# Node settings, such as `snapshot_log_entries: 50000`. See docs/reference/configuration.md.
 config: {}
-# More environment variables of the node, as a pod has them. RUST_LOG, for instance.
+# Additional environment variables for the server container, such as RUST_LOG.
 extraEnv: []
-# More volumes of the node and where they are mounted, as a pod has them: a file with a password, for instance.
+# Additional volumes and mounts for the server container, for example to provide a password file.
 extraVolumes: []
 extraVolumeMounts: []
 
@@ -37,7 +38,8 @@ service:
 
 persistence:
   enabled: true
-  # Empty: the cluster's default one. The log is fsynced before each confirm: take local or fast network disks.
+  # The StorageClass for the data volumes. If empty, the cluster's default is used. Choose local disks or fast network
+  # storage, because every publish waits for an fsync before it is confirmed.
   storageClass: ""
   size: 20Gi
   annotations: {}
@@ -47,14 +49,14 @@ resources:
     cpu: 500m
     memory: 1Gi
   limits:
-    # A node sizes its caches and buffers from this limit. The default settings need at least 320Mi.
+    # A node sizes its caches and buffers from this limit. The default settings need at least 375Mi.
     memory: 1536Mi
 
 podDisruptionBudget:
   enabled: true
   maxUnavailable: 1
 
-# preferred: pods share a machine rather than not run. required: each has its own. none.
+# Pod anti-affinity: `preferred` (separate hosts if possible), `required` (always separate hosts) or `none`.
 antiAffinity: preferred
 topologySpreadConstraints:
   - maxSkew: 1
@@ -71,19 +73,19 @@ serviceAccount:
   name: ""
   annotations: {}
 
-# To be said by whoever wants no TLS, or no users: who reaches the ports may then read, change and delete everything.
+# Allow TLS or authentication to be disabled. Anyone who can reach the ports can then read, change and delete all data.
 insecure: false
 
 tls:
-  # Certificates for clients and peers.
+  # Enable TLS for client and peer connections.
   enabled: true
-  # A secret with tls.crt, tls.key and ca.crt. Empty, and without cert-manager: the chart makes an authority and a certificate for all
-  # pods, good for ten years, and keeps them in a secret of its own.
+  # Name of a Secret with tls.crt, tls.key and ca.crt. If this is empty and cert-manager is disabled, the chart
+  # generates a Secret with a CA certificate and one certificate for all pods, valid for ten years.
   existingSecret: ""
-  # Clients must show a certificate of that authority, too. Not with the chart's own, which signs none for them.
+  # Require client certificates signed by the same CA. Ignored if the chart generates the certificate.
   clientCertificates: true
   certManager:
-    # Ask cert-manager for the secret instead.
+    # Request the certificate from cert-manager.
     enabled: false
     issuerRef:
       kind: Issuer
@@ -92,34 +94,37 @@ tls:
     renewBefore: 720h
 
 authentication:
-  # Users, with what each may do. Needs tls.
+  # Enable authentication and permissions. Requires tls.enabled.
   enabled: true
-  # The first user, an administrator, made when there are no users yet. The pods' own calls are his.
+  # Administrator to create if no users exist. The pods also authenticate as this user.
   initialUser: admin
-  # A secret with his password; without a name the chart draws one, and keeps it in a secret of its own. When he is given another one,
-  # put it there, too.
+  # The Secret that holds the initial user's password. If no Secret name is given, the chart generates a Secret with a
+  # random password. Update the Secret whenever you change the password.
   passwordSecret:
     name: ""
     key: password
-  # Tokens (JWT) prove users, too: a config map with the issuer's public keys, a JWKS. Empty: they do not.
+  # To enable JWT authentication, specify a ConfigMap that contains the issuer's public keys in JWKS format.
   jwks:
     configMap: ""
     key: jwks.json
     issuer: ""
     audience: ""
 
-# More environment variables of what calls the cluster from within the pods: to join, to hand over, to remove. With
-# authentication, DWELL_USER and DWELL_PASSWORD name another administrator than the first user: make him before.
+# Additional environment variables for the commands that the pods run to join the cluster, transfer leadership and
+# remove members. Set DWELL_USER and DWELL_PASSWORD to run these commands as an existing administrator instead of the
+# initial user.
 clientEnv: []
 
 networkPolicy:
   enabled: true
-  # Who may reach the client port: peers as in a NetworkPolicy. As it is, the pods of the release's namespace. Empty: nobody.
+  # NetworkPolicy peers allowed to reach the client ports. Defaults to all pods in the release's namespace. An empty
+  # list allows no clients.
   clients:
     - podSelector: {}
-  # Who may scrape metrics. Empty: nobody.
+  # NetworkPolicy peers allowed to scrape metrics. An empty list allows none.
   monitoring: []
-  # Where the collector of `config.otlp_endpoint` is. Empty: nodes do not reach it.
+  # NetworkPolicy peers that nodes may send traces to. They must include the collector at `config.otlp_endpoint`. An
+  # empty list blocks trace export.
   collectors: []
 
 metrics:
@@ -132,13 +137,13 @@ metrics:
     labels: {}
 
 lifecycle:
-  # How long clients may still be sent to a pod that is about to stop.
+  # How long a terminating pod keeps serving, to give Kubernetes time to remove it from the Service's endpoints.
   withdrawalSeconds: 5
-  # Handing over, withdrawal, and the node's own stop_timeout_ms must fit in.
+  # Must be at least the sum of withdrawalSeconds, the node's shutdown_timeout_ms, and 20 s for transferring leadership.
   terminationGracePeriodSeconds: 60
 
 probes:
-  # A node that opens its stores may take long: it is killed only if it takes longer than both together.
+  # Opening storage can be slow. A node has periodSeconds * failureThreshold (30 minutes) to start.
   startup:
     periodSeconds: 2
     failureThreshold: 900
@@ -146,12 +151,12 @@ probes:
     periodSeconds: 2
     timeoutSeconds: 2
     failureThreshold: 2
-  # Three quarters of a minute without an answer, or with one that says that Raft has stopped.
+  # Restart a node that has been unresponsive or unhealthy for 45 seconds.
   liveness:
     periodSeconds: 15
     timeoutSeconds: 5
     failureThreshold: 3
 
 prune:
-  # Remove members from the cluster when replicaCount becomes less, by a Job before and after the upgrade.
+  # When replicaCount decreases, run a Job before and after the upgrade to remove the surplus members.
   enabled: true

@@ -1,4 +1,4 @@
-//! Runs [`dwell_examples::order_timeout`] against the server that the command line names.
+//! Runs [`dwell_examples::order_timeout`] against the server given on the command line.
 
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {

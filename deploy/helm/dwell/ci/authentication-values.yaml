@@ -1,4 +1,4 @@
-# Users who prove themselves by password, by the common name of a certificate, or by a token of the cluster's identity provider.
+# Authentication by password, client certificate, or a token from the cluster's identity provider.
 tls:
   enabled: true
   existingSecret: dwell-certificates

@@ -1,4 +1,4 @@
-# Certificates from cert-manager, and the Prometheus operator watching.
+# Certificates from cert-manager, and monitoring with the Prometheus Operator.
 tls:
   enabled: true
   certManager:

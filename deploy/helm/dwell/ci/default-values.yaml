@@ -1,2 +1,2 @@
-# What the chart is without values: three nodes with TLS and users, whose certificate and first password it makes itself.
+# The defaults: three nodes with TLS and authentication, using a generated certificate and password.
 {}

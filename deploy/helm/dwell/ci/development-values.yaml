@@ -1,4 +1,4 @@
-# One node, to try things out: little memory, and its data goes with it.
+# A single development node with a low memory limit and no persistent storage.
 insecure: true
 tls:
   enabled: false
@@ -7,7 +7,7 @@ authentication:
 amqp:
   enabled: true
 replicaCount: 1
-founders: 1
+bootstrapNodes: 1
 persistence:
   enabled: false
 config:

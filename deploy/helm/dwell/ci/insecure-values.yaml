@@ -1,4 +1,4 @@
-# Three nodes in plain text, where everybody who reaches them may do everything.
+# Three nodes without TLS or authentication. Anyone who can reach them has full access.
 insecure: true
 tls:
   enabled: false

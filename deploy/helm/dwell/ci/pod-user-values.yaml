@@ -1,4 +1,4 @@
-# The pods' own calls are those of an administrator for them alone, whose password is in a secret of its own.
+# The pods authenticate as a dedicated administrator, whose password is in a separate Secret.
 tls:
   enabled: true
   existingSecret: dwell-certificates

@@ -1,6 +1,6 @@
-# Five nodes, each on its own machine, spread over zones, with more memory for deep queues.
+# Five nodes on separate machines, spread across zones. The nodes have extra memory for large backlogs.
 replicaCount: 5
-founders: 5
+bootstrapNodes: 5
 image:
   repository: registry.example/dwell
   tag: 0.1.0

@@ -1,4 +1,4 @@
-# Certificates from a secret that somebody else makes.
+# Certificates from an existing Secret.
 tls:
   enabled: true
   existingSecret: dwell-certificates

@@ -16,12 +16,12 @@
 {{- printf "%s-peers" (include "dwell.fullname" .) -}}
 {{- end -}}
 
-{{/* What pods are reached by, with a gap for their number. */}}
+{{/* The DNS name of a pod, with a placeholder for its ordinal. */}}
 {{- define "dwell.host" -}}
 {{- printf "%s-{ordinal}.%s.%s.svc.%s" (include "dwell.fullname" .) (include "dwell.peers" .) .Release.Namespace .Values.clusterDomain -}}
 {{- end -}}
 
-{{/* As the port is registered. */}}
+{{/* The IANA service name of the AMQP port. */}}
 {{- define "dwell.amqpService" -}}
 {{- ternary "amqps" "amqp" .Values.tls.enabled -}}
 {{- end -}}
@@ -58,7 +58,7 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
 {{- end -}}
 {{- end -}}
 
-{{/* Not empty if the chart makes the certificate itself. */}}
+{{/* Non-empty if the chart generates the certificate. */}}
 {{- define "dwell.makesCertificate" -}}
 {{- if and .Values.tls.enabled (not .Values.tls.certManager.enabled) (not .Values.tls.existingSecret) -}}yes{{- end -}}
 {{- end -}}
@@ -67,8 +67,8 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
 {{- default (printf "%s-admin" (include "dwell.fullname" .)) .Values.authentication.passwordSecret.name -}}
 {{- end -}}
 
-{{/* How what runs in the pods calls the cluster. A user that clientEnv names comes with a password of his own: beside the file with
-the first user's, it would not be looked at. */}}
+{{/* Environment for CLI commands in the pods. If clientEnv sets a user, the initial user's password file is omitted,
+because it would take precedence over DWELL_PASSWORD. */}}
 {{- define "dwell.clientEnv" -}}
 {{- $named := list -}}
 {{- range .Values.clientEnv -}}
@@ -93,7 +93,7 @@ the first user's, it would not be looked at. */}}
 {{- end }}
 {{- end -}}
 
-{{/* What that takes, as directories: what is renewed appears in them. */}}
+{{/* Credentials for CLI commands. They are mounted as directories, so that Secret updates reach running pods. */}}
 {{- define "dwell.clientMounts" -}}
 {{- if .Values.tls.enabled }}
 - name: tls
@@ -130,7 +130,7 @@ runAsNonRoot: true
 runAsUser: 65532
 runAsGroup: 65532
 fsGroup: 65532
-# Of a large volume this takes long, and is needed once.
+# Changing ownership is slow on a large volume and is only needed once.
 fsGroupChangePolicy: OnRootMismatch
 seccompProfile:
   type: RuntimeDefault
@@ -143,17 +143,17 @@ capabilities:
   drop: [ALL]
 {{- end -}}
 
-{{/* What cannot work is said when it is rendered. */}}
+{{/* Rejects invalid combinations of values at render time. */}}
 {{- define "dwell.check" -}}
-{{- if and .Release.IsInstall (lt (int .Values.replicaCount) (int .Values.founders)) -}}
-{{- fail (printf "founders: all %v of them must run for the cluster to form, and replicaCount is %v" .Values.founders .Values.replicaCount) -}}
+{{- if and .Release.IsInstall (lt (int .Values.replicaCount) (int (include "dwell.bootstrapNodes" .))) -}}
+{{- fail (printf "bootstrapNodes (%v) must not exceed replicaCount (%v), because all bootstrap nodes must run to form the cluster" (include "dwell.bootstrapNodes" .) .Values.replicaCount) -}}
 {{- end -}}
-{{- if and (gt (int .Values.replicaCount) 1) (eq (int .Values.founders) 1) -}}
-{{- fail "founders: a cluster of several pods needs at least 3: the only founder, if it lost its data, could form a second cluster while the others are away" -}}
+{{- if and (gt (int .Values.replicaCount) 1) (eq (int (include "dwell.bootstrapNodes" .)) 1) -}}
+{{- fail "bootstrapNodes is 1, but a cluster of several pods needs at least 3; a single bootstrap node that loses its data could form a second cluster while the others are unreachable" -}}
 {{- end -}}
-{{- $needed := add .Values.lifecycle.withdrawalSeconds 20 (div (int (default 10000 .Values.config.stop_timeout_ms)) 1000) -}}
+{{- $needed := add .Values.lifecycle.withdrawalSeconds 20 (div (int (coalesce .Values.config.shutdown_timeout_ms .Values.config.stop_timeout_ms 10000)) 1000) -}}
 {{- if lt (int .Values.lifecycle.terminationGracePeriodSeconds) (int $needed) -}}
-{{- fail (printf "lifecycle.terminationGracePeriodSeconds: must be at least %v: handing over (20), lifecycle.withdrawalSeconds and config.stop_timeout_ms" $needed) -}}
+{{- fail (printf "lifecycle.terminationGracePeriodSeconds must be at least %v to cover the leadership transfer (20 s), lifecycle.withdrawalSeconds and config.shutdown_timeout_ms" $needed) -}}
 {{- end -}}
 {{- $named := list -}}
 {{- range .Values.clientEnv -}}
@@ -161,40 +161,45 @@ capabilities:
 {{- end -}}
 {{- range $key := list "DWELL_SERVER" "DWELL_TLS_CA" "DWELL_TLS_CERTIFICATE" "DWELL_TLS_KEY" "DWELL_PASSWORD_FILE" "DWELL_TOKEN_FILE" -}}
 {{- if has $key $named -}}
-{{- fail (printf "clientEnv: %s: the chart decides it" $key) -}}
+{{- fail (printf "%s is managed by the chart; remove it from clientEnv" $key) -}}
 {{- end -}}
 {{- end -}}
 {{- if ne (has "DWELL_USER" $named) (has "DWELL_PASSWORD" $named) -}}
-{{- fail "clientEnv: DWELL_USER and DWELL_PASSWORD belong together" -}}
+{{- fail "clientEnv: DWELL_USER and DWELL_PASSWORD must be set together" -}}
 {{- end -}}
 {{- if and (not .Values.insecure) (not (and .Values.tls.enabled .Values.authentication.enabled)) -}}
-{{- fail "insecure: without tls.enabled and authentication.enabled whoever reaches the ports may do everything: say `insecure: true` if all who can are trusted" -}}
+{{- fail "disabling tls.enabled or authentication.enabled gives full access to anyone who can reach the ports; set `insecure: true` if the network is trusted" -}}
 {{- end -}}
 {{- if and .Release.IsUpgrade .Values.tls.enabled -}}
-{{- /* Nodes with TLS and nodes without do not understand each other. Earlier versions of the chart had none unless asked. */ -}}
+{{- /* Nodes with TLS cannot communicate with nodes without it, so a rolling update cannot enable TLS. */ -}}
 {{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "dwell.fullname" .) -}}
 {{- $settings := lookup "v1" "ConfigMap" .Release.Namespace (include "dwell.fullname" .) -}}
 {{- if and $running $settings (gt (int (dig "status" "replicas" 0 $running)) 0) (not (contains "peer_tls_ca_file" (dig "data" "dwell.toml" "" $settings))) -}}
-{{- fail "tls.enabled: the pods that run have no TLS, and would not understand those that have: leave it so by `insecure: true`, `tls.enabled: false` and `authentication.enabled: false`, or stop them all first: docs/kubernetes.md" -}}
+{{- fail "tls.enabled: cannot enable TLS while pods without TLS are running; stop all pods first (see docs/operations/kubernetes.md), or set `insecure: true`, `tls.enabled: false` and `authentication.enabled: false`" -}}
 {{- end -}}
 {{- end -}}
 {{- if and .Values.authentication.enabled (not .Values.tls.enabled) -}}
-{{- fail "authentication.enabled: passwords would be sent in plain text: tls.enabled, too" -}}
+{{- fail "authentication.enabled requires tls.enabled, because passwords would otherwise be sent in plaintext" -}}
 {{- end -}}
 {{- with .Values.authentication.jwks -}}
 {{- if and .configMap (not $.Values.authentication.enabled) -}}
-{{- fail "authentication.jwks: is of no use without authentication.enabled" -}}
+{{- fail "authentication.jwks requires authentication.enabled" -}}
 {{- end -}}
 {{- if and (or .issuer .audience) (not .configMap) -}}
-{{- fail "authentication.jwks: issuer and audience are of no use without configMap" -}}
+{{- fail "authentication.jwks: issuer and audience require configMap" -}}
 {{- end -}}
 {{- if and .configMap (not (and .issuer .audience)) -}}
-{{- fail "authentication.jwks: issuer and audience say whose tokens are taken, and that they are for this cluster" -}}
+{{- fail "authentication.jwks: issuer and audience are required when configMap is set" -}}
 {{- end -}}
 {{- end -}}
-{{- range $key := list "node_id" "data_dir" "client_address" "amqp_address" "peer_address" "http_address" "members" "join" "authentication" "initial_user" "initial_password_file" "jwks_file" "jwt_issuer" "jwt_audience" -}}
+{{- range $key := list "node_id" "data_dir" "client_address" "amqp_enabled" "amqp_address" "peer_address" "http_address" "members" "join" "authentication" "initial_user" "initial_password_file" "jwks_file" "jwt_issuer" "jwt_audience" -}}
 {{- if hasKey $.Values.config $key -}}
-{{- fail (printf "config.%s: the chart decides it" $key) -}}
+{{- fail (printf "config.%s is managed by the chart; remove it from your values" $key) -}}
 {{- end -}}
 {{- end -}}
+{{- end -}}
+
+{{/* `founders` is the v0.1.0 name. It takes precedence, because `bootstrapNodes` always has a default. */}}
+{{- define "dwell.bootstrapNodes" -}}
+{{- .Values.founders | default .Values.bootstrapNodes | required "bootstrapNodes must be set" -}}
 {{- end -}}

@@ -19,7 +19,7 @@ spec:
     - {{ printf "%s.%s.svc" $service .Release.Namespace }}
     - {{ printf "%s.%s.svc.%s" $service .Release.Namespace .Values.clusterDomain }}
     - {{ printf "*.%s.%s.svc.%s" $peers .Release.Namespace .Values.clusterDomain | quote }}
-  # Nodes are servers and clients of each other.
+  # Each node acts as both a TLS server and a TLS client for its peers.
   usages: [server auth, client auth, digital signature]
   privateKey:
     algorithm: ECDSA
@@ -27,5 +27,5 @@ spec:
     rotationPolicy: Always
   issuerRef:
     kind: {{ .Values.tls.certManager.issuerRef.kind }}
-    name: {{ required "tls.certManager.issuerRef.name names who issues the certificates" .Values.tls.certManager.issuerRef.name }}
+    name: {{ required "tls.certManager.issuerRef.name is required when cert-manager is enabled" .Values.tls.certManager.issuerRef.name }}
 {{- end }}

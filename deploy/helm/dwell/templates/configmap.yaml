@@ -7,7 +7,7 @@ metadata:
     {{- include "dwell.labels" . | nindent 4 }}
 data:
   dwell.toml: |
-    {{- /* Helm's own toToml writes whole numbers as floating ones. */}}
+    {{- /* Avoid Helm's toToml, which writes integers as floats. */}}
     {{- range $key, $value := .Values.config }}
     {{ $key }} = {{ if kindIs "float64" $value }}{{ int64 $value }}{{ else }}{{ toJson $value }}{{ end }}
     {{- end }}

@@ -13,7 +13,7 @@ spec:
       app.kubernetes.io/component: server
   policyTypes: [Ingress, Egress]
   ingress:
-    # The nodes among themselves, on all ports: pods ask each other how far they are by HTTP.
+    # Allow traffic between the release's pods. They use the HTTP port to query each other's bootstrap status.
     - from:
         - podSelector:
             matchLabels:
@@ -43,14 +43,14 @@ spec:
             matchLabels:
               {{- include "dwell.selector" . | nindent 14 }}
               app.kubernetes.io/component: server
-    # Names of the other pods, wherever the DNS is.
+    # Allow DNS to any destination, so that pods can resolve their peers.
     - ports:
         - port: 53
           protocol: UDP
         - port: 53
           protocol: TCP
     {{- with .Values.networkPolicy.collectors }}
-    # Traces, to whatever port the collector has.
+    # Allow trace export to the collector on any port.
     - to:
         {{- toYaml . | nindent 8 }}
     {{- end }}

@@ -1,4 +1,4 @@
-{{- /* Not where the cluster can be asked, and says that no pods go. */}}
+{{- /* Skip the Job if a lookup shows that the StatefulSet is not being scaled down. */}}
 {{- $running := dig "spec" "replicas" 0 (lookup "apps/v1" "StatefulSet" .Release.Namespace (include "dwell.fullname" .) | default dict) }}
 {{- if and .Values.prune.enabled (or (not $running) (gt (int $running) (int .Values.replicaCount))) }}
 apiVersion: batch/v1
@@ -10,8 +10,8 @@ metadata:
     {{- include "dwell.labels" . | nindent 4 }}
     app.kubernetes.io/component: prune
   annotations:
-    # Before: the pods run still, and hear that they are removed. If it fails nothing is scaled. After: one that was
-    # restarted in between has come back.
+    # The pre hook removes members while their pods still run, and aborts the scale-down if it fails. The post hook
+    # removes any member that restarted and rejoined in between.
     helm.sh/hook: pre-upgrade,post-upgrade,pre-rollback,post-rollback
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 spec:

@@ -1,5 +1,5 @@
-{{- /* Made once: an upgrade finds what there is, and so does another installation over the same volumes. What renders the chart without
-asking the cluster, as `helm template` does, finds nothing, and would make others each time: name secrets of your own there. */ -}}
+{{- /* These Secrets are generated once and reused by upgrades and reinstalls. Tools that render without cluster access,
+such as `helm template`, would regenerate them on every run, so supply your own Secrets with those tools. */ -}}
 {{- $labels := include "dwell.labels" . -}}
 {{- if include "dwell.makesCertificate" . }}
 {{- $name := include "dwell.tlsSecret" . }}

@@ -10,7 +10,7 @@ metadata:
     {{- toYaml . | nindent 4 }}
     {{- end }}
 spec:
-  # The peers' service has every pod, ready or not, and has each once.
+  # The headless Service lists every pod exactly once, even if the pod is not ready.
   selector:
     matchLabels:
       {{- include "dwell.selector" . | nindent 6 }}
@@ -20,11 +20,11 @@ spec:
   endpoints:
     - port: http
       path: /metrics
-      # `namespace` is Dwell's where a series has one, and Kubernetes' elsewhere.
+      # Keep Dwell's `namespace` label. Series without one get the Kubernetes namespace.
       honorLabels: true
       interval: {{ .Values.metrics.serviceMonitor.interval }}
       relabelings:
-        # The alerts ask for the job by this name, and for the nodes of a cluster by that.
+        # The alerts expect this job name, and group nodes by the `cluster` label.
         - targetLabel: job
           replacement: dwell
         - targetLabel: cluster

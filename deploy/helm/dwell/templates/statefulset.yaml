@@ -9,11 +9,12 @@ metadata:
 spec:
   replicas: {{ .Values.replicaCount }}
   serviceName: {{ include "dwell.peers" . }}
-  # Founders wait for each other, and after a power cut all are needed at once. Updates go one by one all the same.
+  # Pods must start together, because they wait for each other at bootstrap and after a full outage. Updates still
+  # replace one pod at a time.
   podManagementPolicy: Parallel
   updateStrategy:
     type: RollingUpdate
-  # A volume that is there again is worth a copy of everything: a pod that comes back goes on with it.
+  # Keep the volumes, so that a returning pod reuses its data instead of copying everything from its peers.
   persistentVolumeClaimRetentionPolicy:
     whenScaled: Retain
     whenDeleted: Retain
@@ -37,7 +38,7 @@ spec:
     spec:
       serviceAccountName: {{ include "dwell.serviceAccount" . }}
       automountServiceAccountToken: false
-      # Variables of a service named dwell would begin as settings do.
+      # Service links would inject DWELL_* variables, the prefix that Dwell uses for its settings.
       enableServiceLinks: false
       terminationGracePeriodSeconds: {{ .Values.lifecycle.terminationGracePeriodSeconds }}
       {{- with .Values.priorityClassName }}
@@ -92,7 +93,7 @@ spec:
         - name: dwell
           image: {{ include "dwell.image" . | quote }}
           imagePullPolicy: {{ .Values.image.pullPolicy }}
-          # Why a node ended is the last line of its log.
+          # A node that fails prints the reason at the end of its log.
           terminationMessagePolicy: FallbackToLogsOnError
           command: [/usr/local/bin/dwell]
           args:
@@ -100,14 +101,14 @@ spec:
             - run
             - --config=/etc/dwell/dwell.toml
             - --pod-name=$(POD_NAME)
-            - --founders={{ .Values.founders }}
+            - --bootstrap-nodes={{ include "dwell.bootstrapNodes" . }}
             - --host={{ include "dwell.host" . }}
           env:
             - name: POD_NAME
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.name
-            # Empty where Kubernetes does not copy the zone of a node to its pods.
+            # The zone is empty unless Kubernetes copies the node's zone label to its pods.
             - name: DWELL_ZONE
               valueFrom:
                 fieldRef:
@@ -119,12 +120,15 @@ spec:
             {{- if .Values.amqp.enabled }}
             - name: DWELL_AMQP_ADDRESS
               value: {{ printf "%s:5672" .Values.listenAddress | quote }}
+            {{- else }}
+            - name: DWELL_AMQP_ENABLED
+              value: "false"
             {{- end }}
             - name: DWELL_PEER_ADDRESS
               value: {{ printf "%s:7601" .Values.listenAddress | quote }}
             - name: DWELL_HTTP_ADDRESS
               value: {{ printf "%s:7602" .Values.listenAddress | quote }}
-            # Of the commands that are run in this pod, preStop's included: its own node.
+            # Point CLI commands in this pod, including the preStop hook, at the local node.
             - name: DWELL_SERVER
               value: $(POD_NAME).{{ include "dwell.peers" . }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}:7600
             {{- with include "dwell.clientEnv" . | trim }}
@@ -144,8 +148,8 @@ spec:
               containerPort: 7601
             - name: http
               containerPort: 7602
-          # Opening the stores may take long, and is not served: kill only what takes longer than it ever should. Whose
-          # files are damaged, or whose disk fails, ends by itself.
+          # The node does not respond while it opens its storage, which can be slow. A long timeout is safe, because the
+          # node exits on corruption or disk failure.
           startupProbe:
             httpGet:
               path: /healthz
@@ -153,7 +157,7 @@ spec:
             periodSeconds: {{ .Values.probes.startup.periodSeconds }}
             timeoutSeconds: 2
             failureThreshold: {{ .Values.probes.startup.failureThreshold }}
-          # Whether clients may be sent here: there is a leader, and little to catch up on.
+          # A node is ready for clients when it has a leader and has nearly caught up.
           readinessProbe:
             httpGet:
               path: /readyz
@@ -161,7 +165,7 @@ spec:
             periodSeconds: {{ .Values.probes.readiness.periodSeconds }}
             timeoutSeconds: {{ .Values.probes.readiness.timeoutSeconds }}
             failureThreshold: {{ .Values.probes.readiness.failureThreshold }}
-          # Whether it runs at all. Copying a snapshot, waiting for a leader or for the other founders is running.
+          # A node stays live while it receives a snapshot, or waits for a leader or for other bootstrap nodes.
           livenessProbe:
             httpGet:
               path: /healthz
