@@ -3,16 +3,13 @@
 //! Byte fields use [`bytes::Bytes`], so message bodies pass through a node without being copied.
 #![allow(missing_docs, reason = "generated code is documented in the .proto files")]
 
+pub mod v1;
+pub mod duration;
+pub mod rate;
 pub mod request;
 pub mod trace_context;
 
 pub use request::FILE_DESCRIPTOR_SET;
-
-/// The client API, `dwell.v1`.
-#[allow(clippy::doc_lazy_continuation, reason = "tonic drops one space of indentation from service comments")]
-pub mod v1 {
-    tonic::include_proto!("dwell.v1");
-}
 
 /// The node-to-node protocol, `dwell.peer.v1`.
 pub mod peer {
@@ -26,6 +23,9 @@ pub mod externalscaler {
 
 /// The prefix of the error returned to a client that calls a node's peer port.
 pub const PEER_PORT: &str = "this port is for the nodes of the cluster among themselves";
+
+/// The text that identifies the `FAILED_PRECONDITION` error for a feature that some node does not support yet.
+pub const UPGRADE_REQUIRED: &str = "upgrade it first";
 
 /// Metadata keys of the client API.
 pub mod metadata {
@@ -54,8 +54,10 @@ pub mod metadata {
     ///
     /// The header keeps its v0.1.0 name, because it is part of the peer protocol.
     pub const FORWARDED_BY: &str = "dwell-passed-on-by";
-    /// The header that carries the target cluster's ID in forwarded calls. A node in a different cluster rejects the
-    /// call and returns its own cluster ID in this header.
+    /// The header that carries a cluster ID. A node rejects a request that names another cluster with `UNAVAILABLE`.
+    ///
+    /// On the client port, a response that has the [`LEADER`] header names the leader's cluster. On the peer port, only
+    /// a rejection has this header.
     pub const CLUSTER: &str = "dwell-cluster";
     /// The trailer that a node appends to a forwarded request stream to signal that it is shutting down.
     pub const STOPPING: &str = "dwell-stopping";

@@ -1,0 +1,4 @@
+//! The client API, `dwell.v1`.
+#![allow(clippy::doc_lazy_continuation, reason = "tonic drops one space of indentation from service comments")]
+
+tonic::include_proto!("dwell.v1");
