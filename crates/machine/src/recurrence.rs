@@ -7,12 +7,15 @@
 mod time_zone;
 pub(crate) mod tzdb;
 mod calendar;
+mod calendar_interval;
+pub(crate) mod description;
 
 use crate::command::{Pattern, Recurrence, ScheduleDefinition};
 use crate::cron::RecurrenceError;
 use crate::limits::{DATES_MAX, INTERVAL_MS_MIN};
 use crate::reply::Refusal;
 use calendar::Calendar;
+use calendar_interval::Series;
 
 pub(crate) use tzdb::{TimeZoneDatabase, is_newer};
 
@@ -31,10 +34,11 @@ enum Rule {
         phase_ms: u64,
     },
     Dates(Box<[u64]>),
+    CalendarInterval(Box<Series>),
 }
 
 impl Timetable {
-    /// Validates and parses a recurrence. The time zone of a cron expression is resolved in `zones`.
+    /// Validates and parses a recurrence. Its time zone is resolved in `zones`.
     pub fn new(recurrence: &Recurrence, zones: &TimeZoneDatabase) -> Result<Timetable, RecurrenceError> {
         let rule = match &recurrence.pattern {
             None => return Err(RecurrenceError::Empty),
@@ -45,6 +49,9 @@ impl Timetable {
                     return Err(RecurrenceError::IntervalShort { every_ms });
                 }
                 Rule::Interval { every_ms, phase_ms: interval.anchor_ms % every_ms }
+            }
+            Some(Pattern::CalendarInterval(interval)) => {
+                Rule::CalendarInterval(Box::new(Series::new(interval, zones)?))
             }
             Some(Pattern::Dates(dates)) => Rule::Dates(ascending(&dates.at_ms)?.into()),
         };
@@ -64,6 +71,7 @@ impl Timetable {
                     if *phase_ms > passed_ms { phase_ms - passed_ms } else { every_ms - (passed_ms - phase_ms) };
                 after_ms.checked_add(left_ms)
             }
+            Rule::CalendarInterval(series) => series.next_after(after_ms),
             Rule::Dates(dates) => dates.get(dates.partition_point(|date| *date <= after_ms)).copied(),
         }
     }
@@ -74,10 +82,9 @@ impl Timetable {
     /// `before` is the old database, and `due_ms` is the next due time that was computed from it. See
     /// `Calendar::resumes_after`.
     pub fn resumes_after(&self, recurrence: &Recurrence, before: &TimeZoneDatabase, due_ms: u64, now_ms: u64) -> u64 {
-        match (&self.rule, &recurrence.pattern) {
-            (Rule::Cron(calendar), Some(Pattern::Cron(cron))) => {
-                before.zone(&cron.time_zone).map_or(now_ms, |zone| calendar.resumes_after(zone, due_ms, now_ms))
-            }
+        match (&self.rule, recurrence.time_zone().and_then(|name| before.zone(name))) {
+            (Rule::Cron(calendar), Some(zone)) => calendar.resumes_after(zone, due_ms, now_ms),
+            (Rule::CalendarInterval(series), Some(zone)) => series.resumes_after(zone, due_ms).unwrap_or(now_ms),
             _ => now_ms,
         }
     }
@@ -125,7 +132,8 @@ pub fn parse_timetable(definition: &ScheduleDefinition, zones: &TimeZoneDatabase
     Timetable::new(&definition.recurrence, zones).map_err(|error| Refusal::BadRecurrence { reason: error.to_string() })
 }
 
-/// Returns a schedule's first `limit` due times after `after_ms`, using the given time zone database.
+/// Returns a schedule's first `limit` due times after `after_ms`, using the given time zone database. The
+/// result has at most `firings_max` entries if the definition sets that limit.
 pub fn preview(
     definition: &ScheduleDefinition,
     zones: &TimeZoneDatabase,
@@ -133,6 +141,7 @@ pub fn preview(
     limit: usize,
 ) -> Result<Vec<u64>, Refusal> {
     let timetable = parse_timetable(definition, zones)?;
+    let limit = if definition.firings_max == 0 { limit } else { limit.min(definition.firings_max as usize) };
     let next = |after_ms: u64| next_due(definition, &timetable, after_ms);
     Ok(std::iter::successors(next(after_ms), |due_ms| next(*due_ms)).take(limit).collect())
 }
@@ -179,7 +188,7 @@ mod tests {
             (cron("60 * * * *", "UTC"), "`cron.expression`: minute: `60`"),
             (cron("0 0 30 2 *", "UTC"), "`cron.expression` never matches"),
             (cron("0 0 31 2,4,6,9,11 *", "UTC"), "`cron.expression` never matches"),
-            (cron("0 0 * * *", "Vienna"), "unknown time zone `Vienna` in `cron.time_zone`"),
+            (cron("0 0 * * *", "Vienna"), "unknown time zone `Vienna` in `time_zone`"),
             (cron("0 0 * * *", ""), "unknown time zone ``"),
         ];
         for (outcome, message) in refused {

@@ -1,9 +1,14 @@
 //! Syntax errors in cron expressions.
 
+use super::dialect::CronDialect;
 use super::field::Field;
 
 /// The maximum number of input characters to quote in an error.
 const SHOWN_CHARACTERS_MAX: usize = 40;
+
+/// The remedy for syntax whose meaning depends on the scheduler. Any replacement text would be a guess, and could
+/// change the firing times.
+pub(super) const SET_DIALECT: &str = "set `dialect` (`--dialect`) to the scheduler that it was written for";
 
 /// A syntax error in a cron expression. The message identifies the invalid part and suggests a fix.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -28,17 +33,15 @@ pub enum CronError {
         fields: usize,
     },
     /// The expression ends with an extra field, probably a year.
-    #[error(
-        "unexpected last field `{item}`: a year field is not supported; set a start and end time instead (`--start`, \
-         `--end`)"
-    )]
+    #[error("unexpected last field `{item}`: Dwell's syntax has no year field; keep the expression and {SET_DIALECT}")]
     Year {
         /// The text of the extra field.
         item: String,
     },
     /// The expression starts with a time zone prefix, such as `CRON_TZ=UTC`.
     #[error(
-        "the time zone prefix `{prefix}` is not supported: remove it and set `time_zone` instead (`--time-zone {zone}`)"
+        "the time zone prefix `{prefix}` needs the Kubernetes dialect (`--dialect kubernetes`); for an expression from \
+         a crontab, remove the prefix and set `time_zone` (`--time-zone {zone}`)"
     )]
     Zone {
         /// The prefix as it appears in the expression.
@@ -53,6 +56,70 @@ pub enum CronError {
         name: String,
         /// A description of the problem, with a suggested fix.
         remedy: &'static str,
+    },
+    /// The expression ends with a time zone name.
+    #[error("the last field `{zone}` is a time zone: remove it and set `time_zone` instead (`--time-zone {zone}`)")]
+    ZoneSuffix {
+        /// The time zone name.
+        zone: String,
+    },
+    /// The text is an interval, such as `@every 5m` or `rate(5 minutes)`.
+    #[error("`{text}` is an interval: use an interval schedule without a time zone instead (`--every {every}`)")]
+    Interval {
+        /// The text as written.
+        text: String,
+        /// The length of the interval.
+        every: String,
+    },
+    /// The expression has EventBridge's layout, but no dialect was given.
+    #[error(
+        "the expression appears to end with a year, as in EventBridge, but Dwell reads the first of six fields as \
+         seconds: keep the expression and set `dialect` (`--dialect eventbridge`)"
+    )]
+    EventBridge,
+    /// The number of fields is wrong for the dialect.
+    #[error("{dialect} expects {expected}, but found {fields} fields")]
+    DialectFields {
+        /// The requested dialect.
+        dialect: CronDialect,
+        /// A description of the dialect's fields.
+        expected: &'static str,
+        /// The number of fields found.
+        fields: usize,
+    },
+    /// Both day fields are `?`, or neither is.
+    #[error("{dialect} requires `?` in exactly one of the two day fields")]
+    QuestionMark {
+        /// The requested dialect.
+        dialect: CronDialect,
+    },
+    /// The year field is not `*`.
+    #[error(
+        "year: `{item}` has no equivalent in Dwell's syntax: declare one schedule for each range of consecutive \
+         years, with the year `*` and a start and end time (`--start`, `--end`)"
+    )]
+    RestrictedYear {
+        /// The text of the year field.
+        item: String,
+    },
+    /// Both day fields must match, and Dwell's syntax cannot express the combination.
+    #[error(
+        "requiring both day of month `{dates}` and day of week `{weekdays}` has no equivalent in Dwell's syntax: list \
+         the times instead (`--at`)"
+    )]
+    BothDays {
+        /// The text of the day-of-month field.
+        dates: String,
+        /// The text of the day-of-week field.
+        weekdays: String,
+    },
+    /// The expression is too long to translate.
+    #[error("the expression must be at most {bytes_max} bytes (got {bytes}): replace lists with ranges")]
+    Long {
+        /// The length of the expression, in bytes.
+        bytes: usize,
+        /// The limit, in bytes.
+        bytes_max: usize,
     },
 }
 

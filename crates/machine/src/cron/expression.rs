@@ -96,32 +96,40 @@ impl Expression {
     }
 
     pub fn times(&self) -> Times {
-        let [seconds, minutes, hours, _, months, _] = &self.fields;
+        let [seconds, minutes, hours, dates, months, weekdays] = &self.fields;
         Times {
             seconds: bits(Field::Second, seconds),
             minutes: bits(Field::Minute, minutes),
             hours: bits(Field::Hour, hours),
             months: bits(Field::Month, months),
-            days: self.days(),
+            days: matching_days(dates, weekdays, self.needs_both_days()),
             any_hour: hours.iter().any(|item| matches!(item, Item::Every { .. })),
         }
     }
 
-    fn days(&self) -> [[u64; 7]; 4] {
-        let [_, _, _, days_of_month, _, days_of_week] = &self.fields;
-        let begins_with_star = |items: &[Item]| matches!(items.first(), Some(Item::Every { .. }));
-        let both = begins_with_star(days_of_month) || begins_with_star(days_of_week);
-        let mut days = [[0; 7]; 4];
-        for (row, length) in days.iter_mut().zip(28..) {
-            for (matching, first_weekday) in row.iter_mut().zip(0..) {
-                let month = Month { length, first_weekday };
-                let by_date = month.dates(days_of_month);
-                let by_weekday = month.weekdays(days_of_week);
-                *matching = if both { by_date & by_weekday } else { by_date | by_weekday };
-            }
-        }
-        days
+    pub fn items(&self, field: Field) -> &[Item] {
+        &self.fields[field as usize]
     }
+
+    /// Returns whether a day must match both day fields, rather than either. As in Vixie cron, it must if one of the
+    /// fields starts with `*`.
+    pub fn needs_both_days(&self) -> bool {
+        let begins_with_star = |field| matches!(self.items(field).first(), Some(Item::Every { .. }));
+        begins_with_star(Field::DayOfMonth) || begins_with_star(Field::DayOfWeek)
+    }
+}
+
+/// Returns the days that match both day fields or either of them, in the layout of [`Times::days`].
+pub fn matching_days(dates: &[Item], weekdays: &[Item], needs_both: bool) -> [[u64; 7]; 4] {
+    let mut days = [[0; 7]; 4];
+    for (row, length) in days.iter_mut().zip(28..) {
+        for (matching, first_weekday) in row.iter_mut().zip(0..) {
+            let month = Month { length, first_weekday };
+            let (by_date, by_weekday) = (month.dates(dates), month.weekdays(weekdays));
+            *matching = if needs_both { by_date & by_weekday } else { by_date | by_weekday };
+        }
+    }
+    days
 }
 
 /// Returns whether the last field of a six-field expression looks like a year field (`2027`, `2027-2030`, `2027,2028`)
@@ -199,14 +207,12 @@ fn refuse_zone(first: &str) -> Result<(), CronError> {
 }
 
 /// Expands a shorthand such as `@daily` into its five fields.
-fn nickname(name: &str, rest: &[&str]) -> Result<&'static str, CronError> {
+pub fn nickname(name: &str, rest: &[&str]) -> Result<&'static str, CronError> {
     let known = NICKNAMES.iter().find(|(nickname, _)| name.eq_ignore_ascii_case(nickname));
     let remedy = match known {
         Some((_, fields)) if rest.is_empty() => return Ok(fields),
         Some(_) => "must be the entire expression: remove the text after it",
-        None if name.eq_ignore_ascii_case("@every") => {
-            "is not supported: use an interval schedule instead, such as `--every 5m`"
-        }
+        None if name.eq_ignore_ascii_case("@every") => "is not supported: use an interval schedule instead (`--every`)",
         None if name.eq_ignore_ascii_case("@reboot") => {
             "is not supported: publish the message or trigger the schedule when your application starts"
         }

@@ -17,20 +17,20 @@ pub const FIELDS: [Field; 6] =
     [Field::Second, Field::Minute, Field::Hour, Field::DayOfMonth, Field::Month, Field::DayOfWeek];
 
 const MONTHS: [&str; 12] = [
-    "JANUARY",
-    "FEBRUARY",
-    "MARCH",
-    "APRIL",
-    "MAY",
-    "JUNE",
-    "JULY",
-    "AUGUST",
-    "SEPTEMBER",
-    "OCTOBER",
-    "NOVEMBER",
-    "DECEMBER",
+    "January",
+    "February",
+    "March",
+    "April",
+    "May",
+    "June",
+    "July",
+    "August",
+    "September",
+    "October",
+    "November",
+    "December",
 ];
-const WEEKDAYS: [&str; 7] = ["SUNDAY", "MONDAY", "TUESDAY", "WEDNESDAY", "THURSDAY", "FRIDAY", "SATURDAY"];
+const WEEKDAYS: [&str; 7] = ["Sunday", "Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday"];
 
 /// The length of an abbreviated name, such as `MON`.
 const SHORT: usize = 3;
@@ -78,11 +78,20 @@ impl Field {
         u32::try_from(position).ok().map(|position| position + self.min())
     }
 
-    /// Returns the abbreviated name of a value, or `None` if the field has no names.
-    pub fn short_name(self, value: u32) -> Option<&'static str> {
+    /// Returns the full name of a value, or `None` if the field has no names.
+    pub fn name(self, value: u32) -> Option<&'static str> {
         let names = self.names();
         let position = value.checked_sub(self.min())? as usize;
-        names.get(position % names.len().max(1)).map(|whole| &whole[..SHORT])
+        names.get(position % names.len().max(1)).copied()
+    }
+
+    /// Returns the abbreviated name of a value in upper case, or `None` if the field has no names.
+    pub fn short_name(self, value: u32) -> Option<String> {
+        self.name(value).map(|whole| whole[..SHORT].to_ascii_uppercase())
+    }
+
+    pub fn is_day(self) -> bool {
+        matches!(self, Field::DayOfMonth | Field::DayOfWeek)
     }
 }
 

@@ -1,8 +1,12 @@
 //! The items in a cron field: numbers, names, ranges, steps, and special day specifiers such as `L` (last day of the
 //! month).
 
-use super::error::CronError;
+use super::error::{CronError, SET_DIALECT};
 use super::field::Field;
+
+/// The problem with an item such as `L-3`.
+pub const LAST_DAY_OFFSET: &str =
+    "is an offset from the last day, which has no equivalent in Dwell's syntax: list the times instead (`--at`)";
 
 /// One item of a field's comma-separated list, validated against the field's range.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,8 +36,8 @@ impl Item {
         if text.is_empty() {
             return Err(CronError::item(field, &list.join(","), "contains an empty item: remove the extra comma"));
         }
-        if text.starts_with('+') {
-            return Err(refused("must not start with `+`: remove the `+`".into()));
+        if text.starts_with('+') || text.contains(['%', '&']) {
+            return Err(refused("has a modifier (`+`, `&` or `%`) that has no equivalent in Dwell's syntax".into()));
         }
         if is_star(field, text) {
             if list.len() > 1 {
@@ -72,7 +76,7 @@ impl Item {
 
     /// Returns the item in canonical form, in which no range wraps around.
     pub fn text(self, field: Field) -> String {
-        let value = |value: u32| field.short_name(value).map_or_else(|| value.to_string(), str::to_owned);
+        let value = |value: u32| field.short_name(value).unwrap_or_else(|| value.to_string());
         let range = |first: u32, last: u32| match first == last {
             true => value(first),
             false => format!("{}-{}", value(first), value(last)),
@@ -102,7 +106,13 @@ impl Item {
 
 /// Returns whether the text is a wildcard: `*`, or `?` in either day field.
 fn is_star(field: Field, text: &str) -> bool {
-    text == "*" || text == "?" && matches!(field, Field::DayOfMonth | Field::DayOfWeek)
+    text == "*" || text == "?" && field.is_day()
+}
+
+/// Returns the advice to write `replacement`. A day field gets no replacement, because schedulers number and combine
+/// days differently.
+fn remedy(field: Field, replacement: impl std::fmt::Display) -> String {
+    if field.is_day() { SET_DIALECT.into() } else { format!("use `{replacement}`") }
 }
 
 /// Parses an item of the form `base/step`, such as `*/5`. If the item comes first in its comma-separated list, `others`
@@ -117,20 +127,22 @@ fn stepped(field: Field, base: &str, step: &str, others: &[&str]) -> Result<Item
         return Err("has a step of 0: use a step of at least 1".into());
     }
     if base.is_empty() {
-        return Err(format!("needs `*` or a range before the `/`: use `*/{step}`"));
+        return Err(format!("needs `*` or a range before the `/`: {}", remedy(field, format!("*/{step}"))));
     }
     if is_star(field, base) {
         return every(field, step, others);
     }
     if !base.contains('-') {
         let (first, _) = single(field, base)?;
-        let last = if field == Field::DayOfWeek { 6 } else { field.max() };
-        return Err(format!("has a step but no range: use `{first}-{last}/{step}`"));
+        if !field.is_day() && step > field.max() - first {
+            return Err(format!("has a step that leaves the field, so it matches only {first}: use `{first}`"));
+        }
+        return Err(format!("has a step but no range: {SET_DIALECT}"));
     }
     let (first, last) = range(field, base)?;
     let span = if first <= last { last - first } else { last + field.size() - first };
     if step > 1 && step > span {
-        return Err(format!("has a step larger than its range, so it matches only {first}: use `{first}`"));
+        return Err(format!("has a step larger than its range, so it matches only {first}: {}", remedy(field, first)));
     }
     Ok(Item::Range { first, last, step })
 }
@@ -151,13 +163,9 @@ fn every(field: Field, step: u32, others: &[&str]) -> Result<Item, String> {
         Field::Second => format!(", or an interval schedule to fire every {step} seconds (`--every {step}s`)"),
         Field::Minute => format!(", or an interval schedule to fire every {step} minutes (`--every {step}m`)"),
         Field::Hour => format!(", or an interval schedule to fire every {step} hours (`--every {step}h`)"),
-        Field::DayOfMonth => ", or `*/100,1-7` to match the day of week only on days 1 to 7".into(),
-        // `1-7 * */7` is a crontab idiom for the first Sunday of the month. The leading `*` in `*/7` makes cron require
-        // that both the day of the month and the day of the week match.
-        Field::DayOfWeek => " for every Sunday, or `SUN#1` (with day of month `*`) for the first Sunday".into(),
-        Field::Month => String::new(),
+        Field::DayOfMonth | Field::Month | Field::DayOfWeek => String::new(),
     };
-    Err(format!("has a step larger than {largest}, so it matches only {min}: use `{min}`{otherwise}"))
+    Err(format!("has a step larger than {largest}, so it matches only {min}: {}{otherwise}", remedy(field, min)))
 }
 
 fn day_of_month(text: &str) -> Option<Result<Item, String>> {
@@ -168,9 +176,10 @@ fn day_of_month(text: &str) -> Option<Result<Item, String>> {
         return Some(Ok(Item::LastWorkday));
     }
     if text.starts_with(['L', 'l']) && text[1..].starts_with('-') {
-        let problem = "is an offset from the last day, which is not supported: use `L` for the last day, `LW` for the \
-                       last weekday, or explicit days such as `26-28`";
-        return Some(Err(problem.into()));
+        return Some(Err(LAST_DAY_OFFSET.into()));
+    }
+    if text == "-1" || text.eq_ignore_ascii_case("last") {
+        return Some(Err("is not supported: use `L` for the last day".into()));
     }
     let day = text.strip_suffix(['W', 'w'])?;
     if day.is_empty() || !day.bytes().all(|byte| byte.is_ascii_digit()) {
@@ -183,9 +192,12 @@ fn day_of_month(text: &str) -> Option<Result<Item, String>> {
 
 fn day_of_week(text: &str) -> Option<Result<Item, String>> {
     if text.eq_ignore_ascii_case("L") {
-        return Some(Err("does not specify a day: use `FRIL` for the last Friday, or `SAT` for Saturday".into()));
+        return Some(Err("does not specify a day: use `SAT`, which is its meaning in Quartz".into()));
     }
     if let Some((day, nth)) = text.split_once('#') {
+        if matches!(nth, "-1" | "L" | "last") && Field::DayOfWeek.named(day).is_some() {
+            return Some(Err(format!("is not supported: use `{day}L` for the last such day of the month")));
+        }
         let Ok(nth @ 1..=5) = nth.parse::<u32>() else {
             return Some(Err("needs a number from 1 to 5 after the `#`, as in `FRI#2` for the second Friday".into()));
         };
@@ -227,7 +239,8 @@ fn range(field: Field, text: &str) -> Result<(u32, u32), String> {
     })
 }
 
-fn value(field: Field, text: &str) -> Result<u32, String> {
+/// Parses a number or a name.
+pub fn value(field: Field, text: &str) -> Result<u32, String> {
     let (min, max) = (field.min(), field.max());
     if text.is_empty() {
         return Err(format!("is missing a value: use a number from {min} to {max}"));

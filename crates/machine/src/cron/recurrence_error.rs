@@ -11,7 +11,7 @@ pub(crate) const EXPRESSION_BYTES_MAX: usize = 1024;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RecurrenceError {
     /// No recurrence pattern is set.
-    #[error("the recurrence is empty: set one of `cron`, `interval` or `dates`")]
+    #[error("the recurrence is empty: set one of `cron`, `interval`, `calendar_interval` or `dates`")]
     Empty,
     /// The cron expression is too long.
     #[error("`cron.expression` must be at most {EXPRESSION_BYTES_MAX} bytes (got {bytes}): replace lists with ranges")]
@@ -32,7 +32,7 @@ pub enum RecurrenceError {
     #[error("`cron.expression` never matches: use a day that exists in at least one of the selected months")]
     ExpressionNever,
     /// The time zone is unknown.
-    #[error("unknown time zone `{name}` in `cron.time_zone`: use an IANA name such as `Europe/Vienna` or `UTC`")]
+    #[error("unknown time zone `{name}` in `time_zone`: use an IANA name such as `Europe/Vienna` or `UTC`")]
     TimeZone {
         /// The requested time zone name.
         name: String,
@@ -42,6 +42,14 @@ pub enum RecurrenceError {
     IntervalShort {
         /// The requested interval, in milliseconds.
         every_ms: u64,
+    },
+    /// A calendar interval has no length, or mixes days and months.
+    #[error("`calendar_interval` must set exactly one of `days` and `months` (got {days} and {months})")]
+    CalendarUnits {
+        /// The requested number of days.
+        days: u32,
+        /// The requested number of months.
+        months: u32,
     },
     /// The list of dates is empty.
     #[error("`dates` is empty: specify at least one date")]

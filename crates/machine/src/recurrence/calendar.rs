@@ -226,6 +226,30 @@ mod tests {
         due(expression, "Europe/Vienna", "2025-10-25T22:30:00Z", "2025-10-26T03:30:00Z")
     }
 
+    /// Temporal Server 1.31.0 omits 02:30 in spring, fires 01:30 twice in autumn, and omits half of the quarter hours.
+    #[test]
+    fn european_transitions_neither_drop_nor_add_firings() {
+        let spring = due("30 2 * * *", "Europe/Berlin", "2027-03-27T12:00:00Z", "2027-03-28T12:00:00Z");
+        assert_eq!(spring, ["28 03:00 +02:00"]);
+        let autumn = |expression, zone| due(expression, zone, "2027-10-30T22:59:59Z", "2027-10-31T03:00:00Z");
+        assert_eq!(autumn("30 2 * * *", "Europe/Berlin"), ["31 02:30 +02:00"]);
+        assert_eq!(autumn("30 1 * * *", "Europe/Berlin"), ["31 01:30 +02:00"]);
+        assert_eq!(autumn("0 0 * * *", "Europe/London"), ["31 00:00 +01:00"]);
+        assert_eq!(autumn("*/15 * * * *", "Europe/Berlin").len(), 16);
+    }
+
+    /// Temporal Server 1.31.0 fires Saturday's schedule on Sunday in Santiago. robfig/cron 3.0.1 omits both days on
+    /// Lord Howe Island.
+    #[test]
+    fn midnight_and_half_hour_transitions_keep_the_day() {
+        let santiago = |expression| due(expression, "America/Santiago", "2027-09-04T00:00:00Z", "2027-09-07T00:00:00Z");
+        assert_eq!(santiago("0 9 * * SAT"), ["04 09:00 -04:00"]);
+        assert_eq!(santiago("0 9 * * SUN"), ["05 09:00 -03:00"]);
+        let lord_howe = |from, to| due("0 9 * * *", "Australia/Lord_Howe", from, to);
+        assert_eq!(lord_howe("2027-04-03T12:00:00Z", "2027-04-04T12:00:00Z"), ["04 09:00 +10:30"]);
+        assert_eq!(lord_howe("2027-10-02T12:00:00Z", "2027-10-03T12:00:00Z"), ["03 09:00 +11:00"]);
+    }
+
     #[test]
     fn a_skipped_time_of_day_fires_once_after_the_gap() {
         assert_eq!(vienna_spring("30 2 * * *"), ["30 03:00 +02:00"]);

@@ -1,0 +1,135 @@
+//! Translates the expressions of other schedulers.
+
+use super::foreign_field;
+use crate::cron::dialect::CronDialect::{self, EventBridge, Kubernetes, Quartz, Spring};
+use crate::cron::dialect::CronTranslation;
+use crate::cron::error::{CronError, shown};
+use crate::cron::expression::{Expression, matching_days, nickname};
+use crate::cron::field::{FIELDS, Field};
+use crate::cron::item::Item;
+use crate::cron::selection::Selection;
+
+/// The local hours that a daylight saving transition skips or repeats in at least one time zone.
+const TRANSITION_HOURS: Item = Item::Range { first: 21, last: 3, step: 1 };
+
+pub fn translate(text: &str, dialect: CronDialect) -> Result<CronTranslation, CronError> {
+    let (text, time_zone) = strip_wrapper(text, dialect);
+    let words = fields(text, dialect)?;
+    let [seconds, minutes, hours, dates, months, weekdays] =
+        FIELDS.map(|field| foreign_field::parse(dialect, field, words[field as usize]));
+    let (seconds, minutes, hours, dates, months, weekdays) = (seconds?, minutes?, hours?, dates?, months?, weekdays?);
+    let [.., dates_word, _, weekdays_word] = words;
+    let (dates_text, weekdays_text) = if needs_both_days(dialect, dates_word, weekdays_word)? {
+        let refusal = || CronError::BothDays { dates: shown(dates_word), weekdays: shown(weekdays_word) };
+        both_days(&dates, &weekdays).ok_or_else(refusal)?
+    } else {
+        (dates.list(), weekdays.list())
+    };
+    let texts = [seconds.text(), minutes.text(), hours.text(), dates_text, months.text(), weekdays_text];
+    let expression = texts[usize::from(seconds.values() == [0])..].join(" ");
+    let warnings = [transition_warning(dialect, &hours), nearest_weekday_warning(dialect, &dates)];
+    Ok(CronTranslation { expression, time_zone, warnings: warnings.into_iter().flatten().collect() })
+}
+
+/// Removes EventBridge's `cron(...)` or Kubernetes' time zone prefix, and returns the rest and the time zone.
+fn strip_wrapper(text: &str, dialect: CronDialect) -> (&str, Option<String>) {
+    let stripped = match dialect {
+        EventBridge => text.strip_prefix("cron(").and_then(|rest| Some((rest.strip_suffix(')')?, None))),
+        Kubernetes => {
+            let rest = text.strip_prefix("TZ=").or_else(|| text.strip_prefix("CRON_TZ="));
+            rest.and_then(|rest| rest.split_once(' ')).map(|(zone, rest)| (rest, Some(zone.to_owned())))
+        }
+        _ => None,
+    };
+    stripped.unwrap_or((text, None))
+}
+
+/// Returns the six fields from the second to the day of the week.
+fn fields(text: &str, dialect: CronDialect) -> Result<[&str; 6], CronError> {
+    let words: Vec<&str> = text.split_whitespace().collect();
+    let (fields, year) = match (dialect, &words[..]) {
+        (Kubernetes | Spring, [name, rest @ ..]) if name.starts_with('@') => {
+            return fields(nickname(name, rest)?, Kubernetes);
+        }
+        (Kubernetes, &[minute, hour, date, month, day]) => (["0", minute, hour, date, month, day], "*"),
+        (EventBridge, &[minute, hour, date, month, day, year]) => (["0", minute, hour, date, month, day], year),
+        (Spring | Quartz, &[second, minute, hour, date, month, day]) => ([second, minute, hour, date, month, day], "*"),
+        (Quartz, &[second, minute, hour, date, month, day, year]) => ([second, minute, hour, date, month, day], year),
+        _ => {
+            let expected = match dialect {
+                Spring => "6 fields (second to day of week)",
+                Quartz => "6 fields (second to day of week) and an optional year",
+                EventBridge => "6 fields (minute to year)",
+                _ => "5 fields (minute to day of week)",
+            };
+            return Err(CronError::DialectFields { dialect, expected, fields: words.len() });
+        }
+    };
+    if year == "*" { Ok(fields) } else { Err(CronError::RestrictedYear { item: shown(year) }) }
+}
+
+/// Returns whether a day must match both day fields, rather than either.
+fn needs_both_days(dialect: CronDialect, dates: &str, weekdays: &str) -> Result<bool, CronError> {
+    if dialect.is_like_quartz() && (dates == "?") == (weekdays == "?") {
+        return Err(CronError::QuestionMark { dialect });
+    }
+    // Unlike Vixie cron, robfig/cron finds a wildcard anywhere in a list, and does not count `*/2` as one.
+    let is_wildcard = |item: &str| {
+        let (base, step) = item.split_once('/').unwrap_or((item, "1"));
+        matches!(base, "*" | "?") && step.parse() == Ok(1_u32)
+    };
+    Ok(dialect != Kubernetes || dates.split(',').chain(weekdays.split(',')).any(is_wildcard))
+}
+
+/// Returns day fields that match the days in both selections. Dwell intersects the fields only if one of them starts
+/// with `*`, so some combinations, such as Friday the 13th, have no equivalent.
+fn both_days(dates: &Selection, weekdays: &Selection) -> Option<(String, String)> {
+    let wanted = matching_days(&dates.items(), &weekdays.items(), true);
+    let is_wanted = |item: &Item| {
+        let days = matching_days(&[], &[*item], false);
+        days.as_flattened().iter().zip(wanted.as_flattened()).all(|(days, wanted)| days & !wanted == 0)
+    };
+    let occurrences = (0..7).flat_map(|weekday| (1..=5).map(move |nth| Item::Nth { weekday, nth }));
+    let occurrences = Selection::new(Field::DayOfWeek, &occurrences.filter(is_wanted).collect::<Vec<_>>());
+    let candidates = [
+        (dates.text(), "*".to_owned()),
+        (dates.text(), weekdays.list()),
+        ("*".to_owned(), occurrences.list()),
+        (format!("*/100,{}", dates.list()), weekdays.list()),
+    ];
+    let stepped_weekdays = (2..7).map(|step| (dates.list(), format!("*/{step},{}", weekdays.list())));
+    candidates.into_iter().chain(stepped_weekdays).find(|(dates, weekdays)| {
+        Expression::parse(&format!("0 0 {dates} * {weekdays}")).is_ok_and(|parsed| parsed.times().days == wanted)
+    })
+}
+
+fn transition_warning(dialect: CronDialect, hours: &Selection) -> Option<String> {
+    if hours.bits & TRANSITION_HOURS.bits(Field::Hour) == 0 {
+        return None;
+    }
+    let has_wildcard = hours.step().is_some();
+    let theirs = match dialect {
+        Quartz => "only at its second occurrence",
+        EventBridge => "once",
+        _ if has_wildcard => return None,
+        _ => "twice",
+    };
+    let ours = match has_wildcard {
+        true => "a repeated time twice",
+        false => "a skipped time right after the gap, and a repeated time only at its first occurrence",
+    };
+    Some(format!(
+        "if the time zone has daylight saving time, Dwell fires {ours}; {dialect} omits a skipped time and fires a \
+         repeated time {theirs}"
+    ))
+}
+
+fn nearest_weekday_warning(dialect: CronDialect, dates: &Selection) -> Option<String> {
+    let has_nearest = dates.specials.iter().any(|item| matches!(item, Item::Workday(_)));
+    (has_nearest && dialect != EventBridge).then(|| {
+        format!(
+            "`W` fires on the nearest weekday in every month that has the given day; {dialect} deviates from that \
+             rule in some months"
+        )
+    })
+}

@@ -1,0 +1,5 @@
+module firings
+
+go 1.19
+
+require github.com/robfig/cron/v3 v3.0.1
