@@ -8,6 +8,7 @@ mod error;
 mod budget;
 mod lease_handler;
 mod step;
+mod overlap;
 pub(crate) mod message;
 pub(crate) mod topology;
 mod consume;
@@ -64,6 +65,7 @@ fn handle(step: &mut Step<'_, impl Store>, command: Command) -> ApplyResult {
         Command::Detach(command) => session::detach(step, &command),
         Command::DetachAll(_) => Ok(session::detach_all(step)),
         Command::SetCredit(command) => session::set_credit(step, &command),
+        Command::Demand(command) => session::demand(step, &command),
         Command::Receive(command) => receive::receive(step, &command),
         Command::Ack(command) => settle::ack(step, &command),
         Command::Nack(command) => settle::nack(step, &command),

@@ -36,26 +36,31 @@ mod apply;
 mod machine;
 
 pub use command::*;
+pub use cron::describe_cron;
+pub use cron::dialect::{CronDialect, CronTranslation};
 pub use cron::error::CronError;
 pub use cron::recurrence_error::RecurrenceError;
+pub use cron::translate::translate_cron;
 pub use machine::browse::{Browse, Page};
 pub use machine::core::Machine;
 pub use machine::diagnostics::{DeadEnd, Inspector, Problem};
 pub use machine::forecast::{DueCount, Forecast};
+pub use machine::history::{HistoryPage, HistorySubject};
 pub use machine::message_lookup::{Found, MessageView};
 pub use machine::restore::{bootstrap_namespace, rebootstrap};
 pub use machine::status::{TimeZonesView, Usage};
 pub use machine::views::{ExchangeView, ExclusiveOwner, ProducerView, QueueView, ScheduleView};
 pub use name_pattern::{NamePattern, PatternError};
 pub use record::{
-    AppliedPolicies, Counts, Death, DeathReason, FiringOutcome, FiringRecord, MessageRecord, MovedSchedule,
-    MutationOutcome, NamespaceRecord, Totals, UserRecord,
+    AppliedPolicies, ConflictOutcome, ConflictResult, Counts, Death, DeathReason, FiringOutcome, FiringRecord,
+    HistoryEvent, HistoryEventKind, MessageRecord, MovedSchedule, MutationOutcome, NamespaceRecord, Totals, UserRecord,
 };
+pub use recurrence::description::describe_schedule;
 pub use recurrence::preview;
 pub use recurrence::tzdb::{TimeZoneDatabase, TimeZonesError, build_tzdb_version, bundled_tzdb_update, is_newer};
 pub use reply::{
     Applied, CloseReason, Delivery, Effect, NotRedriven, OriginalState, PublishResult, Refusal, Released, Reply,
-    RoutedCopy, TimeSet,
+    RevokeReason, RoutedCopy, TimeSet,
 };
 pub use state::catalog::{Catalog, read_catalog};
 pub use state::messages::{MessageState, read_message};

@@ -5,6 +5,8 @@ pub(crate) mod status;
 pub(crate) mod views;
 pub(crate) mod message_lookup;
 pub(crate) mod browse;
+
+pub(crate) mod history;
 mod dry_run;
 mod authorization;
 pub(crate) mod forecast;

@@ -1,6 +1,10 @@
 //! The protobuf records that are stored in the state machine's tables.
 
 mod encoding;
+
+mod token_bucket;
+
+mod history;
 mod message;
 mod schedule;
 mod namespace;
@@ -12,6 +16,7 @@ mod topology;
 mod user;
 mod time_zones;
 
+pub use history::*;
 pub use message::*;
 pub use namespace::*;
 pub use policy::*;

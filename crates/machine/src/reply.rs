@@ -5,7 +5,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::command::Lease;
-use crate::record::{FiringOutcome, FiringRecord, MessageRecord, MovedSchedule, MutationOutcome, NamespaceRecord};
+use crate::record::{
+    ConflictResult, FiringOutcome, FiringRecord, MessageRecord, MovedSchedule, MutationOutcome, NamespaceRecord,
+};
 
 /// The result of applying one log entry.
 #[derive(Debug, Default)]
@@ -57,6 +59,8 @@ pub enum Reply {
         consumer: u64,
         /// Whether the consumer resumed an existing session and kept its leases.
         resumed: bool,
+        /// Whether the consumer receives messages only on [demand](crate::Demand).
+        on_demand: bool,
         /// The leases that the client asked to keep but has already lost.
         lost: Vec<Lease>,
     },
@@ -92,7 +96,8 @@ pub enum Reply {
         /// The sequence number and outcome of each selected message.
         ///
         /// If no stored message has the requested ID, this lists the recently removed messages with that ID. If there
-        /// are none of those either, it has one entry with sequence number 0 and [`MutationOutcome::Unknown`].
+        /// are none of those either, it has one entry with sequence number 0. Its outcome is
+        /// [`MutationOutcome::Unknown`], or [`MutationOutcome::Gone`] if the queue may have forgotten the message.
         outcomes: Vec<(u64, MutationOutcome)>,
         /// Whether more messages with this ID follow the last one in `outcomes`.
         has_more: bool,
@@ -105,6 +110,8 @@ pub enum Reply {
         examined: u64,
         /// The number of messages mutated or redriven.
         mutated: u64,
+        /// The number of mutated messages whose leases were revoked.
+        revoked: u64,
         /// The number of matching messages that were skipped because they are leased.
         leased: u64,
         /// The number of matching messages that already had the requested due time.
@@ -225,6 +232,8 @@ pub struct RoutedCopy {
     /// The current state of the original message with the same `dedupe_id`. Set only if this queue identified the new
     /// message as a duplicate.
     pub first: Option<OriginalState>,
+    /// The effect of the publish, if it had `on_conflict`.
+    pub conflict: Option<ConflictResult>,
 }
 
 /// The current state of a previously published message. It is reported to a client that publishes a duplicate of that
@@ -430,6 +439,10 @@ impl Refusal {
 pub enum Effect {
     /// Send a delivery on the consumer's stream.
     Deliver { consumer: u64, attachment: u64, delivery: Delivery },
+    /// Tell the consumer that it has lost a lease.
+    Revoked { consumer: u64, attachment: u64, lease: Lease, reason: RevokeReason },
+    /// Tell the consumer to start or stop requesting messages on [demand](crate::Demand).
+    FlowChanged { consumer: u64, attachment: u64, on_demand: bool },
     /// Close the consumer's stream.
     CloseConsumer { consumer: u64, attachment: u64, reason: CloseReason },
     /// Wake one blocked receive request, because the queue has a ready message that no connected consumer can accept.
@@ -444,6 +457,19 @@ pub enum Effect {
     UsersChanged,
     /// The namespace catalog changed. Every node handles this effect, not only the leader.
     CatalogChanged,
+}
+
+/// The reason that a lease was taken from a connected consumer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum RevokeReason {
+    /// A client recalled the message.
+    Recalled,
+    /// A client rescheduled the message.
+    Rescheduled,
+    /// A client expired the message.
+    Expired,
+    /// The work timeout elapsed.
+    TimedOut,
 }
 
 /// The server's reason for closing a consumer's stream.

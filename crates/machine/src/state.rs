@@ -13,6 +13,8 @@ mod leases;
 mod consumer;
 mod queue;
 mod queues;
+
+pub(crate) mod ordering_groups;
 pub(crate) mod messages;
 mod consumers;
 mod producers;
@@ -42,10 +44,10 @@ pub(crate) use filter_scan::{FilterScan, Phase, Plan, matches_filter, scan_index
 pub(crate) use leases::{Leases, NO_CONSUMER};
 pub(crate) use messages::{Located, MessageState};
 pub(crate) use meta::{Counter, Meta, read_meta};
+pub(crate) use ordering_groups::OrderingGroups;
 pub(crate) use policies::Policies;
 pub(crate) use producers::{Producers, Sequenced, oldest_retained};
 pub(crate) use queue::dedupe::DedupeIndex;
-pub(crate) use queue::ordering_groups::OrderingGroups;
 pub(crate) use queue::outcome_log::OutcomeCache;
 pub(crate) use queue::{Load, Queue};
 pub(crate) use queues::{HOLDING_QUEUE_MARKER, Queues};
@@ -131,7 +133,7 @@ impl State {
 
     /// Writes buffered changes to the store. Called after each log entry has been applied.
     pub fn flush(&mut self, store: &mut impl Store) -> StoreResult<()> {
-        self.queues.flush(store);
+        self.queues.flush(store, &mut self.timers, &self.clock, &self.meta)?;
         self.producers.flush(store);
         self.due.flush(store)?;
         self.meta.flush(store, &self.clock, &self.timers);

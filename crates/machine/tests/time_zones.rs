@@ -298,3 +298,15 @@ fn the_documentation_names_the_bundled_tzdb_version() {
     let named = format!("(this one {};", build_tzdb_version());
     assert!(std::fs::read_to_string(path).unwrap().contains(&named), "{path} must contain \"{named}\"");
 }
+
+#[test]
+fn a_calendar_interval_keeps_its_local_time_across_a_tzdb_update() {
+    let mut node = Node::new();
+    let time_zone = "America/Vancouver".to_owned();
+    let daily =
+        CalendarInterval { days: 1, months: 0, anchor_ms: NINE_BEFORE_MS, time_zone, anchor_offset_s: -8 * 3600 };
+    node.declare("daily", "@daily", "UTC", |it| it.recurrence.pattern = Some(Pattern::CalendarInterval(daily.clone())));
+    assert_eq!(node.next("daily"), NINE_BEFORE_MS);
+    node.apply(START_MS + 1, by_build());
+    assert_eq!(node.copy().machine.schedule("daily", 2).unwrap().upcoming, [NINE_MS, NINE_MS + 24 * HOUR_MS]);
+}

@@ -39,6 +39,7 @@ pub fn run_all_queries(machine: &Machine, store: &MemoryStore) -> Result<(), Sto
                 }
             }
         }
+        machine.history(store, &queue.name, HistorySubject::Sequence(1), None)?;
         machine.forecast(store, &queue.name, machine.now_ms(), &[0, 60_000, u64::MAX])?;
     }
     Ok(())

@@ -49,6 +49,11 @@ impl Budget {
         self.background >= BACKGROUND_COST_MAX
     }
 
+    /// Returns whether work that runs before the timers must stop, to leave them a share of the budget.
+    pub fn is_half_used(&self) -> bool {
+        self.background >= BACKGROUND_COST_MAX / 2
+    }
+
     pub fn dispatches_left(&self) -> usize {
         DISPATCHED_MAX.saturating_sub(self.dispatched)
     }

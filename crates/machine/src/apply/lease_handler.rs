@@ -2,7 +2,7 @@
 
 use crate::command::Lease;
 use crate::limits::AMQP_WORK_TIMEOUT_GRACE_MS;
-use crate::record::{LeaseRecord, Ticket};
+use crate::record::{HistoryEvent, HistoryEventKind, LeaseRecord, Ticket};
 use crate::reply::Delivery;
 use crate::state::{Clock, Consumers, Counter, Leases, Meta, NO_CONSUMER, Queue, UserQuotas};
 use crate::store::{Position, Store};
@@ -24,10 +24,15 @@ impl<S: Store> LeaseHandler<'_, S> {
     pub fn grant(&mut self, consumer: u64, timeout_ms: u64, position: Position, ticket: Ticket) -> Delivery {
         let Position { ready_at_ms, sequence } = position;
         let (token, deadline_ms) = (self.meta.next(Counter::LeaseToken), self.deadline(consumer, timeout_ms));
-        let lease = LeaseRecord { ticket, ready_at_ms, token, consumer, deadline_ms };
+        let lease = LeaseRecord { ticket, ready_at_ms, token, consumer, deadline_ms, successor: 0 };
         self.leases.insert(self.store, &mut self.queue.leases, sequence, lease);
         self.consumers.add_lease(self.queue, self.quotas, sequence, &lease);
         self.queue.totals.delivered += 1;
+        if let Some(limit) = self.queue.settings().rate_limit {
+            self.queue.throttle.bucket.take(limit, self.clock.elapsed_ms());
+        }
+        let event = || HistoryEvent { attempt: ticket.attempt(), ..HistoryEventKind::Delivered.into() };
+        self.queue.record_event(sequence, &ticket, event);
         self.delivery(sequence, &lease)
     }
 

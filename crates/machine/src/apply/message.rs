@@ -11,6 +11,12 @@
 //! A message that can expire also has an expiry timer. If that timer fires while the message is leased, it has no
 //! effect, and expiry is checked again when the message is requeued.
 
+mod ready;
+
+pub(crate) mod lease;
+
+pub(crate) mod throttle;
+
 pub(crate) mod removal;
 pub(crate) mod retention;
 pub(crate) mod overflow;
@@ -18,8 +24,12 @@ pub(crate) mod dispatch;
 pub(crate) mod delay;
 pub(crate) mod ttl_expiry;
 pub(crate) mod requeue;
+
+pub(crate) mod reschedule;
 pub(crate) mod targets;
 pub(crate) mod enqueue;
+
+pub(crate) mod conflict;
 mod fan_out;
 mod dead_letter;
 pub(crate) mod delayed_routing;

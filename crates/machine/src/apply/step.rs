@@ -1,10 +1,11 @@
 //! The context in which one log entry is applied.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
 
 use super::budget::Budget;
 use super::lease_handler::LeaseHandler;
-use crate::record::DeathRecord;
+use crate::record::{DeathRecord, MessageRecord};
 use crate::reply::{Applied, Effect};
 use crate::state::{
     ActiveTzdb, Catalog, Clock, ConsumerHandler, Consumers, DueIndex, Leases, Meta, OrderingGroups, OutcomeCache,
@@ -34,6 +35,8 @@ pub(crate) struct Step<'a, S> {
     pub applied: Applied,
     pub budget: Budget,
     pub outcomes: OutcomeCache,
+    /// The large messages that conflict resolution has read, without their content and keyed by sequence number.
+    pub large_messages: BTreeMap<u64, Arc<MessageRecord>>,
     /// The queues for which this log entry has already emitted an [`Effect::Wake`].
     pub woken: BTreeSet<u64>,
     /// The queues that may have messages to deliver once the current command finishes.
@@ -74,6 +77,7 @@ impl<'a, S> Step<'a, S> {
             applied: Applied::default(),
             budget: Budget::default(),
             outcomes: OutcomeCache::default(),
+            large_messages: BTreeMap::new(),
             woken: BTreeSet::new(),
             unblocked: BTreeSet::new(),
             departures: VecDeque::new(),
@@ -95,8 +99,8 @@ impl<'a, S> Step<'a, S> {
     }
 
     pub fn ordering_groups(&mut self, queue_id: u64) -> OrderingGroups<'_, S> {
-        let Step { store, queues, unblocked, .. } = self;
-        OrderingGroups { store, ready: &mut queues.modify(queue_id).ready, unblocked }
+        let Step { store, meta, clock, timers, queues, unblocked, .. } = self;
+        OrderingGroups { store, meta, clock, timers, queue: queues.modify(queue_id), unblocked }
     }
 
     pub fn schedule_handler(&mut self) -> ScheduleHandler<'_, S> {

@@ -4,7 +4,7 @@
 use super::admin::cluster_time;
 use super::consume::{lease_expiry, session};
 use super::error::ApplyResult;
-use super::message::{delay, dispatch, follow_up, retention, ttl_expiry};
+use super::message::{delay, dispatch, follow_up, retention, throttle, ttl_expiry};
 use super::schedule::firing;
 use super::step::Step;
 use super::topology::{delete_queue, policy, sweep};
@@ -97,6 +97,14 @@ fn fire(step: &mut Step<'_, impl Store>, TimerRow { timer, table, value }: Timer
         }
         TimerKind::Schedule => firing::on_timer(step, timer.queue, timer.at_ms)?,
         TimerKind::IdleQueue => delete_queue::on_idle_timer(step, timer.queue),
+        TimerKind::Throttle => throttle::on_queue_timer(step, timer.queue),
+        TimerKind::Group => throttle::on_group_timer(step, timer)?,
+        TimerKind::History => {
+            if let Some(queue) = step.queues.try_modify(timer.queue) {
+                let deleted = queue.history.trim(step.store, step.timers, step.clock, queue.history_settings())?;
+                step.budget.charge_background(0, deleted, 0);
+            }
+        }
         TimerKind::Death => follow_up::on_timer(step, timer, decode(table, value)?)?,
     }
     Ok(())

@@ -161,6 +161,7 @@ impl PublishMessage {
             routing_override,
             from_x_delay,
             zero_ttl,
+            on_conflict,
         } = self;
         is_same(message_id, &other.content.message_id)
             && (*priority, *delay_ms, *deliver_at_ms) == (other.priority, other.delay_ms, other.deliver_at_ms)
@@ -168,6 +169,7 @@ impl PublishMessage {
             && (*mandatory, *immediate) == (other.mandatory, other.immediate)
             && (*unique, *independent) == (other.unique, other.independent)
             && (*from_x_delay, *zero_ttl) == (other.from_x_delay, other.zero_ttl)
+            && *on_conflict == other.on_conflict
             && is_same(routing_key, &other.routing_key)
             && is_same(exchange, &other.exchange)
             && is_same(dedupe_id, &other.dedupe_id)
@@ -271,7 +273,7 @@ pub struct Envelope {
     /// its type.
     #[prost(
         oneof = "Command",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 40, 41, 42, 43, 44, 45, 46, 47, 60, 61, 62, 63"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 40, 41, 42, 43, 44, 45, 46, 47, 60, 61, 62, 63, 64"
     )]
     pub command: Option<Command>,
     /// The command, if it uses the compact encoding.

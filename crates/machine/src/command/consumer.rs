@@ -60,6 +60,10 @@ pub struct Attach {
     /// Whether the consumer resumes in the [cancelled](SetCredit::cancel) state.
     #[prost(bool, tag = "13")]
     pub cancelled: bool,
+    /// Whether the client can request messages with [`Demand`]. If so, it prefetches nothing while the queue has a work
+    /// timeout or a delivery rate or concurrency limit.
+    #[prost(bool, tag = "14")]
+    pub supports_demand: bool,
 }
 
 impl Attach {
@@ -112,6 +116,21 @@ pub struct SetCredit {
     pub cancel: bool,
 }
 
+/// A command that requests messages for a consumer in on-demand mode. Unlike credit, demand is used up by a delivery and
+/// is not restored when the lease ends. The command has no effect on a consumer that prefetches.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Demand {
+    /// The consumer's internal ID, from the reply to `Attach`.
+    #[prost(uint64, tag = "1")]
+    pub consumer: u64,
+    /// The ID of the requesting stream, which must still be the consumer's current stream.
+    #[prost(uint64, tag = "2")]
+    pub attachment: u64,
+    /// The number of additional messages that the consumer can start processing immediately.
+    #[prost(uint32, tag = "3")]
+    pub count: u32,
+}
+
 /// A command that leases ready messages without a consumer session.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Receive {
@@ -162,7 +181,7 @@ pub struct Nack {
     /// `delay_ms` is 0.
     #[prost(bool, tag = "5")]
     pub immediate: bool,
-    /// The explanation to record in the dead-lettered messages. Used only if `reject` is set, and may be empty.
+    /// The explanation to record in the message history and in dead-lettered messages. May be empty.
     #[prost(string, tag = "10")]
     pub reason: String,
     /// Whether to requeue the messages without counting a delivery attempt. If `delay_ms` is set, the messages become

@@ -15,8 +15,8 @@ use super::exchange::{ExchangeKind, Unbind};
 use super::kind::Command;
 use super::message::{PublishMessage, Transact};
 use super::mutation::{MutateMatching, RedriveMatching};
-use super::queue::DeclareQueue;
-use super::schedule::DeclareSchedule;
+use super::queue::{DeclareQueue, QueueSettings};
+use super::schedule::{DeclareSchedule, Pattern};
 
 /// The command format of Dwell 0.1.0, which is the oldest supported format. Lower format numbers were never released.
 pub const FORMAT_V0_1: u32 = 14;
@@ -90,6 +90,28 @@ impl Command {
             Command::DeclareExchange(declare) if declare.kind() == ExchangeKind::ConsistentHash => {
                 "declaring a consistent-hash exchange"
             }
+            Command::DeclareSchedule(declare) if declare.definition.firings_max > 0 => "limiting a schedule's firings",
+            Command::DeclareSchedule(declare) if declare.definition.skip_overlapping => "skipping overlapping runs",
+            Command::DeclareSchedule(declare)
+                if matches!(declare.definition.recurrence.pattern, Some(Pattern::CalendarInterval(_))) =>
+            {
+                "declaring a calendar interval"
+            }
+            Command::Demand(_) => "on-demand delivery",
+            Command::Publish(publish) | Command::Transact(Transact { publish, .. })
+                if publish.messages.iter().any(|message| message.on_conflict.is_some()) =>
+            {
+                "publishing with `on_conflict`"
+            }
+            Command::DeclareSchedule(declare) if declare.definition.message.on_conflict.is_some() => {
+                "publishing with `on_conflict`"
+            }
+            Command::DeclareQueue(declare) if has_job_settings(&declare.settings) => JOB_SETTINGS_FEATURE,
+            Command::UpdateQueue(update)
+                if update.fields.iter().any(|field| JOB_SETTINGS.contains(&field.as_str())) =>
+            {
+                JOB_SETTINGS_FEATURE
+            }
             Command::SetWriteGrants(_) => "replicating write permissions",
             Command::UpdateQueue(update) if update.fields.iter().any(|field| field == "dead_letter_strategy") => {
                 "changing the dead-letter strategy"
@@ -120,6 +142,7 @@ impl Command {
                 publish.messages.iter_mut().for_each(PublishMessage::clear_v0_2_fields);
             }
             Command::DeclareSchedule(declare) => declare.definition.message.clear_v0_2_fields(),
+            Command::Attach(attach) => attach.supports_demand = false,
             Command::DeclareExchange(declare) => (declare.hash_header, declare.hash_property) = (String::new(), 0),
             Command::Bind(binding) | Command::Unbind(Unbind { binding }) => binding.declared_with.clear(),
             _ => {}
@@ -163,4 +186,16 @@ impl Command {
             _ => UnsupportedFormat::check(self.format()),
         }
     }
+}
+
+const JOB_SETTINGS_FEATURE: &str = "setting rate limits, concurrency limits, round-robin delivery or history options";
+const JOB_SETTINGS: [&str; 6] =
+    ["rate_limit", "concurrency_max", "group_rate_limit", "group_concurrency_max", "round_robin", "history"];
+
+fn has_job_settings(settings: &QueueSettings) -> bool {
+    let mut selected = QueueSettings::default();
+    for field in JOB_SETTINGS {
+        selected.copy_field(settings, field);
+    }
+    selected != QueueSettings::default()
 }

@@ -1,7 +1,7 @@
 //! The enum of all commands.
 
 use super::cluster::Identify;
-use super::consumer::{Ack, Attach, Detach, DetachAll, Extend, Nack, Receive, Release, SetCredit};
+use super::consumer::{Ack, Attach, Demand, Detach, DetachAll, Extend, Nack, Receive, Release, SetCredit};
 use super::exchange::{Binding, DeclareExchange, DeleteExchange, Unbind};
 use super::message::{Publish, Transact};
 use super::mutation::{Mutate, MutateById, MutateMatching, RedriveMatching};
@@ -99,6 +99,8 @@ pub enum Command {
     SetDefaultQueueType(SetDefaultQueueType),
     #[prost(message, tag = "63")]
     SetWriteGrants(SetWriteGrants),
+    #[prost(message, tag = "64")]
+    Demand(Demand),
 }
 
 impl Command {

@@ -78,6 +78,34 @@ pub struct PublishMessage {
     /// `ttl_ms` is then the time that a consumer has to make room for it.
     #[prost(bool, tag = "24")]
     pub zero_ttl: bool,
+    /// The action to take if a queue already has a message with this message ID. If `None`, both are kept.
+    #[prost(message, optional, tag = "25")]
+    pub on_conflict: Option<OnConflict>,
+}
+
+/// The handling of a publish whose message ID is already in the queue.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct OnConflict {
+    /// The action to take if a message with this ID is scheduled or ready.
+    #[prost(enumeration = "ConflictAction", tag = "1")]
+    pub action: i32,
+    /// The maximum time for which replacements can postpone delivery, measured from the first publish. 0 means no limit.
+    #[prost(uint64, tag = "2")]
+    pub max_wait_ms: u64,
+}
+
+/// The effect of a publish on a waiting message that has the same message ID.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, prost::Enumeration)]
+#[repr(i32)]
+pub enum ConflictAction {
+    /// Keeps the waiting message and discards the new one.
+    Keep = 0,
+    /// Replaces the waiting message with the new one.
+    Replace = 1,
+    /// Replaces the waiting message, but keeps its due time.
+    ReplaceBody = 2,
+    /// Keeps the waiting message, but gives it the new due time.
+    ReplaceDueTime = 3,
 }
 
 /// An override that either gives a message additional routing keys or sends it directly to a queue, bypassing the
@@ -241,6 +269,8 @@ pub(crate) enum Due {
     Unset,
     After(u64),
     At(u64),
+    /// A time that may be in the past, so that a replacement can keep its place in the queue.
+    Inherited(u64),
 }
 
 impl Due {
@@ -261,6 +291,7 @@ impl Due {
             Due::Unset => now_ms.saturating_add(default_delay_ms),
             Due::After(delay_ms) => now_ms.saturating_add(delay_ms),
             Due::At(at_ms) => at_ms.max(now_ms),
+            Due::Inherited(at_ms) => at_ms,
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Commands for queues.
 
 use super::amqp::{AmqpOverflow, AmqpSettings, QueueType};
+use crate::limits::{HISTORY_BYTES_DEFAULT, HISTORY_RETENTION_MS_DEFAULT};
 
 /// A command that creates a queue. If the queue already exists, the command checks that its settings match.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -96,6 +97,24 @@ pub struct QueueSettings {
     /// The AMQP options. If they are set, the queue follows RabbitMQ's semantics.
     #[prost(message, optional, tag = "22")]
     pub amqp: Option<AmqpSettings>,
+    /// The maximum delivery rate, across all consumers.
+    #[prost(message, optional, tag = "23")]
+    pub rate_limit: Option<RateLimit>,
+    /// The maximum number of leased messages, across all consumers.
+    #[prost(uint32, tag = "24")]
+    pub concurrency_max: u32,
+    /// The maximum delivery rate of each group.
+    #[prost(message, optional, tag = "25")]
+    pub group_rate_limit: Option<RateLimit>,
+    /// The maximum number of leased messages in each group. 0 means 1, which keeps each group in order.
+    #[prost(uint32, tag = "26")]
+    pub group_concurrency_max: u32,
+    /// Whether a group moves to the back of the queue after each delivery.
+    #[prost(bool, tag = "27")]
+    pub round_robin: bool,
+    /// The settings of the message history, or `None` for the defaults.
+    #[prost(message, optional, tag = "28")]
+    pub history: Option<HistorySettings>,
 }
 
 impl QueueSettings {
@@ -105,6 +124,20 @@ impl QueueSettings {
     /// Returns whether the queue has a length or size limit.
     pub(crate) fn has_limit(&self) -> bool {
         self.messages_max > 0 || self.bytes_max > 0 || self.ready_bytes_max > 0
+    }
+
+    /// Returns whether the queue as a whole has a rate or concurrency limit.
+    #[inline]
+    pub(crate) fn throttles(&self) -> bool {
+        self.rate_limit.is_some() || self.concurrency_max > 0
+    }
+
+    /// Returns whether a prefetched message would use up a work timeout or a limit before its processing starts.
+    pub(crate) fn delivers_on_demand(&self) -> bool {
+        self.work_timeout_ms > 0
+            || self.throttles()
+            || self.group_rate_limit.is_some()
+            || self.group_concurrency_max > 1
     }
 
     /// Returns whether unroutable dead letters stay in the queue.
@@ -177,6 +210,51 @@ impl QueueSettings {
             0 => None,
             QueueSettings::TRIED_ONCE => Some(0),
             limit => Some(limit),
+        }
+    }
+}
+
+/// A limit on the delivery rate. No window of `interval_ms` contains more than `count + burst - 1` deliveries.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct RateLimit {
+    /// The number of deliveries per interval. They are spaced evenly.
+    #[prost(uint32, tag = "1")]
+    pub count: u32,
+    /// The length of the interval.
+    #[prost(uint64, tag = "2")]
+    pub interval_ms: u64,
+    /// The number of messages that can be delivered at once after a pause. 0 means 1.
+    #[prost(uint32, tag = "3")]
+    pub burst: u32,
+}
+
+/// The scope and retention of a queue's message history.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct HistorySettings {
+    /// Whether to record nothing and delete the existing history.
+    #[prost(bool, tag = "1")]
+    pub disabled: bool,
+    /// The age at which events are deleted, or 0 for the default.
+    #[prost(uint64, tag = "2")]
+    pub retention_ms: u64,
+    /// The size above which the oldest events are deleted, or 0 for the default.
+    #[prost(uint64, tag = "3")]
+    pub bytes_max: u64,
+    /// Whether to record every event of messages that have no ID, instead of only failures that have a reason.
+    #[prost(bool, tag = "4")]
+    pub all_messages: bool,
+}
+
+impl HistorySettings {
+    pub(crate) fn effective_retention_ms(&self) -> u64 {
+        if self.retention_ms == 0 { HISTORY_RETENTION_MS_DEFAULT } else { self.retention_ms }
+    }
+
+    pub(crate) fn effective_bytes_max(&self) -> u64 {
+        match self.bytes_max {
+            _ if self.disabled => 0,
+            0 => HISTORY_BYTES_DEFAULT,
+            bytes => bytes,
         }
     }
 }
@@ -305,5 +383,6 @@ macro_rules! settings_by_name {
 settings_by_name! {
     lease_timeout_ms, delivery_limit, default_delay_ms, message_ttl_ms, idle_ttl_ms, messages_max, bytes_max, overflow,
     dead_letter, priority_max, dedupe_window_ms, single_active_consumer, paused, backoff, aging_ms, work_timeout_ms,
-    auto_delete, idle_discards, limits_ready, ready_bytes_max
+    auto_delete, idle_discards, limits_ready, ready_bytes_max, rate_limit, concurrency_max, group_rate_limit,
+    group_concurrency_max, round_robin, history
 }

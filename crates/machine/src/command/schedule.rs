@@ -55,6 +55,13 @@ pub struct ScheduleDefinition {
     /// The message to publish. Its delay and expiry are evaluated each time the schedule fires.
     #[prost(message, required, tag = "7")]
     pub message: PublishMessage,
+    /// The number of firings after which the schedule finishes, or 0 for no limit. Skipped due times and manual
+    /// triggers do not count.
+    #[prost(uint32, tag = "8")]
+    pub firings_max: u32,
+    /// Whether to skip a due time while a message of the previous run is unfinished.
+    #[prost(bool, tag = "9")]
+    pub skip_overlapping: bool,
 }
 
 /// The rule that determines when a schedule is due.
@@ -62,7 +69,7 @@ pub struct ScheduleDefinition {
 pub struct Recurrence {
     /// The recurrence pattern. It is `None` only if the command was written by a newer version and uses a pattern type
     /// that this version does not support.
-    #[prost(oneof = "Pattern", tags = "1, 2, 3")]
+    #[prost(oneof = "Pattern", tags = "1, 2, 3, 4")]
     pub pattern: Option<Pattern>,
 }
 
@@ -76,6 +83,8 @@ pub enum Pattern {
     Interval(Interval),
     #[prost(message, tag = "3")]
     Dates(Dates),
+    #[prost(message, tag = "4")]
+    CalendarInterval(CalendarInterval),
 }
 
 /// A recurrence defined by a cron expression and the time zone in which it is evaluated.
@@ -101,6 +110,28 @@ pub struct Interval {
     /// The reference time. The schedule is due at this time and at every multiple of the interval before and after it.
     #[prost(uint64, tag = "2")]
     pub anchor_ms: u64,
+}
+
+/// A recurrence every so many days or months, at the local time of its anchor. Exactly one of `days` and `months` must
+/// be positive.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct CalendarInterval {
+    /// The interval in calendar days, or 0.
+    #[prost(uint32, tag = "1")]
+    pub days: u32,
+    /// The interval in calendar months, or 0.
+    #[prost(uint32, tag = "2")]
+    pub months: u32,
+    /// The first due time.
+    #[prost(uint64, tag = "3")]
+    pub anchor_ms: u64,
+    /// The IANA time zone name, such as `Europe/Vienna`.
+    #[prost(string, tag = "4")]
+    pub time_zone: String,
+    /// The zone's UTC offset at the anchor, in seconds. It is fixed at declaration, so that a time zone database update
+    /// cannot change the schedule's local time.
+    #[prost(sint64, tag = "5")]
+    pub anchor_offset_s: i64,
 }
 
 /// A recurrence defined by an explicit list of times.
@@ -159,6 +190,14 @@ impl ScheduleDefinition {
         self.recurrence.is_equivalent(&recurrence) && ScheduleDefinition { recurrence, ..self.clone() } == *other
     }
 
+    /// Returns whether this definition takes over the firings that counted against the limit of `before`. Editing the
+    /// message of a series of 12 payments must not start 12 more.
+    pub(crate) fn continues_count_of(&self, before: &ScheduleDefinition) -> bool {
+        self.firings_max > 0
+            && self.start_at_ms == before.start_at_ms
+            && self.recurrence.is_equivalent(&before.recurrence)
+    }
+
     /// Estimates the definition's memory use in bytes, excluding the fixed overhead.
     pub(crate) fn memory_bytes(&self) -> usize {
         let dates = match &self.recurrence.pattern {
@@ -188,11 +227,36 @@ impl Cron {
     }
 }
 
+impl CalendarInterval {
+    /// Returns the anchor in seconds since 1970-01-01 00:00:00 local time.
+    pub(crate) fn anchor_wall(&self) -> i64 {
+        self.anchor_offset_s.saturating_add_unsigned(self.anchor_ms / 1000)
+    }
+
+    /// Returns whether two intervals are the same. After a time zone database update, an unchanged declaration has
+    /// either the same instant or the same local time as its anchor, but not necessarily both.
+    fn is_equivalent(&self, other: &CalendarInterval) -> bool {
+        let local = |interval: &CalendarInterval| (interval.anchor_wall(), interval.anchor_ms % 1000);
+        (self.days, self.months, &self.time_zone) == (other.days, other.months, &other.time_zone)
+            && (self.anchor_ms == other.anchor_ms || local(self) == local(other))
+    }
+}
+
 impl Recurrence {
+    /// Returns the time zone of a cron expression or calendar interval, or `None` for other recurrences.
+    pub fn time_zone(&self) -> Option<&str> {
+        match self.pattern.as_ref()? {
+            Pattern::Cron(cron) => Some(&cron.time_zone),
+            Pattern::CalendarInterval(interval) => Some(&interval.time_zone),
+            Pattern::Interval(_) | Pattern::Dates(_) => None,
+        }
+    }
+
     /// Returns whether two recurrences are equivalent. Cron expressions are equivalent if they match the same times.
     pub(crate) fn is_equivalent(&self, other: &Recurrence) -> bool {
         match (&self.pattern, &other.pattern) {
             (Some(Pattern::Cron(own)), Some(Pattern::Cron(other))) => own == other || own.is_equivalent(other),
+            (Some(Pattern::CalendarInterval(own)), Some(Pattern::CalendarInterval(other))) => own.is_equivalent(other),
             (own, other) => own == other,
         }
     }

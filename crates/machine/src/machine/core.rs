@@ -43,6 +43,19 @@ impl Machine {
         tick::next_due_ms(&self.state)
     }
 
+    /// Returns whether routing exceeded a log entry's work budget and continues 1 ms later. Visits every queue.
+    pub fn has_deferred_routing(&self) -> bool {
+        self.state.queues.any_deferred()
+    }
+
+    /// Exempts idle producers from expiry. Clients retire a producer ID by their own clocks, so they would keep using
+    /// an ID that a manual clock has expired.
+    ///
+    /// The setting is neither stored nor replicated. Use it only on a sole replica that is never reopened.
+    pub fn keep_idle_producers(&mut self) {
+        self.state.producers.keeps_idle = true;
+    }
+
     /// Applies [catalog commands](Command::is_catalog_command) to a copy of the namespace catalog and returns the copy.
     pub fn catalog_after(&self, commands: Vec<Command>) -> StoreResult<Catalog> {
         let mut store = MemoryStore::default();

@@ -18,6 +18,9 @@ pub enum Problem {
     /// A schedule has no future due times.
     #[error("the schedule will never fire: it has no future occurrences between its start and end times")]
     NeverDue,
+    /// A schedule has fired as often as its definition allows. Contains the limit.
+    #[error("the schedule has reached its firing limit of {0}; raise the limit, or delete the schedule to start again")]
+    FiringLimit(u32),
     /// The user who owns a schedule was removed. Contains the user's name.
     #[error("the schedule's owner `{0}` was removed; the schedule will not fire until another user redeclares it")]
     Orphaned(String),
@@ -45,6 +48,12 @@ pub enum Problem {
         "the overflow policy is dead-letter-head, but no dead-letter target is set: messages that overflow will be lost"
     )]
     NoDeadLetters,
+    /// A queue limits delivery attempts, but has no dead-letter target.
+    #[error(
+        "delivery attempts are limited, but no dead-letter target is set: messages that fail their last attempt will \
+         be lost"
+    )]
+    ExhaustedLost,
     /// An exchange has no route to any queue.
     #[error("messages published to this exchange will be lost until a queue is bound to it")]
     Unbound,
@@ -87,7 +96,9 @@ impl Inspector<'_> {
     /// Checks a queue's dead-letter configuration and returns any problems found.
     pub fn queue(&mut self, queue: &QueueView) -> Vec<Problem> {
         let retained = (queue.counts.retained > 0).then_some(Problem::Retained(queue.counts.retained));
-        self.dead_letter_route(queue).into_iter().chain(retained).collect()
+        let drops_exhausted = queue.settings.delivery_limit != 0 && queue.settings.dead_letter.is_none();
+        let exhausted = drops_exhausted.then_some(Problem::ExhaustedLost);
+        self.dead_letter_route(queue).into_iter().chain(exhausted).chain(retained).collect()
     }
 
     fn dead_letter_route(&mut self, queue: &QueueView) -> Option<Problem> {
@@ -134,7 +145,10 @@ impl Inspector<'_> {
 
     /// Checks a newly declared schedule for configuration problems.
     pub fn declared_schedule(&mut self, schedule: &ScheduleView) -> Vec<Problem> {
-        let never_due = is_finished(schedule).then_some(Problem::NeverDue);
+        let never_due = match schedule.firings_left {
+            Some(0) => Some(Problem::FiringLimit(schedule.definition.firings_max)),
+            _ => is_finished(schedule).then_some(Problem::NeverDue),
+        };
         let orphaned = self
             .state
             .users
@@ -282,6 +296,21 @@ mod tests {
         let mut namespace = Namespace::new();
         namespace.declare("circle", rejected);
         assert_eq!(namespace.of_queue("circle"), [], "returning rejected messages to their queue is a valid retry");
+    }
+
+    #[test]
+    fn an_attempt_limit_without_a_dead_letter_target_is_reported() {
+        for delivery_limit in [QueueSettings::TRIED_ONCE, 2] {
+            let mut namespace = Namespace::new();
+            let limited = QueueSettings { delivery_limit, ..QueueSettings::default() };
+            let dead_letter = Some(DeadLetter { exchange: String::new(), routing_key: Some("dead".into()) });
+            namespace.declare("dead", QueueSettings::default());
+            namespace.declare("dropping", limited.clone());
+            namespace.declare("keeping", QueueSettings { dead_letter, ..limited });
+            assert_eq!(namespace.of_queue("dropping"), [Problem::ExhaustedLost]);
+            assert_eq!(namespace.of_queue("keeping"), []);
+            assert_eq!(namespace.of_queue("dead"), []);
+        }
     }
 
     #[test]

@@ -28,7 +28,7 @@ pub struct DueCount {
     /// The number of scheduled messages that are due within the look-ahead period.
     pub messages: u64,
     /// The number of messages that the queue will receive from schedules within the look-ahead period, assuming that
-    /// the bindings do not change.
+    /// the bindings do not change and that no firing is skipped because of an overlap.
     pub firings: u64,
     /// Whether `messages` and `firings` are exact counts. This is `false` if firings were estimated, or if too many
     /// messages are due near the end of the look-ahead period to count them individually.
@@ -61,7 +61,12 @@ impl Machine {
             due.push(DueCount { messages, exact: exact && is_complete, ..count });
         }
         for schedule in &schedules {
+            let left = schedule.firings_left().map_or(u64::MAX, u64::from);
+            let limits: Vec<u64> = due.iter().map(|count| count.firings.saturating_add(left)).collect();
             count_firings(schedule, queue, &self.state.clock, now_ms, FIRINGS_FORECAST_MAX / schedules.len(), &mut due);
+            for (count, limit) in due.iter_mut().zip(limits) {
+                count.firings = count.firings.min(limit);
+            }
         }
         Ok(Some(Forecast { counts: queue.counts(), due }))
     }

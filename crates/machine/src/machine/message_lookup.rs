@@ -67,7 +67,8 @@ impl Machine {
         after: u64,
     ) -> StoreResult<Option<Found>> {
         let Ok(queue_id) = self.state.queues.resolve(queue) else { return Ok(None) };
-        let (sequences, has_more) = messages::find_by_id(store, queue_id, key::hash(message_id), after)?;
+        let (sequences, has_more) =
+            messages::find_by_id(store, &self.state.queues[queue_id], key::hash(message_id), after)?;
         let (mut messages, mut bytes) = (Vec::new(), 0);
         for sequence in sequences {
             if bytes > PAGE_BYTES_MAX {

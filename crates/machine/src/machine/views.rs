@@ -26,6 +26,10 @@ pub struct QueueView {
     pub counts: Counts,
     /// The cumulative counters since the queue was created.
     pub totals: Totals,
+    /// The number of ready messages that additional consumers could start, given the queue's groups and limits.
+    pub startable: u64,
+    /// The size of the message history.
+    pub history_bytes: u64,
     /// The number of consumers, including disconnected consumers whose sessions have not timed out yet.
     pub consumers: u64,
     /// The cluster time at which the queue was created.
@@ -125,7 +129,9 @@ pub struct ScheduleView {
     pub held_due_ms: Vec<u64>,
     /// The number of times that the schedule has fired.
     pub fired: u64,
-    /// The number of times that the schedule has skipped one or more missed firings.
+    /// The number of firings that remain until `firings_max` is reached, or `None` if there is no limit.
+    pub firings_left: Option<u32>,
+    /// The number of times that the schedule has skipped one or more firings.
     pub skipped: u64,
     /// The cluster time at which the schedule was created.
     pub created_at_ms: u64,
@@ -147,6 +153,7 @@ impl ScheduleView {
             next_due_ms: schedule.next_due_ms(clock),
             held_due_ms: row.held.iter().map(|held| held.due_ms).collect(),
             fired: row.fired,
+            firings_left: schedule.firings_left(),
             skipped: row.skipped,
             created_at_ms: row.created_at_ms,
             owner: row.owner.clone(),
@@ -217,6 +224,8 @@ impl Machine {
             policies: queue.policies().cloned(),
             counts: queue.counts(),
             totals: queue.totals,
+            startable: queue.startable(&self.state.clock),
+            history_bytes: queue.history.row().bytes,
             consumers: queue.roster.subscriber_count(),
             created_at_ms: queue.created_at_ms,
             owner: queue.owner.name().to_owned(),
@@ -258,6 +267,8 @@ impl Machine {
         let schedule = &self.state.schedules[*self.state.schedules.names().get(name)?];
         let view = ScheduleView::new(schedule, &self.state.clock);
         let first = Some(view.next_due_ms).filter(|due_ms| *due_ms > 0);
+        let left = view.firings_left.map_or(usize::MAX, |left| (left as usize).saturating_sub(view.held_due_ms.len()));
+        let upcoming_max = upcoming_max.min(left);
         let upcoming = std::iter::successors(first, |due_ms| schedule.next_after(*due_ms)).take(upcoming_max).collect();
         Some(ScheduleView { history: schedule.row().history.clone(), upcoming, ..view })
     }

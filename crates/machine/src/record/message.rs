@@ -4,7 +4,8 @@ use bytes::Bytes;
 use prost::Message;
 
 use super::encoding::encoded_len;
-use crate::command::Content;
+use super::token_bucket::TokenBucket;
+use crate::command::{ConflictAction, Content};
 
 /// A row of [`crate::Table::Messages`]: the immutable part of a message.
 #[derive(Clone, PartialEq, Message)]
@@ -69,6 +70,16 @@ pub struct MessageRecord {
     /// had none. See [`crate::limits::CASCADE_COPIES_MAX`].
     #[prost(uint32, tag = "25")]
     pub cascade_copies: u32,
+    /// The publish time of the first message in the chain that this message replaced, or 0 if there is none.
+    #[prost(uint64, tag = "26")]
+    pub first_published_at_ms: u64,
+    /// The conflict action to apply in the target queues, if the message waits in a delayed exchange.
+    #[prost(enumeration = "ConflictAction", optional, tag = "27")]
+    pub conflict_action: Option<i32>,
+    /// The sequence number that a message with `on_conflict` received when it was published, and otherwise 0. It is kept
+    /// when the message leaves a delayed exchange, so that it cannot replace a newer message.
+    #[prost(uint64, tag = "28")]
+    pub version: u64,
 }
 
 /// An entry in a message's dead-letter history. There is one entry for each combination of queue and reason.
@@ -173,12 +184,21 @@ pub(crate) struct Ticket {
     /// Whether the message has a [TTL of 0](crate::PublishMessage::zero_ttl).
     #[prost(bool, tag = "26")]
     pub zero_ttl: bool,
+    /// The offset of the message's key in the ready index from its ready time. Round-robin delivery uses it to move a
+    /// group to the back of the queue. It is 0 unless the message is its group's candidate.
+    #[prost(uint64, tag = "27")]
+    pub turn_offset_ms: u64,
 }
 
 impl Ticket {
     /// Returns whether the message has expired at `now_ms`.
     pub fn is_expired(&self, now_ms: u64) -> bool {
         self.expires_at_ms != 0 && self.expires_at_ms <= now_ms
+    }
+
+    /// Returns the number of the current or next delivery attempt, starting at 1.
+    pub fn attempt(&self) -> u32 {
+        self.delivery_count.saturating_add(1)
     }
 
     /// Returns the number of bytes that the message adds to its queue's size.
@@ -212,6 +232,8 @@ pub(crate) enum EndingKind {
     Expired = 2,
     /// The message was rejected, exceeded the delivery limit, or was evicted from a full queue.
     Discarded = 3,
+    Revoked = 4,
+    Replaced = 5,
 }
 
 /// A record of why a message was removed from its queue.
@@ -303,16 +325,30 @@ pub(crate) struct GroupRecord {
     /// is in progress if it is leased or has been requeued after a delivery.
     #[prost(uint64, tag = "1")]
     pub current: u64,
-    /// The next message to deliver from this ordering group. The message appears in [`crate::Table::Ready`] whenever
-    /// the group has no `current` message.
+    /// The group's next message, which is in [`crate::Table::Ready`]. `None` while the group's limits allow no delivery.
     #[prost(message, optional, tag = "2")]
     pub candidate: Option<CandidateRecord>,
     /// The number of the group's messages in [`crate::Table::Waiting`].
     #[prost(uint64, tag = "3")]
     pub waiting: u64,
+    /// The number of leased messages other than `current`.
+    #[prost(uint32, tag = "4")]
+    pub leased: u32,
+    /// The position of `current` while the group's limits hold back its retry in [`crate::Table::Waiting`].
+    #[prost(message, optional, tag = "5")]
+    pub blocked_retry: Option<CandidateRecord>,
+    /// A lower bound on the group's keys in [`crate::Table::Waiting`]. Scans start here to skip tombstones.
+    #[prost(message, optional, tag = "6")]
+    pub waiting_from: Option<CandidateRecord>,
+    /// The state of the group's rate limit, unless the bucket is full.
+    #[prost(message, optional, tag = "7")]
+    pub bucket: Option<TokenBucket>,
+    /// The deadline of the group's timer on the monotonic clock, or 0 if it is not set.
+    #[prost(uint64, tag = "8")]
+    pub timer_ms: u64,
 }
 
-/// The first message of an ordering group.
+/// The position of a message within its ordering group.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub(crate) struct CandidateRecord {
     #[prost(uint32, tag = "1")]
@@ -321,6 +357,9 @@ pub(crate) struct CandidateRecord {
     pub ready_at_ms: u64,
     #[prost(uint64, tag = "3")]
     pub sequence: u64,
+    /// See [`Ticket::turn_offset_ms`].
+    #[prost(uint64, tag = "4")]
+    pub turn_offset_ms: u64,
 }
 
 /// A message body that is shared by several queues, stored in [`crate::Table::Bodies`].

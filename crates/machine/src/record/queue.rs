@@ -3,8 +3,10 @@
 use bytes::Bytes;
 use prost::Message;
 
+use super::history::HistoryRecord;
 use super::policy::{AppliedPolicies, PolicyCursor};
 use super::time::TimeRecord;
+use super::token_bucket::TokenBucket;
 use crate::command::{QueueSettings, QueueType, UnsupportedFormat};
 
 /// Namespace-wide metadata, stored as the only row of [`crate::Table::Meta`].
@@ -182,6 +184,27 @@ pub(crate) struct QueueRecord {
     /// The policies that apply to the queue, if any. `settings` includes their effect.
     #[prost(message, optional, boxed, tag = "50")]
     pub policies: Option<Box<AppliedPolicies>>,
+    #[prost(message, optional, tag = "51")]
+    pub throttle: Option<ThrottleRecord>,
+    /// `None` for a queue that Dwell 0.1.0 created, until its first event.
+    #[prost(message, optional, tag = "52")]
+    pub history: Option<HistoryRecord>,
+}
+
+/// The state of a queue's rate limit and round-robin delivery.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub(crate) struct ThrottleRecord {
+    #[prost(message, required, tag = "1")]
+    pub bucket: TokenBucket,
+    /// The deadline of the timer that resumes delivery, on the monotonic clock, or 0 if it is not set.
+    #[prost(uint64, tag = "2")]
+    pub timer_ms: u64,
+    /// The latest time in the ready index at which a group has been served round-robin.
+    #[prost(uint64, tag = "3")]
+    pub last_turn_ms: u64,
+    /// The next group to which changed limits must be applied, or 0 if there is none.
+    #[prost(fixed64, tag = "4")]
+    pub rescan_from: u64,
 }
 
 /// The number of messages in a queue, by state.
@@ -264,6 +287,15 @@ pub struct Totals {
     /// The number of messages whose `x-delay` header was ignored because they reached no delayed exchange.
     #[prost(uint64, tag = "25")]
     pub delays_ignored: u64,
+    /// The number of messages that were replaced by a newer message with the same ID.
+    #[prost(uint64, tag = "26")]
+    pub replaced: u64,
+    /// The number of leases that were revoked to recall, reschedule or expire their messages.
+    #[prost(uint64, tag = "27")]
+    pub revoked: u64,
+    /// The number of deliveries that were postponed without using an attempt. These are also counted in `requeued`.
+    #[prost(uint64, tag = "28")]
+    pub snoozed: u64,
 }
 
 /// Bookkeeping for a queue's ready messages at one priority level.

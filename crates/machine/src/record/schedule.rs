@@ -29,8 +29,7 @@ pub(crate) struct ScheduleRecord {
     /// The number of times the schedule has fired.
     #[prost(uint64, tag = "8")]
     pub fired: u64,
-    /// The number of times that missed firings were skipped. Consecutive firings that are skipped together count only
-    /// once.
+    /// The number of skipped firings. Consecutive missed firings that are skipped together count only once.
     #[prost(uint64, tag = "9")]
     pub skipped: u64,
     /// The most recent firings, oldest first.
@@ -53,6 +52,26 @@ pub(crate) struct ScheduleRecord {
     /// expires, the timer is removed and the schedule waits for its turn in a fair queue.
     #[prost(uint64, tag = "23")]
     pub pending_since_ms: u64,
+    /// The number of firings that have counted against `firings_max`. Always 0 if there is no limit.
+    #[prost(uint32, tag = "24")]
+    pub counted: u32,
+    /// The messages of the last firing and of any manual triggers since. Empty unless the schedule skips overlapping
+    /// runs.
+    #[prost(message, repeated, tag = "25")]
+    pub last_run: Vec<RunMessageRecord>,
+}
+
+/// A reference to one copy of a message that a schedule published.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub(crate) struct RunMessageRecord {
+    #[prost(uint64, tag = "1")]
+    pub queue: u64,
+    /// The sequence number, or 0 if the message is known only by its ID.
+    #[prost(uint64, tag = "2")]
+    pub sequence: u64,
+    /// The hash of the message ID, or 0 if the message has none.
+    #[prost(fixed64, tag = "3")]
+    pub message_id: u64,
 }
 
 /// A schedule firing that is already due but has not run yet.
@@ -81,7 +100,7 @@ pub struct FiringRecord {
     /// The reason why this firing failed to store its message, or empty if there was no error.
     #[prost(string, tag = "4")]
     pub problem: String,
-    /// Whether this firing was skipped. Consecutive skipped firings share a single record.
+    /// Whether this firing was skipped. Consecutive missed firings share a single record.
     #[prost(bool, tag = "5")]
     pub skipped: bool,
 }
@@ -96,6 +115,7 @@ impl FiringRecord {
             problem == UNROUTABLE || problem.ends_with(" does not exist") || problem.starts_with("no queue is bound ")
         };
         match self.problem.as_str() {
+            OVERLAPPED => FiringOutcome::Overlapped,
             _ if self.skipped => FiringOutcome::Skipped,
             "" if self.sequences.is_empty() => FiringOutcome::Duplicate,
             "" => FiringOutcome::Stored,
@@ -108,6 +128,10 @@ impl FiringRecord {
 /// The value of the `problem` field when a schedule's message matched no queue. This text is persisted and must never
 /// change.
 pub(crate) const UNROUTABLE: &str = "unroutable";
+
+/// The value of the `problem` field when the overlap policy skipped a firing. This text is persisted and must never
+/// change.
+pub(crate) const OVERLAPPED: &str = "the previous run is unfinished";
 
 /// The outcome of a schedule's firing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -122,16 +146,19 @@ pub enum FiringOutcome {
     Rejected,
     /// The schedule missed its due time and skipped the firing.
     Skipped,
+    /// The schedule skipped the firing because its previous run was unfinished.
+    Overlapped,
 }
 
 impl FiringOutcome {
     /// All outcomes.
-    pub const ALL: [FiringOutcome; 5] = [
+    pub const ALL: [FiringOutcome; 6] = [
         FiringOutcome::Stored,
         FiringOutcome::Duplicate,
         FiringOutcome::Unroutable,
         FiringOutcome::Rejected,
         FiringOutcome::Skipped,
+        FiringOutcome::Overlapped,
     ];
 
     /// Returns the name used in metric labels.
@@ -142,6 +169,7 @@ impl FiringOutcome {
             FiringOutcome::Unroutable => "unroutable",
             FiringOutcome::Rejected => "rejected",
             FiringOutcome::Skipped => "skipped",
+            FiringOutcome::Overlapped => "overlapped",
         }
     }
 }

@@ -48,6 +48,12 @@ pub(crate) struct ConsumerRecord {
     /// Whether the consumer was cancelled and receives no more messages. See [`crate::SetCredit::cancel`].
     #[prost(bool, tag = "14")]
     pub cancelled: bool,
+    /// See [`crate::Attach::supports_demand`].
+    #[prost(bool, tag = "15")]
+    pub supports_demand: bool,
+    /// The number of requested messages that have not been delivered, or `None` if the consumer prefetches.
+    #[prost(uint32, optional, tag = "16")]
+    pub demand: Option<u32>,
 }
 
 /// A row of [`crate::Table::Producers`].
@@ -136,6 +142,38 @@ pub(crate) struct CopyRecord {
     pub sequence: u64,
     #[prost(bool, tag = "3")]
     pub duplicate: bool,
+    #[prost(message, optional, tag = "4")]
+    pub conflict: Option<ConflictResult>,
+}
+
+/// The result of a publish with `on_conflict` in one queue.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct ConflictResult {
+    /// The effect of the publish.
+    #[prost(enumeration = "ConflictOutcome", tag = "1")]
+    pub outcome: i32,
+    /// The due time of the message that now waits under this ID.
+    #[prost(uint64, tag = "2")]
+    pub due_at_ms: u64,
+    /// Whether the maximum wait made the message due earlier than requested.
+    #[prost(bool, tag = "3")]
+    pub capped: bool,
+}
+
+/// The effect of a publish with `on_conflict`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, prost::Enumeration)]
+#[repr(i32)]
+pub enum ConflictOutcome {
+    /// The queue had no message with this ID.
+    Inserted = 0,
+    /// The waiting message is unchanged, and the new one was discarded.
+    Kept = 1,
+    /// The new message replaced the waiting one.
+    Replaced = 2,
+    /// The waiting message has a new due time, and the new one was discarded.
+    Rescheduled = 3,
+    /// A message with this ID is leased. The new message is not delivered until that lease ends.
+    Successor = 4,
 }
 
 /// The stored form of a [`crate::Refusal`], used to return the same error when the producer retries.
@@ -182,6 +220,10 @@ pub(crate) struct LeaseRecord {
     /// session.
     #[prost(uint64, tag = "5")]
     pub deadline_ms: u64,
+    /// The sequence number of a newer message with the same ID that waits for this lease to end, or 0. That message may
+    /// have been removed since.
+    #[prost(uint64, tag = "6")]
+    pub successor: u64,
 }
 
 /// A row of [`crate::Table::Dedupe`].
@@ -227,4 +269,9 @@ pub enum MutationOutcome {
     Expired = 6,
     /// The message was rejected, reached the delivery limit, or was evicted from a full queue.
     Discarded = 7,
+    /// The message was changed as requested, or was already recalled, but its lease had to be revoked. The consumer may
+    /// have processed it.
+    Revoked = 8,
+    /// The message was replaced by a newer message with the same ID.
+    Replaced = 9,
 }

@@ -26,7 +26,7 @@ impl Consumer {
     /// Returns whether the consumer can accept another message.
     #[inline]
     pub fn is_available(&self) -> bool {
-        let has_credit = self.held.len() < self.row.credit as usize;
+        let has_credit = self.held.len() < self.row.credit as usize && self.row.demand != Some(0);
         self.is_attached() && has_credit && !self.holds_alone && !self.row.exclusive_owner && !self.row.cancelled
     }
 

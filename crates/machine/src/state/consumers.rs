@@ -165,6 +165,8 @@ impl<S: Store> ConsumerHandler<'_, S> {
             exclusive: command.exclusive,
             exclusive_owner: command.exclusive_owner,
             cancelled: command.cancelled,
+            supports_demand: command.supports_demand,
+            demand: (command.supports_demand && self.queue.settings().delivers_on_demand()).then_some(0),
             ..ConsumerRecord::default()
         };
         self.store.put_record(Table::Consumers, &key::id(key), &row);
@@ -185,6 +187,11 @@ impl<S: Store> ConsumerHandler<'_, S> {
         if command.cancel {
             self.elect_active();
         }
+    }
+
+    /// Sets a consumer's outstanding demand. `None` lets the consumer prefetch.
+    pub fn set_demand(&mut self, key: u64, demand: Option<u32>) {
+        self.update(key, |row| row.demand = demand);
     }
 
     /// Detaches a consumer and starts its session timeout. `in_order` is `true` if the stream ended cleanly. `started`

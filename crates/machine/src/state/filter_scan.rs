@@ -130,6 +130,7 @@ impl Cursor {
 pub(crate) struct Progress {
     pub examined: u64,
     pub mutated: u64,
+    pub revoked: u64,
     pub leased: u64,
     pub unchanged: i64,
     pub not_redriven: NotRedriven,
@@ -248,7 +249,10 @@ impl<'a> FilterScan<'a> {
             return Ok(None);
         }
         match found.state {
-            MessageState::Leased if self.revoke => return Ok(Some(found)),
+            MessageState::Leased if self.revoke => {
+                self.progress.revoked += 1;
+                return Ok(Some(found));
+            }
             MessageState::Leased => self.progress.leased += 1,
             _ if !self.plan.skips(&found, now_ms) => return Ok(Some(found)),
             _ => self.progress.unchanged += i64::from(matches!(self.plan, Plan::Mutate(_))),
@@ -286,9 +290,9 @@ impl<'a> FilterScan<'a> {
 
     /// Finishes this batch of the scan and returns the reply.
     pub fn reply(self, has_more: bool) -> Reply {
-        let Progress { examined, mutated, leased, unchanged, not_redriven, .. } = self.progress;
+        let Progress { examined, mutated, revoked, leased, unchanged, not_redriven, .. } = self.progress;
         let next = has_more.then(|| self.cursor.encode());
-        Reply::MutatedMatching { examined, mutated, leased, unchanged, not_redriven, next }
+        Reply::MutatedMatching { examined, mutated, revoked, leased, unchanged, not_redriven, next }
     }
 }
 

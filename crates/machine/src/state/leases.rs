@@ -14,11 +14,13 @@ pub(crate) const NO_CONSUMER: u64 = 0;
 pub(crate) struct LeaseTable {
     queue_id: u64,
     by_sequence: SortedMap<u64, LeaseRecord>,
+    /// The leases that have a successor, as `(successor, leased message)`.
+    successors: BTreeSet<(u64, u64)>,
 }
 
 impl LeaseTable {
     pub fn new(queue_id: u64) -> LeaseTable {
-        LeaseTable { queue_id, by_sequence: SortedMap::default() }
+        LeaseTable { queue_id, by_sequence: SortedMap::default(), successors: BTreeSet::new() }
     }
 
     pub fn count(&self) -> u64 {
@@ -27,6 +29,12 @@ impl LeaseTable {
 
     pub fn get(&self, sequence: u64) -> Option<&LeaseRecord> {
         self.by_sequence.get(&sequence)
+    }
+
+    /// Returns whether a message must wait for the lease of an older message with the same ID.
+    #[inline]
+    pub fn is_successor(&self, sequence: u64) -> bool {
+        !self.successors.is_empty() && self.successors.range((sequence, 0)..=(sequence, u64::MAX)).next().is_some()
     }
 
     /// Returns the stored lease if its token matches the token that the client sent.
@@ -55,6 +63,9 @@ impl Leases {
         if lease.deadline_ms > 0 {
             self.deadlines.insert((lease.deadline_ms, table.queue_id, sequence));
         }
+        if lease.successor != 0 {
+            table.successors.insert((lease.successor, sequence));
+        }
         table.by_sequence.insert(sequence, lease);
     }
 
@@ -78,6 +89,9 @@ impl Leases {
             return None;
         }
         let (_, lease) = table.by_sequence.remove_at(slot);
+        if lease.successor != 0 {
+            table.successors.remove(&(lease.successor, sequence));
+        }
         self.deadlines.remove(&(lease.deadline_ms, table.queue_id, sequence));
         store.delete(Table::Leases, &key::message(table.queue_id, sequence));
         Some(lease)
@@ -90,6 +104,13 @@ impl Leases {
         let lease = LeaseRecord { deadline_ms, ..before };
         store.put(Table::Leases, &key::message(table.queue_id, sequence), lease);
         self.restore(table, sequence, lease);
+    }
+
+    /// Makes the message `successor` wait for a lease. Any previous successor must already have been removed.
+    pub fn set_successor(&mut self, store: &mut impl Store, table: &mut LeaseTable, sequence: u64, successor: u64) {
+        if let Some(lease) = self.remove(store, table, sequence, None) {
+            self.insert(store, table, sequence, LeaseRecord { successor, ..lease });
+        }
     }
 
     /// Returns the deadline, queue ID and message sequence number of the lease that expires first.

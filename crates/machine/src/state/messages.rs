@@ -2,10 +2,14 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
+
 use super::queue::Queue;
-use super::shared_bodies;
+use super::{ordering_groups, shared_bodies};
 use crate::limits::MUTATE_HANDLES_MAX;
-use crate::record::{BodyRecord, DeathRecord, ExpiryRecord, LeaseRecord, MessageRecord, PlaceRecord, Ticket, encode};
+use crate::record::{
+    BodyRecord, DeathRecord, ExpiryRecord, GroupRecord, LeaseRecord, MessageRecord, PlaceRecord, Ticket, encode,
+};
 use crate::store::{Position, ReadExt, Store, StoreRead, StoreResult, Table, Timer, Value, decode, key, malformed};
 
 /// The state of a stored message.
@@ -55,15 +59,39 @@ pub fn read_message(store: &impl StoreRead, queue: u64, sequence: u64) -> StoreR
 
 /// Looks up messages by the hash of their message ID. Returns one page of sequence numbers greater than `after`, and a
 /// flag that indicates whether there are more pages. Hash collisions can cause false matches.
-pub fn find_by_id(store: &impl StoreRead, queue_id: u64, hash: u64, after: u64) -> StoreResult<(Vec<u64>, bool)> {
-    let from = key::message_id(queue_id, hash, after.saturating_add(1));
-    let until = key::message_id(queue_id, hash, u64::MAX);
-    let rows = store.scan(Table::MessageIds, &from, &until, MUTATE_HANDLES_MAX + 1)?;
-    let mut sequences = Vec::with_capacity(rows.len());
-    for (row_key, _) in rows.iter().take(MUTATE_HANDLES_MAX) {
-        sequences.push(key::parse_triple(row_key).ok_or_else(|| malformed(Table::MessageIds, row_key))?.1);
+pub fn find_by_id(store: &impl StoreRead, queue: &Queue, hash: u64, after: u64) -> StoreResult<(Vec<u64>, bool)> {
+    let mut sequences = find_active_by_id(store, queue.id, hash, after, MUTATE_HANDLES_MAX + 1)?;
+    if queue.retained > 0 {
+        sequences.extend(find_active_by_id(store, queue.id, !hash, after, MUTATE_HANDLES_MAX + 1)?);
+        sequences.sort_unstable();
     }
-    Ok((sequences, rows.len() > MUTATE_HANDLES_MAX))
+    let has_more = sequences.len() > MUTATE_HANDLES_MAX;
+    sequences.truncate(MUTATE_HANDLES_MAX);
+    Ok((sequences, has_more))
+}
+
+/// Like [`find_by_id`], but returns up to `limit` messages and omits retained dead letters.
+pub fn find_active_by_id(
+    store: &impl StoreRead,
+    queue_id: u64,
+    hash: u64,
+    after: u64,
+    limit: usize,
+) -> StoreResult<Vec<u64>> {
+    let from = key::message_id(queue_id, hash, after.saturating_add(1));
+    let rows = store.scan(Table::MessageIds, &from, &key::message_id(queue_id, hash, u64::MAX), limit)?;
+    let parse = |row_key: &[u8]| key::parse_triple(row_key).ok_or_else(|| malformed(Table::MessageIds, row_key));
+    rows.iter().map(|(row_key, _)| Ok(parse(row_key)?.1)).collect()
+}
+
+/// Updates the ID index for a message that enters or leaves the retained state. Retained dead letters are indexed under
+/// the inverted hash, so that no number of them can hide the other messages with their ID.
+pub fn index_as_retained(store: &mut impl Store, queue_id: u64, sequence: u64, hash: u64, is_retained: bool) {
+    if hash != 0 {
+        let old = if is_retained { hash } else { !hash };
+        store.delete(Table::MessageIds, &key::message_id(queue_id, old, sequence));
+        store.put(Table::MessageIds, &key::message_id(queue_id, !old, sequence), Bytes::new());
+    }
 }
 
 /// Locates a leased message. Returns `None` if the message is not leased.
@@ -91,6 +119,16 @@ pub fn locate(store: &impl StoreRead, queue: &Queue, sequence: u64) -> StoreResu
         return Ok(Some(leased));
     }
     let Some(message) = read_row(store, queue.id, sequence)? else { return Ok(None) };
+    locate_unleased(store, queue, sequence, &message)
+}
+
+/// Locates a message that is not leased and whose record has already been read.
+pub fn locate_unleased(
+    store: &impl StoreRead,
+    queue: &Queue,
+    sequence: u64,
+    message: &MessageRecord,
+) -> StoreResult<Option<Located>> {
     let place = store.get_record(Table::Places, &key::message(queue.id, sequence))?;
     let (ready_at_ms, expires_at_ms) = message.current_times(place);
     let position = Position { ready_at_ms, sequence };
@@ -99,19 +137,34 @@ pub fn locate(store: &impl StoreRead, queue: &Queue, sequence: u64) -> StoreResu
         let timer_key = Timer::expiry(queue.id, sequence, expires_at_ms).key();
         ticket = store.get_record::<ExpiryRecord>(Table::Timers, &timer_key)?.map(|row| row.ticket);
     }
-    let state = if ticket.is_some() { MessageState::Scheduled } else { MessageState::Ready };
-    let priority = key::priority(message.priority);
-    if ticket.is_none() {
-        ticket = store.get_record(Table::Ready, &key::ready(queue.id, priority, position))?;
+    if let Some(ticket) = ticket {
+        return Ok(Some(Located { state: MessageState::Scheduled, position, ticket }));
     }
-    if ticket.is_none() && !message.group.is_empty() {
-        let group = key::hash(&message.group);
-        ticket = store.get_record(Table::Waiting, &key::waiting(queue.id, group, priority, position))?;
-    }
-    match ticket {
-        Some(ticket) => Ok(Some(Located { state, position, ticket })),
+    match ready_ticket(store, queue.id, position, message)? {
+        Some(ticket) => Ok(Some(Located { state: MessageState::Ready, position, ticket })),
         None => locate_retained(store, queue, sequence),
     }
+}
+
+/// Reads the index entry of a ready message, which may be deliverable or blocked.
+fn ready_ticket(
+    store: &impl StoreRead,
+    queue_id: u64,
+    position: Position,
+    message: &MessageRecord,
+) -> StoreResult<Option<Ticket>> {
+    let priority = key::priority(message.priority);
+    let blocked_by = |group| store.get_record(Table::Waiting, &key::waiting(queue_id, group, priority, position));
+    let mut ticket = store.get_record(Table::Ready, &key::ready(queue_id, priority, position))?;
+    if ticket.is_none() && !message.group.is_empty() {
+        let group = key::hash(&message.group);
+        let row = store.get_record::<GroupRecord>(Table::Groups, &key::group(queue_id, group))?;
+        ticket = match row.and_then(|row| row.candidate).filter(|it| it.sequence == position.sequence) {
+            Some(candidate) => store.get_record(Table::Ready, &ordering_groups::candidate_key(queue_id, &candidate))?,
+            None => blocked_by(group)?,
+        };
+    }
+    if ticket.is_none() { blocked_by(key::SUCCESSORS) } else { Ok(ticket) }
 }
 
 /// Locates a message from its entry in the `Due`, `Waiting`, `Ready` or `Retained` index.
@@ -133,7 +186,9 @@ pub fn locate_by_index(
     };
     let position = position.ok_or_else(|| malformed(table, row_key))?;
     if table != Table::Due {
-        return Ok(Some(Located { state: MessageState::Ready, position, ticket: decode(table, value)? }));
+        let ticket: Ticket = decode(table, value)?;
+        let position = position.without_offset(ticket.turn_offset_ms);
+        return Ok(Some(Located { state: MessageState::Ready, position, ticket }));
     }
     match store.get_record(Table::Timers, &Timer::release(queue.id, position).key())? {
         Some(ticket) => Ok(Some(Located { state: MessageState::Scheduled, position, ticket })),

@@ -19,6 +19,8 @@ use outcome::{to_record, to_reply};
 pub(crate) struct Producers {
     /// The modified producer records. They are written after the current log entry has been applied.
     dirty: BTreeMap<String, ProducerRecord>,
+    /// Whether idle producers are exempt from expiry, as on a test server.
+    pub keeps_idle: bool,
 }
 
 /// The result of checking a command's sequence number.
@@ -91,6 +93,9 @@ impl Producers {
     /// Handles a producer's idle timer. Removes the producer if it is idle, and restarts the timer otherwise. Returns
     /// the number of stored replies that were deleted.
     pub fn expire(&self, store: &mut impl Store, timers: &mut Timers, clock: &Clock, id: &str) -> StoreResult<usize> {
+        if self.keeps_idle {
+            return Ok(0);
+        }
         let Some(row) = self.get(store, id)? else { return Ok(0) };
         if row.last_seen_ms.saturating_add(PRODUCER_IDLE_MS) > clock.elapsed_ms() {
             Producers::arm_idle_timer(store, timers, id, row.number, row.last_seen_ms);

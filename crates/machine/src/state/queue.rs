@@ -2,7 +2,7 @@
 
 mod lane;
 mod ready_index;
-pub(crate) mod ordering_groups;
+mod history;
 mod roster;
 pub(crate) mod dedupe;
 pub(crate) mod outcome_log;
@@ -13,10 +13,13 @@ use super::clock::Clock;
 use super::leases::LeaseTable;
 use super::timers::Timers;
 use super::user_quotas::Account;
-use crate::command::{Content, Overflow, QueueSettings};
-use crate::record::{AppliedPolicies, Counts, QueueRecord, Totals};
+use crate::command::{Content, HistorySettings, Overflow, QueueSettings};
+use crate::record::{
+    AppliedPolicies, Counts, HistoryEvent, HistoryRecord, QueueRecord, ThrottleRecord, Ticket, Totals,
+};
 use crate::store::{Store, Timer, TimerKind, key};
 use dedupe::DedupeIndex;
+use history::History;
 use outcome_log::OutcomeLog;
 use ready_index::ReadyIndex;
 use roster::Roster;
@@ -45,6 +48,8 @@ pub(crate) struct Queue {
     pub roster: Roster,
     pub dedupe: DedupeIndex,
     pub outcomes: OutcomeLog,
+    pub history: History,
+    pub throttle: ThrottleRecord,
     pub swept_below: u64,
     idle_timer_ms: u64,
     idle_in_windows: bool,
@@ -95,6 +100,8 @@ impl Queue {
             roster: Roster::restore(&row),
             dedupe: DedupeIndex::restore(id, row.dedupe_entries),
             outcomes: OutcomeLog::restore(row.endings),
+            history: History::restore(id, row.history.unwrap_or_default()),
+            throttle: row.throttle.unwrap_or_default(),
             name: row.name,
             created_at_ms: row.created_at_ms,
             declared_with: row.declared_with,
@@ -143,6 +150,8 @@ impl Queue {
             declared_with: self.declared_with.clone(),
             ready_bytes: self.ready.bytes(),
             retained_bytes: self.retained_bytes,
+            throttle: Some(self.throttle).filter(|row| *row != ThrottleRecord::default()),
+            history: Some(*self.history.row()).filter(|row| *row != HistoryRecord::default()),
         }
     }
 
@@ -221,6 +230,75 @@ impl Queue {
         !self.settings.paused && self.ready.has_deliverable()
     }
 
+    /// Returns whether the queue is not paused, and its rate and concurrency limits allow another delivery.
+    #[inline]
+    pub fn may_deliver(&self, clock: &Clock) -> bool {
+        !self.settings.paused && (!self.settings.throttles() || self.free_slots() > 0 && self.token_wait_ms(clock) == 0)
+    }
+
+    /// Returns the time until the queue's rate limit allows another delivery.
+    pub fn token_wait_ms(&self, clock: &Clock) -> u64 {
+        self.settings.rate_limit.map_or(0, |limit| self.throttle.bucket.wait_ms(limit, clock.elapsed_ms()))
+    }
+
+    fn free_slots(&self) -> u64 {
+        match self.settings.concurrency_max {
+            0 => u64::MAX,
+            max => u64::from(max).saturating_sub(self.leases.count()),
+        }
+    }
+
+    /// Returns the timer that resumes delivery when the rate limit has a token again.
+    pub fn throttle_timer(&self) -> Timer {
+        Timer { at_ms: self.throttle.timer_ms, kind: TimerKind::Throttle, queue: self.id, sequence: 0 }
+    }
+
+    /// Estimates the number of ready messages that additional consumers could start now.
+    pub fn startable(&self, clock: &Clock) -> u64 {
+        let (ready, leased) = (self.ready.count(), self.leases.count());
+        let group_burst = self.settings.group_rate_limit.map_or(u32::MAX, |limit| limit.burst);
+        let per_group = self.settings.group_concurrency_max.min(group_burst).max(1);
+        let tokens = match self.settings.rate_limit.map(|it| self.throttle.bucket.available(it, clock.elapsed_ms())) {
+            None => u64::MAX,
+            Some(0) => 0,
+            // Unused tokens mean that the consumers are too slow for the rate. Allow enough growth to exceed an
+            // autoscaler's tolerance.
+            Some(tokens) => tokens.max(leased / 4),
+        };
+        let startable =
+            self.ready.deliverable_count().saturating_mul(per_group.into()).min(tokens).min(self.free_slots());
+        // A backlog needs one consumer even between two tokens.
+        startable.max(u64::from(leased == 0)).min(ready)
+    }
+
+    pub fn history_settings(&self) -> HistorySettings {
+        self.settings.history.unwrap_or_default()
+    }
+
+    /// Adds an event to a message's history, if the queue records one for this message.
+    #[inline]
+    pub fn record_event(&mut self, sequence: u64, ticket: &Ticket, event: impl FnOnce() -> HistoryEvent) {
+        if ticket.message_id != 0 || self.settings.history.is_some_and(|history| history.all_messages) {
+            self.push_event(sequence, ticket, event());
+        }
+    }
+
+    /// Records the end of an unacknowledged delivery. A failure with a reason is recorded for any message.
+    pub fn record_attempt(&mut self, sequence: u64, ticket: &Ticket, event: HistoryEvent) {
+        let event = HistoryEvent { attempt: ticket.attempt(), ..event };
+        if event.reason.is_empty() {
+            self.record_event(sequence, ticket, || event);
+        } else {
+            self.push_event(sequence, ticket, event);
+        }
+    }
+
+    fn push_event(&mut self, sequence: u64, ticket: &Ticket, event: HistoryEvent) {
+        if !self.history_settings().disabled {
+            self.history.push(HistoryEvent { sequence, message_id_hash: ticket.message_id, ..event });
+        }
+    }
+
     /// Returns whether a message would fit if the queue were empty.
     pub fn can_ever_fit(&self, message: Load) -> bool {
         is_within(message.bytes, self.settings.bytes_max)
@@ -244,7 +322,9 @@ impl Queue {
         };
         let bytes = bytes - leaving.bytes - self.retained_bytes + retained_bytes;
         let ready_bytes = self.ready.bytes().saturating_add(as_ready_bytes);
-        is_within(messages + incoming.messages, self.settings.messages_max)
+        // A larger replacement adds only bytes, so it fits even if the queue has too many messages.
+        let is_growth = incoming.messages == 0 && incoming.bytes > 0;
+        (is_growth || is_within(messages + incoming.messages, self.settings.messages_max))
             && is_within(bytes.saturating_add(incoming.bytes), self.settings.bytes_max)
             && is_within(ready_bytes.saturating_add(incoming.body_bytes), self.settings.ready_bytes_max)
             && (ready + incoming.messages == 0 || !self.settings.amqp.is_some_and(|amqp| amqp.zero_length))

@@ -4,7 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use rustc_hash::FxHashMap;
 
+use super::clock::Clock;
+use super::meta::Meta;
 use super::queue::Queue;
+use super::timers::Timers;
 use super::user_quotas::{Resource, UserQuotas};
 use crate::command::{QueueSettings, holding_queue};
 use crate::record::{AppliedPolicies, QueueRecord};
@@ -158,6 +161,11 @@ impl Queues {
         }
     }
 
+    /// Returns whether any queue, even a deleted one, has messages whose routing was deferred.
+    pub fn any_deferred(&self) -> bool {
+        self.by_id.values().any(|queue| queue.deferred_departures > 0)
+    }
+
     pub fn next_sweepable(&self) -> Option<u64> {
         self.sweepable.first().copied()
     }
@@ -199,14 +207,25 @@ impl Queues {
     }
 
     /// Writes the modified queues to the store.
-    pub(super) fn flush(&mut self, store: &mut impl Store) {
+    pub(super) fn flush(
+        &mut self,
+        store: &mut impl Store,
+        timers: &mut Timers,
+        clock: &Clock,
+        meta: &Meta,
+    ) -> StoreResult<()> {
         for id in self.dirty.drain(..) {
             if let Some(queue) = self.by_id.get_mut(&id) {
                 queue.is_dirty = false;
                 queue.outcomes.write(store, id);
+                if !meta.has_v0_2() {
+                    queue.history.discard_pending();
+                }
+                queue.history.flush(store, timers, clock, queue.history_settings())?;
                 store.put(Table::Queues, &key::id(id), queue.record());
             }
         }
+        Ok(())
     }
 }
 

@@ -3,11 +3,14 @@
 use std::sync::{Arc, OnceLock};
 
 use super::clock::Clock;
-use crate::command::Pattern;
-use crate::limits::{FIRINGS_HELD_MAX, FIRINGS_MAX, SCHEDULE_KEPT_MS};
-use crate::record::{FiringRecord, HeldFiringRecord, ScheduleRecord};
+use crate::limits::{FIRINGS_HELD_MAX, FIRINGS_MAX, SCHEDULE_KEPT_MS, TARGETS_MAX};
+use crate::record::{FiringRecord, HeldFiringRecord, RunMessageRecord, ScheduleRecord};
 use crate::recurrence::{TimeZoneDatabase, Timetable, jitter, next_due, parse_timetable};
 use crate::store::{Store, Table, WriteExt, key};
+
+/// The maximum number of messages that are tracked for the overlap policy. Repeated manual triggers could otherwise
+/// grow a schedule's record without bound.
+const RUN_MESSAGES_MAX: usize = 2 * TARGETS_MAX;
 
 /// A schedule, which publishes a message at recurring times.
 #[derive(Debug)]
@@ -34,7 +37,31 @@ impl Schedule {
     }
 
     pub fn next_after(&self, after_ms: u64) -> Option<u64> {
-        next_due(&self.row.definition, self.timetable()?, after_ms)
+        next_due(&self.row.definition, self.timetable()?, after_ms).filter(|_| !self.has_reached_limit())
+    }
+
+    /// Returns the number of firings that remain until `firings_max` is reached, or `None` if there is no limit.
+    pub fn firings_left(&self) -> Option<u32> {
+        let firings_max = self.row.definition.firings_max;
+        (firings_max > 0).then(|| firings_max.saturating_sub(self.row.counted))
+    }
+
+    pub fn has_reached_limit(&self) -> bool {
+        self.firings_left() == Some(0)
+    }
+
+    /// Counts a regular firing against the limit, and forgets the previous run.
+    pub fn start_run(&mut self) {
+        self.row.counted += u32::from(self.row.definition.firings_max > 0);
+        self.row.last_run.clear();
+    }
+
+    /// Adds messages to the current run.
+    pub fn extend_run(&mut self, messages: Vec<RunMessageRecord>) {
+        let run = &mut self.row.last_run;
+        run.extend(messages);
+        let excess = run.len().saturating_sub(RUN_MESSAGES_MAX);
+        run.drain(..excess);
     }
 
     fn timetable(&self) -> Option<&Timetable> {
@@ -42,16 +69,12 @@ impl Schedule {
         self.timetable.get_or_init(|| parse_timetable(&self.row.definition, &self.zones).ok()).as_ref()
     }
 
-    /// Returns the time zone of a cron schedule, or `None` for other kinds of schedule.
     pub fn time_zone(&self) -> Option<&str> {
-        match &self.row.definition.recurrence.pattern {
-            Some(Pattern::Cron(cron)) => Some(&cron.time_zone),
-            _ => None,
-        }
+        self.row.definition.recurrence.time_zone()
     }
 
     /// Returns `true` if the schedule will never fire again. A finished schedule still has a timer, which deletes the
-    /// schedule after the retention period.
+    /// schedule after the retention period, unless it has reached its firing limit.
     pub fn is_finished(&self) -> bool {
         self.row.next_due_ms == 0 && self.row.held.is_empty()
     }
@@ -100,7 +123,7 @@ impl Schedule {
     /// Dequeues the schedule's next firing if it should run at or before `now_ms`. Returns the firing's due time and a
     /// flag that is `true` if the firing is too late and must be skipped.
     pub fn pop_due(&mut self, now_ms: u64) -> Option<(u64, bool)> {
-        let due_ms = Some(self.row.next_due_ms).filter(|due_ms| *due_ms != 0)?;
+        let due_ms = Some(self.row.next_due_ms).filter(|due_ms| *due_ms != 0 && !self.has_reached_limit())?;
         let is_skipped = self.count_misfire(now_ms.checked_sub(self.fires_at(due_ms))?);
         let after_ms = if is_skipped { self.skips_to(due_ms, now_ms) } else { due_ms };
         self.row.next_due_ms = self.next_after(after_ms).unwrap_or(0);

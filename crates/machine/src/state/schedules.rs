@@ -167,6 +167,12 @@ impl<S: Store> ScheduleHandler<'_, S> {
                 // outdated due time.
                 before.apply_rewind(self.clock);
                 before.hold(now_ms);
+                if !definition.continues_count_of(&before.row.definition) {
+                    before.row.counted = 0;
+                }
+                if !definition.skip_overlapping {
+                    before.row.last_run.clear();
+                }
                 ScheduleRecord { definition, owner, misfires: 0, ..before.row }
             }
             None => ScheduleRecord { name, definition, owner, created_at_ms: now_ms, ..ScheduleRecord::default() },
@@ -195,6 +201,11 @@ impl<S: Store> ScheduleHandler<'_, S> {
         let schedule = self.schedules.modify(id);
         schedule.row.planned_in = self.clock.epoch();
         schedule.row.next_due_ms = if schedule.row.paused { 0 } else { schedule.next_after(after_ms).unwrap_or(0) };
+        if schedule.has_reached_limit() {
+            // Set no retention timer. If the schedule were deleted, the next unchanged declaration would restart it.
+            schedule.row.held.clear();
+            return self.set_timer(id, 0, false);
+        }
         match schedule.next_firing_ms() {
             // Make sure that the deadline is in the future. Each timer scan resumes where the previous one stopped, so
             // it could miss a timer that is set in the past.

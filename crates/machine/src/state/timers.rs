@@ -7,9 +7,9 @@
 use bytes::Bytes;
 
 use super::clock::Clock;
-use crate::limits::MOVE_STEP_MAX;
+use crate::limits::{DEDUPE_WINDOW_MS_MAX, MOVE_STEP_MAX};
 use crate::record::{ExpiryRecord, MetaRecord, Ticket, encode};
-use crate::store::{Position, Store, StoreRead, StoreResult, Table, Timer, TimerKind, Value, key, malformed};
+use crate::store::{Position, Store, StoreRead, StoreResult, Table, Timer, TimerKind, Value, WriteExt, key, malformed};
 
 /// The timer tables and their scan positions.
 #[derive(Debug)]
@@ -23,6 +23,8 @@ pub(crate) struct Timers {
     /// The key at which to resume migrating timers to [`Table::Windows`]. Empty if no migration is in progress.
     migrate_from: Bytes,
     migrate_until_ms: u64,
+    /// The earliest due time of the `Release` timers that were cancelled since the last [`Self::refresh`].
+    first_cancelled_release_ms: u64,
 }
 
 /// A timer that was read from the store.
@@ -86,6 +88,7 @@ impl Timers {
             fired_below: time.fired_below,
             migrate_from: time.migrate_from,
             migrate_until_ms: time.migrate_until_ms,
+            first_cancelled_release_ms: u64::MAX,
         };
         timers.refresh(store)?;
         Ok(timers)
@@ -118,6 +121,33 @@ impl Timers {
         windows.lower_next(timer.at_ms);
     }
 
+    /// Ensures that a monotonic timer fires within `wait_ms`, and returns its deadline. `timer.at_ms` is its current
+    /// deadline, or 0 if it is not set. The timer can fire early, so its handler must set it again if necessary.
+    pub fn wake_within(
+        &mut self,
+        store: &mut impl Store,
+        clock: &Clock,
+        timer: Timer,
+        wait_ms: u64,
+    ) -> StoreResult<u64> {
+        // The migration to `Table::Windows` looks no further ahead than the longest deduplication window.
+        let at_ms = clock.deadline_after(wait_ms.clamp(1, DEDUPE_WINDOW_MS_MAX));
+        if (1..=at_ms).contains(&timer.at_ms) {
+            return Ok(timer.at_ms);
+        }
+        Timers::cancel_window(store, timer)?;
+        self.put_window(store, Timer { at_ms, ..timer }, Bytes::new().into());
+        Ok(at_ms)
+    }
+
+    /// Cancels a monotonic timer, whether or not it has been migrated to [`Table::Windows`].
+    pub fn cancel_window(store: &mut impl Store, timer: Timer) -> StoreResult<()> {
+        if timer.at_ms != 0 && !store.delete_if_present(Table::Windows, &timer.key())? {
+            store.delete_if_present(Table::Timers, &timer.key())?;
+        }
+        Ok(())
+    }
+
     /// Cancels a timer. Does nothing if the timer has already fired or is unset (its deadline is 0). `in_windows` is
     /// `true` if the timer is stored in [`Table::Windows`].
     pub fn cancel(&self, store: &mut impl Store, timer: Timer, in_windows: bool) {
@@ -125,6 +155,12 @@ impl Timers {
         if timer.at_ms != 0 && (in_windows || timer_key[..] >= self.main.floor[..]) {
             store.delete(if in_windows { Table::Windows } else { Table::Timers }, &timer_key);
         }
+    }
+
+    /// Cancels the pending `Release` timer of a scheduled message.
+    pub fn cancel_release(&mut self, store: &mut impl Store, queue_id: u64, position: Position) {
+        store.delete(Table::Timers, &Timer::release(queue_id, position).key());
+        self.first_cancelled_release_ms = self.first_cancelled_release_ms.min(position.ready_at_ms);
     }
 
     /// Sets a message's expiry timer, if the message can expire.
@@ -181,9 +217,10 @@ impl Timers {
     /// cancelled after the caller read it.
     pub fn pop(&mut self, store: &mut impl Store, table: Table, timer: Timer) -> StoreResult<bool> {
         let timer_key = timer.key();
-        // Handling an earlier timer may have cancelled this timer. That never happens to `Release` timers, so skip the
-        // lookup for them.
-        if timer.kind != TimerKind::Release && store.get(table, &timer_key)?.is_none() {
+        // Handling an earlier timer may have cancelled this timer. That is rare for `Release` timers, so they usually
+        // skip the lookup.
+        let may_be_cancelled = timer.kind != TimerKind::Release || timer.at_ms >= self.first_cancelled_release_ms;
+        if may_be_cancelled && store.get(table, &timer_key)?.is_none() {
             return Ok(false);
         }
         store.delete(table, &timer_key);
@@ -198,6 +235,7 @@ impl Timers {
 
     /// Refreshes each timer table's cached next due time from the store.
     pub fn refresh(&mut self, store: &impl StoreRead) -> StoreResult<()> {
+        self.first_cancelled_release_ms = u64::MAX;
         self.main.refresh(store)?;
         self.windows.as_mut().map_or(Ok(()), |windows| windows.refresh(store))
     }
@@ -251,6 +289,7 @@ impl Timers {
                 self.put_window(store, timer, value);
             }
         }
+        self.first_cancelled_release_ms = u64::MAX;
         self.main.refresh(store)?;
         Ok(examined)
     }

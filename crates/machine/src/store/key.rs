@@ -42,6 +42,18 @@ pub(crate) struct Position {
 }
 
 impl Position {
+    /// Returns the key position of a message in the ready index, given its round-robin offset.
+    #[inline]
+    pub fn with_offset(self, offset_ms: u64) -> Position {
+        Position { ready_at_ms: self.ready_at_ms.saturating_add(offset_ms), ..self }
+    }
+
+    /// Reverses [`Position::with_offset`].
+    #[inline]
+    pub fn without_offset(self, offset_ms: u64) -> Position {
+        Position { ready_at_ms: self.ready_at_ms.saturating_sub(offset_ms), ..self }
+    }
+
     /// Returns the smallest position after this one.
     pub fn successor(self) -> Position {
         Position { sequence: self.sequence.saturating_add(1), ..self }
@@ -115,6 +127,9 @@ pub(crate) fn group(queue: u64, group: u64) -> [u8; 16] {
     message(queue, group)
 }
 
+/// The group under which successors wait in the `Waiting` table. No name has this [`hash`].
+pub(crate) const SUCCESSORS: u64 = 0;
+
 /// Returns the key of a `Waiting` row. Keys within an ordering group sort in delivery order.
 pub(crate) fn waiting(queue: u64, group: u64, priority: u8, position: Position) -> [u8; 33] {
     let mut key = [0; 33];
@@ -159,6 +174,12 @@ pub(crate) enum TimerKind {
     IdleQueue = 6,
     /// Resumes dead-lettering that was deferred because a log entry reached its work limit.
     Death = 7,
+    /// Resumes delivery when a queue's rate limit has a token again.
+    Throttle = 8,
+    /// Resumes a rate-limited group, or deletes its full bucket. The timer's `sequence` field holds the group.
+    Group = 9,
+    /// Deletes a queue's oldest history.
+    History = 10,
 }
 
 /// The decoded key of a `Timers` row.
@@ -204,6 +225,9 @@ impl Timer {
             5 => TimerKind::Schedule,
             6 => TimerKind::IdleQueue,
             7 => TimerKind::Death,
+            8 => TimerKind::Throttle,
+            9 => TimerKind::Group,
+            10 => TimerKind::History,
             _ => return None,
         };
         Some(Timer { at_ms: number(0..8)?, kind, queue: number(9..17)?, sequence: number(17..25)? })

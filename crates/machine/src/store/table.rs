@@ -42,7 +42,8 @@ pub enum Table {
     /// An index of messages by queue, message ID hash and sequence number. The values are empty.
     MessageIds = 17,
     /// An index of ready messages that are blocked by their ordering group. Keyed by queue, group, priority, ready time
-    /// and sequence number. The values are message summaries.
+    /// and sequence number. The values are message summaries. Group 0 holds messages that wait for the lease of an
+    /// older message with the same ID.
     Waiting = 18,
     /// The current or next message of each ordering group, keyed by queue and group.
     Groups = 19,
@@ -68,11 +69,15 @@ pub enum Table {
     Policies = 28,
     /// Each user's write permission in this namespace, keyed by user name.
     WriteGrants = 29,
+    /// Pages of message history, keyed by queue and page number.
+    History = 30,
+    /// An index of the messages in each segment of history pages, keyed by queue and segment number.
+    HistoryIndex = 31,
 }
 
 impl Table {
     /// Every table.
-    pub const ALL: [Table; 29] = [
+    pub const ALL: [Table; 31] = [
         Table::Meta,
         Table::Queues,
         Table::Consumers,
@@ -102,10 +107,12 @@ impl Table {
         Table::Retained,
         Table::Policies,
         Table::WriteGrants,
+        Table::History,
+        Table::HistoryIndex,
     ];
 
     /// An exclusive upper bound on table tags.
-    pub const TAGS_END: usize = 30;
+    pub const TAGS_END: usize = 32;
 
     /// Returns `true` if a key in this table is always deleted before it is written again. This allows RocksDB's
     /// `SingleDelete`, which drops a write and its deletion together instead of propagating a tombstone.
@@ -123,6 +130,8 @@ impl Table {
                 | Table::MessageIds
                 | Table::Waiting
                 | Table::Retained
+                | Table::History
+                | Table::HistoryIndex
         )
     }
 }

@@ -10,6 +10,7 @@ mod amqp;
 mod cluster_time;
 mod consumers;
 mod dead_letters;
+mod jobs;
 mod namespaces;
 mod producers;
 mod queues;

@@ -86,7 +86,7 @@ fn recorded_outcomes_are_compatible() {
     assert_eq!(replies[2], mutated(&ended, false));
     let stored = [7, 8].map(|sequence| PublishResult::Stored { sequence }).to_vec();
     assert_eq!(replies[3], Reply::Published { results: stored, duplicate: false });
-    let copy = RoutedCopy { queue: orders(), sequence: 3, first: Some(OriginalState::Scheduled) };
+    let copy = RoutedCopy { queue: orders(), sequence: 3, first: Some(OriginalState::Scheduled), conflict: None };
     assert_eq!(replies[4], Reply::Published { results: vec![PublishResult::Routed(vec![copy])], duplicate: true });
 }
 

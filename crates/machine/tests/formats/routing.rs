@@ -80,6 +80,7 @@ fn schedules() -> Vec<Command> {
             misfire_after_ms: 60_000,
             misfires_max: 2,
             message: PublishMessage { immediate: true, ..message("scheduled") },
+            ..ScheduleDefinition::default()
         };
         Command::DeclareSchedule(Box::new(DeclareSchedule {
             schedule: schedule.into(),

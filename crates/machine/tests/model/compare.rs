@@ -186,10 +186,11 @@ impl Pair {
         // Disable consumers, schedules, dead-lettering and backoff, so that they do not interfere with the receive
         // requests below.
         let fields = ["paused", "dead_letter", "backoff", "default_delay_ms"];
+        let limit = self.reference.has_v0_2.then_some("concurrency_max");
         let calm = |queue: &str| UpdateQueue {
             queue: queue.into(),
             settings: QueueSettings::default(),
-            fields: fields.map(str::to_owned).into(),
+            fields: fields.into_iter().chain(limit).map(str::to_owned).collect(),
         };
         let mut commands = vec![Command::DetachAll(DetachAll {})];
         let schedules = SCHEDULES.map(|schedule| DeleteSchedule { schedule: schedule.into() });
@@ -273,6 +274,8 @@ impl Pair {
                 Effect::Fired { outcome } => fired.push(*outcome),
                 Effect::QueueChanged { .. } => {}
                 Effect::CloseConsumer { .. }
+                | Effect::Revoked { .. }
+                | Effect::FlowChanged { .. }
                 | Effect::UsersChanged
                 | Effect::CatalogChanged
                 | Effect::DelayIgnored { .. } => effects.push(effect.clone()),
@@ -306,21 +309,29 @@ impl Pair {
 /// Runs a bulk operation to completion and sums the counts from all batches. Sets `examined` to 0, because the
 /// reference model does not compute that count.
 fn summed(mut step: impl FnMut(Bytes) -> Result<Reply, TestCaseError>) -> Result<Reply, TestCaseError> {
-    let (mut cursor, mut sums, mut all_not_redriven) = (Bytes::new(), (0, 0, 0), NotRedriven::default());
+    let (mut cursor, mut sums, mut all_not_redriven) = (Bytes::new(), (0, 0, 0, 0), NotRedriven::default());
     for _ in 0..TICKS_MAX {
         let reply = step(cursor)?;
-        let Reply::MutatedMatching { examined, mutated, leased, unchanged, not_redriven, next } = reply else {
+        let Reply::MutatedMatching { examined, mutated, revoked, leased, unchanged, not_redriven, next } = reply else {
             return Ok(reply);
         };
         prop_assert!(mutated + leased <= examined, "more messages matched than were examined");
-        sums = (sums.0 + mutated, sums.1 + leased, sums.2 + unchanged);
+        sums = (sums.0 + mutated, sums.1 + leased, sums.2 + unchanged, sums.3 + revoked);
         all_not_redriven.without_origin += not_redriven.without_origin;
         all_not_redriven.queue_missing += not_redriven.queue_missing;
         all_not_redriven.queue_full += not_redriven.queue_full;
         let Some(next) = next else {
-            let (mutated, leased, unchanged) = sums;
+            let (mutated, leased, unchanged, revoked) = sums;
             let not_redriven = all_not_redriven;
-            return Ok(Reply::MutatedMatching { examined: 0, mutated, leased, unchanged, not_redriven, next: None });
+            return Ok(Reply::MutatedMatching {
+                examined: 0,
+                mutated,
+                revoked,
+                leased,
+                unchanged,
+                not_redriven,
+                next: None,
+            });
         };
         cursor = next;
     }
@@ -329,11 +340,12 @@ fn summed(mut step: impl FnMut(Bytes) -> Result<Reply, TestCaseError>) -> Result
 
 /// Returns the reply that would result if no target queue were full.
 fn if_within_capacity(reply: &Reply) -> Reply {
-    let Reply::MutatedMatching { examined, mutated, leased, unchanged, not_redriven, next } = reply.clone() else {
+    let Reply::MutatedMatching { examined, mutated, revoked, leased, unchanged, not_redriven, next } = reply.clone()
+    else {
         return reply.clone();
     };
     let (mutated, not_redriven) = (mutated + not_redriven.queue_full, NotRedriven { queue_full: 0, ..not_redriven });
-    Reply::MutatedMatching { examined, mutated, leased, unchanged, not_redriven, next }
+    Reply::MutatedMatching { examined, mutated, revoked, leased, unchanged, not_redriven, next }
 }
 
 /// Checks the delivered messages against the reference model, and returns the replies with the messages stripped.

@@ -1,6 +1,8 @@
 //! The reference model's implementation of consumers.
 
-use dwell_machine::{Attach, CloseReason, Delivery, Detach, Effect, Lease, Refusal, Reply, SetCredit};
+use dwell_machine::{
+    Attach, CloseReason, Delivery, Demand, Detach, Effect, Lease, Refusal, Reply, RevokeReason, SetCredit,
+};
 
 use crate::lifecycle::Return;
 use crate::reference::{Consumer, Place, Reference};
@@ -45,6 +47,7 @@ impl Reference {
                 self.last_consumer
             }
         };
+        let on_demand = attach.supports_demand && self.has_v0_2 && self.delivers_on_demand(queue);
         let session = Consumer {
             consumer_id: attach.consumer_id.clone(),
             queue,
@@ -58,13 +61,15 @@ impl Reference {
             exclusive: attach.exclusive,
             exclusive_owner: attach.exclusive_owner,
             cancelled: attach.cancelled,
+            supports_demand: attach.supports_demand && self.has_v0_2,
+            demand: on_demand.then_some(0),
         };
         self.consumers.insert(consumer, session);
         self.renew_deadlines(consumer);
         self.elect(queue);
         let lost = self.resume_leases(consumer, attachment, &attach.holding);
         self.dispatch(queue);
-        Ok(Reply::Attached { consumer, resumed, lost })
+        Ok(Reply::Attached { consumer, resumed, on_demand, lost })
     }
 
     /// Adds or removes the deadlines of a consumer's leases, depending on whether the queue has a work timeout.
@@ -83,7 +88,7 @@ impl Reference {
     /// Reconciles leases when a consumer reconnects, and returns the leases in `holding` that are no longer valid.
     ///
     /// `holding` lists the leases that the client claims to hold. Any other messages leased to the consumer are
-    /// redelivered.
+    /// redelivered, or requeued in on-demand mode.
     fn resume_leases(&mut self, consumer: u64, attachment: u64, holding: &[Lease]) -> Vec<Lease> {
         let mut held = Vec::new();
         let mut deliveries: Vec<Delivery> = self.held_by(consumer).iter().map(|at| self.delivery(*at)).collect();
@@ -91,7 +96,13 @@ impl Reference {
         for delivery in deliveries {
             let lease = Lease { sequence: delivery.sequence, token: delivery.token };
             held.push(lease);
-            if !holding.contains(&lease) {
+            if holding.contains(&lease) {
+                continue;
+            }
+            if self.consumers[&consumer].demand.is_some() {
+                self.turns_ended.insert(delivery.queue);
+                self.requeue(lease.sequence, Return::InOrder, "");
+            } else {
                 self.effects.push(Effect::Deliver { consumer, attachment, delivery });
             }
         }
@@ -145,6 +156,47 @@ impl Reference {
         Reply::Done
     }
 
+    pub fn demand(&mut self, demand: &Demand) -> Reply {
+        if let Some(consumer) = self.consumers.get_mut(&demand.consumer)
+            && consumer.attachment == demand.attachment
+            && consumer.session_deadline_ms.is_none()
+            && let Some(count) = &mut consumer.demand
+        {
+            *count += demand.count;
+            let queue = consumer.queue;
+            self.dispatch(queue);
+        }
+        Reply::Done
+    }
+
+    fn delivers_on_demand(&self, queue: u64) -> bool {
+        let settings = &self.queue(queue).settings;
+        settings.work_timeout_ms > 0 || settings.concurrency_max > 0
+    }
+
+    /// Switches a queue's attached consumers to the delivery mode that its settings require.
+    pub fn update_flow(&mut self, queue: u64) {
+        let on_demand = self.delivers_on_demand(queue);
+        let mut sessions: Vec<_> = self.consumers.iter_mut().filter(|(_, session)| session.queue == queue).collect();
+        sessions.sort_by_key(|(_, session)| session.exclusive_owner);
+        for (&consumer, session) in sessions {
+            if session.supports_demand && session.session_deadline_ms.is_none() && session.demand.is_some() != on_demand
+            {
+                session.demand = on_demand.then_some(0);
+                self.effects.push(Effect::FlowChanged { consumer, attachment: session.attachment, on_demand });
+            }
+        }
+    }
+
+    /// Reports the loss of a message's lease, if an attached consumer holds it.
+    pub fn notify_revoked(&mut self, sequence: u64, reason: RevokeReason) {
+        if let Place::Leased { token, consumer, .. } = self.messages[&sequence].place
+            && let Some(&Consumer { attachment, session_deadline_ms: None, .. }) = self.consumers.get(&consumer)
+        {
+            self.effects.push(Effect::Revoked { consumer, attachment, lease: Lease { sequence, token }, reason });
+        }
+    }
+
     /// In a single-active-consumer queue, activates the oldest attached consumer if no consumer is active.
     fn elect(&mut self, queue: u64) {
         let attached = |consumer: &Consumer| {
@@ -177,7 +229,7 @@ impl Reference {
         }
         for (sequence, token) in held.iter().zip(tokens) {
             let has_tried = !gone.left_in_order && gone.tried_through.is_none_or(|last| token <= last);
-            self.requeue(*sequence, if has_tried { how } else { Return::InOrder });
+            self.requeue(*sequence, if has_tried { how } else { Return::InOrder }, "");
         }
         if gone.exclusive_owner || self.queue(gone.queue).settings.auto_delete && self.consumer_count(gone.queue) == 0 {
             self.remove_queue(gone.queue);

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use dwell_machine::{Content, Death, DeathReason, MessageRecord, MutationOutcome, limits::DEATHS_MAX};
+use dwell_machine::{
+    Content, Death, DeathReason, HistoryEvent, HistoryEventKind, MessageRecord, OnConflict, limits::DEATHS_MAX,
+};
 
 use crate::publish::{earliest, expiry};
 use crate::reference::{Dead, Message, Reference};
@@ -25,8 +27,10 @@ impl Reference {
     /// Removes a message and defers its dead-lettering until the end of the command.
     pub fn die(&mut self, sequence: u64, reason: DeathReason) {
         let end = match reason {
-            DeathReason::Expired => MutationOutcome::Expired,
-            DeathReason::Rejected | DeathReason::DeliveryLimit | DeathReason::Overflow => MutationOutcome::Discarded,
+            DeathReason::Expired => HistoryEventKind::Expired,
+            DeathReason::Rejected => HistoryEventKind::Rejected,
+            DeathReason::DeliveryLimit => HistoryEventKind::Exhausted,
+            DeathReason::Overflow => HistoryEventKind::Evicted,
         };
         self.process_death(sequence, end, Some(reason));
     }
@@ -34,11 +38,13 @@ impl Reference {
     /// Removes a message that has become due from a delayed exchange's internal queue, so that the message can be
     /// routed.
     pub fn leave_holding_queue(&mut self, sequence: u64) {
-        self.process_death(sequence, MutationOutcome::Gone, None);
+        self.process_death(sequence, HistoryEventKind::Routed, None);
     }
 
-    fn process_death(&mut self, sequence: u64, end: MutationOutcome, reason: Option<DeathReason>) {
-        let message = self.remove_message(sequence, end);
+    fn process_death(&mut self, sequence: u64, end: HistoryEventKind, reason: Option<DeathReason>) {
+        let dead_lettered =
+            reason.is_some() && self.queue(self.messages[&sequence].queue).settings.dead_letter.is_some();
+        let message = self.remove_message(sequence, HistoryEvent { dead_lettered, ..end.into() });
         let dead = self.dead(sequence, message, reason);
         self.deaths.push_back(dead);
     }
@@ -68,10 +74,15 @@ impl Reference {
                 expires_at_ms: expiry(self.now_ms, ttl_ms, record.expire_at_ms),
                 ttl_ms,
                 dedupe_id: String::new(),
+                first_published_at_ms: 0,
+                conflict_action: None,
                 ..record.clone()
             };
-            self.evict_for(queue, &copy.content, copy.priority);
-            self.admit(queue, copy, None);
+            let on_conflict = record.conflict_action.map(|action| OnConflict { action, max_wait_ms: 0 });
+            if on_conflict.is_none() || self.conflicts(queue, &copy.content, &copy.routing_key).waiting.is_empty() {
+                self.evict_for(queue, &copy.content, copy.priority);
+            }
+            self.admit_or_replace(queue, copy, on_conflict);
         }
     }
 

@@ -1,7 +1,8 @@
 //! The reference model's implementation of acks, nacks, requeues and timers.
 
 use dwell_machine::{
-    Ack, BackoffKind, DeathReason, Extend, Lease, MutationOutcome, Nack, QueueSettings, Refusal, Reply,
+    Ack, BackoffKind, DeathReason, Extend, HistoryEvent, HistoryEventKind, Lease, Nack, QueueSettings, Refusal, Reply,
+    RevokeReason,
     limits::{HORIZON_MS, PRODUCER_IDLE_MS, SCHEDULE_KEPT_MS},
 };
 
@@ -25,6 +26,18 @@ pub enum Return {
     Death,
 }
 
+impl Return {
+    fn event(self) -> HistoryEventKind {
+        match self {
+            Return::Nack { .. } => HistoryEventKind::Failed,
+            Return::Timeout => HistoryEventKind::TimedOut,
+            Return::Close | Return::Death => HistoryEventKind::ConsumerLost,
+            Return::InOrder => HistoryEventKind::Returned,
+            Return::Uncounted { .. } => HistoryEventKind::Snoozed,
+        }
+    }
+}
+
 /// A timer. Timers with the same due time are processed in the order in which the variants are declared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Timer {
@@ -39,7 +52,7 @@ pub enum Timer {
 impl Reference {
     pub fn ack(&mut self, ack: &Ack) -> Result<Reply, Refusal> {
         let (queue, reply) = self.settle(&ack.queue, &ack.leases, |this, queue, sequence| {
-            this.remove_message(sequence, MutationOutcome::Acknowledged);
+            this.remove_message(sequence, HistoryEventKind::Acknowledged.into());
             this.totals(queue).acknowledged += 1;
         })?;
         // The acknowledgements may have unblocked other messages in the same ordering groups.
@@ -58,9 +71,10 @@ impl Reference {
             let deaths = this.deaths.len();
             if nack.reject {
                 this.totals(queue).rejected += 1;
+                this.record_event(sequence, this.attempt_event(sequence, HistoryEventKind::Failed, &nack.reason));
                 this.die(sequence, DeathReason::Rejected);
             } else {
-                this.requeue(sequence, how);
+                this.requeue(sequence, how, &nack.reason);
             }
             if let Some(dead) = this.deaths.get_mut(deaths).filter(|dead| dead.reason != Some(DeathReason::Expired)) {
                 dead.explanation.clone_from(&nack.reason);
@@ -110,22 +124,20 @@ impl Reference {
     }
 
     /// Releases a message's lease without acknowledging the message.
-    pub fn requeue(&mut self, sequence: u64, how: Return) {
-        let now_ms = self.now_ms;
+    pub fn requeue(&mut self, sequence: u64, how: Return, reason: &str) {
+        let (now_ms, has_successor) = (self.now_ms, self.release_successor(sequence));
+        let event = self.attempt_event(sequence, how.event(), reason);
         let is_try = !matches!(how, Return::InOrder | Return::Uncounted { .. });
         let message = self.message(sequence);
         message.delivery_count += u32::from(is_try);
         message.requeued += u32::from(!is_try);
         let (queue, delivery_count) = (message.queue, message.delivery_count);
         self.totals(queue).returned += 1;
+        self.totals(queue).snoozed += u64::from(self.has_v0_2 && matches!(how, Return::Uncounted { .. }));
         self.totals(queue).requeued += u64::from(!is_try);
         let delivery_limit = self.queue(queue).settings.delivery_limit;
         let tries_max = if delivery_limit == QueueSettings::TRIED_ONCE { 1 } else { delivery_limit + 1 };
-        if is_try && delivery_limit > 0 && delivery_count >= tries_max {
-            self.totals(queue).exhausted += 1;
-            self.die(sequence, DeathReason::DeliveryLimit);
-            return;
-        }
+        let is_exhausted = is_try && delivery_limit > 0 && delivery_count >= tries_max;
         if how == Return::Death && delivery_limit > 0 {
             self.message(sequence).alone = true;
         }
@@ -134,7 +146,17 @@ impl Reference {
             Return::Nack { immediate: true, .. } | Return::Close | Return::InOrder => 0,
             Return::Nack { .. } | Return::Timeout | Return::Death => self.backoff_ms(queue, delivery_count),
         };
-        if delay_ms > 0 && !self.is_expired(sequence) {
+        let is_delayed = delay_ms > 0 && !is_exhausted && !has_successor && !self.is_expired(sequence);
+        self.record_event(
+            sequence,
+            HistoryEvent { due_at_ms: if is_delayed { now_ms + delay_ms } else { 0 }, ..event },
+        );
+        if is_exhausted {
+            self.totals(queue).exhausted += 1;
+            self.die(sequence, DeathReason::DeliveryLimit);
+        } else if has_successor {
+            self.remove_replaced(sequence);
+        } else if is_delayed {
             let message = self.message(sequence);
             message.ready_at_ms = now_ms + delay_ms;
             message.place = Place::Scheduled;
@@ -183,13 +205,8 @@ impl Reference {
                 Timer::Release { queue, sequence } => {
                     // Report the due time for the lateness metrics even if the message has already expired.
                     self.released_due_ms.push(self.messages[&sequence].ready_at_ms);
-                    let is_over = self.is_expired(sequence);
                     self.become_ready(sequence);
-                    if is_over {
-                        self.allow_wake(queue);
-                    } else {
-                        self.dispatch_returned(queue);
-                    }
+                    self.dispatch_arrival(queue, sequence);
                 }
                 // Expiring a message does not trigger deliveries. If the expiry unblocks another message in the same
                 // ordering group, that message is delivered later in priority order, when the next `Release` timer
@@ -207,7 +224,8 @@ impl Reference {
             }
         }
         while let Some((_, queue, sequence)) = self.lease_deadlines().filter(|due| due.0 <= now_ms).min() {
-            self.requeue(sequence, Return::Timeout);
+            self.notify_revoked(sequence, RevokeReason::TimedOut);
+            self.requeue(sequence, Return::Timeout, "");
             self.dispatch_returned(queue);
         }
         while let Some((_, consumer)) = self.session_deadlines().filter(|due| due.0 <= now_ms).min() {
@@ -243,7 +261,7 @@ impl Reference {
         for producer in self.producers.values() {
             timers.push((producer.last_seen_ms + PRODUCER_IDLE_MS, Timer::Producer));
         }
-        for schedule in self.schedules.values().filter(|schedule| !schedule.paused) {
+        for schedule in self.schedules.values().filter(|schedule| !schedule.paused && schedule.firings_left() > 0) {
             let kept_until_ms = schedule.finished_at_ms + SCHEDULE_KEPT_MS;
             let held_at_ms = schedule.held.iter().map(|(_, at_ms)| *at_ms);
             let at_ms = schedule.next_due_ms.into_iter().chain(held_at_ms).min();

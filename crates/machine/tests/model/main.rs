@@ -5,14 +5,18 @@
 
 mod amqp;
 mod compare;
+mod conflicts;
 mod consumers;
 mod dead_letters;
 mod determinism;
+mod history;
+mod job_invariants;
 mod lifecycle;
 mod mutations;
 mod publish;
 mod queues;
 mod reference;
+mod replicas;
 mod retention;
 mod routing;
 mod schedules;
@@ -24,11 +28,12 @@ mod workload;
 
 use compare::Pair;
 use dwell_machine::{
-    Command, DeclareQueue, Mutate, Mutation, ProducerSequence, Publish, PublishMessage, QueueSettings, Recall,
+    Binding, Command, ConflictAction, Content, DeclareExchange, DeclareQueue, Mutate, Mutation, OnConflict,
+    ProducerSequence, Publish, PublishMessage, QueueSettings, Recall,
 };
 use proptest::prelude::*;
 use proptest::test_runner::{FileFailurePersistence, TestCaseError};
-use workload::{Clock, QUEUES, Step};
+use workload::{Clock, EXCHANGES, Limits, QUEUES, Step};
 
 /// Returns a proptest configuration that divides the default number of test cases by `share`.
 fn config(share: u32) -> ProptestConfig {
@@ -53,6 +58,11 @@ proptest! {
 
     #[test]
     fn the_machine_matches_the_model(steps in workload::steps()) {
+        compare(&steps)?;
+    }
+
+    #[test]
+    fn the_machine_matches_the_model_for_jobs(steps in workload::jobs(Limits::Modeled)) {
         compare(&steps)?;
     }
 }
@@ -121,4 +131,43 @@ fn a_queue_retains_only_recent_final_outcomes() -> Result<(), TestCaseError> {
         pair.entry(vec![Command::Mutate(recall.clone()), Command::Mutate(recall)])?;
     }
     pair.drain()
+}
+
+/// Publishes replacements in one request, each given as `(exchange, delay, body)`, and lets one tick release them.
+/// Returns the remaining bodies. Every exchange except the default one is delayed.
+fn replace_all(messages: &[(&str, u64, &'static str)]) -> Result<Vec<bytes::Bytes>, TestCaseError> {
+    let (mut pair, exchange, queue) = (Pair::new()?, EXCHANGES[0], QUEUES[0]);
+    let delayed = DeclareExchange { exchange: exchange.into(), routes_when_due: true, ..DeclareExchange::default() };
+    let binding = Binding {
+        exchange: exchange.into(),
+        destination: queue.into(),
+        routing_key: queue.into(),
+        ..Binding::default()
+    };
+    pair.entry(vec![Command::adopt_current_format(), declare(queue)])?;
+    pair.entry(vec![Command::DeclareExchange(delayed), Command::Bind(binding)])?;
+    let messages = messages.iter().map(|&(exchange, delay_ms, body)| PublishMessage {
+        exchange: exchange.into(),
+        routing_key: queue.into(),
+        content: Content { body: body.into(), message_id: "order".into(), ..Content::default() },
+        delay_ms,
+        on_conflict: Some(OnConflict { action: ConflictAction::Replace.into(), max_wait_ms: 0 }),
+        ..PublishMessage::default()
+    });
+    pair.entry(vec![Command::Publish(Publish { messages: messages.collect(), producer: None })])?;
+    pair.settle(Clock::Forward(100))?;
+    Ok(pair.reference.messages.into_values().map(|message| message.record.content.body).collect())
+}
+
+#[test]
+fn the_last_replacement_in_a_request_wins_in_a_delayed_exchange() -> Result<(), TestCaseError> {
+    let delayed = EXCHANGES[0];
+    assert_eq!(replace_all(&[(delayed, 50, "first"), (delayed, 0, "second"), (delayed, 0, "third")])?, ["third"]);
+    Ok(())
+}
+
+#[test]
+fn a_tick_does_not_release_a_message_that_it_has_replaced() -> Result<(), TestCaseError> {
+    assert_eq!(replace_all(&[("", 20, "old"), (EXCHANGES[0], 10, "new")])?, ["new"]);
+    Ok(())
 }

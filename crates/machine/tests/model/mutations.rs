@@ -3,8 +3,8 @@
 use std::cmp::Reverse;
 
 use dwell_machine::{
-    Filter, MessageRecord, Mutate, MutateById, MutateMatching, Mutation, MutationOutcome, NotRedriven, RedriveMatching,
-    Refusal, Reply, Reschedule,
+    Filter, HistoryEvent, HistoryEventKind, MessageRecord, Mutate, MutateById, MutateMatching, Mutation,
+    MutationOutcome, NotRedriven, RedriveMatching, Refusal, Reply, Reschedule, RevokeReason,
     limits::{ENDINGS_KEPT_MIN, ENDINGS_PER_ROW, MUTATE_HANDLES_MAX},
 };
 
@@ -64,10 +64,16 @@ impl Reference {
             outcomes = named.rev().map(|(ended, _, end)| (*ended, *end)).collect();
             outcomes.sort_by_key(|(ended, _)| *ended);
             outcomes.dedup_by_key(|(ended, _)| *ended);
-            outcomes.truncate(MUTATE_HANDLES_MAX);
+            let newest = outcomes.pop();
+            outcomes.retain(|(_, end)| *end != MutationOutcome::Replaced);
+            outcomes.extend(newest);
         }
         if outcomes.is_empty() {
-            outcomes.push((0, MutationOutcome::Unknown));
+            let has_forgotten = self.endings.get(&queue).is_some_and(|all| all.len() > self.remembered(queue).len());
+            outcomes.push((
+                0,
+                if has_forgotten && self.has_v0_2 { MutationOutcome::Gone } else { MutationOutcome::Unknown },
+            ));
         }
         self.allow_wake(queue);
         Ok(Reply::Mutated { outcomes, has_more: sequences.len() > MUTATE_HANDLES_MAX, duplicate: false })
@@ -77,12 +83,13 @@ impl Reference {
     pub fn mutate_matching(&mut self, mutate: &MutateMatching) -> Result<Reply, Refusal> {
         let queue = self.find(&mutate.queue)?;
         let mutation = mutate.mutation.ok_or(Refusal::NothingToDo)?;
-        let (mut mutated, mut leased, mut unchanged) = (0, 0, 0);
+        let (mut mutated, mut revoked, mut leased, mut unchanged) = (0, 0, 0, 0);
         for sequence in self.matching(queue, &mutate.filter, matches!(mutation, Mutation::Recall(_))) {
             if self.is_already_due_then(sequence, mutation) {
                 unchanged += 1;
                 continue;
             }
+            revoked += u64::from(mutate.revoke && matches!(self.messages[&sequence].place, Place::Leased { .. }));
             match self.mutate_one(sequence, mutation, mutate.revoke) {
                 MutationOutcome::Leased => leased += 1,
                 _ => mutated += 1,
@@ -90,7 +97,7 @@ impl Reference {
         }
         self.allow_wake(queue);
         let not_redriven = NotRedriven::default();
-        Ok(Reply::MutatedMatching { examined: 0, mutated, leased, unchanged, not_redriven, next: None })
+        Ok(Reply::MutatedMatching { examined: 0, mutated, revoked, leased, unchanged, not_redriven, next: None })
     }
 
     /// Returns the queue's messages that match `filter`, in processing order.
@@ -123,7 +130,7 @@ impl Reference {
             }
         }
         self.allow_wake(queue);
-        Ok(Reply::MutatedMatching { examined: 0, mutated, leased, unchanged: 0, not_redriven, next: None })
+        Ok(Reply::MutatedMatching { examined: 0, mutated, revoked: 0, leased, unchanged: 0, not_redriven, next: None })
     }
 
     /// Moves a message to the queue `target`. Returns `false` if that queue is full. If `goes_back` is set, the message
@@ -136,7 +143,7 @@ impl Reference {
             return false;
         }
         self.totals(queue).redriven += 1;
-        self.remove_message(sequence, MutationOutcome::Gone);
+        self.remove_message(sequence, HistoryEventKind::Redriven.into());
         let settings = self.queue(target).settings.clone();
         let ready_at_ms = ready_at_ms.max(self.now_ms);
         let mut deaths = record.deaths;
@@ -196,21 +203,36 @@ impl Reference {
     }
 
     fn mutate_one(&mut self, sequence: u64, mutation: Mutation, revoke: bool) -> MutationOutcome {
-        if matches!(self.messages[&sequence].place, Place::Leased { .. }) && !revoke {
+        let Message { queue, place, .. } = self.messages[&sequence];
+        let is_leased = matches!(place, Place::Leased { .. });
+        if is_leased && !revoke {
             return MutationOutcome::Leased;
         }
+        let is_revocation = is_leased && self.has_v0_2;
+        self.totals(queue).revoked += u64::from(is_revocation);
         match mutation {
             Mutation::Recall(_) => {
-                let queue = self.remove_message(sequence, MutationOutcome::Recalled).queue;
+                self.notify_revoked(sequence, RevokeReason::Recalled);
+                let end = if is_revocation { HistoryEventKind::Revoked } else { HistoryEventKind::Recalled };
+                self.remove_message(sequence, end.into());
                 self.totals(queue).recalled += 1;
             }
-            Mutation::ExpireNow(_) => self.expire(sequence),
-            Mutation::Reschedule(new) => self.reschedule(sequence, new),
+            Mutation::ExpireNow(_) => {
+                self.notify_revoked(sequence, RevokeReason::Expired);
+                self.expire(sequence);
+            }
+            Mutation::Reschedule(new) => {
+                self.notify_revoked(sequence, RevokeReason::Rescheduled);
+                self.reschedule(sequence, new);
+            }
         }
-        MutationOutcome::Done
+        if is_revocation { MutationOutcome::Revoked } else { MutationOutcome::Done }
     }
 
-    fn reschedule(&mut self, sequence: u64, new: Reschedule) {
+    pub fn reschedule(&mut self, sequence: u64, new: Reschedule) {
+        if self.release_successor(sequence) {
+            return self.remove_replaced(sequence);
+        }
         let now_ms = self.now_ms;
         self.release_group(sequence);
         let message = self.message(sequence);
@@ -220,6 +242,8 @@ impl Reference {
         };
         message.expires_at_ms = expiry(message.ready_at_ms, message.record.ttl_ms, message.record.expire_at_ms);
         message.place = Place::Scheduled;
+        let event = HistoryEvent { due_at_ms: message.ready_at_ms, ..HistoryEventKind::Rescheduled.into() };
+        self.record_event(sequence, event);
         if self.is_expired(sequence) {
             self.expire(sequence);
         } else if self.messages[&sequence].ready_at_ms <= now_ms {

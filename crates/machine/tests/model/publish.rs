@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dwell_machine::{
-    Content, Death, DeathReason, MessageRecord, MutationOutcome, OriginalState, Overflow, ProducerSequence, Publish,
-    PublishMessage, PublishResult, Refusal, Reply, RoutedCopy, Transact,
+    ConflictResult, Content, Death, DeathReason, HistoryEvent, HistoryEventKind, MessageRecord, OriginalState,
+    Overflow, ProducerSequence, Publish, PublishMessage, PublishResult, Refusal, Reply, RoutedCopy, Transact,
     limits::{DEDUPE_ENTRIES_MAX, DEDUPE_WINDOW_MS_DEFAULT, OVERFLOW_STEP_MAX, PRODUCER_WINDOW},
 };
 
@@ -15,6 +15,14 @@ use crate::reference::{Message, Place, Queue, Reference};
 enum Admission {
     IfItFits,
     InAnyCase,
+}
+
+/// The space that messages need in a queue.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+pub struct Room {
+    pub messages: u64,
+    pub bytes: u64,
+    pub body_bytes: usize,
 }
 
 impl Reference {
@@ -118,11 +126,11 @@ impl Reference {
     }
 
     fn store(&mut self, message: &PublishMessage, targets: &BTreeSet<u64>, admission: Admission) -> PublishResult {
-        let holds = self.exchanges.get(&message.exchange).is_some_and(|exchange| exchange.routes_when_due);
-        let holding = self.find(&format!("{}@delayed", message.exchange)).ok().filter(|_| holds);
-        let held = holding
-            .filter(|queue| self.known(*queue, &message.dedupe_id).is_some())
-            .map(|queue| BTreeSet::from([queue]));
+        // An earlier message of the same request may still be on its way out of a delayed exchange.
+        if message.on_conflict.is_some() && self.deaths.iter().any(|dead| dead.reason.is_none()) {
+            self.process_deaths();
+        }
+        let held = self.held_original(message).map(|queue| BTreeSet::from([queue]));
         let targets = held.as_ref().unwrap_or(targets);
         if targets.is_empty() {
             return PublishResult::Unroutable;
@@ -144,7 +152,11 @@ impl Reference {
         }
         let (mut rejected, mut full) = (None, BTreeSet::new());
         for &queue in targets.iter().filter(|queue| !known.contains_key(queue)) {
-            if !self.reserve_capacity(queue, &message.content, message.priority) && admission == Admission::IfItFits {
+            let fits = match self.growth(queue, message) {
+                Some(growth) => self.has_room(queue, growth, (0, 0)),
+                None => self.reserve_capacity(queue, &message.content, message.priority),
+            };
+            if !fits && admission == Admission::IfItFits {
                 let result = rejected_by(self, queue);
                 if !message.independent {
                     return result;
@@ -157,8 +169,13 @@ impl Reference {
         for &queue in targets.difference(&full) {
             let name = self.queue(queue).name.clone();
             let copy = match known.get(&queue) {
-                Some(&sequence) => RoutedCopy { queue: name, sequence, first: Some(OriginalState::Gone) },
-                None => RoutedCopy { queue: name, sequence: self.store_copy(message, queue), first: None },
+                Some(&sequence) => {
+                    RoutedCopy { queue: name, sequence, first: Some(OriginalState::Gone), conflict: None }
+                }
+                None => {
+                    let (sequence, conflict) = self.store_copy(message, queue);
+                    RoutedCopy { queue: name, sequence, first: None, conflict }
+                }
             };
             copies.push(copy);
         }
@@ -171,13 +188,20 @@ impl Reference {
             return rejected;
         }
         match copies.as_slice() {
-            [RoutedCopy { sequence, first: None, .. }]
+            [RoutedCopy { sequence, first: None, conflict: None, .. }]
                 if message.exchange.is_empty() && message.routing_override.is_none() =>
             {
                 PublishResult::Stored { sequence: *sequence }
             }
             _ => PublishResult::Routed(copies),
         }
+    }
+
+    /// Returns the exchange's holding queue if it has a message that this one duplicates or conflicts with.
+    fn held_original(&self, message: &PublishMessage) -> Option<u64> {
+        let queue = self.find(&format!("{}@delayed", message.exchange)).ok()?;
+        let has_original = self.known(queue, &message.dedupe_id).is_some() || self.growth(queue, message).is_some();
+        (has_original && self.exchanges.get(&message.exchange)?.routes_when_due).then_some(queue)
     }
 
     /// Returns the sequence number of the original message with this `dedupe_id`, if the queue still tracks the ID.
@@ -191,7 +215,7 @@ impl Reference {
         !message.dedupe_id.is_empty() && remembered >= DEDUPE_ENTRIES_MAX
     }
 
-    fn store_copy(&mut self, message: &PublishMessage, queue: u64) -> u64 {
+    fn store_copy(&mut self, message: &PublishMessage, queue: u64) -> (u64, Option<ConflictResult>) {
         let now_ms = self.now_ms;
         let settings = self.queue(queue).settings.clone();
         let ready_at_ms = match message {
@@ -237,10 +261,7 @@ impl Reference {
             let until_ms = (!message.unique).then_some(now_ms + window_ms);
             self.dedupe.insert((queue, message.dedupe_id.clone()), (sequence, until_ms));
         }
-        let routes_due = self.holding_queue(message).is_some();
-        self.admit(queue, record, None);
-        self.messages.entry(sequence).and_modify(|stored| stored.routes_due = routes_due);
-        sequence
+        self.admit_or_replace(queue, record, message.on_conflict)
     }
 
     /// Adds a message to a queue and returns the message's sequence number.
@@ -264,26 +285,44 @@ impl Reference {
             alone,
             place,
             first_death,
-            routes_due: false,
+            routes_due: self.is_holding(queue),
+            successor: None,
             explanation: String::new(),
         };
         self.messages.insert(sequence, message);
+        self.record_event(sequence, HistoryEvent { due_at_ms: ready_at_ms, ..HistoryEventKind::Published.into() });
         if self.is_expired(sequence) {
             self.expire(sequence);
+        } else if ready_at_ms <= self.now_ms && self.is_holding(queue) {
+            self.leave_holding_queue(sequence);
         } else if ready_at_ms <= self.now_ms {
             self.become_ready(sequence);
-            self.dispatch_returned(queue);
+            self.dispatch_arrival(queue, sequence);
         }
         sequence
     }
 
+    pub fn is_holding(&self, queue: u64) -> bool {
+        self.queue(queue).name.ends_with("@delayed")
+    }
+
     pub fn fits(&self, queue: u64, content: &Content) -> bool {
+        self.has_room(queue, self.room_for(content), (0, 0))
+    }
+
+    pub fn room_for(&self, content: &Content) -> Room {
+        Room { messages: 1, bytes: self.size_of(content), body_bytes: content.body.len() }
+    }
+
+    /// Returns whether a queue has the needed room after the given leased messages and bytes have been removed.
+    fn has_room(&self, queue: u64, needed: Room, (messages_gone, bytes_gone): (u64, u64)) -> bool {
         let settings = &self.queue(queue).settings;
         let (messages, bytes) = self.load(queue);
-        let (messages, bytes) = (messages + 1, bytes + self.size_of(content));
-        (settings.messages_max == 0 || messages <= settings.messages_max)
-            && (settings.bytes_max == 0 || bytes <= settings.bytes_max)
-            && !self.has_too_much_ready(queue, content.body.len())
+        let messages = if settings.limits_ready { messages } else { messages - messages_gone };
+        let has_too_many = needed.messages > 0 && (1..messages + needed.messages).contains(&settings.messages_max);
+        let is_too_large = (1..bytes - bytes_gone + needed.bytes).contains(&settings.bytes_max)
+            || self.has_too_much_ready(queue, needed.body_bytes);
+        needed == Room::default() || !has_too_many && !is_too_large
     }
 
     /// Applies the queue's overflow policy to make room for a new message, and returns whether the message fits. Evicts
@@ -318,7 +357,7 @@ impl Reference {
             if settings.overflow() == Overflow::DeadLetterHead {
                 self.die(victim, DeathReason::Overflow);
             } else {
-                self.remove_message(victim, MutationOutcome::Discarded);
+                self.remove_message(victim, HistoryEventKind::Evicted.into());
             }
             if was_alone {
                 self.allow_wake(queue);
@@ -359,17 +398,15 @@ impl Reference {
                 targets.contains(&queue) && self.known(queue, &message.dedupe_id).is_none()
             };
             let coming = messages.iter().zip(routes).filter(|(message, targets)| comes(message, targets));
-            let bodies = coming.clone().map(|(message, _)| message.content.body.len()).sum();
-            let sizes: Vec<u64> = coming.map(|(message, _)| self.size_of(&message.content)).collect();
-            let (messages_gone, bytes_gone) = acknowledged.get(&queue).copied().unwrap_or_default();
-            let (counted, bytes) = self.load(queue);
-            let counted = if settings.limits_ready { counted } else { counted - messages_gone };
-            let total = counted + sizes.len() as u64;
-            let bytes = bytes - bytes_gone + sizes.iter().sum::<u64>();
-            let is_full = (settings.messages_max != 0 && total > settings.messages_max)
-                || (settings.bytes_max != 0 && bytes > settings.bytes_max)
-                || self.has_too_much_ready(queue, bodies);
-            if settings.overflow() == Overflow::Reject && !sizes.is_empty() && is_full {
+            let mut needed = Room::default();
+            for (message, _) in coming {
+                let room = self.growth(queue, message).unwrap_or_else(|| self.room_for(&message.content));
+                needed.messages += room.messages;
+                needed.bytes += room.bytes;
+                needed.body_bytes += room.body_bytes;
+            }
+            let gone = acknowledged.get(&queue).copied().unwrap_or_default();
+            if settings.overflow() == Overflow::Reject && !self.has_room(queue, needed, gone) {
                 return Err(Refusal::QueueFull { queue: name.clone() });
             }
         }

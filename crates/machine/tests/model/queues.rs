@@ -4,8 +4,8 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use dwell_machine::{
-    CloseReason, DeclareQueue, DeleteQueue, Delivery, DestinationKind, Effect, QueueSettings, Receive, Refusal, Reply,
-    Totals, UpdateQueue,
+    CloseReason, DeclareQueue, DeleteQueue, Delivery, DestinationKind, Effect, HistoryEventKind, QueueSettings,
+    Receive, Refusal, Reply, Totals, UpdateQueue,
 };
 
 use crate::reference::{Message, Place, Queue, Reference};
@@ -15,7 +15,7 @@ use crate::retention::retains;
 const PRIORITY_MAX: u64 = 255;
 
 /// Returns each setting's name and value, in protobuf tag order.
-fn listed(settings: &QueueSettings) -> [(&'static str, String); 20] {
+fn listed(settings: &QueueSettings) -> [(&'static str, String); 21] {
     [
         ("lease_timeout_ms", settings.lease_timeout_ms.to_string()),
         ("delivery_limit", settings.delivery_limit.to_string()),
@@ -37,6 +37,7 @@ fn listed(settings: &QueueSettings) -> [(&'static str, String); 20] {
         ("idle_discards", settings.idle_discards.to_string()),
         ("limits_ready", settings.limits_ready.to_string()),
         ("ready_bytes_max", settings.ready_bytes_max.to_string()),
+        ("concurrency_max", settings.concurrency_max.to_string()),
     ]
 }
 
@@ -83,6 +84,7 @@ impl Reference {
             last_moved_ms: now_ms,
             active_consumer: 0,
             current: Default::default(),
+            history: BTreeMap::new(),
         });
         Ok(Reply::QueueDeclared { created: true })
     }
@@ -123,9 +125,11 @@ impl Reference {
                 "auto_delete" => settings.auto_delete = new.auto_delete,
                 "idle_discards" => settings.idle_discards = new.idle_discards,
                 "limits_ready" => settings.limits_ready = new.limits_ready,
+                "concurrency_max" => settings.concurrency_max = new.concurrency_max,
                 field => panic!("unexpected setting {field} passed validation"),
             }
         }
+        self.update_flow(id);
         self.dispatch_returned(id);
         Ok(Reply::Done)
     }
@@ -212,7 +216,7 @@ impl Reference {
         }
         self.queue_mut(queue).last_used_ms = self.now_ms;
         let (mut deliveries, mut bytes) = (Vec::new(), 0);
-        while deliveries.len() < receive.messages_max as usize && !self.queue(queue).settings.paused {
+        while deliveries.len() < receive.messages_max as usize && self.may_deliver(queue) {
             let Some(sequence) = self.first_unexpired(queue) else { break };
             bytes += self.messages[&sequence].record.content.body.len() as u64;
             let is_alone = self.messages[&sequence].alone;
@@ -230,12 +234,20 @@ impl Reference {
         Ok(Reply::Received { queue, deliveries })
     }
 
-    /// Returns the queue's ready messages that are not blocked by their ordering group.
+    /// Returns whether a queue is neither paused nor at its concurrency limit.
+    pub fn may_deliver(&self, queue: u64) -> bool {
+        let settings = &self.queue(queue).settings;
+        !settings.paused
+            && (settings.concurrency_max == 0 || self.leased_count(queue) < settings.concurrency_max.into())
+    }
+
+    /// Returns the queue's ready messages that wait for neither their ordering group nor an older message's lease.
     pub fn eligible(&self, id: u64) -> BTreeSet<u64> {
         let current = &self.queue(id).current;
         let (mut eligible, mut first_of_group) = (BTreeSet::new(), BTreeMap::new());
         let ready = self.messages.iter().filter(|(_, message)| message.queue == id && message.place == Place::Ready);
-        for (&sequence, message) in ready {
+        let successors: BTreeSet<u64> = self.messages.values().filter_map(|message| message.successor).collect();
+        for (&sequence, message) in ready.filter(|(sequence, _)| !successors.contains(sequence)) {
             let (group, position) = (message.record.group.as_str(), lane_position(sequence, message));
             match current.get(group) {
                 _ if group.is_empty() => drop(eligible.insert(sequence)),
@@ -293,6 +305,8 @@ impl Reference {
         let timeout_ms = if timeout_ms == 0 { self.lease_timeout_ms(id, consumer) } else { timeout_ms };
         let deadline_ms = if timeout_ms == 0 { 0 } else { now_ms + timeout_ms };
         self.message(sequence).place = Place::Leased { token, consumer, deadline_ms };
+        self.record_event(sequence, self.attempt_event(sequence, HistoryEventKind::Delivered, ""));
+        self.consumers.entry(consumer).and_modify(|session| session.demand = session.demand.map(|count| count - 1));
         self.delivery(sequence)
     }
 
@@ -331,17 +345,21 @@ impl Reference {
             let (attachment, delivery) = (self.consumers[&consumer].attachment, self.lease(sequence, consumer, 0));
             self.effects.push(Effect::Deliver { consumer, attachment, delivery });
         }
+        if self.queues.iter().any(|it| it.id == queue && it.settings.concurrency_max > 0) {
+            self.allow_wake(queue);
+        }
     }
 
     /// Returns the next consumer that has credit. Higher-priority consumers come first, and ties are broken
     /// round-robin. If `idle` is set, only consumers that hold no leases are considered.
     fn next_consumer(&self, id: u64, idle: bool) -> Option<u64> {
-        let queue = self.queues.iter().find(|queue| queue.id == id && !queue.settings.paused)?;
+        let queue = self.queues.iter().find(|queue| queue.id == id && self.may_deliver(id))?;
         let takes = |key: u64| {
             let (consumer, held) = (&self.consumers[&key], self.held_by(key));
             consumer.queue == id
                 && !consumer.exclusive_owner
                 && !consumer.cancelled
+                && consumer.demand != Some(0)
                 && consumer.session_deadline_ms.is_none()
                 && (held.len() as u64) < consumer.credit
                 && (held.is_empty() || !idle && !self.messages[&held[0]].alone)
@@ -356,6 +374,14 @@ impl Reference {
     /// requests.
     pub fn dispatch_returned(&mut self, queue: u64) {
         self.dispatch(queue);
+        self.allow_wake(queue);
+    }
+
+    /// Dispatches a queue in which a message has become due, unless that message is blocked or has expired.
+    pub fn dispatch_arrival(&mut self, queue: u64, sequence: u64) {
+        if self.next_consumer(queue, false).is_some() && self.eligible(queue).contains(&sequence) {
+            self.dispatch(queue);
+        }
         self.allow_wake(queue);
     }
 

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use dwell_machine::{
     Binding, Command, Content, Counts, Death, DeathReason, DeclareExchange, Effect, FORMAT_V0_2, FiringOutcome,
-    FiringRecord, MessageRecord, MutationOutcome, Overflow, QueueSettings, Refusal, Reply, ScheduleDefinition, Totals,
-    UserRecord,
+    FiringRecord, HistoryEvent, HistoryEventKind, MessageRecord, MutationOutcome, Overflow, QueueSettings, Refusal,
+    Reply, ScheduleDefinition, Totals, UserRecord,
 };
 
 /// A queue that has not been deleted.
@@ -31,6 +31,8 @@ pub struct Queue {
     pub active_consumer: u64,
     /// Maps each ordering group to the sequence number of its in-progress message.
     pub current: BTreeMap<String, u64>,
+    /// All events since the queue was created, oldest first, by message ID.
+    pub history: BTreeMap<String, Vec<HistoryEvent>>,
 }
 
 /// The state of a message.
@@ -64,6 +66,8 @@ pub struct Message {
     /// Whether the message must be delivered in isolation, because it may have crashed a consumer.
     pub alone: bool,
     pub place: Place,
+    /// The newer message with the same ID that waits for this message's lease to end.
+    pub successor: Option<u64>,
     /// The number of bytes that the message adds to its queue's size.
     pub size: u64,
     /// The queue, reason and exchange that were recorded when the message was first dead-lettered.
@@ -116,6 +120,9 @@ pub struct Consumer {
     pub exclusive: bool,
     pub exclusive_owner: bool,
     pub cancelled: bool,
+    pub supports_demand: bool,
+    /// The number of requested messages, or `None` if the consumer prefetches.
+    pub demand: Option<u32>,
 }
 
 /// The retained state of an idempotent producer.
@@ -141,6 +148,10 @@ pub struct Schedule {
     pub history: Vec<FiringRecord>,
     /// The firings still pending from earlier definitions of the schedule, as `(due time, firing time)`.
     pub held: Vec<(u64, u64)>,
+    /// The number of firings that have counted against `firings_max`.
+    pub counted: u32,
+    /// The messages of the last run, as `(queue ID, sequence number, message ID)`.
+    pub last_run: Vec<(u64, u64, String)>,
 }
 
 /// The result of applying one log entry to the reference model.
@@ -252,6 +263,7 @@ impl Reference {
             Command::Attach(attach) => self.attach(attach),
             Command::Detach(detach) => Ok(self.detach(detach)),
             Command::SetCredit(credit) => Ok(self.set_credit(credit)),
+            Command::Demand(demand) => Ok(self.demand(demand)),
             Command::Receive(receive) => self.receive(receive),
             Command::Ack(ack) => self.ack(ack),
             Command::Nack(nack) => self.nack(nack),
@@ -318,7 +330,7 @@ impl Reference {
 
     /// Returns the deliverable messages of all queues.
     fn waiting(&self) -> BTreeSet<u64> {
-        let open = self.queues.iter().filter(|queue| !queue.settings.paused);
+        let open = self.queues.iter().filter(|queue| self.may_deliver(queue.id));
         open.flat_map(|queue| self.eligible(queue.id)).collect()
     }
 
@@ -430,7 +442,10 @@ impl Reference {
     }
 
     /// Removes a message, records its final outcome, and unblocks its ordering group.
-    pub fn remove_message(&mut self, sequence: u64, end: MutationOutcome) -> Message {
+    pub fn remove_message(&mut self, sequence: u64, event: HistoryEvent) -> Message {
+        let end = final_outcome(event.kind());
+        self.record_event(sequence, event);
+        self.release_successor(sequence);
         self.release_group(sequence);
         let message = self.messages.remove(&sequence).expect("a referenced message should exist");
         self.record_activity(message.queue);
@@ -442,7 +457,7 @@ impl Reference {
         // If the message was recalled or was published as `unique`, allow its deduplication ID to be reused. This
         // requires the ID to be stored in the message's record.
         let is_kept = !message.record.dedupe_id.is_empty();
-        let is_recalled = end == MutationOutcome::Recalled;
+        let is_recalled = matches!(end, MutationOutcome::Recalled | MutationOutcome::Revoked);
         self.dedupe.retain(|_, (first, until_ms)| *first != sequence || !is_kept || until_ms.is_some() && !is_recalled);
         message
     }
@@ -454,5 +469,17 @@ impl Reference {
         if !self.messages[&sequence].record.group.is_empty() {
             self.turns_ended.insert(queue);
         }
+    }
+}
+
+fn final_outcome(event: HistoryEventKind) -> MutationOutcome {
+    match event {
+        HistoryEventKind::Acknowledged => MutationOutcome::Acknowledged,
+        HistoryEventKind::Recalled => MutationOutcome::Recalled,
+        HistoryEventKind::Revoked => MutationOutcome::Revoked,
+        HistoryEventKind::Replaced => MutationOutcome::Replaced,
+        HistoryEventKind::Expired => MutationOutcome::Expired,
+        HistoryEventKind::Redriven | HistoryEventKind::Routed => MutationOutcome::Gone,
+        _ => MutationOutcome::Discarded,
     }
 }

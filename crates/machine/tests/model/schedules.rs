@@ -1,4 +1,4 @@
-//! The reference model's implementation of schedules. Cron patterns are tested separately.
+//! The reference model's implementation of schedules. Cron patterns and calendar intervals are tested separately.
 
 use dwell_machine::{
     ControlSchedule, DeclareSchedule, DeleteSchedule, FiringOutcome, FiringRecord, Pattern, PublishResult, Refusal,
@@ -7,6 +7,8 @@ use dwell_machine::{
 };
 
 use crate::reference::{Reference, Schedule};
+
+const OVERLAPPED: &str = "the previous run is unfinished";
 
 impl Reference {
     pub fn declare_schedule(&mut self, declare: &DeclareSchedule) -> Result<Reply, Refusal> {
@@ -27,7 +29,16 @@ impl Reference {
             }
             // A timer must be set in the future, so overdue firings run 1 ms from now.
             before.held.iter_mut().for_each(|(due_ms, at_ms)| *at_ms = (*due_ms).max(self.now_ms + 1));
+            let old = &before.definition;
+            let is_new_series = old.recurrence != definition.recurrence || old.start_at_ms != definition.start_at_ms;
+            if is_new_series || old.firings_max == 0 {
+                before.counted = 0;
+            }
+            if !old.skip_overlapping {
+                before.last_run.clear();
+            }
             *schedule = Schedule { definition, next_due_ms, finished_at_ms, misfires: 0, ..before };
+            schedule.stop_at_limit();
             return Ok(Reply::ScheduleDeclared { created: false });
         }
         self.last_schedule += 1;
@@ -42,6 +53,8 @@ impl Reference {
             skipped: 0,
             history: Vec::new(),
             held: Vec::new(),
+            counted: 0,
+            last_run: Vec::new(),
         };
         self.schedules.insert(name, schedule);
         Ok(Reply::ScheduleDeclared { created: true })
@@ -70,6 +83,7 @@ impl Reference {
                 schedule.next_due_ms = next_after(&schedule.definition, now_ms);
                 schedule.finished_at_ms = now_ms;
                 schedule.misfires = 0;
+                schedule.stop_at_limit();
             }
             ScheduleControl::Trigger => return Ok(Reply::Triggered { firing: self.fire(&name, 0) }),
         }
@@ -91,8 +105,11 @@ impl Reference {
         let come: Vec<(u64, u64)> = come;
         schedule.held = later;
         for (due_ms, _) in come {
-            self.pass(&name, due_ms);
+            if self.schedules[&name].firings_left() > 0 {
+                self.pass(&name, due_ms);
+            }
         }
+        self.schedules.get_mut(&name).expect("a firing does not delete schedules").stop_at_limit();
         while let Some(due_ms) = self.schedules[&name].next_due_ms.filter(|due_ms| *due_ms <= now_ms) {
             let definition = self.schedules[&name].definition.clone();
             let after_ms = match self.pass(&name, due_ms) {
@@ -101,11 +118,12 @@ impl Reference {
             };
             let schedule = self.schedules.get_mut(&name).expect("a firing does not delete schedules");
             schedule.next_due_ms = next_after(&definition, after_ms);
+            schedule.stop_at_limit();
         }
         self.schedules.get_mut(&name).expect("a firing does not delete schedules").finished_at_ms = now_ms;
     }
 
-    /// Fires the schedule for `due_ms`, or skips that firing. Returns `true` if the schedule fired.
+    /// Fires the schedule for `due_ms`, or skips that firing. Returns `false` if the misfire policy skipped it.
     fn pass(&mut self, name: &str, due_ms: u64) -> bool {
         let fired_ms = self.now_ms;
         let schedule = self.schedules.get_mut(name).expect("a firing schedule should exist");
@@ -113,11 +131,41 @@ impl Reference {
         let fires = !is_missed || schedule.misfires < schedule.definition.misfires_max;
         if fires {
             schedule.misfires = if is_missed { schedule.misfires + 1 } else { 0 };
-            self.fire(name, due_ms);
+            self.fire_unless_running(name, due_ms);
         } else {
             self.remember(name, FiringRecord { due_ms, fired_ms, skipped: true, ..Default::default() });
         }
         fires
+    }
+
+    fn fire_unless_running(&mut self, name: &str, due_ms: u64) {
+        let schedule = self.schedules.get_mut(name).expect("a firing schedule should exist");
+        let is_running = schedule.last_run.iter().any(|(queue, sequence, id)| {
+            let mut unfinished = self.messages.iter().filter(|(_, it)| it.queue == *queue && !it.is_retained());
+            unfinished.any(|(own, it)| own == sequence || (!id.is_empty() && it.record.content.message_id == *id))
+        });
+        if schedule.definition.skip_overlapping && is_running {
+            let (fired_ms, problem) = (self.now_ms, OVERLAPPED.to_owned());
+            self.remember(name, FiringRecord { due_ms, fired_ms, sequences: Vec::new(), problem, skipped: true });
+        } else {
+            schedule.counted += 1;
+            schedule.last_run.clear();
+            self.fire(name, due_ms);
+        }
+    }
+
+    /// Adds a message that was published directly to a queue to the schedule's run.
+    fn extend_run(&mut self, name: &str, result: &PublishResult) {
+        let sequence = match result {
+            PublishResult::Stored { sequence } => *sequence,
+            PublishResult::Routed(copies) => copies[0].sequence,
+            PublishResult::Unroutable | PublishResult::Rejected { .. } => return,
+        };
+        let schedule = self.schedules.get_mut(name).expect("a firing schedule should exist");
+        let message = &schedule.definition.message;
+        if let Some(queue) = self.queues.iter().find(|queue| queue.name == message.routing_key) {
+            schedule.last_run.push((queue.id, sequence, message.content.message_id.clone()));
+        }
     }
 
     /// Publishes the schedule's message. `due_ms` is 0 for a manual trigger.
@@ -127,7 +175,11 @@ impl Reference {
         if due_ms != 0 {
             message.content.headers.insert("dwell-schedule-due-ms".into(), due_ms.to_string());
         }
-        let (sequences, problem) = match self.publish_own(&message) {
+        let published = self.publish_own(&message);
+        if let Ok(result) = &published {
+            self.extend_run(name, result);
+        }
+        let (sequences, problem) = match published {
             Ok(PublishResult::Stored { sequence }) => (vec![sequence], String::new()),
             Ok(PublishResult::Routed(copies)) => {
                 let stored = copies.iter().filter(|copy| copy.first.is_none());
@@ -153,6 +205,7 @@ impl Reference {
 
     fn remember(&mut self, name: &str, firing: FiringRecord) {
         let outcome = match (firing.skipped, firing.problem.as_str(), firing.sequences.is_empty()) {
+            (true, OVERLAPPED, _) => FiringOutcome::Overlapped,
             (true, ..) => FiringOutcome::Skipped,
             (_, "", false) => FiringOutcome::Stored,
             (_, "", true) => FiringOutcome::Duplicate,
@@ -171,6 +224,20 @@ impl Reference {
 }
 
 impl Schedule {
+    pub fn firings_left(&self) -> usize {
+        match self.definition.firings_max {
+            0 => usize::MAX,
+            firings_max => firings_max.saturating_sub(self.counted) as usize,
+        }
+    }
+
+    fn stop_at_limit(&mut self) {
+        if self.firings_left() == 0 {
+            self.next_due_ms = None;
+            self.held.clear();
+        }
+    }
+
     /// Returns the due times of the firings that will run up to `until_ms`. Assumes that overdue firings are processed
     /// at `now_ms`.
     pub fn firings_until(&self, now_ms: u64, until_ms: u64) -> Vec<u64> {
@@ -215,7 +282,7 @@ pub fn next_after(definition: &ScheduleDefinition, after_ms: u64) -> Option<u64>
             from_ms + missing_ms
         }
         Pattern::Dates(dates) => dates.at_ms.iter().copied().filter(|at_ms| *at_ms >= from_ms).min()?,
-        Pattern::Cron(_) => panic!("cron patterns are not generated"),
+        Pattern::Cron(_) | Pattern::CalendarInterval(_) => panic!("patterns with a time zone are not generated"),
     };
     (definition.end_at_ms == 0 || next_ms < definition.end_at_ms).then_some(next_ms)
 }

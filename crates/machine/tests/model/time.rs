@@ -49,7 +49,7 @@ impl Reference {
         }
         for schedule in self.schedules.values_mut() {
             schedule.finished_at_ms = moved(schedule.finished_at_ms);
-            if after_ms < before_ms && !schedule.paused {
+            if after_ms < before_ms && !schedule.paused && schedule.firings_left() > 0 {
                 schedule.next_due_ms = next_after_setting(schedule, before_ms, after_ms);
                 schedule.held.iter_mut().for_each(|(due_ms, at_ms)| *at_ms = *due_ms);
             }

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dwell_machine::{
-    Binding, Browse, Content, DeclareExchange, ExclusiveOwner, Filter, FiringRecord, MessageRecord, MessageState,
-    MessageView, MutationOutcome, PublishMessage, Table, holding_queue,
+    Binding, Browse, Content, DeclareExchange, ExclusiveOwner, Filter, FiringRecord, HistoryEvent, HistorySubject,
+    MessageRecord, MessageState, MessageView, MutationOutcome, PublishMessage, Table, holding_queue,
     limits::{ENDINGS_KEPT_MIN, ENDINGS_PER_ROW, SCHEDULE_KEPT_MS},
     read_message,
 };
@@ -84,6 +84,7 @@ impl Pair {
         );
         prop_assert_eq!(&view.declared_with, &expected.declared_with, "`declared_with` of {}", name);
         self.compare_forecast(expected)?;
+        self.compare_history(expected)?;
         for filter in self.filters() {
             for state in STATES {
                 self.compare_browse(expected, state, &filter)?;
@@ -117,6 +118,26 @@ impl Pair {
         let rest = self.machine.messages_by_id(&self.store, &queue.name, message_id, last.sequence).map_err(fault)?;
         let rest = rest.map_or(0, |rest| rest.messages.len());
         prop_assert_eq!(rest > 0, found.has_more, "messages with ID {} after the first page", message_id);
+        Ok(())
+    }
+
+    /// Checks that the stored history has exactly the newest events, and admits to any that are missing.
+    fn compare_history(&self, queue: &Queue) -> Checked {
+        for (id, expected) in &queue.history {
+            let page = self.machine.history(&self.store, &queue.name, HistorySubject::MessageId(id), None);
+            let Some(page) = page.map_err(fault)? else { return Err(TestCaseError::fail("no history")) };
+            let (missing, newest) = expected.split_at(expected.len().saturating_sub(page.events.len()));
+            let events = page.events.into_iter().rev().map(|event| HistoryEvent { message_id_hash: 0, ..event });
+            // A bulk mutation visits blocked messages in an unspecified order.
+            let [events, newest] = [events.collect(), newest.to_vec()].map(|mut events: Vec<HistoryEvent>| {
+                events.sort_by_key(|event| event.sequence);
+                events
+            });
+            prop_assert_eq!(events, newest, "history of {} in {}", id, queue.name);
+            let is_old = |event: &HistoryEvent| event.at_ms <= page.since_at_ms || self.reference.time_changes > 0;
+            let is_admitted = page.next.is_some() || missing.iter().all(|event| !page.complete && is_old(event));
+            prop_assert!(is_admitted, "events of {} are missing in {}: {:?}", id, queue.name, missing);
+        }
         Ok(())
     }
 
@@ -162,7 +183,7 @@ impl Pair {
                 };
                 let fires = |due_ms: &u64| (due_ms + delay_ms).max(message.deliver_at_ms) <= until_ms;
                 let firings = schedule.firings_until(self.reference.now_ms, until_ms);
-                firings.into_iter().filter(fires).count() as u64
+                firings.into_iter().filter(fires).take(schedule.firings_left()).count() as u64
             })
             .sum()
     }
@@ -329,7 +350,8 @@ impl Pair {
             prop_assert_eq!(view.paused, expected.paused, "schedule {} is paused", name);
             prop_assert_eq!(view.next_due_ms, expected.next_due_ms.unwrap_or(0), "next due time of {}", name);
             let following = |due_ms: &u64| next_after(&expected.definition, *due_ms);
-            let upcoming: Vec<u64> = std::iter::successors(expected.next_due_ms, following).take(3).collect();
+            let left = expected.firings_left().saturating_sub(expected.held.len()).min(3);
+            let upcoming: Vec<u64> = std::iter::successors(expected.next_due_ms, following).take(left).collect();
             prop_assert_eq!(view.upcoming, upcoming, "due times of {}", name);
             prop_assert_eq!(view.fired, expected.fired, "firings of {}", name);
             prop_assert_eq!(view.skipped, expected.skipped, "skips of {}", name);

@@ -5,15 +5,19 @@
 
 mod client;
 mod flood;
+mod jobs;
 mod message;
 mod ops;
 mod strategies;
 
-use dwell_machine::{Binding, DeclareExchange, Filter, Lease, PutUser, QueueSettings, RemoveUser, ScheduleControl};
+use dwell_machine::{
+    Binding, DeclareExchange, Filter, Lease, OnConflict, PutUser, QueueSettings, RemoveUser, ScheduleControl,
+};
 use proptest::prelude::*;
 
 pub use client::Client;
 pub use flood::floods;
+pub use jobs::{Limits, jobs};
 
 /// Queue names. The last queue is not declared initially, to test commands that refer to a nonexistent queue.
 pub const QUEUES: [&str; 3] = ["alpha", "beta", "gamma"];
@@ -23,6 +27,8 @@ pub const EXCHANGES: [&str; 3] = ["east", "west", "nowhere"];
 pub const MESSAGE_IDS: [&str; 3] = ["", "order", "offer"];
 pub const SCHEDULES: [&str; 2] = ["daily", "yearly"];
 const CONSUMERS: [&str; 3] = ["ann", "bob", "cy"];
+/// The index of the only consumer that supports on-demand delivery.
+const ON_DEMAND_CONSUMER: usize = 2;
 /// The user who declares every queue except the first, which is declared anonymously.
 const DECLARER: &str = "dora";
 const PRODUCERS: [&str; 2] = ["press", "quill"];
@@ -122,6 +128,11 @@ pub enum Op {
         stale: bool,
         credit: u32,
         cancel: bool,
+    },
+    /// A request for messages by [`ON_DEMAND_CONSUMER`].
+    Demand {
+        stale: bool,
+        count: u32,
     },
     Receive {
         queue: usize,
@@ -224,6 +235,7 @@ pub struct NewMessage {
     pub unique: bool,
     pub group: &'static str,
     pub message_id: &'static str,
+    pub on_conflict: Option<OnConflict>,
 }
 
 /// A strategy for choosing the sequence number of a producer's next command.
@@ -293,6 +305,8 @@ pub struct NewSchedule {
     pub jitter_ms: u64,
     pub misfire_after_ms: u64,
     pub misfires_max: u32,
+    pub firings_max: u32,
+    pub skip_overlapping: bool,
     pub message: NewMessage,
 }
 

@@ -188,6 +188,7 @@ fn schedule(words: &mut Words) -> Result<Command, String> {
         misfire_after_ms: words.number("misfire_after", 60_000)?,
         misfires_max: words.number("misfires", 1)?,
         message: message(words)?,
+        ..ScheduleDefinition::default()
     };
     Ok(Command::DeclareSchedule(Box::new(DeclareSchedule {
         schedule,

@@ -126,12 +126,13 @@ impl Runner {
                 let more = if *has_more { ", and there are more" } else { "" };
                 format!("mutated: {outcomes}{more}{}", if *duplicate { ", before" } else { "" })
             }
-            Reply::MutatedMatching { examined, mutated, leased, unchanged, not_redriven, next } => {
+            Reply::MutatedMatching { examined, mutated, revoked, leased, unchanged, not_redriven, next } => {
                 let more = if next.is_some() { ", and there are more" } else { "" };
                 let not_redriven =
                     if *not_redriven == NotRedriven::default() { String::new() } else { format!(", {not_redriven:?}") };
                 let unchanged = if *unchanged == 0 { String::new() } else { format!(", {unchanged} unchanged") };
-                format!("mutated {mutated} of {examined}, {leased} are leased{unchanged}{not_redriven}{more}")
+                let revoked = if *revoked == 0 { String::new() } else { format!(", {revoked} revoked") };
+                format!("mutated {mutated} of {examined}, {leased} are leased{revoked}{unchanged}{not_redriven}{more}")
             }
             Reply::ScheduleDeclared { created: true } => "schedule declared".into(),
             Reply::ScheduleDeclared { created: false } => "schedule declared already".into(),
@@ -180,6 +181,12 @@ impl Runner {
                     CloseReason::QueueDeleted => "queue deleted",
                 };
                 format!("close {}: {reason}", self.stream(*consumer, *attachment))
+            }
+            Effect::Revoked { consumer, attachment, lease: Lease { sequence, token }, reason } => {
+                format!("revoke from {}: {sequence}/{token} {reason:?}", self.stream(*consumer, *attachment))
+            }
+            Effect::FlowChanged { consumer, attachment, on_demand } => {
+                format!("switch {}: on demand {on_demand}", self.stream(*consumer, *attachment))
             }
             Effect::Fired { outcome } => format!("a firing: {}", outcome.name()),
             Effect::DelayIgnored { queue } => format!("x-delay ignored in {queue}"),
@@ -247,6 +254,8 @@ impl Runner {
             ("deduplicated", queue.totals.deduplicated),
             ("dead letters lost", queue.totals.dead_letters_lost),
             ("requeued", queue.totals.requeued),
+            ("snoozed", queue.totals.snoozed),
+            ("revoked", queue.totals.revoked),
             ("redriven", queue.totals.redriven),
             ("routed", queue.totals.routed),
             ("unroutable", queue.totals.unroutable),

@@ -264,6 +264,7 @@ fn settings(words: &mut Words) -> Result<QueueSettings, String> {
         ready_bytes_max: words.number("ready_bytes_max", 0)?,
         dead_letter_strategy: words.one_of("strategy", &strategies, DeadLetterStrategy::Unspecified)?.into(),
         amqp: amqp_settings(words)?,
+        ..QueueSettings::default()
     })
 }
 
@@ -318,6 +319,7 @@ pub fn message(words: &mut Words) -> Result<PublishMessage, String> {
         routing_override: routing_override(words),
         zero_ttl: words.flag("zero_ttl"),
         from_x_delay: false,
+        on_conflict: None,
     };
     if let Some(delay_ms) = words.text("x_delay") {
         (message.delay_ms, message.from_x_delay) = (number(&delay_ms)?, true);

@@ -60,6 +60,8 @@ impl Family {
             | Table::Catalog
             | Table::Policies
             | Table::WriteGrants
+            | Table::History
+            | Table::HistoryIndex
             // In `Endings`, each queue repeatedly overwrites the same key.
             | Table::Endings => Family::Default,
         }

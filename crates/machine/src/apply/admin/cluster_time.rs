@@ -108,7 +108,12 @@ pub fn resume(step: &mut Step<'_, impl Store>) -> StoreResult<usize> {
 pub fn claim_window(store: &mut impl Store, queues: &mut Queues, schedules: &mut Schedules, timer: Timer) -> bool {
     match timer.kind {
         TimerKind::Release | TimerKind::Expire => false,
-        TimerKind::Dedupe | TimerKind::Producer | TimerKind::Death => true,
+        TimerKind::Dedupe
+        | TimerKind::Producer
+        | TimerKind::Death
+        | TimerKind::Throttle
+        | TimerKind::Group
+        | TimerKind::History => true,
         TimerKind::Schedule => schedules.claim_window(store, timer.queue),
         TimerKind::IdleQueue => {
             if let Some(queue) = queues.try_modify(timer.queue) {

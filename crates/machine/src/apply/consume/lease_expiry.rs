@@ -1,10 +1,12 @@
 //! Expiry of leases whose deadline has passed. [`LeaseHandler`](crate::apply::lease_handler::LeaseHandler) sets the
 //! deadlines.
 
-use crate::apply::message::dispatch;
 use crate::apply::message::requeue::{Requeue, requeue};
+use crate::apply::message::{dispatch, lease};
 use crate::apply::step::Step;
-use crate::store::{Store, StoreResult, Table, corrupt};
+use crate::record::HistoryEventKind;
+use crate::reply::RevokeReason;
+use crate::store::{Store, StoreResult};
 
 /// Revokes up to `limit` expired leases and requeues their messages. Returns the number of leases revoked.
 pub fn run(step: &mut Step<'_, impl Store>, limit: usize) -> StoreResult<usize> {
@@ -14,13 +16,13 @@ pub fn run(step: &mut Step<'_, impl Store>, limit: usize) -> StoreResult<usize> 
         && deadline_ms <= step.clock.elapsed_ms()
     {
         ended += 1;
-        let Some(lease) = step.lease_handler(queue_id).end(sequence, None) else {
-            return Err(corrupt(Table::Leases, format!("expired lease {sequence} of queue {queue_id} is missing")));
-        };
-        if step.queues.live(queue_id).is_some() {
-            requeue(step, queue_id, sequence, lease, Requeue::AfterBackoff)?;
-            dispatch::run_and_wake(step, queue_id)?;
+        if step.queues.live(queue_id).is_none() {
+            step.lease_handler(queue_id).end(sequence, None);
+            continue;
         }
+        let lease = lease::revoke(step, queue_id, sequence, RevokeReason::TimedOut)?;
+        requeue(step, queue_id, sequence, lease, Requeue::AfterBackoff, HistoryEventKind::TimedOut.into())?;
+        dispatch::run_and_wake(step, queue_id)?;
     }
     Ok(ended)
 }

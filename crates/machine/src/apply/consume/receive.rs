@@ -1,7 +1,7 @@
 //! Handles the `Receive` command, which leases messages without a consumer session.
 
 use crate::apply::error::ApplyResult;
-use crate::apply::message::dispatch;
+use crate::apply::message::{dispatch, lease, throttle};
 use crate::apply::step::Step;
 use crate::command::Receive;
 use crate::reply::{Refusal, Reply};
@@ -28,14 +28,12 @@ pub fn receive(step: &mut Step<'_, impl Store>, command: &Receive) -> ApplyResul
             step.queues.modify(queue_id).ready.insert(step.store, position, ticket);
             break;
         }
-        if ticket.group != 0 {
-            step.ordering_groups(queue_id).lock(position.sequence, &ticket)?;
-        }
-        deliveries.push(step.lease_handler(queue_id).grant(NO_CONSUMER, command.lease_timeout_ms, position, ticket));
+        deliveries.push(lease::grant(step, queue_id, NO_CONSUMER, command.lease_timeout_ms, position, ticket)?);
         if ticket.alone {
             step.unblocked.insert(queue_id);
             break;
         }
     }
+    throttle::set_timer(step, queue_id)?;
     Ok(Reply::Received { queue: queue_id, deliveries })
 }

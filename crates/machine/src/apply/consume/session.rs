@@ -3,12 +3,13 @@
 use std::collections::BTreeSet;
 
 use crate::apply::error::ApplyResult;
-use crate::apply::message::dispatch;
 use crate::apply::message::requeue::{Requeue, requeue};
+use crate::apply::message::{dispatch, lease};
 use crate::apply::step::Step;
 use crate::apply::topology::delete_queue;
-use crate::command::{Attach, Detach, Lease, SetCredit};
+use crate::command::{Attach, Demand, Detach, Lease, SetCredit};
 use crate::limits::CREDIT_MAX;
+use crate::record::HistoryEventKind;
 use crate::reply::{CloseReason, Effect, Reply};
 use crate::state::{Counter, Queue, Resource};
 use crate::store::{Store, StoreResult};
@@ -37,26 +38,57 @@ pub fn attach(step: &mut Step<'_, impl Store>, command: &Attach) -> ApplyResult 
     if let Some(attachment) = displaced {
         step.emit(Effect::CloseConsumer { consumer, attachment, reason: CloseReason::Displaced });
     }
-    let lost = redeliver(step, queue_id, consumer, command);
+    let on_demand = step.consumers.get(consumer).is_some_and(|it| it.row.demand.is_some());
+    let lost = reconcile(step, queue_id, consumer, command, on_demand)?;
     if has_crashed {
         dispatch::run_and_wake(step, queue_id)?;
     } else {
         dispatch::run(step, queue_id)?;
     }
-    Ok(Reply::Attached { consumer, resumed, lost })
+    Ok(Reply::Attached { consumer, resumed, on_demand, lost })
 }
 
 /// Reconciles leases when a consumer reconnects, and returns the claimed leases that are no longer valid. The client
 /// lists the leases that it claims in `command.holding`. Any message that is leased to the consumer but missing from
-/// that list is redelivered.
-fn redeliver(step: &mut Step<'_, impl Store>, queue_id: u64, consumer: u64, command: &Attach) -> Vec<Lease> {
+/// that list is sent again. In on-demand mode it is requeued instead, because its token and timeout are stale.
+fn reconcile(
+    step: &mut Step<'_, impl Store>,
+    queue_id: u64,
+    consumer: u64,
+    command: &Attach,
+    on_demand: bool,
+) -> StoreResult<Vec<Lease>> {
     let mut claimed: BTreeSet<Lease> = command.holding.iter().copied().collect();
-    for delivery in step.lease_handler(queue_id).resume(consumer) {
-        if !claimed.remove(&Lease { sequence: delivery.sequence, token: delivery.token }) {
+    let mut missing = step.lease_handler(queue_id).resume(consumer);
+    missing.retain(|delivery| !claimed.remove(&Lease { sequence: delivery.sequence, token: delivery.token }));
+    for (index, delivery) in missing.into_iter().enumerate() {
+        if !on_demand || index >= REQUEUED_MAX {
             step.emit(Effect::Deliver { consumer, attachment: command.attachment, delivery });
+        } else if let Some(lease) = lease::end(step, queue_id, delivery.sequence, None)? {
+            requeue(
+                step,
+                queue_id,
+                delivery.sequence,
+                lease,
+                Requeue::Uncounted(0),
+                HistoryEventKind::Returned.into(),
+            )?;
+            step.unblocked.insert(queue_id);
         }
     }
-    command.holding.iter().copied().filter(|lease| claimed.contains(lease)).collect()
+    Ok(command.holding.iter().copied().filter(|lease| claimed.contains(lease)).collect())
+}
+
+/// Adds to the demand of a consumer in on-demand mode.
+pub fn demand(step: &mut Step<'_, impl Store>, command: &Demand) -> ApplyResult {
+    if let Some(consumer) = step.consumers.attached(command.consumer, command.attachment)
+        && let Some(demand) = consumer.row.demand
+    {
+        let queue_id = consumer.row.queue;
+        step.consumer_handler(queue_id).set_demand(command.consumer, Some(demand.saturating_add(command.count)));
+        dispatch::run(step, queue_id)?;
+    }
+    Ok(Reply::Done)
 }
 
 /// Handles a consumer disconnect. Closes the session if `command.close` is set, and otherwise starts the session
@@ -163,9 +195,10 @@ fn requeue_leases(step: &mut Step<'_, impl Store>, key: u64, limit: usize, mode:
     let Some(consumer) = step.consumers.get(key) else { return Ok(()) };
     let queue_id = consumer.row.queue;
     for sequence in consumer.held.keys().copied().take(limit).collect::<Vec<_>>() {
-        let Some(lease) = step.lease_handler(queue_id).end(sequence, None) else { continue };
+        let Some(lease) = lease::end(step, queue_id, sequence, None)? else { continue };
         let is_attempted = step.consumers.get(key).is_none_or(|consumer| consumer.has_attempted(&lease));
-        requeue(step, queue_id, sequence, lease, if is_attempted { mode } else { Requeue::Uncounted(0) })?;
+        let mode = if is_attempted { mode } else { Requeue::Uncounted(0) };
+        requeue(step, queue_id, sequence, lease, mode, HistoryEventKind::ConsumerLost.into())?;
     }
     Ok(())
 }

@@ -4,10 +4,10 @@
 use crate::apply::error::ApplyResult;
 use crate::apply::message::removal::Removal;
 use crate::apply::message::requeue::{Requeue, requeue};
-use crate::apply::message::{dispatch, removal};
+use crate::apply::message::{dispatch, lease, removal};
 use crate::apply::step::Step;
 use crate::command::{Ack, Extend, Nack};
-use crate::record::DeathReason;
+use crate::record::{DeathReason, HistoryEvent, HistoryEventKind};
 use crate::reply::Reply;
 use crate::store::Store;
 
@@ -16,7 +16,7 @@ pub fn ack(step: &mut Step<'_, impl Store>, command: &Ack) -> ApplyResult {
     let queue_id = step.queues.resolve(&command.queue)?;
     let mut lost = Vec::new();
     for lease in &command.leases {
-        match step.lease_handler(queue_id).end(lease.sequence, Some(lease.token)) {
+        match lease::end(step, queue_id, lease.sequence, Some(lease.token))? {
             Some(row) => removal::end(step, queue_id, lease.sequence, &row.ticket, Removal::Acknowledged)?,
             None => lost.push(*lease),
         }
@@ -37,16 +37,18 @@ pub fn nack(step: &mut Step<'_, impl Store>, command: &Nack) -> ApplyResult {
     };
     let mut lost = Vec::new();
     for lease in &command.leases {
-        let Some(mut row) = step.lease_handler(queue_id).end(lease.sequence, Some(lease.token)) else {
+        let Some(mut row) = lease::end(step, queue_id, lease.sequence, Some(lease.token))? else {
             lost.push(*lease);
             continue;
         };
         // This message did not crash the consumer, so it is no longer a suspected poison message.
         row.ticket.alone = false;
+        let failure = HistoryEvent { reason: command.reason.clone(), ..HistoryEventKind::Failed.into() };
         if command.reject {
+            step.queues.modify(queue_id).record_attempt(lease.sequence, &row.ticket, failure);
             removal::end(step, queue_id, lease.sequence, &row.ticket, Removal::Died(DeathReason::Rejected))?;
         } else {
-            requeue(step, queue_id, lease.sequence, row, mode)?;
+            requeue(step, queue_id, lease.sequence, row, mode, failure)?;
         }
     }
     for departure in step.departures.iter_mut().filter(|departure| departure.row.reason().is_verdict()) {

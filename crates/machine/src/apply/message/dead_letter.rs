@@ -55,7 +55,7 @@ pub fn send(
     draft.row.cascade_copies = cascade_copies;
     draft.row.at_least_once = retains && !targets.holding.is_empty();
     if !retains {
-        fan_out::skip_full(step, &mut targets, &draft);
+        fan_out::skip_full(step, &mut targets, &draft)?;
     }
     if row.reached == 0 {
         let totals = &mut step.queues.modify(*queue_id).totals;

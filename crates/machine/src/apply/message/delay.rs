@@ -5,7 +5,7 @@ use super::{dispatch, removal};
 use crate::apply::step::Step;
 use crate::record::Ticket;
 use crate::reply::Released;
-use crate::store::{Position, Store, StoreResult, Table, Timer};
+use crate::store::{Position, Store, StoreResult, Timer};
 
 /// Schedules a message for a time in the future.
 pub fn schedule(step: &mut Step<'_, impl Store>, queue_id: u64, position: Position, ticket: Ticket) {
@@ -22,7 +22,7 @@ pub fn unschedule(step: &mut Step<'_, impl Store>, queue_id: u64, position: Posi
     step.queues.modify(queue_id).scheduled -= 1;
     step.due.remove(step.store, queue_id, position);
     if !ticket.is_expired(position.ready_at_ms) {
-        step.store.delete(Table::Timers, &Timer::release(queue_id, position).key());
+        step.timers.cancel_release(step.store, queue_id, position);
     }
 }
 

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use super::{overflow, removal};
+use super::{lease, overflow, ready, removal, throttle};
 use crate::apply::step::Step;
 use crate::limits::RELEASE_STEP_MAX;
 use crate::record::{MessageRecord, Ticket};
@@ -26,11 +26,11 @@ pub fn admit(
     }
     // Each new message allows one more to be trimmed, so that publishers cannot outpace a length limit.
     step.budget.trimmed = step.budget.trimmed.saturating_sub(1);
-    if ticket.group != 0 && !step.ordering_groups(queue_id).admit(position, &ticket)? {
+    if ready::try_block(step, queue_id, position, &ticket)? {
         return overflow::trim(step, queue_id);
     }
     let queue = step.queues.modify(queue_id);
-    let is_next = !queue.settings().paused && !queue.ready.has_deliverable();
+    let is_next = !queue.ready.has_deliverable() && queue.may_deliver(step.clock);
     if is_next && let Some(consumer) = queue.roster.pick(&ticket) {
         return deliver(step, queue_id, consumer, position, ticket, message);
     }
@@ -50,17 +50,28 @@ fn expires_on_arrival(queue: &Queue, ticket: &Ticket) -> bool {
 /// A suspected poison message is delivered only to a consumer that holds no other leases. If there is no such consumer,
 /// delivery stops and later messages wait.
 pub fn run(step: &mut Step<'_, impl Store>, queue_id: u64) -> StoreResult<()> {
+    if step.queues[queue_id].settings().throttles() {
+        // Any command can free a slot or take the last token.
+        return run_and_wake(step, queue_id);
+    }
     run_up_to(step, queue_id, step.budget.dispatches_left())
 }
 
 /// Delivers a queue's ready messages to its consumers. If any messages remain, wakes the `Receive` requests that are
 /// waiting for messages.
 pub fn run_and_wake(step: &mut Step<'_, impl Store>, queue_id: u64) -> StoreResult<()> {
-    run(step, queue_id)?;
+    run_up_to(step, queue_id, step.budget.dispatches_left())?;
+    if !step.queues[queue_id].may_deliver(step.clock) {
+        return throttle::set_timer(step, queue_id);
+    }
+    wake(step, queue_id);
+    Ok(())
+}
+
+fn wake(step: &mut Step<'_, impl Store>, queue_id: u64) {
     if step.queues[queue_id].has_deliverable() && step.woken.insert(queue_id) {
         step.emit(Effect::Wake { queue: queue_id });
     }
-    Ok(())
 }
 
 /// Resumes deliveries that were deferred because an earlier log entry used up its work budget. The current entry's
@@ -69,8 +80,10 @@ pub fn catch_up(step: &mut Step<'_, impl Store>) -> StoreResult<()> {
     let behind: Vec<u64> = step.queues.behind().iter().copied().take(step.budget.dispatches_left()).collect();
     let share = step.budget.dispatches_left() / behind.len().max(1);
     for queue_id in behind {
-        step.queues.set_behind(queue_id, false);
+        let has_more_groups = throttle::rescan_groups(step, queue_id)?;
+        step.queues.set_behind(queue_id, has_more_groups);
         run_up_to(step, queue_id, share)?;
+        throttle::set_timer(step, queue_id)?;
     }
     Ok(())
 }
@@ -109,12 +122,23 @@ pub fn pop_ready(
     let now_ms = step.clock.now_ms();
     for _ in 0..RELEASE_STEP_MAX {
         let queue = step.queues.modify(queue_id);
-        if queue.settings().paused || !has_demand(queue) {
+        if !has_demand(queue) || !queue.may_deliver(step.clock) {
             break;
         }
         let Some((position, ticket)) = queue.ready.pop(step.store, now_ms, queue.settings().aging_ms)? else { break };
         if !ticket.is_expired(now_ms) {
-            return Ok(Some((position, ticket)));
+            if ticket.group == 0 || step.ordering_groups(queue_id).confirm(position, &ticket)? {
+                return Ok(Some((position, ticket)));
+            }
+            // A lowered limit can block any number of groups, so the next tick may have to continue.
+            step.budget.charge_background(0, 1, 0);
+            step.queues.set_behind(queue_id, true);
+            if step.budget.is_half_used() {
+                wake(step, queue_id);
+                break;
+            }
+            step.unblocked.insert(queue_id);
+            continue;
         }
         if ticket.alone {
             step.unblocked.insert(queue_id);
@@ -132,12 +156,12 @@ fn deliver(
     ticket: Ticket,
     message: Option<Arc<MessageRecord>>,
 ) -> StoreResult<()> {
-    if ticket.group != 0 {
-        step.ordering_groups(queue_id).lock(position.sequence, &ticket)?;
-    }
-    let delivery = Delivery { message, ..step.lease_handler(queue_id).grant(consumer, 0, position, ticket) };
-    if let Some(attachment) = step.consumers.get(consumer).map(|it| it.row.attachment) {
+    let delivery = Delivery { message, ..lease::grant(step, queue_id, consumer, 0, position, ticket)? };
+    if let Some((attachment, demand)) = step.consumers.get(consumer).map(|it| (it.row.attachment, it.row.demand)) {
         step.emit(Effect::Deliver { consumer, attachment, delivery });
+        if let Some(demand) = demand {
+            step.consumer_handler(queue_id).set_demand(consumer, Some(demand - 1));
+        }
     }
     Ok(())
 }

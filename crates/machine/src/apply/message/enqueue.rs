@@ -8,9 +8,9 @@ use super::removal::Removal;
 use super::targets::Targets;
 use super::{delay, dispatch, overflow, removal};
 use crate::apply::step::Step;
-use crate::command::{Due, PublishMessage};
+use crate::command::{Due, OnConflict, PublishMessage};
 use crate::limits::DEDUPE_WINDOW_MS_DEFAULT;
-use crate::record::{DeathReason, DedupeKind, MessageRecord, Ticket, min_nonzero};
+use crate::record::{DeathReason, DedupeKind, HistoryEvent, HistoryEventKind, MessageRecord, Ticket, min_nonzero};
 use crate::state::{Counter, Load, Meta, shared_bodies};
 use crate::store::{Position, Store, StoreResult, Table, key};
 
@@ -27,6 +27,8 @@ pub(crate) struct Draft {
     pub dedupe: DedupeKind,
     /// Whether routing is deferred until the message is due. See [`Ticket::routes_due`].
     pub routes_due: bool,
+    /// The conflict handling that [`super::conflict::store`] applies.
+    pub on_conflict: Option<OnConflict>,
 }
 
 impl Draft {
@@ -59,8 +61,11 @@ impl Draft {
             published_priority: 0,
             at_least_once: false,
             cascade_copies: 0,
+            first_published_at_ms: 0,
+            conflict_action: None,
+            version: 0,
         };
-        Draft { row, body_bytes, due, dedupe, routes_due: false }
+        Draft { row, body_bytes, due, dedupe, routes_due: false, on_conflict: message.on_conflict }
     }
 
     /// Prepares a message that is being moved from another queue. The message is not deduplicated again.
@@ -72,9 +77,12 @@ impl Draft {
             published_priority: 0,
             at_least_once: false,
             cascade_copies: 0,
+            first_published_at_ms: 0,
+            conflict_action: None,
+            version: 0,
             ..row
         };
-        Draft { row, body_bytes: ticket.bytes, due, dedupe: DedupeKind::None, routes_due: false }
+        Draft { row, body_bytes: ticket.bytes, due, dedupe: DedupeKind::None, routes_due: false, on_conflict: None }
     }
 
     /// Applies the message's `x-delay` header if the copy for `queue_id` has reached a delayed exchange. A later due
@@ -114,7 +122,9 @@ impl Draft {
 pub fn insert(step: &mut Step<'_, impl Store>, queue_id: u64, draft: Draft) -> StoreResult<u64> {
     let (now_ms, sequence) = (step.clock.now_ms(), step.meta.next(Counter::Sequence));
     let queue = step.queues.modify(queue_id);
-    let overflows = queue.settings().dead_letters_rejected() && overflow::rejects_publish(queue, draft.load());
+    let overflows = draft.on_conflict.is_none()
+        && queue.settings().dead_letters_rejected()
+        && overflow::rejects_publish(queue, draft.load());
     let (priority, mut row) = (draft.row.priority, draft.row);
     row.priority = queue.clamp_priority(priority).into();
     if let Some(amqp) = queue.settings().amqp {
@@ -123,7 +133,7 @@ pub fn insert(step: &mut Step<'_, impl Store>, queue_id: u64, draft: Draft) -> S
     }
     row.ready_at_ms = draft.due.resolve(now_ms, queue.settings().default_delay_ms);
     row.ttl_ms = min_nonzero(row.ttl_ms, queue.settings().message_ttl_ms);
-    row.expires_at_ms = row.expiry_if_ready_at(row.ready_at_ms);
+    row.expires_at_ms = row.expiry_if_ready_at(row.ready_at_ms.max(now_ms));
     // Copy the body, because it is a slice of the log entry's buffer. Otherwise, one long-lived message would keep the
     // whole entry in memory.
     row.content.body = Bytes::copy_from_slice(&row.content.body);
@@ -143,6 +153,8 @@ pub fn insert(step: &mut Step<'_, impl Store>, queue_id: u64, draft: Draft) -> S
     };
     queue.record_activity(step.clock);
     queue.totals.published += 1;
+    let event = || HistoryEvent { due_at_ms: row.ready_at_ms, ..HistoryEventKind::Published.into() };
+    queue.record_event(sequence, &ticket, event);
     queue.bytes += ticket.size();
     // The retry of a rejected message must not be mistaken for a duplicate.
     if draft.dedupe != DedupeKind::None && !overflows {
@@ -153,7 +165,21 @@ pub fn insert(step: &mut Step<'_, impl Store>, queue_id: u64, draft: Draft) -> S
         };
         queue.dedupe.insert(step.store, step.timers, &row.dedupe_id, sequence, until_ms)?;
     }
-    let row = Arc::new(row);
+    place(step, queue_id, sequence, Arc::new(row), ticket, overflows)?;
+    Ok(sequence)
+}
+
+/// Writes a new message and puts it into its first state.
+#[inline]
+fn place(
+    step: &mut Step<'_, impl Store>,
+    queue_id: u64,
+    sequence: u64,
+    row: Arc<MessageRecord>,
+    ticket: Ticket,
+    overflows: bool,
+) -> StoreResult<()> {
+    let now_ms = step.clock.now_ms();
     step.store.put(Table::Messages, &key::message(queue_id, sequence), Arc::clone(&row));
     if ticket.message_id != 0 {
         step.store.put(Table::MessageIds, &key::message_id(queue_id, ticket.message_id, sequence), Bytes::new());
@@ -165,13 +191,15 @@ pub fn insert(step: &mut Step<'_, impl Store>, queue_id: u64, draft: Draft) -> S
         removal::end(step, queue_id, sequence, &Ticket { expires_at_ms: 0, ..ticket }, Removal::Died(reason))?;
     } else if position.ready_at_ms > now_ms {
         delay::schedule(step, queue_id, position, ticket);
+    } else if ticket.routes_due && row.conflict_action.is_some() {
+        removal::end(step, queue_id, sequence, &Ticket { expires_at_ms: 0, ..ticket }, Removal::Routed)?;
     } else {
         step.timers.arm_expiry(step.store, queue_id, position, ticket);
         // Pass the message record to the delivery code only if the body is stored inline. If the body is shared between
         // queues, the leader must read the message from the state store.
         dispatch::admit(step, queue_id, position, ticket, (row.shared_body == 0).then_some(row))?;
     }
-    Ok(sequence)
+    Ok(())
 }
 
 fn hash_or_zero(name: &str) -> u64 {

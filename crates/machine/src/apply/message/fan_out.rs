@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use super::enqueue::Draft;
 use super::targets::{Routes, Targets};
-use super::{enqueue, overflow};
+use super::{conflict, overflow};
 use crate::apply::step::Step;
 use crate::command::keys_bytes;
 use crate::limits::{FAN_OUT_BATCH_BYTES_MAX, ROUTING_COST_MAX};
@@ -46,16 +46,23 @@ pub fn targets(step: &mut Step<'_, impl Store>, exchange: &str, key: &str, messa
 
 /// Removes the full AMQP queues with `reject-publish` from `targets`. As in RabbitMQ, they also reject messages that do
 /// not come directly from a publisher.
-pub fn skip_full(step: &mut Step<'_, impl Store>, targets: &mut Targets, draft: &Draft) {
+pub fn skip_full(step: &mut Step<'_, impl Store>, targets: &mut Targets, draft: &Draft) -> StoreResult<()> {
     let size = draft.load();
-    targets.queues.retain(|&id| {
+    for id in std::mem::take(&mut targets.queues) {
         let queue = &step.queues[id];
-        let is_skipped = overflow::rejects_publish(queue, size) && !queue.settings().dead_letters_rejected();
-        if is_skipped {
+        let is_dead_lettered = queue.settings().dead_letters_rejected() && draft.on_conflict.is_none();
+        if overflow::rejects_publish(queue, size) && !is_dead_lettered && needs_room(step, id, draft)? {
             step.queues.modify(id).totals.refused += 1;
+        } else {
+            targets.queues.insert(id);
         }
-        !is_skipped
-    });
+    }
+    Ok(())
+}
+
+/// Returns whether a message adds to a queue's length, instead of keeping or replacing a waiting message.
+fn needs_room(step: &mut Step<'_, impl Store>, queue_id: u64, draft: &Draft) -> StoreResult<bool> {
+    Ok(conflict::growth(step, queue_id, draft.on_conflict, (&draft.row).into(), draft.load())?.is_none())
 }
 
 /// Copies a message to the next batch of target queues, skipping queue IDs up to and including `after`.
@@ -77,8 +84,10 @@ pub fn store_batch(
     draft.share_body(step.store, step.meta, batch.len())?;
     let size = draft.load();
     for target in &batch {
-        overflow::admit_forced(step, *target, size, draft.row.priority)?;
-        enqueue::insert(step, *target, draft.clone().addressed_to(*target, targets))?;
+        if needs_room(step, *target, &draft)? {
+            overflow::admit_forced(step, *target, size, draft.row.priority)?;
+        }
+        conflict::store(step, *target, draft.clone().addressed_to(*target, targets))?;
     }
     Ok(remaining.next().and(batch.last().copied()).map_or(Progress::Done, Progress::Reached))
 }

@@ -1,7 +1,9 @@
 //! Removes messages from their queues.
 
 use crate::apply::step::{Departure, Step};
-use crate::record::{DeathReason, DeathRecord, DedupeKind, EndingKind, EndingRecord, Ticket, Totals};
+use crate::record::{
+    DeathReason, DeathRecord, DedupeKind, EndingKind, EndingRecord, HistoryEvent, HistoryEventKind, Ticket, Totals,
+};
 use crate::state::messages;
 use crate::store::{Store, StoreResult};
 
@@ -10,6 +12,10 @@ use crate::store::{Store, StoreResult};
 pub(crate) enum Removal {
     Acknowledged,
     Recalled,
+    /// The message was recalled while it was leased.
+    Revoked,
+    /// A newer message with the same ID takes its place.
+    Replaced,
     /// The message was dropped from a full queue without being dead-lettered.
     Evicted,
     /// The message is dead-lettered, or dropped if the queue has no dead-letter target.
@@ -25,10 +31,27 @@ impl Removal {
         match self {
             Removal::Acknowledged => Some(EndingKind::Acknowledged),
             Removal::Recalled => Some(EndingKind::Recalled),
+            Removal::Revoked => Some(EndingKind::Revoked),
+            Removal::Replaced => Some(EndingKind::Replaced),
             Removal::Died(DeathReason::Expired) => Some(EndingKind::Expired),
             Removal::Evicted | Removal::Died(_) => Some(EndingKind::Discarded),
             // Record no outcome for a message that moved to another queue. Later lookups report it as gone.
             Removal::Redriven | Removal::Routed => None,
+        }
+    }
+
+    fn event(self) -> HistoryEventKind {
+        match self {
+            Removal::Acknowledged => HistoryEventKind::Acknowledged,
+            Removal::Recalled => HistoryEventKind::Recalled,
+            Removal::Revoked => HistoryEventKind::Revoked,
+            Removal::Replaced => HistoryEventKind::Replaced,
+            Removal::Redriven => HistoryEventKind::Redriven,
+            Removal::Routed => HistoryEventKind::Routed,
+            Removal::Evicted | Removal::Died(DeathReason::Overflow) => HistoryEventKind::Evicted,
+            Removal::Died(DeathReason::Expired) => HistoryEventKind::Expired,
+            Removal::Died(DeathReason::Rejected) => HistoryEventKind::Rejected,
+            Removal::Died(DeathReason::DeliveryLimit) => HistoryEventKind::Exhausted,
         }
     }
 }
@@ -52,16 +75,20 @@ pub fn end(
         step.outcomes.append(queue_id, &queue.outcomes, outcome);
         queue.outcomes.append(step.store, queue_id, outcome)?;
     }
-    let frees_id =
-        matches!((ticket.dedupe(), removal), (DedupeKind::Unique, _) | (DedupeKind::Window, Removal::Recalled));
+    let frees_id = matches!(
+        (ticket.dedupe(), removal),
+        (DedupeKind::Unique, _) | (DedupeKind::Window, Removal::Recalled | Removal::Revoked)
+    );
     if frees_id && let Some(message) = messages::read_row(step.store, queue_id, sequence)? {
         queue.dedupe.remove(step.store, &message.dedupe_id, sequence)?;
     }
     queue.record_activity(step.clock);
     queue.bytes -= ticket.size();
     count(&mut queue.totals, removal);
+    let dead_lettered = matches!(removal, Removal::Died(_)) && queue.settings().dead_letter.is_some();
+    queue.record_event(sequence, ticket, || HistoryEvent { dead_lettered, ..removal.event().into() });
     let row = match removal {
-        Removal::Died(reason) if queue.settings().dead_letter.is_some() => {
+        Removal::Died(reason) if dead_lettered => {
             DeathRecord { ticket: *ticket, reason: reason.into(), ..DeathRecord::default() }
         }
         Removal::Routed => DeathRecord { ticket: *ticket, is_routed: true, ..DeathRecord::default() },
@@ -79,7 +106,8 @@ pub fn expire(step: &mut Step<'_, impl Store>, queue_id: u64, sequence: u64, tic
 fn count(totals: &mut Totals, removal: Removal) {
     match removal {
         Removal::Acknowledged => totals.acknowledged += 1,
-        Removal::Recalled => totals.recalled += 1,
+        Removal::Recalled | Removal::Revoked => totals.recalled += 1,
+        Removal::Replaced => totals.replaced += 1,
         Removal::Evicted | Removal::Died(DeathReason::Overflow) => totals.overflowed += 1,
         Removal::Died(DeathReason::Expired) => totals.expired += 1,
         Removal::Died(DeathReason::Rejected) => totals.rejected += 1,

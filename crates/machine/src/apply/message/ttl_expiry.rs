@@ -1,6 +1,6 @@
 //! Removes messages whose TTL has expired.
 
-use super::{delay, removal};
+use super::{delay, ready, removal};
 use crate::apply::step::Step;
 use crate::record::ExpiryRecord;
 use crate::store::{Position, Store, StoreResult, Timer};
@@ -15,7 +15,7 @@ pub fn on_timer(step: &mut Step<'_, impl Store>, timer: Timer, row: ExpiryRecord
         delay::unschedule(step, timer.queue, position, &row.ticket);
     } else {
         // The message must be ready by now, because its due time precedes its expiry time and timers fire in order.
-        step.ordering_groups(timer.queue).remove_ready(position, &row.ticket)?;
+        ready::remove(step, timer.queue, position, &row.ticket)?;
         // Try to dispatch the queue's remaining messages. The expired message may have been blocking them, if it was
         // flagged as a suspected poison message after its timer was set.
         step.unblocked.insert(timer.queue);

@@ -4,66 +4,49 @@ use std::sync::Arc;
 
 use crate::apply::message::enqueue::Draft;
 use crate::apply::message::removal::Removal;
-use crate::apply::message::{delay, enqueue, removal, retention};
+use crate::apply::message::{enqueue, lease, removal, reschedule};
 use crate::apply::step::Step;
 use crate::command::{Due, Mutation};
-use crate::record::Ticket;
-use crate::state::{FilterScan, Load, Located, MessageState, messages, shared_bodies};
+use crate::record::{DeathReason, MutationOutcome};
+use crate::reply::RevokeReason;
+use crate::state::{FilterScan, Load, Located, MessageState, shared_bodies};
 use crate::store::{Position, Store, StoreResult};
 
 /// Recalls, reschedules or expires a message. If the message is leased, the lease is revoked.
-pub fn mutate(step: &mut Step<'_, impl Store>, queue_id: u64, found: &Located, mutation: Mutation) -> StoreResult<()> {
-    remove_from_state(step, queue_id, found)?;
-    let sequence = found.position.sequence;
+pub fn mutate(
+    step: &mut Step<'_, impl Store>,
+    queue_id: u64,
+    found: &Located,
+    mutation: Mutation,
+) -> StoreResult<MutationOutcome> {
+    let (sequence, mut has_successor) = (found.position.sequence, false);
+    // Dwell 0.1.0 records a revocation as an ordinary recall.
+    let is_revocation = found.state == MessageState::Leased && step.meta.has_v0_2();
+    if found.state == MessageState::Leased {
+        let reason = match mutation {
+            Mutation::Recall(_) => RevokeReason::Recalled,
+            Mutation::Reschedule(_) => RevokeReason::Rescheduled,
+            Mutation::ExpireNow(_) => RevokeReason::Expired,
+        };
+        has_successor = lease::revoke(step, queue_id, sequence, reason)?.successor != 0;
+        step.queues.modify(queue_id).totals.revoked += u64::from(is_revocation);
+        // Revoking the lease frees up the consumer to receive another message.
+        step.unblocked.insert(queue_id);
+    } else {
+        reschedule::withdraw(step, queue_id, found)?;
+    }
+    let mut end = |removal| removal::end(step, queue_id, sequence, &found.ticket, removal);
     match mutation {
-        Mutation::Recall(_) => removal::end(step, queue_id, sequence, &found.ticket, Removal::Recalled),
-        Mutation::ExpireNow(_) => removal::expire(step, queue_id, sequence, &found.ticket),
+        Mutation::Recall(_) => end(if is_revocation { Removal::Revoked } else { Removal::Recalled })?,
+        Mutation::ExpireNow(_) => end(Removal::Died(DeathReason::Expired))?,
+        Mutation::Reschedule(_) if has_successor => end(Removal::Replaced)?,
         Mutation::Reschedule(to) => {
             let now_ms = step.clock.now_ms();
-            reschedule(step, queue_id, Position { ready_at_ms: to.due_ms(now_ms).max(now_ms), sequence }, found.ticket)
+            let to = Position { ready_at_ms: to.due_ms(now_ms).max(now_ms), sequence };
+            reschedule::reinsert(step, queue_id, to, found.ticket)?;
         }
     }
-}
-
-fn remove_from_state(step: &mut Step<'_, impl Store>, queue_id: u64, found: &Located) -> StoreResult<()> {
-    match found.state {
-        MessageState::Scheduled => delay::unschedule(step, queue_id, found.position, &found.ticket),
-        MessageState::Ready => step.ordering_groups(queue_id).remove_ready(found.position, &found.ticket)?,
-        MessageState::Retained => retention::remove(step, queue_id, found.position.sequence, &found.ticket),
-        MessageState::Leased => {
-            step.lease_handler(queue_id).end(found.position.sequence, None);
-            // Revoking the lease frees up the consumer to receive another message.
-            step.unblocked.insert(queue_id);
-        }
-    }
-    Ok(())
-}
-
-fn reschedule(step: &mut Step<'_, impl Store>, queue_id: u64, to: Position, mut ticket: Ticket) -> StoreResult<()> {
-    if ticket.group != 0 {
-        step.ordering_groups(queue_id).advance(to.sequence, &ticket)?;
-    }
-    step.timers.disarm_expiry(step.store, queue_id, to.sequence, ticket.expires_at_ms)?;
-    if let Some(message) = messages::read_row(step.store, queue_id, to.sequence)? {
-        ticket.expires_at_ms = message.expiry_if_ready_at(to.ready_at_ms);
-    }
-    messages::relocate(step.store, queue_id, to, &mut ticket);
-    let disarmed = Ticket { expires_at_ms: 0, ..ticket };
-    if ticket.is_expired(step.clock.now_ms()) {
-        removal::expire(step, queue_id, to.sequence, &disarmed)?;
-    } else if to.ready_at_ms > step.clock.now_ms() {
-        delay::schedule(step, queue_id, to, ticket);
-    } else if ticket.routes_due {
-        removal::end(step, queue_id, to.sequence, &disarmed, Removal::Routed)?;
-    } else {
-        step.timers.arm_expiry(step.store, queue_id, to, ticket);
-        if ticket.group == 0 || step.ordering_groups(queue_id).admit(to, &ticket)? {
-            step.queues.modify(queue_id).ready.insert(step.store, to, ticket);
-        }
-        // Defer delivery until the command has finished examining the other messages.
-        step.unblocked.insert(queue_id);
-    }
-    Ok(())
+    Ok(if is_revocation { MutationOutcome::Revoked } else { MutationOutcome::Done })
 }
 
 /// Moves a message to the queue `to`, keeping its due time. If `to` is `None`, the message returns to the queue that
@@ -101,7 +84,7 @@ pub fn redrive(
     // Increment the shared body's reference count first. Otherwise, removing the original message could delete the
     // body.
     shared_bodies::retain(step.store, draft.row.shared_body, 1)?;
-    remove_from_state(step, scan.queue_id, found)?;
+    reschedule::withdraw(step, scan.queue_id, found)?;
     removal::end(step, scan.queue_id, found.position.sequence, &found.ticket, Removal::Redriven)?;
     enqueue::insert(step, target, draft)?;
     scan.progress.mutated += 1;

@@ -32,7 +32,7 @@ pub fn by_id(step: &mut Step<'_, impl Store>, command: MutateById) -> ApplyResul
     idempotence::once(step, command.producer, is_publish_reply, |step| {
         let queue_id = step.queues.resolve(&command.queue)?;
         let (mutation, hash) = (command.mutation.ok_or(Refusal::NothingToDo)?, key::hash(&command.message_id));
-        let (sequences, has_more) = messages::find_by_id(step.store, queue_id, hash, command.after)?;
+        let (sequences, has_more) = messages::find_by_id(step.store, &step.queues[queue_id], hash, command.after)?;
         let mut outcomes = Vec::with_capacity(sequences.len());
         for sequence in sequences {
             let message = messages::read_row(step.store, queue_id, sequence)?;
@@ -46,11 +46,16 @@ pub fn by_id(step: &mut Step<'_, impl Store>, command: MutateById) -> ApplyResul
             // A message that was retained can have several outcomes. Only the last one is final.
             let mut latest = BTreeMap::new();
             latest.extend(matching.map(|removal| (removal.sequence, to_outcome(removal))));
-            outcomes.extend(latest.into_iter().take(MUTATE_HANDLES_MAX));
+            // A replaced message lives on in its replacement, so only the newest message can end that way.
+            let newest = latest.keys().next_back().copied();
+            latest.retain(|sequence, outcome| *outcome != MutationOutcome::Replaced || Some(*sequence) == newest);
+            let skipped = if step.meta.has_v0_2() { latest.len().saturating_sub(MUTATE_HANDLES_MAX) } else { 0 };
+            outcomes.extend(latest.into_iter().skip(skipped).take(MUTATE_HANDLES_MAX));
         }
         if outcomes.is_empty() {
-            // Report `Unknown` explicitly, because the client could mistake an empty list of outcomes for success.
-            outcomes.push((0, MutationOutcome::Unknown));
+            // The client could mistake an empty list of outcomes for success.
+            let may_be_forgotten = step.meta.has_v0_2() && step.queues[queue_id].outcomes.has_evicted();
+            outcomes.push((0, if may_be_forgotten { MutationOutcome::Gone } else { MutationOutcome::Unknown }));
         }
         Ok(Reply::Mutated { outcomes, has_more, duplicate: false })
     })
@@ -69,7 +74,7 @@ fn mutate_one(
     let queue = &step.queues[queue_id];
     match messages::locate(step.store, queue, sequence)? {
         Some(found) if found.state == MessageState::Leased && !revoke => Ok(MutationOutcome::Leased),
-        Some(found) => action::mutate(step, queue_id, &found, mutation).map(|()| MutationOutcome::Done),
+        Some(found) => action::mutate(step, queue_id, &found, mutation),
         None => {
             let log = step.outcomes.read(step.store, queue_id, &queue.outcomes)?;
             Ok(log.iter().rfind(|removal| removal.sequence == sequence).map_or(MutationOutcome::Gone, to_outcome))
@@ -83,6 +88,8 @@ fn to_outcome(removal: &EndingRecord) -> MutationOutcome {
         EndingKind::Recalled => MutationOutcome::Recalled,
         EndingKind::Expired => MutationOutcome::Expired,
         EndingKind::Discarded => MutationOutcome::Discarded,
+        EndingKind::Revoked => MutationOutcome::Revoked,
+        EndingKind::Replaced => MutationOutcome::Replaced,
     }
 }
 

@@ -3,14 +3,16 @@
 use super::route;
 use super::route::Route;
 use crate::apply::error::ApplyResult;
+use crate::apply::message::conflict::Identity;
 use crate::apply::message::enqueue::Draft;
 use crate::apply::message::targets::Targets;
-use crate::apply::message::{enqueue, overflow};
+use crate::apply::message::{conflict, enqueue, follow_up, overflow};
 use crate::apply::step::Step;
 use crate::command::PublishMessage;
 use crate::limits::DEDUPE_ENTRIES_MAX;
+use crate::record::ConflictResult;
 use crate::reply::{Effect, OriginalState, PublishResult, RoutedCopy};
-use crate::state::{MessageState, Queue, messages};
+use crate::state::{Load, MessageState, Queue, messages};
 use crate::store::{Store, StoreRead, StoreResult};
 
 /// Whether a full queue may reject a message.
@@ -20,6 +22,14 @@ pub(crate) enum Limits {
     /// The messages cannot be rejected, because they belong to a transaction that has already checked the queue limits
     /// and applied its acks.
     Checked,
+}
+
+/// The message that represents a publish in one queue. For a duplicate, this is the original message.
+struct Placement {
+    queue_id: u64,
+    sequence: u64,
+    is_duplicate: bool,
+    conflict: Option<ConflictResult>,
 }
 
 /// Routes and stores messages. If routing fails for any message, none are stored.
@@ -35,6 +45,7 @@ pub fn all(
             // Fast path: the message goes directly to one queue and needs no special handling.
             Route::Named(queue_id)
                 if message.dedupe_id.is_empty()
+                    && message.on_conflict.is_none()
                     && !message.from_x_delay
                     && !step.queues[queue_id].settings().dead_letters_rejected() =>
             {
@@ -57,9 +68,11 @@ fn store_routed(
     route: Route,
     limits: Limits,
 ) -> StoreResult<PublishResult> {
-    let route = held_original(step, &message)?.map_or(route, Route::Held);
-    // Each element of `copies` is `(queue_id, sequence, is_duplicate)`. For a duplicate, `sequence` is the sequence
-    // number of the original message.
+    // An earlier message of this request may be leaving a delayed exchange. It must not replace this one on arrival.
+    if message.on_conflict.is_some() && step.departures.iter().any(|departure| departure.row.is_routed) {
+        follow_up::run(step)?;
+    }
+    let route = held_original(step, &message, &route)?.map_or(route, Route::Held);
     let (mut copies, mut targets) = (Vec::new(), Vec::new());
     for queue_id in route.queues() {
         let queue = step.queues.modify(queue_id);
@@ -68,7 +81,7 @@ fn store_routed(
             Some(sequence) => {
                 queue.totals.deduplicated += 1;
                 queue.record_activity(step.clock);
-                copies.push((queue_id, sequence, true));
+                copies.push(Placement { queue_id, sequence, is_duplicate: true, conflict: None });
             }
             None if is_index_full && limits == Limits::Enforce => return Ok(reject(step, queue_id)),
             None => targets.push(queue_id),
@@ -76,41 +89,59 @@ fn store_routed(
     }
     let mut rejected = None;
     for queue_id in std::mem::take(&mut targets) {
-        if overflow::admit(step, queue_id, &message)? || limits == Limits::Checked {
+        if admit(step, queue_id, &message)? || limits == Limits::Checked {
             targets.push(queue_id);
         } else if message.independent {
             rejected = Some(reject(step, queue_id));
             // If dead letters cannot leave the queue, rejected publishes must not pile up in it.
             let queue = &step.queues[queue_id];
-            targets.extend((queue.settings().dead_letters_rejected() && queue.retained == 0).then_some(queue_id));
+            let is_dead_lettered = queue.settings().dead_letters_rejected() && message.on_conflict.is_none();
+            targets.extend((is_dead_lettered && queue.retained == 0).then_some(queue_id));
         } else {
             return Ok(reject(step, queue_id));
         }
     }
-    for (queue_id, sequence) in store_copies(step, message, &route, targets)? {
-        copies.push((queue_id, sequence, false));
-    }
-    copies.sort_unstable();
-    let describe = |&(queue_id, sequence, is_duplicate): &(u64, u64, bool)| {
+    copies.extend(store_copies(step, message, &route, targets)?);
+    copies.sort_unstable_by_key(|copy| copy.queue_id);
+    let describe = |&Placement { queue_id, sequence, is_duplicate, conflict }: &Placement| {
         let queue = &step.queues[queue_id];
         let first = if is_duplicate { Some(original_state(step.store, queue, sequence)?) } else { None };
-        Ok(RoutedCopy { queue: queue.name.clone(), sequence, first })
+        Ok(RoutedCopy { queue: queue.name.clone(), sequence, first, conflict })
     };
     Ok(match (rejected, route, copies.as_slice()) {
         (Some(rejected), ..) => rejected,
         (None, _, []) => PublishResult::Unroutable,
-        (None, Route::Named(_), &[(_, sequence, false)]) => PublishResult::Stored { sequence },
+        (None, Route::Named(_), &[Placement { sequence, is_duplicate: false, conflict: None, .. }]) => {
+            PublishResult::Stored { sequence }
+        }
         (None, _, copies) => PublishResult::Routed(copies.iter().map(describe).collect::<StoreResult<_>>()?),
     })
 }
 
-/// Stores a copy of the message in each of `queues`, and returns the queue IDs with the new sequence numbers.
+/// Applies a queue's limits to a message, and returns whether it fits. A replacement evicts nothing.
+fn admit(step: &mut Step<'_, impl Store>, queue_id: u64, message: &PublishMessage) -> StoreResult<bool> {
+    if step.queues[queue_id].settings().has_limit()
+        && let Some(growth) = growth(step, queue_id, message)?
+    {
+        let queue = &step.queues[queue_id];
+        return Ok(growth.bytes == 0 || queue.settings().trims_front() || queue.fits(growth, Load::default()));
+    }
+    overflow::admit(step, queue_id, message)
+}
+
+/// Returns the [additional room](conflict::growth) that a published message needs if it has a conflict.
+pub fn growth(step: &mut Step<'_, impl Store>, queue_id: u64, message: &PublishMessage) -> StoreResult<Option<Load>> {
+    let identity = Identity { message_id: &message.content.message_id, routing_key: &message.routing_key };
+    conflict::growth(step, queue_id, message.on_conflict, identity, Load::from(&message.content))
+}
+
+/// Stores a copy of the message in each of `queues`.
 fn store_copies(
     step: &mut Step<'_, impl Store>,
     message: PublishMessage,
     route: &Route,
     queues: Vec<u64>,
-) -> StoreResult<Vec<(u64, u64)>> {
+) -> StoreResult<Vec<Placement>> {
     let targets = if let Route::Found(targets) = route { targets } else { &Targets::default() };
     if message.from_x_delay && targets.delay_ms.is_none() {
         queues.iter().for_each(|queue_id| report_ignored_delay(step, *queue_id));
@@ -125,7 +156,10 @@ fn store_copies(
     draft.share_body(step.store, step.meta, queues.len())?;
     std::iter::repeat_n(draft, queues.len())
         .zip(queues)
-        .map(|(draft, id)| Ok((id, enqueue::insert(step, id, draft.addressed_to(id, targets))?)))
+        .map(|(draft, queue_id)| {
+            let (sequence, conflict) = conflict::store(step, queue_id, draft.addressed_to(queue_id, targets))?;
+            Ok(Placement { queue_id, sequence, is_duplicate: false, conflict })
+        })
         .collect()
 }
 
@@ -137,17 +171,19 @@ fn report_ignored_delay(step: &mut Step<'_, impl Store>, queue_id: u64) {
     }
 }
 
-/// Looks up the message's dedupe ID in the holding queue, which stores the exchange's delayed messages. Returns the ID
-/// of that queue if the message is a duplicate.
+/// Returns the ID of the exchange's holding queue if it has a message that this one duplicates or conflicts with.
 ///
-/// A publish that is retried after its due time bypasses the holding queue. Without this check, the message would be
-/// stored twice.
-fn held_original(step: &Step<'_, impl Store>, message: &PublishMessage) -> StoreResult<Option<u64>> {
+/// A publish that is already due bypasses the holding queue. Without this check, a late retry would be stored twice,
+/// and a replacement would be followed by the older message.
+fn held_original(step: &mut Step<'_, impl Store>, message: &PublishMessage, route: &Route) -> StoreResult<Option<u64>> {
     let is_delayed = || step.topology.declaration(&message.exchange).is_some_and(|it| it.routes_when_due);
-    if message.dedupe_id.is_empty() || !is_delayed() {
+    if message.dedupe_id.is_empty() && message.on_conflict.is_none() || !is_delayed() {
         return Ok(None);
     }
     let Some(queue_id) = step.queues.holding_queue(&message.exchange) else { return Ok(None) };
+    if route.queues().all(|id| id != queue_id) && growth(step, queue_id, message)?.is_some() {
+        return Ok(Some(queue_id));
+    }
     Ok(step.queues[queue_id].dedupe.find(step.store, step.clock, &message.dedupe_id)?.map(|_| queue_id))
 }
 

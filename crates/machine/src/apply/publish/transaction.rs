@@ -24,7 +24,11 @@ pub fn run(
     for (message, route) in messages.iter().zip(route::all(step, &messages)?) {
         for queue_id in route.queues() {
             if step.queues[queue_id].dedupe.find(step.store, step.clock, &message.dedupe_id)?.is_none() {
-                incoming.entry(queue_id).or_default().add(Load::from(&message.content));
+                let size = accept::growth(step, queue_id, message)?.unwrap_or_else(|| Load::from(&message.content));
+                // A replacement that adds nothing fits even if the queue is already over its limit.
+                if size.messages > 0 || size.bytes > 0 {
+                    incoming.entry(queue_id).or_default().add(size);
+                }
             }
         }
     }

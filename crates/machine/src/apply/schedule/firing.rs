@@ -6,17 +6,15 @@
 //! the pending schedules, round-robin by user.
 
 use crate::apply::error::{ApplyError, ApplyResult};
+use crate::apply::overlap::{self, SCHEDULE_HEADER};
 use crate::apply::publish::accept;
 use crate::apply::publish::accept::Limits;
 use crate::apply::step::Step;
 use crate::command::PublishMessage;
 use crate::limits::{COST_PER_COPY, FIRINGS_COST_MAX, FIRINGS_STEP_MAX};
-use crate::record::{FiringRecord, ScheduleRecord, UNROUTABLE};
+use crate::record::{FiringRecord, OVERLAPPED, ScheduleRecord, UNROUTABLE};
 use crate::reply::{Effect, PublishResult, Refusal, Reply};
 use crate::store::{Store, StoreResult};
-
-/// The header that carries the name of the schedule that published a message.
-const SCHEDULE_HEADER: &str = "dwell-schedule";
 
 /// The header that carries the time at which the schedule was due, in milliseconds since the Unix epoch.
 const DUE_HEADER: &str = "dwell-schedule-due-ms";
@@ -67,6 +65,9 @@ fn fire_due_times(step: &mut Step<'_, impl Store>, id: u64) -> StoreResult<()> {
         return Ok(());
     }
     for held in schedule.start_firing(now_ms) {
+        if step.schedules[id].has_reached_limit() {
+            break;
+        }
         let is_missed = step.schedules.modify(id).count_misfire(now_ms - held.at_ms);
         fire_or_skip(step, id, held.due_ms, is_missed)?;
     }
@@ -86,10 +87,16 @@ fn fire_due_times(step: &mut Step<'_, impl Store>, id: u64) -> StoreResult<()> {
 
 fn fire_or_skip(step: &mut Step<'_, impl Store>, id: u64, due_ms: u64, is_missed: bool) -> StoreResult<()> {
     let owner = &step.schedules[id].row().owner;
-    if !is_missed && !step.users.is_removed(step.meta, owner) {
+    let problem = if is_missed {
+        String::new()
+    } else if step.users.is_removed(step.meta, owner) {
+        stored_text(&Refusal::UserNotFound { user: owner.clone() })
+    } else if overlap::is_running(step, id)? {
+        OVERLAPPED.to_owned()
+    } else {
+        step.schedules.modify(id).start_run();
         return fire(step, id, due_ms).map(drop);
-    }
-    let problem = if is_missed { String::new() } else { stored_text(&Refusal::UserNotFound { user: owner.clone() }) };
+    };
     let fired_ms = step.clock.now_ms();
     report(step, id, FiringRecord { due_ms, fired_ms, sequences: Vec::new(), problem, skipped: true });
     Ok(())
@@ -102,7 +109,11 @@ pub fn fire(step: &mut Step<'_, impl Store>, id: u64, due_ms: u64) -> StoreResul
     let (body_bytes, copy_bytes) = (message.content.body.len(), message.content.copy_bytes());
     let routing_before = step.budget.routing;
     let mut firing = FiringRecord { due_ms, fired_ms: step.clock.now_ms(), ..FiringRecord::default() };
-    match accept::all(step, vec![message], Limits::Enforce).map(|mut results| results.pop()) {
+    let published = accept::all(step, vec![message], Limits::Enforce).map(|mut results| results.pop());
+    if let Ok(Some(result)) = &published {
+        overlap::track_published(step, id, result);
+    }
+    match published {
         Ok(Some(PublishResult::Stored { sequence })) => firing.sequences.push(sequence),
         Ok(Some(PublishResult::Routed(copies))) => {
             firing.sequences.extend(copies.iter().filter(|copy| copy.first.is_none()).map(|copy| copy.sequence));
@@ -231,6 +242,7 @@ mod tests {
             (refused(Refusal::QueueFull { queue: name() }), FiringOutcome::Rejected),
             (refused(Refusal::TooManyTargets { limit: 1 }), FiringOutcome::Rejected),
             (FiringRecord { skipped: true, ..with(&[], "") }, FiringOutcome::Skipped),
+            (FiringRecord { skipped: true, ..with(&[], OVERLAPPED) }, FiringOutcome::Overlapped),
         ] {
             assert_eq!(firing.outcome(), outcome, "{firing:?}");
         }

@@ -2,9 +2,10 @@
 
 use super::{policy, queue_type};
 use crate::apply::error::ApplyResult;
+use crate::apply::message::throttle;
 use crate::apply::step::Step;
 use crate::command::{DeclareQueue, QueueSettings, UpdateQueue};
-use crate::record::QueueRecord;
+use crate::record::{HistoryRecord, QueueRecord};
 use crate::reply::{Effect, Refusal, Reply};
 use crate::state::{Counter, Resource};
 use crate::store::Store;
@@ -33,7 +34,10 @@ pub fn declare(step: &mut Step<'_, impl Store>, mut command: DeclareQueue) -> Ap
         let account = step.quotas.account(&owner);
         step.quotas.check(&account, Resource::Queues, 1)?;
         let (id, created_at_ms) = (step.meta.next(Counter::Queue), step.clock.now_ms());
-        let row = QueueRecord { name, settings, owner, declared_with, created_at_ms, ..QueueRecord::default() };
+        let history = HistoryRecord { since_ms: created_at_ms, is_complete: true, ..HistoryRecord::default() };
+        let history = step.meta.has_v0_2().then_some(history);
+        let row =
+            QueueRecord { name, settings, owner, declared_with, created_at_ms, history, ..QueueRecord::default() };
         step.queues.insert(step.quotas, id, row);
         (id, true)
     };
@@ -73,9 +77,19 @@ pub fn update(step: &mut Step<'_, impl Store>, command: &UpdateQueue) -> ApplyRe
     if settings.idle_ttl_ms != step.queues[id].own_settings().idle_ttl_ms {
         step.emit(Effect::QueueChanged { queue: id });
     }
+    let before = step.queues[id].settings().clone();
     step.queues.update_settings(id, settings);
     policy::apply_to_queue(step, id);
-    step.queues.modify(id).touch(step.store, step.timers, step.clock);
+    throttle::on_settings_changed(step, id, &before);
+    let queue = step.queues.modify(id);
+    queue.touch(step.store, step.timers, step.clock);
+    let (old, new) = (before.history.unwrap_or_default(), queue.history_settings());
+    if old.disabled != new.disabled || new.all_messages && !old.all_messages {
+        queue.history.mark_incomplete(step.clock.now_ms());
+    }
+    if old != new {
+        queue.history.trim(step.store, step.timers, step.clock, new)?;
+    }
     // The update may have resumed a paused queue.
     step.unblocked.insert(id);
     Ok(Reply::Done)

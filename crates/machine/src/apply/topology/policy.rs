@@ -7,7 +7,7 @@ use std::ops::Bound;
 
 use super::{effective_settings, queue_type};
 use crate::apply::error::ApplyResult;
-use crate::apply::message::retention;
+use crate::apply::message::{retention, throttle};
 use crate::apply::step::Step;
 use crate::command::{DeletePolicy, Policy, SetDefaultQueueType};
 use crate::limits::{COST_PER_COPY, POLICY_BATCH_COST_MAX};
@@ -99,8 +99,10 @@ pub fn apply_to_queue(step: &mut Step<'_, impl Store>, id: u64) {
     if applied.as_ref() == queue.policies() && settings == *queue.settings() {
         return;
     }
-    let changes_idle_ttl = settings.idle_ttl_ms != queue.settings().idle_ttl_ms;
+    let before = queue.settings().clone();
+    let changes_idle_ttl = settings.idle_ttl_ms != before.idle_ttl_ms;
     step.queues.apply_policies(id, applied, settings);
+    throttle::on_settings_changed(step, id, &before);
     if changes_idle_ttl {
         step.queues.modify(id).touch(step.store, step.timers, step.clock);
         step.emit(Effect::QueueChanged { queue: id });

@@ -2,8 +2,9 @@
 
 use crate::apply::message::retention;
 use crate::apply::step::Step;
+use crate::command::HistorySettings;
 use crate::record::{MessageRecord, encoded_len};
-use crate::state::{messages, shared_bodies};
+use crate::state::{Timers, messages, ordering_groups, shared_bodies};
 use crate::store::{Position, ReadExt, Store, StoreResult, Table, Timer, WriteExt, decode, key, malformed};
 
 /// The approximate maximum number of bytes to read in one pass when cleaning up deleted queues.
@@ -26,7 +27,7 @@ pub fn run(step: &mut Step<'_, impl Store>, mut limit: usize) -> StoreResult<()>
         let rows = step.store.scan(Table::Messages, &from, &key::message(queue_id, u64::MAX), limit.min(SWEEP_PAGE))?;
         limit -= rows.len().max(1);
         if rows.is_empty() {
-            step.queues.remove(step.store, step.quotas, queue_id);
+            limit = limit.saturating_sub(sweep_queue(step, queue_id)?);
         }
         for (row_key, value) in rows {
             let message = decode(Table::Messages, value)?;
@@ -37,6 +38,18 @@ pub fn run(step: &mut Step<'_, impl Store>, mut limit: usize) -> StoreResult<()>
         }
     }
     Ok(())
+}
+
+/// Deletes a batch of an empty queue's history, and then the queue itself if no history remains. Returns the number of
+/// history pages deleted.
+fn sweep_queue(step: &mut Step<'_, impl Store>, queue_id: u64) -> StoreResult<usize> {
+    let (queue, disabled) = (step.queues.modify(queue_id), HistorySettings { disabled: true, ..Default::default() });
+    let deleted = queue.history.trim(step.store, step.timers, step.clock, disabled)?;
+    if queue.history.row().bytes == 0 {
+        Timers::cancel_window(step.store, queue.throttle_timer())?;
+        step.queues.remove(step.store, step.quotas, queue_id);
+    }
+    Ok(deleted)
 }
 
 /// Deletes all stored data for a message in any state.
@@ -71,11 +84,12 @@ fn sweep_message(
     if !message.group.is_empty() {
         let group = key::hash(&message.group);
         store.delete_if_present(Table::Waiting, &key::waiting(queue_id, group, priority, position))?;
-        store.delete_if_present(Table::Groups, &key::group(queue_id, group))?;
+        ordering_groups::delete(store, queue_id, group)?;
     }
     if !message.content.message_id.is_empty() {
         let hash = key::hash(&message.content.message_id);
         store.delete_if_present(Table::MessageIds, &key::message_id(queue_id, hash, sequence))?;
+        store.delete_if_present(Table::Waiting, &key::waiting(queue_id, key::SUCCESSORS, priority, position))?;
     }
     step.queues[queue_id].dedupe.delete_rows(store, &message.dedupe_id, sequence)?;
     shared_bodies::release(store, message.shared_body)

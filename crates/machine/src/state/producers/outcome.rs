@@ -45,6 +45,7 @@ fn result_record(result: &PublishResult) -> ResultRecord {
                 queue: copy.queue.clone(),
                 sequence: copy.sequence,
                 duplicate: copy.first.is_some(),
+                conflict: copy.conflict,
             });
             ResultRecord { copies: copies.collect(), ..ResultRecord::default() }
         }
@@ -109,6 +110,7 @@ fn to_result(row: ResultRecord) -> PublishResult {
         sequence: copy.sequence,
         // `Gone` is a placeholder. The command handler replaces it with the original message's current state.
         first: copy.duplicate.then_some(OriginalState::Gone),
+        conflict: copy.conflict,
     });
     PublishResult::Routed(copies.collect())
 }

@@ -60,10 +60,8 @@ impl DedupeIndex {
     pub fn delete_rows(&self, store: &mut impl Store, id: &str, sequence: u64) -> StoreResult<bool> {
         let Some(row) = self.read(store, id)?.filter(|row| row.sequence == sequence) else { return Ok(false) };
         store.delete(Table::Dedupe, &key::dedupe(self.queue_id, id));
-        let timer_key = self.timer(row).key();
-        // The timer is still in `Table::Timers` if it has not been migrated to `Table::Windows` yet.
-        if row.until_ms != DedupeRecord::UNIQUE && !store.delete_if_present(Table::Windows, &timer_key)? {
-            store.delete_if_present(Table::Timers, &timer_key)?;
+        if row.until_ms != DedupeRecord::UNIQUE {
+            Timers::cancel_window(store, self.timer(row))?;
         }
         Ok(true)
     }

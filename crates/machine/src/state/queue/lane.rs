@@ -73,6 +73,10 @@ impl Lane {
         }
     }
 
+    pub fn count(&self) -> u64 {
+        self.count
+    }
+
     pub fn is_empty(&self) -> bool {
         self.count == 0
     }
@@ -103,6 +107,12 @@ impl Lane {
             self.fill(store)?;
         }
         Ok(self.window.first().map(|(position, _)| *position))
+    }
+
+    /// Returns the first message's position without its round-robin offset, or `None` if the lane is empty.
+    pub fn first_without_offset(&mut self, store: &impl Store) -> StoreResult<Option<Position>> {
+        self.first(store)?;
+        Ok(self.window.first().map(|(position, ticket)| position.without_offset(ticket.turn_offset_ms)))
     }
 
     /// Returns `true` if [`Lane::first`] does not need to read from the store.

@@ -32,6 +32,11 @@ impl OutcomeLog {
         self.appended
     }
 
+    /// Returns whether any outcome has been evicted.
+    pub fn has_evicted(&self) -> bool {
+        self.rows().start > 0
+    }
+
     /// Returns the range of chunk numbers in use, including the partially filled chunk.
     fn rows(&self) -> std::ops::Range<u64> {
         let newest = self.appended.saturating_sub(1) / ENDINGS_PER_ROW;

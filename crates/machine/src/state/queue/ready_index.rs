@@ -7,12 +7,12 @@ use bytes::Bytes;
 
 use super::lane::Lane;
 use crate::record::{LaneRecord, QueueRecord, Ticket};
-use crate::store::{Position, Store, StoreResult, key};
+use crate::store::{Position, Store, StoreResult, Table, key};
 
 /// A queue's ready messages: one non-empty [`Lane`] per priority, highest first.
 #[derive(Debug)]
 pub(crate) struct ReadyIndex {
-    pub(super) queue_id: u64,
+    queue_id: u64,
     lanes: BTreeMap<Reverse<u8>, Lane>,
     /// The number of ready messages, including messages that are blocked by their ordering group.
     count: u64,
@@ -47,6 +47,11 @@ impl ReadyIndex {
         !self.lanes.is_empty()
     }
 
+    /// Returns the number of ready messages that are not blocked.
+    pub(super) fn deliverable_count(&self) -> u64 {
+        self.lanes.values().map(Lane::count).fold(0, u64::saturating_add)
+    }
+
     /// Returns the lowest priority among the messages that can be delivered.
     pub fn lowest_priority(&self) -> Option<u8> {
         self.lanes.last_key_value().map(|(priority, _)| priority.0)
@@ -59,13 +64,14 @@ impl ReadyIndex {
     }
 
     /// Returns the time at which the oldest deliverable message became ready. `reads` is the remaining budget of store
-    /// reads. If the budget runs out, the result is only a lower bound.
+    /// reads. If the budget runs out, the result is only a lower bound. With round-robin delivery, it is the ready time
+    /// of the message whose turn is next.
     pub fn ready_since_ms(&mut self, store: &impl Store, reads: &mut usize) -> StoreResult<Option<u64>> {
         let mut since = None;
         for lane in self.lanes.values_mut() {
             let first = if lane.is_cached() || *reads > 0 {
                 *reads -= usize::from(!lane.is_cached());
-                lane.first(store)?
+                lane.first_without_offset(store)?
             } else {
                 Some(lane.head())
             };
@@ -75,7 +81,7 @@ impl ReadyIndex {
     }
 
     pub fn insert(&mut self, store: &mut impl Store, position: Position, ticket: Ticket) {
-        let priority = key::priority(ticket.priority);
+        let (priority, position) = (key::priority(ticket.priority), position.with_offset(ticket.turn_offset_ms));
         let lane = self.lanes.entry(Reverse(priority)).or_insert_with(|| Lane::new(self.queue_id, priority, position));
         lane.put(store, position, ticket);
         self.increment(&ticket);
@@ -99,11 +105,12 @@ impl ReadyIndex {
     /// Removes and returns the first message that has the given priority.
     pub fn pop_priority(&mut self, store: &mut impl Store, priority: u8) -> StoreResult<Option<(Position, Ticket)>> {
         let Some(lane) = self.lanes.get_mut(&Reverse(priority)) else { return Ok(None) };
-        let first = lane.take_first(store)?;
+        let mut first = lane.take_first(store)?;
         if lane.is_empty() {
             self.lanes.remove(&Reverse(priority));
         }
-        if let Some((_, ticket)) = &first {
+        if let Some((position, ticket)) = &mut first {
+            *position = position.without_offset(ticket.turn_offset_ms);
             self.decrement(ticket);
         }
         Ok(first)
@@ -123,10 +130,10 @@ impl ReadyIndex {
     }
 
     /// Removes the message at `position`, which does not have to be at the front of the queue.
-    pub(super) fn remove(&mut self, store: &mut impl Store, position: Position, ticket: &Ticket) {
+    pub fn remove(&mut self, store: &mut impl Store, position: Position, ticket: &Ticket) {
         let priority = Reverse(key::priority(ticket.priority));
         if let Some(lane) = self.lanes.get_mut(&priority) {
-            lane.remove(store, position);
+            lane.remove(store, position.with_offset(ticket.turn_offset_ms));
             if lane.is_empty() {
                 self.lanes.remove(&priority);
             }
@@ -134,9 +141,22 @@ impl ReadyIndex {
         }
     }
 
+    /// Adds a message that is due but cannot be delivered until `group` releases it.
+    pub fn insert_blocked(&mut self, store: &mut impl Store, group: u64, position: Position, ticket: Ticket) {
+        let row_key = key::waiting(self.queue_id, group, key::priority(ticket.priority), position);
+        store.put(Table::Waiting, &row_key, Ticket { turn_offset_ms: 0, ..ticket });
+        self.increment(&ticket);
+    }
+
+    /// Removes a message that was added with [`Self::insert_blocked`].
+    pub fn remove_blocked(&mut self, store: &mut impl Store, group: u64, position: Position, ticket: &Ticket) {
+        store.delete(Table::Waiting, &key::waiting(self.queue_id, group, key::priority(ticket.priority), position));
+        self.decrement(ticket);
+    }
+
     /// Adds a message to the count and total size of the ready messages.
     #[inline]
-    pub(super) fn increment(&mut self, ticket: &Ticket) {
+    fn increment(&mut self, ticket: &Ticket) {
         self.count += 1;
         self.bytes = self.bytes.map(|bytes| bytes.saturating_add(ticket.bytes));
     }
@@ -146,7 +166,7 @@ impl ReadyIndex {
     /// Messages that became ready before byte tracking was enabled were never added to the total. If there are any such
     /// messages, the total is an underestimate until the index becomes empty.
     #[inline]
-    pub(super) fn decrement(&mut self, ticket: &Ticket) {
+    fn decrement(&mut self, ticket: &Ticket) {
         self.count -= 1;
         self.bytes = self.bytes.map(|bytes| bytes.saturating_sub(ticket.bytes));
     }

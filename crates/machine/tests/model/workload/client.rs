@@ -4,15 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dwell_machine::{
     Ack, Applied, Attach, Command, ControlSchedule, DeclareQueue, DeclareSchedule, DeleteExchange, DeleteQueue,
-    DeleteSchedule, Detach, DetachAll, Effect, Extend, Lease, Mutate, MutateById, MutateMatching, Nack,
+    DeleteSchedule, Demand, Detach, DetachAll, Effect, Extend, Lease, Mutate, MutateById, MutateMatching, Nack,
     ProducerSequence, Publish, PublishResult, Receive, RedriveMatching, Release, Reply, SetCredit, SetWriteGrants,
     Transact, Unbind, UpdateQueue,
 };
 
 use super::message::{definition, filter, flood_message, mutation, publish_message};
 use super::{
-    CONSUMERS, DECLARER, EXCHANGES, LeasePick, LeasePicks, MessagePick, NewMessage, Op, PRODUCERS, QUEUES, SCHEDULES,
-    SequencePick,
+    CONSUMERS, DECLARER, EXCHANGES, LeasePick, LeasePicks, MessagePick, NewMessage, ON_DEMAND_CONSUMER, Op, PRODUCERS,
+    QUEUES, SCHEDULES, SequencePick,
 };
 
 /// A simulated client that builds commands based on earlier replies.
@@ -95,6 +95,7 @@ impl Client {
                     exclusive: *exclusive,
                     exclusive_owner: *exclusive_owner,
                     cancelled: *cancelled,
+                    supports_demand: *consumer == ON_DEMAND_CONSUMER,
                     ..Default::default()
                 })
             }
@@ -143,12 +144,16 @@ impl Client {
         }
     }
 
-    /// Builds the command for an operation that manages exchanges, schedules or users, or that mutates or redrives
-    /// messages.
+    /// Builds the command for an operation that manages exchanges, schedules or users, or that requests, mutates
+    /// or redrives messages.
     fn plan(&mut self, op: &Op, clock_ms: u64) -> Command {
         let queue_name = |queue: &usize| QUEUES[*queue].to_owned();
         let schedule_name = |schedule: &usize| SCHEDULES[*schedule].to_owned();
         match op {
+            Op::Demand { stale, count } => {
+                let (consumer, attachment) = self.session(ON_DEMAND_CONSUMER, *stale);
+                Command::Demand(Demand { consumer, attachment, count: *count })
+            }
             Op::DeclareExchange(declare) => Command::DeclareExchange(declare.clone()),
             Op::DeleteExchange { exchange, if_unused } => {
                 Command::DeleteExchange(DeleteExchange { exchange: EXCHANGES[*exchange].into(), if_unused: *if_unused })

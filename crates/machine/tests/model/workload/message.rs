@@ -56,6 +56,7 @@ pub fn publish_message(message: &NewMessage, clock_ms: u64) -> PublishMessage {
         dedupe_id: message.dedupe_id.into(),
         group: message.group.into(),
         unique: message.unique,
+        on_conflict: message.on_conflict,
         independent: message.independent,
         routing_override: (!message.additional_key.is_empty() || !message.only.is_empty()).then(|| {
             let additional_keys =
@@ -91,6 +92,7 @@ pub fn definition(schedule: &NewSchedule, clock_ms: u64) -> ScheduleDefinition {
         0 => Pattern::Dates(Dates { at_ms: schedule.dates_in_ms.iter().map(|in_ms| clock_ms + in_ms).collect() }),
         every_ms => Pattern::Interval(Interval { every_ms, anchor_ms: schedule.anchor_ms }),
     };
+    let message = publish_message(&schedule.message, clock_ms);
     ScheduleDefinition {
         recurrence: Recurrence { pattern: Some(pattern) },
         start_at_ms: absolute(schedule.start_in_ms, clock_ms),
@@ -98,6 +100,9 @@ pub fn definition(schedule: &NewSchedule, clock_ms: u64) -> ScheduleDefinition {
         jitter_ms: schedule.jitter_ms,
         misfire_after_ms: schedule.misfire_after_ms,
         misfires_max: schedule.misfires_max,
-        message: publish_message(&schedule.message, clock_ms),
+        firings_max: schedule.firings_max,
+        // The model does not follow a run through an exchange.
+        skip_overlapping: schedule.skip_overlapping && message.exchange.is_empty(),
+        message,
     }
 }

@@ -57,7 +57,7 @@ fn message_ops() -> impl Strategy<Value = Op> {
     ]
 }
 
-fn consumer_ops() -> impl Strategy<Value = Op> {
+pub fn consumer_ops() -> impl Strategy<Value = Op> {
     let consumers = || 0..CONSUMERS.len();
     let credit = prop_oneof![2 => Just(1_u32), 2 => Just(2), 2 => Just(5)];
     let company = (prop_oneof![3 => Just(0), 1 => -1..3], rarely(), prop::bool::weighted(0.08));
@@ -97,7 +97,7 @@ fn exchange_ops() -> impl Strategy<Value = Op> {
     ]
 }
 
-fn mutation_ops() -> impl Strategy<Value = Op> {
+pub fn mutation_ops() -> impl Strategy<Value = Op> {
     prop_oneof![
         4 => (message_picks(), mutations(), any::<bool>(), producers())
             .prop_map(|(messages, mutation, revoke, producer)| Op::Mutate { messages, mutation, revoke, producer }),

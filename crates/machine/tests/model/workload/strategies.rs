@@ -108,6 +108,7 @@ pub fn messages() -> impl Strategy<Value = NewMessage> {
                 unique: is_unique && !dedupe_id.is_empty(),
                 group,
                 message_id,
+                on_conflict: None,
             }
         },
     )
@@ -178,7 +179,7 @@ pub fn settings() -> impl Strategy<Value = QueueSettings> {
                 aging_ms: priorities.1,
                 work_timeout_ms,
                 dead_letter_strategy: letters.2.into(),
-                amqp: None,
+                ..QueueSettings::default()
             }
         },
     )
@@ -315,7 +316,9 @@ pub fn schedules() -> impl Strategy<Value = NewSchedule> {
     let every_ms = prop_oneof![3 => 100_u64..250, 1 => Just(0)];
     let recurrence = (every_ms, 0_u64..30_000, prop::collection::vec(1_u64..300, 1..4));
     let misfires = (prop_oneof![Just(0_u64), Just(50), Just(250)], 0_u32..4);
-    (recurrence, offsets(), offsets(), misfires, messages()).prop_map(|(recurrence, start, end, misfires, message)| {
+    let limits = (prop_oneof![4 => Just(0_u32), 1 => 1_u32..4], prop::bool::weighted(0.3));
+    let parts = (recurrence, offsets(), offsets(), misfires, limits, messages());
+    parts.prop_map(|(recurrence, start, end, misfires, (firings_max, skip_overlapping), message)| {
         let (every_ms, anchor_ms, mut dates_in_ms) = recurrence;
         dates_in_ms.sort_unstable();
         dates_in_ms.dedup();
@@ -328,6 +331,8 @@ pub fn schedules() -> impl Strategy<Value = NewSchedule> {
             jitter_ms: 0,
             misfire_after_ms: misfires.0,
             misfires_max: misfires.1,
+            firings_max,
+            skip_overlapping,
             // Remove the routing overrides from the schedule's message, because forecasts consider only its exchange
             // and routing key.
             message: NewMessage { additional_key: "", only: "", ..message },

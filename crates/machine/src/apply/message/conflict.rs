@@ -1,0 +1,211 @@
+//! Resolves a publish against the messages in the queue that have the same message ID.
+//!
+//! A scheduled or ready message can be kept or replaced. A leased message cannot, so the new message becomes its
+//! *successor*: it is blocked until the lease ends, and it takes the place of any retry. An older body therefore never
+//! runs after a newer one, or at the same time.
+
+use std::sync::Arc;
+
+use super::enqueue::Draft;
+use super::removal::Removal;
+use super::{enqueue, removal, reschedule};
+use crate::apply::step::Step;
+use crate::command::{ConflictAction, Content, Due, OnConflict};
+use crate::limits::CONFLICTS_MAX;
+use crate::record::{ConflictOutcome, ConflictResult, MessageRecord};
+use crate::state::{Load, Located, MessageState, messages, shared_bodies};
+use crate::store::{Position, Store, StoreResult, key};
+
+/// The size above which a conflicting message is read only once per log entry.
+const LARGE_BYTES: usize = 4096;
+
+/// The fields of a new message that determine its conflicts.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Identity<'a> {
+    pub message_id: &'a str,
+    /// In a delayed exchange, messages with different keys do not conflict, because they can reach different queues.
+    pub routing_key: &'a str,
+}
+
+impl<'a> From<&'a MessageRecord> for Identity<'a> {
+    fn from(row: &'a MessageRecord) -> Self {
+        Identity { message_id: &row.content.message_id, routing_key: &row.routing_key }
+    }
+}
+
+/// The messages in one queue that conflict with a new message.
+#[derive(Debug, Default)]
+struct Conflicts {
+    /// The scheduled and ready messages, oldest first.
+    waiting: Vec<Located>,
+    leased: Vec<u64>,
+    /// The time from which the maximum wait of the newest waiting message is measured.
+    first_published_at_ms: u64,
+    /// The absolute expiry time of the newest waiting message, or 0.
+    expire_at_ms: u64,
+    /// The highest [`MessageRecord::version`], and that message's sequence number.
+    newest: (u64, u64),
+}
+
+/// Stores a message in a queue, and applies its conflict action if it has one. Returns the sequence number of the
+/// message that was stored or kept.
+pub fn store(
+    step: &mut Step<'_, impl Store>,
+    queue_id: u64,
+    mut draft: Draft,
+) -> StoreResult<(u64, Option<ConflictResult>)> {
+    let Some(options) = draft.on_conflict else { return Ok((enqueue::insert(step, queue_id, draft)?, None)) };
+    let cost_before = step.budget.publish_cost();
+    let (conflicts, now_ms) = (find(step, queue_id, Identity::from(&draft.row))?, step.clock.now_ms());
+    if draft.row.version != 0 {
+        // A message from a delayed exchange has no publisher to charge for the lookup.
+        step.budget.charge_background(step.budget.publish_cost() - cost_before, 0, 0);
+    }
+    if (1..conflicts.newest.0).contains(&draft.row.version) {
+        // A newer message overtook this one while it waited in a delayed exchange.
+        shared_bodies::release(step.store, draft.row.shared_body)?;
+        step.queues.modify(queue_id).totals.deduplicated += 1;
+        return Ok((conflicts.newest.1, None));
+    }
+    let requested_ms = draft.due.resolve(now_ms, step.queues[queue_id].settings().default_delay_ms);
+    let result = conflicts.resolve(options, requested_ms, now_ms);
+    if let (ConflictOutcome::Kept | ConflictOutcome::Rescheduled, Some(kept)) =
+        (result.outcome(), conflicts.waiting.last())
+    {
+        shared_bodies::release(step.store, draft.row.shared_body)?;
+        let to = Position { ready_at_ms: result.due_at_ms, ..kept.position };
+        if to != kept.position {
+            reschedule::withdraw(step, queue_id, kept)?;
+            reschedule::reinsert(step, queue_id, to, kept.ticket)?;
+        }
+        step.queues.modify(queue_id).totals.deduplicated += 1;
+        return Ok((to.sequence, Some(result)));
+    }
+    for old in &conflicts.waiting {
+        reschedule::withdraw(step, queue_id, old)?;
+        removal::end(step, queue_id, old.position.sequence, &old.ticket, Removal::Replaced)?;
+    }
+    // The leases must name their successor before it is inserted, or it could be delivered immediately.
+    let successor = step.meta.row().last_sequence + 1;
+    for leased in conflicts.leased {
+        step.leases.set_successor(step.store, &mut step.queues.modify(queue_id).leases, leased, successor);
+    }
+    if draft.row.version == 0 {
+        draft.row.version = successor;
+    }
+    draft.due = Due::Inherited(result.due_at_ms);
+    draft.row.first_published_at_ms = conflicts.first_published_at_ms;
+    draft.row.conflict_action = draft.routes_due.then_some(options.action);
+    Ok((enqueue::insert(step, queue_id, draft)?, Some(result)))
+}
+
+/// Returns the additional room that a message of the given size needs if it keeps or replaces a waiting message.
+/// Returns `None` if it would be stored as an additional message.
+pub fn growth(
+    step: &mut Step<'_, impl Store>,
+    queue_id: u64,
+    options: Option<OnConflict>,
+    identity: Identity<'_>,
+    size: Load,
+) -> StoreResult<Option<Load>> {
+    let Some(options) = options else { return Ok(None) };
+    Ok(find(step, queue_id, identity)?.waiting.last().map(|old| match options.action() {
+        ConflictAction::Keep | ConflictAction::ReplaceDueTime if old.ticket.expires_at_ms == 0 => Load::default(),
+        _ => Load {
+            messages: 0,
+            bytes: size.bytes.saturating_sub(old.ticket.size()),
+            body_bytes: size.body_bytes.saturating_sub(old.ticket.bytes),
+        },
+    }))
+}
+
+impl Conflicts {
+    fn resolve(&self, options: OnConflict, requested_ms: u64, now_ms: u64) -> ConflictResult {
+        let result =
+            |outcome: ConflictOutcome, due_at_ms, capped| ConflictResult { outcome: outcome.into(), due_at_ms, capped };
+        let Some(old) = self.waiting.last() else {
+            let outcome = if self.leased.is_empty() { ConflictOutcome::Inserted } else { ConflictOutcome::Successor };
+            return result(outcome, requested_ms, false);
+        };
+        let old_ms = old.position.ready_at_ms;
+        let latest_ms = match options.max_wait_ms {
+            0 => u64::MAX,
+            max_wait_ms => self.first_published_at_ms.saturating_add(max_wait_ms).max(old_ms).max(now_ms),
+        };
+        let (due_ms, capped) = (requested_ms.min(latest_ms), latest_ms < requested_ms);
+        // A message that stays due keeps its place, so that frequent updates cannot starve it behind a backlog.
+        let due_ms = if due_ms == now_ms { old_ms.min(now_ms) } else { due_ms };
+        match options.action() {
+            ConflictAction::Keep if !old.ticket.is_expired(old_ms.max(now_ms)) => {
+                result(ConflictOutcome::Kept, old_ms, false)
+            }
+            ConflictAction::ReplaceDueTime
+                if !old.ticket.is_expired(now_ms) && !(1..=due_ms).contains(&self.expire_at_ms) =>
+            {
+                result(ConflictOutcome::Rescheduled, due_ms, capped)
+            }
+            ConflictAction::ReplaceBody => result(ConflictOutcome::Replaced, old_ms, false),
+            // A message that would expire is never kept, because neither message would then be delivered.
+            _ => result(ConflictOutcome::Replaced, due_ms, capped),
+        }
+    }
+}
+
+fn find(step: &mut Step<'_, impl Store>, queue_id: u64, identity: Identity<'_>) -> StoreResult<Conflicts> {
+    let queue = &step.queues[queue_id];
+    let hash = key::hash(identity.message_id);
+    let mut sequences = messages::find_active_by_id(step.store, queue_id, hash, 0, CONFLICTS_MAX)?;
+    // A lease has only one successor, so that message must be found even if it is beyond the limit.
+    let leases = sequences.iter().filter_map(|sequence| queue.leases.get(*sequence));
+    sequences.extend(leases.map(|lease| lease.successor).filter(|successor| *successor != 0).collect::<Vec<_>>());
+    step.budget.charge_copies(sequences.len().saturating_sub(1), 0);
+    sequences.sort_unstable();
+    sequences.dedup();
+    let mut conflicts = Conflicts::default();
+    for sequence in sequences {
+        let has_same_id = |row: &Arc<MessageRecord>| row.content.message_id == identity.message_id;
+        let Some(row) = read_metadata(step, queue_id, sequence)?.filter(has_same_id) else { continue };
+        let queue = &step.queues[queue_id];
+        if queue.leases.get(sequence).is_some() {
+            conflicts.leased.push(sequence);
+        } else if let Some(found) = messages::locate_unleased(step.store, queue, sequence, &row)?
+            && found.state != MessageState::Retained
+            && (!found.ticket.routes_due
+                || row.routing_key == identity.routing_key
+                || queue.leases.is_successor(sequence))
+        {
+            conflicts.first_published_at_ms = match row.first_published_at_ms {
+                _ if found.ticket.delivery_count > 0 || found.ticket.requeued > 0 => step.clock.now_ms(),
+                0 => row.published_at_ms,
+                first_ms => first_ms,
+            };
+            conflicts.expire_at_ms = row.expire_at_ms;
+            conflicts.waiting.push(found);
+        } else {
+            continue;
+        }
+        conflicts.newest = conflicts.newest.max((row.version, sequence));
+    }
+    Ok(conflicts)
+}
+
+/// Reads a message's record, possibly without its content. A batch of small publishes must not be able to read the same
+/// large bodies again and again.
+fn read_metadata(
+    step: &mut Step<'_, impl Store>,
+    queue_id: u64,
+    sequence: u64,
+) -> StoreResult<Option<Arc<MessageRecord>>> {
+    if let Some(row) = step.large_messages.get(&sequence) {
+        return Ok(Some(Arc::clone(row)));
+    }
+    let row = messages::read_row(step.store, queue_id, sequence)?;
+    if let Some(row) = row.as_deref().filter(|row| row.content.size() > LARGE_BYTES) {
+        step.budget.charge_copies(0, row.content.size());
+
+        let content = Content { message_id: row.content.message_id.clone(), ..Content::default() };
+        let metadata = MessageRecord { content, deaths: Vec::new(), additional_keys: Vec::new(), ..row.clone() };
+        step.large_messages.insert(sequence, Arc::new(metadata));
+    }
+    Ok(row)
+}

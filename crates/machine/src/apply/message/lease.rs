@@ -1,0 +1,75 @@
+//! Moves messages into and out of the leased state, and updates the groups and successors that depend on a lease.
+
+use super::ready;
+use crate::apply::step::Step;
+use crate::command::Lease;
+use crate::record::{LeaseRecord, Ticket};
+use crate::reply::{Delivery, Effect, RevokeReason};
+use crate::state::{Located, MessageState, messages};
+use crate::store::{Position, Store, StoreResult, Table, corrupt, key};
+
+/// Leases a deliverable message that is no longer in the ready index. If `timeout_ms` is 0, the queue's timeout is used.
+#[inline]
+pub fn grant(
+    step: &mut Step<'_, impl Store>,
+    queue_id: u64,
+    consumer: u64,
+    timeout_ms: u64,
+    position: Position,
+    mut ticket: Ticket,
+) -> StoreResult<Delivery> {
+    if ticket.group != 0 {
+        step.ordering_groups(queue_id).acquire(position, &ticket)?;
+        ticket.turn_offset_ms = 0;
+    }
+    Ok(step.lease_handler(queue_id).grant(consumer, timeout_ms, position, ticket))
+}
+
+/// Ends a lease, provided that `token` matches or is `None`. The caller must then requeue or remove the message. The
+/// returned record names a successor only if that message still waits.
+#[inline]
+pub fn end(
+    step: &mut Step<'_, impl Store>,
+    queue_id: u64,
+    sequence: u64,
+    token: Option<u64>,
+) -> StoreResult<Option<LeaseRecord>> {
+    let Some(mut lease) = step.lease_handler(queue_id).end(sequence, token) else { return Ok(None) };
+    if lease.successor != 0 && !release_successor(step, queue_id, lease.successor)? {
+        lease.successor = 0;
+    }
+    if lease.ticket.group != 0 {
+        step.ordering_groups(queue_id).release(sequence, &lease.ticket)?;
+    }
+    Ok(Some(lease))
+}
+
+/// Ends an existing lease and notifies its consumer. See [`end`].
+pub fn revoke(
+    step: &mut Step<'_, impl Store>,
+    queue_id: u64,
+    sequence: u64,
+    reason: RevokeReason,
+) -> StoreResult<LeaseRecord> {
+    let missing = || corrupt(Table::Leases, format!("lease {sequence} of queue {queue_id} is missing"));
+    let row = end(step, queue_id, sequence, None)?.ok_or_else(missing)?;
+    if let Some(consumer) = step.consumers.get(row.consumer).filter(|it| it.is_attached()) {
+        let (attachment, lease) = (consumer.row.attachment, Lease { sequence, token: row.token });
+        step.emit(Effect::Revoked { consumer: row.consumer, attachment, lease, reason });
+    }
+    Ok(row)
+}
+
+/// Unblocks a successor, unless it also waits for another lease. Returns `false` if it has been removed.
+fn release_successor(step: &mut Step<'_, impl Store>, queue_id: u64, sequence: u64) -> StoreResult<bool> {
+    let queue = step.queues.modify(queue_id);
+    let Some(Located { state, position, ticket }) = messages::locate(step.store, queue, sequence)? else {
+        return Ok(false);
+    };
+    if state == MessageState::Ready {
+        queue.ready.remove_blocked(step.store, key::SUCCESSORS, position, &ticket);
+        ready::insert(step, queue_id, position, ticket)?;
+        step.unblocked.insert(queue_id);
+    }
+    Ok(state != MessageState::Retained && !ticket.is_expired(position.ready_at_ms.max(step.clock.now_ms())))
+}

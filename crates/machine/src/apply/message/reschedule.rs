@@ -1,0 +1,49 @@
+//! Changes the due time of a stored message.
+
+use super::removal::Removal;
+use super::{delay, ready, removal, retention};
+use crate::apply::step::Step;
+use crate::record::{HistoryEvent, HistoryEventKind, Ticket};
+use crate::state::{Located, MessageState, messages};
+use crate::store::{Position, Store, StoreResult};
+
+/// Takes a message out of the scheduled, ready or retained state. The caller must then reinsert or remove it. For a
+/// leased message, use [`super::lease::revoke`] instead.
+pub fn withdraw(step: &mut Step<'_, impl Store>, queue_id: u64, found: &Located) -> StoreResult<()> {
+    match found.state {
+        MessageState::Scheduled => delay::unschedule(step, queue_id, found.position, &found.ticket),
+        MessageState::Ready => ready::remove(step, queue_id, found.position, &found.ticket)?,
+        MessageState::Retained => retention::remove(step, queue_id, found.position.sequence, &found.ticket),
+        MessageState::Leased => {}
+    }
+    Ok(())
+}
+
+/// Returns a withdrawn message to its queue with a new due time, which must not be in the past.
+pub fn reinsert(step: &mut Step<'_, impl Store>, queue_id: u64, to: Position, mut ticket: Ticket) -> StoreResult<()> {
+    let event = || HistoryEvent { due_at_ms: to.ready_at_ms, ..HistoryEventKind::Rescheduled.into() };
+    step.queues.modify(queue_id).record_event(to.sequence, &ticket, event);
+    if ticket.group != 0 {
+        step.ordering_groups(queue_id).advance(to.sequence, &ticket)?;
+        ticket.turn_offset_ms = 0;
+    }
+    step.timers.disarm_expiry(step.store, queue_id, to.sequence, ticket.expires_at_ms)?;
+    if let Some(message) = messages::read_row(step.store, queue_id, to.sequence)? {
+        ticket.expires_at_ms = message.expiry_if_ready_at(to.ready_at_ms);
+    }
+    messages::relocate(step.store, queue_id, to, &mut ticket);
+    let disarmed = Ticket { expires_at_ms: 0, ..ticket };
+    if ticket.is_expired(step.clock.now_ms()) {
+        removal::expire(step, queue_id, to.sequence, &disarmed)?;
+    } else if to.ready_at_ms > step.clock.now_ms() {
+        delay::schedule(step, queue_id, to, ticket);
+    } else if ticket.routes_due {
+        removal::end(step, queue_id, to.sequence, &disarmed, Removal::Routed)?;
+    } else {
+        step.timers.arm_expiry(step.store, queue_id, to, ticket);
+        ready::insert(step, queue_id, to, ticket)?;
+        // Defer delivery until the command has finished examining the other messages.
+        step.unblocked.insert(queue_id);
+    }
+    Ok(())
+}

@@ -1,0 +1,95 @@
+//! Tracks the messages of a schedule's last run, for schedules that skip overlapping runs.
+//!
+//! The schedule stores references to its messages and looks them up at its next due time. Settling a message therefore
+//! costs nothing extra, and every way in which a message can end is covered.
+
+use super::step::{Departure, Step};
+use crate::command::{Content, HOLDING_QUEUE_SUFFIX};
+use crate::limits::CONFLICTS_MAX;
+use crate::record::RunMessageRecord;
+use crate::reply::PublishResult;
+use crate::state::{MessageState, Queue, messages};
+use crate::store::{Store, StoreRead, StoreResult, Table, key};
+
+/// The header that carries the name of the schedule that published a message.
+pub const SCHEDULE_HEADER: &str = "dwell-schedule";
+
+/// Returns whether any message of a schedule's last run is unfinished.
+pub fn is_running(step: &mut Step<'_, impl Store>, id: u64) -> StoreResult<bool> {
+    for message in &step.schedules[id].row().last_run {
+        let Some(queue) = step.queues.live(message.queue) else { continue };
+        // A message that was replaced by ID lives on under another sequence number.
+        let same_id = match message.message_id {
+            0 => Vec::new(),
+            hash => messages::find_active_by_id(step.store, queue.id, hash, 0, CONFLICTS_MAX)?,
+        };
+        for sequence in std::iter::once(message.sequence).chain(same_id) {
+            step.budget.charge_background(0, 1, 0);
+            if is_unfinished(step.store, queue, sequence)? {
+                return Ok(true);
+            }
+        }
+    }
+    Ok(false)
+}
+
+fn is_unfinished(store: &impl StoreRead, queue: &Queue, sequence: u64) -> StoreResult<bool> {
+    Ok(match messages::locate(store, queue, sequence)? {
+        Some(found) => found.state != MessageState::Retained,
+        // A message that has left a holding queue has no state, but its record remains until it has been routed.
+        None => queue.name.ends_with(HOLDING_QUEUE_SUFFIX) && messages::read_row(store, queue.id, sequence)?.is_some(),
+    })
+}
+
+/// Adds the messages that a firing published to the schedule's run.
+pub fn track_published(step: &mut Step<'_, impl Store>, id: u64, result: &PublishResult) {
+    let definition = &step.schedules[id].row().definition;
+    if !definition.skip_overlapping {
+        return;
+    }
+    let message = &definition.message;
+    let message_id = if message.content.message_id.is_empty() { 0 } else { key::hash(&message.content.message_id) };
+    let record = |queue: &str, sequence: u64| {
+        Some(RunMessageRecord { queue: step.queues.find(queue)?.id, sequence, message_id })
+    };
+    let published = match result {
+        PublishResult::Stored { sequence } => record(&message.routing_key, *sequence).into_iter().collect(),
+        PublishResult::Routed(copies) => copies.iter().filter_map(|copy| record(&copy.queue, copy.sequence)).collect(),
+        PublishResult::Unroutable | PublishResult::Rejected { .. } => Vec::new(),
+    };
+    step.schedules.modify(id).extend_run(published);
+}
+
+/// A message of a run that a delayed exchange is about to route.
+#[derive(Debug)]
+pub struct HeldRun {
+    schedule: u64,
+    message_id: u64,
+    /// The lowest sequence number that a routed copy can have.
+    first_sequence: u64,
+}
+
+impl HeldRun {
+    /// Returns the run that a departing message belongs to, if any. Call this before the copies are stored.
+    pub fn find(step: &Step<'_, impl Store>, departure: &Departure, content: &Content) -> Option<HeldRun> {
+        let schedule = *step.schedules.names().get(content.headers.get(SCHEDULE_HEADER)?)?;
+        // Any publisher can set the header, so it does not prove that the message is part of the run.
+        let held = step.schedules[schedule].row().last_run.iter().find(|held| held.sequence == departure.sequence)?;
+        Some(HeldRun { schedule, message_id: held.message_id, first_sequence: step.meta.row().last_sequence + 1 })
+    }
+
+    /// Adds the copies that have just been routed to `queues` to the run.
+    pub fn track_routed(self, step: &mut Step<'_, impl Store>, queues: impl Iterator<Item = u64>) -> StoreResult<()> {
+        let mut routed = Vec::new();
+        for queue in queues {
+            let (from, until) = (key::message(queue, self.first_sequence), key::message(queue, u64::MAX));
+            let rows = step.store.scan(Table::Messages, &from, &until, 1)?;
+            // There is no new copy if the queue kept an older message with the same ID.
+            let (_, sequence) = rows.first().and_then(|(row_key, _)| key::parse_message(row_key)).unwrap_or_default();
+            routed.push(RunMessageRecord { queue, sequence, message_id: self.message_id });
+        }
+        step.schedules.modify(self.schedule).extend_run(routed);
+        step.schedules[self.schedule].write(step.store);
+        Ok(())
+    }
+}

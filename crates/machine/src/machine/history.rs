@@ -1,0 +1,68 @@
+//! Looks up the history of a message.
+
+use super::core::Machine;
+use crate::limits::HISTORY_EVENTS_MAX;
+use crate::record::HistoryEvent;
+use crate::store::{StoreRead, StoreResult, key};
+
+/// The maximum number of index rows that one call reads. A row has at most 33 KiB.
+const SEGMENTS_MAX: usize = 128;
+
+/// The messages whose history is requested.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum HistorySubject<'a> {
+    /// All messages with this ID. IDs are compared by a 64-bit hash.
+    MessageId(&'a str),
+    /// The message with this sequence number.
+    Sequence(u64),
+}
+
+/// One part of a message's history.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct HistoryPage {
+    /// The events, newest first. This can be empty even if older events follow.
+    pub events: Vec<HistoryEvent>,
+    /// The cursor for older events, or `None` if the whole history has been searched.
+    pub next: Option<u64>,
+    /// Whether the queue records history.
+    pub enabled: bool,
+    /// Whether the history covers the queue's whole lifetime.
+    pub complete: bool,
+    /// The cluster time after which no events are missing.
+    pub since_at_ms: u64,
+}
+
+impl Machine {
+    /// Searches a bounded part of a queue's history, from newest to oldest. `before` is the previous call's
+    /// [`HistoryPage::next`]. Returns `None` if the queue does not exist.
+    pub fn history(
+        &self,
+        store: &impl StoreRead,
+        queue: &str,
+        subject: HistorySubject<'_>,
+        before: Option<u64>,
+    ) -> StoreResult<Option<HistoryPage>> {
+        let Some(queue) = self.state.queues.find(queue) else { return Ok(None) };
+        let (wanted, field): (u64, fn(&HistoryEvent) -> u64) = match subject {
+            HistorySubject::MessageId(id) => (key::hash(id), |event| event.message_id_hash),
+            HistorySubject::Sequence(sequence) => (sequence, |event| event.sequence),
+        };
+        let row = queue.history.row();
+        let (mut before, mut events) = (before.unwrap_or(u64::MAX).min(row.next_page), Vec::new());
+        for _ in 0..SEGMENTS_MAX {
+            if before <= row.first_page || events.len() >= HISTORY_EVENTS_MAX {
+                break;
+            }
+            before = queue.history.search_segment(store, wanted, before, &mut events)?;
+        }
+        events.retain(|event| field(event) == wanted);
+        let enabled = self.state.meta.has_v0_2() && !queue.history_settings().disabled;
+        Ok(Some(HistoryPage {
+            events,
+            next: (before > row.first_page).then_some(before),
+            enabled,
+            complete: enabled && row.is_complete,
+            since_at_ms: if enabled && row.since_ms != 0 { row.since_ms } else { self.now_ms() },
+        }))
+    }
+}

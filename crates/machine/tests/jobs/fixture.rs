@@ -1,0 +1,238 @@
+//! A state machine with one queue and a simulated timer service. All times are milliseconds since the queue's creation.
+
+use dwell_machine::*;
+
+pub const QUEUE: &str = "jobs";
+pub const HOUR_MS: u64 = 3_600_000;
+
+/// A delivery, as a worker sees it.
+#[derive(Debug, Clone)]
+pub struct Run {
+    pub at_ms: u64,
+    pub body: String,
+    pub lease: Lease,
+    pub attempt: u32,
+}
+
+pub struct Node {
+    pub machine: Machine,
+    pub store: MemoryStore,
+    /// All deliveries, in order.
+    pub runs: Vec<Run>,
+    /// All effects other than deliveries.
+    pub effects: Vec<Effect>,
+    /// The number of log entries that the timer service has proposed.
+    pub ticks: usize,
+    /// The time by which the timer service misses each deadline.
+    pub lateness_ms: u64,
+    acks_at_once: bool,
+}
+
+impl Node {
+    pub fn new(settings: QueueSettings) -> Node {
+        let store = MemoryStore::default();
+        let (machine, runs, effects) = (Machine::open(&store).unwrap(), Vec::new(), Vec::new());
+        let mut node = Node { machine, store, runs, effects, ticks: 0, lateness_ms: 0, acks_at_once: false };
+        node.apply(Command::adopt_current_format());
+        node.apply(Command::DeclareQueue(DeclareQueue { queue: QUEUE.into(), settings, ..Default::default() }));
+        node
+    }
+
+    pub fn plain() -> Node {
+        Node::new(QueueSettings::default())
+    }
+
+    pub fn apply(&mut self, command: Command) -> Reply {
+        self.apply_at(self.machine.now_ms(), command)
+    }
+
+    fn apply_at(&mut self, at_ms: u64, command: Command) -> Reply {
+        let mut applied = self.machine.apply(&mut self.store, at_ms, vec![command]).unwrap();
+        let (reply, first) = (applied.replies.remove(0), self.runs.len());
+        match &reply {
+            Reply::Refused(refusal) => panic!("{refusal}"),
+            Reply::Received { deliveries, .. } => deliveries.iter().for_each(|delivery| self.record(delivery)),
+            _ => {}
+        }
+        for effect in applied.effects {
+            match effect {
+                Effect::Deliver { delivery, .. } => self.record(&delivery),
+                other => self.effects.push(other),
+            }
+        }
+        if self.acks_at_once && self.runs.len() > first {
+            let leases = self.runs[first..].iter().map(|run| run.lease).collect();
+            self.apply(Command::Ack(Ack { queue: QUEUE.into(), leases }));
+        }
+        reply
+    }
+
+    fn record(&mut self, &Delivery { queue, sequence, token, delivery_count, .. }: &Delivery) {
+        let message = read_message(&self.store, queue, sequence).unwrap().unwrap();
+        let (at_ms, body) = (self.machine.now_ms(), String::from_utf8(message.content.body.to_vec()).unwrap());
+        self.runs.push(Run { at_ms, body, lease: Lease { sequence, token }, attempt: delivery_count + 1 });
+    }
+
+    /// Advances the clock. Ticks happen only when the state machine asks for them, so a missing timer fails the test.
+    pub fn run_until(&mut self, until_ms: u64) {
+        while let Some(at_ms) = self.machine.next_wake_ms().map(|it| it + self.lateness_ms).filter(|it| *it <= until_ms)
+        {
+            self.ticks += 1;
+            assert!(self.ticks < 1_000_000, "the timer service is spinning at {at_ms}");
+            self.apply_at(at_ms, Command::Release(Release {}));
+        }
+        self.machine.apply(&mut self.store, until_ms, Vec::new()).unwrap();
+    }
+
+    /// Discards the state in memory, as a restart does.
+    pub fn reopen(&mut self) {
+        self.machine = Machine::open(&self.store).unwrap();
+    }
+
+    pub fn view(&self) -> QueueView {
+        self.machine.queue(QUEUE).unwrap()
+    }
+
+    pub fn rows(&self, table: Table) -> usize {
+        self.store.rows().filter(|row| row.0 == table).count()
+    }
+
+    pub fn bodies(&self) -> Vec<&str> {
+        self.runs.iter().map(|run| run.body.as_str()).collect()
+    }
+
+    pub fn starts(&self) -> Vec<(&str, u64)> {
+        self.runs.iter().map(|run| (run.body.as_str(), run.at_ms)).collect()
+    }
+
+    pub fn times(&self) -> Vec<u64> {
+        self.runs.iter().map(|run| run.at_ms).collect()
+    }
+
+    pub fn update(&mut self, field: &str, settings: QueueSettings) {
+        self.apply(Command::UpdateQueue(UpdateQueue { queue: QUEUE.into(), settings, fields: vec![field.into()] }));
+    }
+
+    pub fn publish(&mut self, messages: impl Into<Vec<PublishMessage>>) -> Vec<PublishResult> {
+        let reply = self.apply(Command::Publish(Publish { messages: messages.into(), producer: None }));
+        let Reply::Published { results, .. } = reply else { panic!("{reply:?}") };
+        results
+    }
+
+    /// Publishes a message that has a conflict action.
+    pub fn upsert(&mut self, message: PublishMessage) -> ConflictResult {
+        let results = self.publish([message]);
+        let [PublishResult::Routed(copies)] = &results[..] else { panic!("{results:?}") };
+        copies[0].conflict.unwrap()
+    }
+
+    /// Attaches a prefetching consumer.
+    pub fn attach(&mut self, number: u64, credit: u32) {
+        self.apply(Command::Attach(Attach { credit, ..consumer(number) }));
+    }
+
+    /// Attaches consumer 1 with support for on-demand mode.
+    pub fn attach_on_demand(&mut self, holding: Vec<Lease>) -> Reply {
+        self.apply(Command::Attach(Attach { supports_demand: true, holding, ..consumer(1) }))
+    }
+
+    /// Attaches consumer 1, and acknowledges every further delivery as soon as it arrives.
+    pub fn start_worker(&mut self, credit: u32) {
+        self.acks_at_once = true;
+        self.attach(1, credit);
+    }
+
+    pub fn demand(&mut self, count: u32) {
+        self.apply(Command::Demand(Demand { consumer: 1, attachment: 1, count }));
+    }
+
+    pub fn receive(&mut self, messages_max: u32) {
+        self.apply(Command::Receive(Receive {
+            queue: QUEUE.into(),
+            messages_max,
+            lease_timeout_ms: HOUR_MS,
+            bytes_max: 0,
+        }));
+    }
+
+    /// Acknowledges the delivery with the given index in `runs`.
+    pub fn ack(&mut self, run: usize) -> Reply {
+        self.apply(Command::Ack(Ack { queue: QUEUE.into(), leases: vec![self.runs[run].lease] }))
+    }
+
+    pub fn nack(&mut self, run: usize, options: Nack) {
+        self.apply(Command::Nack(Nack { queue: QUEUE.into(), leases: vec![self.runs[run].lease], ..options }));
+    }
+
+    pub fn fail(&mut self, run: usize, delay_ms: u64) {
+        self.nack(run, Nack { delay_ms, ..Nack::default() });
+    }
+
+    pub fn snooze(&mut self, run: usize, delay_ms: u64) {
+        self.nack(run, Nack { delay_ms, skip_delivery_count: true, ..Nack::default() });
+    }
+
+    pub fn mutate(&mut self, id: &str, mutation: Mutation, revoke: bool) -> Vec<MutationOutcome> {
+        let (queue, message_id, mutation) = (QUEUE.into(), id.into(), Some(mutation));
+        let reply =
+            self.apply(Command::MutateById(MutateById { queue, message_id, mutation, revoke, ..Default::default() }));
+        let Reply::Mutated { outcomes, .. } = reply else { panic!("{reply:?}") };
+        outcomes.into_iter().map(|(_, outcome)| outcome).collect()
+    }
+
+    pub fn recall(&mut self, id: &str) -> Vec<MutationOutcome> {
+        self.mutate(id, Mutation::Recall(Recall {}), false)
+    }
+
+    /// Deletes the queue, and checks that none of its rows or timers remain an hour later.
+    pub fn assert_deletes_cleanly(&mut self) {
+        self.apply(Command::DeleteQueue(DeleteQueue { queue: QUEUE.into(), ..Default::default() }));
+        self.run_until(self.machine.now_ms() + HOUR_MS);
+        assert_eq!(self.store.rows().map(|row| row.0).collect::<Vec<_>>(), [Table::Meta]);
+    }
+}
+
+fn consumer(number: u64) -> Attach {
+    Attach {
+        queue: QUEUE.into(),
+        consumer_id: number.to_string(),
+        credit: 100,
+        attachment: number,
+        session_timeout_ms: 10_000,
+        rules: Attach::RULES,
+        ..Attach::default()
+    }
+}
+
+/// Returns a message without an ID.
+pub fn job(body: &str) -> PublishMessage {
+    let content = Content { body: body.to_owned().into(), ..Content::default() };
+    PublishMessage { routing_key: QUEUE.into(), content, ..PublishMessage::default() }
+}
+
+/// Returns a message whose body is its ID.
+pub fn named(id: &str) -> PublishMessage {
+    let mut message = job(id);
+    message.content.message_id = id.into();
+    message
+}
+
+/// Returns a message with the ID `key` and a conflict action.
+pub fn keyed(action: ConflictAction, body: &str, delay_ms: u64) -> PublishMessage {
+    let on_conflict = Some(OnConflict { action: action.into(), max_wait_ms: 0 });
+    let mut message = PublishMessage { delay_ms, on_conflict, ..job(body) };
+    message.content.message_id = "key".into();
+    message
+}
+
+pub fn replacing(body: &str, delay_ms: u64) -> PublishMessage {
+    keyed(ConflictAction::Replace, body, delay_ms)
+}
+
+pub fn postpone(delay_ms: u64) -> Mutation {
+    Mutation::Reschedule(Reschedule { delay_ms, deliver_at_ms: 0 })
+}
+
+pub fn rate(count: u32, interval_ms: u64) -> QueueSettings {
+    QueueSettings { rate_limit: Some(RateLimit { count, interval_ms, burst: 1 }), ..QueueSettings::default() }
+}

@@ -1,0 +1,162 @@
+//! Message history and its retention.
+
+use dwell_machine::HistoryEventKind::{
+    Acknowledged, Delivered, Exhausted, Failed, Published, Rejected, Replaced, Rescheduled, Snoozed, TimedOut,
+};
+use dwell_machine::HistorySubject::{MessageId, Sequence};
+use dwell_machine::*;
+
+use crate::fixture::{HOUR_MS, Node, QUEUE, job, named, postpone, replacing};
+
+fn keeping(history: HistorySettings) -> QueueSettings {
+    QueueSettings { history: Some(history), ..Default::default() }
+}
+
+fn page(node: &Node, subject: HistorySubject<'_>, before: Option<u64>) -> HistoryPage {
+    node.machine.history(&node.store, QUEUE, subject, before).unwrap().unwrap()
+}
+
+/// Returns the events of all pages, oldest first.
+fn events(node: &Node, subject: HistorySubject<'_>) -> Vec<HistoryEvent> {
+    let older = |newer: &HistoryPage| newer.next.map(|before| page(node, subject, Some(before)));
+    let pages = std::iter::successors(Some(page(node, subject, None)), older);
+    let mut events: Vec<_> = pages.flat_map(|page| page.events).collect();
+    events.reverse();
+    events
+}
+
+fn kinds(node: &Node, subject: HistorySubject<'_>) -> Vec<HistoryEventKind> {
+    events(node, subject).iter().map(HistoryEvent::kind).collect()
+}
+
+fn times(node: &Node, id: &str) -> Vec<u64> {
+    events(node, MessageId(id)).iter().map(|event| event.at_ms).collect()
+}
+
+fn publish_at(node: &mut Node, id: &str, times: impl IntoIterator<Item = u64>) {
+    for at_ms in times {
+        node.run_until(at_ms);
+        node.publish([named(id)]);
+    }
+}
+
+#[test]
+fn history_lists_each_attempt_and_the_ending() {
+    let mut node = Node::new(QueueSettings { work_timeout_ms: 1000, ..Default::default() });
+    node.attach(1, 1);
+    node.publish([PublishMessage { delay_ms: 50, ..named("order") }]);
+    node.mutate("order", postpone(100), false);
+    node.run_until(100);
+    node.nack(0, Nack { delay_ms: 100, reason: "smtp 550".into(), ..Nack::default() });
+    node.run_until(200);
+    node.snooze(1, 100);
+    node.run_until(1400);
+    node.ack(3);
+    node.reopen();
+    let found = events(&node, MessageId("order"));
+    let expected = [
+        (Published, 0, 0, 50),
+        (Rescheduled, 0, 0, 100),
+        (Delivered, 100, 1, 0),
+        (Failed, 100, 1, 200),
+        (Delivered, 200, 2, 0),
+        (Snoozed, 200, 2, 300),
+        (Delivered, 300, 2, 0),
+        (TimedOut, 1300, 2, 0),
+        (Delivered, 1300, 3, 0),
+        (Acknowledged, 1400, 0, 0),
+    ];
+    assert_eq!(found.iter().map(|it| (it.kind(), it.at_ms, it.attempt, it.due_at_ms)).collect::<Vec<_>>(), expected);
+    assert_eq!(found[3].reason, "smtp 550");
+    assert_eq!(events(&node, Sequence(1)), found);
+    assert!(page(&node, MessageId("other"), None).complete);
+}
+
+#[test]
+fn history_covers_every_message_with_an_id() {
+    let dead_letter = Some(DeadLetter { exchange: String::new(), routing_key: Some("dead".into()) });
+    let mut node =
+        Node::new(QueueSettings { delivery_limit: QueueSettings::TRIED_ONCE, dead_letter, ..Default::default() });
+    node.publish([replacing("A", 0), replacing("B", 0), named("other")]);
+    node.receive(1);
+    node.fail(0, 0);
+    assert_eq!(kinds(&node, MessageId("key")), [Published, Replaced, Published, Delivered, Failed, Exhausted]);
+    assert!(page(&node, Sequence(2), None).events[0].dead_lettered);
+}
+
+#[test]
+fn a_message_without_an_id_records_only_explained_failures_by_default() {
+    let everything = vec![Published, Delivered, Failed, Delivered, Failed, Rejected];
+    for (all_messages, expected) in [(false, vec![Failed]), (true, everything)] {
+        let mut node = Node::new(keeping(HistorySettings { all_messages, ..Default::default() }));
+        node.attach(1, 1);
+        node.publish([job("x")]);
+        node.fail(0, 0);
+        node.nack(1, Nack { reject: true, reason: "invalid".into(), ..Nack::default() });
+        assert_eq!(kinds(&node, Sequence(1)), expected);
+    }
+}
+
+#[test]
+fn history_is_deleted_by_age() {
+    for (retention_ms, effective_ms) in [(HOUR_MS, HOUR_MS), (0, limits::HISTORY_RETENTION_MS_DEFAULT)] {
+        let mut node = Node::new(keeping(HistorySettings { retention_ms, ..Default::default() }));
+        publish_at(&mut node, "old", 1..=200);
+        publish_at(&mut node, "new", [effective_ms / 2]);
+        node.run_until(effective_ms);
+        assert_eq!(times(&node, "old").len(), 200);
+        node.reopen();
+        node.run_until(effective_ms + effective_ms / 16 + 200);
+        let old = page(&node, MessageId("old"), None);
+        assert_eq!((old.events.len(), old.complete, old.since_at_ms), (0, false, 200));
+        assert_eq!(times(&node, "new").len(), 1);
+        node.run_until(2 * effective_ms);
+        assert_eq!((node.view().history_bytes, node.rows(Table::History), node.rows(Table::HistoryIndex)), (0, 0, 0));
+        assert!(node.machine.next_wake_ms().is_none() && node.ticks < 30, "{} ticks", node.ticks);
+    }
+}
+
+#[test]
+fn history_is_deleted_by_size_and_reports_the_time_it_covers() {
+    for bytes_max in [limits::HISTORY_BYTES_MIN, 16_384] {
+        let mut node = Node::new(keeping(HistorySettings { bytes_max, ..Default::default() }));
+        for at_ms in 1..=400 {
+            publish_at(&mut node, "key", [at_ms]);
+            let first = page(&node, MessageId("key"), None);
+            let since_ms = if first.complete { 0 } else { first.since_at_ms };
+            assert_eq!(times(&node, "key"), (since_ms + 1..=at_ms).collect::<Vec<_>>());
+        }
+        let rows = node.store.rows().filter(|row| matches!(row.0, Table::History | Table::HistoryIndex));
+        let stored: usize = rows.map(|(_, key, value)| key.len() + value.len()).sum();
+        assert!((bytes_max / 2..=bytes_max).contains(&(stored as u64)), "{stored} bytes");
+    }
+}
+
+#[test]
+fn a_lookup_continues_across_index_segments() {
+    let mut node = Node::plain();
+    let wanted = [1, 64, 65, 128, 4000, 8999];
+    for at_ms in 1..=9000 {
+        publish_at(&mut node, if wanted.contains(&at_ms) { "rare" } else { "common" }, [at_ms]);
+    }
+    assert!(page(&node, MessageId("rare"), None).next.is_some(), "one call must do a bounded amount of work");
+    assert_eq!(times(&node, "rare"), wanted);
+    assert_eq!(times(&node, "common").len(), 9000 - wanted.len());
+    node.assert_deletes_cleanly();
+}
+
+#[test]
+fn changed_history_settings_apply_to_existing_events() {
+    let mut node = Node::plain();
+    publish_at(&mut node, "key", 1..=500);
+    node.update("history", keeping(HistorySettings { bytes_max: 4096, ..Default::default() }));
+    node.run_until(600);
+    assert!((1..=4096).contains(&node.view().history_bytes));
+    node.update("history", keeping(HistorySettings { disabled: true, ..Default::default() }));
+    publish_at(&mut node, "key", [700]);
+    assert_eq!((page(&node, MessageId("key"), None).enabled, node.rows(Table::History)), (false, 0));
+    node.update("history", QueueSettings::default());
+    publish_at(&mut node, "key", [800]);
+    let found = page(&node, MessageId("key"), None);
+    assert_eq!((found.events.len(), found.complete, found.since_at_ms), (1, false, 700));
+}

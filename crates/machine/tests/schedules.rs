@@ -1,0 +1,242 @@
+//! Tests the firing limit and the overlap policy of schedules, and the effects of redeclaring a schedule.
+
+#![allow(clippy::unwrap_used, reason = "tests and their helpers report failures by panicking")]
+
+use dwell_machine::FiringOutcome::{Overlapped, Stored};
+use dwell_machine::limits::SCHEDULE_KEPT_MS;
+use dwell_machine::*;
+
+/// The start time of the tests, which is a midnight in UTC.
+const START_MS: u64 = 1_796_083_200_000;
+
+/// A state machine with the queues `q` and `other`, and the schedule `s`.
+struct Node {
+    machine: Machine,
+    store: MemoryStore,
+    now_ms: u64,
+}
+
+impl Node {
+    fn new(definition: &ScheduleDefinition) -> Node {
+        let store = MemoryStore::default();
+        let mut node = Node { machine: Machine::open(&store).unwrap(), store, now_ms: START_MS };
+        node.apply(Command::adopt_current_format());
+        for queue in ["q", "other"] {
+            let settings = QueueSettings { lease_timeout_ms: 60_000, ..Default::default() };
+            node.apply(Command::DeclareQueue(DeclareQueue { queue: queue.into(), settings, ..Default::default() }));
+        }
+        node.apply(declare(definition));
+        node
+    }
+
+    /// Applies a command and then reloads the machine, so that every test also covers a failover.
+    fn apply(&mut self, command: Command) -> Reply {
+        let reply = self.machine.apply(&mut self.store, self.now_ms, vec![command]).unwrap().replies.remove(0);
+        assert!(!matches!(reply, Reply::Refused(_)), "{reply:?}");
+        self.machine = Machine::open(&self.store).unwrap();
+        reply
+    }
+
+    /// Advances the time, and returns the outcomes of the firings that this causes.
+    fn advance(&mut self, by_ms: u64) -> Vec<FiringOutcome> {
+        self.now_ms += by_ms;
+        self.apply(Command::Release(Release {}));
+        self.view().history.iter().filter(|firing| firing.fired_ms == self.now_ms).map(FiringRecord::outcome).collect()
+    }
+
+    fn view(&self) -> ScheduleView {
+        self.machine.schedule("s", 10).unwrap()
+    }
+
+    fn control(&mut self, control: ScheduleControl) {
+        self.apply(Command::ControlSchedule(ControlSchedule { schedule: "s".into(), control: control.into() }));
+    }
+
+    fn receive(&mut self, queue: &str) -> Vec<Lease> {
+        let receive = Receive { queue: queue.into(), messages_max: 1, lease_timeout_ms: 60_000, bytes_max: 1 << 20 };
+        let Reply::Received { deliveries, .. } = self.apply(Command::Receive(receive)) else { panic!("wrong reply") };
+        vec![Lease { sequence: deliveries[0].sequence, token: deliveries[0].token }]
+    }
+
+    fn finish_one(&mut self, queue: &str) {
+        let leases = self.receive(queue);
+        self.apply(Command::Ack(Ack { queue: queue.into(), leases }));
+    }
+}
+
+fn declare(definition: &ScheduleDefinition) -> Command {
+    Command::DeclareSchedule(Box::new(DeclareSchedule {
+        schedule: "s".into(),
+        definition: definition.clone(),
+        replace: true,
+        rules: DeclareSchedule::RULES,
+        owner: String::new(),
+    }))
+}
+
+fn every(every_ms: u64) -> ScheduleDefinition {
+    ScheduleDefinition {
+        recurrence: Recurrence { pattern: Some(Pattern::Interval(Interval { every_ms, anchor_ms: START_MS })) },
+        misfire_after_ms: 60_000,
+        message: PublishMessage { routing_key: "q".into(), ..Default::default() },
+        ..Default::default()
+    }
+}
+
+fn limited(firings_max: u32) -> ScheduleDefinition {
+    ScheduleDefinition { firings_max, ..every(1000) }
+}
+
+fn skipping(every_ms: u64) -> ScheduleDefinition {
+    ScheduleDefinition { skip_overlapping: true, ..every(every_ms) }
+}
+
+/// BullMQ 6.9.0 restarts the count whenever a scheduler is upserted, even after it has finished.
+#[test]
+fn an_unchanged_declaration_does_not_restart_the_count() {
+    let mut node = Node::new(&limited(3));
+    for by_ms in [1000, 1000, 1000, 1000, 2 * SCHEDULE_KEPT_MS, 1000] {
+        node.advance(by_ms);
+        assert_eq!(node.apply(declare(&limited(3))), Reply::ScheduleDeclared { created: false });
+    }
+    node.control(ScheduleControl::Pause);
+    node.control(ScheduleControl::Resume);
+    assert_eq!((node.view().fired, node.view().next_due_ms), (3, 0));
+    assert_eq!(Inspector::new(&node.machine).declared_schedule(&node.view()), [Problem::FiringLimit(3)]);
+}
+
+/// BullMQ 6.9.0 deletes a run that is due but has not started.
+#[test]
+fn an_unchanged_declaration_keeps_a_due_run() {
+    let recurrence = Recurrence { pattern: Some(Pattern::Cron(Cron::new("@daily", "UTC").unwrap())) };
+    let daily = ScheduleDefinition { recurrence, ..every(1000) };
+    let mut node = Node::new(&daily);
+    node.now_ms += 86_400_000;
+    node.apply(declare(&daily));
+    assert_eq!(node.advance(1), [Stored]);
+    node.apply(declare(&daily));
+    node.finish_one("q");
+}
+
+/// BullMQ 6.9.0 starts a second run beside the active one when the interval changes, and keeps the old offset.
+#[test]
+fn a_changed_declaration_keeps_no_old_timing_and_starts_no_extra_run() {
+    let mut node = Node::new(&skipping(86_400_000));
+    assert_eq!(node.advance(86_400_000), [Stored]);
+    let leases = node.receive("q");
+    node.apply(declare(&skipping(1000)));
+    assert!(node.advance(999).is_empty());
+    assert_eq!(node.advance(1), [Overlapped]);
+    node.apply(Command::Ack(Ack { queue: "q".into(), leases }));
+    assert_eq!(node.advance(1000), [Stored]);
+}
+
+/// BullMQ 6.9.0 runs once more after the end date, and ignores a postponed start date.
+#[test]
+fn a_schedule_fires_only_between_its_start_and_end() {
+    let mut node = Node::new(&ScheduleDefinition { end_at_ms: START_MS + 6000, ..every(4000) });
+    assert_eq!(node.advance(20_000), [Stored]);
+    let mut node = Node::new(&ScheduleDefinition { start_at_ms: START_MS + 4000, ..every(4000) });
+    node.apply(declare(&ScheduleDefinition { start_at_ms: START_MS + 3_604_000, ..every(4000) }));
+    assert!(node.advance(3_603_999).is_empty());
+    assert_eq!(node.advance(1), [Stored]);
+}
+
+#[test]
+fn the_firing_limit_bounds_catching_up_and_predictions() {
+    let mut node = Node::new(&limited(2));
+    assert_eq!(node.view().upcoming, [START_MS + 1000, START_MS + 2000]);
+    assert_eq!(preview(&limited(2), &TimeZoneDatabase::original(), START_MS, 10).unwrap(), node.view().upcoming);
+    assert_eq!(node.machine.forecast(&node.store, "q", START_MS, &[10_000]).unwrap().unwrap().due[0].firings, 2);
+    assert_eq!(node.advance(10_000), [Stored, Stored]);
+}
+
+#[test]
+fn only_a_new_recurrence_or_start_restarts_the_count() {
+    let edited = PublishMessage { priority: 1, ..every(1000).message };
+    for (changed, left) in [
+        (ScheduleDefinition { message: edited, ..limited(3) }, 1),
+        (limited(1), 0),
+        (limited(6), 4),
+        (ScheduleDefinition { start_at_ms: START_MS + 5000, ..limited(3) }, 3),
+        (ScheduleDefinition { firings_max: 3, ..every(500) }, 3),
+    ] {
+        let mut node = Node::new(&limited(3));
+        node.advance(2000);
+        node.apply(declare(&changed));
+        assert_eq!(node.advance(20_000).len(), left, "{changed:?}");
+    }
+}
+
+#[test]
+fn a_due_time_is_skipped_while_the_last_run_is_ready_leased_or_awaiting_a_retry() {
+    let mut node = Node::new(&ScheduleDefinition { firings_max: 2, ..skipping(1000) });
+    assert_eq!(node.advance(2000), [Stored, Overlapped]);
+    let leases = node.receive("q");
+    assert_eq!(node.advance(1000), [Overlapped]);
+    node.apply(Command::Nack(Nack { queue: "q".into(), leases, delay_ms: 1500, ..Default::default() }));
+    assert_eq!(node.advance(1000), [Overlapped]);
+    node.advance(500);
+    let leases = node.receive("q");
+    node.apply(Command::Nack(Nack { queue: "q".into(), leases, reject: true, ..Default::default() }));
+    assert_eq!(node.advance(500), [Stored]);
+}
+
+#[test]
+fn a_trigger_joins_the_run_and_does_not_count_against_the_limit() {
+    let mut node = Node::new(&ScheduleDefinition { firings_max: 2, ..skipping(1000) });
+    node.advance(1000);
+    node.control(ScheduleControl::Trigger);
+    node.finish_one("q");
+    assert_eq!(node.advance(1000), [Overlapped]);
+    node.finish_one("q");
+    assert_eq!(node.advance(1000), [Stored]);
+}
+
+#[test]
+fn a_run_that_was_replaced_by_id_is_unfinished() {
+    let mut definition = skipping(1000);
+    definition.message.content.message_id = "report".into();
+    let mut node = Node::new(&definition);
+    node.advance(1000);
+    let on_conflict = Some(OnConflict { action: ConflictAction::Replace.into(), max_wait_ms: 0 });
+    let messages = vec![PublishMessage { on_conflict, ..definition.message }];
+    node.apply(Command::Publish(Publish { messages, producer: None }));
+    assert_eq!(node.advance(1000), [Overlapped]);
+    node.finish_one("q");
+    assert_eq!(node.advance(1000), [Stored]);
+}
+
+#[test]
+fn a_run_is_followed_through_an_exchange_to_every_queue() {
+    for routes_when_due in [false, true] {
+        let message = PublishMessage { exchange: "e".into(), delay_ms: 1500, ..Default::default() };
+        let mut node = Node::new(&ScheduleDefinition { message, ..skipping(1000) });
+        let kind = ExchangeKind::Fanout.into();
+        let exchange = DeclareExchange { exchange: "e".into(), kind, routes_when_due, ..Default::default() };
+        node.apply(Command::DeclareExchange(exchange));
+        for queue in ["q", "other"] {
+            node.apply(Command::Bind(Binding {
+                exchange: "e".into(),
+                destination: queue.into(),
+                ..Default::default()
+            }));
+        }
+        assert_eq!(node.advance(1000), [Stored]);
+        assert_eq!(node.advance(1000), [Overlapped]);
+        for queue in ["q", "other"] {
+            assert_eq!(node.advance(1000), [Overlapped]);
+            node.finish_one(queue);
+        }
+        assert_eq!(node.advance(1000), [Stored]);
+    }
+}
+
+#[test]
+fn limits_overlap_policies_and_calendar_intervals_require_format_v0_2() {
+    assert_eq!(declare(&every(1000)).format(), FORMAT_V0_1);
+    let recurrence = Recurrence { pattern: Some(Pattern::CalendarInterval(CalendarInterval::default())) };
+    for definition in [limited(1), skipping(1000), ScheduleDefinition { recurrence, ..every(1000) }] {
+        assert_eq!(declare(&definition).format(), FORMAT_V0_2);
+    }
+}
