@@ -76,6 +76,7 @@ operations! {
     Inventory.ExpireMatching(v1::ExpireMatchingRequest) -> MessageStream<v1::MutationProgress>;
     Inventory.RedriveMatching(v1::RedriveMatchingRequest) -> MessageStream<v1::MutationProgress>;
     Inventory.GetMessage(v1::GetMessageRequest) -> v1::GetMessageResponse;
+    Inventory.GetHistory(v1::GetHistoryRequest) -> v1::GetHistoryResponse;
     Inventory.BrowseMessages(v1::BrowseMessagesRequest) -> v1::BrowseMessagesResponse;
     Inventory.Forecast(v1::ForecastRequest) -> v1::ForecastResponse;
     Messages.Publish(v1::PublishRequest) -> v1::PublishResponse;
@@ -114,6 +115,7 @@ operations! {
     Schedules.ListSchedules(v1::ListSchedulesRequest) -> v1::ListSchedulesResponse;
     Schedules.PreviewSchedule(v1::PreviewScheduleRequest) -> v1::PreviewScheduleResponse;
     Time.SetClusterTime(v1::SetClusterTimeRequest) -> v1::SetClusterTimeResponse;
+    Time.AdvanceClock(v1::AdvanceClockRequest) -> v1::AdvanceClockResponse;
     Users.AddUser(v1::AddUserRequest) -> v1::AddUserResponse;
     Users.RemoveUser(v1::RemoveUserRequest) -> v1::RemoveUserResponse;
     Users.SetPassword(v1::SetPasswordRequest) -> v1::SetPasswordResponse;

@@ -9,10 +9,13 @@
 //! clock between samples. Dwell differs in two ways, because message delays are measured in cluster time. First, time
 //! keeps advancing while the clocks disagree (holdover). Second, a running cluster approaches the agreed time gradually
 //! (slewing) instead of jumping to it (stepping).
+//!
+//! On a test server, a [`ManualClock`] replaces the estimate.
 
 mod agreement;
 mod cluster;
 mod linear_model;
+mod manual;
 mod metrics;
 mod checkpoint;
 mod drift;
@@ -26,6 +29,7 @@ mod tests;
 
 pub use self::cluster::ClusterClock;
 pub(crate) use self::cluster::{Reading, Round};
+pub use self::manual::ManualClock;
 pub use self::metrics::ClockMetrics;
 pub use self::source::{Clock, SystemClock};
 pub(crate) use self::state::GroupView;

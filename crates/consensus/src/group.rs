@@ -147,7 +147,7 @@ impl Group {
         options: ReplicaOptions,
         registry: &'a Registry,
     ) -> BoxFuture<'a, Result<Group, GroupError>> {
-        let ReplicaOptions { group_id, stores, raft, bootstrap_nodes, effects, timer_gate } = options;
+        let ReplicaOptions { group_id, stores, raft, bootstrap_nodes, clock, effects, timer_gate } = options;
         let log = stores.log.clone();
         let may_bootstrap =
             !stores.gate.is_recovering() && bootstrap_nodes.iter().any(|(node_id, _)| *node_id == self.node_id);
@@ -159,7 +159,7 @@ impl Group {
             network: PeerNetwork::new(self.inner.network.links().clone(), group_id, self.node_id)
                 .throttled(raft.move_bytes_per_second),
             raft,
-            clock: self.clock.clone(),
+            clock,
             effects,
             timer_gate,
             identity: self.identity.clone(),
@@ -172,7 +172,7 @@ impl Group {
             group.hibernation().timers().set(TimerMode::Waiting);
             if bootstraps {
                 let is_first = bootstrap_nodes.first().is_some_and(|(node_id, _)| *node_id == self.node_id);
-                hold_first_election(group.raft().clone(), &group.inner.tasks, is_first);
+                hold_first_election(group.raft().clone(), &group.inner.tasks, is_first, bootstrap_nodes.len());
             }
             group.spawn(group.tzdb().clone().run(group.recovery().clone()));
             Ok(group)
@@ -205,6 +205,9 @@ impl Group {
         let mut state_machine = StateMachine::open(state, observer, registry)?
             .owned_by(options.identity.clone(), options.group_id)
             .with_snapshot_policy(retention.clone(), disk_full.clone());
+        if clock.manual().is_some() {
+            state_machine.keep_idle_producers();
+        }
         state_machine.replay(&mut log).await?;
         // After a crash, the state store may be ahead of the local Raft log. openraft then discards the log, so a
         // snapshot is needed for other nodes to catch up.

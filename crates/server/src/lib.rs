@@ -48,3 +48,4 @@ pub use node::error::ServerError;
 pub use node::http::{ENROLMENT_PATH, ENROLMENT_STARTED};
 pub use node::preflight::preflight;
 pub use node::run::run;
+pub use node::test_server::TestServer;

@@ -11,11 +11,13 @@ mod system_group;
 pub mod http;
 pub mod preflight;
 pub mod run;
+pub mod test_server;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dwell_consensus::clock::ManualClock;
 use dwell_consensus::cluster::catalog_lease::CatalogLease;
 use dwell_consensus::group::Group;
 use dwell_consensus::maintenance::reclaim::bound_log;
@@ -93,16 +95,21 @@ impl Node {
     /// Opens the node's storage, starts Raft, and binds the listening sockets.
     pub fn start(config: Config, environment: Environment) -> BoxFuture<'static, Result<Node, ServerError>> {
         // Box the future (as `serve` does) so that it is compiled only once, in this crate.
-        Box::pin(Node::start_inner(config, environment, Registry::new()))
+        Box::pin(Node::start_inner(config, environment, Registry::new(), None))
     }
 
-    async fn start_inner(config: Config, environment: Environment, registry: Registry) -> Result<Node, ServerError> {
+    async fn start_inner(
+        config: Config,
+        environment: Environment,
+        registry: Registry,
+        manual_clock: Option<ManualClock>,
+    ) -> Result<Node, ServerError> {
         let client_incoming = listen(&environment.client_transport, config.client_address, "clients").await?;
         let peer_incoming = listen(&environment.peer_transport, config.peer_address, "peers").await?;
         let first_user = FirstUser::read(&config)?;
         let tokens = TokenSettings::new(&config).map(Tokens::open).transpose()?;
         let SystemGroup { group, groups, dispatcher, clock, announcer, stores, recovery, raft } =
-            SystemGroup::start(&config, &environment, &registry).await?;
+            SystemGroup::start(&config, &environment, &registry, manual_clock).await?;
         let storage = stores.replicas.clone();
         let cluster_view =
             ClusterView::start(group.clone(), dispatcher.catalog_changed(), config.replace_node_after()).await;

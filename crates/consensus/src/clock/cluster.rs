@@ -25,11 +25,12 @@ use tokio::sync::watch;
 
 use super::checkpoint::Checkpoints;
 use super::linear_model::SLEW_PPM_MAX;
+use super::manual::ManualClock;
 use super::metrics::ClockMetrics;
 use super::samples::Sample;
 use super::source::{Clock, Moment, bounded, monotonic};
 use super::state::{GroupView, PeerTime, State};
-use super::status::ClockStatus;
+use super::status::{ClockMode, ClockStatus};
 use crate::types::NodeId;
 
 /// How long a starting node waits to obtain cluster time from the cluster leader or from a majority of the nodes'
@@ -94,6 +95,8 @@ pub struct ClusterClock {
     state: Arc<Mutex<State>>,
     /// Whether cluster time is initialized.
     begun: watch::Sender<bool>,
+    /// The clock that replaces the estimate on a test server.
+    manual: Option<ManualClock>,
 }
 
 impl fmt::Debug for ClusterClock {
@@ -106,7 +109,23 @@ impl ClusterClock {
     /// Creates the cluster clock for a node. Cluster time starts out uninitialized.
     pub fn new(node_id: NodeId, source: Arc<dyn Clock>, metrics: ClockMetrics) -> ClusterClock {
         let begun = watch::Sender::new(false);
-        ClusterClock { node_id, source, metrics, checkpoints: None, state: Arc::default(), begun }
+        ClusterClock { node_id, source, metrics, checkpoints: None, state: Arc::default(), begun, manual: None }
+    }
+
+    /// Takes cluster time from `manual`, if given, instead of the nodes' clocks.
+    pub fn with_manual(self, manual: Option<ManualClock>) -> ClusterClock {
+        ClusterClock { manual, ..self }
+    }
+
+    /// Returns the manual clock, or `None` unless this node is a test server.
+    pub fn manual(&self) -> Option<&ManualClock> {
+        self.manual.as_ref()
+    }
+
+    /// Returns the clock for a namespace's replica. Namespaces share cluster time, except on a test server, where one
+    /// test must not move the clock of another.
+    pub fn for_namespace(&self) -> ClusterClock {
+        self.clone().with_manual(self.manual().map(ManualClock::fresh))
     }
 
     /// Enables clock checkpoints. They let a restarted node measure how long it was down, provided that the host has
@@ -134,6 +153,9 @@ impl ClusterClock {
     /// such majority, returns the timestamp of the last log entry. The local wall clock is used only as a last resort,
     /// because it may be off by years.
     pub fn now_ms(&self) -> u64 {
+        if let Some(manual) = &self.manual {
+            return manual.now_ms();
+        }
         let cluster_us = self.state.lock().estimate_us(self.monotonic_us());
         let now_us = cluster_us.unwrap_or_else(|| bounded(self.source.wall_us()));
         now_us.unsigned_abs() / 1000
@@ -150,6 +172,9 @@ impl ClusterClock {
     /// If cluster time is not initialized yet, this waits for up to twice [`STARTUP_TIMEOUT`]. Otherwise it returns
     /// immediately.
     pub(crate) async fn stamp(&self) -> Option<Stamp> {
+        if let Some(manual) = &self.manual {
+            return Some(Stamp { at_ms: manual.now_ms(), settings: Some(0) });
+        }
         if !self.is_initialized() {
             self.begin().await;
         }
@@ -213,6 +238,10 @@ impl ClusterClock {
     /// Records the cluster time after the system Raft group applies a log entry or snapshot. `settings` counts the
     /// explicit changes to cluster time up to that point.
     pub(crate) fn applied(&self, cluster_ms: u64, settings: u64) {
+        // The estimate would mistake manual time for a clock fault and try to correct it.
+        if self.manual.is_some() {
+            return;
+        }
         let cluster_us = bounded(cluster_ms.saturating_mul(1000));
         let mut state = self.state.lock();
         let was_set = std::mem::replace(&mut state.settings, settings) != settings;
@@ -234,6 +263,9 @@ impl ClusterClock {
 
     /// Records the cluster time of an entry that was applied in a namespace.
     pub(crate) fn applied_in_namespace(&self, cluster_ms: u64, settings: u64) {
+        if self.manual.is_some() {
+            return;
+        }
         let furthest = &mut self.state.lock().applied_in_namespace;
         *furthest = (settings, bounded(cluster_ms.saturating_mul(1000))).max(*furthest);
     }
@@ -265,7 +297,10 @@ impl ClusterClock {
     /// Returns the status of clock synchronization.
     pub fn status(&self) -> ClockStatus {
         let moment = Moment::now(&*self.source);
-        self.state.lock().status(self.node_id, moment)
+        let status = self.state.lock().status(self.node_id, moment);
+        let Some(manual) = &self.manual else { return status };
+        let cluster_us = Some(bounded(manual.now_ms().saturating_mul(1000)));
+        ClockStatus { cluster_us, mode: ClockMode::Manual, error_us: None, slew_ppm: 0, nodes: Vec::new(), ..status }
     }
 
     /// Returns the current time according to a majority of the nodes' clocks, in milliseconds since the Unix epoch.
@@ -280,7 +315,7 @@ impl ClusterClock {
     /// the time remaining on leases and monotonic timers.
     pub(crate) fn catch_up(&self) -> Option<SetClusterTime> {
         let state = self.state.lock();
-        let (agreed_us, cluster_us) = state.caught_up_us?;
+        let (agreed_us, cluster_us) = state.caught_up_us.filter(|_| self.manual.is_none())?;
         Some(SetClusterTime {
             at_ms: agreed_us.unsigned_abs() / 1000,
             expected_now_ms: cluster_us.unsigned_abs() / 1000,

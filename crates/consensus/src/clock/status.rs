@@ -12,6 +12,8 @@ pub enum ClockMode {
     /// Too few clocks are reachable and in agreement to form a majority. Cluster time follows the leader's monotonic
     /// clock instead.
     Holdover,
+    /// The node is a test server. Cluster time stands still until it is advanced.
+    Manual,
 }
 
 impl ClockMode {
@@ -21,6 +23,7 @@ impl ClockMode {
             ClockMode::Unset => "unset",
             ClockMode::Agreed => "agreed",
             ClockMode::Holdover => "holdover",
+            ClockMode::Manual => "manual",
         }
     }
 }

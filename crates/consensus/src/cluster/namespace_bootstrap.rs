@@ -37,11 +37,13 @@ pub(crate) async fn write_first_membership(
 }
 
 /// Starts an election if this node is the designated first leader (`is_first`). Otherwise, delays this node's elections
-/// so that the designated node can win.
-pub(crate) fn hold_first_election(raft: Raft, tasks: &TaskScope, is_first: bool) {
+/// so that the designated node can win. `members` is the number of initial members.
+pub(crate) fn hold_first_election(raft: Raft, tasks: &TaskScope, is_first: bool, members: usize) {
     raft.runtime_config().elect(false);
     tasks.spawn(async move {
-        tokio::time::sleep(if is_first { FIRST_BOOTSTRAP_NODE_DELAY } else { BOOTSTRAP_NODE_DELAY }).await;
+        if members > 1 {
+            tokio::time::sleep(if is_first { FIRST_BOOTSTRAP_NODE_DELAY } else { BOOTSTRAP_NODE_DELAY }).await;
+        }
         raft.runtime_config().elect(true);
         if is_first && let Err(error) = raft.trigger().elect(true).await {
             tracing::debug!(%error, "the group stopped before its first election");

@@ -38,6 +38,10 @@ impl Observer {
                 announcements.record_applied(machine.command_format_applied());
             }
         }
+        // Deferred routing is already due, but its timer is 1 ms ahead, which a stopped clock would never reach.
+        if let Some(manual) = self.clock.manual().filter(|_| machine.has_deferred_routing()) {
+            manual.advance_to(machine.now_ms() + 1);
+        }
         let next_wake_ms = machine.next_wake_ms();
         self.next_wake.send_if_modified(|current| std::mem::replace(current, next_wake_ms) != next_wake_ms);
         let any_pending = machine.has_schedules_pending();

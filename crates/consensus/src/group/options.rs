@@ -49,6 +49,8 @@ pub struct ReplicaOptions {
     /// The initial members, starting with the designated leader. The list must be the same on every node. It is empty
     /// if the membership has changed since the group was bootstrapped.
     pub bootstrap_nodes: Vec<(NodeId, NodeAddress)>,
+    /// The namespace's clock. See [`ClusterClock::for_namespace`].
+    pub clock: ClusterClock,
     /// The receiver for the effects of committed entries.
     pub effects: Arc<dyn EffectSink>,
     /// An optional gate that can temporarily prevent timers and schedules from firing.

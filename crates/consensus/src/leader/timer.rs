@@ -51,6 +51,8 @@ pub(crate) async fn run(
         let tick_now = leads && ticked_in != Some(era);
         let sleep = match (leads, wake_at_ms) {
             _ if tick_now => Duration::ZERO,
+            // Sleeping does not bring a manual clock closer to the timer. The call that advances it proposes the ticks.
+            (true, Some(wake_at_ms)) if clock.manual().is_some_and(|manual| manual.now_ms() < wake_at_ms) => SLEEP_MAX,
             (true, Some(wake_at_ms)) => Duration::from_millis(wake_at_ms.saturating_sub(clock.now_ms())).min(SLEEP_MAX),
             _ => {
                 tokio::select! {

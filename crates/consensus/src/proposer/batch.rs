@@ -57,6 +57,7 @@ impl Queues {
             Command::Attach(_)
             | Command::Detach(_)
             | Command::SetCredit(_)
+            | Command::Demand(_)
             | Command::Receive(_)
             | Command::Ack(_)
             | Command::Nack(_)

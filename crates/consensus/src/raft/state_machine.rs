@@ -144,6 +144,11 @@ impl StateMachine {
         StateMachine { owner: Some((cluster, group_id)), ..self }
     }
 
+    /// See [`Machine::keep_idle_producers`].
+    pub(crate) fn keep_idle_producers(&mut self) {
+        self.machine.keep_idle_producers();
+    }
+
     /// Sets the snapshot policy. `retention` can postpone snapshots, and `disk_full` retries snapshots that fail
     /// because the disk is full.
     pub(crate) fn with_snapshot_policy(self, retention: LogRetention, disk_full: DiskFullRetry) -> StateMachine {

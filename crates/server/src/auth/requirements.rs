@@ -155,6 +155,7 @@ static TABLE: LazyLock<HashMap<TypeId, Row>> = LazyLock::new(|| {
             needs
         }),
         row::<v1::GetMessageRequest>(|it| vec![Read(&it.queue)]),
+        row::<v1::GetHistoryRequest>(|it| vec![Read(&it.queue)]),
         row::<v1::BrowseMessagesRequest>(|it| vec![Read(&it.queue)]),
         row::<v1::ForecastRequest>(|it| vec![Read(&it.queue)]),
         // Schedules. A schedule publishes messages, so declaring one also requires permission to publish.
@@ -185,6 +186,7 @@ static TABLE: LazyLock<HashMap<TypeId, Row>> = LazyLock::new(|| {
         row::<v1::RemoveMemberRequest>(|_| vec![Administrator("")]),
         row::<v1::TransferLeaderRequest>(|_| vec![Administrator("")]),
         row::<v1::SetClusterTimeRequest>(|_| vec![Administrator("cluster time")]),
+        row::<v1::AdvanceClockRequest>(|_| vec![Administrator("cluster time")]),
         // Namespace operations. Any user may see the names and statistics of namespaces.
         row::<v1::CreateNamespaceRequest>(|it| vec![Administrator(&it.name)]),
         row::<v1::RestoreNamespaceRequest>(restored),
@@ -219,7 +221,14 @@ fn targets_of(message: &v1::PublishMessage) -> impl Iterator<Item = Requirement<
 }
 
 fn targets(messages: &[v1::PublishMessage]) -> Requirements<'_> {
-    messages.iter().flat_map(targets_of).collect()
+    let mut needs: Requirements<'_> = messages.iter().flat_map(targets_of).collect();
+    // Replacing a message removes or reschedules one that another user may have published.
+    let replaces = |it: &&v1::PublishMessage| it.on_conflict.is_some_and(|it| it.action() != v1::ConflictAction::Keep);
+    needs.extend(messages.iter().filter(replaces).flat_map(targets_of).filter_map(|need| match need {
+        Write(name) | Enqueue(name) => Some(Recall(name)),
+        _ => None,
+    }));
+    needs
 }
 
 fn declared(request: &v1::DeclareQueueRequest) -> Requirements<'_> {
@@ -303,6 +312,19 @@ mod tests {
         assert_eq!(of(&[("queue", "a, b c")]), "the permission to read from `a`; the permission to read from `b c`");
         assert_eq!(of(&[("queueFromEnv", "a")]), "the permission to read from `a`");
         assert_eq!(of(&[("leadTime", "1m")]), "a login");
+    }
+
+    #[test]
+    fn replacing_requires_the_recall_permission() {
+        let message = |exchange: &str, action: v1::ConflictAction| v1::PublishMessage {
+            exchange: exchange.into(),
+            routing_key: "q".into(),
+            on_conflict: Some(v1::OnConflict { action: action.into(), max_wait_ms: 0 }),
+            ..Default::default()
+        };
+        assert_eq!(targets(&[message("", v1::ConflictAction::Keep)]), [Enqueue("q")]);
+        assert_eq!(targets(&[message("", v1::ConflictAction::Replace)]), [Enqueue("q"), Recall("q")]);
+        assert_eq!(targets(&[message("x", v1::ConflictAction::ReplaceDueTime)]), [Write("x"), Recall("x")]);
     }
 
     #[test]

@@ -1,9 +1,9 @@
 //! Routes deliveries and other events from the state machine to consume streams and long polls.
 //!
 //! The dispatcher runs while log entries are being applied, so it cannot wait for a slow stream. Even so, each stream's
-//! backlog is bounded: consumer credit limits the number of events, while [`INLINE_BYTES_MAX`] and the delivery memory
-//! pool limit the size of the messages attached to them. If a message does not fit, the event is queued without it, and
-//! the stream later reads the message from the state store.
+//! backlog is bounded: a stream ends if its event channel overflows, while [`INLINE_BYTES_MAX`] and the delivery memory
+//! pool limit the size of the messages attached to events. If a message does not fit, the event is queued without it,
+//! and the stream later reads the message from the state store.
 
 use std::collections::{HashSet, VecDeque};
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use dwell_consensus::clock::ClusterClock;
 use dwell_consensus::group::EffectSink;
 use dwell_consensus::raft::leadership::Leadership;
 use dwell_machine::limits::CONSUMER_LEASES_MAX;
-use dwell_machine::{CloseReason, Delivery, Effect, Released};
+use dwell_machine::{CloseReason, Delivery, Effect, Lease, Released, RevokeReason};
 use dwell_pools::{Flow, Reservation};
 use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
@@ -33,6 +33,10 @@ const INLINE_BYTES_MAX: usize = 4 * 1024 * 1024;
 pub enum StreamEvent {
     /// A delivery to send to the consumer.
     Deliver(Delivery),
+    /// The consumer lost a lease that it had not settled.
+    Revoked(Lease, RevokeReason),
+    /// The consumer entered or left on-demand mode.
+    FlowChanged { on_demand: bool },
     /// The consumer was closed.
     Close(CloseReason),
 }
@@ -85,6 +89,9 @@ pub struct Waiter<'a> {
     signals: Arc<QueueSignals>,
     /// The receiver for change notifications. It is `None` only while the waiter is being dropped.
     changed: Option<watch::Receiver<()>>,
+    /// Whether to wake another call on drop. Without this, a call that is cancelled after a wakeup would leave the
+    /// others waiting.
+    wakes_next: bool,
 }
 
 /// Routes the events of one Raft group to the consume streams and long-polling calls on this node.
@@ -164,9 +171,10 @@ impl Dispatcher {
 
     /// Registers a new consume stream. Consumers are added to it later.
     pub fn subscribe(self: &Arc<Self>, flow: Flow) -> Subscription {
-        // The channel has room for one event per in-flight delivery and one close event per consumer. A consumer with
-        // extra credit may also need all its deliveries resent when it resumes.
-        let (sender, events) = mpsc::channel(STREAM_CREDIT_MAX + CONSUMER_LEASES_MAX as usize + STREAM_CONSUMERS_MAX);
+        // The channel has room for a delivery and a revocation per unit of credit, and one close event per consumer. A
+        // consumer with extra credit may also need all its deliveries resent when it resumes.
+        let (sender, events) =
+            mpsc::channel(2 * STREAM_CREDIT_MAX + CONSUMER_LEASES_MAX as usize + STREAM_CONSUMERS_MAX);
         let (inline, ended) = Default::default();
         let sink = Sink { events: sender, inline, flow, ended };
         self.metrics.streams.inc();
@@ -179,7 +187,7 @@ impl Dispatcher {
     pub fn waiter(&self, queue: u64) -> Waiter<'_> {
         let mut waiters = self.waiters.lock();
         let signals = waiters.entry(queue).or_default().clone();
-        Waiter { dispatcher: self, queue, changed: Some(signals.changed.subscribe()), signals }
+        Waiter { dispatcher: self, queue, changed: Some(signals.changed.subscribe()), signals, wakes_next: false }
     }
 
     fn deliver(&self, attachment: u64, mut delivery: Delivery) {
@@ -193,6 +201,12 @@ impl Dispatcher {
             delivery.message = None;
         }
         sink.send(attachment, StreamEvent::Deliver(delivery));
+    }
+
+    fn notify(&self, attachment: u64, event: StreamEvent) {
+        if let Some(sink) = self.attachments.lock().get(&attachment) {
+            sink.send(attachment, event);
+        }
     }
 
     fn close(&self, attachment: u64, reason: CloseReason) {
@@ -254,6 +268,12 @@ impl EffectSink for Dispatcher {
                         self.delivered(&delivery);
                     }
                     self.deliver(attachment, delivery);
+                }
+                Effect::Revoked { attachment, lease, reason, .. } => {
+                    self.notify(attachment, StreamEvent::Revoked(lease, reason));
+                }
+                Effect::FlowChanged { attachment, on_demand, .. } => {
+                    self.notify(attachment, StreamEvent::FlowChanged { on_demand });
                 }
                 Effect::CloseConsumer { attachment, reason, .. } => self.close(attachment, reason),
                 Effect::UsersChanged => self.users_changed.notify_one(),
@@ -353,18 +373,22 @@ impl Waiter<'_> {
     /// Waits until a message may be ready or the queue itself changes. Returns `true` only in the latter case, which
     /// means that the queue was deleted or its idle TTL changed.
     pub async fn wait(&mut self) -> bool {
+        self.wakes_next = false;
         let Some(changed) = &mut self.changed else { return true };
         tokio::select! {
             biased;
             _ = changed.changed() => true,
-            () = self.signals.ready.notified() => false,
+            () = self.signals.ready.notified() => {
+                self.wakes_next = true;
+                false
+            }
         }
     }
 
-    /// Wakes the next `Receive` call that is waiting on this queue. The dispatcher wakes only one call, even if several
-    /// messages are ready.
-    pub fn wake_next(&self) {
-        self.signals.ready.notify_one();
+    /// Wakes the next `Receive` call that is waiting on this queue, once this waiter is dropped. The dispatcher wakes
+    /// only one call, even if several messages are ready.
+    pub fn wake_next(&mut self) {
+        self.wakes_next = true;
     }
 }
 
@@ -374,6 +398,8 @@ impl Drop for Waiter<'_> {
         self.changed = None;
         if self.signals.changed.is_closed() {
             waiters.remove(&self.queue);
+        } else if self.wakes_next {
+            self.signals.ready.notify_one();
         }
     }
 }
@@ -391,17 +417,35 @@ impl Drop for Subscription {
 mod tests {
     use dwell_consensus::clock::{ClockMetrics, SystemClock};
     use dwell_machine::MessageRecord;
+    use futures::FutureExt as _;
     use prometheus::Registry;
 
     use super::*;
+
+    fn dispatcher() -> Arc<Dispatcher> {
+        let registry = Registry::new();
+        let clock = ClusterClock::new(1, Arc::new(SystemClock), ClockMetrics::register(&registry).unwrap());
+        Dispatcher::new(clock, DispatcherMetrics::register(&registry).unwrap())
+    }
+
+    #[tokio::test]
+    async fn a_cancelled_long_poll_passes_on_only_an_unused_wakeup() {
+        let dispatcher = dispatcher();
+        let [mut cancelled, mut blocked, mut last] = [1; 3].map(|queue| dispatcher.waiter(queue));
+        dispatcher.effects(vec![Effect::Wake { queue: 1 }], Vec::new());
+        assert_eq!(cancelled.wait().now_or_never(), Some(false));
+        drop(cancelled);
+        assert_eq!(blocked.wait().now_or_never(), Some(false));
+        assert_eq!(blocked.wait().now_or_never(), None);
+        drop(blocked);
+        assert_eq!(last.wait().now_or_never(), None);
+    }
 
     #[tokio::test]
     async fn headers_count_toward_the_limit_on_cached_messages() {
         const HEADER_BYTES: usize = 60_000;
         const MESSAGES: usize = 2 * INLINE_BYTES_MAX / HEADER_BYTES;
-        let registry = Registry::new();
-        let clock = ClusterClock::new(1, Arc::new(SystemClock), ClockMetrics::register(&registry).unwrap());
-        let dispatcher = Dispatcher::new(clock, DispatcherMetrics::register(&registry).unwrap());
+        let dispatcher = dispatcher();
         let memory = dwell_pools::DeliveryMemory::new(1 << 30, 0);
         let mut subscription = dispatcher.subscribe(memory.flow(()));
         subscription.add(1);

@@ -191,6 +191,12 @@ pub enum RequestError {
          explicitly"
     )]
     ClocksDisagree,
+    /// The request needs a manual clock, which only a test server has.
+    #[error("cannot advance the clock: this server runs in real time; use `dwell test-server` for a manual clock")]
+    NoManualClock,
+    /// The request is incompatible with a manual clock. The string names the action.
+    #[error("cannot {0}: a test server is a single node whose clock can only be advanced; use `dwell dev` instead")]
+    ManualClock(&'static str),
     /// Password hashing failed, or the hashing queue is full.
     #[error(transparent)]
     Password(#[from] PasswordError),
@@ -226,6 +232,7 @@ impl From<RequestError> for Status {
             RequestError::Namespace(NamespaceError::NotMember(_)) => Code::NotFound,
             RequestError::Namespace(NamespaceError::Leaderless { .. }) => return unavailable(error.to_string()),
             RequestError::Namespace(_) | RequestError::ClocksDisagree => Code::FailedPrecondition,
+            RequestError::NoManualClock | RequestError::ManualClock(_) => Code::FailedPrecondition,
             RequestError::TooManyWatched { .. } => Code::ResourceExhausted,
             RequestError::Password(reason) => reason.code(),
             RequestError::Propose(_)

@@ -9,7 +9,7 @@ use dwell_consensus::group::Group;
 use dwell_consensus::types::GroupId;
 use parking_lot::Mutex;
 use prometheus::Registry;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
 use crate::broker::local::LocalBroker;
@@ -43,6 +43,7 @@ pub struct Replicas {
     started: Instant,
     /// Whether startup is complete. Set the first time that every replica on this node has a leader.
     have_begun: Arc<AtomicBool>,
+    elected: Arc<Notify>,
 }
 
 impl Replicas {
@@ -54,6 +55,7 @@ impl Replicas {
             offline: Arc::default(),
             started: Instant::now(),
             have_begun: Arc::default(),
+            elected: Arc::default(),
         }
     }
 
@@ -104,6 +106,11 @@ impl Replicas {
     /// Subscribes to changes in the set of running replicas.
     pub fn watch(&self) -> watch::Receiver<Running> {
         self.running.subscribe()
+    }
+
+    /// Returns the signal that the only replica of a namespace has become its leader.
+    pub fn elected(&self) -> &Arc<Notify> {
+        &self.elected
     }
 
     /// Returns all Raft groups on this node, starting with the system group.

@@ -3,8 +3,11 @@
 //! Each family of requests has its own submodule, and this module holds the shared helpers. Error messages include the
 //! path of the invalid field, the limit that applies, and the rejected value.
 
+mod conflict;
 mod consume;
+mod delivery_limits;
 mod exchanges;
+mod history;
 #[cfg(test)]
 mod malformed_input_tests;
 mod inventory;
@@ -22,18 +25,19 @@ mod time;
 mod users;
 mod time_zones;
 
-pub use consume::{attach, receive, set_credit};
+pub use consume::{attach, demand, receive, set_credit};
 pub use exchanges::{binding, declare_exchange};
+pub use history::history_subject;
 pub use inventory::{Named, Selected, Wanted, browse, forecast, new_time, redrive, selection, target, wanted};
 pub use membership::{add_member, node_id};
 pub use namespaces::{create_namespace, namespace_field, namespace_name, update_namespace};
 pub use policies::{set_default_queue_type, set_policy};
 pub use publish::{producer, publish, transact};
 pub use scaling::{Scaling, scaled_namespace, scaling};
-pub use schedules::{declare_schedule, next_max, preview};
+pub use schedules::{cron_warnings, declare_schedule, next_max, preview};
 pub use settings::{queue_settings, update_queue};
 pub use settle::{ack, extend, nack};
-pub use time::set_cluster_time;
+pub use time::{advance_clock, cluster_time, set_cluster_time};
 pub use time_zones::load_time_zones;
 pub use users::{add_user, password, set_auth_methods, set_password, set_permission, user_name};
 

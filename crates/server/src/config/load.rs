@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use dwell_consensus::types::NodeId;
 use figment::Figment;
 use figment::providers::{Env, Format, Serialized, Toml};
-use figment::value::Dict;
+use figment::value::{Dict, Value};
 use serde::Serialize;
 
 use super::aliases::{self, WithAliases};
@@ -98,7 +98,7 @@ impl Config {
         // Keep only known settings, because Dwell clients also use environment variables that start with `DWELL_`.
         let environment = Env::prefixed("DWELL_").filter(|key| find(&key.as_str().to_lowercase()).is_some());
         let figment = figment.merge(WithAliases(environment)).merge(Serialized::defaults(overrides));
-        let config: Config = figment.extract().map_err(Box::new)?;
+        let config: Config = resolve_durations(figment.clone())?.extract().map_err(Box::new)?;
         let problems = config.problems();
         if !problems.is_empty() {
             return Err(ConfigError::Problems(problems));
@@ -112,6 +112,23 @@ impl Config {
         let effective = SETTINGS.iter().map(effective).collect();
         Ok((config, effective))
     }
+}
+
+/// Converts durations that are given as text, such as `"5s"`, to milliseconds. Rounds up, because 0 disables some
+/// settings.
+fn resolve_durations(mut figment: Figment) -> Result<Figment, ConfigError> {
+    let mut problems = Vec::new();
+    for key in SETTINGS.iter().map(|setting| setting.key).filter(|key| key.contains("_ms")) {
+        let Ok(Value::String(_, text)) = figment.find_value(key) else { continue };
+        match dwell_proto::duration::parse(&text) {
+            Ok(duration) => {
+                let milliseconds = u64::try_from(duration.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX);
+                figment = figment.merge(Serialized::default(key, milliseconds));
+            }
+            Err(error) => problems.push(Problem { field: key.to_owned(), problem: format!("{error} (got `{text}`)") }),
+        }
+    }
+    if problems.is_empty() { Ok(figment) } else { Err(ConfigError::Problems(problems)) }
 }
 
 /// Returns the source of a setting's value: `default`, a file path, an environment variable name, or `flag`.

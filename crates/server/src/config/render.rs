@@ -117,7 +117,8 @@ mod tests {
 3. Environment variables: `DWELL_` followed by the key in upper case, such as `DWELL_NODE_ID` for `node_id`.
 4. [Command-line flags](cli.md), which exist for the most common settings.
 
-Sizes are integers in bytes, and durations are integers in milliseconds. `dwell server --print-example` prints an
+Sizes are integers in bytes. A duration is an integer in milliseconds, or a
+[string with a unit](../concepts/time.md#durations) such as `\"5s\"`. `dwell server --print-example` prints an
 annotated [example file](../dwell.example.toml).
 
 By default, a node listens only on loopback. To accept remote connections, configure [TLS](../operations/tls.md) and

@@ -17,6 +17,21 @@ fn flags_win_over_the_file_which_wins_over_the_defaults() {
 }
 
 #[test]
+fn a_duration_is_milliseconds_or_text_with_a_unit() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("dwell.toml");
+    let load = |value: &str| {
+        std::fs::write(&file, format!("replace_node_after_ms = {value}\n")).unwrap();
+        Config::load(Some(&file), ConfigOverrides::default())
+    };
+    for value in ["5400000", "'1h 30m'", "'PT90M'"] {
+        assert_eq!(load(value).unwrap().replace_node_after_ms, 5_400_000, "{value}");
+    }
+    let error = load("'90M'").unwrap_err().to_string();
+    assert!(error.contains("`replace_node_after_ms` must not use the ambiguous unit `M`"), "{error}");
+}
+
+#[test]
 fn an_unknown_key_and_a_missing_file_are_refused() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("dwell.toml");

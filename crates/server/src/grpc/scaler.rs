@@ -3,7 +3,7 @@
 //! Each node responds from its local replica, even if that replica is a follower. This suits autoscalers, which poll
 //! often, tolerate slightly stale data, and need a response even when there is no leader.
 
-mod demand;
+mod workload;
 
 use std::any::Any;
 use std::time::Duration;
@@ -29,7 +29,7 @@ use tokio::time::{Interval, MissedTickBehavior, interval};
 use tonic::body::Body;
 use tonic::{Code, Request, Response, Status};
 
-use self::demand::Demand;
+use self::workload::Workload;
 use crate::admission::per_user_limits::{PREFIX_BYTES, PerUserLimits};
 use crate::admission::principal::{fairness_key, on_behalf_of};
 use crate::broker::context::CallContext;
@@ -194,7 +194,7 @@ impl Scaler {
             return Err(Invalid { field: "metricName".into(), problem: format!("must be `{METRIC_NAME}`") }.into());
         }
         let scaling = validate::scaling(request.scaled_object_ref.unwrap_or_default())?;
-        let messages = self.replica(namespace).await?.demand(&scaling).await?.messages(&scaling);
+        let messages = self.replica(namespace).await?.workload(&scaling).await?.messages(&scaling);
         let value = MetricValue {
             metric_name: METRIC_NAME.to_owned(),
             metric_value: signed(messages),
@@ -240,19 +240,19 @@ impl Replica {
     ///
     /// Each queue is read separately instead of from one consistent view, so that log entries can be applied between
     /// the reads.
-    async fn demand(&self, scaling: &Scaling) -> Result<Demand, RequestError> {
+    async fn workload(&self, scaling: &Scaling) -> Result<Workload, RequestError> {
         self.check_current()?;
         let clock_ms = self.clock.now_ms();
         let lead_time_ms = scaling.lead_time_ms;
-        let mut total = Demand::default();
+        let mut total = Workload::default();
         for queue in &scaling.queues {
             let name = queue.clone();
-            let demand = self.executor.read_permit(Consistency::Stale).await.read(move |machine, store| {
+            let workload = self.executor.read_permit(Consistency::Stale).await.read(move |machine, store| {
                 // Use the later of the state machine's clock and this node's clock. The state machine's clock may lag
                 // because it advances only when log entries are applied, but it can also be ahead.
-                Demand::soon(machine, store, &name, machine.now_ms().max(clock_ms), lead_time_ms)
+                Workload::soon(machine, store, &name, machine.now_ms().max(clock_ms), lead_time_ms)
             });
-            total = total + demand.await??.ok_or_else(|| not_found(queue))?;
+            total = total + workload.await??.ok_or_else(|| not_found(queue))?;
         }
         Ok(total)
     }
@@ -263,10 +263,11 @@ impl Replica {
         self.check_current()?;
         let queues = scaling.queues.clone();
         let at_hand = self.executor.group().read(Consistency::Stale, move |machine| {
-            let demands = queues.iter().map(|queue| Demand::at_hand(machine, queue).ok_or_else(|| not_found(queue)));
-            demands.sum::<Result<Demand, Refusal>>()
+            let workloads =
+                queues.iter().map(|queue| Workload::at_hand(machine, queue).ok_or_else(|| not_found(queue)));
+            workloads.sum::<Result<Workload, Refusal>>()
         });
-        Ok(at_hand.await??.is_active(scaling) || self.demand(scaling).await?.is_active(scaling))
+        Ok(at_hand.await??.is_active(scaling) || self.workload(scaling).await?.is_active(scaling))
     }
 
     /// Fails if this replica is not up to date. A lagging replica could report non-empty queues as empty and cause a

@@ -81,6 +81,11 @@ impl GrpcService {
         let frames =
             if call.is_stream() && call.returns_leases() { codec::strict_frames(body) } else { codec::frames(body) };
         let mut admitted = match port {
+            // This check precedes authentication, because the credentials of another cluster would cause an error that
+            // the client does not retry.
+            Port::Client if self.is_for_another_cluster(&call) => {
+                return Err(unavailable("the call is addressed to another cluster; try another node"));
+            }
             Port::Client => self.router.admit(call).await?,
             Port::Peer => {
                 self.check_forwarder(&call)?;
@@ -97,7 +102,7 @@ impl GrpcService {
             && response.headers_mut().remove(metadata::CLUSTER).is_none()
             && admitted.call.named_namespace() == admitted.call.target_namespace()
         {
-            set_leader_header(&leadership.borrow(), response.headers_mut());
+            set_leader_headers(&leadership.borrow(), self.identity.id(), response.headers_mut());
         }
         // Do not wrap the body of a headers-only response, because its HEADERS frame must carry the END_STREAM flag.
         if response.body().is_end_stream() {
@@ -107,11 +112,18 @@ impl GrpcService {
             .map(|body| codec::response_body(holding(permit.guard_responses(codec::frames(body)), admitted.slot))))
     }
 
+    /// Returns `true` if the call names a cluster that this node is not known to belong to. A new cluster serves calls
+    /// before it has stored its ID, so a node without an ID must not accept every name.
+    fn is_for_another_cluster(&self, call: &Call) -> bool {
+        let Some(meant) = call.metadata().get(metadata::CLUSTER) else { return false };
+        Some(meant) != cluster_header(Some(self.identity.id_as_leader())).as_ref()
+    }
+
     /// Checks that a call on the peer port was forwarded by a node in this cluster. Without this check, a client could
     /// bypass authentication by calling the peer port directly.
     fn check_forwarder(&self, call: &Call) -> Result<(), Status> {
-        let own = cluster_header(Some(self.identity.id_as_leader()));
-        if call.metadata().get(metadata::CLUSTER).is_some_and(|meant| Some(meant) != own.as_ref()) {
+        if self.is_for_another_cluster(call) {
+            let own = cluster_header(Some(self.identity.id_as_leader()));
             let mut status = unavailable("the call was forwarded to a node of another cluster, which rejected it");
             status
                 .metadata_mut()
@@ -191,10 +203,13 @@ impl Visitor<BoxFuture<'static, Result<Body, Status>>> for Execution {
     }
 }
 
-fn set_leader_header(leadership: &Leadership, headers: &mut HeaderMap) {
+fn set_leader_headers(leadership: &Leadership, cluster_id: Option<u64>, headers: &mut HeaderMap) {
     if let Some((_, address)) = &leadership.leader
         && let Ok(value) = HeaderValue::from_str(&address.client)
     {
         headers.insert(metadata::LEADER, value);
+        if let Some(cluster) = cluster_header(cluster_id) {
+            headers.insert(metadata::CLUSTER, cluster);
+        }
     }
 }

@@ -103,7 +103,11 @@ pub(super) async fn run(context: &HostingContext) {
             system.reports.publish(report);
             metrics.hibernated.set(hibernated as i64);
         }
-        has_updates = tokio::time::timeout(INTERVAL, report_updates.changed()).await.is_ok();
+        has_updates = tokio::select! {
+            biased;
+            changed = tokio::time::timeout(INTERVAL, report_updates.changed()) => changed.is_ok(),
+            () = replicas.elected().notified() => false,
+        };
     }
 }
 

@@ -12,13 +12,14 @@ use std::time::Duration;
 use dwell_consensus::group::{Consistency, Group, GroupError, ReplicaOptions};
 use dwell_consensus::peer::PeerGroups;
 use dwell_consensus::raft::codec::Owner;
+use dwell_consensus::raft::leadership::Leadership;
 use dwell_consensus::raft::options::RaftOptions;
 use dwell_consensus::replica::lifecycle::{Assignment, Halted, Outcome, Placement, ReplicaStorage, ReplicaStores};
 use dwell_consensus::types::{DEFAULT_GROUP, GroupId, NodeAddress, NodeId};
 use dwell_machine::{BootstrapNode, Catalog, NamespaceRecord};
 use dwell_storage::corruption::Corruption;
 use prometheus::Registry;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::{Notify, Semaphore, watch};
 use tokio::task::JoinSet;
 use tracing::Instrument as _;
 
@@ -138,7 +139,8 @@ impl ReplicaManager {
         let (group_id, gate) = (record.group_id, stores.gate.clone());
         let snapshot_directory = stores.state.snapshot_directory().to_owned();
         let (system, registry) = (&self.resources, Registry::new());
-        let dispatcher = Dispatcher::new(system.clock.clone(), DispatcherMetrics::register(&registry)?);
+        let clock = system.clock.for_namespace();
+        let dispatcher = Dispatcher::new(clock.clone(), DispatcherMetrics::register(&registry)?);
         let published = PublishMetrics::register(&registry)?;
         let schedule_gate = SchedulePermissions::new(system).schedule_gate();
         let options = ReplicaOptions {
@@ -146,6 +148,7 @@ impl ReplicaManager {
             stores,
             raft: self.raft.clone(),
             bootstrap_nodes: bootstrap_nodes_of(record),
+            clock: clock.clone(),
             effects: dispatcher.clone(),
             timer_gate: schedule_gate.clone().map(|gate| gate as _),
         };
@@ -161,11 +164,15 @@ impl ReplicaManager {
         group.spawn(recovery::complete(group.clone(), self.storage.clone(), self.recovery.clone()));
         let (namespace, access) = (Namespace::new(&record.name, record.quotas), system.access.within(&record.name));
         group.spawn(count_usage(group.clone(), namespace.clone()));
-        let resources = Resources { group: group.clone(), dispatcher, published, namespace, access, ..system.clone() };
+        let resources =
+            Resources { group: group.clone(), dispatcher, clock, published, namespace, access, ..system.clone() };
         group.spawn(SchedulePermissions::new(&resources).enforce(schedule_gate));
         let served = resources.clone();
         let broker = Box::new(move || LocalBroker::new(&served));
         self.replicas.insert(Replica { resources, broker: LazyLock::new(broker), registry });
+        if record.nodes.len() == 1 {
+            group.spawn(signal_election(group.leadership.clone(), self.replicas.elected().clone()));
+        }
         tracing::info!(namespace = record.name, "replica started");
         Ok(group)
     }
@@ -305,6 +312,14 @@ fn bootstrap_nodes_of(record: &NamespaceRecord) -> Vec<(NodeId, NodeAddress)> {
         (*node_id, NodeAddress { peer: peer_address.clone(), client: client_address.clone() })
     };
     record.bootstrap_nodes.iter().filter(|_| record.epoch == 0 && record.origin == 0).map(bootstrap_node).collect()
+}
+
+/// Wakes the maintenance loop once a sole replica leads. Its election is instant, so waiting for the loop's next report
+/// would account for most of the time needed to create the namespace.
+async fn signal_election(mut leadership: watch::Receiver<Leadership>, elected: Arc<Notify>) {
+    if leadership.wait_for(|now| now.is_local && !now.is_cut_off).await.is_ok() {
+        elected.notify_one();
+    }
 }
 
 /// Keeps the namespace's quota usage up to date while this node is its leader.

@@ -28,6 +28,9 @@ pub enum ServerError {
     /// The configured cache and buffer sizes exceed the memory limit.
     #[error("{0}")]
     Memory(Problem),
+    /// The start time of a test server, in milliseconds since the Unix epoch, is out of range.
+    #[error("the start time must be in the years 2020 to 9999 (got {0} ms since 1970)")]
+    StartTime(i64),
     /// A TLS certificate or key is unreadable or invalid.
     #[error("TLS error: {0}")]
     Tls(#[from] dwell_transport::TlsError),
@@ -74,7 +77,7 @@ pub enum ServerError {
     /// A gRPC server failed.
     #[error("the gRPC server failed: {0}")]
     Serve(#[from] tonic::transport::Error),
-    /// A signal handler could not be installed.
+    /// A signal handler could not be installed, or a test server could not create its directory or sockets.
     #[error("server I/O error: {0}")]
     Io(#[from] std::io::Error),
     /// The reflection service rejected the protobuf descriptors.

@@ -66,7 +66,7 @@ async fn run_inner(config: Config) -> Result<(), ServerError> {
         peer_transport,
         ..Environment::default()
     };
-    let node = Box::pin(Node::start_inner(config, environment, registry.clone())).await?;
+    let node = Box::pin(Node::start_inner(config, environment, registry.clone(), None)).await?;
     let group = node.group().clone();
     hosts.follow(&group);
     let stopping = node.resources.stopping.clone();

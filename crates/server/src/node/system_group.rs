@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use dwell_consensus::clock::{Clock, ClockMetrics, ClusterClock};
+use dwell_consensus::clock::{Clock, ClockMetrics, ClusterClock, ManualClock};
 use dwell_consensus::group::{Group, GroupOptions};
 use dwell_consensus::identity::ClusterIdentity;
 use dwell_consensus::peer::announcer::Announcer;
@@ -42,8 +42,9 @@ impl SystemGroup {
         config: &Config,
         environment: &Environment,
         registry: &Registry,
+        manual_clock: Option<ManualClock>,
     ) -> Result<SystemGroup, ServerError> {
-        let clock = load_clock(config, environment.clock.clone(), registry)?;
+        let clock = load_clock(config, environment.clock.clone(), registry)?.with_manual(manual_clock);
         let dispatcher = Dispatcher::new(clock.clone(), DispatcherMetrics::register(registry)?);
         let peer_metrics = PeerMetrics::new(registry)?;
         let links = PeerLinks::over(environment.peer_transport.clone(), peer_metrics.clone());

@@ -70,7 +70,7 @@ impl Call {
     /// Returns the namespace whose Raft group executes the call, or `None` if the system Raft group executes it.
     pub fn target_namespace(&self) -> Option<String> {
         match self.operation()? {
-            ("Membership", "TransferLeader") => self.named_namespace(),
+            ("Membership", "TransferLeader") | ("Time", "AdvanceClock") => self.named_namespace(),
             ("Membership" | "Namespaces" | "Time" | "Users", _) => None,
             _ => self.named_namespace(),
         }

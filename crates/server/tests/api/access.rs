@@ -307,6 +307,7 @@ fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
             v1::BrowseMessagesRequest { queue: q(), ..Default::default() }.encode_to_vec(),
             "r",
         ),
+        ("Inventory/GetHistory", v1::GetHistoryRequest { queue: q(), ..Default::default() }.encode_to_vec(), "r"),
         ("Inventory/Forecast", v1::ForecastRequest { queue: q(), ..Default::default() }.encode_to_vec(), "r"),
         (
             "Schedules/DeclareSchedule",
@@ -360,6 +361,7 @@ fn table() -> Vec<(&'static str, Vec<u8>, &'static str)> {
         ("Policies/ListPolicies", list(), ""),
         ("Policies/SetDefaultQueueType", list(), "a"),
         ("Time/SetClusterTime", list(), "a"),
+        ("Time/AdvanceClock", list(), "a"),
         ("Users/AddUser", list(), "a"),
         ("Users/RemoveUser", list(), "a"),
         ("Users/SetPassword", list(), "a"),

@@ -37,6 +37,7 @@ impl Drop for Cluster {
 }
 
 /// The gRPC service clients for one node, usually a follower.
+#[derive(Clone)]
 pub struct Client {
     pub messages: MessagesClient<Channel>,
     pub queues: QueuesClient<Channel>,
@@ -51,6 +52,15 @@ pub struct Client {
 pub async fn client_of_a_follower() -> (Cluster, Client) {
     let (cluster, addresses) = start(|config| config);
     let client = connect(follower(&addresses, None).await);
+    (cluster, client)
+}
+
+/// Like [`client_of_a_follower`], but also declares the queue `q` once the newest command format is in use.
+pub async fn client_with_queue(settings: v1::QueueSettings) -> (Cluster, Client) {
+    let (cluster, mut client) = client_of_a_follower().await;
+    client.declare("probe", v1::QueueSettings::default()).await;
+    client.remembers_outcomes("probe").await;
+    client.declare("q", settings).await;
     (cluster, client)
 }
 
@@ -180,6 +190,11 @@ impl Client {
         self.messages.receive(request).await.unwrap().into_inner().deliveries
     }
 
+    pub async fn ack(&mut self, queue: &str, delivery: &v1::Delivery) {
+        let request = v1::AckRequest { queue: queue.into(), leases: vec![lease_of(delivery)], ..Default::default() };
+        assert_eq!(self.messages.ack(request).await.unwrap().into_inner().lost, []);
+    }
+
     pub async fn describe(&mut self, queue: &str) -> v1::Queue {
         let request = v1::DescribeQueueRequest { queue: queue.into(), ..Default::default() };
         self.queues.describe_queue(request).await.unwrap().into_inner().queue.unwrap()
@@ -198,6 +213,15 @@ pub fn message(queue: &str, body: impl Into<bytes::Bytes>) -> v1::PublishMessage
 pub fn delayed(queue: &str, delay_ms: i64) -> v1::PublishMessage {
     let timing = v1::Timing { visible: Some(v1::timing::Visible::DelayMs(delay_ms)), ..Default::default() };
     v1::PublishMessage { timing: Some(timing), ..message(queue, "delayed") }
+}
+
+/// Returns a message with the ID `m` for the queue `q`, to be published with the given conflict action.
+pub fn upsert(action: v1::ConflictAction, body: &'static str, delay_ms: i64) -> v1::PublishMessage {
+    v1::PublishMessage {
+        message: Some(v1::Message { message_id: "m".into(), body: body.into(), ..Default::default() }),
+        on_conflict: Some(v1::OnConflict { action: action.into(), max_wait_ms: 0 }),
+        ..delayed("q", delay_ms)
+    }
 }
 
 pub fn lease_of(delivery: &v1::Delivery) -> v1::Lease {

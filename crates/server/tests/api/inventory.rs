@@ -59,7 +59,7 @@ async fn recall_reschedule_and_expire_report_the_outcome_of_each_message() {
     let target = named(vec![sequences[0], sequences[1], u64::MAX]);
     let recall = v1::RecallRequest { target, ..Default::default() };
     let answers = client.inventory.recall(recall.clone()).await.unwrap().into_inner();
-    use v1::MutationOutcome::{Done, Leased, Recalled, Unknown};
+    use v1::MutationOutcome::{Done, Leased, Recalled, Revoked, Unknown};
     assert_eq!(outcomes(&answers), [Leased, Done, Unknown]);
     let answers = client.inventory.recall(recall).await.unwrap().into_inner();
     assert_eq!(outcomes(&answers), [Leased, Recalled, Unknown]);
@@ -71,7 +71,7 @@ async fn recall_reschedule_and_expire_report_the_outcome_of_each_message() {
 
     let revoke = v1::Target { revoke: true, ..named(vec![sequences[0]]).unwrap() };
     let expire = v1::ExpireNowRequest { target: Some(revoke), ..Default::default() };
-    assert_eq!(outcomes(&client.inventory.expire_now(expire).await.unwrap().into_inner()), [Done]);
+    assert_eq!(outcomes(&client.inventory.expire_now(expire).await.unwrap().into_inner()), [Revoked]);
     let leases = vec![lease_of(&held[0])];
     let ack = v1::AckRequest { queue: "q".into(), leases: leases.clone(), ..Default::default() };
     assert_eq!(client.messages.ack(ack).await.unwrap().into_inner().lost, leases);

@@ -4,8 +4,11 @@
 
 mod access;
 mod cluster;
+mod conflicts;
 mod consume;
 mod exchanges;
+mod flow_control;
+mod history;
 mod inventory;
 mod messages;
 mod policies;

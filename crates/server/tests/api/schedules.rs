@@ -12,7 +12,7 @@ fn every(every_ms: i64) -> v1::ScheduleDefinition {
 }
 
 fn cron(expression: &str, time_zone: &str) -> v1::ScheduleDefinition {
-    let cron = v1::Cron { expression: expression.into(), time_zone: time_zone.into() };
+    let cron = v1::Cron { expression: expression.into(), time_zone: time_zone.into(), ..Default::default() };
     v1::ScheduleDefinition { recurrence: Some(Recurrence::Cron(cron)), ..every(1000) }
 }
 
@@ -74,7 +74,7 @@ async fn a_schedule_is_declared_again_paused_triggered_resumed_and_deleted() {
     let described = describe(&mut client, 3).await;
     let schedule = described.schedule.unwrap();
     assert_eq!((schedule.paused, schedule.next_due_ms, described.next_due_ms), (true, 0, vec![]));
-    let utc = v1::Cron { expression: "0 9 * * *".into(), time_zone: "UTC".into() };
+    let utc = v1::Cron { expression: "0 9 * * *".into(), time_zone: "UTC".into(), ..Default::default() };
     assert_eq!(schedule.definition.unwrap().recurrence, Some(Recurrence::Cron(utc)));
 
     let trigger = v1::TriggerScheduleRequest { schedule: "s".into(), ..Default::default() };
@@ -175,8 +175,40 @@ async fn cron_expressions_are_canonicalized_and_equivalent_ones_compare_equal() 
     client.declare("q", v1::QueueSettings::default()).await;
     client.schedules.declare_schedule(declare(cron("0 22-2 * * fri-mon", ""), false)).await.unwrap();
     let shown = describe(&mut client, 0).await.schedule.unwrap().definition.unwrap().recurrence;
-    let expected = v1::Cron { expression: "0 22-23,0-2 * * FRI-SUN,MON".into(), time_zone: "UTC".into() };
+    let expected =
+        v1::Cron { expression: "0 22-23,0-2 * * FRI-SUN,MON".into(), time_zone: "UTC".into(), ..Default::default() };
     assert_eq!(shown, Some(Recurrence::Cron(expected)));
     let again = client.schedules.declare_schedule(declare(cron("0 0-2,22,23 * * 5,6,0,1", ""), false)).await.unwrap();
     assert!(!again.into_inner().created);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_declaration_returns_its_interpretation_and_next_due_times() {
+    let (_cluster, mut client) = client_of_a_follower().await;
+    let dialect = v1::CronDialect::Quartz.into();
+    let quartz = v1::Cron { expression: "0 0 9 ? * 2-6".into(), time_zone: "Asia/Tokyo".into(), dialect };
+    let definition = v1::ScheduleDefinition { recurrence: Some(Recurrence::Cron(quartz)), ..every(1000) };
+    let declared = client.schedules.declare_schedule(declare(definition, false)).await.unwrap().into_inner();
+    assert!(declared.expression.ends_with("MON-FRI"), "{declared:?}");
+    assert!(declared.description.ends_with("(Asia/Tokyo)"), "{declared:?}");
+    assert_eq!(declared.next_due.iter().map(|due| due.utc_offset_s).collect::<Vec<_>>(), [9 * 3600; 3]);
+}
+
+/// BullMQ 6.9.0 reports a postponed start date but keeps using the old one.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_interval_keeps_its_anchor_until_its_start_changes() {
+    let (_cluster, mut client) = client_of_a_follower().await;
+    let recurrence = Some(Recurrence::CalendarInterval(v1::CalendarInterval { months: 1, ..Default::default() }));
+    let monthly = v1::ScheduleDefinition { recurrence, firings_max: 2, ..every(1000) };
+    let next_due = async |client: &mut Client, start_at_ms: Option<i64>, replace: bool| {
+        let request = declare(v1::ScheduleDefinition { start_at_ms, ..monthly.clone() }, replace);
+        client.schedules.declare_schedule(request).await.unwrap().into_inner().next_due
+    };
+    let first = next_due(&mut client, None, false).await;
+    // Without `replace`, this would fail if the anchor had moved.
+    next_due(&mut client, None, false).await;
+    let start_ms = first[0].at_ms + 100 * 86_400_000;
+    let postponed = next_due(&mut client, Some(start_ms), true).await;
+    assert_eq!((postponed[0].at_ms, postponed.len()), (start_ms, 2));
+    assert!(next_due(&mut client, None, true).await[0].at_ms < start_ms);
 }

@@ -108,3 +108,13 @@ async fn simultaneous_schedules_each_fire_once() {
     };
     tokio::time::timeout(Duration::from_secs(25), all).await.expect("every schedule should fire");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_production_cluster_refuses_to_advance_its_clock() {
+    let (_cluster, mut client) = client_of_a_follower().await;
+    client.declare("q", v1::QueueSettings::default()).await;
+    let request = v1::AdvanceClockRequest { duration_ms: HOUR_MS };
+    let refused = TimeClient::new(client.channel.clone()).advance_clock(request).await.unwrap_err();
+    assert_eq!(refused.code(), Code::FailedPrecondition);
+    assert!(refused.message().contains("dwell test-server"), "{refused:?}");
+}

@@ -17,7 +17,7 @@ const MONDAY_MS: i64 = 1_799_020_800_000;
 const HOUR_MS: i64 = 3_600_000;
 
 fn at_nine() -> v1::ScheduleDefinition {
-    let cron = v1::Cron { expression: "0 9 * * *".into(), time_zone: "America/Vancouver".into() };
+    let cron = v1::Cron { expression: "0 9 * * *".into(), time_zone: "America/Vancouver".into(), ..Default::default() };
     v1::ScheduleDefinition {
         recurrence: Some(Recurrence::Cron(cron)),
         start_at_ms: Some(MONDAY_MS),

@@ -183,6 +183,7 @@ fn clock_status(status: ClockStatus) -> v1::ClockStatus {
         ClockMode::Unset => v1::clock_status::Mode::Unset,
         ClockMode::Agreed => v1::clock_status::Mode::Agreed,
         ClockMode::Holdover => v1::clock_status::Mode::Holdover,
+        ClockMode::Manual => v1::clock_status::Mode::Manual,
     };
     let nodes = status.nodes.into_iter().map(|node| v1::NodeClock {
         node_id: node.node_id,

@@ -5,17 +5,18 @@ mod attachment;
 mod batch;
 mod consumer;
 mod deliver;
+mod flow_control;
 mod settle;
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
 use dwell_broker::MessageStream;
-use dwell_consensus::proposer::{Batching, FairnessKey};
+use dwell_consensus::proposer::FairnessKey;
 use dwell_consensus::raft::leadership::Tenure;
 use dwell_consensus::types::NodeId;
-use dwell_machine::{CloseReason, Command, FORMAT_V0_2, Reply, SetCredit};
+use dwell_machine::{CloseReason, Reply};
 use dwell_proto::v1::consume_request::Request as ConsumerRequest;
 use dwell_proto::v1::consume_response::Response as ConsumerResponse;
 use dwell_proto::{metadata, v1};
@@ -23,7 +24,7 @@ use futures::future::{BoxFuture, FutureExt};
 use futures::stream::{FuturesUnordered, StreamExt};
 use rustc_hash::FxHashMap;
 use tokio::time::MissedTickBehavior;
-use tonic::{Code, Status};
+use tonic::Status;
 
 use self::attachment::{Attached, DetachReason};
 use self::batch::Batch;
@@ -31,9 +32,9 @@ use self::consumer::{HeldLeases, Phase, StreamConsumer};
 use self::deliver::{Throttled, admitted};
 use crate::admission::per_user_limits::PerUserLimits;
 use crate::broker::context::CallContext;
-use crate::broker::dispatcher::{Dispatcher, STREAM_CONSUMERS_MAX, STREAM_CREDIT_MAX, Subscription};
+use crate::broker::dispatcher::{Dispatcher, STREAM_CONSUMERS_MAX, Subscription};
 use crate::broker::error::{Invalid, RequestError, failure_of, redirected};
-use crate::broker::executor::{Executor, accepted};
+use crate::broker::executor::Executor;
 use crate::broker::handlers::deliveries::{DeliveryLoader, leases_of};
 use crate::broker::output::{HandlerOutput, MessageLimit, Output, not_leader};
 use crate::broker::resources::Resources;
@@ -105,6 +106,7 @@ impl ConsumeHandler {
             numbers: FxHashMap::default(),
             pending: FuturesUnordered::new(),
             settling_leases: 0,
+            unsubmitted_demand: BTreeMap::new(),
             is_forwarder_stopping: false,
             is_half_closed: false,
             last_failure: None,
@@ -130,6 +132,8 @@ struct ConsumerStream {
     numbers: FxHashMap<u64, u32>,
     pending: FuturesUnordered<BoxFuture<'static, Done>>,
     settling_leases: usize,
+    /// The demand that has not been proposed yet, by consumer number.
+    unsubmitted_demand: BTreeMap<u32, u32>,
     /// Whether the node that forwards this stream is shutting down.
     is_forwarder_stopping: bool,
     /// Whether the client has closed its side of the stream. If so, any consumer that is still attaching is closed as
@@ -150,6 +154,7 @@ enum Done {
     Attached { number: u32, attachment: u64, outcome: Result<Attached, RequestError> },
     Settled { number: u32, leases: usize, outcome: Result<v1::Settled, Status> },
     CreditSet { number: u32, attachment: u64, credit: u32, outcome: Result<Reply, RequestError> },
+    Demanded { number: u32, attachment: u64, outcome: Result<Reply, RequestError> },
     Detached { number: u32 },
 }
 
@@ -249,6 +254,9 @@ impl ConsumerStream {
             if let Err(end) = step.and(flushed) {
                 return end;
             }
+            if !self.unsubmitted_demand.is_empty() {
+                Box::pin(self.submit_demand()).await;
+            }
         }
     }
 
@@ -305,15 +313,11 @@ impl ConsumerStream {
                 Ok(())
             }
             Done::CreditSet { number, attachment, credit, outcome } => {
-                let Some(consumer) = self.consumer_of(number, attachment) else { return Ok(()) };
-                match outcome.map_err(failure_of) {
-                    Ok(_) => consumer.holding.credit = credit,
-                    // The lease quota is used up. Keep the consumer, because its acks are what frees leases.
-                    Err(failure) if failure.code == Code::ResourceExhausted as i32 => {
-                        consumer.is_credit_deferred = true
-                    }
-                    Err(failure) => self.end(number, failure),
-                }
+                self.credit_set(number, attachment, credit, outcome);
+                Ok(())
+            }
+            Done::Demanded { number, attachment, outcome } => {
+                self.demanded(number, attachment, outcome);
                 Ok(())
             }
             Done::Detached { number } => {
@@ -380,6 +384,7 @@ impl ConsumerStream {
             Some(ConsumerRequest::Nack(nack)) => self.nack(number, nack).await,
             Some(ConsumerRequest::Extend(extend)) => self.extend(number, extend).await,
             Some(ConsumerRequest::Credit(credit)) => self.set_credit(number, credit).await,
+            Some(ConsumerRequest::Demand(demand)) => self.demand(number, demand),
             Some(ConsumerRequest::Close(_)) => self.leave(number, DetachReason::Closed),
             Some(ConsumerRequest::Detach(_)) => self.leave(number, DetachReason::Graceful),
             None => return Err(refused("request", "must not be empty")),
@@ -429,6 +434,7 @@ impl ConsumerStream {
             requested_credit: v1::SetCredit::default(),
             is_credit_deferred: false,
             deferred_ticks: 0,
+            on_demand: false,
             started,
             phase,
         };
@@ -455,16 +461,6 @@ impl ConsumerStream {
         Ok(attach)
     }
 
-    fn admit_credit(&self, field: &str, more: u32) -> Result<(), Invalid> {
-        let credit: usize = self.consumers.values().map(|consumer| consumer.holding.credit as usize).sum();
-        if credit + more as usize > STREAM_CREDIT_MAX {
-            let total = credit + more as usize;
-            let problem = format!("would raise the stream's total credit to {total}; the limit is {STREAM_CREDIT_MAX}");
-            return Err(invalid_field(field, problem));
-        }
-        Ok(())
-    }
-
     async fn attached(
         &mut self,
         number: u32,
@@ -473,7 +469,7 @@ impl ConsumerStream {
     ) -> Result<(), StreamEnd> {
         // The client may have detached the consumer in the meantime.
         let Some(consumer) = self.consumer_of(number, attachment) else { return Ok(()) };
-        let Attached { consumer: machine_consumer, resumed, lost } = match outcome {
+        let Attached { consumer: machine_consumer, resumed, lost, on_demand } = match outcome {
             Ok(attached) => attached,
             Err(error) => {
                 self.end(number, failure_of(error));
@@ -483,9 +479,10 @@ impl ConsumerStream {
         let consumer_id = consumer.consumer_id.clone();
         let queue = consumer.queue.clone();
         let (early, credit) = consumer.attached(machine_consumer);
+        consumer.on_demand = on_demand;
         let exclusive = consumer.exclusive;
         tracing::debug!(namespace = self.handler.namespace.name(), queue, consumer_id, resumed, "consumer attached");
-        let response = v1::Attached { consumer_id, resumed, lost: leases_of(lost), exclusive };
+        let response = v1::Attached { consumer_id, resumed, lost: leases_of(lost), exclusive, on_demand };
         self.batch.push(number, ConsumerResponse::Attached(response));
         if self.is_half_closed {
             // Close the consumer, because the client has closed its side of the stream and can no longer send acks.
@@ -497,55 +494,6 @@ impl ConsumerStream {
             self.set_credit(number, credit).await;
         }
         self.take_events()
-    }
-
-    async fn set_credit(&mut self, number: u32, set: v1::SetCredit) {
-        let old =
-            self.consumers.get(&number).map(|consumer| consumer.holding.credit).ok_or_else(|| not_attached(number));
-        let admit = |old| self.admit_credit("credit", validate::set_credit(set)?.saturating_sub(old));
-        if let Err(error) = old.and_then(admit) {
-            return self.end(number, failure_of(RequestError::from(error)));
-        }
-        let Some(target) = self.consumers.get_mut(&number) else { return };
-        let consumer = match &mut target.phase {
-            Phase::Attached { consumer } => *consumer,
-            Phase::Attaching { credit, .. } => {
-                // Keep only the latest credit (prefetch) update, but never overwrite a pending cancellation.
-                *credit = credit.filter(|earlier| earlier.cancel).or(Some(set));
-                return;
-            }
-        };
-        let (attachment, credit) = (target.attachment_id, if set.pause { 0 } else { set.credit });
-        target.attachment.record_credit(credit);
-        // A leader that runs Dwell 0.1.0 could not resume a consumer that has used extra credit.
-        let extra = if set.pause { 0 } else { set.extra_credit };
-        let is_deferred = extra > 0 && !self.handler.executor.group().proposer.supports_format(FORMAT_V0_2);
-        (target.requested_credit, target.is_credit_deferred) = (set, is_deferred);
-        let total = if is_deferred { credit } else { credit + extra };
-        let command = Command::SetCredit(SetCredit { consumer, attachment, credit: total, cancel: set.cancel });
-        // Submit the credit change before reading the next request, so that a later ack cannot trigger more deliveries
-        // than the new credit allows.
-        let pending = self.handler.executor.group().proposer.submit(command, Batching::Immediate).await;
-        let handler = self.handler.clone();
-        let setting = async move { handler.executor.in_tenure(pending.wait()).await.and_then(accepted) };
-        let done = setting.map(move |outcome| Done::CreditSet { number, attachment, credit, outcome });
-        self.pending.push(done.boxed());
-    }
-
-    /// Repeats the credit changes that could not be granted in full.
-    async fn retry_deferred_credit(&mut self) {
-        if !self.may_read() || self.stopping_node().is_some() {
-            return;
-        }
-        let mut deferred: Vec<(u32, v1::SetCredit)> = self
-            .consumers
-            .iter_mut()
-            .filter_map(|(number, consumer)| Some((*number, consumer.credit_to_retry()?)))
-            .collect();
-        deferred.sort_unstable_by_key(|(number, _)| *number);
-        for (number, set) in deferred {
-            self.set_credit(number, set).await;
-        }
     }
 
     /// Detaches a consumer at the client's request, and notifies the client once the consumer is detached.
@@ -583,6 +531,7 @@ impl ConsumerStream {
 
     fn remove(&mut self, number: u32) -> Option<StreamConsumer> {
         let consumer = self.consumers.remove(&number)?;
+        self.unsubmitted_demand.remove(&number);
         self.numbers.remove(&consumer.attachment_id);
         self.subscription.remove(consumer.attachment_id);
         Some(consumer)

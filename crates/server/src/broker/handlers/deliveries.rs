@@ -41,8 +41,8 @@ impl DeliveryLoader {
 
     /// Converts a delivery to its API representation and records the delivery in the message's trace.
     ///
-    /// Returns `None` if the message no longer exists. In that case, the lease has timed out, so the consumer does not
-    /// need the delivery.
+    /// Returns `None` if the message no longer exists. In that case, the lease has timed out or was revoked, so the
+    /// consumer does not need the delivery.
     pub(super) fn delivery(
         &self,
         queue: &str,

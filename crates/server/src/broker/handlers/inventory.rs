@@ -1,5 +1,7 @@
 //! Operations that inspect and mutate stored messages.
 
+mod history;
+
 use dwell_broker::MessageStream;
 use dwell_consensus::clock::ClusterClock;
 use dwell_machine::{ExpireNow, Mutation, Recall, Refusal};
@@ -138,6 +140,17 @@ impl InventoryHandler {
                 self.messages_by_id(permit, request.queue, message_id, after).await
             }
         }
+    }
+
+    #[tracing::instrument(skip_all, fields(namespace = self.namespace.name(), queue = %request.queue))]
+    pub async fn get_history(
+        &self,
+        call: &CallContext,
+        request: v1::GetHistoryRequest,
+    ) -> Result<v1::GetHistoryResponse, RequestError> {
+        let permit = self.executor.read_permit(call.consistency()).await;
+        self.in_flight.check_response_memory(call.principal.clone())?;
+        history::read(&self.executor, permit, &request).await
     }
 
     #[tracing::instrument(skip_all, fields(namespace = self.namespace.name(), queue = %request.queue))]

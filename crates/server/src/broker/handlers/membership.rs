@@ -29,6 +29,9 @@ impl MembershipHandler {
         _: &CallContext,
         request: v1::AddMemberRequest,
     ) -> Result<v1::AddMemberResponse, RequestError> {
+        if self.executor.group().clock.manual().is_some() {
+            return Err(RequestError::ManualClock("add a member"));
+        }
         let member = validate::add_member(request)?;
         let added =
             self.executor.group().membership().add_member(member.node_id, member.address, member.catch_up_timeout);

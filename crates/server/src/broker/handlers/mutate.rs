@@ -117,7 +117,8 @@ impl Mutator {
             } else {
                 self.executor.propose(run.clone().into()).await?
             };
-            let Reply::MutatedMatching { examined, mutated, leased, unchanged: more, not_redriven, next } = reply
+            let Reply::MutatedMatching { examined, mutated, revoked, leased, unchanged: more, not_redriven, next } =
+                reply
             else {
                 return Err(RequestError::UnexpectedReply);
             };
@@ -126,6 +127,7 @@ impl Mutator {
             progress.examined += examined;
             progress.matched += mutated + leased + without_origin + queue_missing + queue_full;
             progress.mutated += if count_only { 0 } else { mutated };
+            progress.revoked += if count_only { 0 } else { revoked };
             progress.leased += leased;
             progress.unchanged = u64::try_from(unchanged).unwrap_or(0);
             progress.without_origin += without_origin;
@@ -205,9 +207,10 @@ fn mutated_of(namespace: &Namespace, queue: &str, (sequence, outcome): (u64, Mut
         MutationOutcome::Acknowledged => v1::MutationOutcome::Acknowledged,
         MutationOutcome::Expired => v1::MutationOutcome::Expired,
         MutationOutcome::Discarded => v1::MutationOutcome::Discarded,
+        MutationOutcome::Revoked => v1::MutationOutcome::Revoked,
+        MutationOutcome::Replaced => v1::MutationOutcome::Replaced,
     };
     // If the message ID was not found, there is no sequence number from which to build a message handle.
-    let is_unknown_id = sequence == 0 && outcome == v1::MutationOutcome::Unknown;
-    let handle = (!is_unknown_id).then(|| handle_of(namespace, queue, sequence));
+    let handle = (sequence != 0).then(|| handle_of(namespace, queue, sequence));
     v1::MutationResult { handle, outcome: outcome.into() }
 }

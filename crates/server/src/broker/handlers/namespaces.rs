@@ -27,7 +27,7 @@ use crate::namespaces::restore::{NamespaceRestoreError, Restorer};
 
 /// The maximum time to wait for a new namespace to elect a leader before returning a retryable error.
 const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(10);
-const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(20);
+const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// The maximum time to wait for the next chunk of a backup during a restore.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(60);
 /// The default number of replicas per namespace, provided that the cluster has enough nodes.

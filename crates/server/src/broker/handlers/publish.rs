@@ -4,7 +4,10 @@ mod stream;
 
 use dwell_consensus::clock::ClusterClock;
 use dwell_consensus::group::Consistency;
-use dwell_machine::{Command, OriginalState, PublishMessage, PublishResult, Reply, RoutedCopy, scoped_to_user};
+use dwell_machine::{
+    Command, ConflictOutcome, ConflictResult, OriginalState, PublishMessage, PublishResult, Reply, RoutedCopy,
+    scoped_to_user,
+};
 use dwell_proto::v1;
 use tonic::Status;
 
@@ -220,6 +223,7 @@ fn result_of(namespace: &Namespace, routing_key: &str, result: PublishResult, re
             v1::PublishResult {
                 duplicate: repeated || first.as_ref().is_some_and(|first| first.duplicate),
                 original_state: first.as_ref().map_or(0, |first| first.original_state),
+                conflict: first.as_ref().and_then(|first| first.conflict),
                 handle: first.and_then(|first| first.handle),
                 outcome: outcome.into(),
                 additional: copies.collect(),
@@ -247,7 +251,19 @@ fn copy_of(namespace: &Namespace, copy: RoutedCopy) -> v1::PublishCopy {
         handle: Some(handle_of(namespace, &copy.queue, copy.sequence)),
         duplicate: copy.first.is_some(),
         original_state: original_state.into(),
+        conflict: copy.conflict.map(conflict_to_proto),
     }
+}
+
+fn conflict_to_proto(conflict: ConflictResult) -> v1::ConflictResult {
+    let outcome = match conflict.outcome() {
+        ConflictOutcome::Inserted => v1::ConflictOutcome::Inserted,
+        ConflictOutcome::Kept => v1::ConflictOutcome::Kept,
+        ConflictOutcome::Replaced => v1::ConflictOutcome::Replaced,
+        ConflictOutcome::Rescheduled => v1::ConflictOutcome::Rescheduled,
+        ConflictOutcome::Successor => v1::ConflictOutcome::Successor,
+    };
+    v1::ConflictResult { outcome: outcome.into(), due_at_ms: signed(conflict.due_at_ms), capped: conflict.capped }
 }
 
 #[cfg(test)]
@@ -259,7 +275,7 @@ mod tests {
     }
 
     fn copy(queue: &str, sequence: u64, first: Option<OriginalState>) -> RoutedCopy {
-        RoutedCopy { queue: queue.into(), sequence, first }
+        RoutedCopy { queue: queue.into(), sequence, first, conflict: None }
     }
 
     #[test]
@@ -287,7 +303,12 @@ mod tests {
         let original_state = v1::OriginalState::Leased.into();
         assert_eq!(
             result.additional,
-            [v1::PublishCopy { handle: Some(handle_of(&shop(), "two", 3)), duplicate: true, original_state }]
+            [v1::PublishCopy {
+                handle: Some(handle_of(&shop(), "two", 3)),
+                duplicate: true,
+                original_state,
+                conflict: None
+            }]
         );
         assert_eq!(
             (result.outcome(), result.original_state()),

@@ -199,6 +199,8 @@ fn queue_of((queue, problems): (QueueView, Vec<String>)) -> v1::Queue {
         owner: queue.owner,
         declared_with: queue.declared_with,
         exclusive_owner: exclusive_owner.into(),
+        startable: queue.startable,
+        history_bytes: queue.history_bytes,
     }
 }
 
@@ -233,5 +235,8 @@ fn totals_to_proto(totals: Totals) -> v1::QueueTotals {
         routed: totals.routed,
         unroutable: totals.unroutable,
         delays_ignored: totals.delays_ignored,
+        replaced: totals.replaced,
+        revoked: totals.revoked,
+        snoozed: totals.snoozed,
     }
 }

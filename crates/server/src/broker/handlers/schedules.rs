@@ -7,8 +7,8 @@ use std::sync::Arc;
 use dwell_consensus::clock::ClusterClock;
 use dwell_consensus::group::Consistency;
 use dwell_machine::{
-    Command, ControlSchedule, Cron, DeleteSchedule, Inspector, Machine, Pattern, Refusal, Reply, ScheduleControl,
-    ScheduleDefinition, ScheduleView, TimeZoneDatabase,
+    Command, ControlSchedule, DeleteSchedule, Inspector, Pattern, Refusal, Reply, ScheduleControl, ScheduleDefinition,
+    ScheduleView, TimeZoneDatabase, describe_schedule,
 };
 use dwell_proto::v1;
 use dwell_proto::v1::schedule_definition::Recurrence;
@@ -29,6 +29,9 @@ use crate::broker::schedule_permissions::SchedulePermissions;
 use crate::broker::validate;
 use crate::broker::validate::Limits;
 use crate::namespaces::namespace::Namespace;
+
+/// The number of upcoming due times in the response to a declaration.
+const DECLARED_NEXT_MAX: usize = 3;
 
 /// Handles requests that manage schedules.
 #[derive(Clone)]
@@ -66,17 +69,31 @@ impl SchedulesHandler {
         let now_ms = self.clock.now_ms();
         let anchor_ms = self.anchor_ms(&request, now_ms).await?;
         let zones = self.tzdb.time_zones().await?;
-        let command = validate::declare_schedule(request, &self.limits, &zones, now_ms, anchor_ms);
-        let command = command?;
-        let schedule = command.schedule.clone();
+        let mut warnings = validate::cron_warnings(request.definition.as_ref());
+        let command = validate::declare_schedule(request, &self.limits, &zones, now_ms, anchor_ms)?;
+        let (schedule, mut definition) = (command.schedule.clone(), command.definition.clone());
         let command = scoped_to(&call.principal, Command::DeclareSchedule(Box::new(command)));
         let Reply::ScheduleDeclared { created } = self.executor.propose(command).await? else {
             return Err(RequestError::UnexpectedReply);
         };
-        let inspect_with = move |machine: &Machine, inspector: &mut Inspector<'_>| {
-            Some(inspector.declared_schedule(&machine.schedule(&schedule, 0)?))
-        };
-        Ok(v1::DeclareScheduleResponse { created, warnings: self.executor.warnings(inspect_with).await? })
+        let stored = self.executor.read_permit(Consistency::Stale).await.read(move |machine, _| {
+            let view = machine.schedule(&schedule, 0)?;
+            Some((Inspector::new(machine).declared_schedule(&view), view))
+        });
+        let mut next_due_ms = Vec::new();
+        // Another client may have deleted the schedule in the meantime.
+        if let Some((problems, view)) = stored.await? {
+            warnings.extend(problems.iter().map(ToString::to_string));
+            next_due_ms = self.next_due_of(&view, Arc::clone(&zones), DECLARED_NEXT_MAX).await?;
+            definition = view.definition;
+        }
+        Ok(v1::DeclareScheduleResponse {
+            created,
+            warnings,
+            description: describe_schedule(&definition),
+            expression: expression_of(&definition),
+            next_due: with_utc_offsets(&zones, &definition, &next_due_ms),
+        })
     }
 
     #[tracing::instrument(skip_all, fields(namespace = self.namespace.name(), schedule = %request.schedule))]
@@ -144,11 +161,7 @@ impl SchedulesHandler {
             .ok_or_else(|| RequestError::from(Refusal::ScheduleNotFound { schedule: request.schedule }))?;
         let zones = self.tzdb.time_zones().await?;
         let next_due_ms = self.next_due_of(&view, Arc::clone(&zones), next_max).await?;
-        let time_zone = match &view.definition.recurrence.pattern {
-            Some(Pattern::Cron(cron)) => &cron.time_zone,
-            _ => "",
-        };
-        let next_due = next_due_ms.iter().map(|at_ms| with_utc_offset(&zones, time_zone, *at_ms)).collect();
+        let next_due = with_utc_offsets(&zones, &view.definition, &next_due_ms);
         let history = std::mem::take(&mut view.history);
         let shown = view.clone();
         let problems = self.executor.warnings(move |_, inspector| Some(inspector.schedule(&shown))).await?;
@@ -193,14 +206,16 @@ impl SchedulesHandler {
     ) -> Result<v1::PreviewScheduleResponse, RequestError> {
         let now_ms = self.clock.now_ms();
         let zones = self.tzdb.time_zones().await?;
+        let warnings = validate::cron_warnings(request.definition.as_ref());
         let (definition, next_max) = validate::preview(request, &zones, now_ms)?;
-        let cron = match &definition.recurrence.pattern {
-            Some(Pattern::Cron(cron)) => cron.clone(),
-            _ => Cron::default(),
-        };
-        let next_due_ms = self.due_after(definition, Arc::clone(&zones), now_ms, next_max).await?;
-        let next_due = next_due_ms.iter().map(|at_ms| with_utc_offset(&zones, &cron.time_zone, *at_ms)).collect();
-        Ok(v1::PreviewScheduleResponse { next_due_ms, next_due, expression: cron.expression })
+        let next_due_ms = self.due_after(definition.clone(), Arc::clone(&zones), now_ms, next_max).await?;
+        Ok(v1::PreviewScheduleResponse {
+            next_due: with_utc_offsets(&zones, &definition, &next_due_ms),
+            next_due_ms,
+            expression: expression_of(&definition),
+            description: describe_schedule(&definition),
+            warnings,
+        })
     }
 
     async fn schedule_view(
@@ -218,10 +233,10 @@ impl SchedulesHandler {
     /// If the schedule already exists with the same interval, its anchor is reused so that redeclaring the schedule is
     /// idempotent. Otherwise, the anchor is `now_ms`.
     async fn anchor_ms(&self, request: &v1::DeclareScheduleRequest, now_ms: u64) -> Result<u64, RequestError> {
-        let Some(every_ms) = unanchored(request) else { return Ok(now_ms) };
+        let Some(requested) = unanchored(request) else { return Ok(now_ms) };
         check(&request.schedule)?;
         let existing = self.schedule_view(Consistency::Linearizable, &request.schedule).await?;
-        Ok(existing.and_then(|view| anchor_of(&view.definition, every_ms)).unwrap_or(now_ms))
+        Ok(existing.and_then(|view| anchor_of(&view.definition, requested)).unwrap_or(now_ms))
     }
 
     /// Returns up to `next_max` upcoming due times for a schedule, starting with any occurrences that are waiting to
@@ -232,6 +247,7 @@ impl SchedulesHandler {
         zones: Arc<TimeZoneDatabase>,
         next_max: usize,
     ) -> Result<Vec<i64>, RequestError> {
+        let next_max = view.firings_left.map_or(next_max, |left| next_max.min(left as usize));
         let mut due_ms = view.held_due_ms.clone();
         due_ms.sort_unstable();
         due_ms.truncate(next_max);
@@ -272,26 +288,43 @@ fn control(schedule: String, control: ScheduleControl) -> Command {
     Command::ControlSchedule(ControlSchedule { schedule, control: control.into() })
 }
 
-/// Pairs a due time with its UTC offset in `time_zone`. An empty time zone means UTC.
-fn with_utc_offset(zones: &TimeZoneDatabase, time_zone: &str, at_ms: i64) -> v1::DueTime {
-    let offset = u64::try_from(at_ms).ok().and_then(|at_ms| zones.offset_s(time_zone, at_ms));
-    v1::DueTime { at_ms, utc_offset_s: offset.and_then(|offset| i32::try_from(offset).ok()).unwrap_or(0) }
+/// Pairs each due time with its UTC offset in the schedule's time zone.
+fn with_utc_offsets(zones: &TimeZoneDatabase, definition: &ScheduleDefinition, due_ms: &[i64]) -> Vec<v1::DueTime> {
+    let offset_s = |at_ms: i64| {
+        let offset_s = zones.offset_s(definition.recurrence.time_zone()?, u64::try_from(at_ms).ok()?)?;
+        i32::try_from(offset_s).ok()
+    };
+    due_ms.iter().map(|&at_ms| v1::DueTime { at_ms, utc_offset_s: offset_s(at_ms).unwrap_or(0) }).collect()
 }
 
-/// Returns the schedule's interval if the request specifies neither an anchor nor a start time.
-fn unanchored(request: &v1::DeclareScheduleRequest) -> Option<u64> {
-    let definition = request.definition.as_ref()?;
-    match &definition.recurrence {
-        Some(Recurrence::Interval(interval)) if interval.anchor_ms.is_none() && definition.start_at_ms.is_none() => {
-            u64::try_from(interval.every_ms).ok()
-        }
-        _ => None,
+fn expression_of(definition: &ScheduleDefinition) -> String {
+    match &definition.recurrence.pattern {
+        Some(Pattern::Cron(cron)) => cron.expression.clone(),
+        _ => String::new(),
     }
 }
 
-fn anchor_of(definition: &ScheduleDefinition, every_ms: u64) -> Option<u64> {
-    match &definition.recurrence.pattern {
-        Some(Pattern::Interval(interval)) if interval.every_ms == every_ms => Some(interval.anchor_ms),
+/// Returns the schedule's interval if the request specifies neither an anchor nor a start time.
+fn unanchored(request: &v1::DeclareScheduleRequest) -> Option<&Recurrence> {
+    let definition = request.definition.as_ref().filter(|definition| definition.start_at_ms.is_none())?;
+    definition.recurrence.as_ref().filter(|recurrence| match recurrence {
+        Recurrence::Interval(interval) => interval.anchor_ms.is_none(),
+        Recurrence::CalendarInterval(interval) => interval.anchor_ms.is_none(),
+        Recurrence::Cron(_) | Recurrence::Dates(_) => false,
+    })
+}
+
+/// Returns the anchor of an existing schedule if it has the requested interval.
+fn anchor_of(existing: &ScheduleDefinition, requested: &Recurrence) -> Option<u64> {
+    match (existing.recurrence.pattern.as_ref()?, requested) {
+        // The request removes the start time, which must not survive as the anchor.
+        _ if existing.start_at_ms != 0 => None,
+        (Pattern::Interval(old), Recurrence::Interval(new)) => {
+            (signed(old.every_ms) == new.every_ms).then_some(old.anchor_ms)
+        }
+        (Pattern::CalendarInterval(old), Recurrence::CalendarInterval(new)) => {
+            ((old.days, old.months) == (new.days, new.months)).then_some(old.anchor_ms)
+        }
         _ => None,
     }
 }
@@ -308,10 +341,9 @@ mod tests {
 
     #[test]
     fn only_an_interval_without_anchor_or_start_is_unanchored() {
-        assert_eq!(unanchored(&every(1000, None, None)), Some(1000));
+        assert!(unanchored(&every(1000, None, None)).is_some());
         assert_eq!(unanchored(&every(1000, Some(5), None)), None);
         assert_eq!(unanchored(&every(1000, None, Some(5))), None);
-        assert_eq!(unanchored(&every(-1, None, None)), None);
         assert_eq!(unanchored(&v1::DeclareScheduleRequest::default()), None);
     }
 }

@@ -1,7 +1,8 @@
-//! The operation that sets cluster time.
+//! The operations that set and advance cluster time.
 
 use dwell_consensus::clock::ClusterClock;
-use dwell_machine::{Command, Reply};
+use dwell_consensus::group::Consistency;
+use dwell_machine::{Command, FireSchedules, Machine, Release, Reply};
 use dwell_proto::v1;
 use dwell_proto::v1::set_cluster_time_request::Target;
 
@@ -12,7 +13,7 @@ use crate::broker::executor::Executor;
 use crate::broker::resources::Resources;
 use crate::broker::validate;
 
-/// Handles requests to set the cluster time.
+/// Handles requests to set or advance the cluster time.
 #[derive(Clone)]
 pub struct TimeHandler {
     executor: Executor,
@@ -30,6 +31,9 @@ impl TimeHandler {
         _: &CallContext,
         request: v1::SetClusterTimeRequest,
     ) -> Result<v1::SetClusterTimeResponse, RequestError> {
+        if self.clock.manual().is_some() {
+            return Err(RequestError::ManualClock("set cluster time"));
+        }
         let agreed_ms = match request.target {
             // This fails unless a majority of the nodes' clocks agree on the time.
             Some(Target::Agreed(_)) => Some(self.clock.agreed_ms().ok_or(RequestError::ClocksDisagree)?),
@@ -57,4 +61,38 @@ impl TimeHandler {
             schedules: done.schedules,
         })
     }
+
+    #[tracing::instrument(skip_all)]
+    pub async fn advance_clock(
+        &self,
+        _: &CallContext,
+        request: v1::AdvanceClockRequest,
+    ) -> Result<v1::AdvanceClockResponse, RequestError> {
+        let clock = self.clock.manual().ok_or(RequestError::NoManualClock)?;
+        let _advancing = clock.lock().await;
+        let target_ms = validate::advance_clock(request, clock.now_ms())?;
+        let group = self.executor.group();
+        while let Some((at_ms, command)) =
+            group.read(Consistency::Stale, move |machine| next_step(machine, target_ms)).await?
+        {
+            clock.advance_to(at_ms);
+            self.executor.execute(command).await?;
+        }
+        Ok(v1::AdvanceClockResponse { cluster_time_ms: signed(clock.now_ms()) })
+    }
+}
+
+/// Returns the next command on the way to `target_ms` and the time at which to apply it, or `None` if the state machine
+/// has reached that time and nothing more is due.
+///
+/// A single jump would look like an outage: schedules would misfire, and a dead letter's TTL would start too late.
+fn next_step(machine: &Machine, target_ms: u64) -> Option<(u64, Command)> {
+    if machine.has_schedules_pending() {
+        // `turn` rotates between users, and a test server has no authentication.
+        return Some((machine.now_ms(), Command::FireSchedules(FireSchedules { turn: 0 })));
+    }
+    let until_ms = target_ms.max(machine.now_ms() + u64::from(machine.has_deferred_routing()));
+    let due_ms = machine.next_wake_ms().filter(|at_ms| *at_ms <= until_ms);
+    let at_ms = due_ms.or((machine.now_ms() < target_ms).then_some(target_ms))?;
+    Some((at_ms, Command::Release(Release {})))
 }

@@ -35,6 +35,7 @@ pub fn attach(attach: v1::Attach) -> Checked<machine::Attach> {
         exclusive: attach.exclusive,
         exclusive_owner: attach.exclusive_owner,
         cancelled: attach.cancelled,
+        supports_demand: attach.supports_demand,
         ..Default::default()
     })
 }
@@ -51,6 +52,11 @@ fn credit(field: &str, credit: u32) -> Checked<u32> {
 pub fn set_credit(set: v1::SetCredit) -> Checked<u32> {
     within("extra_credit", set.extra_credit.into(), 0, (CONSUMER_LEASES_MAX - CREDIT_MAX).into())?;
     credit("credit", set.credit)
+}
+
+/// Validates a request for more messages in on-demand mode. Returns their number.
+pub fn demand(demand: v1::Demand) -> Checked<u32> {
+    credit("demand.count", demand.count)
 }
 
 /// Validates a receive request. Returns the command and the wait time in milliseconds. The caller sets `bytes_max`.

@@ -119,6 +119,7 @@ static FIELDS: LazyLock<FxHashMap<TypeId, FieldOf>> = LazyLock::new(|| {
         ExpireMatchingRequest,
         RedriveMatchingRequest,
         GetMessageRequest,
+        GetHistoryRequest,
         BrowseMessagesRequest,
         ForecastRequest,
         PublishRequest,

@@ -11,7 +11,7 @@ use super::{
     Checked, Limits, count, header_types, headers, invalid, name, optional_time, priority, size_at_most, text, time,
     within,
 };
-use super::{settle, under};
+use super::{conflict, settle, under};
 
 /// Validates a publish request and converts it to a command.
 pub fn publish(request: v1::PublishRequest, limits: &Limits, now_ms: u64) -> Checked<machine::Publish> {
@@ -90,7 +90,7 @@ pub(super) fn publish_message(
     let expire_at_ms = optional_time("timing.expire_at_ms", timing.expire_at_ms, now_ms)?;
     let application = message.message.unwrap_or_default();
     let priority = priority("message.priority", application.priority)?;
-    Ok(machine::PublishMessage {
+    let mut checked = machine::PublishMessage {
         routing_key: message.routing_key,
         content: content(application, limits)?,
         priority,
@@ -109,7 +109,12 @@ pub(super) fn publish_message(
         zero_ttl: timing.zero_ttl,
         // An explicit delay of 0 overrides the queue's default delay.
         immediate: timing.visible == Some(Visible::DelayMs(0)),
-    })
+        on_conflict: None,
+    };
+    if let Some(given) = message.on_conflict {
+        checked.on_conflict = Some(conflict::on_conflict(given, &checked)?);
+    }
+    Ok(checked)
 }
 
 /// Validates a routing key. If `names_queues` is set, the key must be a valid queue name.

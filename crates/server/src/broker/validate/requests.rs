@@ -67,6 +67,10 @@ fn as_consume(bytes: Bytes) -> Result<Option<Command>, Refused> {
             set_credit(given)?;
             None
         }
+        Some(Request::Demand(given)) => {
+            demand(given)?;
+            None
+        }
         Some(Request::Close(_) | Request::Detach(_)) | None => None,
     })
 }
@@ -157,6 +161,13 @@ fn as_get(bytes: Bytes) -> Result<Option<Command>, Refused> {
     Ok(None)
 }
 
+fn as_history(bytes: Bytes) -> Result<Option<Command>, Refused> {
+    let request = decode::<v1::GetHistoryRequest>(bytes)?;
+    let (machine, store) = with_a_queue();
+    machine.history(&store, "q", history_subject(&request)?, None).unwrap();
+    Ok(None)
+}
+
 fn as_forecast(bytes: Bytes) -> Result<Option<Command>, Refused> {
     let horizons_ms = forecast(&decode::<v1::ForecastRequest>(bytes)?)?;
     let (machine, store) = with_a_queue();
@@ -231,6 +242,17 @@ fn settings() -> v1::QueueSettings {
         aging_ms: 1000,
         work_timeout_ms: 1000,
         dead_letter_strategy: 1,
+        rate_limit: Some(v1::RateLimit { count: 15, interval_ms: 1600, burst: 17 }),
+        concurrency_max: 18,
+        group_rate_limit: Some(v1::RateLimit { count: 19, interval_ms: 2000, burst: 21 }),
+        group_concurrency_max: 22,
+        round_robin: true,
+        history: Some(v1::HistorySettings {
+            disabled: false,
+            retention_ms: 2300,
+            bytes_max: 24_000,
+            all_messages: true,
+        }),
         amqp: Some(v1::AmqpSettings { queue_type: 2, overflow: 1, ..Default::default() }),
         ..Default::default()
     }
@@ -238,9 +260,14 @@ fn settings() -> v1::QueueSettings {
 
 fn definitions() -> Vec<v1::ScheduleDefinition> {
     use v1::schedule_definition::Recurrence;
-    let cron = v1::Cron { expression: "*/5 2-4 1,L * MON#2".to_owned(), time_zone: "Europe/Vienna".to_owned() };
+    let cron = v1::Cron {
+        expression: "*/5 2-4 1,L * MON#2".to_owned(),
+        time_zone: "Europe/Vienna".to_owned(),
+        ..Default::default()
+    };
     let patterns = [
         Recurrence::Cron(cron),
+        Recurrence::CalendarInterval(v1::CalendarInterval { months: 1, ..Default::default() }),
         Recurrence::Interval(v1::Interval { every_ms: 1000, anchor_ms: Some(SOON_MS) }),
         Recurrence::Dates(v1::Dates { at_ms: vec![SOON_MS, SOON_MS + 1] }),
     ];
@@ -265,7 +292,9 @@ pub fn requests() -> Vec<(Bytes, Convert)> {
     let namespace = || "default".to_owned();
     let queue = || "q".to_owned();
     let leases = || vec![v1::Lease { sequence: 1, token: 1 }, v1::Lease { sequence: 2, token: 300 }];
-    let messages = vec![message(), v1::PublishMessage { routing_key: queue(), ..Default::default() }];
+    let on_conflict = Some(v1::OnConflict { action: 2, max_wait_ms: 5000 });
+    let replacement = v1::PublishMessage { on_conflict, dedupe_id: String::new(), ..message() };
+    let messages = vec![message(), replacement, v1::PublishMessage { routing_key: queue(), ..Default::default() }];
     let published = v1::PublishRequest { namespace: namespace(), messages: messages.clone(), producer: producer() };
     add(published.encode_to_vec(), as_publish);
     let acks = vec![v1::QueueLeases { queue: queue(), leases: leases() }];
@@ -292,6 +321,7 @@ pub fn requests() -> Vec<(Bytes, Convert)> {
         }),
         Request::Extend(v1::SettleExtend { request_id: 1, leases: leases(), lease_timeout_ms: 1000 }),
         Request::Credit(v1::SetCredit { credit: 5, pause: true, cancel: true, extra_credit: 1 }),
+        Request::Demand(v1::Demand { count: 2 }),
     ] {
         add(v1::ConsumeRequest { request: Some(request), consumer: 7, started: Some(3) }.encode_to_vec(), as_consume);
     }
@@ -377,6 +407,8 @@ pub fn requests() -> Vec<(Bytes, Convert)> {
         let got = v1::GetMessageRequest { queue: queue(), sequence, message_id, after: 1, ..Default::default() };
         add(got.encode_to_vec(), as_get);
     }
+    let history = v1::GetHistoryRequest { queue: queue(), message_id: "m".to_owned(), ..Default::default() };
+    add(history.encode_to_vec(), as_history);
     let foreseen = v1::ForecastRequest { queue: queue(), horizons_ms: vec![0, 60_000], ..Default::default() };
     add(foreseen.encode_to_vec(), as_forecast);
     for definition in definitions() {

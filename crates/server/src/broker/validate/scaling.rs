@@ -112,10 +112,10 @@ fn queues(value: &str) -> Checked<Vec<String>> {
 }
 
 fn duration_ms(key: &str, value: &str) -> Checked<u64> {
-    match humantime::parse_duration(value).map(|duration| u64::try_from(duration.as_millis())) {
+    match dwell_proto::duration::parse(value).map(|duration| u64::try_from(duration.as_millis())) {
         Ok(Ok(duration_ms)) if duration_ms <= HORIZON_MS => Ok(duration_ms),
-        Ok(_) => invalid(key, format!("must be at most 10 years (got `{}`)", shown(value))),
-        Err(_) => invalid(key, format!("must be a duration such as 90s, 5m or 1h 30m (got `{}`)", shown(value))),
+        Ok(_) => invalid(key, format!("must be at most 3650d (got `{}`)", shown(value))),
+        Err(error) => invalid(key, format!("{error} (got `{}`)", shown(value))),
     }
 }
 
@@ -190,8 +190,8 @@ mod tests {
             ("messagesPerReplica", "0", "must be a whole number from 1 to 1000000000000 (got `0`)"),
             ("messagesPerReplica", "2.5", "must be a whole number from 1 to 1000000000000 (got `2.5`)"),
             ("activationMessages", "-1", "must be a whole number from 0 to 1000000000000 (got `-1`)"),
-            ("leadTime", "5", "must be a duration such as 90s, 5m or 1h 30m (got `5`)"),
-            ("leadTime", "11years", "must be at most 10 years (got `11years`)"),
+            ("leadTime", "5", "must be a duration such as 250ms, 5s, 15m, 1h 30m or PT15M (got `5`)"),
+            ("leadTime", "P3651D", "must be at most 3650d (got `P3651D`)"),
             ("countLeased", "yes", "must be true or false (got `yes`)"),
             (
                 "leadtime",

@@ -2,8 +2,8 @@
 
 use dwell_machine as machine;
 use dwell_machine::limits::{
-    DATES_MAX, HORIZON_MS, INTERVAL_MS_MIN, MISFIRE_AFTER_MS_DEFAULT, MISFIRES_MAX, SCHEDULE_JITTER_MS_MAX,
-    SCHEDULE_MESSAGE_BYTES_MAX,
+    DATES_MAX, HORIZON_MS, INTERVAL_DAYS_MAX, INTERVAL_MONTHS_MAX, INTERVAL_MS_MIN, MISFIRE_AFTER_MS_DEFAULT,
+    MISFIRES_MAX, SCHEDULE_JITTER_MS_MAX, SCHEDULE_MESSAGE_BYTES_MAX,
 };
 use dwell_proto::v1;
 use dwell_proto::v1::schedule_definition::Recurrence;
@@ -12,7 +12,7 @@ use super::publish::publish_message;
 use super::{Checked, Limits, count, invalid, name, optional_time, text, time, under, within};
 use crate::broker::error::Invalid;
 
-/// The default time zone for cron schedules.
+/// The default time zone for cron expressions and calendar intervals.
 const TIME_ZONE_DEFAULT: &str = "UTC";
 /// The maximum value of `misfire_after_ms`, which sets how late a schedule may fire before the occurrence counts as
 /// missed.
@@ -37,6 +37,10 @@ pub fn declare_schedule(
     let message = under("definition.message", publish_message(message, limits, now_ms).and_then(recurring))?;
     let definition =
         machine::ScheduleDefinition { message, ..under("definition", timing(given, zones, now_ms, anchor_ms))? };
+    // A partly rejected publish does not report the copies that it stored, so the schedule could not track them.
+    if definition.skip_overlapping && definition.message.independent {
+        return invalid("definition.message.independent", "must not be set in a schedule that skips overlapping runs");
+    }
     Ok(machine::DeclareSchedule {
         schedule: request.schedule,
         definition,
@@ -58,6 +62,9 @@ fn recurring(message: machine::PublishMessage) -> Checked<machine::PublishMessag
                 "must not be set in a schedule; use `delay_ms` or `ttl_ms`, which are relative to each firing",
             );
         }
+    }
+    if message.on_conflict.is_some() {
+        return invalid("on_conflict", "must not be set in a schedule; use the schedule's overlap policy instead");
     }
     if let Some(routing_override) = &message.routing_override {
         let field = if routing_override.queue.is_empty() { "additional_routing_keys" } else { "queue" };
@@ -107,8 +114,12 @@ fn timing(
         Some(Recurrence::Interval(given)) => {
             ("interval", machine::Pattern::Interval(under("interval", interval(given, now_ms, anchor_ms))?))
         }
+        Some(Recurrence::CalendarInterval(given)) => {
+            let interval = under("calendar_interval", calendar_interval(given, zones, now_ms, anchor_ms))?;
+            ("calendar_interval", machine::Pattern::CalendarInterval(interval))
+        }
         Some(Recurrence::Dates(given)) => ("dates", machine::Pattern::Dates(under("dates", dates(&given, now_ms))?)),
-        None => return invalid("recurrence", "must be set to `cron`, `interval` or `dates`"),
+        None => return invalid("recurrence", "must be set to `cron`, `interval`, `calendar_interval` or `dates`"),
     };
     let definition = machine::ScheduleDefinition {
         recurrence: machine::Recurrence { pattern: Some(pattern) },
@@ -121,6 +132,8 @@ fn timing(
         },
         misfires_max: misfires_max(given.misfire, given.misfires_max)?,
         message: machine::PublishMessage::default(),
+        firings_max: given.firings_max,
+        skip_overlapping: skips_overlapping(given.overlap)?,
     };
     check_recurrence(field, &definition, zones, now_ms)?;
     Ok(definition)
@@ -140,11 +153,44 @@ fn check_recurrence(
     }
 }
 
+/// Returns the warnings about a definition's cron expression. An invalid expression has none.
+pub fn cron_warnings(definition: Option<&v1::ScheduleDefinition>) -> Vec<String> {
+    match definition.and_then(|definition| definition.recurrence.as_ref()) {
+        Some(Recurrence::Cron(cron)) => translate(cron).map(|translation| translation.warnings).unwrap_or_default(),
+        _ => Vec::new(),
+    }
+}
+
+fn translate(given: &v1::Cron) -> Checked<machine::CronTranslation> {
+    let dialect = match v1::CronDialect::try_from(given.dialect) {
+        Ok(v1::CronDialect::Unspecified | v1::CronDialect::Dwell) => machine::CronDialect::Dwell,
+        Ok(v1::CronDialect::Kubernetes) => machine::CronDialect::Kubernetes,
+        Ok(v1::CronDialect::Spring) => machine::CronDialect::Spring,
+        Ok(v1::CronDialect::Quartz) => machine::CronDialect::Quartz,
+        Ok(v1::CronDialect::Eventbridge) => machine::CronDialect::EventBridge,
+        Err(_) => return invalid("dialect", format!("must be a valid cron dialect, 0 to 5 (got {})", given.dialect)),
+    };
+    machine::translate_cron(&given.expression, dialect)
+        .or_else(|error| invalid("expression", format!("is invalid: {error}")))
+}
+
+/// Checks the length of a time zone name, and applies the default. `check_recurrence` checks that the zone exists.
+fn zone_name(given: String) -> Checked<String> {
+    text("time_zone", &given)?;
+    Ok(if given.is_empty() { TIME_ZONE_DEFAULT.to_owned() } else { given })
+}
+
 fn cron(given: v1::Cron) -> Checked<machine::Cron> {
-    // Check only the length of the time zone name. `check_recurrence` later checks that the zone exists.
-    text("time_zone", &given.time_zone)?;
-    let time_zone = if given.time_zone.is_empty() { TIME_ZONE_DEFAULT.to_owned() } else { given.time_zone };
-    machine::Cron::new(&given.expression, time_zone).or_else(|error| {
+    let translation = translate(&given)?;
+    let inline_zone = translation.time_zone;
+    let time_zone = zone_name(match &inline_zone {
+        Some(inline) if given.time_zone.is_empty() => inline.clone(),
+        _ => given.time_zone,
+    })?;
+    if let Some(inline) = inline_zone.filter(|inline| *inline != time_zone) {
+        return invalid("time_zone", format!("must be omitted or match {inline} in the expression (got {time_zone})"));
+    }
+    machine::Cron::new(&translation.expression, time_zone).or_else(|error| {
         let reason = match error {
             machine::RecurrenceError::Expression(reason) => reason.to_string(),
             other => other.to_string(),
@@ -159,6 +205,24 @@ fn interval(given: v1::Interval, now_ms: u64, anchor_ms: u64) -> Checked<machine
     Ok(machine::Interval { every_ms, anchor_ms })
 }
 
+fn calendar_interval(
+    given: v1::CalendarInterval,
+    zones: &machine::TimeZoneDatabase,
+    now_ms: u64,
+    anchor_ms: u64,
+) -> Checked<machine::CalendarInterval> {
+    let v1::CalendarInterval { days, months, .. } = given;
+    for (field, length, max) in [("days", days, INTERVAL_DAYS_MAX), ("months", months, INTERVAL_MONTHS_MAX)] {
+        if length > max {
+            return invalid(field, format!("must be at most {max} {field} (got {length})"));
+        }
+    }
+    let anchor_ms = given.anchor_ms.map_or(Ok(anchor_ms), |anchor_ms| time("anchor_ms", anchor_ms, now_ms))?;
+    let time_zone = zone_name(given.time_zone)?;
+    let anchor_offset_s = zones.offset_s(&time_zone, anchor_ms).unwrap_or(0);
+    Ok(machine::CalendarInterval { days, months, anchor_ms, time_zone, anchor_offset_s })
+}
+
 fn dates(given: &v1::Dates, now_ms: u64) -> Checked<machine::Dates> {
     count("at_ms", given.at_ms.len(), 1, DATES_MAX)?;
     let mut at_ms = Vec::with_capacity(given.at_ms.len());
@@ -171,6 +235,13 @@ fn dates(given: &v1::Dates, now_ms: u64) -> Checked<machine::Dates> {
         at_ms.push(date);
     }
     Ok(machine::Dates { at_ms })
+}
+
+fn skips_overlapping(overlap: i32) -> Checked<bool> {
+    match v1::Overlap::try_from(overlap) {
+        Ok(overlap) => Ok(overlap == v1::Overlap::Skip),
+        Err(_) => invalid("overlap", format!("must be a valid overlap policy, 0 to 2 (got {overlap})")),
+    }
 }
 
 fn misfires_max(misfire: i32, max: u32) -> Checked<u32> {
@@ -247,12 +318,32 @@ mod tests {
         let now = NOW_MS as i64;
         let dates = |at_ms: Vec<i64>| Some(Recurrence::Dates(v1::Dates { at_ms }));
         let cron = |expression: String, time_zone: &str| {
-            Some(Recurrence::Cron(v1::Cron { expression, time_zone: time_zone.into() }))
+            Some(Recurrence::Cron(v1::Cron { expression, time_zone: time_zone.into(), ..Default::default() }))
         };
+        let calendar = |days, months, time_zone: &str| {
+            let interval = v1::CalendarInterval { days, months, anchor_ms: None, time_zone: time_zone.into() };
+            Some(Recurrence::CalendarInterval(interval))
+        };
+        let in_tokyo = |dialect| {
+            let expression = "CRON_TZ=Asia/Tokyo 0 9 * * *".to_owned();
+            Some(Recurrence::Cron(v1::Cron { expression, time_zone: "UTC".into(), dialect }))
+        };
+        let independent = Some(v1::PublishMessage { routing_key: "q".into(), independent: true, ..Default::default() });
         let with = |recurrence| v1::ScheduleDefinition { recurrence, ..every(1000) };
         for (definition, field) in [
             (every(99), "definition.interval.every_ms"),
             (with(None), "definition.recurrence"),
+            (with(calendar(3651, 0, "")), "definition.calendar_interval.days"),
+            (with(calendar(0, 121, "")), "definition.calendar_interval.months"),
+            (with(calendar(0, 0, "")), "definition.calendar_interval"),
+            (with(calendar(1, 0, "Europe/Nowhere")), "definition.calendar_interval"),
+            (with(in_tokyo(9)), "definition.cron.dialect"),
+            (with(in_tokyo(v1::CronDialect::Kubernetes.into())), "definition.cron.time_zone"),
+            (v1::ScheduleDefinition { overlap: 9, ..every(1000) }, "definition.overlap"),
+            (
+                v1::ScheduleDefinition { overlap: v1::Overlap::Skip.into(), message: independent, ..every(1000) },
+                "definition.message.independent",
+            ),
             (with(dates(vec![])), "definition.dates.at_ms"),
             (with(dates(vec![now; 1001])), "definition.dates.at_ms"),
             (with(dates(vec![now, now])), "definition.dates.at_ms[1]"),

@@ -7,10 +7,12 @@ use dwell_machine::limits::{
 };
 use dwell_proto::v1;
 
+use super::delivery_limits::{concurrency, group_concurrency, rate_limit};
+use super::history::history_settings;
 use super::{Checked, count, invalid, name, optional_name, priority, text, timeout, under, within};
 
 /// The number of queue settings that an update can name.
-const SETTINGS: usize = 22;
+const SETTINGS: usize = 28;
 /// The state machine's name for the redelivery limit, which API clients can set as either `delivery_limit` or
 /// `attempts_max`.
 const DELIVERY_LIMIT: &str = "delivery_limit";
@@ -64,6 +66,12 @@ fn copy(field: &str, from: &v1::QueueSettings, to: &mut v1::QueueSettings) -> bo
         "limits_ready" => to.limits_ready = from.limits_ready,
         "ready_bytes_max" => to.ready_bytes_max = from.ready_bytes_max,
         "dead_letter_strategy" => to.dead_letter_strategy = from.dead_letter_strategy,
+        "rate_limit" => to.rate_limit = from.rate_limit,
+        "concurrency_max" => to.concurrency_max = from.concurrency_max,
+        "group_rate_limit" => to.group_rate_limit = from.group_rate_limit,
+        "group_concurrency_max" => to.group_concurrency_max = from.group_concurrency_max,
+        "round_robin" => to.round_robin = from.round_robin,
+        "history" => to.history = from.history,
         _ => return false,
     }
     true
@@ -100,6 +108,12 @@ fn all(settings: v1::QueueSettings) -> Checked<machine::QueueSettings> {
         ready_bytes_max: settings.ready_bytes_max,
         dead_letter_strategy: dead_letter_strategy(settings.dead_letter_strategy)?.into(),
         amqp: settings.amqp.map(|given| under("amqp", amqp(given))).transpose()?,
+        rate_limit: rate_limit("rate_limit", settings.rate_limit)?,
+        concurrency_max: concurrency("concurrency_max", settings.concurrency_max)?,
+        group_rate_limit: rate_limit("group_rate_limit", settings.group_rate_limit)?,
+        group_concurrency_max: group_concurrency("group_concurrency_max", settings.group_concurrency_max)?,
+        round_robin: settings.round_robin,
+        history: under("history", history_settings(settings.history.unwrap_or_default()))?,
     })
 }
 
@@ -394,7 +408,7 @@ mod tests {
     #[test]
     fn an_update_rejects_an_empty_field_list_and_unknown_fields() {
         let none = v1::QueueSettings::default;
-        assert_eq!(updated(none(), &[]).unwrap_err(), "`fields` must have 1 to 22 entries (got 0)");
+        assert_eq!(updated(none(), &[]).unwrap_err(), "`fields` must have 1 to 28 entries (got 0)");
         assert_eq!(
             updated(none(), &["paused", "color"]).unwrap_err(),
             "`fields[1]` must name a queue setting (got `color`)"

@@ -47,7 +47,7 @@ pub fn record_ages(exported: &[ExportedQueues<'_>], now_ms: u64, scrape: &Regist
 type ReadQueue = fn(&QueueView) -> u64;
 
 /// The per-queue counters. They are replicated, so they survive a failover and are the same on every node.
-const TOTALS: [(&str, &str, ReadQueue); 18] = [
+const TOTALS: [(&str, &str, ReadQueue); 21] = [
     ("dwell_queue_published_total", "Messages published to the queue and stored.", |queue| queue.totals.published),
     ("dwell_queue_delivered_total", "Deliveries (leases granted), including redeliveries.", |queue| {
         queue.totals.delivered
@@ -108,6 +108,13 @@ const TOTALS: [(&str, &str, ReadQueue); 18] = [
         "Messages whose AMQP `x-delay` header was ignored because they did not pass through a delayed exchange.",
         |queue| queue.totals.delays_ignored,
     ),
+    ("dwell_queue_replaced_total", "Messages replaced by a newer message with the same ID.", |queue| {
+        queue.totals.replaced
+    }),
+    ("dwell_queue_revoked_total", "Leases revoked by a recall, reschedule or expiry.", |queue| queue.totals.revoked),
+    ("dwell_queue_snoozed_total", "Deliveries that a consumer postponed without using an attempt.", |queue| {
+        queue.totals.snoozed
+    }),
 ];
 
 /// Records the gauges and counters of each exported queue.
@@ -131,7 +138,13 @@ pub fn record_queues(exported: &[ExportedQueues<'_>], scrape: &Registry) -> prom
             by_state.with_label_values(&[namespace, name, state]).set(count as f64);
         }
     }
-    let gauges: [(&str, &str, ReadQueue); 2] = [
+    let gauges: [(&str, &str, ReadQueue); 4] = [
+        (
+            "dwell_queue_startable_messages",
+            "Ready messages that additional workers could start, given the queue's limits and groups.",
+            |queue| queue.startable,
+        ),
+        ("dwell_queue_history_bytes", "Size of the queue's message history.", |queue| queue.history_bytes),
         ("dwell_queue_bytes", "Total size of the message bodies in the queue.", |queue| queue.counts.bytes),
         (
             "dwell_queue_consumers",

@@ -25,6 +25,7 @@ pub(super) struct Attached {
     pub(super) consumer: u64,
     pub(super) resumed: bool,
     pub(super) lost: Vec<Lease>,
+    pub(super) on_demand: bool,
 }
 
 /// The reason why a consumer is detached from its stream.
@@ -121,8 +122,8 @@ impl ConsumeHandler {
         let outcome = self.executor.in_tenure(&mut attaching).await.and_then(accepted);
         let term = self.executor.group().leadership.borrow().term;
         let (consumer, resumed) = match outcome {
-            Ok(Reply::Attached { consumer, resumed, lost }) => {
-                let _ = answer.send(Ok(Attached { consumer, resumed, lost }));
+            Ok(Reply::Attached { consumer, resumed, lost, on_demand }) => {
+                let _ = answer.send(Ok(Attached { consumer, resumed, lost, on_demand }));
                 (consumer, resumed)
             }
             outcome => {

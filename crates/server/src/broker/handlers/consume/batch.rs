@@ -10,8 +10,8 @@ use crate::broker::output::{Chunk, DELIVERY_OVERHEAD_BYTES, Encoding};
 /// The size at which a batch is considered full. It includes message bodies, headers and dead-letter history. If a
 /// client stops reading, the server buffers only a few batches of this size.
 const BYTES_MAX: usize = 256 * 1024;
-/// The maximum number of deliveries in a batch. This limit matters when message bodies are tiny or omitted.
-const DELIVERIES_MAX: usize = 1024;
+/// The maximum number of deliveries and revocations in a batch. This limit matters when bodies are tiny or omitted.
+const LEASES_MAX: usize = 1024;
 
 /// The responses collected for the next write to a stream.
 #[derive(Debug, Default)]
@@ -19,6 +19,7 @@ pub(super) struct Batch {
     responses: Vec<v1::ConsumeResponse>,
     reservation: Reservation,
     deliveries: usize,
+    revocations: usize,
     bytes: usize,
     /// The size of the deliveries in the last response.
     last_bytes: usize,
@@ -49,13 +50,27 @@ impl Batch {
         self.last_bytes = bytes;
     }
 
+    /// Adds a revoked lease to the batch. It is appended to the last response if the consumer and reason are the same.
+    pub(super) fn revoke(&mut self, consumer: u32, lease: v1::Lease, reason: v1::RevokeReason) {
+        self.revocations += 1;
+        if let Some(v1::ConsumeResponse { consumer: last, response: Some(Response::Revoked(revoked)) }) =
+            self.responses.last_mut()
+            && *last == consumer
+            && revoked.reason() == reason
+        {
+            revoked.leases.push(lease);
+            return;
+        }
+        self.push(consumer, Response::Revoked(v1::Revoked { leases: vec![lease], reason: reason.into() }));
+    }
+
     /// Reserves `bytes` of memory for one more delivery. Returns false if not enough memory is available.
     pub(super) fn try_reserve(&mut self, flow: &Flow, bytes: usize) -> bool {
         flow.try_grow(&mut self.reservation, self.bytes + self.deliveries * DELIVERY_OVERHEAD_BYTES + bytes)
     }
 
     pub(super) fn is_full(&self) -> bool {
-        self.bytes >= BYTES_MAX || self.deliveries >= DELIVERIES_MAX
+        self.bytes >= BYTES_MAX || self.deliveries + self.revocations >= LEASES_MAX
     }
 
     /// Removes and returns the batched responses, or `None` if the batch is empty.
@@ -109,6 +124,23 @@ mod tests {
         }
         assert_eq!(shape(&mut batch), [(1, 2), (2, 1), (1, 1)]);
         assert!(batch.take(Encoding::Typed).is_none());
+    }
+
+    #[test]
+    fn revocations_are_merged_in_order_and_fill_the_batch() {
+        use v1::RevokeReason::{Recalled, TimedOut};
+        let mut batch = Batch::default();
+        for (consumer, reason) in [(1, Recalled), (1, Recalled), (1, TimedOut), (2, TimedOut)] {
+            batch.revoke(consumer, v1::Lease::default(), reason);
+        }
+        assert_eq!(batch.responses.len(), 3);
+        batch.deliver(2, delivery(1, 1));
+        for _ in 5..LEASES_MAX {
+            assert!(!batch.is_full());
+            batch.revoke(2, v1::Lease::default(), TimedOut);
+        }
+        assert!(batch.is_full());
+        assert_eq!(batch.responses.len(), 5, "a revocation must not overtake a delivery");
     }
 
     #[test]

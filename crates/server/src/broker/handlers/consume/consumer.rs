@@ -22,6 +22,8 @@ pub(super) struct StreamConsumer {
     pub(super) is_credit_deferred: bool,
     /// The number of consecutive retry ticks at which the credit was still deferred.
     pub(super) deferred_ticks: u64,
+    /// Whether the consumer is in on-demand mode, as last reported to the client.
+    pub(super) on_demand: bool,
     /// The lease token of the newest delivery that the client has started to process, or `None` if the client does not
     /// report its progress.
     pub(super) started: Option<u64>,

@@ -1,6 +1,6 @@
 //! Converts a stream's events to responses without exceeding the delivery memory limit.
 
-use dwell_machine::Delivery;
+use dwell_machine::{Delivery, Lease, RevokeReason};
 use dwell_pools::{Admission, STALL_TIMEOUT};
 use dwell_proto::v1;
 use dwell_proto::v1::consume_response::Response;
@@ -57,9 +57,20 @@ impl ConsumerStream {
                     return Ok(());
                 }
                 let delivery = self.handler.loader.delivery(&consumer.queue, delivery, self.message_limit);
-                let Some(delivery) = delivery.map_err(|error| StreamEnd::Failed(error.into()))? else { return Ok(()) };
+                let Some(delivery) = delivery.map_err(|error| StreamEnd::Failed(error.into()))? else {
+                    self.refund_demand(number);
+                    return Ok(());
+                };
                 consumer.holding.take(&delivery);
                 self.batch.deliver(number, delivery);
+            }
+            StreamEvent::Revoked(Lease { sequence, token }, reason) => {
+                self.batch.revoke(number, v1::Lease { sequence, token }, reason_to_proto(reason));
+            }
+            StreamEvent::FlowChanged { on_demand } => {
+                consumer.on_demand = on_demand;
+                self.unsubmitted_demand.remove(&number);
+                self.batch.push(number, Response::FlowChanged(v1::FlowChanged { on_demand }));
             }
             StreamEvent::Close(reason) => {
                 let failure = failure_of(closed(&consumer.queue, reason));
@@ -76,8 +87,11 @@ impl ConsumerStream {
         let Some(consumer) = self.consumers.get_mut(&number) else { return Ok(()) };
         self.subscription.release_messages();
         let mut uncounted = Some(&mut consumer.holding);
+        let mut is_removed = false;
         let load = || {
-            Ok(self.handler.loader.delivery(&consumer.queue, delivery.clone(), self.message_limit)?.map(|delivery| {
+            let loaded = self.handler.loader.delivery(&consumer.queue, delivery.clone(), self.message_limit)?;
+            is_removed = loaded.is_none();
+            Ok(loaded.map(|delivery| {
                 if let Some(holding) = uncounted.take() {
                     holding.take(&delivery);
                 }
@@ -86,6 +100,9 @@ impl ConsumerStream {
             }))
         };
         let sent = self.output.transfer(admission, load).await;
+        if is_removed {
+            self.refund_demand(number);
+        }
         sent.map_err(|status| if self.output.chunks.is_closed() { StreamEnd::Gone } else { StreamEnd::Failed(status) })
     }
 
@@ -100,5 +117,14 @@ impl ConsumerStream {
         }
         self.subscription.release_messages();
         self.output.chunks.send(unsent.into_inner()).await.map_err(|_| StreamEnd::Gone)
+    }
+}
+
+fn reason_to_proto(reason: RevokeReason) -> v1::RevokeReason {
+    match reason {
+        RevokeReason::Recalled => v1::RevokeReason::Recalled,
+        RevokeReason::Rescheduled => v1::RevokeReason::Rescheduled,
+        RevokeReason::Expired => v1::RevokeReason::Expired,
+        RevokeReason::TimedOut => v1::RevokeReason::TimedOut,
     }
 }

@@ -2,8 +2,8 @@
 
 use dwell_machine::limits::{DEDUPE_WINDOW_MS_DEFAULT, HORIZON_MS};
 use dwell_machine::{
-    AmqpOverflow, AmqpSettings, Backoff, BackoffKind, DeadLetter, DeadLetterStrategy, Overflow, QueueSettings,
-    QueueType,
+    AmqpOverflow, AmqpSettings, Backoff, BackoffKind, DeadLetter, DeadLetterStrategy, HistorySettings, Overflow,
+    QueueSettings, QueueType, RateLimit,
 };
 use dwell_proto::v1;
 
@@ -41,6 +41,12 @@ pub(super) fn settings_of(settings: QueueSettings) -> v1::QueueSettings {
         ready_bytes_max: settings.ready_bytes_max,
         dead_letter_strategy,
         amqp: settings.amqp.as_ref().map(amqp_to_proto),
+        rate_limit: settings.rate_limit.map(rate_limit_to_proto),
+        concurrency_max: settings.concurrency_max,
+        group_rate_limit: settings.group_rate_limit.map(rate_limit_to_proto),
+        group_concurrency_max: settings.group_concurrency_max,
+        round_robin: settings.round_robin,
+        history: settings.history.map(history_to_proto),
     }
 }
 
@@ -105,6 +111,15 @@ fn backoff_to_proto(backoff: &Backoff) -> v1::Backoff {
     }
 }
 
+fn rate_limit_to_proto(limit: RateLimit) -> v1::RateLimit {
+    v1::RateLimit { count: limit.count, interval_ms: signed(limit.interval_ms), burst: limit.burst }
+}
+
+fn history_to_proto(history: HistorySettings) -> v1::HistorySettings {
+    let HistorySettings { disabled, retention_ms, bytes_max, all_messages } = history;
+    v1::HistorySettings { disabled, retention_ms: signed(retention_ms), bytes_max, all_messages }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -164,6 +179,17 @@ mod tests {
                 zero_length: true,
                 unlimited_deliveries: true,
                 overflow: v1::AmqpOverflow::RejectPublishDlx.into(),
+            }),
+            rate_limit: Some(v1::RateLimit { count: 15, interval_ms: 1600, burst: 17 }),
+            concurrency_max: 18,
+            group_rate_limit: Some(v1::RateLimit { count: 19, interval_ms: 2000, burst: 21 }),
+            group_concurrency_max: 22,
+            round_robin: true,
+            history: Some(v1::HistorySettings {
+                disabled: false,
+                retention_ms: 2300,
+                bytes_max: 24_000,
+                all_messages: true,
             }),
         };
         assert_eq!(shown_as_declared(settings.clone()), settings);

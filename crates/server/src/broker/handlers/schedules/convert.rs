@@ -14,6 +14,7 @@ pub(super) fn schedule_to_proto((view, problems): (ScheduleView, Vec<String>)) -
         paused: view.paused,
         next_due_ms: signed(view.held_due_ms.iter().copied().min().unwrap_or(view.next_due_ms)),
         fired: view.fired,
+        firings_left: view.firings_left,
         created_at_ms: signed(view.created_at_ms),
         problems,
         owner: view.owner,
@@ -27,6 +28,7 @@ pub(super) fn firing_to_proto(firing: FiringRecord) -> v1::Firing {
         FiringOutcome::Unroutable => v1::FiringOutcome::Unroutable,
         FiringOutcome::Rejected => v1::FiringOutcome::Rejected,
         FiringOutcome::Skipped => v1::FiringOutcome::Skipped,
+        FiringOutcome::Overlapped => v1::FiringOutcome::Overlapped,
     };
     v1::Firing {
         outcome: outcome.into(),
@@ -44,6 +46,7 @@ fn definition_to_proto(definition: ScheduleDefinition) -> v1::ScheduleDefinition
         1 => v1::Misfire::Once,
         _ => v1::Misfire::All,
     };
+    let overlap = if definition.skip_overlapping { v1::Overlap::Skip } else { v1::Overlap::Allow };
     v1::ScheduleDefinition {
         recurrence: definition.recurrence.pattern.map(recurrence_to_proto),
         start_at_ms: optional(definition.start_at_ms),
@@ -53,15 +56,25 @@ fn definition_to_proto(definition: ScheduleDefinition) -> v1::ScheduleDefinition
         misfire_after_ms: signed(definition.misfire_after_ms),
         misfires_max: if misfire == v1::Misfire::All { definition.misfires_max } else { 0 },
         message: Some(message_of(definition.message)),
+        firings_max: definition.firings_max,
+        overlap: overlap.into(),
     }
 }
 
 fn recurrence_to_proto(pattern: Pattern) -> Recurrence {
     match pattern {
-        Pattern::Cron(cron) => Recurrence::Cron(v1::Cron { expression: cron.expression, time_zone: cron.time_zone }),
+        Pattern::Cron(cron) => {
+            Recurrence::Cron(v1::Cron { expression: cron.expression, time_zone: cron.time_zone, ..Default::default() })
+        }
         Pattern::Interval(interval) => Recurrence::Interval(v1::Interval {
             every_ms: signed(interval.every_ms),
             anchor_ms: Some(signed(interval.anchor_ms)),
+        }),
+        Pattern::CalendarInterval(interval) => Recurrence::CalendarInterval(v1::CalendarInterval {
+            days: interval.days,
+            months: interval.months,
+            anchor_ms: Some(signed(interval.anchor_ms)),
+            time_zone: interval.time_zone,
         }),
         Pattern::Dates(dates) => Recurrence::Dates(v1::Dates { at_ms: dates.at_ms.into_iter().map(signed).collect() }),
     }
@@ -93,6 +106,7 @@ fn message_of(message: PublishMessage) -> v1::PublishMessage {
         // Schedules do not support these fields.
         additional_routing_keys: Vec::new(),
         queue: String::new(),
+        on_conflict: None,
     }
 }
 
@@ -144,6 +158,8 @@ mod tests {
             misfire: v1::Misfire::All.into(),
             misfire_after_ms: 6,
             misfires_max: 7,
+            firings_max: 12,
+            overlap: v1::Overlap::Allow.into(),
             message: Some(v1::PublishMessage {
                 routing_key: "k".into(),
                 message: Some(v1::Message {
@@ -178,8 +194,11 @@ mod tests {
     #[test]
     fn a_schedule_definition_round_trips() {
         let at = NOW_MS as i64 + 60_000;
-        let cron = v1::Cron { expression: "0 9 * * MON".into(), time_zone: "Europe/Vienna".into() };
+        let cron =
+            v1::Cron { expression: "0 9 * * MON".into(), time_zone: "Europe/Vienna".into(), ..Default::default() };
+        let monthly = v1::CalendarInterval { days: 0, months: 1, anchor_ms: Some(at), time_zone: "Asia/Tokyo".into() };
         for (recurrence, visible) in [
+            (Recurrence::CalendarInterval(monthly), Visible::DelayMs(0)),
             (Recurrence::Cron(cron), Visible::DelayMs(0)),
             (Recurrence::Interval(v1::Interval { every_ms: 1000, anchor_ms: Some(at) }), Visible::DelayMs(3)),
             (Recurrence::Dates(v1::Dates { at_ms: vec![at, at + 1] }), Visible::DelayMs(60_000)),

@@ -3,28 +3,39 @@
 use std::iter::Sum;
 use std::ops::Add;
 
-use dwell_machine::{Machine, StoreError, StoreRead};
+use dwell_machine::{Machine, QueueView, RateLimit, StoreError, StoreRead};
 
 use crate::broker::validate::Scaling;
 
 /// The number of messages that are waiting for a worker or being processed.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Demand {
-    /// The number of messages that are ready or will become due within the configured lead time.
+pub struct Workload {
+    /// The number of messages that are ready or will become due within the configured lead time, and that the queue's
+    /// limits allow workers to start.
     pub waiting: u64,
     /// The number of messages that are leased to consumers.
     pub leased: u64,
+    /// The number of messages that the queue's limits and groups exclude from `waiting`.
+    pub blocked: u64,
 }
 
-impl Demand {
+impl Workload {
     /// Returns the current workload of a queue, or `None` if the queue does not exist.
     ///
     /// A paused queue delivers nothing, so its workload includes only leased messages. Retained dead letters never
     /// count, because no consumer can receive them.
-    pub fn at_hand(machine: &Machine, queue: &str) -> Option<Demand> {
-        let view = machine.queue(queue)?;
-        let waiting = if view.settings.paused { 0 } else { view.counts.ready };
-        Some(Demand { waiting, leased: view.counts.leased })
+    pub fn at_hand(machine: &Machine, queue: &str) -> Option<Workload> {
+        machine.queue(queue).map(|view| Workload::new(&view, 0))
+    }
+
+    /// Returns the workload of a queue in which `due` more messages are about to become ready.
+    fn new(view: &QueueView, due: u64) -> Workload {
+        let leased = view.counts.leased;
+        if view.settings.paused {
+            return Workload { waiting: 0, leased, blocked: 0 };
+        }
+        let waiting = view.startable.saturating_add(due).min(starts_max(view)).max(view.startable);
+        Workload { waiting, leased, blocked: view.counts.ready.saturating_add(due).saturating_sub(waiting) }
     }
 
     /// Returns the workload of a queue, including messages that will become due within the lead time. Reads a few
@@ -38,20 +49,15 @@ impl Demand {
         queue: &str,
         now_ms: u64,
         lead_time_ms: u64,
-    ) -> Result<Option<Demand>, StoreError> {
-        let (Some(view), Some(at_hand)) = (machine.queue(queue), Demand::at_hand(machine, queue)) else {
-            return Ok(None);
-        };
-        if view.settings.paused {
-            return Ok(Some(at_hand));
-        }
+    ) -> Result<Option<Workload>, StoreError> {
+        let Some(view) = machine.queue(queue) else { return Ok(None) };
         let forecast = machine.forecast(store, queue, now_ms, &[lead_time_ms])?;
         let due = forecast
             .into_iter()
             .flat_map(|forecast| forecast.due)
             .map(|due| due.messages.saturating_add(due.firings))
             .sum();
-        Ok(Some(at_hand + Demand { waiting: due, leased: 0 }))
+        Ok(Some(Workload::new(&view, due)))
     }
 
     /// Returns the value of the scaling metric.
@@ -61,23 +67,51 @@ impl Demand {
 
     /// Returns whether at least one worker should run. This is true if the message count exceeds the activation
     /// threshold. If `counts_leased` is set, it is also true while any message is being processed.
+    ///
+    /// Blocked messages count here. Otherwise, a limit below the threshold would leave any backlog without a worker.
     pub fn is_active(&self, scaling: &Scaling) -> bool {
         let is_held = scaling.counts_leased && self.leased > 0;
-        is_held || self.messages(scaling) > scaling.activation_messages
+        is_held || self.messages(scaling).saturating_add(self.blocked) > scaling.activation_messages
     }
 }
 
-impl Add for Demand {
-    type Output = Demand;
+/// Returns the number of messages that a queue's limits allow additional workers to start together.
+///
+/// The forecast does not distinguish groups, so per-group limits are applied as if there were a single group.
+fn starts_max(view: &QueueView) -> u64 {
+    let settings = &view.settings;
+    // The existing backlog will take the next tokens.
+    if settings.rate_limit.or(settings.group_rate_limit).is_some() && view.counts.ready > view.startable {
+        return view.startable;
+    }
+    let in_a_second = |limit: RateLimit| {
+        (u64::from(limit.count) * 1000).div_ceil(limit.interval_ms.max(1)).max(u64::from(limit.burst))
+    };
+    let free_slots = |max: u32| (max > 0).then(|| u64::from(max).saturating_sub(view.counts.leased));
+    let limits = [
+        settings.rate_limit.map(in_a_second),
+        settings.group_rate_limit.map(in_a_second),
+        free_slots(settings.concurrency_max),
+        free_slots(settings.group_concurrency_max),
+    ];
+    limits.into_iter().flatten().min().unwrap_or(u64::MAX)
+}
 
-    fn add(self, other: Demand) -> Demand {
-        Demand { waiting: self.waiting.saturating_add(other.waiting), leased: self.leased.saturating_add(other.leased) }
+impl Add for Workload {
+    type Output = Workload;
+
+    fn add(self, other: Workload) -> Workload {
+        Workload {
+            waiting: self.waiting.saturating_add(other.waiting),
+            leased: self.leased.saturating_add(other.leased),
+            blocked: self.blocked.saturating_add(other.blocked),
+        }
     }
 }
 
-impl Sum for Demand {
-    fn sum<I: Iterator<Item = Demand>>(demands: I) -> Demand {
-        demands.fold(Demand::default(), Add::add)
+impl Sum for Workload {
+    fn sum<I: Iterator<Item = Workload>>(workloads: I) -> Workload {
+        workloads.fold(Workload::default(), Add::add)
     }
 }
 
@@ -137,9 +171,9 @@ mod tests {
     fn messages_due_within_the_lead_time_count_as_ready() {
         let (machine, store) = with_a_queue(false);
         let soon = |now_ms, lead_time_ms| {
-            Demand::soon(&machine, &store, "q", now_ms, lead_time_ms).unwrap().map(|demand| demand.waiting)
+            Workload::soon(&machine, &store, "q", now_ms, lead_time_ms).unwrap().map(|workload| workload.waiting)
         };
-        assert_eq!(Demand::at_hand(&machine, "q"), Some(Demand { waiting: 2, leased: 1 }));
+        assert_eq!(Workload::at_hand(&machine, "q"), Some(Workload { waiting: 2, leased: 1, blocked: 0 }));
         assert_eq!(soon(NOW_MS, 0), Some(2));
         assert_eq!(soon(NOW_MS, 59_999), Some(2));
         assert_eq!(soon(NOW_MS, 60_000), Some(3));
@@ -152,35 +186,61 @@ mod tests {
     #[test]
     fn a_paused_queue_counts_only_leased_messages() {
         let (machine, store) = with_a_queue(true);
-        let demand = Demand { waiting: 0, leased: 1 };
-        assert_eq!(Demand::at_hand(&machine, "q"), Some(demand));
-        assert_eq!(Demand::soon(&machine, &store, "q", NOW_MS, 3_600_000).unwrap(), Some(demand));
+        let workload = Workload { waiting: 0, leased: 1, blocked: 0 };
+        assert_eq!(Workload::at_hand(&machine, "q"), Some(workload));
+        assert_eq!(Workload::soon(&machine, &store, "q", NOW_MS, 3_600_000).unwrap(), Some(workload));
     }
 
     #[test]
-    fn a_missing_queue_has_no_demand() {
+    fn limits_cap_ready_and_upcoming_messages() {
+        let (machine, _) = with_a_queue(false);
+        let waiting = |settings, startable, due| {
+            Workload::new(&QueueView { settings, startable, ..machine.queue("q").unwrap() }, due).waiting
+        };
+        let none = QueueSettings::default;
+        let per_minute = |count, burst| Some(RateLimit { count, interval_ms: 60_000, burst });
+        assert_eq!(waiting(none(), 1, 0), 1);
+        assert_eq!(waiting(none(), 2, 1000), 1002);
+        assert_eq!(waiting(QueueSettings { concurrency_max: 5, ..none() }, 2, 1000), 4, "one slot is in use");
+        assert_eq!(waiting(QueueSettings { concurrency_max: 5, ..none() }, 2, 1), 3);
+        assert_eq!(waiting(QueueSettings { group_concurrency_max: 5, ..none() }, 0, 1000), 4);
+        assert_eq!(waiting(QueueSettings { rate_limit: per_minute(600, 1), ..none() }, 2, 1000), 10);
+        assert_eq!(waiting(QueueSettings { rate_limit: per_minute(600, 1), ..none() }, 0, 1000), 0, "saturated");
+        assert_eq!(waiting(QueueSettings { rate_limit: per_minute(1, 20), ..none() }, 2, 1000), 20);
+        assert_eq!(waiting(QueueSettings { group_rate_limit: per_minute(1, 1), ..none() }, 2, 1000), 2);
+    }
+
+    #[test]
+    fn a_limit_below_the_activation_threshold_does_not_strand_the_backlog() {
+        let workload = Workload { waiting: 1, leased: 0, blocked: 1000 };
+        assert!(workload.is_active(&scaling(10, true)));
+        assert_eq!(workload.messages(&scaling(10, true)), 1);
+    }
+
+    #[test]
+    fn a_missing_queue_has_no_workload() {
         let (machine, store) = with_a_queue(false);
-        assert_eq!(Demand::at_hand(&machine, "r"), None);
-        assert_eq!(Demand::soon(&machine, &store, "r", NOW_MS, 0).unwrap(), None);
+        assert_eq!(Workload::at_hand(&machine, "r"), None);
+        assert_eq!(Workload::soon(&machine, &store, "r", NOW_MS, 0).unwrap(), None);
     }
 
     #[test]
     fn the_metric_is_the_sum_and_leased_messages_can_be_left_out() {
-        let demand = Demand { waiting: 7, leased: 2 } + Demand { waiting: 1, leased: 3 };
-        assert_eq!(demand.messages(&scaling(0, true)), 13);
-        assert_eq!(demand.messages(&scaling(0, false)), 8);
-        let much = Demand { waiting: u64::MAX, leased: 1 };
+        let workload = Workload { waiting: 7, leased: 2, blocked: 0 } + Workload { waiting: 1, leased: 3, blocked: 0 };
+        assert_eq!(workload.messages(&scaling(0, true)), 13);
+        assert_eq!(workload.messages(&scaling(0, false)), 8);
+        let much = Workload { waiting: u64::MAX, leased: 1, blocked: 0 };
         assert_eq!((much + much).messages(&scaling(0, true)), u64::MAX);
     }
 
     #[test]
-    fn demand_is_active_above_the_threshold_or_while_messages_are_leased() {
-        let waiting = |waiting| Demand { waiting, leased: 0 };
+    fn workload_is_active_above_the_threshold_or_while_messages_are_leased() {
+        let waiting = |waiting| Workload { waiting, leased: 0, blocked: 0 };
         assert!(!waiting(0).is_active(&scaling(0, true)));
         assert!(waiting(1).is_active(&scaling(0, true)));
         assert!(!waiting(3).is_active(&scaling(3, true)));
         assert!(waiting(4).is_active(&scaling(3, true)));
-        let held = Demand { waiting: 0, leased: 1 };
+        let held = Workload { waiting: 0, leased: 1, blocked: 0 };
         assert!(held.is_active(&scaling(3, true)));
         assert!(!held.is_active(&scaling(0, false)));
     }

@@ -1,0 +1,82 @@
+//! Reads a message's history.
+
+use dwell_consensus::group::Consistency;
+use dwell_machine::limits::HISTORY_EVENTS_MAX;
+use dwell_machine::{HistoryEvent, HistoryEventKind, HistoryPage, Refusal};
+use dwell_proto::v1;
+
+use crate::broker::convert::signed;
+use crate::broker::error::RequestError;
+use crate::broker::executor::{Executor, ReadPermit};
+use crate::broker::validate;
+
+/// Collects the newest events. Each page takes its own read permit, so that a search through a large history blocks
+/// neither the log nor other users' reads.
+pub(super) async fn read(
+    executor: &Executor,
+    permit: ReadPermit<'_>,
+    request: &v1::GetHistoryRequest,
+) -> Result<v1::GetHistoryResponse, RequestError> {
+    let mut page = read_page(permit, request.clone(), None).await?;
+    let mut events = std::mem::take(&mut page.events);
+    while page.next.is_some() && events.len() <= HISTORY_EVENTS_MAX {
+        // Later pages hold older events, which this replica had already applied when it read the first page.
+        page = read_page(executor.read_permit(Consistency::Stale).await, request.clone(), page.next).await?;
+        events.append(&mut page.events);
+    }
+    Ok(v1::GetHistoryResponse {
+        truncated: events.len() > HISTORY_EVENTS_MAX,
+        events: events.into_iter().take(HISTORY_EVENTS_MAX).rev().map(event_to_proto).collect(),
+        // Use the last page's coverage, because retention may have deleted events during the search.
+        enabled: page.enabled,
+        complete: page.complete,
+        since_at_ms: signed(page.since_at_ms),
+    })
+}
+
+async fn read_page(
+    permit: ReadPermit<'_>,
+    request: v1::GetHistoryRequest,
+    before: Option<u64>,
+) -> Result<HistoryPage, RequestError> {
+    let page = permit.read(move |machine, store| -> Result<HistoryPage, RequestError> {
+        let page = machine.history(store, &request.queue, validate::history_subject(&request)?, before)?;
+        Ok(page.ok_or(Refusal::QueueNotFound { queue: request.queue })?)
+    });
+    page.await?
+}
+
+fn event_to_proto(event: HistoryEvent) -> v1::HistoryEvent {
+    v1::HistoryEvent {
+        kind: kind_to_proto(event.kind()).into(),
+        at_ms: signed(event.at_ms),
+        sequence: event.sequence,
+        attempt: event.attempt,
+        due_at_ms: signed(event.due_at_ms),
+        reason: event.reason,
+        dead_lettered: event.dead_lettered,
+    }
+}
+
+fn kind_to_proto(kind: HistoryEventKind) -> v1::HistoryEventKind {
+    match kind {
+        HistoryEventKind::Published => v1::HistoryEventKind::Published,
+        HistoryEventKind::Rescheduled => v1::HistoryEventKind::Rescheduled,
+        HistoryEventKind::Delivered => v1::HistoryEventKind::Delivered,
+        HistoryEventKind::Failed => v1::HistoryEventKind::Failed,
+        HistoryEventKind::TimedOut => v1::HistoryEventKind::TimedOut,
+        HistoryEventKind::ConsumerLost => v1::HistoryEventKind::ConsumerLost,
+        HistoryEventKind::Snoozed => v1::HistoryEventKind::Snoozed,
+        HistoryEventKind::Returned => v1::HistoryEventKind::Returned,
+        HistoryEventKind::Acknowledged => v1::HistoryEventKind::Acknowledged,
+        HistoryEventKind::Recalled => v1::HistoryEventKind::Recalled,
+        HistoryEventKind::Revoked => v1::HistoryEventKind::Revoked,
+        HistoryEventKind::Replaced => v1::HistoryEventKind::Replaced,
+        HistoryEventKind::Expired => v1::HistoryEventKind::Expired,
+        HistoryEventKind::Rejected => v1::HistoryEventKind::Rejected,
+        HistoryEventKind::Exhausted => v1::HistoryEventKind::Exhausted,
+        HistoryEventKind::Evicted => v1::HistoryEventKind::Evicted,
+        HistoryEventKind::Redriven => v1::HistoryEventKind::Redriven,
+        HistoryEventKind::Routed => v1::HistoryEventKind::Routed,
+    }
+}
