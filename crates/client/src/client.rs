@@ -38,7 +38,7 @@ use crate::types::declared::Declared;
 use crate::types::error::Error;
 use crate::types::message::{PublishMessage, milliseconds};
 use crate::types::published::Published;
-use crate::types::settings::QueueSettings;
+use crate::types::settings::{QueueSettings, setting_since_v0_2};
 
 /// The page size for list requests.
 pub(crate) const PAGE: u32 = 1000;
@@ -140,9 +140,18 @@ impl Client {
     /// Returns [`Error::AlreadyExists`] if the queue exists with different settings.
     pub async fn declare_queue(&self, queue: impl Into<String>, settings: QueueSettings) -> Result<Declared, Error> {
         let declared_with = settings.declared_with.clone();
-        let (queue, settings) = (queue.into(), Some(settings.into_proto().0));
-        let message = v1::DeclareQueueRequest { namespace: self.core.scope.field(), queue, settings, declared_with };
+        let recent_setting = setting_since_v0_2(settings.values());
+        let (namespace, settings) = (self.core.scope.field(), Some(settings.into_proto().0));
+        let queue: String = queue.into();
+        let message = v1::DeclareQueueRequest { namespace, queue: queue.clone(), settings, declared_with };
         let v1::DeclareQueueResponse { created, warnings } = self.core.call(Policy::DECLARE, message).await.result?;
+        if let Some(setting) = recent_setting {
+            // An older server drops unknown fields, which would leave the queue without its limits.
+            let stored = self.with_consistency(Consistency::Linearizable).find_queue(&queue).await?;
+            if stored.and_then(|queue| queue.settings).is_some_and(|stored| setting_since_v0_2(&stored).is_none()) {
+                return Err(Error::ignored(setting, "declared the queue without it"));
+            }
+        }
         Ok(Declared { created, warnings })
     }
 

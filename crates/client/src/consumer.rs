@@ -3,7 +3,9 @@
 pub(crate) mod delivery;
 pub(crate) mod settlement;
 mod command;
+mod demand;
 mod driver;
+mod leases;
 mod state;
 mod settle_queue;
 mod multiplexer;
@@ -12,7 +14,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use futures::{Stream, StreamExt};
+use futures::Stream;
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -34,12 +36,21 @@ const COMMANDS: usize = 4096;
 ///
 /// A client multiplexes up to 1000 consumers over each gRPC stream.
 ///
+/// # Prefetching
+///
+/// A consumer normally buffers up to [`ConsumeOptions::credit`] messages. If its queue has a work timeout, a rate limit
+/// or a concurrency limit, it instead requests a message only when it is polled. Poll it only when the application can
+/// start the work: for example, acquire a semaphore permit before calling [`Consumer::next`], not after.
+///
+/// A requested message that the application does not take within 50 ms is requeued without counting an attempt. The
+/// next one is kept for longer (up to 30 seconds or half the work timeout), so that periodic polling makes progress.
+///
 /// # Reconnection
 ///
-/// If the stream breaks, the consumer tries to reconnect until
-/// [`ClientOptions::retry_deadline`](crate::ClientOptions::retry_deadline) expires, switching nodes if necessary. It
-/// keeps its consumer ID and its leases. The server resends the deliveries that were in flight, and the consumer skips
-/// any that it has already received.
+/// If the stream breaks, the consumer reconnects, switching nodes if necessary. By default, it
+/// [never gives up](ConsumeOptions::reconnect_forever), and logs a warning through `tracing` every 30 seconds. It keeps
+/// its consumer ID, and keeps its leases unless the session times out. Buffered deliveries are withheld until the
+/// server has confirmed their leases.
 ///
 /// # Shutdown
 ///
@@ -75,6 +86,8 @@ impl Consumer {
             exclusive_owner: options.exclusive_owner,
             exclusive_owner_id: options.exclusive_owner_id.unwrap_or_default(),
             cancelled: false,
+            supports_demand: !options.always_prefetch,
+            reconnect_forever: options.reconnect_forever,
         };
         let (commands, receiver) = mpsc::channel(COMMANDS);
         let retry_deadline = core.options.retry_deadline;
@@ -114,13 +127,19 @@ impl Consumer {
     ///
     /// - [`Error::NotFound`] if the queue was deleted.
     /// - [`Error::Displaced`] if another consumer attached with the same ID.
-    /// - [`Error::Unavailable`] or [`Error::Timeout`] if no node was reachable within the retry deadline.
+    /// - [`Error::Unavailable`] or [`Error::Timeout`] if no node was reachable within the retry deadline, and
+    ///   [`ConsumeOptions::reconnect_forever`] is disabled.
     ///
     /// # Cancel safety
     ///
     /// This method is cancel safe.
     pub async fn next(&mut self) -> Option<Result<Delivery, Error>> {
-        StreamExt::next(self).await
+        let _receiving = self.state.receiving();
+        std::future::poll_fn(|context| self.poll_delivery(context)).await
+    }
+
+    fn poll_delivery(&self, context: &mut Context<'_>) -> Poll<Option<Result<Delivery, Error>>> {
+        self.state.poll_next(context).map_ok(|(delivery, at)| Delivery::consumed(delivery, at, self.state.clone()))
     }
 
     /// Sets the maximum number of unacknowledged messages. Zero pauses delivery.
@@ -180,6 +199,6 @@ impl Stream for Consumer {
     type Item = Result<Delivery, Error>;
 
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        self.state.poll_next(context).map_ok(|(delivery, at)| Delivery::consumed(delivery, at, self.state.clone()))
+        self.poll_delivery(context)
     }
 }

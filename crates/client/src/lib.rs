@@ -38,7 +38,7 @@
 //!
 //! - A [`Publisher`] is idempotent: a request that is resent after a failover is stored only once.
 //! - A [`Transaction`] acknowledges and publishes atomically, and is applied only once.
-//! - A [`Consumer`] keeps its leases across reconnects.
+//! - A [`Consumer`] reconnects without a time limit, and keeps its leases across reconnects.
 //!
 //! [`Error::Timeout`] and [`Error::Unknown`] mean that the operation may or may not have taken effect.
 //!
@@ -81,6 +81,8 @@ pub use config::options::{ClientOptions, Consistency, ConsumeOptions, PublisherO
 pub use consumer::Consumer;
 pub use consumer::delivery::Delivery;
 pub use dwell_proto::DEFAULT_NAMESPACE;
+pub use dwell_proto::duration;
+pub use dwell_proto::rate;
 pub use dwell_proto::v1::{
     AmqpOverflow, AmqpSettings, AuthMethods, BackoffKind, BackupBegin, BackupChunk,
     BrowseMessagesResponse as BrowsePage, ClockStatus, CreateNamespaceResponse as NamespaceCreated, DeadLetterStrategy,
@@ -94,6 +96,11 @@ pub use dwell_proto::v1::{
     Schedule, ScheduleDefinition as DeclaredScheduleDefinition, ScrubProgress, StoredMessage, TimeZoneRules,
     TimeZoneSource, User, clock_status, schedule_definition::Recurrence,
 };
+pub use dwell_proto::v1::{
+    ConflictAction, ConflictOutcome, ConflictResult, GetHistoryResponse as History, HistoryEvent, HistoryEventKind,
+    HistorySettings, RateLimit as DeclaredRateLimit,
+};
+pub use dwell_proto::v1::{CronDialect, DeclareScheduleResponse as ScheduleDeclared, Overlap};
 pub use dwell_proto::v1::{ListPoliciesResponse as PolicyList, Policy, PolicySettings, PolicyTarget};
 pub use dwell_transport::TlsFiles;
 /// A re-export of the `opentelemetry` crate. Spans created with an incompatible version of that crate are not
@@ -104,4 +111,4 @@ pub use types::declared::Declared;
 pub use types::error::Error;
 pub use types::message::PublishMessage;
 pub use types::published::{PublishOutcome, Published, StoredCopy};
-pub use types::settings::{Backoff, QueueSettings};
+pub use types::settings::{Backoff, QueueSettings, RateLimit};

@@ -9,75 +9,11 @@ use dwell_client::{Client, ConsumeOptions, Consumer, Delivery, Error};
 use dwell_proto::v1;
 use dwell_proto::v1::consume_request::Request;
 use dwell_proto::v1::consume_response::Response;
+use fake::consume::{ack, attached, deliver, ended, lease, nack, next, respond_to, settled, start};
 use fake::{ConsumeSession, FakeNode, delivery, long_timeouts};
 use futures::FutureExt;
 use futures::future::join_all;
 use tonic::{Code, Status};
-
-async fn respond(session: &ConsumeSession, response: Response) {
-    respond_to(session, 1, response).await;
-}
-
-async fn respond_to(session: &ConsumeSession, consumer: u32, response: Response) {
-    session.respond(v1::ConsumeResponse { response: Some(response), consumer }).await;
-}
-
-/// Notifies the client that the server has closed the consumer. `failure` is the error to report, if any.
-async fn ended(session: &ConsumeSession, failure: Option<(Code, &str)>) {
-    let failure = failure.map(|(code, message)| v1::Failure { code: code.into(), message: message.into() });
-    respond(session, Response::Ended(v1::ConsumerEnded { failure })).await;
-}
-
-async fn attached(session: &ConsumeSession, lost: Vec<v1::Lease>) {
-    let attached = v1::Attached { consumer_id: "c".into(), resumed: true, lost, exclusive: false };
-    respond(session, Response::Attached(attached)).await;
-}
-
-async fn deliver(session: &ConsumeSession, deliveries: Vec<v1::Delivery>) {
-    respond(session, Response::Deliveries(v1::Deliveries { deliveries })).await;
-}
-
-async fn settled(session: &ConsumeSession, request_id: u64, lost: Vec<v1::Lease>) {
-    respond(session, Response::Settled(v1::Settled { request_id, lost, refused: None })).await;
-}
-
-fn lease(sequence: u64, token: u64) -> v1::Lease {
-    v1::Lease { sequence, token }
-}
-
-fn ack(request: v1::ConsumeRequest) -> v1::SettleAck {
-    match request.request {
-        Some(Request::Ack(ack)) => ack,
-        other => panic!("not an ack: {other:?}"),
-    }
-}
-
-fn nack(request: v1::ConsumeRequest) -> v1::SettleNack {
-    match request.request {
-        Some(Request::Nack(nack)) => nack,
-        other => panic!("not a nack: {other:?}"),
-    }
-}
-
-/// Attaches a consumer to the node. Returns the consumer and the server side of its stream.
-async fn start(node: &mut FakeNode) -> (Consumer, ConsumeSession) {
-    let client = Client::connect_with([&node.address], long_timeouts()).unwrap();
-    let options = ConsumeOptions::default().consumer_id("c").credit(10).session_timeout(Duration::from_secs(9));
-    let consuming = client.consume("q", options);
-    let accepting = async {
-        let (session, attach) = node.consume_session().await;
-        assert_eq!((attach.queue.as_str(), attach.consumer_id.as_str(), attach.credit), ("q", "c", 10));
-        assert_eq!((attach.session_timeout_ms, attach.holding), (9000, vec![]));
-        attached(&session, vec![]).await;
-        session
-    };
-    let (consumer, session) = tokio::join!(consuming, accepting);
-    (consumer.unwrap(), session)
-}
-
-async fn next(consumer: &mut Consumer) -> Delivery {
-    consumer.next().await.unwrap().unwrap()
-}
 
 #[tokio::test]
 async fn reattach_reports_held_leases_and_skips_duplicates() {
@@ -230,8 +166,9 @@ async fn displaced_consumer_yields_an_error_and_ends() {
     let mut node = FakeNode::start().await;
     let (mut consumer, session) = start(&mut node).await;
     deliver(&session, vec![delivery(1, 1)]).await;
+    let running = next(&mut consumer).await;
     ended(&session, Some((Code::Aborted, "another stream attached"))).await;
-    assert_eq!(next(&mut consumer).await.handle.sequence, 1);
+    running.cancelled().await;
     assert!(matches!(consumer.next().await, Some(Err(Error::Displaced))));
     assert!(consumer.next().await.is_none());
 }

@@ -24,6 +24,40 @@ async fn calls_go_to_the_leader_that_a_response_names() {
 }
 
 #[tokio::test]
+async fn calls_avoid_a_discovered_node_that_left_the_cluster() {
+    for replacement in [None, Some("theirs")] {
+        let (follower, leader) = (FakeNode::start().await, FakeNode::start().await);
+        for node in [&follower, &leader] {
+            node.script.lock().leader = Some(leader.address.clone());
+            node.script.lock().cluster = Some("ours");
+        }
+        let client = Client::connect_with([&follower.address], long_timeouts()).unwrap();
+        declare(&client, "first").await.unwrap();
+        declare(&client, "second").await.unwrap();
+        leader.script.lock().cluster = replacement;
+        declare(&client, "third").await.unwrap();
+        assert_eq!(follower.script.lock().declared, ["first", "third"]);
+        assert_eq!(leader.script.lock().declared, ["second"]);
+    }
+}
+
+#[tokio::test]
+async fn a_new_cluster_without_an_id_is_not_mistaken_for_the_leader() {
+    let (follower, mut foreign) = (FakeNode::start().await, FakeNode::start().await);
+    let mut status = cluster_status(2, &[(1, &follower.address), (2, &foreign.address)]);
+    status.node_id = 2;
+    foreign.script.lock().status = Some(status.clone());
+    (status.node_id, status.cluster_id) = (1, "ours".into());
+    follower.script.lock().status = Some(status);
+    follower.script.lock().unavailable = usize::MAX;
+    let options = long_timeouts().retry_deadline(Duration::from_millis(300));
+    let client = Client::connect_with([&follower.address], options).unwrap();
+    assert!(matches!(client.leader_status().await, Err(Error::Unavailable { .. })));
+    client.publish_one(PublishMessage::new("q", "astray")).await.unwrap_err();
+    assert!(foreign.published.try_recv().is_err());
+}
+
+#[tokio::test]
 async fn leader_hints_are_ignored_without_follow_leader() {
     let (follower, leader) = (FakeNode::start().await, FakeNode::start().await);
     follower.script.lock().leader = Some(leader.address.clone());

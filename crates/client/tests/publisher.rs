@@ -280,6 +280,56 @@ async fn a_status_that_ends_the_stream_for_one_request_fails_that_request_only()
     assert!(matches!(answers[1], Err(Error::Server { code: Code::OutOfRange, .. })));
 }
 
+/// Responds like a leader during a rolling upgrade, which rejects the body `new` without using its sequence number.
+async fn serve_during_upgrade(mut session: PublishSession, accepted: &mut Vec<String>) {
+    let mut last_sequences = std::collections::HashMap::<String, u64>::new();
+    while let Ok(Some(request)) = session.requests.message().await {
+        let last = last_sequences.entry(producer(&request)).or_default();
+        if bodies(&request).iter().any(|body| body == "new") {
+            refuse_because(&session, &request, Code::FailedPrecondition, dwell_proto::UPGRADE_REQUIRED).await;
+        } else if sequence(&request) == *last + 1 {
+            *last += 1;
+            accepted.extend(bodies(&request));
+            confirm(&session, &request).await;
+        } else {
+            refuse(&session, &request, Code::FailedPrecondition).await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_message_that_needs_an_upgrade_fails_alone() {
+    let mut node = FakeNode::start().await;
+    let publisher = publisher(&node);
+    let mut confirms = Vec::new();
+    for body in ["1", "new", "2", "new", "3"] {
+        confirms.push(publisher.submit_one(PublishMessage::new("q", body)).await.unwrap());
+    }
+    confirms.push(submit(&publisher, 4).await);
+    let (session, mut accepted) = (node.publish_session().await, Vec::new());
+    let answers = tokio::select! {
+        answers = join_all(confirms) => answers,
+        () = serve_during_upgrade(session, &mut accepted) => panic!("the stream ended"),
+    };
+    assert_eq!(answers.iter().map(Result::is_ok).collect::<Vec<_>>(), [true, false, true, false, true, true]);
+    assert!(matches!(answers[1], Err(Error::FailedPrecondition(_))));
+    assert_eq!(accepted, ["1", "2", "3", "4"]);
+}
+
+#[tokio::test]
+async fn an_upgrade_error_after_an_unanswered_attempt_has_an_unknown_outcome() {
+    let mut node = FakeNode::start().await;
+    let publisher = publisher(&node);
+    let answer = submit(&publisher, 0).await;
+    let mut session = node.publish_session().await;
+    session.request().await;
+    session.fail(Status::unavailable("the leader is gone")).await;
+    let mut session = node.publish_session().await;
+    let request = session.request().await;
+    refuse_because(&session, &request, Code::FailedPrecondition, dwell_proto::UPGRADE_REQUIRED).await;
+    assert!(matches!(answer.await, Err(Error::Unknown(_))));
+}
+
 #[tokio::test]
 async fn errors_distinguish_sent_from_unsent_messages() {
     let options = long_timeouts().retry_deadline(Duration::from_secs(6));

@@ -195,7 +195,7 @@ impl Client {
     pub async fn discover(&self) -> Result<v1::GetClusterStatusResponse, Error> {
         let mut last = None;
         for address in self.core.directory.addresses() {
-            match self.cluster_status(&address).await {
+            match self.member_status(&address).await {
                 Ok(status) => {
                     self.core.learn(&status);
                     return Ok(status);
@@ -223,15 +223,24 @@ impl Client {
             .map(drop)
     }
 
+    /// Like [`Self::cluster_status`], but fails if `address` was discovered and now belongs to another cluster.
+    async fn member_status(&self, address: &str) -> Result<v1::GetClusterStatusResponse, Error> {
+        let cluster = self.core.directory.cluster_at(address);
+        let ask = |channel: Channel| channel.expecting(cluster).call(v1::GetClusterStatusRequest {});
+        let status = self.call_node(address, self.core.options.attempt_timeout + self.core.login_wait(), ask).await?;
+        self.core.directory.learn_cluster(&status.cluster_id);
+        Ok(status)
+    }
+
     async fn follow_to_leader(&self, address: &str) -> Result<Option<v1::GetClusterStatusResponse>, Error> {
-        let mut status = self.cluster_status(address).await?;
+        let mut status = self.member_status(address).await?;
         for _ in 0..LEADER_HOPS_MAX {
             if status.leader_id == Some(status.node_id) {
                 return Ok(Some(status));
             }
             let leader = status.members.iter().find(|member| Some(member.node_id) == status.leader_id);
             let Some(leader) = leader else { return Ok(None) };
-            status = self.cluster_status(&leader.client_address).await?;
+            status = self.member_status(&leader.client_address).await?;
         }
         Ok(None)
     }

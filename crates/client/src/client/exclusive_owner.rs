@@ -24,6 +24,7 @@ impl QueueOwnership {
         session_timeout: Duration,
     ) -> Result<QueueOwnership, Error> {
         let options = ConsumeOptions { exclusive_owner: true, credit: 0, session_timeout, ..ConsumeOptions::default() };
+        let options = options.always_prefetch(true).reconnect_forever(false);
         Consumer::start(core, streams, queue, options).await.map(QueueOwnership)
     }
 

@@ -1,5 +1,6 @@
 //! Operations that inspect and modify stored messages without leasing them.
 
+mod history;
 mod mutation;
 mod selection;
 
@@ -18,7 +19,7 @@ pub use self::mutation::{BulkMutation, Mutation, MutationOutcome, MutationResult
 pub use self::selection::{Filter, NewTime, Selection, Target};
 
 /// Options for browsing a queue.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct BrowseOptions {
     /// The maximum number of messages per page, up to 1000. If 0 (the default), the page size is 100.
@@ -26,10 +27,16 @@ pub struct BrowseOptions {
     /// A page ends early if it reaches 2 MiB or if the server reaches its scan limit. With a filter, a page can
     /// therefore be empty even though more results follow.
     pub page_size: u32,
-    /// Whether to include message bodies. Defaults to `false`.
+    /// Whether to include message bodies. If `false`, every body is empty. Defaults to `true`.
     pub with_bodies: bool,
     /// The filter that messages must match. By default, all messages match.
     pub filter: Filter,
+}
+
+impl Default for BrowseOptions {
+    fn default() -> BrowseOptions {
+        BrowseOptions { page_size: 0, with_bodies: true, filter: Filter::default() }
+    }
 }
 
 impl BrowseOptions {

@@ -7,7 +7,6 @@ use dwell_proto::v1::schedule_definition::Recurrence;
 
 use crate::client::{Client, PAGE};
 use crate::connection::retry::Policy;
-use crate::types::declared::Declared;
 use crate::types::error::Error;
 use crate::types::message::{PublishMessage, milliseconds, since_epoch_ms};
 
@@ -24,7 +23,11 @@ use crate::types::message::{PublishMessage, milliseconds, since_epoch_ms};
 ///     .message(PublishMessage::new("jobs", "clean up"));
 /// ```
 #[derive(Debug, Clone, PartialEq)]
-pub struct ScheduleDefinition(v1::ScheduleDefinition);
+pub struct ScheduleDefinition {
+    proto: v1::ScheduleDefinition,
+    /// The error to report because an option was set that does not apply to the recurrence.
+    misuse: Option<&'static str>,
+}
 
 impl ScheduleDefinition {
     /// Creates a schedule from a cron expression.
@@ -33,7 +36,7 @@ impl ScheduleDefinition {
     /// field. Shorthands such as `@daily` are also accepted. The expression is evaluated in UTC unless
     /// [`ScheduleDefinition::time_zone`] is set. See `docs/concepts/schedules.md` for the syntax.
     pub fn cron(expression: impl Into<String>) -> ScheduleDefinition {
-        let cron = v1::Cron { expression: expression.into(), time_zone: String::new() };
+        let cron = v1::Cron { expression: expression.into(), ..Default::default() };
         ScheduleDefinition::new(Recurrence::Cron(cron))
     }
 
@@ -46,6 +49,18 @@ impl ScheduleDefinition {
         ScheduleDefinition::new(Recurrence::Interval(interval))
     }
 
+    /// Creates a schedule that fires every `days` calendar days (1 to 3650) from its anchor, at the anchor's local time
+    /// in [`ScheduleDefinition::time_zone`]. The anchor has the same default as for [`ScheduleDefinition::every`].
+    pub fn every_days(days: u32) -> ScheduleDefinition {
+        ScheduleDefinition::new(Recurrence::CalendarInterval(v1::CalendarInterval { days, ..Default::default() }))
+    }
+
+    /// Creates a schedule that fires every `months` calendar months (1 to 120), like
+    /// [`ScheduleDefinition::every_days`]. In a month that lacks the anchor's day, it fires on the last day.
+    pub fn every_months(months: u32) -> ScheduleDefinition {
+        ScheduleDefinition::new(Recurrence::CalendarInterval(v1::CalendarInterval { months, ..Default::default() }))
+    }
+
     /// Creates a schedule that fires at each of the given timestamps (milliseconds since the Unix epoch). Accepts
     /// between 1 and 1000 timestamps.
     pub fn dates_ms(dates: impl IntoIterator<Item = i64>) -> ScheduleDefinition {
@@ -54,20 +69,51 @@ impl ScheduleDefinition {
         ScheduleDefinition::new(Recurrence::Dates(v1::Dates { at_ms }))
     }
 
-    /// Sets the time zone of a cron schedule, such as `Europe/Vienna`. Has no effect on other kinds of schedule.
+    /// Sets the time zone of a cron expression or calendar interval, such as `Europe/Vienna`. Makes any other
+    /// definition invalid.
     pub fn time_zone(mut self, time_zone: impl Into<String>) -> ScheduleDefinition {
-        if let Some(Recurrence::Cron(cron)) = &mut self.0.recurrence {
-            cron.time_zone = time_zone.into();
+        match &mut self.proto.recurrence {
+            Some(Recurrence::Cron(cron)) => cron.time_zone = time_zone.into(),
+            Some(Recurrence::CalendarInterval(interval)) => interval.time_zone = time_zone.into(),
+            _ => self.misuse = Some("`time_zone` requires `cron`, `every_days` or `every_months`"),
         }
         self
     }
 
-    /// Aligns an interval schedule so that it is due at `at_ms`, in milliseconds since the Unix epoch. Has no effect on
-    /// other kinds of schedule.
-    pub fn anchor_ms(mut self, at_ms: i64) -> ScheduleDefinition {
-        if let Some(Recurrence::Interval(interval)) = &mut self.0.recurrence {
-            interval.anchor_ms = Some(at_ms);
+    /// Sets the system that a cron expression was written for. The server translates the expression, or rejects it if
+    /// there is no equivalent. Makes any other definition invalid.
+    pub fn dialect(mut self, dialect: v1::CronDialect) -> ScheduleDefinition {
+        match &mut self.proto.recurrence {
+            Some(Recurrence::Cron(cron)) => cron.dialect = dialect.into(),
+            _ => self.misuse = Some("`dialect` requires `cron`"),
         }
+        self
+    }
+
+    /// Aligns an interval so that it is due at `at_ms`, in milliseconds since the Unix epoch. A calendar interval is
+    /// not due before then. Makes any other definition invalid.
+    pub fn anchor_ms(mut self, at_ms: i64) -> ScheduleDefinition {
+        match &mut self.proto.recurrence {
+            Some(Recurrence::Interval(interval)) => interval.anchor_ms = Some(at_ms),
+            Some(Recurrence::CalendarInterval(interval)) => interval.anchor_ms = Some(at_ms),
+            _ => self.misuse = Some("`anchor_ms` requires `every`, `every_days` or `every_months`"),
+        }
+        self
+    }
+
+    /// Finishes the schedule after `count` firings, which must be at least 1. Skipped due times and manual triggers do
+    /// not count. The count restarts only if the recurrence or the start time is replaced.
+    pub fn firings_max(mut self, count: u32) -> ScheduleDefinition {
+        if count == 0 {
+            self.misuse = Some("`firings_max` must be at least 1 (got 0); omit it for no limit");
+        }
+        self.proto.firings_max = count;
+        self
+    }
+
+    /// Skips due times while a message of the previous run is scheduled, ready, leased or awaiting a retry.
+    pub fn skip_overlapping(mut self) -> ScheduleDefinition {
+        self.proto.overlap = v1::Overlap::Skip.into();
         self
     }
 
@@ -78,7 +124,7 @@ impl ScheduleDefinition {
 
     /// Sets the start time (inclusive) in milliseconds since the Unix epoch.
     pub fn start_at_ms(mut self, at_ms: i64) -> ScheduleDefinition {
-        self.0.start_at_ms = Some(at_ms);
+        self.proto.start_at_ms = Some(at_ms);
         self
     }
 
@@ -89,40 +135,40 @@ impl ScheduleDefinition {
 
     /// Sets the end time (exclusive) in milliseconds since the Unix epoch.
     pub fn end_at_ms(mut self, at_ms: i64) -> ScheduleDefinition {
-        self.0.end_at_ms = Some(at_ms);
+        self.proto.end_at_ms = Some(at_ms);
         self
     }
 
     /// Delays each firing by up to `jitter` (at most 24 hours). The delay is deterministic for a given due time.
     pub fn jitter(mut self, jitter: Duration) -> ScheduleDefinition {
-        self.0.jitter_ms = milliseconds(jitter);
+        self.proto.jitter_ms = milliseconds(jitter);
         self
     }
 
     /// Makes the schedule skip missed occurrences instead of firing them late.
     pub fn skip_missed(mut self) -> ScheduleDefinition {
-        self.0.misfire = v1::Misfire::Skip.into();
+        self.proto.misfire = v1::Misfire::Skip.into();
         self
     }
 
     /// Fires only the earliest missed occurrence when several are missed in a row. This is the default.
     pub fn fire_missed_once(mut self) -> ScheduleDefinition {
-        self.0.misfire = v1::Misfire::Once.into();
+        self.proto.misfire = v1::Misfire::Once.into();
         self
     }
 
     /// Makes the schedule catch up on missed occurrences, oldest first. The argument is the maximum number of
     /// consecutive missed occurrences to fire, from 1 to 1000.
     pub fn fire_all_missed(mut self, most: u32) -> ScheduleDefinition {
-        self.0.misfire = v1::Misfire::All.into();
-        self.0.misfires_max = most;
+        self.proto.misfire = v1::Misfire::All.into();
+        self.proto.misfires_max = most;
         self
     }
 
     /// Sets how late a firing may be before it counts as missed. The default is 60 seconds, and the maximum is 24
     /// hours.
     pub fn misfire_after(mut self, after: Duration) -> ScheduleDefinition {
-        self.0.misfire_after_ms = milliseconds(after);
+        self.proto.misfire_after_ms = milliseconds(after);
         self
     }
 
@@ -131,27 +177,58 @@ impl ScheduleDefinition {
     /// The message's delay and TTL start when the schedule fires. The server adds the headers `dwell-schedule` and
     /// `dwell-schedule-due-ms`.
     pub fn message(mut self, message: PublishMessage) -> ScheduleDefinition {
-        self.0.message = Some(message.into_proto());
+        self.proto.message = Some(message.into_proto());
         self
     }
 
     fn new(recurrence: Recurrence) -> ScheduleDefinition {
-        ScheduleDefinition(v1::ScheduleDefinition { recurrence: Some(recurrence), ..Default::default() })
+        let proto = v1::ScheduleDefinition { recurrence: Some(recurrence), ..Default::default() };
+        ScheduleDefinition { proto, misuse: None }
+    }
+
+    fn into_proto(self) -> Result<v1::ScheduleDefinition, Error> {
+        self.misuse.map_or(Ok(self.proto), |misuse| Err(Error::InvalidArgument(misuse.to_owned())))
+    }
+
+    /// Returns the name of an option that is set and that Dwell 0.1.0 would ignore.
+    fn newer_option(&self) -> Option<&'static str> {
+        let proto = &self.proto;
+        let is_foreign =
+            |cron: &v1::Cron| !matches!(cron.dialect(), v1::CronDialect::Unspecified | v1::CronDialect::Dwell);
+        let options = [
+            ("dialect", matches!(&proto.recurrence, Some(Recurrence::Cron(cron)) if is_foreign(cron))),
+            ("firings_max", proto.firings_max > 0),
+            ("overlap", proto.overlap() == v1::Overlap::Skip),
+            ("on_conflict", proto.message.as_ref().is_some_and(|message| message.on_conflict.is_some())),
+        ];
+        options.into_iter().find_map(|(name, is_set)| is_set.then_some(name))
+    }
+}
+
+/// Fails if `option` was sent to Dwell 0.1.0, whose responses have no description.
+fn check_supported(option: Option<&str>, description: &str) -> Result<(), Error> {
+    match option {
+        Some(option) if description.is_empty() => Err(Error::FailedPrecondition(format!(
+            "the server ignores `{option}` in a schedule; upgrade every node to Dwell 0.2.0 or later"
+        ))),
+        _ => Ok(()),
     }
 }
 
 impl Client {
-    /// Creates a schedule, or does nothing if it already exists with the same definition.
+    /// Creates a schedule, or does nothing if it already exists with the same definition. Returns the server's
+    /// interpretation of the definition, any warnings, and the next three due times.
     ///
     /// # Errors
     ///
     /// - [`Error::AlreadyExists`] if the schedule exists with a different definition.
     /// - [`Error::InvalidArgument`] if the definition is invalid.
+    /// - [`Error::FailedPrecondition`] if the server is too old for one of the options.
     pub async fn declare_schedule(
         &self,
         schedule: impl Into<String>,
         definition: ScheduleDefinition,
-    ) -> Result<Declared, Error> {
+    ) -> Result<v1::DeclareScheduleResponse, Error> {
         self.put_schedule(schedule.into(), definition, false).await
     }
 
@@ -160,7 +237,7 @@ impl Client {
         &self,
         schedule: impl Into<String>,
         definition: ScheduleDefinition,
-    ) -> Result<Declared, Error> {
+    ) -> Result<v1::DeclareScheduleResponse, Error> {
         self.put_schedule(schedule.into(), definition, true).await
     }
 
@@ -169,11 +246,17 @@ impl Client {
         schedule: String,
         definition: ScheduleDefinition,
         replace: bool,
-    ) -> Result<Declared, Error> {
-        let definition = Some(definition.0);
+    ) -> Result<v1::DeclareScheduleResponse, Error> {
+        let option = definition.newer_option();
+        if option.is_some() {
+            // Detect an old server before it creates a schedule that fires at the wrong times.
+            self.preview_schedule_local_times(definition.clone(), 1).await?;
+        }
+        let definition = Some(definition.into_proto()?);
         let message = v1::DeclareScheduleRequest { namespace: self.core.scope.field(), schedule, definition, replace };
-        let v1::DeclareScheduleResponse { created, warnings } = self.core.call(Policy::DECLARE, message).await.result?;
-        Ok(Declared { created, warnings })
+        let declared = self.core.call(Policy::DECLARE, message).await.result?;
+        check_supported(option, &declared.description)?;
+        Ok(declared)
     }
 
     /// Deletes a schedule.
@@ -266,7 +349,7 @@ impl Client {
     }
 
     /// Previews a schedule definition. Unlike `preview_schedule`, the result also includes the canonical cron
-    /// expression and the due times in the schedule's time zone.
+    /// expression, the server's interpretation, any warnings, and the due times in the schedule's time zone.
     ///
     /// # Errors
     ///
@@ -276,7 +359,38 @@ impl Client {
         definition: ScheduleDefinition,
         next_max: u32,
     ) -> Result<v1::PreviewScheduleResponse, Error> {
-        let message = v1::PreviewScheduleRequest { definition: Some(definition.0), next_max };
-        self.read(message).await
+        let option = definition.newer_option();
+        let message = v1::PreviewScheduleRequest { definition: Some(definition.into_proto()?), next_max };
+        let preview = self.read(message).await?;
+        check_supported(option, &preview.description)?;
+        Ok(preview)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_option_that_does_not_apply_is_an_error() {
+        for definition in [
+            ScheduleDefinition::every(Duration::from_secs(86_400)).time_zone("Europe/Berlin"),
+            ScheduleDefinition::every_days(1).dialect(v1::CronDialect::Quartz),
+            ScheduleDefinition::every_months(1).firings_max(0),
+            ScheduleDefinition::cron("@daily").anchor_ms(1),
+        ] {
+            assert!(matches!(definition.into_proto(), Err(Error::InvalidArgument(_))));
+        }
+    }
+
+    #[test]
+    fn an_option_that_the_server_ignored_is_an_error() {
+        let daily = || ScheduleDefinition::cron("@daily");
+        assert!(check_supported(daily().newer_option(), "").is_ok());
+        for definition in [daily().firings_max(1), daily().skip_overlapping(), daily().dialect(v1::CronDialect::Spring)]
+        {
+            assert!(check_supported(definition.newer_option(), "").is_err());
+            assert!(check_supported(definition.newer_option(), "every day").is_ok());
+        }
     }
 }

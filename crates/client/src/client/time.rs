@@ -1,4 +1,6 @@
-//! Sets cluster time. Requires administrator rights.
+//! Sets and advances cluster time. Requires administrator rights.
+
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use dwell_proto::v1;
 use dwell_proto::v1::set_cluster_time_request::Target;
@@ -6,6 +8,10 @@ use dwell_proto::v1::set_cluster_time_request::Target;
 use crate::client::Client;
 use crate::connection::retry::Policy;
 use crate::types::error::Error;
+use crate::types::message::milliseconds;
+
+/// The time allowed for advancing a manual clock, which takes one log entry per due time.
+const ADVANCE_WAIT: Duration = Duration::from_secs(600);
 
 impl Client {
     /// Sets cluster time to `cluster_time_ms`, in milliseconds since the Unix epoch. If `None` is passed, the time is
@@ -29,5 +35,19 @@ impl Client {
             expected_epoch: seen.epoch,
         };
         self.core.call(Policy::ONCE, message).await.result
+    }
+
+    /// Lets `duration` pass in this client's namespace on a test server (`dwell test-server`). Returns the new time
+    /// once everything due has been released, without waiting for consumers.
+    ///
+    /// # Errors
+    ///
+    /// - [`Error::FailedPrecondition`] if the server is not a test server.
+    /// - [`Error::InvalidArgument`] if the new time would be after the year 9999.
+    /// - [`Error::Unknown`] if the response was lost. The clock may have moved part or all of the way.
+    pub async fn advance_clock(&self, duration: Duration) -> Result<SystemTime, Error> {
+        let message = v1::AdvanceClockRequest { duration_ms: milliseconds(duration) };
+        let response = self.core.call(Policy { server_wait: ADVANCE_WAIT, ..Policy::ONCE }, message).await.result?;
+        Ok(UNIX_EPOCH + Duration::from_millis(response.cluster_time_ms.unsigned_abs()))
     }
 }

@@ -21,7 +21,7 @@ const SILENCE_TIMEOUT_MAX: Duration = Duration::from_secs(365 * 86_400);
 pub struct ClientOptions {
     /// The namespace to operate on. Defaults to `default`.
     pub namespace: String,
-    /// The maximum total time to spend retrying a call, a publish or a consumer reconnect. Defaults to 30 seconds.
+    /// The maximum total time to spend retrying a call or a publish, or opening a consumer. Defaults to 30 seconds.
     pub retry_deadline: Duration,
     /// The time to wait for a connection before trying another node. Defaults to 500 ms.
     pub connect_timeout: Duration,
@@ -244,6 +244,13 @@ pub struct ConsumeOptions {
     /// The memory budget for buffered deliveries. Messages that exceed the budget are delivered with their content
     /// [omitted](crate::Delivery::omitted_bytes). By default, only the credit (prefetch count) limits the buffer.
     pub memory: Option<Flow>,
+    /// Whether to prefetch even from a queue with a work timeout, a rate limit or a concurrency limit. Time in the
+    /// buffer then counts against the work timeout, and handlers can start faster than the rate limit. Defaults to
+    /// `false`.
+    pub always_prefetch: bool,
+    /// Whether to keep reconnecting for as long as the cluster is unreachable. If `false`, the consumer fails after
+    /// [`ClientOptions::retry_deadline`]. Defaults to `true`.
+    pub reconnect_forever: bool,
 }
 
 impl Default for ConsumeOptions {
@@ -258,6 +265,8 @@ impl Default for ConsumeOptions {
             exclusive_owner: false,
             exclusive_owner_id: None,
             memory: None,
+            always_prefetch: false,
+            reconnect_forever: true,
         }
     }
 }
@@ -302,6 +311,18 @@ impl ConsumeOptions {
     /// Sets [`ConsumeOptions::exclusive_owner_id`].
     pub fn exclusive_owner_id(mut self, exclusive_owner_id: Option<String>) -> ConsumeOptions {
         self.exclusive_owner_id = exclusive_owner_id;
+        self
+    }
+
+    /// Sets [`ConsumeOptions::always_prefetch`].
+    pub fn always_prefetch(mut self, always_prefetch: bool) -> ConsumeOptions {
+        self.always_prefetch = always_prefetch;
+        self
+    }
+
+    /// Sets [`ConsumeOptions::reconnect_forever`].
+    pub fn reconnect_forever(mut self, reconnect_forever: bool) -> ConsumeOptions {
+        self.reconnect_forever = reconnect_forever;
         self
     }
 

@@ -3,6 +3,8 @@
 use std::sync::Arc;
 
 use dwell_broker::{Broker, Operation};
+use dwell_proto::metadata;
+use tonic::metadata::AsciiMetadataValue;
 use tonic::{Request, Response, Status};
 
 use super::scope::CallMetadata;
@@ -12,12 +14,24 @@ use super::scope::CallMetadata;
 pub(crate) struct Channel {
     pub(super) broker: Arc<dyn Broker>,
     pub(super) metadata: CallMetadata,
+    /// The ID of the cluster that the node must belong to, if any.
+    pub(super) cluster: Option<AsciiMetadataValue>,
 }
 
 impl Channel {
+    /// Makes the node reject calls unless it belongs to `cluster`.
+    ///
+    /// Every call carries the ID. One check per connection would not be enough, because tonic reconnects transparently.
+    pub(crate) fn expecting(self, cluster: Option<AsciiMetadataValue>) -> Channel {
+        Channel { cluster, ..self }
+    }
+
     /// Sends a request once, without retrying.
     pub(crate) async fn send<O: Operation>(self, mut request: Request<O>) -> Result<Response<O::Response>, Status> {
         self.metadata.add_to(request.metadata_mut())?;
+        if let Some(cluster) = &self.cluster {
+            request.metadata_mut().insert(metadata::CLUSTER, cluster.clone());
+        }
         O::call(&*self.broker, request).await
     }
 

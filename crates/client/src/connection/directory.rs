@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use dwell_proto::metadata;
 use parking_lot::Mutex;
-use tonic::metadata::MetadataMap;
+use tonic::metadata::{AsciiMetadataValue, MetadataMap};
 
 /// How long the client ignores leader hints that point to an address after failing to reach it. This is needed because
 /// nodes keep reporting a dead leader until a new one is elected.
@@ -25,8 +25,8 @@ struct State {
     /// The configured addresses, followed by the discovered ones.
     addresses: Vec<String>,
     given: usize,
-    /// The ID of the cluster that the discovered addresses belong to. Empty before discovery.
-    cluster_id: String,
+    /// The ID of the cluster that the discovered addresses belong to. `None` until a node has reported one.
+    cluster_id: Option<AsciiMetadataValue>,
     leader: Option<String>,
     failed_at: HashMap<String, Instant>,
     /// Position in `addresses` to try next while no leader is known.
@@ -90,8 +90,11 @@ impl Directory {
         self.state.lock().skip(address);
     }
 
-    /// Records the leader hint in a response's metadata, if any.
+    /// Records the cluster ID and the leader hint in a response's metadata, if any.
     pub(crate) fn observe(&self, response: &MetadataMap) {
+        if let Some(cluster_id) = response.get(metadata::CLUSTER).and_then(|value| value.to_str().ok()) {
+            self.learn_cluster(cluster_id);
+        }
         if let Some(leader) = response.get(metadata::LEADER).and_then(|value| value.to_str().ok()) {
             self.learn_leader(leader);
         }
@@ -112,32 +115,38 @@ impl Directory {
         }
     }
 
-    /// Returns the cluster ID that the node at `address` must report. Only discovered addresses are checked, so this
-    /// returns `None` for an address that the user configured.
-    pub(crate) fn cluster_at(&self, address: &str) -> Option<String> {
+    /// Returns the ID of the cluster that the node at `address` must belong to, or `None` for an address that the user
+    /// configured. A former member that lost its data may have bootstrapped a new cluster at a discovered address.
+    pub(crate) fn cluster_at(&self, address: &str) -> Option<AsciiMetadataValue> {
         let state = self.state.lock();
         let is_given = state.addresses[..state.given].iter().any(|given| given == address);
-        (!is_given && !state.cluster_id.is_empty()).then(|| state.cluster_id.clone())
+        state.cluster_id.as_ref().filter(|_| !is_given).cloned()
     }
 
-    /// Discards all discovered state. Called when a discovered address turns out to belong to another cluster.
-    pub(crate) fn forget_learned(&self) {
-        let mut state = self.state.lock();
-        let given = state.given;
-        state.addresses.truncate(given);
-        state.cluster_id.clear();
-        state.leader = None;
+    /// Records the cluster ID that a node reported, unless it is empty.
+    ///
+    /// Discovered nodes reject calls for another cluster, so a different ID means that the cluster at a configured
+    /// address was replaced. The addresses of the previous cluster are then discarded.
+    pub(crate) fn learn_cluster(&self, cluster_id: &str) {
+        let state = &mut *self.state.lock();
+        if cluster_id.is_empty() || state.cluster_id.as_ref().is_some_and(|known| known == cluster_id) {
+            return;
+        }
+        let Ok(cluster_id) = AsciiMetadataValue::try_from(cluster_id) else { return };
+        if state.cluster_id.replace(cluster_id).is_some() {
+            state.addresses.truncate(state.given);
+            state.leader = None;
+        }
     }
 
     /// Replaces the discovered addresses with those of the cluster's current members.
-    pub(crate) fn learn_members<'a>(&self, cluster_id: &str, members: impl Iterator<Item = &'a str>) {
+    pub(crate) fn learn_members<'a>(&self, members: impl Iterator<Item = &'a str>) {
         if !self.follow_leader {
             return;
         }
         let mut state = self.state.lock();
         let given = state.given;
         state.addresses.truncate(given);
-        state.cluster_id = cluster_id.to_owned();
         for member in members.filter(|member| !member.is_empty()).take(LEARNED_MAX) {
             if !state.addresses.iter().any(|address| address == member) {
                 state.addresses.push(member.to_owned());
@@ -206,11 +215,23 @@ mod tests {
     fn only_learned_addresses_are_tied_to_a_cluster() {
         let directory = directory();
         assert_eq!(directory.cluster_at("d:1"), None);
-        directory.learn_members("one", ["a:1", "d:1"].into_iter());
-        assert_eq!([directory.cluster_at("a:1"), directory.cluster_at("d:1")], [None, Some("one".into())]);
+        directory.learn_cluster("one");
+        directory.learn_cluster("");
+        assert_eq!(directory.cluster_at("a:1"), None);
+        assert_eq!(directory.cluster_at("d:1").unwrap(), "one");
+    }
+
+    #[test]
+    fn the_addresses_of_a_replaced_cluster_are_discarded() {
+        let directory = directory();
+        directory.learn_cluster("one");
+        directory.learn_members(["a:1", "d:1"].into_iter());
         directory.learn_leader("d:1");
-        directory.forget_learned();
-        assert_eq!((directory.leader(), directory.cluster_at("d:1"), directory.addresses().len()), (None, None, 3));
+        directory.learn_cluster("one");
+        assert_eq!(directory.choose(), "d:1");
+        directory.learn_cluster("two");
+        assert_eq!((directory.leader(), directory.addresses().len()), (None, 3));
+        assert_eq!(directory.cluster_at("d:1").unwrap(), "two");
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use dwell_broker::Broker;
@@ -34,24 +34,12 @@ pub(crate) struct Connection {
     pub(crate) channel: Channel,
     /// An ID that distinguishes successive connections to the same address.
     id: u64,
-    /// Whether the node has been verified to belong to the expected cluster.
-    is_verified: Arc<AtomicBool>,
 }
 
 impl Connection {
     /// Returns `true` if `self` and `other` are the same connection, not just two connections to the same address.
     pub(crate) fn is_same(&self, other: &Connection) -> bool {
         self.id == other.id
-    }
-
-    /// Returns `true` if the node has been verified to belong to the expected cluster.
-    pub(crate) fn is_verified(&self) -> bool {
-        self.is_verified.load(Ordering::Relaxed)
-    }
-
-    /// Records that the node belongs to the expected cluster.
-    pub(crate) fn set_verified(&self) {
-        self.is_verified.store(true, Ordering::Relaxed);
     }
 }
 
@@ -128,9 +116,9 @@ impl Connections {
         if let Some(connection) = self.open.lock().get(address) {
             return Ok(connection.clone());
         }
-        let channel = Channel { broker: self.connect(address).await?, metadata: self.metadata.clone() };
-        let (id, is_verified) = (self.next_id.fetch_add(1, Ordering::Relaxed), Arc::default());
-        let connection = Connection { address: address.to_owned(), channel, id, is_verified };
+        let channel = Channel { broker: self.connect(address).await?, metadata: self.metadata.clone(), cluster: None };
+        let id = self.next_id.fetch_add(1, Ordering::Relaxed);
+        let connection = Connection { address: address.to_owned(), channel, id };
         self.open.lock().insert(address.to_owned(), connection.clone());
         Ok(connection)
     }

@@ -196,37 +196,13 @@ impl Core {
         self.connect(&self.directory.choose()).await
     }
 
-    /// Connects to `address` and checks that the node belongs to the expected cluster. If this fails, the caller's
-    /// request has definitely not been sent.
+    /// Returns a connection to `address` whose calls name the expected cluster. If this fails, the caller's request has
+    /// definitely not been sent.
     async fn connect(&self, address: &str) -> Result<Connection, String> {
         let connection = self.connections.get(address).await;
-        let connection = connection.inspect_err(|_| self.directory.unreachable(address))?;
-        if !connection.is_verified() {
-            self.check_cluster(&connection).await?;
-            connection.set_verified();
-        }
+        let mut connection = connection.inspect_err(|_| self.directory.unreachable(address))?;
+        connection.channel = connection.channel.expecting(self.directory.cluster_at(address));
         Ok(connection)
-    }
-
-    /// Checks that the node at a discovered address still belongs to this cluster. A former member that lost its data
-    /// may have bootstrapped a new cluster at the same address.
-    async fn check_cluster(&self, connection: &Connection) -> Result<(), String> {
-        let address = &connection.address;
-        let Some(expected) = self.directory.cluster_at(address) else { return Ok(()) };
-        match self.status(connection).await {
-            Ok(status) if !status.cluster_id.is_empty() && status.cluster_id != expected => {
-                self.connections.forget(connection);
-                self.directory.forget_learned();
-                Err(format!("{address}: node belongs to cluster {}, expected {expected}", status.cluster_id))
-            }
-            Err(status) if is_broken_connection(&status) => {
-                self.failed(connection, &status);
-                Err(describe(address, &status))
-            }
-            // Also accept a node that reports no cluster ID. The node may run an older version, or this user may not be
-            // allowed to see the ID.
-            _ => Ok(()),
-        }
     }
 
     /// Makes a single attempt to fetch the cluster status, with a short timeout. The caller is responsible for retries.
@@ -252,7 +228,8 @@ impl Core {
     /// Updates the known members and leader from a cluster status.
     pub(crate) fn learn(&self, status: &v1::GetClusterStatusResponse) {
         let members = status.members.iter().map(|member| member.client_address.as_str());
-        self.directory.learn_members(&status.cluster_id, members);
+        self.directory.learn_cluster(&status.cluster_id);
+        self.directory.learn_members(members);
         let leader = status.members.iter().find(|member| Some(member.node_id) == status.leader_id);
         if let Some(leader) = leader {
             self.directory.learn_leader(&leader.client_address);

@@ -8,11 +8,17 @@ use dwell_proto::v1;
 use futures::future::join_all;
 use opentelemetry::trace::SpanContext;
 
-use super::state::{ConsumerState, delivery_lease, size_of};
+use super::leases::delivery_lease;
+use super::state::{ConsumerState, size_of};
 use crate::consumer::settlement::{Settlement, UnarySettler};
 use crate::types::error::Error;
 use crate::types::message::milliseconds;
 use crate::types::trace;
+
+/// The API's limit on the reason for a nack.
+const REASON_BYTES_MAX: usize = 255;
+/// The longest delay of [`Delivery::retry`] on a queue without a backoff.
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(60);
 
 /// A message leased to this client.
 ///
@@ -140,6 +146,36 @@ impl Delivery {
         trace::span_context(&self.message.headers)
     }
 
+    /// Returns `true` if the consumer has lost the lease, so that the handler should stop.
+    ///
+    /// This happens if the lease is [revoked](crate::Target::revoke), the work timeout or the session expires, the
+    /// queue is deleted, or the consumer is closed or displaced. The notice arrives on the consumer's stream, so a
+    /// delivery from [`Client::receive`](crate::Client::receive) or from a dropped consumer is never cancelled.
+    pub fn is_cancelled(&self) -> bool {
+        matches!(&self.lease, HeldLease::Consumed { link, lease } if link.is_cancelled(lease))
+    }
+
+    /// Waits until [`Delivery::is_cancelled`] is `true`. This method is cancel safe.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # async fn transcode(_: &[u8]) {}
+    /// # async fn handle(delivery: dwell_client::Delivery) -> Result<(), dwell_client::Error> {
+    /// tokio::select! {
+    ///     () = transcode(&delivery.message.body) => delivery.ack().await?,
+    ///     () = delivery.cancelled() => println!("cancelled"),
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub async fn cancelled(&self) {
+        match &self.lease {
+            HeldLease::Consumed { link, lease } => link.cancelled(lease).await,
+            HeldLease::Received { .. } => std::future::pending().await,
+        }
+    }
+
     /// Acknowledges the message, permanently removing it from the queue.
     ///
     /// # Errors
@@ -164,8 +200,26 @@ impl Delivery {
         self.settle(Settlement::Nack { delay_ms: delay.map(milliseconds), reason: None }).await
     }
 
-    /// Nacks the message with a reason. If this was the last allowed delivery attempt, the reason is recorded on the
-    /// dead-lettered message.
+    /// Reports a failed attempt, with the first 255 bytes of `error` as the reason.
+    ///
+    /// Unlike [`Delivery::nack`], this never retries in a tight loop. It reads the queue's settings, and if the queue
+    /// has no backoff, the delay starts at one second and doubles with each attempt, up to a minute.
+    ///
+    /// # Errors
+    ///
+    /// Returns the same errors as [`Delivery::ack`] and [`Client::describe_queue`](crate::Client::describe_queue).
+    pub async fn retry(&self, error: &str) -> Result<(), Error> {
+        let settler = match &self.lease {
+            HeldLease::Consumed { link, .. } => link.unary(),
+            HeldLease::Received { settler, .. } => settler,
+        };
+        let fallback = Duration::from_secs(2_u64.saturating_pow(self.delivery_count)).min(RETRY_DELAY_MAX);
+        let delay = if settler.has_backoff().await? { None } else { Some(fallback) };
+        self.nack_with_reason(delay, &error[..error.floor_char_boundary(REASON_BYTES_MAX)]).await
+    }
+
+    /// Nacks the message with a reason, which appears in its [history](crate::Client::history). If this was the last
+    /// allowed delivery attempt, the reason is also recorded on the dead-lettered message.
     ///
     /// # Errors
     ///
@@ -182,6 +236,15 @@ impl Delivery {
     /// Returns the same errors as [`Delivery::ack`].
     pub async fn requeue(&self) -> Result<(), Error> {
         self.settle(Settlement::Requeue { delay_ms: None }).await
+    }
+
+    /// Postpones the message by `delay` (at most ten years) without counting a delivery attempt.
+    ///
+    /// # Errors
+    ///
+    /// Returns the same errors as [`Delivery::ack`].
+    pub async fn snooze(&self, delay: Duration) -> Result<(), Error> {
+        self.settle(Settlement::Requeue { delay_ms: Some(milliseconds(delay)) }).await
     }
 
     /// Rejects the message. It is dead-lettered, or discarded if the queue has no dead-letter destination.

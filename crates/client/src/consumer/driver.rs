@@ -11,9 +11,10 @@ use tokio::time::Instant;
 use tonic::{Code, Status};
 
 use super::command::{Command, Settle};
+use super::leases::CREDIT_MAX;
 use super::multiplexer::{ConsumerStream, SharedStreams};
 use super::settle_queue::SettleQueue;
-use super::state::{CREDIT_MAX, ConsumerState};
+use super::state::ConsumerState;
 use crate::connection::backoff::Backoff;
 use crate::connection::pool::Connection;
 use crate::connection::retry::{Core, describe, retry_after};
@@ -24,6 +25,12 @@ use crate::types::error::{Error, is_refused_without_tls, is_transient};
 const STRAY_ATTACH: Duration = Duration::from_secs(10);
 /// The maximum number of commands to batch before sending.
 const BATCH_MAX: usize = 1024;
+/// The length of an outage at which the first warning is logged. A leader election takes less time.
+const FIRST_WARNING: Duration = Duration::from_secs(2);
+/// The interval between further warnings.
+const WARNING_INTERVAL: Duration = Duration::from_secs(30);
+/// The delay between attach attempts once an outage has lasted longer than the retry deadline.
+const OUTAGE_DELAY: Duration = Duration::from_secs(1);
 
 /// The parameters of a consumer's attach request.
 #[derive(Debug)]
@@ -39,6 +46,8 @@ pub(super) struct Attachment {
     /// The expected ID of the queue's exclusive owner. If empty, the server does not check the owner.
     pub(super) exclusive_owner_id: String,
     pub(super) cancelled: bool,
+    pub(super) supports_demand: bool,
+    pub(super) reconnect_forever: bool,
 }
 
 pub(super) struct Driver {
@@ -58,6 +67,8 @@ pub(super) struct Driver {
     attached: Option<oneshot::Sender<Result<(), Error>>>,
     closing: Option<oneshot::Sender<Result<(), Error>>>,
     stray_attach_until: Option<Instant>,
+    /// The time at which to check for deliveries that the application has not taken.
+    recheck_at: Option<Instant>,
     /// Set when the consumer follows a redirect to the leader, and cleared by the next response. Prevents redirect
     /// loops.
     moved: bool,
@@ -101,6 +112,7 @@ impl Driver {
             attached: Some(attached),
             closing: None,
             stray_attach_until: None,
+            recheck_at: None,
             moved: false,
         }
     }
@@ -121,11 +133,13 @@ impl Driver {
 
     async fn run_to_end(&mut self) -> Result<(), Error> {
         loop {
-            let stream = self.attach_until_deadline().await?;
+            let stream = self.attach_with_retries().await?;
             if let Some(attached) = self.attached.take() {
                 let _ = attached.send(Ok(()));
             }
-            match self.serve(stream).await {
+            let end = self.serve(stream).await;
+            self.state.suspend();
+            match end {
                 End::Closed => return Ok(()),
                 End::Final(error) => return Err(error),
                 End::Moved => {}
@@ -138,24 +152,35 @@ impl Driver {
         }
     }
 
-    async fn attach_until_deadline(&mut self) -> Result<ConsumerStream, Error> {
-        let deadline = Instant::now() + self.core.options.retry_deadline;
-        let mut perhaps_attached = false;
+    /// Attaches the consumer. The first attach always has a deadline, so that a wrong address is reported.
+    async fn attach_with_retries(&mut self) -> Result<ConsumerStream, Error> {
+        let has_deadline = self.attached.is_some() || !self.attachment.reconnect_forever;
+        let (started, deadline) = (Instant::now(), self.core.options.retry_deadline);
+        let (mut perhaps_attached, mut warn_after) = (false, FIRST_WARNING);
         loop {
-            let (reason, hint) = match self.attach().await {
-                Ok(stream) => return Ok(stream),
-                Err(Failure::Final(error)) => return Err(error),
-                Err(Failure::Transient { sent, reason, hint }) => {
-                    if sent {
-                        perhaps_attached = true;
-                        self.stray_attach_until = Some(Instant::now() + STRAY_ATTACH);
+            let attempt = self.attach().await;
+            let (queue, outage) = (self.attachment.queue.as_str(), started.elapsed());
+            let (sent, reason, hint) = match attempt {
+                Ok(stream) => {
+                    if warn_after > FIRST_WARNING {
+                        tracing::info!(queue, ?outage, "consumer reconnected");
                     }
-                    (reason, hint)
+                    return Ok(stream);
                 }
+                Err(Failure::Final(error)) => return Err(error),
+                Err(Failure::Transient { sent, reason, hint }) => (sent, reason, hint),
             };
-            let delay = self.backoff.next_delay(hint);
-            if Instant::now() + delay >= deadline {
+            if sent {
+                perhaps_attached = true;
+                self.stray_attach_until = Some(Instant::now() + STRAY_ATTACH);
+            }
+            let delay = self.backoff.next_delay(hint.or((outage >= deadline).then_some(OUTAGE_DELAY)));
+            if has_deadline && outage + delay >= deadline {
                 return Err(self.core.deadline_error(perhaps_attached, reason));
+            }
+            if !has_deadline && outage >= warn_after {
+                tracing::warn!(queue, ?outage, reason, "consumer is disconnected; reconnecting");
+                warn_after = outage + WARNING_INTERVAL;
             }
             tokio::time::sleep(delay).await;
         }
@@ -199,6 +224,7 @@ impl Driver {
             exclusive_owner: self.attachment.exclusive_owner,
             exclusive_owner_id: self.attachment.exclusive_owner_id.clone(),
             cancelled: self.attachment.cancelled,
+            supports_demand: self.attachment.supports_demand,
         };
         let mut stream = self.streams.attach(&self.core, connection, attach, self.state.clone());
         let attached = match stream.response().await? {
@@ -215,6 +241,7 @@ impl Driver {
         self.credit_changed = self.attachment.credit != credit && !self.attachment.exclusive_owner;
         self.state.lost(&attached.lost);
         self.settlements.lost(&self.state, &attached.lost);
+        self.state.resume(attached.on_demand);
         Ok(stream)
     }
 
@@ -269,8 +296,8 @@ impl Driver {
                     }
                     commands.drain(..).for_each(|command| self.accept(command));
                 }
-                // A delivery was dropped without being acknowledged. The next loop iteration sends its nack.
-                () = self.state.delivery_dropped(), if !sent_all => {}
+                // The next loop iteration sends the requests.
+                () = self.state.wait_for_work(self.recheck_at), if !sent_all => {}
             }
         }
     }
@@ -301,8 +328,15 @@ impl Driver {
             let extra_credit = total.saturating_sub(credit);
             stream.send(Request::Credit(v1::SetCredit { credit, pause: total == 0, cancel, extra_credit }));
         }
-        self.state.take_dropped().into_iter().for_each(|lease| self.settlements.push(Settle::requeue(lease)));
+        let work = self.state.take_work();
+        self.recheck_at = work.recheck_at;
+        work.dropped.into_iter().for_each(|lease| self.settlements.push(Settle::dropped(lease)));
+        work.unclaimed.into_iter().for_each(|lease| self.settlements.push(Settle::unclaimed(lease)));
         self.settlements.requests().into_iter().for_each(|request| stream.send(request));
+        // Demand follows the requeues, so that later messages do not overtake the returned ones.
+        if work.demand && self.closing.is_none() {
+            stream.send(Request::Demand(v1::Demand { count: 1 }));
+        }
         let last = self.closing.is_some() && self.settlements.is_empty();
         if last {
             stream.send(Request::Close(v1::CloseConsumer {}));
@@ -314,15 +348,13 @@ impl Driver {
         self.backoff.reset();
         self.moved = false;
         match response {
-            Response::Deliveries(deliveries) => {
-                if self.closing.is_none() {
-                    self.state.deliver(deliveries.deliveries);
-                }
-                Ok(())
-            }
-            Response::Settled(settled) => self.settlements.settled(&self.state, settled),
-            Response::Attached(_) | Response::Ended(_) | Response::Heartbeat(_) => Ok(()),
+            Response::Deliveries(deliveries) if self.closing.is_none() => self.state.deliver(deliveries.deliveries),
+            Response::Settled(settled) => self.settlements.settled(&self.state, settled)?,
+            Response::Revoked(revoked) => self.state.lost(&revoked.leases),
+            Response::FlowChanged(flow) => self.state.resume(flow.on_demand),
+            Response::Deliveries(_) | Response::Attached(_) | Response::Ended(_) | Response::Heartbeat(_) => {}
         }
+        Ok(())
     }
 
     fn stream_failed(&mut self, connection: &Connection, status: &Status) -> End {

@@ -16,8 +16,9 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::{Code, Status};
 
+use super::leases::CREDIT_MAX;
 use super::settle_queue::REQUESTS_MAX;
-use super::state::{CREDIT_MAX, ConsumerState};
+use super::state::ConsumerState;
 use crate::connection::pool::Connection;
 use crate::connection::retry::Core;
 
@@ -26,12 +27,12 @@ use crate::connection::retry::Core;
 const CONSUMERS_MAX: usize = 1000;
 const STREAM_CREDIT_MAX: usize = 100_000;
 /// The number of outgoing requests to buffer per consumer. This covers the attach request, the maximum number of
-/// in-flight settle requests, credit updates, and the final nack and detach.
-const OUTBOUND: usize = REQUESTS_MAX + 6;
+/// in-flight settle requests, credit updates, demand, and the final nack and detach.
+const OUTBOUND: usize = REQUESTS_MAX + 7;
 /// The grace period before a stream with no consumers is dropped. It gives the server time to read the final requests
 /// and close the stream.
 const LINGER: Duration = Duration::from_secs(5);
-/// The number of responses to buffer per consumer, in addition to deliveries.
+/// The number of responses to buffer per consumer, in addition to deliveries and their revocations.
 const CONTROL_RESPONSES_MAX: usize = REQUESTS_MAX + 2;
 
 /// A client's open consume streams.
@@ -183,7 +184,7 @@ impl Routes {
     }
 
     fn insert(&mut self, credit: usize) -> (u32, mpsc::Receiver<Result<Response, Status>>) {
-        let (responses, receiver) = mpsc::channel(credit + CONTROL_RESPONSES_MAX);
+        let (responses, receiver) = mpsc::channel(2 * credit + CONTROL_RESPONSES_MAX);
         // The counter can wrap around, so skip consumer numbers that are still in use.
         self.last_number = self.last_number.wrapping_add(1);
         while self.consumers.contains_key(&self.last_number) {

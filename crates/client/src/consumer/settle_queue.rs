@@ -21,13 +21,14 @@ pub(super) const REQUESTS_MAX: usize = 64;
 
 impl Settle {
     /// Creates a fire-and-forget nack for a dropped delivery.
-    pub(super) fn requeue(lease: v1::Lease) -> Settle {
-        Settle {
-            lease,
-            settlement: Settlement::Nack { delay_ms: None, reason: None },
-            maybe_applied: false,
-            answer: None,
-        }
+    pub(super) fn dropped(lease: v1::Lease) -> Settle {
+        let settlement = Settlement::Nack { delay_ms: None, reason: None };
+        Settle { lease, settlement, maybe_applied: false, answer: None }
+    }
+
+    /// Creates a fire-and-forget requeue for a delivery that the application never received.
+    pub(super) fn unclaimed(lease: v1::Lease) -> Settle {
+        Settle { lease, settlement: Settlement::Requeue { delay_ms: None }, maybe_applied: false, answer: None }
     }
 
     /// Returns `true` if the caller has stopped waiting for the result, in which case the operation need not be sent.
@@ -38,7 +39,9 @@ impl Settle {
     fn finish(self, state: &ConsumerState, result: Result<(), Error>) {
         let ends_lease = !matches!(self.settlement, Settlement::Extend { .. });
         let lost = matches!(result, Err(Error::LeaseLost | Error::Unknown(_)));
-        if (result.is_ok() && ends_lease) || lost {
+        if lost {
+            state.cancel(&self.lease);
+        } else if result.is_ok() && ends_lease {
             state.forget(&self.lease);
         }
         if let Some(answer) = self.answer {

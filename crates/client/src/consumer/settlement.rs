@@ -70,6 +70,14 @@ impl UnarySettler {
         Arc::ptr_eq(&self.core, &other.core) && self.queue == other.queue
     }
 
+    /// Returns `true` if the queue has a backoff.
+    pub(crate) async fn has_backoff(&self) -> Result<bool, Error> {
+        let (namespace, queue) = (self.core.scope.field(), self.queue.to_string());
+        let request = v1::DescribeQueueRequest { namespace, queue, renew: false };
+        let queue = self.core.call(Policy::READ, request).await.result?.queue;
+        Ok(queue.and_then(|queue| queue.settings).is_some_and(|settings| settings.backoff.is_some()))
+    }
+
     /// Applies `settlement`, such as an ack or nack, to any number of leases in order. Returns the first error, if any.
     pub(crate) async fn settle_all(&self, leases: &[v1::Lease], settlement: &Settlement) -> Result<(), Error> {
         let mut first_error = Ok(());

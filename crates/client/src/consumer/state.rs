@@ -1,26 +1,25 @@
 //! State shared between a consumer, its deliveries and its background task.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use dwell_pools::{Flow, Reservation};
 use dwell_proto::v1;
 use futures::task::AtomicWaker;
 use parking_lot::Mutex;
-use rustc_hash::FxHashMap;
 use tokio::sync::{Notify, mpsc, oneshot};
+use tokio::time::Instant;
 
 use super::command::{Command, Settle};
+use super::demand::Demand;
+use super::leases::{Buffered, Leases};
 use crate::connection::retry::Core;
 use crate::consumer::settlement::{LEASES_MAX, Settlement, UnarySettler};
 use crate::types::error::Error;
 use crate::types::message::since_epoch_ms;
-
-/// The API's limit on a consumer's credit, excluding extra credit.
-pub(super) const CREDIT_MAX: usize = 10_000;
 
 #[derive(Debug)]
 pub(crate) struct ConsumerState {
@@ -32,18 +31,45 @@ pub(crate) struct ConsumerState {
     memory: Option<Flow>,
     state: Mutex<State>,
     reader: AtomicWaker,
-    /// Notified when a delivery is dropped without being acknowledged, nacked or rejected.
-    dropping: Notify,
+    /// Whether a call to [`crate::Consumer::next`] is in progress.
+    is_receiving: AtomicBool,
+    /// Notified when [`ConsumerState::take_work`] has something new.
+    work: Notify,
+    /// Notified when leases are lost. All deliveries share it, which avoids an allocation for each.
+    cancellation: Notify,
+}
+
+/// The requests that the consumer's background task must send.
+#[derive(Debug, Default)]
+pub(super) struct Work {
+    /// The leases of deliveries that the application dropped without settling them.
+    pub(super) dropped: Vec<v1::Lease>,
+    /// The leases of deliveries that the application never received.
+    pub(super) unclaimed: Vec<v1::Lease>,
+    /// Whether to request a message.
+    pub(super) demand: bool,
+    /// The time at which to check for work again.
+    pub(super) recheck_at: Option<Instant>,
+}
+
+/// A guard that marks a call to [`crate::Consumer::next`] as in progress.
+pub(super) struct Receiving<'a>(&'a AtomicBool);
+
+impl Drop for Receiving<'_> {
+    fn drop(&mut self) {
+        self.0.store(false, Ordering::Relaxed);
+    }
 }
 
 #[derive(Debug, Default)]
 struct State {
-    /// Buffered deliveries that the application has not received yet. The consumer's credit normally bounds this
-    /// buffer; see [`State::drop_stale`].
-    waiting: VecDeque<(v1::Delivery, SystemTime, Option<Arc<Reservation>>)>,
-    /// The lease token of each message that this consumer holds, keyed by sequence number. This covers buffered
-    /// messages and every unsettled [`crate::Delivery`] that the application still has.
-    held: FxHashMap<u64, u64>,
+    leases: Leases,
+    /// Set in on-demand mode.
+    demand: Option<Demand>,
+    /// Whether the consumer has a stream. Without one, it would not learn that a buffered delivery has lost its lease.
+    is_attached: bool,
+    /// The leases that must be requeued without counting an attempt.
+    unclaimed: Vec<v1::Lease>,
     /// The leases that must be nacked because their deliveries were dropped.
     dropped: Vec<v1::Lease>,
     /// The lease token of the latest delivery passed to the application.
@@ -61,9 +87,22 @@ impl ConsumerState {
         commands: mpsc::Sender<Command>,
     ) -> ConsumerState {
         let unary = UnarySettler::new(core.clone(), queue);
-        let state = Mutex::default();
-        let (reader, dropping) = (AtomicWaker::new(), Notify::new());
-        ConsumerState { core, commands, unary, credit_max: credit_max as usize, memory, state, reader, dropping }
+        ConsumerState {
+            core,
+            commands,
+            unary,
+            credit_max: credit_max as usize,
+            memory,
+            state: Mutex::default(),
+            reader: AtomicWaker::new(),
+            is_receiving: AtomicBool::new(false),
+            work: Notify::new(),
+            cancellation: Notify::new(),
+        }
+    }
+
+    pub(super) fn unary(&self) -> &UnarySettler {
+        &self.unary
     }
 
     /// Returns the upper limit on this consumer's credit (prefetch count).
@@ -75,66 +114,118 @@ impl ConsumerState {
     pub(super) fn deliver(&self, mut deliveries: Vec<v1::Delivery>) {
         let reservation = self.memory.as_ref().map(|flow| Arc::new(reserve_or_omit(flow, &mut deliveries)));
         let received_at = SystemTime::now();
+        let now_ms = since_epoch_ms(received_at);
         let mut state = self.state.lock();
+        if let Some((demand, first)) = state.demand.as_mut().zip(deliveries.first()) {
+            demand.delivered(Instant::now(), lease_left(first, now_ms));
+        }
+        let mut has_cancelled = false;
         for delivery in deliveries {
-            let lease = delivery_lease(&delivery);
-            match state.held.insert(lease.sequence, lease.token) {
-                Some(token) if token == lease.token => continue,
-                // The message was redelivered with a new lease token, so discard any buffered delivery with the old
-                // token.
-                Some(_) => state.waiting.retain(|(waiting, ..)| delivery_lease(waiting).sequence != lease.sequence),
-                None => {}
-            }
-            state.waiting.push_back((delivery, received_at, reservation.clone()));
-            state.drop_stale(self.credit_max, since_epoch_ms(received_at));
+            has_cancelled |= state.leases.push(Buffered { delivery, received_at, _memory: reservation.clone() });
+            state.leases.drop_stale(self.credit_max, now_ms);
         }
         drop(state);
         self.reader.wake();
+        if has_cancelled {
+            self.cancellation.notify_waiters();
+        }
     }
 
     /// Returns the leases that this consumer still holds. They are reported to the server on reconnect.
     pub(super) fn holding(&self) -> Vec<v1::Lease> {
-        let state = self.state.lock();
-        let mut leases: Vec<_> = state.held.iter().map(|(&sequence, &token)| v1::Lease { sequence, token }).collect();
-        leases.sort_unstable_by_key(|lease| lease.sequence);
-        leases
+        self.state.lock().leases.holding()
     }
 
-    /// Stops tracking leases that the server reported as lost, and discards any buffered deliveries for them.
-    pub(super) fn lost(&self, leases: &[v1::Lease]) {
+    /// Resumes delivery in the mode that the server announced. The server has reset the consumer's demand.
+    pub(super) fn resume(&self, on_demand: bool) {
         let mut state = self.state.lock();
-        for lease in leases {
-            state.release(lease);
+        state.is_attached = true;
+        state.demand = on_demand.then(Demand::default);
+        if on_demand {
+            let prefetched = state.leases.abandon_buffer();
+            state.unclaimed.extend(prefetched);
         }
-        let mut waiting = std::mem::take(&mut state.waiting);
-        waiting.retain(|(delivery, ..)| state.holds(&delivery_lease(delivery)));
-        state.waiting = waiting;
+        drop(state);
+        // A reader that is still waiting polls again, which renews its demand.
+        self.reader.wake();
+    }
+
+    /// Withholds buffered deliveries until [`ConsumerState::resume`].
+    pub(super) fn suspend(&self) {
+        self.state.lock().is_attached = false;
+    }
+
+    /// Handles leases that the server ended: discards their buffered deliveries, and cancels the others.
+    pub(super) fn lost(&self, leases: &[v1::Lease]) {
+        self.state.lock().leases.cancel_all(leases);
+        self.cancellation.notify_waiters();
+    }
+
+    /// Cancels a delivery whose settlement found the lease lost.
+    pub(super) fn cancel(&self, lease: &v1::Lease) {
+        self.state.lock().leases.cancel(lease);
+        self.cancellation.notify_waiters();
+    }
+
+    pub(super) fn is_cancelled(&self, lease: &v1::Lease) -> bool {
+        self.state.lock().leases.is_cancelled(lease)
+    }
+
+    /// Waits until `lease` is lost. This method is cancel safe.
+    pub(super) async fn cancelled(&self, lease: &v1::Lease) {
+        loop {
+            // Create the future before the check, so that it receives a notification that is sent in between.
+            let notified = self.cancellation.notified();
+            if self.is_cancelled(lease) {
+                return;
+            }
+            notified.await;
+        }
     }
 
     /// Stops tracking a lease after its message has been acknowledged, nacked or rejected.
     pub(crate) fn forget(&self, lease: &v1::Lease) {
-        self.state.lock().release(lease);
+        self.state.lock().leases.release(lease);
     }
 
     /// Schedules a nack if the application dropped a delivery without settling it. Otherwise the message would stay
     /// leased forever.
     pub(crate) fn drop_delivery(&self, lease: &v1::Lease) {
         let mut state = self.state.lock();
-        if state.holds(lease) {
+        if state.leases.abandon(lease) {
             state.dropped.push(*lease);
-            self.dropping.notify_one();
+            self.work.notify_one();
         }
     }
 
-    /// Waits until the application drops a delivery without settling it. This method is cancel safe.
-    pub(super) async fn delivery_dropped(&self) {
-        self.dropping.notified().await;
+    /// Waits for new work, at most until `recheck_at`. This method is cancel safe.
+    pub(super) async fn wait_for_work(&self, recheck_at: Option<Instant>) {
+        match recheck_at {
+            Some(at) => tokio::time::timeout_at(at, self.work.notified()).await.unwrap_or_default(),
+            None => self.work.notified().await,
+        }
     }
 
-    /// Removes and returns the leases of dropped deliveries. The consumer still holds these leases until they are
-    /// nacked.
-    pub(super) fn take_dropped(&self) -> Vec<v1::Lease> {
-        std::mem::take(&mut self.state.lock().dropped)
+    /// Removes and returns the pending work. The consumer still holds the listed leases until they are nacked.
+    pub(super) fn take_work(&self) -> Work {
+        let mut state = self.state.lock();
+        let State { leases, demand, dropped, unclaimed, .. } = &mut *state;
+        let mut work =
+            Work { dropped: std::mem::take(dropped), unclaimed: std::mem::take(unclaimed), ..Work::default() };
+        let Some(demand) = demand else { return work };
+        work.demand = demand.take_request();
+        if leases.has_buffered() {
+            if demand.expire(Instant::now(), self.is_receiving.load(Ordering::Relaxed)) {
+                work.unclaimed.extend(leases.abandon_buffer());
+            }
+            work.recheck_at = demand.return_at();
+        }
+        work
+    }
+
+    pub(super) fn receiving(&self) -> Receiving<'_> {
+        self.is_receiving.store(true, Ordering::Relaxed);
+        Receiving(&self.is_receiving)
     }
 
     /// Returns the leases of dropped deliveries without draining the list.
@@ -151,8 +242,15 @@ impl ConsumerState {
     pub(super) fn end(&self, error: Option<Error>) {
         let mut state = self.state.lock();
         state.ended = true;
+        state.leases.abandon_buffer();
+        // After any other error, the session keeps its leases until it times out, and they can still be settled.
+        if matches!(error, None | Some(Error::NotFound(_) | Error::Displaced)) {
+            let holding = state.leases.holding();
+            state.leases.cancel_all(&holding);
+        }
         state.end = error;
         drop(state);
+        self.cancellation.notify_waiters();
         self.reader.wake();
     }
 
@@ -172,9 +270,17 @@ impl ConsumerState {
     ) -> Poll<Option<Result<(v1::Delivery, SystemTime), Error>>> {
         self.reader.register(context.waker());
         let mut state = self.state.lock();
-        if let Some((delivery, received_at, _)) = state.waiting.pop_front() {
+        if state.is_attached
+            && let Some(Buffered { delivery, received_at, .. }) = state.leases.pop()
+        {
+            if let Some(demand) = &mut state.demand {
+                demand.claimed(Instant::now());
+            }
             state.started = state.started.max(delivery.token);
             return Poll::Ready(Some(Ok((delivery, received_at))));
+        }
+        if state.demand.as_mut().is_some_and(Demand::want) {
+            self.work.notify_one();
         }
         match (state.ended, state.end.take()) {
             (true, error) => Poll::Ready(error.map(Err)),
@@ -269,45 +375,15 @@ enum ByStream {
     Gone { maybe_sent: bool },
 }
 
-impl State {
-    /// Trims the buffer if it holds more deliveries than the consumer's credit allows, dropping the oldest first. Only
-    /// deliveries with expired leases are dropped, unless the buffer also holds more than `CREDIT_MAX`.
-    ///
-    /// The server never leases more messages than the credit allows. The buffer can therefore exceed the credit only if
-    /// leases timed out while the application was slow, or if the session was resumed with a lower credit.
-    fn drop_stale(&mut self, credit: usize, now_ms: i64) {
-        while let Some((oldest, ..)) = self.waiting.front()
-            && self.waiting.len() > credit
-            && (self.waiting.len() > CREDIT_MAX || (1..now_ms).contains(&oldest.lease_deadline_ms))
-        {
-            let lease = delivery_lease(oldest);
-            self.waiting.pop_front();
-            self.release(&lease);
-        }
-    }
-
-    /// Returns `true` if this exact lease is held. A newer lease on the same message does not count.
-    fn holds(&self, lease: &v1::Lease) -> bool {
-        self.held.get(&lease.sequence) == Some(&lease.token)
-    }
-
-    /// Stops tracking a lease. Returns `false` if it was not held.
-    fn release(&mut self, lease: &v1::Lease) -> bool {
-        let held = self.holds(lease);
-        if held {
-            self.held.remove(&lease.sequence);
-        }
-        held
+/// Returns the time until a delivery's lease expires, according to the local clock.
+fn lease_left(delivery: &v1::Delivery, now_ms: i64) -> Duration {
+    match delivery.lease_deadline_ms {
+        0 => Duration::MAX,
+        deadline_ms => Duration::from_millis(u64::try_from(deadline_ms.saturating_sub(now_ms)).unwrap_or(0)),
     }
 }
 
 /// Returns the encoded size of a message and its dead-letter history.
 pub(crate) fn size_of(message: &v1::Message, deaths: &[v1::Death]) -> usize {
     prost::Message::encoded_len(message) + deaths.iter().map(prost::Message::encoded_len).sum::<usize>()
-}
-
-/// Returns a delivery's lease.
-pub(crate) fn delivery_lease(delivery: &v1::Delivery) -> v1::Lease {
-    let sequence = delivery.handle.as_ref().map_or(0, |handle| handle.sequence);
-    v1::Lease { sequence, token: delivery.token }
 }

@@ -4,7 +4,7 @@ use dwell_proto::v1;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::time::Instant;
 
-use crate::types::error::Error;
+use crate::types::error::{Error, check_on_conflict};
 use crate::types::published::PublishOutcome;
 
 /// The default exchange, which routes a message to the queue named by its routing key.
@@ -107,9 +107,11 @@ impl Request {
 
     /// Returns `true` if some messages might succeed when resent separately after `error`. This is the case for an
     /// authentication error, because the token may have been renewed since. It is also the case for a permission error
-    /// if the request has several destinations, because the user may have access to some of them.
+    /// if the request has several destinations, because the user may have access to some of them, and for a
+    /// feature that needs an upgrade, which an older leader ignores.
     pub(super) fn may_succeed_if_split(&self, error: &Error) -> bool {
-        matches!(error, Error::Unauthenticated(_)) || matches!(error, Error::PermissionDenied(_)) && self.is_mixed
+        matches!(error, Error::Unauthenticated(_) | Error::FailedPrecondition(_))
+            || matches!(error, Error::PermissionDenied(_)) && self.is_mixed
     }
 
     /// Returns `true` if the request combines messages from more than one publish call.
@@ -154,10 +156,13 @@ impl Request {
     /// Distributes the publish results to the waiting callers.
     pub(super) fn confirm(mut self, results: Vec<v1::PublishResult>) {
         let mut results = results.into_iter().map(PublishOutcome::from);
+        let mut messages = self.messages.as_slice();
         for waiter in &mut self.waiters {
             let share: Vec<PublishOutcome> = results.by_ref().take(waiter.messages).collect();
+            let requested = messages.iter().map(|message| message.on_conflict.is_some());
+            messages = messages.get(waiter.messages..).unwrap_or_default();
             if share.len() == waiter.messages {
-                waiter.answer(Ok(share));
+                waiter.answer(check_on_conflict(requested, &share).map(|()| share));
             } else {
                 let message = "the confirm contains too few results".to_owned();
                 waiter.answer(Err(Error::Server { code: tonic::Code::Internal, message }));

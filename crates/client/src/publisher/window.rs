@@ -212,7 +212,7 @@ impl Window {
                 self.refuse(index, &Error::Unroutable(refusal.message), true);
                 Ok(())
             }
-            Code::FailedPrecondition => {
+            Code::FailedPrecondition if !refusal.message.ends_with(dwell_proto::UPGRADE_REQUIRED) => {
                 self.sequence_mismatch(index, &Error::from_failure(refusal));
                 Ok(())
             }

@@ -76,7 +76,8 @@ impl PublishMessage {
         self
     }
 
-    /// Sets the ordering group. Messages in a group are delivered in order, one at a time.
+    /// Sets the group, which is the key of the queue's per-group limits. By default, the messages in a group are
+    /// delivered in order, one at a time.
     pub fn group(mut self, group: impl Into<String>) -> PublishMessage {
         self.metadata.group = group.into();
         self
@@ -193,6 +194,40 @@ impl PublishMessage {
     /// time window.
     pub fn unique(mut self) -> PublishMessage {
         self.metadata.unique = true;
+        self
+    }
+
+    /// Sets the action to take if a message with the same [`PublishMessage::message_id`] is waiting (scheduled, ready
+    /// or awaiting a retry). [`Published::conflict`](crate::Published::conflict) reports the result.
+    ///
+    /// If the only such message is leased, this message becomes its successor and waits for the lease to end. The
+    /// option requires a message ID, and conflicts with [`PublishMessage::dedupe_id`] and [`PublishMessage::unique`].
+    ///
+    /// # Examples
+    ///
+    /// Debounce: run 5 seconds after the last change, but at most a minute after the first.
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// # use dwell_client::{ConflictAction, PublishMessage};
+    /// let message = PublishMessage::new("reindex", "revision 7")
+    ///     .message_id("document-42")
+    ///     .delay(Duration::from_secs(5))
+    ///     .on_conflict(ConflictAction::Replace)
+    ///     .max_wait(Duration::from_secs(60));
+    /// ```
+    pub fn on_conflict(mut self, action: v1::ConflictAction) -> PublishMessage {
+        self.metadata.on_conflict.get_or_insert_default().action = action.into();
+        self
+    }
+
+    /// Limits how long repeated replacements can postpone the message, counted from the first publish.
+    ///
+    /// The limit must be between the message's delay and ten years; zero means no limit. It requires an
+    /// [`on_conflict`](PublishMessage::on_conflict) action that changes the due time, and conflicts with
+    /// [`PublishMessage::deliver_at`].
+    pub fn max_wait(mut self, max_wait: Duration) -> PublishMessage {
+        self.metadata.on_conflict.get_or_insert_default().max_wait_ms = milliseconds(max_wait);
         self
     }
 

@@ -16,6 +16,8 @@ pub struct Published {
     pub duplicate: bool,
     /// The state of the earlier message with the same `dedupe_id`. Set only if this message was skipped as a duplicate.
     pub original_state: Option<v1::OriginalState>,
+    /// The result of [`on_conflict`](crate::PublishMessage::on_conflict) in the first queue, if that option was set.
+    pub conflict: Option<v1::ConflictResult>,
     /// One entry for each additional queue that the message was routed to.
     pub additional: Vec<StoredCopy>,
 }
@@ -31,6 +33,8 @@ pub struct StoredCopy {
     pub duplicate: bool,
     /// The state of the original message, if this is a duplicate.
     pub original_state: Option<v1::OriginalState>,
+    /// The result of [`on_conflict`](crate::PublishMessage::on_conflict) in this queue, if that option was set.
+    pub conflict: Option<v1::ConflictResult>,
 }
 
 /// The outcome of one message in an accepted request.
@@ -67,7 +71,8 @@ impl From<v1::PublishResult> for PublishOutcome {
             (outcome, Some(handle)) => {
                 let original_state = decode_original_state(result.original_state);
                 let additional = result.additional.into_iter().map(StoredCopy::from).collect();
-                let published = Published { handle, duplicate: result.duplicate, original_state, additional };
+                let (duplicate, conflict) = (result.duplicate, result.conflict);
+                let published = Published { handle, duplicate, original_state, conflict, additional };
                 match outcome {
                     v1::PublishOutcome::Duplicate => PublishOutcome::Duplicate(published),
                     _ => PublishOutcome::Stored(published),
@@ -80,7 +85,12 @@ impl From<v1::PublishResult> for PublishOutcome {
 impl From<v1::PublishCopy> for StoredCopy {
     fn from(copy: v1::PublishCopy) -> StoredCopy {
         let original_state = decode_original_state(copy.original_state);
-        StoredCopy { handle: copy.handle.unwrap_or_default(), duplicate: copy.duplicate, original_state }
+        StoredCopy {
+            handle: copy.handle.unwrap_or_default(),
+            duplicate: copy.duplicate,
+            original_state,
+            conflict: copy.conflict,
+        }
     }
 }
 

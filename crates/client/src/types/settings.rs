@@ -1,4 +1,4 @@
-//! Queue settings and redelivery backoff.
+//! Queue settings, rate limits and redelivery backoff.
 
 use std::time::Duration;
 
@@ -161,10 +161,54 @@ impl QueueSettings {
     /// Sets how long a consumer may hold a message before the message is requeued. The valid range is 100 ms to 24
     /// hours.
     ///
-    /// The timeout starts at delivery, so it includes time spent in the consumer's buffer. If it is zero (the default),
-    /// leases last as long as the consumer's stream.
+    /// The timeout starts at delivery. A [`Consumer`](crate::Consumer) therefore does not prefetch from such a queue.
+    /// If the timeout is zero (the default), leases last as long as the consumer's stream.
     pub fn work_timeout(self, timeout: Duration) -> QueueSettings {
         self.set("work_timeout_ms", |values| values.work_timeout_ms = milliseconds(timeout))
+    }
+
+    /// Limits the rate of deliveries, including retries, across all consumers.
+    pub fn rate_limit(self, limit: RateLimit) -> QueueSettings {
+        self.set("rate_limit", |values| values.rate_limit = Some(limit.0))
+    }
+
+    /// Removes the queue's rate limit. This is the default.
+    pub fn without_rate_limit(self) -> QueueSettings {
+        self.set("rate_limit", |values| values.rate_limit = None)
+    }
+
+    /// Sets how many messages may be leased at a time across all consumers, up to 1,000,000. The default, 0, means
+    /// unlimited.
+    pub fn concurrency_max(self, messages: u32) -> QueueSettings {
+        self.set("concurrency_max", |values| values.concurrency_max = messages)
+    }
+
+    /// Limits the rate of deliveries for each [group](crate::PublishMessage::group). A group at its limit does not
+    /// block other groups.
+    pub fn group_rate_limit(self, limit: RateLimit) -> QueueSettings {
+        self.set("group_rate_limit", |values| values.group_rate_limit = Some(limit.0))
+    }
+
+    /// Removes the per-group rate limit. This is the default.
+    pub fn without_group_rate_limit(self) -> QueueSettings {
+        self.set("group_rate_limit", |values| values.group_rate_limit = None)
+    }
+
+    /// Sets how many messages of each group may be leased at a time, up to 1,000,000. With 0 (the default) or 1, a
+    /// group is delivered in order, one message at a time.
+    pub fn group_concurrency_max(self, messages: u32) -> QueueSettings {
+        self.set("group_concurrency_max", |values| values.group_concurrency_max = messages)
+    }
+
+    /// Sets whether groups of the same priority take turns. By default, the oldest message is delivered first.
+    pub fn round_robin(self, round_robin: bool) -> QueueSettings {
+        self.set("round_robin", |values| values.round_robin = round_robin)
+    }
+
+    /// Replaces all settings of the queue's [history](crate::Client::history). By default, the events of messages that
+    /// have an ID are kept for 7 days, up to 16 MiB.
+    pub fn history(self, history: v1::HistorySettings) -> QueueSettings {
+        self.set("history", |values| values.history = Some(history))
     }
 
     /// Sets whether the queue is deleted, along with its messages, when its last consumer leaves. A queue that has
@@ -230,6 +274,43 @@ impl QueueSettings {
             self.fields.push(field);
         }
         self
+    }
+}
+
+/// Returns the name of a limit or history setting that differs from its default. Dwell 0.1.0 ignores these settings.
+pub(crate) fn setting_since_v0_2(values: &v1::QueueSettings) -> Option<&'static str> {
+    let settings = [
+        ("rate_limit", values.rate_limit.is_some()),
+        ("concurrency_max", values.concurrency_max > 0),
+        ("group_rate_limit", values.group_rate_limit.is_some()),
+        ("group_concurrency_max", values.group_concurrency_max > 1),
+        ("round_robin", values.round_robin),
+        // The server omits history limits that equal its defaults, so their absence proves nothing.
+        ("history", values.history.is_some_and(|history| history.disabled || history.all_messages)),
+    ];
+    settings.into_iter().find_map(|(name, is_set)| is_set.then_some(name))
+}
+
+/// A token bucket that allows at most `count + burst - 1` deliveries in any window of one interval.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub struct RateLimit(v1::RateLimit);
+
+impl RateLimit {
+    /// Creates a limit of `count` (1 to 1,000,000) evenly spaced deliveries per `interval` (100 ms to 31 days).
+    pub fn new(count: u32, interval: Duration) -> RateLimit {
+        RateLimit(v1::RateLimit { count, interval_ms: milliseconds(interval), burst: 1 })
+    }
+
+    /// Sets how many messages may be delivered at once after an idle period, up to 1,000,000. Defaults to 1.
+    pub fn burst(mut self, burst: u32) -> RateLimit {
+        self.0.burst = burst;
+        self
+    }
+}
+
+impl From<v1::RateLimit> for RateLimit {
+    fn from(limit: v1::RateLimit) -> RateLimit {
+        RateLimit(limit)
     }
 }
 

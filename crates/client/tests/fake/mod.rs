@@ -2,6 +2,8 @@
 #![allow(clippy::unwrap_used, reason = "tests panic on failure")]
 #![allow(dead_code, reason = "each test file uses only part of this module")]
 
+pub mod consume;
+
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
@@ -69,6 +71,9 @@ pub type ConsumeSession = Session<v1::ConsumeRequest, v1::ConsumeResponse>;
 pub struct Script {
     /// The leader hint to send with every response.
     pub leader: Option<String>,
+    /// The cluster ID to send with every response. `DeclareQueue`, `PublishStream` and `GetClusterStatus` reject calls
+    /// that name any other cluster.
+    pub cluster: Option<&'static str>,
     /// The number of upcoming calls that will fail with `UNAVAILABLE`. Each error carries `retry_after_ms` as its
     /// retry-after hint.
     pub unavailable: usize,
@@ -186,10 +191,21 @@ impl Service {
         Err(status)
     }
 
+    fn check_cluster<T>(&self, request: &Request<T>) -> Result<(), Status> {
+        let own = self.script.lock().cluster;
+        match request.metadata().get(metadata::CLUSTER) {
+            Some(meant) if meant.to_str().ok() != own => Err(Status::unavailable("another cluster")),
+            _ => Ok(()),
+        }
+    }
+
     fn respond<T>(&self, message: T) -> Result<Response<T>, Status> {
         let mut response = Response::new(message);
         if let Some(leader) = &self.script.lock().leader {
             response.metadata_mut().insert(metadata::LEADER, leader.parse().unwrap());
+        }
+        if let Some(cluster) = self.script.lock().cluster {
+            response.metadata_mut().insert(metadata::CLUSTER, cluster.parse().unwrap());
         }
         Ok(response)
     }
@@ -222,6 +238,7 @@ impl Messages for Service {
         &self,
         request: Request<Streaming<v1::PublishStreamRequest>>,
     ) -> Result<Response<Self::PublishStreamStream>, Status> {
+        self.check_cluster(&request)?;
         self.stream(request.into_inner(), &self.published).await
     }
 
@@ -296,6 +313,7 @@ impl Queues for Service {
         request: Request<v1::DeclareQueueRequest>,
     ) -> Result<Response<v1::DeclareQueueResponse>, Status> {
         self.check()?;
+        self.check_cluster(&request)?;
         self.script.lock().declared.push(request.into_inner().queue);
         self.respond(v1::DeclareQueueResponse { created: true, warnings: Vec::new() })
     }
@@ -325,7 +343,7 @@ impl Queues for Service {
         let named = request.metadata().get(metadata::NAMESPACE).map(|value| value.to_str().unwrap().to_owned());
         self.script.lock().namespaces.push((named, request.get_ref().namespace.clone()));
         let (name, next) = if request.get_ref().page_token.is_empty() { ("a", "more") } else { ("b", "") };
-        let queue = v1::Queue { name: name.into(), ..Default::default() };
+        let queue = v1::Queue { name: name.into(), settings: Some(v1::QueueSettings::default()), ..Default::default() };
         self.respond(v1::ListQueuesResponse { queues: vec![queue], next_page_token: next.into() })
     }
 
@@ -333,7 +351,7 @@ impl Queues for Service {
         &self,
         _: Request<v1::DescribeQueueRequest>,
     ) -> Result<Response<v1::DescribeQueueResponse>, Status> {
-        Err(Status::unimplemented("not implemented by the fake node"))
+        self.respond(v1::DescribeQueueResponse::default())
     }
 }
 
@@ -425,6 +443,10 @@ impl Inventory for Service {
         self.respond(v1::GetMessageResponse { message, additional, has_more })
     }
 
+    async fn get_history(&self, _: Request<v1::GetHistoryRequest>) -> Result<Response<v1::GetHistoryResponse>, Status> {
+        Err(Status::unimplemented("not implemented by the fake node"))
+    }
+
     async fn forecast(&self, _: Request<v1::ForecastRequest>) -> Result<Response<v1::ForecastResponse>, Status> {
         Err(Status::unimplemented("not implemented by the fake node"))
     }
@@ -495,8 +517,9 @@ impl Schedules for Service {
 impl Cluster for Service {
     async fn get_cluster_status(
         &self,
-        _: Request<v1::GetClusterStatusRequest>,
+        request: Request<v1::GetClusterStatusRequest>,
     ) -> Result<Response<v1::GetClusterStatusResponse>, Status> {
+        self.check_cluster(&request)?;
         match self.script.lock().status.clone() {
             Some(status) => Ok(Response::new(status)),
             None => Err(Status::unimplemented("not implemented by the fake node")),

@@ -21,11 +21,25 @@ pub struct Mutation {
     ///
     /// If the target is a message ID, the list covers all queued messages with that ID, oldest first. If there are
     /// none, it covers recently removed messages with that ID. If the queue has no record of the ID at all, the list
-    /// contains a single [`MutationOutcome::Unknown`] result.
+    /// contains a single [`MutationOutcome::Unknown`] or [`MutationOutcome::Gone`] result.
     pub mutated: Vec<MutationResult>,
     /// Whether there are more messages with the requested ID. To continue, call again with [`Target::after`] set to the
     /// sequence number of the last result.
     pub has_more: bool,
+}
+
+impl Mutation {
+    /// Summarizes the results. The summary is [`MutationOutcome::Done`] only if every result is.
+    ///
+    /// Otherwise, it is [`MutationOutcome::Leased`] if a message was skipped, or else the last outcome other than
+    /// `Done`. For a message ID that was reused, that is the outcome of the newest message.
+    pub fn outcome(&self) -> MutationOutcome {
+        // Of several equal maxima, `max_by_key` returns the last.
+        let outcomes = self.mutated.iter().map(|mutated| mutated.outcome);
+        outcomes
+            .max_by_key(|outcome| (*outcome == MutationOutcome::Leased, *outcome != MutationOutcome::Done))
+            .unwrap_or(MutationOutcome::Unknown)
+    }
 }
 
 /// The result of recalling, rescheduling or expiring one message.
@@ -43,6 +57,11 @@ pub struct MutationResult {
 pub enum MutationOutcome {
     /// The message was recalled, rescheduled or expired. A recalled message is guaranteed not to be delivered.
     Done,
+    /// The message was changed while it was leased, by this call or by an earlier recall. Its consumer is notified, but
+    /// may already have processed it. See [`Target::revoke`].
+    Revoked,
+    /// The message was already replaced by a newer message with the same ID.
+    Replaced,
     /// The message is leased to a consumer and was not changed.
     Leased,
     /// The message is no longer in the queue, and there is no record of why.
@@ -209,6 +228,8 @@ fn mutation(outcome: Outcome<v1::MutationResponse>) -> Result<Mutation, Error> {
     let mutated = response.mutated.into_iter().map(|mutated| {
         let result = match mutated.outcome() {
             v1::MutationOutcome::Done => MutationOutcome::Done,
+            v1::MutationOutcome::Revoked => MutationOutcome::Revoked,
+            v1::MutationOutcome::Replaced => MutationOutcome::Replaced,
             v1::MutationOutcome::Leased => MutationOutcome::Leased,
             v1::MutationOutcome::Gone | v1::MutationOutcome::Recalled | v1::MutationOutcome::Expired if is_in_doubt => {
                 MutationOutcome::DoneOrGone
@@ -302,6 +323,17 @@ mod tests {
         assert_eq!(outcome(Recalled, true), MutationOutcome::Recalled, "recalled by another call");
         assert_eq!(outcome(Recalled, false), MutationOutcome::DoneOrGone);
         assert_eq!(outcome(Acknowledged, false), MutationOutcome::Acknowledged);
+    }
+
+    #[test]
+    fn the_summary_is_the_newest_ending_and_never_hides_a_lease() {
+        use v1::MutationOutcome::{Acknowledged, Done, Leased, Recalled, Replaced, Revoked};
+        let summary = |outcomes: &[v1::MutationOutcome]| answer(outcomes, false).unwrap().outcome();
+        assert_eq!(summary(&[Recalled, Revoked, Replaced, Acknowledged]), MutationOutcome::Acknowledged);
+        assert_eq!(summary(&[Revoked, Done]), MutationOutcome::Revoked);
+        assert_eq!(summary(&[Leased, Done, Acknowledged]), MutationOutcome::Leased);
+        assert_eq!(summary(&[Done, Done]), MutationOutcome::Done);
+        assert_eq!(summary(&[]), MutationOutcome::Unknown);
     }
 
     #[test]

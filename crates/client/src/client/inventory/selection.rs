@@ -40,8 +40,8 @@ impl Target {
         Target { target: v1::Target { queue, by: Some(by), revoke: false, after: 0 }, namespace: String::new() }
     }
 
-    /// Also targets leased messages, and revokes their leases. A consumer that later acknowledges such a message is
-    /// notified that the lease was lost.
+    /// Also targets leased messages, and revokes their leases. Their outcome is
+    /// [`Revoked`](super::MutationOutcome::Revoked), and their deliveries are [cancelled](crate::Delivery::cancelled).
     pub fn revoke(mut self) -> Target {
         self.target.revoke = true;
         self

@@ -1,0 +1,158 @@
+//! On-demand delivery, revocation and retries, tested against a scripted node.
+#![allow(clippy::unwrap_used, reason = "tests panic on failure")]
+
+mod fake;
+
+use std::time::Duration;
+
+use dwell_client::{Client, ConsumeOptions, Consumer, Error, QueueSettings};
+use dwell_proto::v1;
+use dwell_proto::v1::consume_request::Request;
+use dwell_proto::v1::consume_response::Response;
+use fake::consume::{attached, deliver, ended, lease, nack, next, respond, start};
+use fake::{ConsumeSession, FakeNode, delivery, long_timeouts};
+use futures::FutureExt;
+use tonic::{Code, Status};
+
+async fn accept_on_demand(node: &mut FakeNode) -> ConsumeSession {
+    let (session, attach) = node.consume_session().await;
+    assert!(attach.supports_demand);
+    respond(&session, Response::Attached(v1::Attached { on_demand: true, ..Default::default() })).await;
+    session
+}
+
+/// Attaches an on-demand consumer with a retry deadline of zero, which every outage exceeds.
+async fn start_on_demand(node: &mut FakeNode, options: ConsumeOptions) -> (Consumer, ConsumeSession) {
+    let client = Client::connect_with([&node.address], long_timeouts().retry_deadline(Duration::ZERO)).unwrap();
+    let (consumer, session) = tokio::join!(client.consume("q", options), accept_on_demand(node));
+    (consumer.unwrap(), session)
+}
+
+async fn expect_demand(session: &mut ConsumeSession) {
+    assert_eq!(session.request().await.request, Some(Request::Demand(v1::Demand { count: 1 })));
+}
+
+async fn revoke(session: &ConsumeSession, leases: Vec<v1::Lease>) {
+    respond(session, Response::Revoked(v1::Revoked { leases, ..Default::default() })).await;
+}
+
+#[tokio::test]
+async fn a_delivery_whose_caller_stopped_waiting_is_returned_without_an_attempt() {
+    let mut node = FakeNode::start().await;
+    let (mut consumer, mut session) = start_on_demand(&mut node, ConsumeOptions::default()).await;
+    assert!(consumer.next().now_or_never().is_none());
+    expect_demand(&mut session).await;
+    assert!(consumer.next().now_or_never().is_none());
+    deliver(&session, vec![delivery(1, 1)]).await;
+    let returned = nack(session.request().await);
+    assert_eq!((returned.leases, returned.skip_delivery_count), (vec![lease(1, 1)], true));
+    drop(consumer);
+    assert_eq!(session.request().await.request, Some(Request::Detach(v1::DetachConsumer {})));
+}
+
+#[tokio::test]
+async fn a_consumer_outlasts_the_retry_deadline_and_renews_its_demand() {
+    let mut node = FakeNode::start().await;
+    let (mut consumer, mut session) = start_on_demand(&mut node, ConsumeOptions::default()).await;
+    let serving = async {
+        expect_demand(&mut session).await;
+        node.script.lock().unavailable = 1;
+        session.fail(Status::unavailable("the leader is gone")).await;
+        let mut session = accept_on_demand(&mut node).await;
+        expect_demand(&mut session).await;
+        deliver(&session, vec![delivery(2, 2)]).await;
+        session
+    };
+    let (taken, _session) = tokio::join!(next(&mut consumer), serving);
+    assert_eq!(taken.handle.sequence, 2);
+}
+
+#[tokio::test]
+async fn a_lease_that_is_revoked_before_its_delivery_uses_no_demand() {
+    let mut node = FakeNode::start().await;
+    let (mut consumer, mut session) = start_on_demand(&mut node, ConsumeOptions::default()).await;
+    let serving = async {
+        expect_demand(&mut session).await;
+        deliver(&session, vec![delivery(1, 1)]).await;
+    };
+    let (running, ()) = tokio::join!(next(&mut consumer), serving);
+    assert!(consumer.next().now_or_never().is_none());
+    expect_demand(&mut session).await;
+    revoke(&session, vec![lease(1, 1), lease(2, 2)]).await;
+    running.cancelled().await;
+    assert!(consumer.next().now_or_never().is_none());
+    // A repeated demand would precede the return of this delivery.
+    deliver(&session, vec![delivery(3, 3)]).await;
+    assert_eq!(nack(session.request().await).leases, [lease(3, 3)]);
+}
+
+#[tokio::test]
+async fn a_consumer_can_opt_out_of_reconnecting_forever() {
+    let mut node = FakeNode::start().await;
+    let (mut consumer, session) = start_on_demand(&mut node, ConsumeOptions::default().reconnect_forever(false)).await;
+    node.script.lock().unavailable = usize::MAX;
+    session.fail(Status::unavailable("the leader is gone")).await;
+    assert!(matches!(consumer.next().await, Some(Err(Error::Timeout { .. } | Error::Unavailable { .. }))));
+}
+
+#[tokio::test]
+async fn entering_on_demand_mode_returns_only_the_buffer() {
+    let mut node = FakeNode::start().await;
+    let (mut consumer, mut session) = start(&mut node).await;
+    deliver(&session, vec![delivery(1, 1), delivery(2, 2)]).await;
+    let running = next(&mut consumer).await;
+    respond(&session, Response::FlowChanged(v1::FlowChanged { on_demand: true })).await;
+    let returned = nack(session.request().await);
+    assert_eq!((returned.leases, returned.skip_delivery_count), (vec![lease(2, 2)], true));
+    assert!(!running.is_cancelled());
+}
+
+#[tokio::test]
+async fn revocation_and_queue_deletion_cancel_handlers_and_discard_buffered_deliveries() {
+    let mut node = FakeNode::start().await;
+    let (mut consumer, session) = start(&mut node).await;
+    deliver(&session, (1..=4).map(|sequence| delivery(sequence, sequence)).collect()).await;
+    let first = next(&mut consumer).await;
+    revoke(&session, vec![lease(1, 1), lease(2, 2), lease(3, 99)]).await;
+    first.cancelled().await;
+    let third = next(&mut consumer).await;
+    assert_eq!((third.handle.sequence, third.is_cancelled()), (3, false));
+    ended(&session, Some((Code::NotFound, "queue `q` was deleted"))).await;
+    third.cancelled().await;
+    assert!(matches!(consumer.next().await, Some(Err(Error::NotFound(_)))));
+}
+
+#[tokio::test]
+async fn buffered_deliveries_are_withheld_until_the_session_is_resumed() {
+    let mut node = FakeNode::start().await;
+    let (mut consumer, session) = start(&mut node).await;
+    deliver(&session, (1..=3).map(|sequence| delivery(sequence, sequence)).collect()).await;
+    let running = next(&mut consumer).await;
+    session.fail(Status::unavailable("the leader is gone")).await;
+    let (session, _) = node.consume_session().await;
+    assert!(consumer.next().now_or_never().is_none());
+    attached(&session, vec![lease(1, 1), lease(2, 2)]).await;
+    assert_eq!(next(&mut consumer).await.handle.sequence, 3);
+    assert!(running.is_cancelled());
+}
+
+#[tokio::test]
+async fn a_retry_backs_off_and_truncates_its_reason() {
+    let node = FakeNode::start().await;
+    let client = Client::connect_with([&node.address], long_timeouts()).unwrap();
+    let mut taken = client.receive("q", 1, Duration::ZERO).await.unwrap().remove(0);
+    for (delivery_count, delay_ms) in [(0, 1000), (2, 4000), (u32::MAX, 60_000)] {
+        taken.delivery_count = delivery_count;
+        taken.retry(&"é".repeat(200)).await.unwrap();
+        let request = node.script.lock().returned.remove(0);
+        assert_eq!((request.delay_ms, request.reason.len()), (Some(delay_ms), 254));
+    }
+}
+
+#[tokio::test]
+async fn a_limit_that_the_server_ignored_is_an_error() {
+    let node = FakeNode::start().await;
+    let client = Client::connect_with([&node.address], long_timeouts()).unwrap();
+    let error = client.declare_queue("a", QueueSettings::default().concurrency_max(2)).await.unwrap_err();
+    assert!(error.is_unimplemented() && error.to_string().contains("`concurrency_max`"), "{error}");
+}
