@@ -1,6 +1,7 @@
 //! Conversion of AMQP arguments to Dwell settings. Unknown arguments are ignored, as in RabbitMQ.
 
 pub mod reader;
+mod extensions;
 pub mod queue;
 pub mod exchange;
 pub mod binding;

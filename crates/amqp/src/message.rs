@@ -2,6 +2,7 @@
 
 pub mod celery_delay;
 mod delay;
+mod job_headers;
 pub mod inbound;
 mod deaths;
 pub mod outbound;

@@ -1,6 +1,7 @@
 //! Options that several commands share.
 
 mod builder;
+mod size;
 pub mod password;
 mod global;
 mod node;
@@ -12,3 +13,4 @@ pub mod settle;
 pub use self::builder::SetIfSome;
 pub use self::global::{GLOBAL_HEADING, GlobalArguments, ReadArguments};
 pub use self::node::NodeArguments;
+pub use self::size::parse_bytes;

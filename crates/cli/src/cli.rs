@@ -5,8 +5,8 @@ use futures::future::LocalBoxFuture;
 
 use crate::arguments::{GlobalArguments, settle};
 use crate::commands::{
-    amqp, backup, bench, binding, browse, cluster, completion, consume, dev, exchange, import, mutate, namespace,
-    permission, pod, policy, publish, queue, receive, schedule, server, time_zones, user, version,
+    amqp, backup, bench, binding, browse, cluster, completion, consume, dev, exchange, get, import, mutate, namespace,
+    permission, pod, policy, publish, queue, receive, schedule, server, test_server, time_zones, user, version,
 };
 use crate::process::logging::{self, LogFormat};
 
@@ -35,6 +35,11 @@ pub enum Command {
     Pod(pod::PodCommand),
     /// Run a local cluster for development
     Dev(dev::DevArguments),
+    /// Run a throwaway node with a manual clock, for tests
+    ///
+    /// Listens on free loopback ports, prints its addresses when it is ready, and deletes its data on exit. Each
+    /// namespace has its own clock, which stands still until `dwell cluster time advance` moves it.
+    TestServer(test_server::TestServerArguments),
     /// Run a standalone AMQP 0-9-1 gateway for RabbitMQ clients
     ///
     /// Nodes can also accept AMQP connections directly; see `dwell server --amqp-address`.
@@ -79,7 +84,10 @@ pub enum Command {
     /// Move dead letters back to their original queue, or to another queue
     Redrive(mutate::RedriveArguments),
     /// Show a message with its state and history, without consuming it
-    Get(browse::GetArguments),
+    ///
+    /// For a message that has left the queue, shows how and when it ended, as long as the queue's history covers it.
+    #[command(after_help = get::EXIT_STATUS)]
+    Get(get::GetArguments),
     /// List the messages in a queue without consuming them
     Browse(browse::BrowseArguments),
     /// Count the messages that will become due in upcoming time windows
@@ -131,6 +139,7 @@ pub async fn run(arguments: Arguments) -> anyhow::Result<()> {
         Command::Server(arguments) => Box::pin(server::run(arguments)),
         Command::Pod(command) => Box::pin(pod::run(without_namespace, command)),
         Command::Dev(arguments) => Box::pin(dev::run(arguments)),
+        Command::TestServer(arguments) => Box::pin(test_server::run(arguments)),
         Command::Amqp(arguments) => Box::pin(amqp::run(without_namespace, arguments)),
         Command::Namespace(command) => Box::pin(namespace::run(without_namespace, command)),
         Command::Queue(command) => Box::pin(queue::run(global, command)),
@@ -144,7 +153,7 @@ pub async fn run(arguments: Arguments) -> anyhow::Result<()> {
         Command::Reschedule(arguments) => Box::pin(mutate::reschedule(global, arguments)),
         Command::Expire(arguments) => Box::pin(mutate::expire(global, arguments)),
         Command::Redrive(arguments) => Box::pin(mutate::redrive(global, arguments)),
-        Command::Get(arguments) => Box::pin(browse::get(global, arguments)),
+        Command::Get(arguments) => Box::pin(get::run(global, arguments)),
         Command::Browse(arguments) => Box::pin(browse::browse(global, arguments)),
         Command::Forecast(arguments) => Box::pin(browse::forecast(global, arguments)),
         Command::Schedule(command) => Box::pin(schedule::run(global, command)),
@@ -237,12 +246,21 @@ mod tests {
 
     #[test]
     fn settle_flags_are_mutually_exclusive() {
-        for way in ["", "--no-ack", "--nack", "--nack=5s", "--reject"] {
+        for way in ["", "--no-ack", "--nack", "--nack=5s", "--snooze 5s", "--reject"] {
             assert!(parse(&format!("receive q {way}")).is_ok(), "{way}");
             assert!(parse(&format!("consume q {way}")).is_ok(), "{way}");
         }
         assert!(parse("receive q --nack --reject").is_err());
         assert!(parse("receive q --no-ack --nack").is_err());
+        assert!(parse("receive q --snooze 5s --nack").is_err());
+    }
+
+    #[test]
+    fn on_conflict_needs_a_message_id_and_excludes_deduplication() {
+        assert!(parse("publish q --message-id m --on-conflict replace --delay 5s --max-wait 1m").is_ok());
+        assert!(parse("publish q --on-conflict replace").is_err());
+        assert!(parse("publish q --message-id m --max-wait 1m").is_err());
+        assert!(parse("publish q --message-id m --on-conflict keep --dedupe-id d").is_err());
     }
 
     #[test]

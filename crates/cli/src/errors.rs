@@ -3,4 +3,5 @@
 pub mod suggestions;
 mod flags;
 mod hint;
+pub mod revoked;
 pub mod report;

@@ -28,6 +28,7 @@ use rustix::process::umask;
 
 use crate::cli::Arguments;
 use crate::errors::report;
+use crate::errors::revoked::Revoked;
 
 // Disabled in tests, because dwell-test-support installs its own allocator.
 #[cfg(not(test))]
@@ -59,7 +60,7 @@ async fn run() -> ExitCode {
         Err(error) if output::is_closed(&error) => ExitCode::SUCCESS,
         Err(error) => {
             report::print_error(&global, &error).await;
-            ExitCode::FAILURE
+            if error.is::<Revoked>() { ExitCode::from(Revoked::EXIT_STATUS) } else { ExitCode::FAILURE }
         }
     }
 }

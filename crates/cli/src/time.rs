@@ -10,15 +10,9 @@ const DATE_BYTES: usize = 10;
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 const WEEKDAYS: [&str; 7] = ["Thu", "Fri", "Sat", "Sun", "Mon", "Tue", "Wed"];
 
-/// Parses a duration such as `5s`, `1h 30m`, `250ms` or `0`.
+/// Parses a duration such as `5s`, `1h 30m`, `PT5M` or `0`.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
-    if text.trim() == "0" {
-        return Ok(Duration::ZERO);
-    }
-    if text.starts_with('-') {
-        return Err("must not be negative".to_owned());
-    }
-    humantime::parse_duration(text).map_err(|error| format!("{error}; expected a duration such as 250ms, 5s or 1h 30m"))
+    dwell_client::duration::parse(text).map_err(|error| error.to_string())
 }
 
 /// Parses a time and returns it in milliseconds since the Unix epoch. Accepts an integer or an RFC 3339 timestamp such
@@ -41,7 +35,9 @@ pub fn parse_time_ms(text: &str) -> Result<i64, String> {
     };
     let time = humantime::parse_rfc3339_weak(local.trim_end()).map_err(explain)?;
     let Some(offset_s) = offset_s else {
-        return Err(format!("{text} has no time zone; use {text}Z for UTC, or an offset as in {text}+01:00"));
+        return Err(format!(
+            "{text} has no time zone; append its UTC offset as +HH:MM or -HH:MM, or Z if it is in UTC"
+        ));
     };
     Ok(since_epoch_ms(time) - offset_s * 1000)
 }
@@ -140,8 +136,8 @@ mod tests {
     #[test]
     fn a_time_without_its_zone_is_refused() {
         let refused = parse_time_ms("2026-12-25T09:00:00").unwrap_err();
-        let expected = "2026-12-25T09:00:00 has no time zone; use 2026-12-25T09:00:00Z for UTC, or an offset as in \
-                        2026-12-25T09:00:00+01:00";
+        let expected = "2026-12-25T09:00:00 has no time zone; append its UTC offset as +HH:MM or -HH:MM, or Z if \
+                        it is in UTC";
         assert_eq!(refused, expected);
     }
 

@@ -1,4 +1,4 @@
-//! Consumer arguments: `x-priority` and `x-consumer-timeout`.
+//! Consumer arguments: `x-priority`, `x-consumer-timeout` and `x-dwell-snooze`.
 
 use std::time::Duration;
 
@@ -7,12 +7,14 @@ use crate::codec::Table;
 use crate::error::Failure;
 
 /// The arguments of `basic.consume`.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, Default)]
 pub struct ConsumerArguments {
     /// The consumer's priority, which defaults to 0.
     pub priority: i32,
     /// The time within which the consumer must acknowledge each delivery.
     pub timeout: Option<Duration>,
+    /// The time for which a `basic.nack` with `requeue` snoozes a message.
+    pub snooze: Option<Duration>,
 }
 
 /// Reads the arguments of `basic.consume`.
@@ -23,5 +25,6 @@ pub fn consumer_arguments(arguments: &Table) -> Result<ConsumerArguments, Failur
         priority: priority.and_then(|priority| i32::try_from(priority).ok()).unwrap_or_default(),
         // RabbitMQ 3.13 accepts any value here, so an invalid one must not fail the consumer.
         timeout: arguments.time("x-consumer-timeout", 1).ok().flatten(),
+        snooze: arguments.time("x-dwell-snooze", 1)?,
     })
 }

@@ -7,8 +7,10 @@ use super::equivalence::{RETRY_TYPE, signature_value};
 /// The event that requeued a delivered message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RequeueCause {
-    /// `basic.nack` or `basic.recover`. RabbitMQ calls such a message *returned*.
+    /// `basic.nack`. RabbitMQ calls such a message *returned*.
     Nack,
+    /// `basic.recover`. The message also counts as *returned*.
+    Recover,
     /// `basic.reject`. RabbitMQ calls such a message *failed*.
     Reject,
     /// The channel closed. The message also counts as *failed*.
@@ -40,11 +42,12 @@ impl DelayedRetry {
     /// Returns true if a requeued message must immediately return to its previous position. Otherwise, the queue's
     /// backoff and type determine where it goes.
     pub fn restores_position(self, cause: RequeueCause) -> bool {
+        let is_returned = matches!(cause, RequeueCause::Nack | RequeueCause::Recover);
         match self {
             DelayedRetry::Disabled => cause == RequeueCause::ChannelClose,
             DelayedRetry::All => false,
-            DelayedRetry::Failed => cause == RequeueCause::Nack,
-            DelayedRetry::Returned => cause != RequeueCause::Nack,
+            DelayedRetry::Failed => is_returned,
+            DelayedRetry::Returned => !is_returned,
         }
     }
 }

@@ -8,6 +8,7 @@
 use dwell_client::{DeclaredQueueSettings, Exchange, ExchangeKind, ExclusiveOwner, Overflow, Queue, QueueSettings};
 
 use super::exchange::ExchangeFlags;
+use super::extensions;
 use super::queue::{DEAD_LETTER_STRATEGIES, OVERFLOWS, QueueFlags, is_quorum};
 use super::reader::text_argument;
 use crate::codec::Table;
@@ -53,6 +54,7 @@ pub fn queue_mismatch(existing: &Queue, signature: &str, requested: &QueueSettin
     let declared = existing.own_settings.as_ref().or(existing.settings.as_ref())?;
     let (received, current) = (queue_terms(requested.values()), queue_terms(declared));
     let terms = signature_terms(&names, signature, &existing.declared_with).chain(received.into_iter().zip(current));
+    let terms = terms.chain(extensions::terms(requested.values()).into_iter().zip(extensions::terms(declared)));
     // The type is compared last, because the cluster may have replaced it with the namespace's default queue type.
     let terms = terms.chain(signature_terms(&["x-queue-type"], signature, &existing.declared_with));
     first_difference(&format!("queue '{}'", existing.name), terms)

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use dwell_client::{AmqpOverflow, AmqpSettings, Backoff, DeadLetterStrategy, Overflow, QueueSettings, QueueType};
 
+use super::extensions;
 use super::reader::{Arguments, ZERO_TTL, text_argument};
 use crate::codec::{Table, Value};
 use crate::error::Failure;
@@ -116,7 +117,7 @@ pub fn queue_settings(queue: &str, flags: QueueFlags, arguments: &Table) -> Resu
     if arguments.flag("x-single-active-consumer")? {
         settings = settings.single_active_consumer(true);
     }
-    delayed_retry(settings, &arguments)
+    extensions::apply(delayed_retry(settings, &arguments)?, &arguments)
 }
 
 fn amqp_settings(arguments: &Arguments<'_>) -> Result<AmqpSettings, Failure> {

@@ -38,10 +38,7 @@ impl Arguments<'_> {
         let chosen = choices.iter().find(|(choice, _)| *choice == text);
         chosen.map(|(_, value)| Some(*value)).ok_or_else(|| {
             let valid = choices.iter().map(|(choice, _)| *choice).collect::<Vec<_>>().join(", ");
-            Failure::precondition(format!(
-                "invalid arg '{name}' for {}: must be one of {valid} (got '{text}')",
-                self.subject
-            ))
+            self.invalid(name, format!("must be one of {valid} (got '{text}')"))
         })
     }
 
@@ -58,9 +55,7 @@ impl Arguments<'_> {
             None => Ok(None),
             Some(Value::Integer(value)) if (min..=max).contains(&value) => Ok(Some(value)),
             Some(Value::Integer(value)) => {
-                let reason =
-                    format!("invalid arg '{name}' for {}: must be between {min} and {max} (got {value})", self.subject);
-                Err(Failure::precondition(reason))
+                Err(self.invalid(name, format!("must be between {min} and {max} (got {value})")))
             }
             Some(other) => Err(self.type_error(name, "integer", &other)),
         }
@@ -72,12 +67,13 @@ impl Arguments<'_> {
         Ok(time_ms.map(|time_ms| Duration::from_millis(time_ms.cast_unsigned())))
     }
 
+    /// Returns the error for an invalid argument.
+    pub fn invalid(&self, name: &str, problem: impl std::fmt::Display) -> Failure {
+        Failure::precondition(format!("invalid arg '{name}' for {}: {problem}", self.subject))
+    }
+
     fn type_error(&self, name: &str, expected: &str, got: &Value) -> Failure {
-        Failure::precondition(format!(
-            "invalid arg '{name}' for {}: \"expected {expected}, got {}\"",
-            self.subject,
-            got.type_name()
-        ))
+        self.invalid(name, format!("\"expected {expected}, got {}\"", got.type_name()))
     }
 }
 

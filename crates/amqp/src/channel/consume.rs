@@ -62,13 +62,17 @@ impl Channel {
             let exclusive_owner_id = self.context.exclusive.exclusive_owner_id(&queue).await;
             (queue, exclusive_owner_id)
         };
-        let source = Arc::new(SourceQueue::new(&queue, arguments.timeout));
+        let source = Arc::new(SourceQueue::new(&queue, arguments));
         let (queue, window) = (queue.name, self.credit_window(&source, no_ack));
         let options = ConsumeOptions::default()
             .credit(window.credit())
             // Cap the consumer's flow-control credit at its prefetch count, because all consumers on a stream share a
             // fixed credit budget.
             .credit_max(window.credit_max(no_ack))
+            // AMQP does not tell the gateway when a handler is free, so the prefetch count is the only flow control.
+            .always_prefetch(true)
+            // Report a long outage to the AMQP client, which may be able to reach another node.
+            .reconnect_forever(false)
             .session_timeout(SESSION_TIMEOUT)
             .exclusive_owner_id(exclusive_owner_id)
             .memory(self.context.flow())
@@ -125,7 +129,7 @@ impl Channel {
             )));
         }
         let queue = self.consumable_queue(queue).await?;
-        let source = Arc::new(SourceQueue::new(&queue, None));
+        let source = Arc::new(SourceQueue::new(&queue, ConsumerArguments::default()));
         let Queue { name: queue, counts, .. } = queue;
         let received = match self.context.account.client.receive(&queue, 1, Duration::ZERO).await {
             Err(Error::FailedPrecondition(reason)) => return Err(Failure::new(Code::ResourceLocked, reason)),
@@ -249,7 +253,7 @@ impl Channel {
     pub(super) async fn recover(&mut self) -> Result<(), Failure> {
         self.finish_transfer().await?;
         let unacked = self.unacked.take_all();
-        self.settle_deliveries(unacked, Settlement::Retry(RequeueCause::Nack));
+        self.settle_deliveries(unacked, Settlement::Retry(RequeueCause::Recover));
         self.update_credit().await;
         self.settlements.finish().await;
         Ok(())

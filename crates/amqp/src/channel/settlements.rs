@@ -1,5 +1,6 @@
 //! Sends a channel's acks, nacks and rejects to the cluster.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use dwell_client::{Consumer, Delivery, Error};
@@ -18,7 +19,7 @@ type Deliveries = Vec<Box<Delivery>>;
 pub enum Settlement {
     /// Acknowledges the message.
     Ack,
-    /// Requeues a message that the client never received, without counting a delivery attempt.
+    /// Requeues a message that the client snoozed or never received, without counting a delivery attempt.
     Requeue,
     /// Requeues the message and counts a delivery attempt.
     Retry(RequeueCause),
@@ -32,7 +33,7 @@ impl Settlement {
     async fn send(self, deliveries: Deliveries, retry_delay: Option<Duration>) {
         let settled = match self {
             Settlement::Ack => Delivery::ack_all(&deliveries).await,
-            Settlement::Requeue => Delivery::requeue_all(&deliveries, None).await,
+            Settlement::Requeue => Delivery::requeue_all(&deliveries, retry_delay).await,
             Settlement::Retry(_) => Delivery::nack_all(&deliveries, retry_delay).await,
             Settlement::Reject => Delivery::reject_all(&deliveries).await,
         };
@@ -67,14 +68,23 @@ impl Settlements {
             return self.acked.extend(deliveries.into_iter().map(|held| held.delivery));
         }
         let (mut in_place, mut others) = (Vec::new(), Vec::new());
+        let mut snoozed = BTreeMap::<Duration, Deliveries>::new();
         for held in deliveries {
-            match settlement {
-                Settlement::Retry(cause) if held.source.retry.restores_position(cause) => in_place.push(held.delivery),
+            match (settlement, held.source.snooze) {
+                (Settlement::Retry(RequeueCause::Nack), Some(delay)) => {
+                    snoozed.entry(delay).or_default().push(held.delivery);
+                }
+                (Settlement::Retry(cause), _) if held.source.retry.restores_position(cause) => {
+                    in_place.push(held.delivery);
+                }
                 _ => others.push(held.delivery),
             }
         }
         self.submit(in_place, settlement, Some(Duration::ZERO));
         self.submit(others, settlement, None);
+        for (delay, deliveries) in snoozed {
+            self.submit(deliveries, Settlement::Requeue, Some(delay));
+        }
     }
 
     /// Requeues a delivery that was not sent to the client.

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use dwell_client::{Client, Delivery, Error, Queue, QueueType};
 
+use crate::arguments::consumer::ConsumerArguments;
 use crate::arguments::delayed_retry::DelayedRetry;
 use crate::arguments::equivalence::signature_value;
 
@@ -19,6 +20,8 @@ pub struct SourceQueue {
     pub retry: DelayedRetry,
     /// The time after which an unacknowledged delivery closes the channel.
     pub timeout: Option<Duration>,
+    /// The time for which a `basic.nack` with `requeue` snoozes a message.
+    pub snooze: Option<Duration>,
     /// Whether the queue may drop or reject messages that it cannot deliver immediately.
     pub drops_backlog: bool,
     is_classic: bool,
@@ -26,7 +29,7 @@ pub struct SourceQueue {
 
 impl SourceQueue {
     /// Extracts the properties of `queue`. If both the queue and the consumer have a timeout, the shorter one applies.
-    pub fn new(queue: &Queue, consumer_timeout: Option<Duration>) -> SourceQueue {
+    pub fn new(queue: &Queue, consumer: ConsumerArguments) -> SourceQueue {
         let settings = queue.settings.clone().unwrap_or_default();
         let queue_timeout = (settings.amqp.is_some() && settings.work_timeout_ms > 0)
             .then(|| Duration::from_millis(settings.work_timeout_ms.unsigned_abs()));
@@ -34,7 +37,8 @@ impl SourceQueue {
             name: queue.name.clone(),
             created_at_ms: queue.created_at_ms,
             retry: DelayedRetry::of(queue),
-            timeout: queue_timeout.into_iter().chain(consumer_timeout).min(),
+            timeout: queue_timeout.into_iter().chain(consumer.timeout).min(),
+            snooze: consumer.snooze,
             drops_backlog: settings.messages_max > 0
                 || settings.ready_bytes_max > 0
                 || (1..=SHORT_TTL_MS).contains(&settings.message_ttl_ms),

@@ -11,7 +11,7 @@ pub const X_DELAY: &str = "x-delay";
 /// A delay in milliseconds that applies on any exchange.
 pub const DELAY: &str = "x-dwell-delay";
 /// A due time that applies on any exchange: an AMQP timestamp, or milliseconds since the Unix epoch.
-const DELIVER_AT: &str = "x-dwell-deliver-at";
+pub const DELIVER_AT: &str = "x-dwell-deliver-at";
 
 /// The delay that a message's headers request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -70,7 +70,8 @@ pub fn delay_ms(headers: &Table, name: &str) -> Option<i64> {
     number(&headers.get(name)?).filter(|delay_ms| (1..=DURATION_MS_MAX).contains(delay_ms))
 }
 
-fn number(value: &Value) -> Option<i64> {
+/// Converts a numeric header, or a string that holds an integer, to a number.
+pub fn number(value: &Value) -> Option<i64> {
     match value {
         Value::Integer(number) => Some(*number),
         Value::Float(number) if number.is_finite() => Some(*number as i64),
@@ -79,7 +80,8 @@ fn number(value: &Value) -> Option<i64> {
     }
 }
 
-fn not_a_number(name: &str, value: &Value) -> Failure {
+/// Returns the error for a header that should hold a number of milliseconds.
+pub fn not_a_number(name: &str, value: &Value) -> Failure {
     let got = value.as_text().map_or_else(|| value.type_name().to_owned(), |text| format!("'{text}'"));
     Failure::precondition(format!("invalid header '{name}': must be a number of milliseconds (got {got})"))
 }

@@ -7,6 +7,7 @@ use bytes::{Bytes, BytesMut};
 use dwell_client::{HeaderType, Message, PublishMessage};
 
 use super::delay::{Delay, X_DELAY, delay_ms};
+use super::job_headers::JobHeaders;
 use crate::arguments::reader::{DURATION_MS_MAX, ZERO_TTL};
 use crate::codec::{Properties, Table, TableWriter, Value};
 use crate::connection::Content;
@@ -22,8 +23,9 @@ const NAME_BYTES_MAX: usize = 255;
 
 /// Converts AMQP content published by `user` to a Dwell message.
 ///
-/// The AMQP properties are stored verbatim. Properties that have a Dwell equivalent are also copied to the message's
-/// native fields, so that they can be used to route, find and recall the message.
+/// The AMQP properties are stored verbatim, except for the headers that [`JobHeaders::take`] removes. Properties that
+/// have a Dwell equivalent are also copied to the message's native fields, so that they can be used to route, find and
+/// recall the message.
 ///
 /// # Errors
 ///
@@ -32,7 +34,7 @@ pub fn message(
     exchange: &str,
     routing_key: &str,
     additional_keys: Vec<String>,
-    content: Content,
+    mut content: Content,
     user: &str,
     delay_on_any_exchange: bool,
 ) -> Result<PublishMessage, Failure> {
@@ -46,7 +48,8 @@ pub fn message(
         Some(headers) => Delay::requested_by(headers, delay_on_any_exchange)?,
         None => None,
     };
-    let publication = publication(routing_key, content, delay)?.exchange(exchange).independent();
+    let job_headers = JobHeaders::take(&mut content.properties, delay)?;
+    let publication = job_headers.apply_to(publication(routing_key, content, delay)?).exchange(exchange).independent();
     Ok(publication.additional_routing_keys(additional_keys))
 }
 

@@ -33,7 +33,8 @@ pub struct GlobalArguments {
     /// Output format
     #[arg(long, global = true, help_heading = GLOBAL_HEADING, value_enum, default_value = "table")]
     pub output: OutputFormat,
-    /// Maximum time to retry while the cluster is unavailable [default: 10s; 30s for publish, consume and bench]
+    /// Maximum time to retry while the cluster is unavailable [default: 10s; 30s for publish and bench; consume
+    /// tries for 30s to start, and then reconnects without a limit]
     #[arg(long, global = true, help_heading = GLOBAL_HEADING, value_name = "DURATION", value_parser = parse_duration)]
     pub timeout: Option<Duration>,
     /// User name to authenticate as

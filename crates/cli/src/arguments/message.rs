@@ -23,7 +23,7 @@ pub struct MessageArguments {
     /// Fail if the message cannot be routed to any queue
     #[arg(long)]
     mandatory: bool,
-    /// Delay delivery by this duration, such as 250ms, 5s or 1h30m (up to 10 years) [default: the queue's default
+    /// Delay delivery by this duration, such as 250ms, 1h30m or PT5M (up to 3650d) [default: the queue's default
     /// delay]
     #[arg(long, value_name = "DURATION", value_parser = parse_duration, allow_hyphen_values = true)]
     delay: Option<Duration>,
@@ -39,7 +39,7 @@ pub struct MessageArguments {
     /// Skip duplicates for as long as this message is in the queue, instead of using the deduplication window
     #[arg(long, requires = "dedupe_id")]
     unique: bool,
-    /// Message group; messages in a group are delivered in order, one at a time
+    /// Message group, the key of per-group limits; by default, a group is delivered in order, one message at a time
     #[arg(long)]
     group: Option<String>,
     /// Add a header (repeatable)
@@ -48,7 +48,7 @@ pub struct MessageArguments {
     /// MIME type of the body
     #[arg(long)]
     content_type: Option<String>,
-    /// Application-defined ID, which can be used to recall the message
+    /// Application-defined ID, which can be used to look up, recall or replace the message
     #[arg(long, value_name = "ID")]
     message_id: Option<String>,
     /// ID that links a reply to its request
@@ -118,9 +118,9 @@ impl MessageArguments {
         }
     }
 
-    /// Returns `true` if a nonzero `--delay` was specified.
-    pub fn is_delayed(&self) -> bool {
-        self.delay.is_some_and(|delay| !delay.is_zero())
+    /// Returns the value of `--delay`, unless it is zero.
+    pub fn delay(&self) -> Option<Duration> {
+        self.delay.filter(|delay| !delay.is_zero())
     }
 }
 

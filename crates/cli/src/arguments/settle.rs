@@ -1,4 +1,4 @@
-//! Options for acknowledging, nacking or rejecting received messages.
+//! Options for acknowledging, nacking, snoozing or rejecting received messages.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ pub const EXIT_STATUS: &str = "\
 Exit status:
   1  A printed message could not be acknowledged, requeued or rejected, and may be redelivered";
 
-/// Options that control whether received messages are acknowledged (the default), nacked or rejected.
+/// Options that control whether received messages are acknowledged (the default), nacked, snoozed or rejected.
 #[derive(Debug, Clone, Args)]
 pub struct SettleArguments {
     /// Do not acknowledge messages
@@ -24,17 +24,24 @@ pub struct SettleArguments {
     #[arg(long, value_name = "DELAY", num_args = 0..=1, require_equals = true, value_parser = parse_duration)]
     #[arg(group = "failure")]
     nack: Option<Option<Duration>>,
+    /// Postpone messages by DELAY without using a delivery attempt
+    #[arg(long, value_name = "DELAY", value_parser = parse_duration)]
+    #[arg(conflicts_with_all = ["no_ack", "nack", "reject", "reason"])]
+    snooze: Option<Duration>,
     /// Reject messages, sending them to the queue's dead-letter destination
     #[arg(long, group = "failure")]
     reject: bool,
-    /// Reason to record if --reject or --nack dead-letters a message (up to 255 bytes)
+    /// Error to record for --nack or --reject, shown by `dwell get` (up to 255 bytes)
     #[arg(long, value_name = "TEXT", requires = "failure")]
     reason: Option<String>,
 }
 
 impl SettleArguments {
-    /// Acknowledges, nacks or rejects a delivery as the options specify. Does nothing with `--no-ack`.
+    /// Acknowledges, nacks, snoozes or rejects a delivery as the options specify. Does nothing with `--no-ack`.
     pub async fn settle(&self, delivery: &Delivery) -> Result<(), Error> {
+        if let Some(delay) = self.snooze {
+            return delivery.snooze(delay).await;
+        }
         let reason = self.reason.as_deref().unwrap_or_default();
         match self.nack {
             _ if self.no_ack => Ok(()),

@@ -1,4 +1,4 @@
-//! `dwell get`, `dwell browse` and `dwell forecast`: inspect messages without consuming them.
+//! `dwell browse` and `dwell forecast`: inspect messages without consuming them.
 
 use std::time::Duration;
 
@@ -8,49 +8,13 @@ use futures::StreamExt;
 use serde_json::{Value, json};
 
 use crate::arguments::filter::{ConditionArguments, StateArgument};
-use crate::arguments::{GlobalArguments, ReadArguments, target};
-use crate::output::render::{add_counts, deaths_text, headers_text, state_name, stored_json, stored_rows};
+use crate::arguments::{GlobalArguments, ReadArguments};
+use crate::output::render::{add_counts, deaths_text, headers_text, state_name, stored_json};
 use crate::output::{self, OutputFormat};
 use crate::time::{format_duration_ms, format_time_ms, parse_duration};
 
 /// The largest page size that the API allows.
 const PAGE_MAX: usize = 1000;
-
-#[derive(Debug, Args)]
-pub struct GetArguments {
-    /// Queue name, or a message handle as printed by `dwell publish`
-    #[arg(value_name = "QUEUE|HANDLE")]
-    queue: String,
-    /// Sequence number of the message
-    sequence: Option<String>,
-    /// Show all messages with this message ID, oldest first
-    #[arg(long, value_name = "ID", conflicts_with = "sequence")]
-    message_id: Option<String>,
-    #[command(flatten)]
-    read: ReadArguments,
-}
-
-pub async fn get(global: &GlobalArguments, arguments: GetArguments) -> anyhow::Result<()> {
-    let client = arguments.read.client(global)?;
-    if let Some(message_id) = &arguments.message_id {
-        let mut messages = client.messages_by_id(&arguments.queue, message_id);
-        let mut is_first = true;
-        while let Some(stored) = messages.next().await {
-            if !is_first && global.output == OutputFormat::Table {
-                output::line("")?;
-            }
-            show(global.output, &stored?)?;
-            is_first = false;
-        }
-        return Ok(());
-    }
-    let handle = target::handle(global.namespace(), &arguments.queue, arguments.sequence.as_ref())?;
-    show(global.output, &client.get_message(&handle).await?)
-}
-
-fn show(format: OutputFormat, stored: &StoredMessage) -> anyhow::Result<()> {
-    output::record(format, &stored_rows(stored), stored_json(stored, true))
-}
 
 #[derive(Debug, Args)]
 pub struct BrowseArguments {

@@ -129,7 +129,7 @@ pub async fn run(global: &GlobalArguments, command: ClusterCommand) -> anyhow::R
         ClusterCommand::Snapshot { node_id } => snapshot(global, node_id).await,
         ClusterCommand::Digest => digest::run(global).await,
         ClusterCommand::Scrub { node_id } => scrub::run(global, node_id).await,
-        ClusterCommand::Time(arguments) => time::run(&global.without_namespace(), arguments).await,
+        ClusterCommand::Time(arguments) => time::run(global, arguments).await,
         ClusterCommand::Salvage(arguments) => salvage::run(global, arguments).await,
     }
 }

@@ -49,6 +49,7 @@ pub async fn run(global: &GlobalArguments, arguments: ConsumeArguments) -> anyho
     let wanted = u32::try_from(arguments.count.unwrap_or(u64::MAX)).unwrap_or(u32::MAX).max(1);
     let credit = arguments.credit.min(wanted);
     let mut options = ConsumeOptions::default().credit(credit).session_timeout(arguments.session_timeout);
+    options.reconnect_forever = global.timeout.is_none();
     options.consumer_id = arguments.consumer_id.clone();
     let mut consumer = global.streaming_client()?.consume(&arguments.queue, options).await?;
     let mut unsettled = Unsettled { output: global.output, messages: 0, reason: None, kept: Vec::new() };

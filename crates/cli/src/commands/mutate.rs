@@ -1,19 +1,20 @@
 //! Commands that mutate stored messages: `recall`, `reschedule`, `expire`, `redrive` and `queue purge`.
 
+mod progress;
+
 use std::time::Duration;
 
-use anyhow::bail;
+use anyhow::{bail, ensure};
 use clap::Args;
 use dwell_client::{
-    BulkMutation, Client, Error, Mutation, MutationOutcome, MutationProgress, MutationResult, NewTime, Selection,
-    Target,
+    BulkMutation, Client, Error, Mutation, MutationOutcome, MutationResult, NewTime, Selection, Target,
 };
-use futures::StreamExt;
-use serde_json::Value;
 
+use self::progress::{REDRIVEN, report};
 use crate::arguments::GlobalArguments;
 use crate::arguments::filter::{ConditionArguments, StateArgument};
 use crate::arguments::target;
+use crate::errors::revoked::Revoked;
 use crate::output::render::handle_text;
 use crate::output::{self, OutputFormat, json_fields};
 use crate::time::{parse_duration, parse_time_ms};
@@ -22,9 +23,8 @@ use crate::time::{parse_duration, parse_time_ms};
 pub const EXIT_STATUS: &str = "\
 Exit status:
   0  The command succeeded for every selected message, or a filter matched no messages
-  1  At least one message was leased to a consumer or no longer in the queue";
-
-const REDRIVEN: &str = "redriven";
+  1  At least one message was skipped because it was leased or no longer in the queue
+  3  Otherwise, a lease was revoked, so a consumer may have started to process the message";
 
 /// Options that select the messages to recall, reschedule or expire.
 #[derive(Debug, Default, Args)]
@@ -229,16 +229,25 @@ pub async fn redrive(global: &GlobalArguments, arguments: RedriveArguments) -> a
 }
 
 async fn run(global: &GlobalArguments, selector: &SelectorArguments, change: Change) -> anyhow::Result<()> {
+    let is_by_id = selector.message_id.is_some();
     let (selector, dry_run) = (selector.selector(global.namespace())?, selector.dry_run);
     let client = global.client()?;
     match selector {
-        Selector::Named(target) => mutate_named(global.output, &client, target, change).await,
+        Selector::Named(target) => {
+            conclude(&mutate_named(global.output, &client, target, change).await?, change, is_by_id)
+        }
         Selector::Matching(selection) => mutate_matching(global.output, &client, selection, change, dry_run).await,
     }
 }
 
-async fn mutate_named(format: OutputFormat, client: &Client, mut target: Target, change: Change) -> anyhow::Result<()> {
-    let (mut named, mut done) = (0_usize, 0_usize);
+/// Applies the change to each page of the target, and prints and returns the outcomes.
+async fn mutate_named(
+    format: OutputFormat,
+    client: &Client,
+    mut target: Target,
+    change: Change,
+) -> anyhow::Result<Vec<MutationOutcome>> {
+    let mut outcomes = Vec::new();
     loop {
         let mutation = change.named(client, target.clone()).await?;
         if mutation.mutated.iter().all(is_unknown_id) {
@@ -246,22 +255,32 @@ async fn mutate_named(format: OutputFormat, client: &Client, mut target: Target,
             break;
         }
         mutation.mutated.iter().try_for_each(|mutated| print(format, mutated, change))?;
-        named += mutation.mutated.len();
-        done += mutation.mutated.iter().filter(|mutated| mutated.outcome == MutationOutcome::Done).count();
+        outcomes.extend(mutation.mutated.iter().map(|mutated| mutated.outcome));
         // A message ID can match many messages, so the results are paginated.
         match mutation.mutated.last() {
             Some(last) if mutation.has_more => target = target.after(last.handle.sequence),
             _ => break,
         }
     }
-    if named == 0 {
-        bail!("message not found in the queue or its recent history; run `dwell browse QUEUE` to list messages");
+    Ok(outcomes)
+}
+
+/// Fails unless every message was changed without revoking a lease.
+fn conclude(outcomes: &[MutationOutcome], change: Change, is_by_id: bool) -> anyhow::Result<()> {
+    use MutationOutcome::{Done, Leased};
+    let Some(&newest) = outcomes.last() else {
+        bail!("message not found in the queue; run `dwell get QUEUE --message-id ID` to see its history");
+    };
+    let count = |wanted: MutationOutcome| outcomes.iter().filter(|outcome| **outcome == wanted).count();
+    // If no message with the ID is stored, the outcomes are earlier endings, and only the newest counts.
+    if is_by_id && !matches!(newest, Done | Leased | MutationOutcome::Revoked) && count(Done) == 0 {
+        bail!("the message could not be {}: {}", change.done(), describe(newest, change).1);
     }
-    if done < named {
-        // The reason for each failure has already been printed.
-        bail!("{} of {} could not be {}", named - done, output::plural(named, "message"), change.done());
-    }
-    Ok(())
+    let revoked = count(MutationOutcome::Revoked);
+    let is_revoked_id = is_by_id && newest == MutationOutcome::Revoked;
+    let skipped = if is_revoked_id { count(Leased) } else { outcomes.len() - count(Done) - revoked };
+    ensure!(skipped == 0, "{skipped} of {} could not be {}", output::plural(outcomes.len(), "message"), change.done());
+    Revoked::check(revoked as u64)
 }
 
 async fn mutate_matching(
@@ -278,32 +297,19 @@ async fn mutate_matching(
         // do not assume that every message was changed.
         bail!("{} could not be {}", output::plural(last.leased, "leased message"), change.done());
     }
-    Ok(())
-}
-
-/// Prints each progress update of a bulk operation and returns the final totals.
-async fn report(
-    format: OutputFormat,
-    mut steps: BulkMutation,
-    done: &'static str,
-    dry_run: bool,
-) -> anyhow::Result<MutationProgress> {
-    let mut last = MutationProgress::default();
-    while let Some(progress) = steps.next().await {
-        last = progress?;
-        let text = if dry_run { counted_text(&last, done) } else { progress_text(&last, done) };
-        output::print(format, text, progress_json(&last, dry_run))?;
-    }
-    Ok(last)
+    if dry_run { Ok(()) } else { Revoked::check(last.revoked) }
 }
 
 fn is_unknown_id(mutated: &MutationResult) -> bool {
-    mutated.outcome == MutationOutcome::Unknown && mutated.handle.sequence == 0
+    matches!(mutated.outcome, MutationOutcome::Unknown | MutationOutcome::Gone) && mutated.handle.sequence == 0
 }
 
-fn print(format: OutputFormat, mutated: &MutationResult, change: Change) -> anyhow::Result<()> {
-    let (name, text) = match mutated.outcome {
+/// Returns the JSON name and the description of an outcome.
+fn describe(outcome: MutationOutcome, change: Change) -> (&'static str, &'static str) {
+    match outcome {
         MutationOutcome::Done => ("done", change.done()),
+        MutationOutcome::Revoked => ("revoked", "revoked: a consumer may have started to process it"),
+        MutationOutcome::Replaced => ("replaced", "already replaced by a newer message with the same ID"),
         MutationOutcome::Leased => ("leased", "skipped: leased to a consumer (use --revoke to include it)"),
         MutationOutcome::Gone => ("gone", "no longer in the queue (reason unknown)"),
         MutationOutcome::Unknown => ("unknown", "not found in the queue or its recent history"),
@@ -314,7 +320,11 @@ fn print(format: OutputFormat, mutated: &MutationResult, change: Change) -> anyh
         MutationOutcome::DoneOrGone => {
             ("done_or_gone", "no longer in the queue (possibly removed by this command, whose first response was lost)")
         }
-    };
+    }
+}
+
+fn print(format: OutputFormat, mutated: &MutationResult, change: Change) -> anyhow::Result<()> {
+    let (name, text) = describe(mutated.outcome, change);
     let handle = &mutated.handle;
     let value = json_fields! {
         handle => namespace, queue, sequence;
@@ -323,63 +333,10 @@ fn print(format: OutputFormat, mutated: &MutationResult, change: Change) -> anyh
     output::print(format, format!("{}  {text}", handle_text(handle)), value)
 }
 
-fn progress_text(progress: &MutationProgress, done: &str) -> String {
-    let (examined, leased) = (output::plural(progress.examined, "message"), leased_text(progress, done));
-    let (unchanged, not_redriven) = (unchanged_text(progress), not_redriven_text(progress));
-    let end = if progress.done { "; done" } else { " ..." };
-    format!("{examined} checked, {} {done}{unchanged}{leased}{not_redriven}{end}", progress.mutated)
-}
-
-fn counted_text(progress: &MutationProgress, done: &str) -> String {
-    let (examined, leased) = (output::plural(progress.examined, "message"), leased_text(progress, done));
-    let not_redriven = progress.leased + progress.without_origin + progress.queue_missing;
-    let would_be = progress.matched.saturating_sub(not_redriven);
-    let (unchanged, not_redriven) = (unchanged_text(progress), not_redriven_text(progress));
-    let end = if progress.done { "; nothing was changed" } else { " ..." };
-    format!("{examined} checked, {would_be} would be {done}{unchanged}{leased}{not_redriven}{end}")
-}
-
-/// Describes how many messages already had the requested due time. The count is not final until the operation finishes.
-fn unchanged_text(progress: &MutationProgress) -> String {
-    match progress.unchanged {
-        0 => String::new(),
-        unchanged => format!(", {unchanged} already had that due time"),
-    }
-}
-
-/// Describes how many messages were skipped because they are leased. Suggests `--revoke`, except for `dwell redrive`,
-/// which does not have that flag.
-fn leased_text(progress: &MutationProgress, done: &str) -> String {
-    match progress.leased {
-        0 => String::new(),
-        leased if done == REDRIVEN => format!(", {leased} skipped (leased)"),
-        leased => format!(", {leased} skipped (leased; use --revoke to include)"),
-    }
-}
-
-/// Describes the messages that a redrive skipped, grouped by reason.
-fn not_redriven_text(progress: &MutationProgress) -> String {
-    let reasons = [
-        (progress.without_origin, "no original queue; use --to"),
-        (progress.queue_missing, "original queue no longer exists; use --to"),
-        (progress.queue_full, "destination queue is full"),
-    ];
-    let stay = reasons.into_iter().filter(|(messages, _)| *messages > 0);
-    stay.map(|(messages, reason)| format!(", {messages} skipped ({reason})")).collect()
-}
-
-fn progress_json(progress: &MutationProgress, dry_run: bool) -> Value {
-    json_fields! {
-        progress => examined, matched, mutated, leased, unchanged, without_origin, queue_missing, queue_full, done;
-        "dry_run": dry_run,
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use clap::Parser;
     use dwell_client::{Filter, MessageState};
-    use serde_json::json;
 
     use super::*;
 
@@ -406,6 +363,17 @@ mod tests {
         // The server rejects this filter because it would match every message.
         let everything = Selection::matching("q", Filter::new());
         assert_eq!(parse("q --priority-min 0").unwrap(), Selector::Matching(everything));
+    }
+
+    #[test]
+    fn a_reused_id_is_summarized_by_its_newest_message() {
+        use MutationOutcome as Outcome;
+        let error = |outcomes: [Outcome; 2], is_by_id| conclude(&outcomes, Change::Recall, is_by_id).unwrap_err();
+        assert!(error([Outcome::Revoked, Outcome::Acknowledged], true).to_string().contains("already acknowledged"));
+        assert!(error([Outcome::Replaced, Outcome::Revoked], true).is::<Revoked>());
+        assert!(error([Outcome::Revoked, Outcome::Done], true).is::<Revoked>());
+        assert!(!error([Outcome::Replaced, Outcome::Revoked], false).is::<Revoked>());
+        assert!(!error([Outcome::Leased, Outcome::Done], true).is::<Revoked>());
     }
 
     #[test]
@@ -439,12 +407,6 @@ mod tests {
         assert!(parse("q 7 --dry-run").is_err());
         assert!(parse("q --message-id m --dry-run").is_err());
         assert!(parse("q --dry-run").unwrap_err().to_string().contains("--header"));
-        let counted = MutationProgress { examined: 10, leased: 2, matched: 5, done: true, ..Default::default() };
-        let text = counted_text(&counted, "recalled");
-        assert!(text.starts_with("10 messages checked, 3 would be recalled, 2 skipped"), "{text}");
-        assert!(text.ends_with("; nothing was changed"), "{text}");
-        let value = progress_json(&counted, true);
-        assert_eq!((&value["dry_run"], &value["matched"], &value["mutated"]), (&json!(true), &json!(5), &json!(0)));
     }
 
     #[test]
@@ -456,33 +418,5 @@ mod tests {
         assert_eq!(parse("--deliver-at 5").unwrap().reschedule.time.time(), NewTime::at_ms(5));
         let delay = Duration::from_secs(1);
         assert_eq!(parse("--delay 1s").unwrap().reschedule.time.time(), NewTime::after(delay));
-    }
-
-    #[test]
-    fn progress_reports_completion() {
-        let progress = MutationProgress { examined: 4000, mutated: 10, leased: 2, matched: 12, ..Default::default() };
-        let text = progress_text(&progress, "recalled");
-        assert!(text.starts_with("4000 messages checked, 10 recalled, 2 skipped"), "{text}");
-        assert!(text.ends_with("..."));
-        assert!(progress_text(&MutationProgress { done: true, ..progress }, "expired").ends_with("done"));
-        assert_eq!(progress_json(&progress, false)["mutated"], 10);
-    }
-
-    #[test]
-    fn redrive_explains_skipped_messages() {
-        let progress = MutationProgress {
-            examined: 9,
-            mutated: 3,
-            leased: 1,
-            without_origin: 2,
-            queue_full: 3,
-            matched: 9,
-            done: true,
-            ..Default::default()
-        };
-        let text = progress_text(&progress, REDRIVEN);
-        assert!(text.contains("3 redriven, 1 skipped (leased), 2 skipped (no original queue"), "{text}");
-        assert!(text.ends_with("3 skipped (destination queue is full); done"), "{text}");
-        assert!(counted_text(&progress, REDRIVEN).contains("6 would be redriven"));
     }
 }

@@ -8,7 +8,7 @@ use dwell_client::{Client, Namespace, NamespaceSettings};
 use serde_json::{Value, json};
 
 use self::restore::Source;
-use crate::arguments::GlobalArguments;
+use crate::arguments::{GlobalArguments, parse_bytes};
 use crate::output::render::{amount_text, move_json, nodes_text};
 use crate::output::{self, Listed, OutputFormat, bytes_text, json_fields};
 use crate::time::format_time_ms;
@@ -76,7 +76,7 @@ pub struct SettingsArguments {
     #[arg(long, alias = "messages-max", value_name = "COUNT")]
     max_messages: Option<u64>,
     /// Maximum total size of message bodies and headers [default: 0, unlimited]
-    #[arg(long, alias = "bytes-max", value_name = "BYTES")]
+    #[arg(long, alias = "bytes-max", value_name = "SIZE", value_parser = parse_bytes)]
     max_bytes: Option<u64>,
     /// Maximum number of AMQP connections per node [default: 0, unlimited]
     #[arg(long, alias = "connections-max", value_name = "COUNT")]

@@ -7,7 +7,7 @@ use clap::{Args, Subcommand};
 use dwell_client::{AmqpOverflow, DeadLetterStrategy, Policy, PolicySettings, PolicyTarget, QueueType};
 use serde_json::{Value, json};
 
-use crate::arguments::{GlobalArguments, ReadArguments};
+use crate::arguments::{GlobalArguments, ReadArguments, parse_bytes};
 use crate::output::{self, Listed, json_fields};
 use crate::time::{format_duration_ms, parse_duration};
 
@@ -83,7 +83,7 @@ pub struct SetArguments {
     #[arg(long, value_name = "MESSAGES")]
     messages_max: Option<u64>,
     /// Maximum total body size of ready messages
-    #[arg(long, value_name = "BYTES")]
+    #[arg(long, value_name = "SIZE", value_parser = parse_bytes)]
     ready_bytes_max: Option<u64>,
     /// Action to take when a queue is full
     #[arg(long, value_parser = one_of(OVERFLOWS))]

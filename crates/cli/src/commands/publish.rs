@@ -1,31 +1,36 @@
 //! `dwell publish`: publishes messages.
 
-use std::collections::VecDeque;
+mod render;
+
+use std::collections::{BTreeMap, VecDeque};
 use std::io::IsTerminal;
+use std::time::{Duration, SystemTime};
 
 use anyhow::Context;
 use bytes::Bytes;
-use clap::Args;
+use clap::{Args, ValueEnum};
 use dwell_client::{
-    Confirm, Error, OriginalState, PublishMessage, PublishOutcome, Published, Publisher, PublisherOptions,
+    Client, Confirm, ConflictAction, Error, MessageState, PublishMessage, PublishOutcome, Published, Publisher,
+    PublisherOptions,
 };
-use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, BufReader};
+use tokio::time::timeout;
 
 use crate::arguments::message::{BodyArguments, MessageArguments};
 use crate::arguments::{GlobalArguments, SetIfSome as _};
-use crate::output::render::handle_text;
-use crate::output::{self, OutputFormat, json_fields};
-use crate::time::parse_time_ms;
+use crate::output::{self, OutputFormat};
+use crate::time::{format_time_ms, parse_duration, parse_time_ms, since_epoch_ms};
 
 /// The "Exit status" help text for `dwell publish`.
 pub const EXIT_STATUS: &str = "\
 Exit status:
-  0  Every message was stored or skipped as a duplicate
+  0  Every message was stored, skipped as a duplicate, or resolved by --on-conflict
   1  At least one message was not stored";
 
 /// The maximum number of unconfirmed publishes, high enough to keep the stream busy.
 const UNCONFIRMED: usize = 2000;
+/// The timeout for reading the due time of a published message.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Args)]
 pub struct PublishArguments {
@@ -46,6 +51,39 @@ pub struct PublishArguments {
     /// Expire the message at this time
     #[arg(long, value_name = "TIME", value_parser = parse_time_ms, allow_hyphen_values = true)]
     expire_at: Option<i64>,
+    /// Action to take if a message with the same --message-id is scheduled, ready or awaiting a retry
+    ///
+    /// If the only such message is leased, the new message is delivered after that lease ends.
+    #[arg(long, value_enum, value_name = "ACTION")]
+    #[arg(requires = "message_id", conflicts_with_all = ["dedupe_id", "unique"])]
+    on_conflict: Option<ConflictArgument>,
+    /// Maximum time after the first publish that replacements can postpone the message (at least --delay)
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    #[arg(requires = "on_conflict", conflicts_with = "deliver_at")]
+    max_wait: Option<Duration>,
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum ConflictArgument {
+    /// Keep the waiting message and discard the new one
+    Keep,
+    /// Replace the waiting message and its due time
+    Replace,
+    /// Replace the waiting message, but keep its due time
+    ReplaceBody,
+    /// Keep the waiting message, but give it the new due time
+    ReplaceDueTime,
+}
+
+impl From<ConflictArgument> for ConflictAction {
+    fn from(action: ConflictArgument) -> ConflictAction {
+        match action {
+            ConflictArgument::Keep => ConflictAction::Keep,
+            ConflictArgument::Replace => ConflictAction::Replace,
+            ConflictArgument::ReplaceBody => ConflictAction::ReplaceBody,
+            ConflictArgument::ReplaceDueTime => ConflictAction::ReplaceDueTime,
+        }
+    }
 }
 
 impl PublishArguments {
@@ -54,32 +92,39 @@ impl PublishArguments {
             .message(self.queue.as_deref(), body)
             .set_if_some(self.deliver_at, PublishMessage::deliver_at_ms)
             .set_if_some(self.expire_at, PublishMessage::expire_at_ms)
+            .set_if_some(self.on_conflict.map(ConflictAction::from), PublishMessage::on_conflict)
+            .set_if_some(self.max_wait, PublishMessage::max_wait)
     }
 
-    fn when(&self) -> &'static str {
-        if self.message.is_delayed() || self.deliver_at.is_some() { ", scheduled" } else { "" }
+    /// Returns the due time that the options request for a message published now, by the local clock.
+    fn requested_due_at_ms(&self) -> Option<i64> {
+        self.deliver_at.or_else(|| SystemTime::now().checked_add(self.message.delay()?).map(since_epoch_ms))
     }
 }
 
 pub async fn run(global: &GlobalArguments, arguments: PublishArguments) -> anyhow::Result<()> {
-    let publisher = global.streaming_client()?.publisher(PublisherOptions::default());
+    let client = global.streaming_client()?;
     let mut run = Run {
-        publisher,
+        publisher: client.publisher(PublisherOptions::default()),
+        client,
+        arguments: &arguments,
         output: global.output,
         unconfirmed: VecDeque::new(),
         stored: 0,
         duplicates: 0,
+        conflicts: BTreeMap::new(),
         last: None,
+        last_due_at_ms: None,
         not_stored: 0,
         reason: None,
     };
     let body = arguments.body.read()?;
     // Report the confirmed messages even if a later one fails.
     let result = match body {
-        Some(body) => run.repeat(&arguments, body).await,
-        None => run.lines(&arguments).await,
+        Some(body) => run.repeat(body).await,
+        None => run.lines().await,
     };
-    run.summarize(&arguments)?;
+    run.summarize()?;
     result?;
     match run.reason {
         Some(reason) if run.not_stored > 1 => {
@@ -90,28 +135,33 @@ pub async fn run(global: &GlobalArguments, arguments: PublishArguments) -> anyho
     }
 }
 
-struct Run {
+struct Run<'a> {
+    arguments: &'a PublishArguments,
+    client: Client,
     publisher: Publisher,
     output: OutputFormat,
     unconfirmed: VecDeque<Confirm>,
     /// The number of accepted messages, including duplicates.
     stored: u64,
     duplicates: u64,
+    /// The number of messages with each outcome of `--on-conflict`.
+    conflicts: BTreeMap<String, u64>,
     last: Option<Published>,
+    last_due_at_ms: Option<i64>,
     not_stored: u64,
     /// The error from the most recent failed publish.
     reason: Option<Error>,
 }
 
-impl Run {
-    async fn repeat(&mut self, arguments: &PublishArguments, body: Bytes) -> anyhow::Result<()> {
-        for _ in 0..arguments.count {
-            self.publish(arguments.message(body.clone())).await?;
+impl Run<'_> {
+    async fn repeat(&mut self, body: Bytes) -> anyhow::Result<()> {
+        for _ in 0..self.arguments.count {
+            self.publish(self.arguments.message(body.clone())).await?;
         }
         self.confirm_down_to(0).await
     }
 
-    async fn lines(&mut self, arguments: &PublishArguments) -> anyhow::Result<()> {
+    async fn lines(&mut self) -> anyhow::Result<()> {
         if std::io::stdin().is_terminal() {
             eprintln!("Enter one message per line. Press Ctrl-D to finish.");
         }
@@ -123,12 +173,12 @@ impl Run {
                 line = lines.next_line() => match line.context("cannot read standard input")? {
                     Some(line) => {
                         count += 1;
-                        self.publish(arguments.message(line.into())).await?;
+                        self.publish(self.arguments.message(line.into())).await?;
                     }
                     None => break,
                 },
                 confirmed = next_confirmed(&mut self.unconfirmed), if !self.unconfirmed.is_empty() => {
-                    self.record(confirmed?)?;
+                    self.record(confirmed?).await?;
                 }
             }
         }
@@ -147,21 +197,48 @@ impl Run {
     async fn confirm_down_to(&mut self, unconfirmed: usize) -> anyhow::Result<()> {
         while self.unconfirmed.len() > unconfirmed {
             let confirmed = next_confirmed(&mut self.unconfirmed).await?;
-            self.record(confirmed)?;
+            self.record(confirmed).await?;
         }
         Ok(())
     }
 
-    fn record(&mut self, outcomes: Vec<PublishOutcome>) -> anyhow::Result<()> {
+    /// Returns the due time of a message that was just confirmed, or `None` if it is not known to be delayed.
+    ///
+    /// A confirm has a due time only with `--on-conflict`. Otherwise, the first message is read back, because the
+    /// cluster's clock and the queue's default delay determine the time. The requested time is used for later messages,
+    /// and if the message cannot be read.
+    async fn due_at_ms(&self, published: &Published) -> Option<i64> {
+        if let Some(conflict) = published.conflict {
+            return Some(conflict.due_at_ms);
+        }
+        let requested = self.arguments.requested_due_at_ms();
+        if self.stored == 0
+            && let Ok(Ok(stored)) = timeout(LOOKUP_TIMEOUT, self.client.get_message(&published.handle)).await
+            && stored.state() == MessageState::Scheduled
+            && stored.delivery_count == 0
+        {
+            return Some(stored.ready_at_ms);
+        }
+        requested
+    }
+
+    async fn record(&mut self, outcomes: Vec<PublishOutcome>) -> anyhow::Result<()> {
         for outcome in outcomes {
+            let due_at_ms = match &outcome {
+                PublishOutcome::Stored(published) => self.due_at_ms(published).await,
+                _ => None,
+            };
             if self.output == OutputFormat::Json {
-                output::line(to_json(&outcome))?;
+                output::line(render::to_json(&outcome, due_at_ms))?;
             }
             self.duplicates += u64::from(matches!(outcome, PublishOutcome::Duplicate(_)));
             match outcome.stored() {
                 Ok(published) => {
                     self.stored += 1;
-                    self.last = Some(published);
+                    if let Some(conflict) = published.conflict {
+                        *self.conflicts.entry(render::conflict_name(conflict)).or_default() += 1;
+                    }
+                    (self.last, self.last_due_at_ms) = (Some(published), due_at_ms);
                 }
                 Err(reason) => {
                     self.not_stored += 1;
@@ -172,77 +249,25 @@ impl Run {
         Ok(())
     }
 
-    fn summarize(&self, arguments: &PublishArguments) -> anyhow::Result<()> {
+    fn summarize(&self) -> anyhow::Result<()> {
         if self.output == OutputFormat::Json {
             return Ok(());
         }
         match (&self.last, self.stored) {
             (_, 0) => Ok(()),
-            (Some(published), 1) => output::line(describe(published, arguments.when())),
+            (Some(published), 1) => output::line(render::describe(published, self.last_due_at_ms)),
             (_, count) => {
-                let destination = arguments.message.destination(arguments.queue.as_deref());
-                let duplicates = match self.duplicates {
-                    0 => String::new(),
-                    count => format!("; skipped {}", output::plural(count, "duplicate")),
-                };
+                let destination = self.arguments.message.destination(self.arguments.queue.as_deref());
                 let messages = output::plural(count - self.duplicates, "message");
-                output::line(format!("published {messages} to {destination}{duplicates}"))
+                let mut parts = vec![format!("published {messages} to {destination}")];
+                if self.duplicates > 0 {
+                    parts.push(format!("skipped {}", output::plural(self.duplicates, "duplicate")));
+                }
+                parts.extend(self.conflicts.iter().map(|(outcome, count)| format!("{count} {outcome}")));
+                parts.extend(self.last_due_at_ms.map(|at_ms| format!("the last is due {}", format_time_ms(at_ms))));
+                output::line(parts.join("; "))
             }
         }
-    }
-}
-
-fn describe(published: &Published, when: &str) -> String {
-    let handles: Vec<_> = std::iter::once(&published.handle)
-        .chain(published.additional.iter().map(|copy| &copy.handle))
-        .map(handle_text)
-        .collect();
-    let handles = handles.join(" and ");
-    match published.original_state {
-        // At least one queue discarded the message as a duplicate. Other destination queues may still have stored it.
-        Some(original_state) => {
-            format!("skipped duplicate: {handles} has the same dedupe ID and {}", state_text(original_state))
-        }
-        None if published.duplicate => format!("already published as {handles}"),
-        None => format!("published {handles}{when}"),
-    }
-}
-
-fn state_text(original_state: OriginalState) -> &'static str {
-    match original_state {
-        OriginalState::Unspecified => "was published earlier",
-        OriginalState::Scheduled => "is scheduled",
-        OriginalState::Ready => "is ready",
-        OriginalState::Leased => "is leased to a consumer",
-        OriginalState::Gone => "is no longer in the queue",
-    }
-}
-
-fn state_name(original_state: Option<OriginalState>) -> Option<&'static str> {
-    Some(match original_state? {
-        OriginalState::Unspecified => return None,
-        OriginalState::Scheduled => "scheduled",
-        OriginalState::Ready => "ready",
-        OriginalState::Leased => "leased",
-        OriginalState::Gone => "gone",
-    })
-}
-
-fn to_json(outcome: &PublishOutcome) -> Value {
-    let published = match outcome {
-        PublishOutcome::Stored(published) | PublishOutcome::Duplicate(published) => published,
-        PublishOutcome::Unroutable => return json!({ "outcome": "unroutable" }),
-        PublishOutcome::Rejected { queue } => return json!({ "outcome": "rejected", "rejected_by": queue }),
-    };
-    let additional = published.additional.iter().map(
-        |copy| json!({ "queue": copy.handle.queue, "sequence": copy.handle.sequence, "duplicate": copy.duplicate }),
-    );
-    json_fields! {
-        published.handle => namespace, queue, sequence;
-        "outcome": if matches!(outcome, PublishOutcome::Duplicate(_)) { "duplicate" } else { "stored" },
-        "duplicate": published.duplicate,
-        "original_state": state_name(published.original_state),
-        "additional": additional.collect::<Vec<_>>(),
     }
 }
 
@@ -252,17 +277,4 @@ async fn next_confirmed(unconfirmed: &mut VecDeque<Confirm>) -> Result<Vec<Publi
     let result = oldest.outcomes().await;
     unconfirmed.pop_front();
     result
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn outcomes_are_named_in_json() {
-        assert_eq!(to_json(&PublishOutcome::Unroutable), json!({ "outcome": "unroutable" }));
-        let rejected = to_json(&PublishOutcome::Rejected { queue: "full".into() });
-        assert_eq!(rejected["rejected_by"], "full");
-        assert_eq!(state_name(Some(OriginalState::Leased)), Some("leased"));
-    }
 }

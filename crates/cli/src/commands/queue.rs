@@ -1,10 +1,13 @@
 //! `dwell queue`: manages queues.
 
+mod history;
+mod limits;
 mod render;
 mod settings;
 
-use anyhow::bail;
+use anyhow::{Context as _, bail};
 use clap::Subcommand;
+use dwell_client::{Client, DeclaredQueueSettings, Error};
 use serde_json::json;
 
 use self::settings::SettingsArguments;
@@ -70,13 +73,16 @@ pub async fn run(global: &GlobalArguments, command: QueueCommand) -> anyhow::Res
     let client = global.client()?;
     match command {
         QueueCommand::Declare { queue, settings } => {
-            let declared = client.declare_queue(&queue, settings.settings()).await?;
+            let settings = settings.settings(&DeclaredQueueSettings::default())?;
+            let declared = client.declare_queue(&queue, settings).await?;
             let state = if declared.created { "created" } else { "already exists with the same settings" };
             let value = json!({ "queue": queue, "created": declared.created });
             output::print_declared(global.output, &format!("queue {queue}: {state}"), value, &declared.warnings)
         }
         QueueCommand::Update { queue, settings } => {
-            let settings = settings.settings();
+            let current =
+                if settings.is_partial() { declared_settings(&client, &queue).await? } else { Default::default() };
+            let settings = settings.settings(&current)?;
             if settings.is_empty() {
                 bail!("no settings specified; see `dwell queue update --help`");
             }
@@ -98,4 +104,15 @@ pub async fn run(global: &GlobalArguments, command: QueueCommand) -> anyhow::Res
             output::print(global.output, text, json!({ "queue": queue, "messages": messages }))
         }
     }
+}
+
+/// Returns the queue's own settings, without those that come from policies.
+async fn declared_settings(client: &Client, name: &str) -> anyhow::Result<DeclaredQueueSettings> {
+    let queue = match client.describe_queue(name).await {
+        Err(error @ Error::PermissionDenied(_)) => {
+            return Err(error).context("cannot read the current settings; pass all flags of each setting to change");
+        }
+        queue => queue?,
+    };
+    Ok(queue.own_settings.or(queue.settings).unwrap_or_default())
 }

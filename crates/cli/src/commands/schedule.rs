@@ -1,5 +1,6 @@
 //! `dwell schedule`: manages schedules that publish recurring messages.
 
+mod every;
 mod definition;
 mod render;
 
@@ -15,7 +16,8 @@ use crate::output;
 pub enum ScheduleCommand {
     /// Create a schedule
     ///
-    /// Succeeds if the schedule already exists with the same definition.
+    /// Prints how the definition was interpreted and the next three due times. Succeeds if the schedule already exists
+    /// with the same definition.
     #[command(after_long_help = CRON_HELP, visible_alias = "create")]
     Declare(Box<DeclareArguments>),
     /// List schedules
@@ -97,10 +99,7 @@ pub async fn run(global: &GlobalArguments, command: ScheduleCommand) -> anyhow::
         }
         ScheduleCommand::Preview { definition, next } => {
             let time_zone = definition.time_zone();
-            let preview = global.client()?.preview_schedule_local_times(definition.definition(), next).await?;
-            if definition.cron().is_some_and(|given| !preview.expression.is_empty() && given != preview.expression) {
-                output::notice(global.output, &format!("interpreted as: {}", preview.expression));
-            }
+            let preview = global.client()?.preview_schedule_local_times(definition.definition()?, next).await?;
             render::print_preview(global.output, &preview, time_zone)
         }
         ScheduleCommand::Trigger { schedule } => {
@@ -126,7 +125,7 @@ async fn declare(global: &GlobalArguments, arguments: DeclareArguments) -> anyho
     let client = global.client()?;
     let body = arguments.body.read()?.unwrap_or_default();
     let message = arguments.message.message(arguments.queue.as_deref(), body);
-    let definition = arguments.definition.definition().message(message);
+    let definition = arguments.definition.definition()?.message(message);
     let schedule = &arguments.schedule;
     let declared = match arguments.replace {
         true => client.replace_schedule(schedule, definition).await?,
@@ -137,8 +136,7 @@ async fn declare(global: &GlobalArguments, arguments: DeclareArguments) -> anyho
         (false, true) => "updated",
         (false, false) => "already exists with the same definition",
     };
-    let value = json!({ "schedule": schedule, "created": declared.created });
-    output::print_declared(global.output, &format!("schedule {schedule}: {state}"), value, &declared.warnings)
+    render::print_declared(global.output, schedule, state, &declared, arguments.definition.time_zone())
 }
 
 fn done(global: &GlobalArguments, schedule: &str, what: &str) -> anyhow::Result<()> {

@@ -47,8 +47,9 @@ pub fn next_step(error: &anyhow::Error) -> Option<&'static str> {
         Error::ResourceExhausted(_) => "A limit was reached. Retry later, consume some messages, or raise the limit.",
         Error::Displaced => "To run both consumers, use a different --consumer-id or omit it.",
         Error::LeaseLost => {
-            "The message has been or will be redelivered. `dwell receive` must acknowledge within the queue's lease \
-             timeout. A consumer must acknowledge before it disconnects, and within the queue's work timeout, if set."
+            "Unless it was recalled, the message will be redelivered. `dwell receive` must acknowledge within the \
+             queue's lease timeout. A consumer must acknowledge before it disconnects, and within the queue's work \
+             timeout, if set."
         }
         Error::Tls(_) => {
             "Use --tls-ca FILE (or DWELL_TLS_CA) to set the server's CA, and --tls-certificate and --tls-key for a \

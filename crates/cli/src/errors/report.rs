@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 
 use super::flags;
 use super::hint;
+use super::revoked::Revoked;
 use super::suggestions;
 use crate::arguments::GlobalArguments;
 use crate::output::OutputFormat;
@@ -105,6 +106,7 @@ fn kind(error: &anyhow::Error) -> &'static str {
         Some(Error::Timeout { .. }) => "timeout",
         Some(Error::Unknown(_)) => "outcome_unknown",
         Some(Error::Tls(_)) => "tls",
+        None if error.is::<Revoked>() => "revoked",
         _ => "other",
     }
 }

@@ -4,8 +4,10 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use clap::Args;
+use clap::builder::TypedValueParser as _;
 use dwell_load::{Consume, Due, LoadSpec, MESSAGE_ID_BYTES, Produce, Until};
 
+use crate::arguments::parse_bytes;
 use crate::time::parse_duration;
 
 /// The workload options for `dwell bench`.
@@ -29,8 +31,8 @@ pub struct BenchArguments {
     /// Publish for this duration
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     pub duration: Option<Duration>,
-    /// Size of each message body in bytes (at least 28)
-    #[arg(long, default_value_t = 1024)]
+    /// Size of each message body, such as 100 or 4KiB (at least 28 bytes)
+    #[arg(long, value_name = "SIZE", value_parser = parse_bytes.try_map(usize::try_from), default_value_t = 1024)]
     pub body_bytes: usize,
     /// Number of queues to spread the messages over
     #[arg(long, default_value_t = 1)]

@@ -1,6 +1,7 @@
-//! `dwell cluster time`: shows and sets cluster time.
+//! `dwell cluster time`: shows, sets and advances cluster time.
 
 use std::io::{BufRead as _, IsTerminal as _};
+use std::time::Duration;
 
 use anyhow::Context as _;
 use clap::{Args, Subcommand};
@@ -9,7 +10,7 @@ use dwell_client::{Client, ClockStatus};
 
 use crate::arguments::GlobalArguments;
 use crate::output::{self, OutputFormat, json_fields};
-use crate::time::{format_duration_ms, format_time_ms, parse_time_ms};
+use crate::time::{format_duration_ms, format_time_ms, parse_duration, parse_time_ms, since_epoch_ms};
 
 #[derive(Debug, Args)]
 pub struct TimeArguments {
@@ -30,6 +31,14 @@ enum TimeCommand {
         #[arg(long)]
         yes: bool,
     },
+    /// Advance a namespace's clock on a test server
+    ///
+    /// Returns once everything due has been released. Only `dwell test-server` accepts this command.
+    Advance {
+        /// Time to let pass, such as 90s or 30d
+        #[arg(value_parser = parse_duration)]
+        duration: Duration,
+    },
 }
 
 /// The value of `--to`.
@@ -46,8 +55,15 @@ fn parse_target(text: &str) -> Result<To, String> {
 pub async fn run(global: &GlobalArguments, arguments: TimeArguments) -> anyhow::Result<()> {
     match arguments.command {
         None => show(global).await,
-        Some(TimeCommand::Set { to, yes }) => set(global, to, yes).await,
+        Some(TimeCommand::Set { to, yes }) => set(&global.without_namespace(), to, yes).await,
+        Some(TimeCommand::Advance { duration }) => advance(global, duration).await,
     }
+}
+
+async fn advance(global: &GlobalArguments, duration: Duration) -> anyhow::Result<()> {
+    let now_ms = since_epoch_ms(global.client()?.advance_clock(duration).await?);
+    let text = format!("cluster time advanced to {}", format_time_ms(now_ms));
+    output::print(global.output, text, serde_json::json!({ "cluster_time_ms": now_ms }))
 }
 
 /// Returns the leader's clock status.
@@ -57,7 +73,11 @@ async fn leader_clock(client: &Client) -> anyhow::Result<ClockStatus> {
 }
 
 async fn show(global: &GlobalArguments) -> anyhow::Result<()> {
-    let clock = leader_clock(&global.client()?).await?;
+    let mut clock = leader_clock(&global.without_namespace().client()?).await?;
+    if clock.mode() == Mode::Manual {
+        // Each namespace of a test server has its own clock.
+        clock = leader_clock(&global.client()?).await?;
+    }
     let nodes = clock.nodes.iter().map(|node| json_fields!(node => node_id, offset_us, uncertainty_us, agrees));
     let value = json_fields! {
         clock => cluster_time_us, error_us, slew_ppm, epoch;
@@ -96,6 +116,7 @@ fn mode_text(clock: &ClockStatus) -> &'static str {
     match clock.mode() {
         Mode::Agreed => "agreed (following a majority of the node clocks)",
         Mode::Holdover => "holdover (no majority of node clocks agrees; following the leader's monotonic clock)",
+        Mode::Manual => "manual (a test server; stands still until advanced)",
         Mode::Unset | Mode::Unspecified => "not initialized",
     }
 }

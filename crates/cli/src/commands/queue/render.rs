@@ -1,7 +1,8 @@
 //! Table and JSON output for queues.
 
 use dwell_client::{
-    AmqpOverflow, BackoffKind, DeadLetterStrategy, DeclaredQueueSettings, ExclusiveOwner, Overflow, Queue, QueueType,
+    AmqpOverflow, BackoffKind, DeadLetterStrategy, DeclaredQueueSettings, DeclaredRateLimit, ExclusiveOwner, Overflow,
+    Queue, QueueType, rate,
 };
 use serde_json::{Value, json};
 
@@ -35,7 +36,8 @@ impl Listed<9> for Queue {
 
     fn to_json(&self) -> Value {
         let mut value = json_fields! {
-            self => consumers, created_at_ms, problems, owner, declared_with, policy, operator_policy;
+            self => consumers, created_at_ms, problems, owner, declared_with, policy, operator_policy, startable,
+                history_bytes;
             "queue": self.name,
             "exclusive_owner": exclusive_owner_name(self),
         };
@@ -45,7 +47,7 @@ impl Listed<9> for Queue {
         value["totals"] = json_fields! {
             totals => published, delivered, acknowledged, returned, expired, exhausted, rejected, overflowed, recalled,
                 dead_lettered, refused, deduplicated, dead_letters_lost, requeued, redriven, routed, unroutable,
-                delays_ignored
+                delays_ignored, replaced, revoked, snoozed
         };
         value
     }
@@ -74,6 +76,8 @@ fn rows(queue: &Queue) -> Vec<(&'static str, String)> {
     rows.extend((!queue.operator_policy.is_empty()).then(|| ("operator policy", queue.operator_policy.clone())));
     rows.extend(queue.problems.iter().map(|problem| ("problem", problem.clone())));
     rows.extend(settings_rows(&queue.settings.clone().unwrap_or_default()));
+    rows.extend(limit_rows(queue));
+    rows.extend(history_rows(queue));
     let totals = queue.totals.unwrap_or_default();
     let totals = [
         ("published", totals.published),
@@ -85,6 +89,9 @@ fn rows(queue: &Queue) -> Vec<(&'static str, String)> {
         ("rejected", totals.rejected),
         ("overflowed", totals.overflowed),
         ("recalled", totals.recalled),
+        ("revoked", totals.revoked),
+        ("replaced", totals.replaced),
+        ("snoozed", totals.snoozed),
         ("dead-lettered", totals.dead_lettered),
         ("refused", totals.refused),
         ("deduplicated", totals.deduplicated),
@@ -157,6 +164,38 @@ fn settings_rows(settings: &DeclaredQueueSettings) -> Vec<(&'static str, String)
     rows.into_iter().filter_map(|(name, value)| Some((name, value?))).collect()
 }
 
+/// Returns a table row for each delivery limit, and one for the number of ready messages that the limits let start.
+fn limit_rows(queue: &Queue) -> Vec<(&'static str, String)> {
+    let Some(settings) = &queue.settings else { return Vec::new() };
+    let rate_text = |limit: DeclaredRateLimit| format!("{}, burst {}", rate::format(limit), limit.burst);
+    let number = |number: u32| (number != 0).then(|| number.to_string());
+    let rows = [
+        ("rate limit", settings.rate_limit.map(rate_text)),
+        ("max concurrency", number(settings.concurrency_max)),
+        ("group rate limit", settings.group_rate_limit.map(rate_text)),
+        ("max group concurrency", number(settings.group_concurrency_max)),
+        ("round-robin", settings.round_robin.then(|| "yes".to_owned())),
+    ];
+    let mut rows: Vec<_> = rows.into_iter().filter_map(|(name, value)| Some((name, value?))).collect();
+    if !rows.is_empty() {
+        rows.push(("startable", queue.startable.to_string()));
+    }
+    rows
+}
+
+/// Returns a table row for each history setting that differs from its default, and one for the size of the history.
+fn history_rows(queue: &Queue) -> Vec<(&'static str, String)> {
+    let history = queue.settings.as_ref().and_then(|settings| settings.history).unwrap_or_default();
+    let rows = [
+        history.disabled.then(|| ("history", "disabled".to_owned())),
+        history.all_messages.then(|| ("history", "all messages".to_owned())),
+        (history.retention_ms != 0).then(|| ("history retention", format_duration_ms(history.retention_ms))),
+        (history.bytes_max != 0).then(|| ("max history bytes", history.bytes_max.to_string())),
+        (queue.history_bytes != 0).then(|| ("history bytes", queue.history_bytes.to_string())),
+    ];
+    rows.into_iter().flatten().collect()
+}
+
 fn backoff_name(kind: BackoffKind) -> &'static str {
     match kind {
         BackoffKind::Fixed | BackoffKind::Unspecified => "fixed",
@@ -222,7 +261,12 @@ fn add_settings(value: &mut Value, settings: &DeclaredQueueSettings) {
         }
     });
     add_fields!(value, settings => aging_ms, work_timeout_ms, auto_delete, idle_discards, limits_ready,
-        ready_bytes_max);
+        ready_bytes_max, concurrency_max, group_concurrency_max, round_robin);
+    for (name, limit) in [("rate_limit", settings.rate_limit), ("group_rate_limit", settings.group_rate_limit)] {
+        value[name] = limit.map_or(Value::Null, |limit| json_fields!(limit => count, interval_ms, burst));
+    }
+    let history = settings.history.unwrap_or_default();
+    value["history"] = json_fields!(history => disabled, all_messages, retention_ms, bytes_max);
     value["dead_letter_strategy"] = json!(strategy_name(settings));
     value["amqp"] = settings.amqp.as_ref().map_or(Value::Null, |amqp| {
         json_fields! {

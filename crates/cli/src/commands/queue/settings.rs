@@ -3,9 +3,11 @@
 use std::time::Duration;
 
 use clap::{ArgAction, Args, ValueEnum};
-use dwell_client::{Backoff, DeadLetterStrategy, Overflow, QueueSettings};
+use dwell_client::{Backoff, DeadLetterStrategy, DeclaredQueueSettings, Overflow, QueueSettings};
 
-use crate::arguments::SetIfSome as _;
+use super::history::HistoryArguments;
+use super::limits::LimitArguments;
+use crate::arguments::{SetIfSome as _, parse_bytes};
 use crate::time::parse_duration;
 
 /// Queue settings. If a setting is omitted, `queue declare` uses the default and `queue update` leaves the setting
@@ -18,7 +20,7 @@ pub struct SettingsArguments {
     lease_timeout: Option<Duration>,
     /// Redeliver a message if a streaming consumer holds it for longer than this (at least 100ms) [default: 0, unlimited]
     ///
-    /// Includes the time that the message waits in the consumer's buffer.
+    /// Dwell's clients do not prefetch from such a queue. For AMQP clients, time in the prefetch buffer counts.
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     work_timeout: Option<Duration>,
     /// Maximum delivery attempts, including the first, before a message is dead-lettered [default: 0, unlimited]
@@ -52,10 +54,10 @@ pub struct SettingsArguments {
     #[arg(value_name = "true|false")]
     limits_ready: Option<bool>,
     /// Maximum total body size of ready messages [default: 0, unlimited]
-    #[arg(long, value_name = "BYTES")]
+    #[arg(long, value_name = "SIZE", value_parser = parse_bytes)]
     ready_bytes_max: Option<u64>,
-    /// Maximum total size of message bodies and headers [default: 0, unlimited]
-    #[arg(long, value_name = "BYTES")]
+    /// Maximum total size of message bodies and headers, such as 10MB or 16MiB [default: 0, unlimited]
+    #[arg(long, value_name = "SIZE", value_parser = parse_bytes)]
     bytes_max: Option<u64>,
     /// Action to take when the queue is full [default: reject]
     #[arg(long, value_enum)]
@@ -94,7 +96,7 @@ pub struct SettingsArguments {
     /// Delay before the first retry
     #[arg(long, value_name = "DURATION", value_parser = parse_duration, requires = "backoff")]
     backoff_base: Option<Duration>,
-    /// Maximum delay between retries
+    /// Maximum delay between retries [default: 0, unlimited]
     #[arg(long, value_name = "DURATION", value_parser = parse_duration, requires = "backoff")]
     backoff_cap: Option<Duration>,
     /// Shorten each retry delay by a random amount, up to this percentage (0 to 100)
@@ -103,6 +105,10 @@ pub struct SettingsArguments {
     /// Raise a waiting message's effective priority by one each time this interval elapses [default: 0, never]
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     aging: Option<Duration>,
+    #[command(flatten)]
+    limits: LimitArguments,
+    #[command(flatten)]
+    history: HistoryArguments,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -136,8 +142,17 @@ enum BackoffArgument {
 }
 
 impl SettingsArguments {
-    /// Returns the settings specified on the command line.
-    pub fn settings(&self) -> QueueSettings {
+    /// Returns `true` if only part of a compound setting was specified. The API replaces such a setting as a whole, so
+    /// an update must first read the rest.
+    pub fn is_partial(&self) -> bool {
+        let has_backoff = self.backoff.is_some_and(|backoff| backoff != BackoffArgument::None);
+        self.limits.is_partial()
+            || self.history.is_partial()
+            || has_backoff && (self.backoff_cap.is_none() || self.backoff_jitter.is_none())
+    }
+
+    /// Returns the settings specified on the command line. Omitted parts of compound settings are taken from `current`.
+    pub fn settings(&self, current: &DeclaredQueueSettings) -> anyhow::Result<QueueSettings> {
         let settings = QueueSettings::default()
             .set_if_some(self.lease_timeout, QueueSettings::lease_timeout)
             .set_if_some(self.work_timeout, QueueSettings::work_timeout)
@@ -158,8 +173,9 @@ impl SettingsArguments {
             .set_if_some(self.dedupe_window, QueueSettings::dedupe_window)
             .set_if_some(self.single_active_consumer, QueueSettings::single_active_consumer)
             .set_if_some(self.paused, QueueSettings::paused)
-            .set_if_some(self.aging, QueueSettings::aging);
-        self.backoff(self.dead_letters(settings))
+            .set_if_some(self.aging, QueueSettings::aging)
+            .set_if_some(self.history.merge(current.history.unwrap_or_default())?, QueueSettings::history);
+        self.limits.apply(self.backoff(self.dead_letters(settings), current), current)
     }
 
     fn dead_letters(&self, settings: QueueSettings) -> QueueSettings {
@@ -172,7 +188,7 @@ impl SettingsArguments {
         }
     }
 
-    fn backoff(&self, settings: QueueSettings) -> QueueSettings {
+    fn backoff(&self, settings: QueueSettings, current: &DeclaredQueueSettings) -> QueueSettings {
         let base = self.backoff_base.unwrap_or_default();
         let mut backoff = match self.backoff {
             None => return settings,
@@ -181,6 +197,11 @@ impl SettingsArguments {
             Some(BackoffArgument::Linear) => Backoff::linear(base),
             Some(BackoffArgument::Exponential) => Backoff::exponential(base),
         };
+        if let Some(current) = current.backoff {
+            // The old cap must not shorten the base delay that was just specified.
+            let cap = Duration::from_millis(current.cap_ms.unsigned_abs()).max(base);
+            backoff = backoff.cap(cap).jitter_percent(current.jitter_percent);
+        }
         backoff = backoff
             .set_if_some(self.backoff_cap, Backoff::cap)
             .set_if_some(self.backoff_jitter, Backoff::jitter_percent);
@@ -219,9 +240,33 @@ mod tests {
         settings: SettingsArguments,
     }
 
-    fn parse(line: &str) -> Result<QueueSettings, clap::Error> {
-        let line = TestCommand::try_parse_from(std::iter::once("line").chain(line.split_whitespace()))?;
-        Ok(line.settings.settings())
+    fn arguments(line: &str) -> anyhow::Result<SettingsArguments> {
+        Ok(TestCommand::try_parse_from(std::iter::once("line").chain(line.split_whitespace()))?.settings)
+    }
+
+    fn parse(line: &str) -> anyhow::Result<QueueSettings> {
+        arguments(line)?.settings(&DeclaredQueueSettings::default())
+    }
+
+    #[test]
+    fn a_partial_update_keeps_the_other_parts_of_a_setting() {
+        for (kept, old, new) in [
+            ("--rate-burst 5", "--rate-limit 1/s", "--rate-limit 2/m"),
+            ("--rate-limit 1/s", "--rate-burst 5", "--rate-burst 6"),
+            ("--group-rate-burst 5", "--group-rate-limit 1/s", "--group-rate-limit 2/m"),
+            ("--group-rate-limit 1/s", "--group-rate-burst 5", "--group-rate-burst 6"),
+            ("--history all --history-bytes-max 1MB", "--history-retention 1d", "--history-retention 0"),
+            ("--history-retention 1d", "--history all", "--history with-id"),
+            (
+                "--backoff-cap 1m --backoff-jitter 20",
+                "--backoff fixed --backoff-base 1s",
+                "--backoff linear --backoff-base 2s",
+            ),
+        ] {
+            let (current, update) = (parse(&format!("{kept} {old}")).unwrap(), arguments(new).unwrap());
+            assert!(update.is_partial(), "{new}");
+            assert_eq!(update.settings(current.values()).unwrap(), parse(&format!("{kept} {new}")).unwrap());
+        }
     }
 
     #[test]
@@ -250,10 +295,15 @@ mod tests {
         assert_eq!(parse("--paused=false").unwrap(), QueueSettings::default().paused(false));
         let expected = QueueSettings::default().without_dead_letters().without_backoff();
         assert_eq!(parse("--no-dead-letters --backoff none").unwrap(), expected);
+        let expected = QueueSettings::default().without_rate_limit().without_group_rate_limit();
+        assert_eq!(parse("--rate-limit none --group-rate-limit none").unwrap(), expected);
     }
 
     #[test]
     fn incomplete_or_conflicting_flags_are_rejected() {
+        assert!(parse("--rate-burst 5").is_err());
+        assert!(parse("--group-rate-limit none --group-rate-burst 5").is_err());
+        assert!(parse("--history none --history-retention 1d").is_err());
         assert!(parse("--backoff linear").is_err());
         assert!(parse("--backoff-base 1s").is_err());
         assert!(parse("--no-dead-letters --dead-letter-key failed").is_err());

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use dwell_client::ScheduleDefinition;
+use dwell_client::{CronDialect, ScheduleDefinition};
 
+use super::every::Every;
 use crate::arguments::SetIfSome as _;
 use crate::time::{parse_duration, parse_time_ms};
 
@@ -42,10 +43,13 @@ Time formats:
 pub struct DefinitionArguments {
     #[command(flatten)]
     recurrence: RecurrenceArguments,
-    /// Time zone for the cron expression, such as Europe/Vienna [default: UTC]
-    #[arg(long, value_name = "ZONE", conflicts_with_all = ["every", "at"])]
+    /// Time zone for --cron, or for --every in days, weeks, months or years, such as Europe/Vienna [default: UTC]
+    #[arg(long, value_name = "ZONE", conflicts_with = "at")]
     time_zone: Option<String>,
-    /// Align the --every interval to this time [default: --start, or the creation time]
+    /// System that the cron expression was written for [default: dwell]
+    #[arg(long, value_enum, ignore_case = true, conflicts_with_all = ["every", "at"])]
+    dialect: Option<DialectArgument>,
+    /// Align --every to this time; a calendar interval starts then [default: --start, or the creation time]
     #[arg(long, value_name = "TIME", value_parser = parse_time_ms)]
     #[arg(conflicts_with_all = ["cron", "at"])]
     anchor: Option<i64>,
@@ -55,6 +59,12 @@ pub struct DefinitionArguments {
     /// Skip occurrences at or after this time
     #[arg(long, value_name = "TIME", value_parser = parse_time_ms)]
     end: Option<i64>,
+    /// Finish after this many firings, not counting skipped ones and manual triggers
+    #[arg(long, visible_alias = "count", value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
+    firings_max: Option<u32>,
+    /// Policy for a due time at which the previous run is unfinished [default: allow]
+    #[arg(long, value_enum)]
+    overlap: Option<OverlapArgument>,
     /// Delay each firing by a pseudorandom amount up to this duration (deterministic for each due time)
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     jitter: Option<Duration>,
@@ -76,9 +86,12 @@ struct RecurrenceArguments {
     /// Fire at the times given by a cron expression, such as "0 9 * * MON-FRI" or @daily (see --help for the syntax)
     #[arg(long, value_name = "EXPRESSION")]
     cron: Option<String>,
-    /// Fire at this interval (100ms to 10 years)
-    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
-    every: Option<Duration>,
+    /// Fire at this interval (100ms to 3650d, or calendar months), such as 90m, 2w, 1month or P1M
+    ///
+    /// Months and years follow the calendar. With --time-zone, so do days and weeks: the schedule keeps its local time
+    /// when the clocks change.
+    #[arg(long, value_name = "INTERVAL", value_parser = Every::parse)]
+    every: Option<Every>,
     /// Fire at this time (repeatable)
     #[arg(long, value_name = "TIME", value_parser = parse_time_ms)]
     at: Vec<i64>,
@@ -94,38 +107,72 @@ enum MisfireArgument {
     All,
 }
 
-impl DefinitionArguments {
-    /// Returns the cron expression as the user entered it.
-    pub fn cron(&self) -> Option<&str> {
-        self.recurrence.cron.as_deref()
-    }
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum OverlapArgument {
+    /// Fire regardless of earlier runs
+    Allow,
+    /// Skip while a message of the previous run is waiting, running or awaiting a retry
+    Skip,
+}
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum DialectArgument {
+    /// Dwell's own syntax
+    Dwell,
+    /// Kubernetes CronJob
+    Kubernetes,
+    /// Spring's @Scheduled annotation
+    Spring,
+    /// Quartz Scheduler
+    Quartz,
+    /// Amazon EventBridge
+    Eventbridge,
+}
+
+impl From<DialectArgument> for CronDialect {
+    fn from(dialect: DialectArgument) -> CronDialect {
+        match dialect {
+            DialectArgument::Dwell => CronDialect::Dwell,
+            DialectArgument::Kubernetes => CronDialect::Kubernetes,
+            DialectArgument::Spring => CronDialect::Spring,
+            DialectArgument::Quartz => CronDialect::Quartz,
+            DialectArgument::Eventbridge => CronDialect::Eventbridge,
+        }
+    }
+}
+
+impl DefinitionArguments {
     /// Returns the value of `--time-zone`.
     pub fn time_zone(&self) -> Option<&str> {
         self.time_zone.as_deref()
     }
 
     /// Builds the schedule definition from the timing options. The caller adds the message to publish.
-    pub fn definition(&self) -> ScheduleDefinition {
+    pub fn definition(&self) -> anyhow::Result<ScheduleDefinition> {
         let recurrence = &self.recurrence;
         let mut definition = match (&recurrence.cron, recurrence.every) {
             (Some(expression), _) => ScheduleDefinition::cron(expression),
-            (None, Some(every)) => ScheduleDefinition::every(every),
+            (None, Some(every)) => every.definition(self.time_zone.is_some())?,
             (None, None) => ScheduleDefinition::dates_ms(recurrence.at.iter().copied()),
         };
         definition = definition
             .set_if_some(self.time_zone.as_ref(), ScheduleDefinition::time_zone)
+            .set_if_some(self.dialect.map(CronDialect::from), ScheduleDefinition::dialect)
+            .set_if_some(self.firings_max, ScheduleDefinition::firings_max)
             .set_if_some(self.anchor, ScheduleDefinition::anchor_ms)
             .set_if_some(self.start, ScheduleDefinition::start_at_ms)
             .set_if_some(self.end, ScheduleDefinition::end_at_ms)
             .set_if_some(self.jitter, ScheduleDefinition::jitter)
             .set_if_some(self.misfire_after, ScheduleDefinition::misfire_after);
-        match self.misfire {
+        if self.overlap == Some(OverlapArgument::Skip) {
+            definition = definition.skip_overlapping();
+        }
+        Ok(match self.misfire {
             None => definition,
             Some(MisfireArgument::Skip) => definition.skip_missed(),
             Some(MisfireArgument::Once) => definition.fire_missed_once(),
             Some(MisfireArgument::All) => definition.fire_all_missed(self.misfires_max.unwrap_or_default()),
-        }
+        })
     }
 }
 
@@ -141,9 +188,9 @@ mod tests {
         definition: DefinitionArguments,
     }
 
-    fn parse(words: &[&str]) -> Result<ScheduleDefinition, clap::Error> {
+    fn parse(words: &[&str]) -> anyhow::Result<ScheduleDefinition> {
         let line = TestCommand::try_parse_from(std::iter::once(&"line").chain(words))?;
-        Ok(line.definition.definition())
+        line.definition.definition()
     }
 
     #[test]
@@ -156,6 +203,23 @@ mod tests {
         assert!(parse(&[]).is_err());
         assert!(parse(&["--every", "1m", "--at", "9"]).is_err());
         assert!(parse(&["--every", "1m", "--time-zone", "UTC"]).is_err());
+    }
+
+    #[test]
+    fn days_follow_the_calendar_only_in_a_time_zone() {
+        let local = ScheduleDefinition::every_days(14).time_zone("Europe/Berlin");
+        assert_eq!(parse(&["--every", "14d", "--time-zone", "Europe/Berlin"]).unwrap(), local);
+        assert_eq!(parse(&["--every", "1d"]).unwrap(), parse(&["--every", "24h"]).unwrap());
+    }
+
+    #[test]
+    fn the_limit_overlap_policy_and_dialect_are_passed_on() {
+        let limited = ScheduleDefinition::every_months(1).firings_max(3).skip_overlapping();
+        assert_eq!(parse(&["--every", "P1M", "--firings-max", "3", "--overlap", "skip"]).unwrap(), limited);
+        let spring = ScheduleDefinition::cron("@daily").dialect(CronDialect::Spring);
+        assert_eq!(parse(&["--cron", "@daily", "--dialect", "spring"]).unwrap(), spring);
+        assert!(parse(&["--every", "1m", "--dialect", "spring"]).is_err());
+        assert!(parse(&["--every", "1m", "--firings-max", "0"]).is_err());
     }
 
     #[test]

@@ -2,8 +2,8 @@
 
 use anyhow::bail;
 use dwell_client::{
-    DeclaredScheduleDefinition, DueTime, Firing, FiringOutcome, Misfire, Recurrence, Schedule, SchedulePreview,
-    ScheduleReport,
+    DeclaredScheduleDefinition, DueTime, Firing, FiringOutcome, Misfire, Overlap, Recurrence, Schedule,
+    ScheduleDeclared, SchedulePreview, ScheduleReport,
 };
 use serde_json::{Value, json};
 
@@ -36,17 +36,25 @@ impl Listed<6> for Schedule {
             Some(Recurrence::Interval(interval)) => {
                 json!({ "every_ms": interval.every_ms, "anchor_ms": interval.anchor_ms })
             }
+            Some(Recurrence::CalendarInterval(interval)) => json!({
+                "every_days": interval.days,
+                "every_months": interval.months,
+                "anchor_ms": interval.anchor_ms,
+                "time_zone": interval.time_zone,
+            }),
             Some(Recurrence::Dates(dates)) => json!({ "dates_ms": dates.at_ms }),
             None => Value::Null,
         };
         let message = definition.message.clone().unwrap_or_default();
         let content = message.message.unwrap_or_default();
         json_fields! {
-            self => paused, next_due_ms, fired, created_at_ms, problems, owner;
+            self => paused, next_due_ms, fired, firings_left, created_at_ms, problems, owner;
             "schedule": self.name,
             "recurrence": recurrence,
             "start_at_ms": definition.start_at_ms,
             "end_at_ms": definition.end_at_ms,
+            "firings_max": definition.firings_max,
+            "overlap": overlap_name(definition.overlap()),
             "jitter_ms": definition.jitter_ms,
             "misfire": misfire_name(definition.misfire()),
             "misfires_max": definition.misfires_max,
@@ -58,6 +66,37 @@ impl Listed<6> for Schedule {
             "body": output::body_json(&content.body),
         }
     }
+}
+
+/// Prints the result of a declaration, with the server's interpretation and the next due times.
+pub fn print_declared(
+    format: OutputFormat,
+    schedule: &str,
+    state: &str,
+    declared: &ScheduleDeclared,
+    time_zone: Option<&str>,
+) -> anyhow::Result<()> {
+    let next_due_ms: Vec<i64> = declared.next_due.iter().map(|due| due.at_ms).collect();
+    let mut lines = vec![format!("schedule {schedule}: {state}")];
+    lines.extend(interpretation(&declared.description, &declared.expression));
+    // One line per due time, without the markers for offset changes.
+    let is_local = shows_local_time(&declared.next_due, time_zone);
+    lines.extend(declared.next_due.iter().map(|due| {
+        let time = if is_local { local_due_line(due) } else { format_time_ms(due.at_ms) };
+        format!("next: {time}")
+    }));
+    let value = json_fields! {
+        declared => created, description, expression;
+        "schedule": schedule,
+        "next_due_ms": next_due_ms,
+    };
+    output::print_declared(format, &lines.join("\n"), value, &declared.warnings)
+}
+
+/// Formats the server's interpretation of a definition. Dwell 0.1.0 sends no description.
+fn interpretation(description: &str, expression: &str) -> Option<String> {
+    let parts: Vec<&str> = [expression, description].into_iter().filter(|part| !part.is_empty()).collect();
+    (!parts.is_empty()).then(|| format!("interpreted as: {}", parts.join(" = ")))
 }
 
 pub fn print_report(format: OutputFormat, report: &ScheduleReport) -> anyhow::Result<()> {
@@ -75,15 +114,19 @@ pub fn print_report(format: OutputFormat, report: &ScheduleReport) -> anyhow::Re
     report.history.iter().rev().try_for_each(|firing| output::line(history_line(firing)))
 }
 
-/// Returns the time zone of a cron schedule, or `None` if the schedule uses the default of UTC.
+/// Returns the time zone of a schedule, or `None` if the schedule uses the default of UTC.
 fn time_zone(definition: &DeclaredScheduleDefinition) -> Option<&str> {
     match &definition.recurrence {
         Some(Recurrence::Cron(cron)) if !cron.time_zone.is_empty() => Some(&cron.time_zone),
+        Some(Recurrence::CalendarInterval(interval)) => Some(&interval.time_zone),
         _ => None,
     }
 }
 
 fn history_line(firing: &Firing) -> String {
+    if firing.skipped && !firing.problem.is_empty() {
+        return format!("skipped  due {}: {}", format_time_ms(firing.due_ms), firing.problem);
+    }
     if firing.skipped {
         // For a skipped firing, `fired_ms` is the time at which the server noticed that the firing had been missed.
         let due = format_time_ms(firing.due_ms);
@@ -122,10 +165,12 @@ fn rows(schedule: &Schedule) -> Vec<(&'static str, String)> {
         ("destination", destination(&definition)),
         ("next", next(schedule)),
         ("fired", output::plural(schedule.fired, "time")),
+        ("firings left", schedule.firings_left.map(|left| left.to_string()).unwrap_or_default()),
         ("start", time(definition.start_at_ms)),
         ("end", time(definition.end_at_ms)),
         ("jitter", duration(definition.jitter_ms)),
         ("misfire policy", misfire(&definition)),
+        ("overlap policy", overlap_name(definition.overlap()).to_owned()),
         ("created", format_time_ms(schedule.created_at_ms)),
     ];
     rows.extend((!schedule.owner.is_empty()).then(|| ("declared by", schedule.owner.clone())));
@@ -147,6 +192,10 @@ fn recurrence(definition: &DeclaredScheduleDefinition) -> String {
         Some(Recurrence::Cron(cron)) if cron.time_zone.is_empty() => format!("{} (UTC)", cron.expression),
         Some(Recurrence::Cron(cron)) => format!("{} ({})", cron.expression, cron.time_zone),
         Some(Recurrence::Interval(interval)) => format!("every {}", format_duration_ms(interval.every_ms)),
+        Some(Recurrence::CalendarInterval(interval)) => {
+            let (count, unit) = if interval.days > 0 { (interval.days, "day") } else { (interval.months, "month") };
+            format!("every {} ({})", output::plural(u64::from(count), unit), interval.time_zone)
+        }
         Some(Recurrence::Dates(dates)) => match &dates.at_ms[..] {
             [at_ms] => format!("at {}", format_time_ms(*at_ms)),
             dates => format!("{} fixed times", dates.len()),
@@ -180,6 +229,13 @@ fn misfire_name(misfire: Misfire) -> &'static str {
     }
 }
 
+fn overlap_name(overlap: Overlap) -> &'static str {
+    match overlap {
+        Overlap::Allow | Overlap::Unspecified => "allow",
+        Overlap::Skip => "skip",
+    }
+}
+
 fn firing_text(firing: &Firing) -> String {
     let due = match firing.due_ms {
         0 => "triggered".to_owned(),
@@ -202,6 +258,7 @@ fn outcome_name(firing: &Firing) -> &'static str {
         FiringOutcome::Unroutable => "unroutable",
         FiringOutcome::Rejected => "rejected",
         FiringOutcome::Skipped => "skipped",
+        FiringOutcome::Overlapped => "overlapped",
         FiringOutcome::Unspecified => "unknown",
     }
 }
@@ -211,11 +268,19 @@ pub fn print_preview(format: OutputFormat, preview: &SchedulePreview, time_zone:
     if format == OutputFormat::Json {
         let due = preview.next_due.iter();
         let walls: Vec<String> = due.map(|due| format_wall_time(due.at_ms, due.utc_offset_s)).collect();
-        let mut value = json!({ "next_due_ms": preview.next_due_ms, "next_due_wall": walls });
+        let mut value = json_fields! {
+            preview => next_due_ms, description, warnings;
+            "next_due_wall": walls,
+        };
         if !preview.expression.is_empty() {
             value["expression"] = json!(preview.expression);
         }
         return output::line(value);
+    }
+    // Notices go to standard error, so that scripts can read the due times from standard output.
+    let warnings = preview.warnings.iter().map(|warning| format!("warning: {warning}"));
+    for notice in interpretation(&preview.description, &preview.expression).into_iter().chain(warnings) {
+        output::notice(format, &notice);
     }
     if preview.next_due_ms.is_empty() {
         return output::line("this schedule would never fire");
@@ -226,7 +291,7 @@ pub fn print_preview(format: OutputFormat, preview: &SchedulePreview, time_zone:
 /// Formats due times in UTC. If a time zone is given, the output also shows the local time and marks where the UTC
 /// offset changes.
 fn due_lines(next_due_ms: &[i64], next_due: &[DueTime], time_zone: Option<&str>) -> Vec<String> {
-    if time_zone.is_none() {
+    if !shows_local_time(next_due, time_zone) {
         return next_due_ms.iter().map(|at_ms| format_time_ms(*at_ms)).collect();
     }
     let mut lines = Vec::new();
@@ -240,9 +305,18 @@ fn due_lines(next_due_ms: &[i64], next_due: &[DueTime], time_zone: Option<&str>)
             lines.push(format!("-- clocks go {direction} by {by}, from {from} to {to}"));
         }
         offset_before_s = Some(due.utc_offset_s);
-        lines.push(format!("{}  {}", format_time_ms(due.at_ms), format_wall_time(due.at_ms, due.utc_offset_s)));
+        lines.push(local_due_line(due));
     }
     lines
+}
+
+/// Returns whether the schedule has a time zone, which may also come from a `CRON_TZ=` prefix.
+fn shows_local_time(next_due: &[DueTime], time_zone: Option<&str>) -> bool {
+    time_zone.is_some() || next_due.iter().any(|due| due.utc_offset_s != 0)
+}
+
+fn local_due_line(due: &DueTime) -> String {
+    format!("{}  {}", format_time_ms(due.at_ms), format_wall_time(due.at_ms, due.utc_offset_s))
 }
 
 fn firing_json(firing: &Firing) -> Value {
@@ -276,7 +350,7 @@ mod tests {
         let preview = SchedulePreview {
             next_due_ms: at_ms.to_vec(),
             next_due: at_ms.into_iter().zip([3600, 3600, 7200]).map(due).collect(),
-            expression: String::new(),
+            ..Default::default()
         };
         assert_eq!(
             due_lines(&preview.next_due_ms, &preview.next_due, Some("Europe/Vienna")),
@@ -287,7 +361,7 @@ mod tests {
                 "2026-03-30T00:00:00.000Z  Mon 2026-03-30 02:00:00 +02:00",
             ]
         );
-        assert_eq!(due_lines(&preview.next_due_ms, &preview.next_due, None)[0], "2026-03-28T01:00:00.000Z");
+        assert_eq!(due_lines(&preview.next_due_ms, &[due((at_ms[0], 0))], None)[0], "2026-03-28T01:00:00.000Z");
     }
 
     #[test]
@@ -298,6 +372,8 @@ mod tests {
             line,
             "skipped  due 1970-01-01T00:00:01.000Z and any later missed firings; detected at 1970-01-01T00:01:30.000Z"
         );
+        let overlapped = Firing { problem: "the previous run is unfinished".into(), ..firing.clone() };
+        assert_eq!(history_line(&overlapped), "skipped  due 1970-01-01T00:00:01.000Z: the previous run is unfinished");
         let line = history_line(&Firing { skipped: false, sequences: vec![3], ..firing });
         assert!(
             line.starts_with("fired    1970-01-01T00:01:30.000Z, due 1970-01-01T00:00:01.000Z: stored as 3"),

@@ -1,0 +1,88 @@
+//! `dwell get`: shows messages with their history, even after they have left the queue.
+
+mod render;
+
+use std::collections::BTreeMap;
+
+use clap::Args;
+use dwell_client::{Error, Handle, History, HistoryEvent, StoredMessage};
+use futures::{Stream, StreamExt as _, stream};
+
+use self::render::Report;
+use crate::arguments::{GlobalArguments, ReadArguments, target};
+use crate::output::{self, OutputFormat};
+
+/// The "Exit status" help text for `dwell get`.
+pub const EXIT_STATUS: &str = "\
+Exit status:
+  0  The message is in the queue or in its history
+  1  The queue has no record of the message";
+
+#[derive(Debug, Args)]
+pub struct GetArguments {
+    /// Queue name, or a message handle as printed by `dwell publish`
+    #[arg(value_name = "QUEUE|HANDLE")]
+    queue: String,
+    /// Sequence number of the message
+    sequence: Option<String>,
+    /// Show all messages with this message ID, oldest first
+    #[arg(long, value_name = "ID", conflicts_with = "sequence")]
+    message_id: Option<String>,
+    #[command(flatten)]
+    read: ReadArguments,
+}
+
+pub async fn run(global: &GlobalArguments, arguments: GetArguments) -> anyhow::Result<()> {
+    let client = arguments.read.client(global)?;
+    let GetArguments { queue, sequence, message_id, .. } = arguments;
+    if let Some(id) = &message_id {
+        return show(global, &queue, client.messages_by_id(&queue, id), client.history(&queue, id)).await;
+    }
+    let handle = target::handle(global.namespace(), &queue, sequence.as_ref())?;
+    let stored = stream::iter([client.get_message(&handle).await]);
+    show(global, &handle.queue, stored, client.history_by_handle(&handle)).await
+}
+
+/// Prints the stored messages and those that only the history knows, in sequence order.
+async fn show(
+    global: &GlobalArguments,
+    queue: &str,
+    mut stored: impl Stream<Item = Result<StoredMessage, Error>> + Unpin,
+    history: impl Future<Output = Result<History, Error>>,
+) -> anyhow::Result<()> {
+    // Read the queue before the history, so that a message that is missing from the queue has its ending recorded.
+    let (mut next, not_found) = match stored.next().await.transpose() {
+        Err(Error::NotFound(reason)) => (None, Some(reason)),
+        first => (first?, None),
+    };
+    let history = match history.await {
+        // Dwell 0.1.0 has no history.
+        Err(error) if error.is_unimplemented() => History::default(),
+        history => history?,
+    };
+    if let Some(reason) = not_found.filter(|_| history.events.is_empty()) {
+        return Err(Error::NotFound(format!("{reason}: {}", render::no_record(&history))).into());
+    }
+    let mut recorded = BTreeMap::<u64, Vec<&HistoryEvent>>::new();
+    for event in &history.events {
+        recorded.entry(event.sequence).or_default().push(event);
+    }
+    let sequence_of = |stored: &StoredMessage| stored.handle.as_ref().map_or(0, |handle| handle.sequence);
+    loop {
+        let oldest = next.iter().map(sequence_of).chain(recorded.keys().next().copied()).min();
+        let Some(sequence) = oldest else { return Ok(()) };
+        let report = Report {
+            handle: Handle { namespace: global.namespace().to_owned(), queue: queue.to_owned(), sequence },
+            stored: next.take_if(|stored| sequence_of(stored) == sequence),
+            events: recorded.remove(&sequence).unwrap_or_default(),
+            history: &history,
+        };
+        output::record(global.output, &report.rows(), report.to_json())?;
+        if report.stored.is_some() {
+            next = stored.next().await.transpose()?;
+        }
+        if global.output == OutputFormat::Table && (next.is_some() || !recorded.is_empty()) {
+            output::line("")?;
+        }
+    }
+}

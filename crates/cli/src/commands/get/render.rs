@@ -1,0 +1,168 @@
+//! Table and JSON output for a message and its history.
+
+use dwell_client::{Handle, History, HistoryEvent, HistoryEventKind as Kind, StoredMessage};
+use serde_json::{Value, json};
+
+use crate::output::render::{handle_text, stored_json, stored_rows};
+use crate::output::{body_text, json_fields};
+use crate::time::format_time_ms;
+
+/// The events with which a message leaves its queue.
+const ENDINGS: [Kind; 10] = [
+    Kind::Acknowledged,
+    Kind::Recalled,
+    Kind::Revoked,
+    Kind::Replaced,
+    Kind::Expired,
+    Kind::Rejected,
+    Kind::Exhausted,
+    Kind::Evicted,
+    Kind::Redriven,
+    Kind::Routed,
+];
+
+/// The state and history of one message.
+pub struct Report<'a> {
+    pub handle: Handle,
+    /// The message, if it is still in the queue.
+    pub stored: Option<StoredMessage>,
+    /// The events in `history` that concern this message, oldest first.
+    pub events: Vec<&'a HistoryEvent>,
+    pub history: &'a History,
+}
+
+impl Report<'_> {
+    pub fn rows(&self) -> Vec<(&'static str, String)> {
+        let mut rows = match &self.stored {
+            Some(stored) => stored_rows(stored),
+            None => vec![("handle", handle_text(&self.handle)), ("state", self.final_state())],
+        };
+        rows.extend(self.ending().map(|event| ("ended at", format_time_ms(event.at_ms))));
+        rows.extend(self.last_error().map(|error| ("last error", body_text(error.as_bytes()))));
+        let lines = self.gap().into_iter().chain(self.events.iter().copied().map(event_text));
+        rows.extend(std::iter::once("history").chain(std::iter::repeat("")).zip(lines));
+        rows
+    }
+
+    pub fn to_json(&self) -> Value {
+        let mut value = match &self.stored {
+            Some(stored) => stored_json(stored, true),
+            None => json_fields!(self.handle => namespace, queue, sequence; "state": self.final_state()),
+        };
+        value["ending"] = json!(self.ending().map(event_json));
+        value["last_error"] = json!(self.last_error());
+        let events: Vec<Value> = self.events.iter().copied().map(event_json).collect();
+        value["history"] = json_fields!(self.history => enabled, complete, since_at_ms, truncated; "events": events);
+        value
+    }
+
+    fn ending(&self) -> Option<&HistoryEvent> {
+        self.events.last().copied().filter(|event| self.stored.is_none() && ENDINGS.contains(&event.kind()))
+    }
+
+    /// Returns the state of a message that has left the queue.
+    fn final_state(&self) -> String {
+        self.ending().map_or_else(|| "gone".to_owned(), |event| kind_name(event.kind()))
+    }
+
+    fn last_error(&self) -> Option<&str> {
+        self.events.iter().rev().find_map(|event| match event.kind() {
+            Kind::Failed if event.reason.is_empty() => Some("no reason given"),
+            Kind::Failed => Some(event.reason.as_str()),
+            Kind::TimedOut => Some("the delivery timed out"),
+            Kind::ConsumerLost => Some("the consumer was lost"),
+            _ => None,
+        })
+    }
+
+    /// Explains why the events do not start with the publish, if they do not.
+    fn gap(&self) -> Option<String> {
+        match self.events.first() {
+            Some(first) if first.kind() == Kind::Published => None,
+            _ if self.history.truncated => {
+                Some(format!("only the newest {} events are shown", self.history.events.len()))
+            }
+            Some(_) => Some(format!("no earlier record; {}", coverage(self.history))),
+            None => Some(no_record(self.history)),
+        }
+    }
+}
+
+/// Describes the absence of events, without claiming that the message never existed.
+pub fn no_record(history: &History) -> String {
+    format!("no record; {}", coverage(history))
+}
+
+fn coverage(history: &History) -> String {
+    if !history.enabled {
+        return "history is disabled".to_owned();
+    }
+    let since = if history.complete { "the queue was created".to_owned() } else { format_time_ms(history.since_at_ms) };
+    format!("history covers the time since {since} (by default, for messages with an ID)")
+}
+
+fn kind_name(kind: Kind) -> String {
+    kind.as_str_name().trim_start_matches("HISTORY_EVENT_KIND_").to_lowercase()
+}
+
+fn event_text(event: &HistoryEvent) -> String {
+    let details = [
+        (event.attempt > 0).then(|| format!(", attempt {}", event.attempt)),
+        (event.due_at_ms > 0).then(|| format!(", due {}", format_time_ms(event.due_at_ms))),
+        event.dead_lettered.then(|| ", dead-lettered".to_owned()),
+        (!event.reason.is_empty()).then(|| format!(": {}", body_text(event.reason.as_bytes()))),
+    ];
+    let details: String = details.into_iter().flatten().collect();
+    format!("{}  {}{details}", format_time_ms(event.at_ms), kind_name(event.kind()).replace('_', " "))
+}
+
+fn event_json(event: &HistoryEvent) -> Value {
+    json_fields!(event => at_ms, attempt, due_at_ms, reason, dead_lettered; "kind": kind_name(event.kind()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn history(events: &[(Kind, &str)]) -> History {
+        let events = events.iter().map(|&(kind, reason)| HistoryEvent {
+            kind: kind.into(),
+            at_ms: 2000,
+            reason: reason.to_owned(),
+            ..HistoryEvent::default()
+        });
+        History { events: events.collect(), enabled: true, since_at_ms: 1000, ..History::default() }
+    }
+
+    fn report(history: &History) -> Report<'_> {
+        Report { handle: Handle::default(), stored: None, events: history.events.iter().collect(), history }
+    }
+
+    #[test]
+    fn a_finished_message_shows_its_ending_and_last_error() {
+        let history =
+            history(&[(Kind::Published, ""), (Kind::Failed, "a"), (Kind::Failed, "b\nc"), (Kind::Exhausted, "")]);
+        let rows = report(&history).rows();
+        for (name, value) in [
+            ("state", "exhausted"),
+            ("ended at", "1970-01-01T00:00:02.000Z"),
+            ("last error", "b\\nc"),
+            ("history", "1970-01-01T00:00:02.000Z  published"),
+            ("", "1970-01-01T00:00:02.000Z  failed: a"),
+        ] {
+            assert!(rows.contains(&(name, value.to_owned())), "{rows:?}");
+        }
+        let value = report(&history).to_json();
+        assert_eq!((&value["ending"]["at_ms"], &value["last_error"]), (&json!(2000), &json!("b\nc")));
+    }
+
+    #[test]
+    fn missing_events_are_explained() {
+        let partial = history(&[(Kind::Failed, "a")]);
+        assert_eq!(report(&partial).final_state(), "gone");
+        assert!(report(&partial).gap().unwrap().contains("since 1970-01-01T00:00:01.000Z"));
+        assert!(report(&History { truncated: true, ..partial }).gap().unwrap().contains("newest"));
+        assert!(no_record(&History { complete: true, ..history(&[]) }).contains("since the queue was created"));
+        assert_eq!(no_record(&History::default()), "no record; history is disabled");
+    }
+}

@@ -1,0 +1,128 @@
+//! Progress output for bulk mutations.
+
+use dwell_client::{BulkMutation, MutationProgress};
+use futures::StreamExt as _;
+use serde_json::Value;
+
+use crate::output::{self, OutputFormat, json_fields};
+
+/// The value of `done` for `dwell redrive`.
+pub const REDRIVEN: &str = "redriven";
+
+/// Prints each progress update of a bulk operation and returns the final totals.
+pub async fn report(
+    format: OutputFormat,
+    mut steps: BulkMutation,
+    done: &'static str,
+    dry_run: bool,
+) -> anyhow::Result<MutationProgress> {
+    let mut last = MutationProgress::default();
+    while let Some(progress) = steps.next().await {
+        last = progress?;
+        let text = if dry_run { counted_text(&last, done) } else { progress_text(&last, done) };
+        output::print(format, text, progress_json(&last, dry_run))?;
+    }
+    Ok(last)
+}
+
+fn progress_text(progress: &MutationProgress, done: &str) -> String {
+    let (examined, leased) = (output::plural(progress.examined, "message"), leased_text(progress, done));
+    let (unchanged, not_redriven) = (unchanged_text(progress), not_redriven_text(progress));
+    let end = if progress.done { "; done" } else { " ..." };
+    let revoked = match progress.revoked {
+        0 => String::new(),
+        leases => format!(" ({} revoked)", output::plural(leases, "lease")),
+    };
+    format!("{examined} checked, {} {done}{revoked}{unchanged}{leased}{not_redriven}{end}", progress.mutated)
+}
+
+fn counted_text(progress: &MutationProgress, done: &str) -> String {
+    let (examined, leased) = (output::plural(progress.examined, "message"), leased_text(progress, done));
+    let not_redriven = progress.leased + progress.without_origin + progress.queue_missing;
+    let would_be = progress.matched.saturating_sub(not_redriven);
+    let (unchanged, not_redriven) = (unchanged_text(progress), not_redriven_text(progress));
+    let end = if progress.done { "; nothing was changed" } else { " ..." };
+    format!("{examined} checked, {would_be} would be {done}{unchanged}{leased}{not_redriven}{end}")
+}
+
+/// Describes how many messages already had the requested due time. The count is not final until the operation finishes.
+fn unchanged_text(progress: &MutationProgress) -> String {
+    match progress.unchanged {
+        0 => String::new(),
+        unchanged => format!(", {unchanged} already had that due time"),
+    }
+}
+
+/// Describes how many messages were skipped because they are leased. Suggests `--revoke`, except for `dwell redrive`,
+/// which does not have that flag.
+fn leased_text(progress: &MutationProgress, done: &str) -> String {
+    match progress.leased {
+        0 => String::new(),
+        leased if done == REDRIVEN => format!(", {leased} skipped (leased)"),
+        leased => format!(", {leased} skipped (leased; use --revoke to include)"),
+    }
+}
+
+/// Describes the messages that a redrive skipped, grouped by reason.
+fn not_redriven_text(progress: &MutationProgress) -> String {
+    let reasons = [
+        (progress.without_origin, "no original queue; use --to"),
+        (progress.queue_missing, "original queue no longer exists; use --to"),
+        (progress.queue_full, "destination queue is full"),
+    ];
+    let stay = reasons.into_iter().filter(|(messages, _)| *messages > 0);
+    stay.map(|(messages, reason)| format!(", {messages} skipped ({reason})")).collect()
+}
+
+fn progress_json(progress: &MutationProgress, dry_run: bool) -> Value {
+    json_fields! {
+        progress => examined, matched, mutated, revoked, leased, unchanged, without_origin, queue_missing, queue_full,
+            done;
+        "dry_run": dry_run,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_dry_run_reports_what_would_change() {
+        let counted = MutationProgress { examined: 10, leased: 2, matched: 5, done: true, ..Default::default() };
+        let text = counted_text(&counted, "recalled");
+        assert!(text.starts_with("10 messages checked, 3 would be recalled, 2 skipped"), "{text}");
+        assert!(text.ends_with("; nothing was changed"), "{text}");
+        let value = progress_json(&counted, true);
+        assert_eq!((&value["dry_run"], &value["matched"], &value["mutated"]), (&json!(true), &json!(5), &json!(0)));
+    }
+
+    #[test]
+    fn progress_reports_completion() {
+        let progress = MutationProgress { examined: 4000, mutated: 10, leased: 2, matched: 12, ..Default::default() };
+        let text = progress_text(&progress, "recalled");
+        assert!(text.starts_with("4000 messages checked, 10 recalled, 2 skipped"), "{text}");
+        assert!(text.ends_with("..."));
+        assert!(progress_text(&MutationProgress { done: true, ..progress }, "expired").ends_with("done"));
+        assert_eq!(progress_json(&progress, false)["mutated"], 10);
+    }
+
+    #[test]
+    fn redrive_explains_skipped_messages() {
+        let progress = MutationProgress {
+            examined: 9,
+            mutated: 3,
+            leased: 1,
+            without_origin: 2,
+            queue_full: 3,
+            matched: 9,
+            done: true,
+            ..Default::default()
+        };
+        let text = progress_text(&progress, REDRIVEN);
+        assert!(text.contains("3 redriven, 1 skipped (leased), 2 skipped (no original queue"), "{text}");
+        assert!(text.ends_with("3 skipped (destination queue is full); done"), "{text}");
+        assert!(counted_text(&progress, REDRIVEN).contains("6 would be redriven"));
+    }
+}
