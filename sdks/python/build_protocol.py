@@ -19,7 +19,7 @@ class ProtocolHook(BuildHookInterface):  # type: ignore[type-arg]
     def initialize(self, version: str, build_data: dict[str, Any]) -> None:
         """Adds the required files from the repository root to `build_data`. When building a wheel, also runs protoc."""
         root = Path(self.root)
-        top = next(directory for directory in (root, root / "../..") if (directory / "proto").is_dir()).resolve()
+        top = _source_root(root)
         include: dict[str, str] = build_data["force_include"]
         if self.target_name == "sdist":
             include[str(top / "LICENSE")] = "LICENSE"
@@ -33,3 +33,13 @@ class ProtocolHook(BuildHookInterface):  # type: ignore[type-arg]
             stale.unlink()
         made = [f"--python_out={source}", f"--pyi_out={source}"]
         subprocess.run([sys.executable, "-m", "grpc_tools.protoc", f"-I{top / 'proto'}", *made, *files], check=True)
+
+
+def _source_root(package: Path) -> Path:
+    for directory in (package, package / "../.."):
+        if (directory / "proto/dwell/v1").is_dir() and (directory / "LICENSE").is_file():
+            return directory.resolve()
+    raise FileNotFoundError(
+        "building the dwell package requires `proto/` and `LICENSE` from the root of the Dwell repository; "
+        f"install from a full checkout, or copy both into {package}"
+    )

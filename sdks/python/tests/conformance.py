@@ -49,6 +49,11 @@ class Runner:
             return getattr(self, f"_{method}")(self._clients[client], **operation)
         named = operation.pop(kind)
         target = self._kept[named] if kind in ("consumer", "message") else getattr(self._clients[client], kind)(named)
+        if method == "snooze":
+            return target.snooze(operation.pop("delay"), **operation)
+        if method == "cancelled":
+            target.wait_cancelled(**operation)
+            return None
         result = getattr(target, method)(**self._arguments(operation))
         if method == "consume":
             result.__enter__()
@@ -83,6 +88,8 @@ class Runner:
                     raise dwell.Reject(reason)
                 case {"retry": after}:
                     raise dwell.Retry(after)
+                case {"snooze": after}:
+                    raise dwell.Snooze(after)
 
         async def run() -> None:
             self._kept[worker] = asyncio.current_task()
@@ -105,6 +112,8 @@ class Runner:
                 operation[name] = self._kept[value]
             elif name == "backoff":
                 operation[name] = dwell.fixed(value)
+            elif name in ("rate_limit", "group_rate_limit"):
+                operation[name] = dwell.RateLimit(**value)
         if "cron" in operation:
             operation["when"] = dwell.cron(operation.pop("cron"), operation.pop("zone"))
         elif "every" in operation:
@@ -122,8 +131,16 @@ def _body(body: bytes) -> str:
 def _as_json(result: Any) -> Any:
     match result:
         case dwell.Published():
-            queues = [handle.queue for handle in result.handles]
-            return {"queues": queues, "duplicate": result.duplicate, "original_state": result.original_state}
+            return {
+                "queues": [handle.queue for handle in result.handles],
+                "duplicate": result.duplicate,
+                "original_state": result.original_state,
+                "conflict": result.conflict.outcome if result.conflict else None,
+                "capped": result.conflict is not None and result.conflict.capped,
+            }
+        case dwell.History():
+            events = [{"kind": event.kind, "attempt": event.attempt, "reason": event.reason} for event in result.events]
+            return {"events": events, "enabled": result.enabled, "complete": result.complete}
         case dwell.Received() | dwell.StoredMessage():
             names = ("id", "headers", "priority", "content_type", "correlation_id", "reply_to", "group")
             more = ("attempt", "exchange", "key") if isinstance(result, dwell.Received) else ("state", "attempts")

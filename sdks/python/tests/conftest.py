@@ -1,10 +1,7 @@
 from __future__ import annotations
 
 import itertools
-import threading
-import time
 from collections.abc import Iterator
-from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
 import pytest
@@ -12,59 +9,32 @@ import pytest
 import dwell
 
 if TYPE_CHECKING:
-    from dwell.testing import DevServer, FakeServer
+    from dwell.testing import DevServer
 
 pytest_plugins = ["dwell.testing"]
 
 _numbers = itertools.count(1)
 
 
-def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
-    """Runs each test that uses `client` against both a real server and a `FakeServer`.
-
-    Tests marked `real` run only against the real server.
-    """
-    if "client" in metafunc.fixturenames:
-        is_real = metafunc.definition.get_closest_marker("real")
-        metafunc.parametrize("client", ["real"] if is_real else ["real", "fake"], indirect=True)
-
-
 @pytest.fixture(scope="session")
-def real_client(dwell_server: DevServer) -> Iterator[dwell.Client]:
+def _shared_client(dwell_server: DevServer) -> Iterator[dwell.Client]:
     with dwell.connect() as client:
         yield client
 
 
 @pytest.fixture
-def client(request: pytest.FixtureRequest, real_client: dwell.Client) -> Iterator[dwell.Client]:
-    if request.param == "real":
-        yield real_client
-    else:
-        from dwell.testing import FakeServer  # Imported late so that pytest loads the plugin first.
+def client(request: pytest.FixtureRequest, _shared_client: dwell.Client) -> Iterator[dwell.Client]:
+    """Provides a client of the shared server, whose clock runs normally.
 
-        with FakeServer() as server, ticking(server), dwell.connect() as client:
+    If the test also uses `dwell_test_server`, the client connects to that server instead. The test then has an empty
+    namespace, and moves the clock with `dwell_test_server.advance("1h")`.
+    """
+    if "dwell_test_server" in request.fixturenames:
+        request.getfixturevalue("dwell_test_server")
+        with dwell.connect() as client:
             yield client
-
-
-@contextmanager
-def ticking(server: FakeServer) -> Iterator[None]:
-    """Advances the fake server's clock to keep pace with real time."""
-    ended = threading.Event()
-
-    def tick() -> None:
-        started, advanced_ms = time.monotonic(), 0
-        while not ended.wait(0.005):
-            passed_ms = int((time.monotonic() - started) * 1000)
-            server.advance((passed_ms - advanced_ms) / 1000)
-            advanced_ms = passed_ms
-
-    ticker = threading.Thread(target=tick)
-    ticker.start()
-    try:
-        yield
-    finally:
-        ended.set()
-        ticker.join()
+    else:
+        yield _shared_client
 
 
 @pytest.fixture

@@ -4,7 +4,7 @@ import pytest
 
 import dwell
 
-_INTERNAL = {"Consumer": {"next_nowait"}, "Message": {"auto_settle", "lease", "settled", "mark_settled"}}
+_INTERNAL = {"Consumer": {"next_nowait", "on_demand"}, "Message": {"auto_settle", "lease", "settled", "mark_settled"}}
 _INSTANCE_ATTRIBUTES = {"Transaction": {"published"}}
 
 

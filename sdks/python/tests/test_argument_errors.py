@@ -1,6 +1,6 @@
 """Checks that errors name the caller's parameter rather than a protobuf field."""
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from datetime import datetime, timedelta, timezone
 
 import grpc
@@ -8,7 +8,6 @@ import pytest
 
 import dwell
 from dwell.errors import from_status
-from dwell.testing import FakeServer
 
 _CASES: list[tuple[Callable[[dwell.Queue], object], str]] = [
     (lambda queue: queue.publish(b"", delay=-5), "`delay` must not be negative (got -5s)"),
@@ -30,18 +29,12 @@ _CASES: list[tuple[Callable[[dwell.Queue], object], str]] = [
 ]
 
 
-@pytest.fixture
-def fake_queue() -> Iterator[dwell.Queue]:
-    with FakeServer(), dwell.connect() as client:
-        yield client.queue("arguments").declare()
-
-
 @pytest.mark.parametrize(("call", "expected"), _CASES)
 def test_duration_error_names_parameter(
-    fake_queue: dwell.Queue, call: Callable[[dwell.Queue], object], expected: str
+    queue: dwell.Queue, call: Callable[[dwell.Queue], object], expected: str
 ) -> None:
     with pytest.raises(dwell.InvalidArgument) as error:
-        call(fake_queue)
+        call(queue)
     assert str(error.value) == expected
 
 
@@ -60,7 +53,6 @@ def test_known_field_paths_are_replaced_with_parameter_names(field: str, expecte
     assert str(error) == f"`{expected}` is invalid"
 
 
-@pytest.mark.real
 def test_server_error_names_parameter(queue: dwell.Queue) -> None:
     with pytest.raises(dwell.InvalidArgument, match=r"^`at` "):
         queue.publish(b"", at=datetime(2999, 1, 1, tzinfo=timezone.utc))

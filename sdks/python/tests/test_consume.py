@@ -67,7 +67,6 @@ def test_rejected_message_is_dead_lettered_with_reason(client: dwell.Client) -> 
     assert letter.headers["x-last-death-explanation"] == "no order in it"
 
 
-@pytest.mark.real
 def test_dead_letters_can_be_redriven(client: dwell.Client) -> None:
     dead = client.queue("redriven").declare()
     queue = client.queue("redriving").declare(dead_letters=dead, attempts=1)

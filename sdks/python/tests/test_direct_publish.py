@@ -9,8 +9,6 @@ import pytest
 import dwell
 from dwell.wire.connections import Connection
 
-pytestmark = pytest.mark.real
-
 
 def drop_responses(monkeypatch: pytest.MonkeyPatch, meanwhile: Callable[[], None]) -> None:
     publish = Connection.publish_blocking

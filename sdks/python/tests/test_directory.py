@@ -19,7 +19,7 @@ def test_leader_is_preferred_until_it_fails() -> None:
 
 def test_failed_nodes_are_retried_round_robin() -> None:
     nodes = directory(["a:1"])
-    assert nodes.update_members("a:1", "one", ["a:1", "b:1", "c:1"])
+    nodes.update_members(["a:1", "b:1", "c:1"])
     seen = set()
     for _ in range(3):
         seen.add(nodes.choose())
@@ -28,17 +28,21 @@ def test_failed_nodes_are_retried_round_robin() -> None:
     assert nodes.choose() in seen
 
 
-def test_member_of_another_cluster_is_removed() -> None:
+def test_addresses_of_a_replaced_cluster_are_discarded() -> None:
     nodes = directory(["a:1"])
-    nodes.update_members("a:1", "one", ["b:1"])
+    nodes.update_cluster("one")
+    nodes.update_members(["b:1"])
     nodes.update_leader("b:1")
-    assert not nodes.update_members("b:1", "another", ["c:1"])
-    assert nodes.choose() == "a:1"
+    nodes.update_cluster("")
+    assert (nodes.choose(), nodes.cluster_at("a:1"), nodes.cluster_at("b:1")) == ("b:1", "", "one")
+    nodes.update_cluster("two")
+    nodes.failed("a:1")
+    assert (nodes.choose(), nodes.cluster_at("b:1")) == ("a:1", "two")
 
 
 def test_seeds_are_used_when_leader_is_unsafe_for_credentials() -> None:
     nodes = directory(["a:1"])
-    nodes.update_members("a:1", "one", ["a:1", "elsewhere:1"])
+    nodes.update_members(["a:1", "elsewhere:1"])
     nodes.update_leader("elsewhere:1")
     nodes.failed("a:1")
     assert (nodes.choose(), nodes.needs_leader_discovery) == ("a:1", False)

@@ -70,15 +70,3 @@ def test_frozen_leader_causes_no_loss_or_duplicates(servers: DevServer) -> None:
 
 def test_killed_leader_causes_no_loss_or_duplicates(servers: DevServer) -> None:
     asyncio.run(publish_and_consume_while(servers, "killed", signal.SIGKILL))
-
-
-def test_advance_works_during_failover(servers: DevServer) -> None:
-    async def wait() -> None:
-        async with dwell.aio.connect() as client:
-            queue = await client.queue("timers").declare()
-            await queue.publish(b"", delay="1h")
-            os.kill(await leader(client, servers), signal.SIGKILL)
-            await asyncio.to_thread(servers.advance, "1h")
-            assert await queue.receive(wait="30s")
-
-    asyncio.run(wait())

@@ -12,7 +12,7 @@ def test_recall_is_truthy_only_if_delivery_is_prevented(queue: dwell.Queue) -> N
     taken = queue.receive(wait="30s")
     assert taken
     assert queue.recall(taken).outcome == "leased"
-    assert queue.recall(taken, revoke=True)
+    assert queue.recall(taken, revoke=True).outcome == "revoked"
     with pytest.raises(dwell.LeaseLost):
         taken.ack()
 
@@ -72,7 +72,6 @@ def test_queues_are_declared_changed_listed_and_deleted(client: dwell.Client) ->
         queue.describe()
 
 
-@pytest.mark.real
 def test_declare_warns_about_message_loss(client: dwell.Client, caplog: pytest.LogCaptureFixture) -> None:
     client.queue("letters").declare(dead_letters="lettres")
     assert "lettres" in caplog.text

@@ -4,7 +4,7 @@ import subprocess
 import pytest
 
 import dwell
-from dwell.testing import DevServer, FakeServer
+from dwell.testing import DevServer
 
 
 def command(*words: str) -> None:
@@ -36,14 +36,6 @@ def test_namespaces_isolate_queues_and_permissions(monkeypatch: pytest.MonkeyPat
                 next(consumer)
         monkeypatch.undo()
         assert default.queue("orders").recall(outside)
-
-
-def test_the_fake_serves_a_client_of_any_namespace() -> None:
-    with FakeServer(), dwell.connect(namespace="shop") as client:
-        queue = client.queue("orders").declare()
-        published = queue.publish(b"")
-        assert published.handle.namespace == "shop"
-        assert queue.recall(published)
 
 
 def test_invalid_namespace_name_is_rejected() -> None:

@@ -72,7 +72,6 @@ def test_unstored_message_raises(client: dwell.Client) -> None:
         full.publish(b"", dely="15m")  # type: ignore[call-arg]
 
 
-@pytest.mark.real
 def test_batched_messages_fail_independently(queue: dwell.Queue, client: dwell.Client) -> None:
     async def publish_many() -> list[object]:
         async with dwell.aio.connect() as own:
@@ -90,7 +89,6 @@ def test_batched_messages_fail_independently(queue: dwell.Queue, client: dwell.C
     assert sequences == sorted(sequences)
 
 
-@pytest.mark.real
 def test_batch_shrinks_when_fanout_exceeds_limit(client: dwell.Client, monkeypatch: pytest.MonkeyPatch) -> None:
     everybody = client.exchange("everybody").declare("fanout")
     for number in range(25):
@@ -130,7 +128,6 @@ def test_an_exchange_routes_by_key(client: dwell.Client) -> None:
     assert [exchange.bindings for exchange in client.exchanges("orders")] == [2]
 
 
-@pytest.mark.real
 def test_oversized_body_is_rejected_immediately(queue: dwell.Queue) -> None:
     for mebibytes in (20, 65):
         with pytest.raises(dwell.InvalidArgument):

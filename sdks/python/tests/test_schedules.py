@@ -1,3 +1,5 @@
+from datetime import datetime, timedelta, timezone
+
 import pytest
 
 import dwell
@@ -31,6 +33,35 @@ def test_schedule_fires_repeatedly(client: dwell.Client, queue: dwell.Queue) -> 
 
 
 def test_invalid_cron_expression_is_explained(client: dwell.Client) -> None:
-    for wrong in ("61 * * * *", "*/90 * * * *", "5/15 * * * *", "MON * * * *"):
+    for wrong in ("61 * * * *", "*/90 * * * *", "5/0 * * * *", "MON * * * *"):
         with pytest.raises(dwell.InvalidArgument, match="minute"):
             client.schedule("wrong").preview(dwell.cron(wrong))
+
+
+def test_calendar_units_are_distinguished_from_fixed_durations() -> None:
+    for text in ("18 months", "1y 6mo", "P1Y6M"):
+        assert dwell.every(text).definition.calendar_interval.months == 18
+    for interval in ("14d", "2 weeks", "P2W", timedelta(weeks=2)):
+        assert dwell.every(interval, "Europe/Berlin").definition.calendar_interval.days == 14
+    assert dwell.every("1d") == dwell.every("24h")
+    for wrong, zone in (("5M", None), ("P1M1D", None), ("11y", None), ("1.5months", None), ("24h", "UTC")):
+        with pytest.raises(dwell.InvalidArgument, match="`interval`"):
+            dwell.every(wrong, zone)
+
+
+def test_monthly_schedule_keeps_its_day_and_local_time(client: dwell.Client, queue: dwell.Queue) -> None:
+    anchor = datetime(datetime.now(timezone.utc).year + 2, 3, 31, 7, tzinfo=timezone.utc)
+    monthly = dwell.every("1month", "Europe/Berlin", anchor=anchor)
+    schedule = client.schedule("invoice").declare(monthly, queue, b"run", firings_max=10, overlap="skip")
+    assert schedule.declared
+    assert schedule.declared.description.endswith("at most 10 times, unless the previous run is unfinished")
+    assert [f"{time:%m-%d %H}" for time in schedule.declared] == ["03-31 09", "04-30 09", "05-31 09"]
+    assert f"{schedule.next(100)[-1]:%m-%d %H}" == "12-31 09"
+    assert schedule.describe().firings_left == 10
+    schedule.delete()
+
+
+def test_cron_dialect_is_translated(client: dwell.Client) -> None:
+    preview = client.schedule("weekdays").preview(dwell.cron("0 0 9 ? * 2-6", dialect="quartz"), 5)
+    assert preview.expression.endswith("MON-FRI")
+    assert {time.isoweekday() for time in preview} == {1, 2, 3, 4, 5}

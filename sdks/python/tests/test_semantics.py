@@ -1,4 +1,4 @@
-"""Checks that advanced queue features behave the same on `FakeServer` and on a real server."""
+"""Checks priorities, groups, deduplication, routing and dead letters through the client."""
 
 import pytest
 

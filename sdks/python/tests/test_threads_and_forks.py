@@ -37,7 +37,6 @@ for thread in threads: thread.join()
     )
 
 
-@pytest.mark.real
 def test_client_survives_fork_and_consumers_stay_in_parent(queue: dwell.Queue) -> None:
     output = run(f"""
 import os, sys
@@ -90,7 +89,6 @@ if not os.fork():
     assert output == "5000000 1 0 2\ngone\n"
 
 
-@pytest.mark.real
 def test_client_unused_before_fork_works_in_children(queue: dwell.Queue) -> None:
     assert (
         run(f"""

@@ -1,8 +1,11 @@
+import re
 from datetime import datetime, timedelta, timezone
+from pathlib import Path
 
 import pytest
 
 import dwell
+from dwell.duration_text import parse_nanoseconds
 from dwell.times import epoch_milliseconds, from_epoch_milliseconds, milliseconds
 
 
@@ -18,10 +21,15 @@ def test_duration_accepts_timedelta() -> None:
     assert milliseconds(timedelta(days=2, microseconds=1500), "delay") == 172_800_002
 
 
-@pytest.mark.parametrize("text", ["", "15", "m", "15 minutes", "15m or so", "-", "--3s", "1h -3s"])
-def test_invalid_duration_is_rejected(text: str) -> None:
-    with pytest.raises(dwell.InvalidArgument, match="15m"):
-        milliseconds(text, "delay")
+def test_duration_text_passes_the_shared_vectors() -> None:
+    vectors = (Path(__file__).parents[2] / "conformance/durations.txt").read_text(encoding="utf-8")
+    for expected, texts in (line.split(" <- ") for line in vectors.splitlines() if not line.startswith("#")):
+        for text in texts.split("|"):
+            if expected.isdigit():
+                assert parse_nanoseconds(text) == int(expected), text
+            else:
+                with pytest.raises(dwell.InvalidArgument, match=re.escape(f"`delay` {expected}")):
+                    milliseconds(text, "delay")
 
 
 @pytest.mark.parametrize("duration", [-3, timedelta(seconds=-1), "-3s", -0.0001])

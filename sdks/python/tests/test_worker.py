@@ -107,7 +107,6 @@ def test_asyncio_worker_accepts_coroutine_handlers(queue: dwell.Queue) -> None:
     assert queue.describe().totals.acknowledged == 2
 
 
-@pytest.mark.real
 def test_second_signal_exits_immediately(queue: dwell.Queue) -> None:
     queue.publish(b"")
     program = f"""
@@ -248,7 +247,7 @@ def test_invalid_disposition_fails_and_exception_is_accepted_as_reason(client: d
     def handle(message: dwell.Message) -> None:
         match message.attempt:
             case 1:
-                raise dwell.Retry(after="5 minutes")
+                raise dwell.Retry(after="soon")
             case 2:
                 message.nack(delay=-1)
             case 3:

@@ -18,7 +18,7 @@ from dwell.blocking.schedule import Schedule
 from dwell.blocking.transaction import Transaction
 from dwell.blocking.user import User
 from dwell.blocking.worker import Worker, run, worker
-from dwell.dispositions import Reject, Retry
+from dwell.dispositions import Reject, Retry, Snooze
 from dwell.errors import (
     AlreadyExists,
     Displaced,
@@ -37,19 +37,22 @@ from dwell.errors import (
     Unavailable,
     Unroutable,
 )
-from dwell.outcomes import Mutation, Progress, Published
+from dwell.history import History, HistoryEvent
+from dwell.outcomes import ConflictResult, Mutation, Progress, Published
 from dwell.outgoing import MessageOptions
 from dwell.policies import PolicyInfo
+from dwell.rate_limits import RateLimit
 from dwell.received import Death, Handle, Received, StoredMessage
-from dwell.schedules import Firing, ScheduleInfo, cron, dates, every
+from dwell.schedules import Firing, ScheduleInfo, SchedulePreview, cron, dates, every
 from dwell.selection import Filter
-from dwell.settings import Backoff, DeadLetters, QueueInfo, QueueSettings, exponential, fixed, linear
+from dwell.settings import Backoff, DeadLetters, HistorySettings, QueueInfo, QueueSettings, exponential, fixed, linear
 from dwell.users import UserInfo
 
 __all__ = [
     "AlreadyExists",
     "Backoff",
     "Client",
+    "ConflictResult",
     "Consumer",
     "DeadLetters",
     "Death",
@@ -61,6 +64,9 @@ __all__ = [
     "Firing",
     "Forecast",
     "Handle",
+    "History",
+    "HistoryEvent",
+    "HistorySettings",
     "InvalidArgument",
     "LeaseLost",
     "Message",
@@ -78,13 +84,16 @@ __all__ = [
     "QueueFull",
     "QueueInfo",
     "QueueSettings",
+    "RateLimit",
     "Received",
     "Reject",
     "ResourceExhausted",
     "Retry",
     "Schedule",
     "ScheduleInfo",
+    "SchedulePreview",
     "ServerError",
+    "Snooze",
     "StoredMessage",
     "Transaction",
     "Unauthenticated",

@@ -1,11 +1,15 @@
-"""Exceptions that a handler can raise to reject or retry the current message."""
+"""Exceptions that a handler can raise to reject, retry or snooze the current message."""
 
 from __future__ import annotations
 
-from dwell.times import Duration, milliseconds
+from dwell.times import POSITIVE, Duration, milliseconds
 
 
-class Reject(Exception):
+class Disposition(Exception):
+    """The base class of exceptions that settle the current message. A `with message:` block suppresses them."""
+
+
+class Reject(Disposition):
     """Raised by a handler to dead-letter the current message without retrying. `reason` is truncated to 255 bytes."""
 
     def __init__(self, reason: object = "") -> None:
@@ -14,12 +18,27 @@ class Reject(Exception):
         """The reason as a string. The constructor accepts any object, such as an exception."""
 
 
-class Retry(Exception):
-    """Raised by a handler to retry the current message after a delay. The delay defaults to the queue's backoff.
+class Retry(Disposition):
+    """Raised by a handler to retry the current message after a delay. The delivery counts as an attempt.
 
-    The delivery counts as an attempt. The constructor raises `InvalidArgument` if `after` is not a valid duration.
+    The delay defaults to the queue's backoff. If the queue has none, it starts at one second and doubles up to a
+    minute. `reason` is recorded in the message's history, and defaults to the exception being handled, if any.
+
+    The constructor raises `InvalidArgument` if `after` is not a valid duration.
     """
 
-    def __init__(self, after: Duration | None = None) -> None:
+    def __init__(self, after: Duration | None = None, *, reason: object = "") -> None:
         super().__init__(f"retry after {after}" if after is not None else "retry")
         self.delay_ms = None if after is None else milliseconds(after, "after")
+        self.reason = str(reason)
+
+
+class Snooze(Disposition):
+    """Raised by a handler to have the current message delivered again after a delay, without using an attempt.
+
+    The constructor raises `InvalidArgument` unless `after` is between 1 ms and 10 years.
+    """
+
+    def __init__(self, after: Duration) -> None:
+        super().__init__(f"snooze for {after}")
+        self.delay_ms = milliseconds(after, "after", POSITIVE)

@@ -20,7 +20,7 @@ def number(enumeration: Any, word: str, parameter: str) -> int:
     """
     values: dict[str, int] = dict(enumeration.items())
     prefix = _prefix(enumeration)
-    if (value := values.get(prefix + word.upper())) is None:
+    if (value := values.get(prefix + str(word).upper())) is None:
         known = ", ".join(repr(name.removeprefix(prefix).lower()) for name, value in values.items() if value)
         raise InvalidArgument(f"`{parameter}` must be one of {known} (got {word!r})")
     return value

@@ -116,8 +116,10 @@ _PARAMETERS = {
     "due_from_ms": "due_from",
     "end_at_ms": "end",
     "expire_at_ms": "expire_at",
+    "max_wait_ms": "max_wait",
     "message_id": "id",
     "next_max": "count",
+    "on_conflict": "on_conflict",
     "start_at_ms": "start",
     "time_zone": "zone",
 } | {

@@ -4,24 +4,56 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass, fields
+from datetime import datetime
 from typing import Literal, TypeAlias, cast
 
 from dwell.enums import word
-from dwell.errors import QueueFull, Unroutable
+from dwell.errors import QueueFull, ServerError, Unroutable
 from dwell.received import Handle, handle_from_proto
+from dwell.times import from_epoch_milliseconds
 from dwell.v1 import inventory_pb2, messages_pb2
 
 Outcome: TypeAlias = Literal[
-    "done", "leased", "gone", "unknown", "recalled", "acknowledged", "expired", "discarded", "unspecified"
+    "done",
+    "leased",
+    "revoked",
+    "replaced",
+    "gone",
+    "unknown",
+    "recalled",
+    "acknowledged",
+    "expired",
+    "discarded",
+    "unspecified",
 ]
 """The outcome of recalling, rescheduling or expiring one message.
 
 - "done": the operation succeeded.
 - "leased": a consumer holds the message.
+- "revoked": the operation ended a consumer's lease, so a handler may have started or may still be running.
 - "unknown": there is no record of the message.
-- "recalled", "acknowledged", "expired", "discarded": the message was already removed for this reason.
-- "gone": the message was already removed, and the reason is no longer recorded.
+- "recalled", "replaced", "acknowledged", "expired", "discarded": the message was already removed for this reason.
+- "gone": the message is not in the queue, and any outcome is too old to be listed here. See `Queue.history`.
 """
+
+
+@dataclass(frozen=True, slots=True)
+class ConflictResult:
+    """The effect on one queue of a publish with `on_conflict`."""
+
+    outcome: str
+    """One of the following:
+
+    - "inserted": no message had the ID, so the new message was stored.
+    - "kept": the waiting message is unchanged, and the new message was dropped.
+    - "replaced": the new message was stored in place of the waiting message.
+    - "rescheduled": the waiting message has a new due time.
+    - "successor": a message with the ID is leased. The new message was stored and waits for that lease to end.
+    """
+    due_at: datetime
+    """The due time of the message that is now waiting, in UTC."""
+    capped: bool
+    """True if `max_wait` shortened the delay."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,6 +66,13 @@ class Published:
     """True if the message was dropped as a duplicate (same `dedupe_id`). `handles` then refers to the original."""
     original_state: str = ""
     """If the message is a duplicate, the state of the original message: "scheduled", "ready", "leased" or "gone"."""
+    conflicts: tuple[ConflictResult, ...] = ()
+    """The effect of `on_conflict` in each destination queue, in the order of `handles`. Empty without that option."""
+
+    @property
+    def conflict(self) -> ConflictResult | None:
+        """The effect of `on_conflict` in the first destination queue, or None without that option."""
+        return self.conflicts[0] if self.conflicts else None
 
     @property
     def handle(self) -> Handle:
@@ -41,10 +80,13 @@ class Published:
         return self.handles[0]
 
 
-def published(result: messages_pb2.PublishResult, *, mandatory: bool = True) -> Published:
-    """Converts a protobuf publish result.
+def published(
+    message: messages_pb2.PublishMessage, result: messages_pb2.PublishResult, *, mandatory: bool = True
+) -> Published:
+    """Converts the protobuf result of publishing `message`.
 
-    Raises `QueueFull` if the message was rejected, and `Unroutable` if it is mandatory and matched no queue.
+    Raises `QueueFull` if the message was rejected, `Unroutable` if it is mandatory and matched no queue, and
+    `ServerError` if the server ignored `on_conflict`.
     """
     if result.outcome == messages_pb2.PUBLISH_OUTCOME_REJECTED:
         raise QueueFull(result.rejected_by)
@@ -60,12 +102,25 @@ def published(result: messages_pb2.PublishResult, *, mandatory: bool = True) -> 
         return Published(
             handles, duplicate=True, original_state=word(messages_pb2.OriginalState, result.original_state)
         )
+    if result.HasField("conflict"):
+        conflicts = (result.conflict, *(copy.conflict for copy in additional))
+        return Published(handles, conflicts=tuple(map(_conflict_result, conflicts)))
+    if message.HasField("on_conflict"):
+        raise ServerError(
+            "the server does not support `on_conflict`, and stored the message without checking its ID; "
+            "upgrade all nodes"
+        )
     return Published(handles)
+
+
+def _conflict_result(result: messages_pb2.ConflictResult) -> ConflictResult:
+    outcome = word(messages_pb2.ConflictOutcome, result.outcome)
+    return ConflictResult(outcome, from_epoch_milliseconds(result.due_at_ms), result.capped)
 
 
 @dataclass(frozen=True, slots=True)
 class Mutation:
-    """The result of `recall`, `reschedule` or `expire`. Truthy only if the operation succeeded for every message."""
+    """The result of `recall`, `reschedule` or `expire`. Truthy only if `outcome` is "done"."""
 
     outcomes: tuple[tuple[Handle | None, Outcome], ...]
     """The outcome for each message, oldest first. An unknown ID yields a single entry with no handle."""
@@ -75,8 +130,15 @@ class Mutation:
 
     @property
     def outcome(self) -> Outcome:
-        """The outcome of the first message for which the operation failed, or "done" if there were no failures."""
-        return next((outcome for _, outcome in self.outcomes if outcome != "done"), "done")
+        """A summary of `outcomes`, which is "done" only if all of them are.
+
+        "leased" takes precedence over "revoked". If all messages with an ID were already removed, this is the outcome
+        of the newest one.
+        """
+        others = [outcome for _, outcome in self.outcomes if outcome != "done"]
+        if "leased" in others:
+            return "leased"
+        return others[-1] if others else "done"
 
 
 def mutation(mutated: Sequence[inventory_pb2.MutationResult]) -> Mutation:
@@ -112,6 +174,8 @@ class Progress:
     """The number of messages that could not be redriven because their original queue no longer exists."""
     queue_full: int = 0
     """The number of messages that could not be redriven because the destination queue is full."""
+    revoked: int = 0
+    """The number of `mutated` messages that were leased. Their handlers may have started."""
 
 
 def progress(step: inventory_pb2.MutationProgress) -> Progress:

@@ -5,8 +5,9 @@ from __future__ import annotations
 import json
 from collections.abc import Iterable, Iterator, Mapping
 from datetime import datetime
-from typing import Any, Protocol, TypeAlias, TypedDict
+from typing import Any, Literal, Protocol, TypeAlias, TypedDict
 
+from dwell.enums import number
 from dwell.errors import InvalidArgument
 from dwell.times import POSITIVE, Duration, epoch_milliseconds, milliseconds
 from dwell.v1 import messages_pb2
@@ -14,6 +15,8 @@ from dwell.v1 import messages_pb2
 Body: TypeAlias = Any
 """A message body. `bytes` are sent unchanged, `str` as UTF-8, and anything else as JSON."""
 
+ConflictAction: TypeAlias = Literal["keep", "replace", "replace_body", "replace_due_time"]
+"""The values of `MessageOptions.on_conflict`."""
 
 _CHUNK_MESSAGES_MAX = 1000
 _CHUNK_BYTES = 16 * 1024 * 1024
@@ -31,7 +34,23 @@ class MessageOptions(TypedDict, total=False):
     """Optional arguments for publishing a message."""
 
     id: str
-    """An application-defined ID for recalling the message. It need not be unique. At most 255 bytes."""
+    """An application-defined ID for recall, replacement and history. It need not be unique. At most 255 bytes."""
+    on_conflict: ConflictAction
+    """The action to take, atomically, if a message with the same `id` is scheduled, ready or awaiting a retry.
+
+    - "keep": keep the waiting message and drop this one.
+    - "replace": store this message instead. With `delay`, this debounces.
+    - "replace_body": store this message instead, at the due time of the waiting message.
+    - "replace_due_time": keep the waiting message, but move it to the due time of this one.
+
+    If the only message with the ID is leased, this one is stored and waits for that lease to end. `Published.conflict`
+    reports the outcome. Requires `id`, and cannot be combined with `dedupe_id` or `unique`.
+    """
+    max_wait: Duration
+    """The longest time that repeated replacements can postpone a message, measured from the first publish.
+
+    Requires `on_conflict="replace"` or `"replace_due_time"`. Must be at least `delay`. Cannot be combined with `at`.
+    """
     delay: Duration
     """The delay until the message is ready, at most 10 years.
 
@@ -46,7 +65,10 @@ class MessageOptions(TypedDict, total=False):
     priority: int
     """The priority, from 0 to 255. Higher priorities are delivered first."""
     group: str
-    """The ordering group. Messages in a group are delivered in order, one at a time. At most 255 bytes."""
+    """The key for ordering and per-group limits, at most 255 bytes.
+
+    Messages in a group are delivered in order, one at a time, unless the queue raises `group_concurrency_max`.
+    """
     headers: Mapping[str, str]
     """Up to 256 headers, totaling at most 64 KiB. Methods such as `Queue.recall_matching` can filter by them."""
     dedupe_id: str
@@ -100,6 +122,8 @@ def outgoing(
     *,
     mandatory: bool = False,
     id: str = "",
+    on_conflict: ConflictAction | None = None,
+    max_wait: Duration | None = None,
     delay: Duration | None = None,
     at: datetime | None = None,
     ttl: Duration | None = None,
@@ -151,6 +175,20 @@ def outgoing(
         made.timing.ttl_ms = milliseconds(ttl, "ttl", POSITIVE)
     if expire_at is not None:
         made.timing.expire_at_ms = epoch_milliseconds(expire_at, "expire_at")
+    if on_conflict is not None:
+        if not id:
+            raise InvalidArgument("`on_conflict` requires `id`, which identifies the message to keep or replace")
+        made.on_conflict.action = number(messages_pb2.ConflictAction, on_conflict, "on_conflict")  # type: ignore[assignment]
+    if max_wait is not None:
+        if on_conflict not in ("replace", "replace_due_time"):
+            raise InvalidArgument(
+                f"`max_wait` requires `on_conflict` to be 'replace' or 'replace_due_time' (got {on_conflict!r})"
+            )
+        if at is not None:
+            raise InvalidArgument("`max_wait` and `at` cannot be used together; use `delay`")
+        made.on_conflict.max_wait_ms = milliseconds(max_wait, "max_wait", POSITIVE)
+        if made.on_conflict.max_wait_ms < made.timing.delay_ms:
+            raise InvalidArgument(f"`max_wait` must be at least `delay` (got max_wait={max_wait}, delay={delay})")
     return made
 
 
@@ -173,6 +211,16 @@ def require_text(name: str, value: object) -> str:
     return value
 
 
+def require_integer(name: str, value: object, minimum: int, maximum: int) -> int:
+    """Returns `value` if it is an integer in the inclusive range. Otherwise, raises `InvalidArgument`."""
+    if isinstance(value, bool) or not isinstance(value, int) or not minimum <= value <= maximum:
+        raise InvalidArgument(f"`{name}` must be an integer from {minimum} to {maximum} (got {value!r})")
+    return value
+
+
 def name_of(place: str | Named) -> str:
-    """Returns the name of a queue or exchange."""
-    return place if isinstance(place, str) else place.name
+    """Returns the name of a queue or exchange. Raises `InvalidArgument` for any other object."""
+    name = place if isinstance(place, str) else getattr(place, "name", None)
+    if not isinstance(name, str):
+        raise InvalidArgument(f"expected a queue, an exchange or a name (got {place!r})")
+    return name

@@ -8,6 +8,7 @@ from datetime import datetime
 from typing import Any
 
 from dwell.enums import word
+from dwell.errors import FailedPrecondition
 from dwell.options import DEFAULT_NAMESPACE
 from dwell.times import from_epoch_milliseconds, optional_time
 from dwell.v1 import inventory_pb2, message_pb2
@@ -35,7 +36,7 @@ class Death:
     reason: str
     """One of "expired", "rejected", "delivery_limit" or "overflow"."""
     explanation: str
-    """The reason given by the consumer that last rejected the message."""
+    """The reason for the rejection, or the error of the last attempt."""
     count: int
     first_at: datetime
     last_at: datetime
@@ -56,11 +57,11 @@ class Content:
 
     def text(self) -> str:
         """Decodes the body as UTF-8. Raises `UnicodeDecodeError` if it is invalid."""
-        return self._content.body.decode()
+        return self.body.decode()
 
     def json(self) -> Any:
         """Parses the body as JSON. Raises `json.JSONDecodeError` if it is invalid."""
-        return json.loads(self._content.body)
+        return json.loads(self.body)
 
     @property
     def headers(self) -> dict[str, str]:
@@ -159,14 +160,22 @@ class Received(Content):
 class StoredMessage(Content):
     """A view of a message that is still in its queue, returned by `Queue.browse` and `Queue.get`."""
 
-    __slots__ = ("_stored",)
+    __slots__ = ("_has_body", "_stored")
 
-    def __init__(self, stored: inventory_pb2.StoredMessage) -> None:
+    def __init__(self, stored: inventory_pb2.StoredMessage, *, has_body: bool = True) -> None:
         super().__init__(stored.message)
         self._stored = stored
+        self._has_body = has_body
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} {self._stored.handle.sequence} of {self._stored.handle.queue}, {self.state}>"
+
+    @property
+    def body(self) -> bytes:
+        """The payload as it was published. Raises `FailedPrecondition` if `browse` did not fetch it."""
+        if not self._has_body:
+            raise FailedPrecondition("the message body was not fetched; call `browse` with `with_bodies=True`")
+        return self._content.body
 
     @property
     def handle(self) -> Handle:

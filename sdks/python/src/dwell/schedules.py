@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from dataclasses import dataclass
-from datetime import datetime
+from datetime import datetime, timedelta
 from typing import Literal, TypeAlias
 
 from dwell.enums import number, word
@@ -23,6 +24,18 @@ from dwell.v1 import schedules_pb2
 Misfire: TypeAlias = Literal["skip", "once", "all"]
 """How to handle runs missed during an outage: skip them all, run only the first, or run them all."""
 
+Overlap: TypeAlias = Literal["allow", "skip"]
+"""The policy for a due time at which the previous run is unfinished."""
+
+Dialect: TypeAlias = Literal["dwell", "kubernetes", "spring", "quartz", "eventbridge"]
+"""The system that a cron expression was written for."""
+
+_DAYS_MAX = 3650
+_MONTHS_MAX = 120
+_FIRINGS_MAX = 2**32 - 1
+_CALENDAR_INTERVAL = re.compile(r"(?i:P([0-9]+[YMWD])+)|([0-9]+ *(d|days?|w|wks?|weeks?|mo|months?|y|yrs?|years?) *)+")
+_CALENDAR_PART = re.compile(r"([0-9]+) *([ymwd])")
+
 
 @dataclass(frozen=True, slots=True)
 class Recurrence:
@@ -31,25 +44,53 @@ class Recurrence:
     definition: schedules_pb2.ScheduleDefinition
 
 
-def cron(expression: str, zone: str = "UTC") -> Recurrence:
-    """Returns a recurrence that follows a cron expression in the time zone `zone`.
+def cron(expression: str, zone: str | None = None, *, dialect: Dialect = "dwell") -> Recurrence:
+    """Returns a recurrence that follows a cron expression in the time zone `zone` (UTC by default).
 
-    The fields are minute, hour, day of month, month and day of week, with an optional leading seconds field.
+    The fields are minute, hour, day of month, month and day of week, with an optional leading seconds field. The server
+    translates an expression in another `dialect`, or rejects it if there is no equivalent.
     """
-    return Recurrence(schedules_pb2.ScheduleDefinition(cron=schedules_pb2.Cron(expression=expression, time_zone=zone)))
+    rule = schedules_pb2.Cron(
+        expression=expression,
+        time_zone=zone,
+        dialect=number(schedules_pb2.CronDialect, dialect, "dialect"),  # type: ignore[arg-type]
+    )
+    return Recurrence(schedules_pb2.ScheduleDefinition(cron=rule))
 
 
-def every(interval: Duration, *, anchor: datetime | None = None) -> Recurrence:
-    """Returns a recurrence with a fixed `interval` (100 ms to 10 years).
+def every(interval: Duration, zone: str | None = None, *, anchor: datetime | None = None) -> Recurrence:
+    """Returns a recurrence with an `interval` of 100 ms to 10 years, such as "90m", "2w", "1month" or "P1M".
 
-    Intervals are counted from `anchor`, which defaults to the time at which the schedule is declared.
+    Intervals are counted from `anchor`, which defaults to the schedule's start or to the time of its declaration.
+
+    Months and years follow the calendar, and so do days and weeks if `zone` is set. Such a schedule starts at `anchor`
+    and keeps its local time in `zone` (UTC by default). In a month that lacks the anchor's day, it fires on the last
+    day. Raises `InvalidArgument` if `zone` is set for any other interval.
     """
     anchor_ms = None if anchor is None else epoch_milliseconds(anchor, "anchor")
-    return Recurrence(
-        schedules_pb2.ScheduleDefinition(
-            interval=schedules_pb2.Interval(every_ms=milliseconds(interval, "interval", INTERVAL), anchor_ms=anchor_ms)
-        )
-    )
+    days, months = _days_and_months(interval)
+    if not months and zone is None:
+        fixed = schedules_pb2.Interval(every_ms=milliseconds(interval, "interval", INTERVAL), anchor_ms=anchor_ms)
+        return Recurrence(schedules_pb2.ScheduleDefinition(interval=fixed))
+    if not days and not months:
+        raise InvalidArgument(f"`zone` requires an `interval` in whole days, weeks, months or years (got {interval})")
+    if days and months:
+        raise InvalidArgument(f"`interval` must not mix months or years with days or weeks (got {interval})")
+    if days > _DAYS_MAX or months > _MONTHS_MAX:
+        raise InvalidArgument(f"`interval` must be at most 10 years (got {interval})")
+    calendar = schedules_pb2.CalendarInterval(days=days, months=months, anchor_ms=anchor_ms, time_zone=zone)
+    return Recurrence(schedules_pb2.ScheduleDefinition(calendar_interval=calendar))
+
+
+def _days_and_months(interval: Duration) -> tuple[int, int]:
+    """Returns the days and months in `interval`, or zeros unless it consists of whole calendar units."""
+    counts = dict.fromkeys("ymwd", 0)
+    if isinstance(interval, timedelta) and not interval % timedelta(days=1):
+        counts["d"] = max(interval.days, 0)
+    elif isinstance(interval, str) and _CALENDAR_INTERVAL.fullmatch(interval.strip()):
+        for count, unit in _CALENDAR_PART.findall(interval.lower()):
+            counts[unit] += int(count)
+    return 7 * counts["w"] + counts["d"], 12 * counts["y"] + counts["m"]
 
 
 def dates(times: Sequence[datetime]) -> Recurrence:
@@ -67,10 +108,14 @@ def definition(
     misfire: Misfire = "once",
     misfire_after: Duration = 0,
     misfires_max: int = 0,
+    firings_max: int | None = None,
+    overlap: Overlap = "allow",
 ) -> schedules_pb2.ScheduleDefinition:
     """Builds a protobuf schedule definition, leaving the message to publish unset."""
     if misfire == "all" and not misfires_max:
         raise InvalidArgument('`misfires_max` (1 to 1000) is required when `misfire` is "all"')
+    if firings_max is not None and not (isinstance(firings_max, int) and 1 <= firings_max <= _FIRINGS_MAX):
+        raise InvalidArgument(f"`firings_max` must be between 1 and {_FIRINGS_MAX}, or None (got {firings_max!r})")
     made = schedules_pb2.ScheduleDefinition(
         start_at_ms=None if start is None else epoch_milliseconds(start, "start"),
         end_at_ms=None if end is None else epoch_milliseconds(end, "end"),
@@ -78,9 +123,33 @@ def definition(
         misfire=number(schedules_pb2.Misfire, misfire, "misfire"),  # type: ignore[arg-type]
         misfire_after_ms=milliseconds(misfire_after, "misfire_after", UP_TO_A_DAY),
         misfires_max=misfires_max,
+        firings_max=firings_max,
+        overlap=number(schedules_pb2.Overlap, overlap, "overlap"),  # type: ignore[arg-type]
     )
     made.MergeFrom(when.definition)
     return made
+
+
+def due_times(due: Sequence[schedules_pb2.DueTime]) -> list[datetime]:
+    """Converts protobuf due times to datetimes in the schedule's time zone."""
+    return [from_epoch_milliseconds(time.at_ms, time.utc_offset_s) for time in due]
+
+
+class SchedulePreview(list[datetime]):
+    """A list of upcoming due times, with the server's interpretation of the definition."""
+
+    description: str
+    """The definition in English."""
+    expression: str
+    """The cron expression in Dwell's canonical form, or empty for other recurrences."""
+    warnings: tuple[str, ...]
+    """Reasons why the schedule may not do what its author intended."""
+
+    def __init__(self, response: schedules_pb2.PreviewScheduleResponse | schedules_pb2.DeclareScheduleResponse) -> None:
+        super().__init__(due_times(response.next_due))
+        self.description = response.description
+        self.expression = response.expression
+        self.warnings = tuple(response.warnings)
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,7 +160,7 @@ class Firing:
     """The due time, or None for a manual trigger."""
     fired_at: datetime
     outcome: str
-    """One of "stored", "duplicate", "unroutable", "rejected" or "skipped"."""
+    """One of "stored", "duplicate", "unroutable", "rejected", "skipped" (missed) or "overlapped"."""
     problem: str
     """The reason the message was not stored, or empty if there was no problem."""
     sequences: tuple[int, ...]
@@ -119,6 +188,8 @@ class ScheduleInfo:
     """The next due time in UTC, or None if the schedule is paused or finished."""
     fired: int
     """The number of times the schedule has fired."""
+    firings_left: int | None
+    """The number of firings that remain until `firings_max` is reached, or None if there is no limit."""
     problems: tuple[str, ...]
     """Human-readable descriptions of problems that keep the schedule from working."""
     definition: schedules_pb2.ScheduleDefinition
@@ -134,6 +205,7 @@ def schedule_info(schedule: schedules_pb2.Schedule, history: Sequence[schedules_
         paused=schedule.paused,
         next_due=optional_time(schedule.next_due_ms),
         fired=schedule.fired,
+        firings_left=schedule.firings_left if schedule.HasField("firings_left") else None,
         problems=tuple(schedule.problems),
         definition=schedule.definition,
         history=tuple(firing(fired) for fired in history),

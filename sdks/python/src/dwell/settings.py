@@ -9,7 +9,9 @@ from datetime import datetime
 from typing import Any, Literal, TypedDict
 
 from dwell.enums import number
-from dwell.outgoing import Named, name_of
+from dwell.errors import InvalidArgument
+from dwell.outgoing import Named, name_of, require_integer
+from dwell.rate_limits import RateLimit, rate_limit_to_proto
 from dwell.times import AGING, DELAY, POSITIVE, TIMEOUT, UP_TO_A_WEEK, Duration, from_epoch_milliseconds, milliseconds
 from dwell.v1 import queues_pb2
 
@@ -49,50 +51,78 @@ class DeadLetters:
     key: str | None = None
 
 
-class QueueSettings(TypedDict, total=False):
-    """The settings of a queue. If a setting is omitted, the feature is disabled or the server's default applies."""
+@dataclass(frozen=True, slots=True)
+class HistorySettings:
+    """The retention and scope of a queue's message history. The oldest events are deleted at either limit."""
 
-    attempts: int
+    retention: Duration = 0
+    """The maximum age of an event, from 1 second to 10 years. 0 means 7 days."""
+    bytes_max: int = 0
+    """The maximum size of the history, from 4 KiB to 1 GiB. 0 means 16 MiB."""
+    all_messages: bool = False
+    """If true, messages without an ID are recorded in full. By default, only their errors are."""
+
+
+class QueueSettings(TypedDict, total=False):
+    """The settings of a queue. None selects the default, as does omitting a setting from `declare`."""
+
+    attempts: int | None
     """The maximum number of delivery attempts before a message is dead-lettered. 0 means unlimited."""
-    backoff: Backoff
+    backoff: Backoff | None
     """The delay before a failed message is retried. By default, there is no delay."""
-    dead_letters: str | Named | DeadLetters
-    """The destination for messages that expire, are rejected or run out of attempts. By default, they are dropped."""
-    dead_letter_strategy: Literal["at_least_once", "at_most_once"]
+    dead_letters: str | Named | DeadLetters | None
+    """The destination for messages that expire, are rejected or run out of attempts. By default, they are dropped.
+
+    A string names a queue. An exchange handle is equivalent to `DeadLetters(exchange)`.
+    """
+    dead_letter_strategy: Literal["at_least_once", "at_most_once"] | None
     """Whether an unroutable dead letter is retained in this queue until it can be routed (the default) or dropped."""
-    default_delay: Duration
+    default_delay: Duration | None
     """The delay for messages published without `delay` or `at`."""
-    message_ttl: Duration
+    message_ttl: Duration | None
     """How long a message can remain in the queue before it expires, measured from when it becomes ready."""
-    messages_max: int
+    messages_max: int | None
     """The maximum number of messages in any state."""
-    bytes_max: int
+    bytes_max: int | None
     """The maximum total size of bodies and headers, in bytes."""
-    overflow: Literal["reject", "drop_head", "dead_letter_head"]
+    overflow: Literal["reject", "drop_head", "dead_letter_head"] | None
     """The behavior when the queue is full. By default, new messages are rejected."""
-    priority_max: int
+    priority_max: int | None
     """The maximum priority. Higher priorities are capped at this value. Immutable."""
-    aging: Duration
+    aging: Duration | None
     """The interval at which a ready message's priority increases by one while it waits for a consumer."""
-    dedupe_window: Duration
+    dedupe_window: Duration | None
     """How long the queue remembers each `dedupe_id` for duplicate detection. Defaults to 5 minutes."""
-    work_timeout: Duration
+    work_timeout: Duration | None
     """The processing time limit. A message is redelivered unless it is acked, nacked or rejected within this time.
 
-    By default, there is no limit while the consumer is alive.
+    By default, there is no limit while the consumer is alive. With a limit, consumers do not prefetch, so the time
+    starts when a handler does.
     """
-    lease_timeout: Duration
+    lease_timeout: Duration | None
     """How long a message returned by `receive` stays leased before it is redelivered. Defaults to 30 seconds."""
-    single_active_consumer: bool
+    single_active_consumer: bool | None
     """If true, a single consumer receives all messages until that consumer disconnects. Cannot be changed later."""
-    paused: bool
+    paused: bool | None
     """If true, the queue delivers no messages."""
-    idle_ttl: Duration
+    idle_ttl: Duration | None
     """The idle timeout. The queue is deleted if it is empty and has been unused for this long."""
-    idle_discards: bool
+    idle_discards: bool | None
     """If true, the queue is deleted after `idle_ttl` even if it still contains messages."""
-    auto_delete: bool
+    auto_delete: bool | None
     """If true, the queue and its messages are deleted when its last consumer disconnects."""
+    rate_limit: str | RateLimit | None
+    """The maximum delivery rate across all consumers, such as "100/s" or "10/5m"."""
+    concurrency_max: int | None
+    """The maximum number of messages leased at a time across all consumers, up to 1,000,000. 0 means unlimited."""
+    group_rate_limit: str | RateLimit | None
+    """The maximum delivery rate for each `group`. A group that is at its limit does not delay other messages."""
+    group_concurrency_max: int | None
+    """The maximum number of messages leased at a time per `group`, up to 1,000,000. The default of 1 keeps order."""
+    round_robin: bool | None
+    """If true, groups take turns, so that a group with a large backlog does not delay the others."""
+    history: bool | HistorySettings | None
+    """The settings for `Queue.history`, or False to disable it. By default, it covers messages that have an ID."""
 
 
 _DURATION_LIMITS = {
@@ -104,6 +134,9 @@ _DURATION_LIMITS = {
     "lease_timeout": TIMEOUT,
     "idle_ttl": DELAY,
 }
+_HISTORY_RETENTION = DELAY._replace(min_ms=1000, allows_zero=True)
+_HISTORY_BYTES = (4 * 1024, 1024**3)
+_INTEGER_MAX = {"concurrency_max": 1_000_000, "group_concurrency_max": 1_000_000}
 _ENUMS = {"overflow": queues_pb2.Overflow, "dead_letter_strategy": queues_pb2.DeadLetterStrategy}
 _PROTO_FIELD_NAMES = {"attempts": "attempts_max", "dead_letters": "dead_letter"}
 
@@ -111,7 +144,7 @@ _PROTO_FIELD_NAMES = {"attempts": "attempts_max", "dead_letters": "dead_letter"}
 def queue_settings(settings: QueueSettings) -> tuple[queues_pb2.QueueSettings, list[str]]:
     """Returns the protobuf settings and the names of the fields that are set.
 
-    Raises `TypeError` for an unknown setting.
+    Raises `TypeError` for an unknown setting, and `InvalidArgument` for an invalid value.
     """
     fields: dict[str, Any] = {}
     for name, value in settings.items():
@@ -119,15 +152,48 @@ def queue_settings(settings: QueueSettings) -> tuple[queues_pb2.QueueSettings, l
             raise TypeError(
                 f"unknown queue setting {name!r}; expected one of {', '.join(QueueSettings.__annotations__)}"
             )
-        if name in _DURATION_LIMITS:
-            fields[f"{name}_ms"] = milliseconds(value, name, _DURATION_LIMITS[name])  # type: ignore[arg-type]
-        else:
-            fields[_PROTO_FIELD_NAMES.get(name, name)] = _value(name, value)
+        field = f"{name}_ms" if name in _DURATION_LIMITS else _PROTO_FIELD_NAMES.get(name, name)
+        try:
+            fields[field] = None if value is None else _value(name, value)
+            # Check each field separately, because protobuf's errors do not name it.
+            queues_pb2.QueueSettings(**{field: fields[field]})
+        except InvalidArgument:
+            raise
+        except (TypeError, ValueError) as error:
+            raise InvalidArgument(f"`{name}` cannot be {value!r}; see `dwell.QueueSettings`") from error
     return queues_pb2.QueueSettings(**fields), list(fields)
 
 
+def v0_2_settings(settings: queues_pb2.QueueSettings) -> set[str]:
+    """Returns the names of the settings that differ from their defaults and that Dwell 0.1.0 would ignore."""
+    used = {
+        "rate_limit": settings.HasField("rate_limit"),
+        "concurrency_max": settings.concurrency_max > 0,
+        "group_rate_limit": settings.HasField("group_rate_limit"),
+        "group_concurrency_max": settings.group_concurrency_max > 1,
+        "round_robin": settings.round_robin,
+        # The server may omit limits that equal its defaults, so their absence proves nothing.
+        "history": settings.history.disabled or settings.history.all_messages,
+    }
+    return {name for name, is_used in used.items() if is_used}
+
+
 def _value(name: str, value: Any) -> Any:
+    if name in _DURATION_LIMITS:
+        return milliseconds(value, name, _DURATION_LIMITS[name])
+    if name in _INTEGER_MAX:
+        return require_integer(name, value, 0, _INTEGER_MAX[name])
+    if name in ("rate_limit", "group_rate_limit"):
+        return rate_limit_to_proto(value, name)
     match value:
+        case bool() if name == "history":
+            return None if value else queues_pb2.HistorySettings(disabled=True)
+        case HistorySettings():
+            return queues_pb2.HistorySettings(
+                retention_ms=milliseconds(value.retention, "history.retention", _HISTORY_RETENTION),
+                bytes_max=value.bytes_max and require_integer("history.bytes_max", value.bytes_max, *_HISTORY_BYTES),
+                all_messages=value.all_messages,
+            )
         case Backoff():
             return queues_pb2.Backoff(
                 kind=number(queues_pb2.BackoffKind, value.kind, "kind"),  # type: ignore[arg-type]
@@ -138,6 +204,8 @@ def _value(name: str, value: Any) -> Any:
         case DeadLetters():
             return queues_pb2.DeadLetter(exchange=name_of(value.exchange), routing_key=value.key)
     if name == "dead_letters":
+        if getattr(value, "binding_field", None) == "to_exchange":
+            return queues_pb2.DeadLetter(exchange=name_of(value))
         return queues_pb2.DeadLetter(routing_key=name_of(value))
     return number(_ENUMS[name], value, name) if name in _ENUMS else value
 
@@ -168,6 +236,10 @@ class QueueInfo:
     policy: str | None = None
     """The name of the policy that applies to the queue. `settings` includes its effect."""
     operator_policy: str | None = None
+    startable: int = 0
+    """The number of ready messages that additional workers could start, given the queue's limits and groups."""
+    history_bytes: int = 0
+    """The size of the queue's message history."""
 
 
 def queue_info(queue: queues_pb2.Queue) -> QueueInfo:
@@ -186,6 +258,8 @@ def queue_info(queue: queues_pb2.Queue) -> QueueInfo:
         totals=queue.totals,
         policy=queue.policy or None,
         operator_policy=queue.operator_policy or None,
+        startable=queue.startable,
+        history_bytes=queue.history_bytes,
     )
 
 

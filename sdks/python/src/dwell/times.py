@@ -3,19 +3,19 @@
 from __future__ import annotations
 
 import math
-import re
 from datetime import datetime, timedelta, timezone
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple, SupportsFloat, TypeAlias
 
+from dwell.duration_text import parse_nanoseconds
 from dwell.errors import InvalidArgument
 
 Duration: TypeAlias = timedelta | str | float
-"""A `timedelta`, a number of seconds, or a string such as "250ms", "15m" or "1h 30m" (units: ms, s, m, h, d, w)."""
+"""A `timedelta`, a number of seconds, or a string such as "250ms", "1h 30m" or "PT15M" (units: ms, s, m, h, d, w)."""
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
 _MILLISECOND = timedelta(milliseconds=1)
-_UNITS_MS = {"ms": 1, "s": 1_000, "m": 60_000, "h": 3_600_000, "d": 86_400_000, "w": 604_800_000}
-_PART = re.compile(r"\s*(\d+(?:\.\d+)?)\s*(ms|s|m|h|d|w)")
+_DAY_MS = 86_400_000
+_ABSOLUTE_PARAMETERS = {"delay": "at", "ttl": "expire_at"}
 
 
 class Limits(NamedTuple):
@@ -30,14 +30,14 @@ class Limits(NamedTuple):
 
 
 UNLIMITED = Limits(math.inf, "")
-DELAY = Limits(3650 * _UNITS_MS["d"], "10 years")
+DELAY = Limits(3650 * _DAY_MS, "10 years")
 POSITIVE = DELAY._replace(min_ms=1)
 INTERVAL = DELAY._replace(min_ms=100)
 AGING = INTERVAL._replace(allows_zero=True)
-UP_TO_A_WEEK = Limits(_UNITS_MS["w"], "7 days")
-UP_TO_A_DAY = Limits(_UNITS_MS["d"], "24 hours")
+UP_TO_A_WEEK = Limits(7 * _DAY_MS, "7 days")
+UP_TO_A_DAY = Limits(_DAY_MS, "24 hours")
 TIMEOUT = UP_TO_A_DAY._replace(min_ms=100, allows_zero=True)
-WAIT = Limits(_UNITS_MS["m"], "60 seconds")
+WAIT = Limits(60_000, "60 seconds")
 
 
 def milliseconds(duration: Duration, parameter: str, limits: Limits = DELAY) -> int:
@@ -50,8 +50,14 @@ def milliseconds(duration: Duration, parameter: str, limits: Limits = DELAY) -> 
         exact = _parse(duration, parameter)
     elif isinstance(duration, timedelta):
         exact = duration / _MILLISECOND
+    elif isinstance(duration, (int, float, SupportsFloat)):
+        exact = float(duration) * 1_000
     else:
-        exact = duration * 1_000
+        absolute = _ABSOLUTE_PARAMETERS.get(parameter) if isinstance(duration, datetime) else None
+        hint = f"; use `{absolute}` for a point in time" if absolute else ""
+        raise InvalidArgument(
+            f"`{parameter}` must be a timedelta, a number of seconds or a string such as '15m' (got {duration}){hint}"
+        )
     if not math.isfinite(exact):
         raise InvalidArgument(f"`{parameter}` must be finite (got {duration})")
     if exact < 0:
@@ -77,15 +83,10 @@ def _out_of_range(parameter: str, requirement: str, duration: Duration) -> Inval
 
 
 def _parse(text: str, parameter: str) -> float:
-    # Accept a leading minus sign here, so that "-5s" is reported as negative rather than malformed.
-    unsigned = text.removeprefix("-")
-    total, position = 0.0, 0
-    while part := _PART.match(unsigned, position):
-        total += float(part[1]) * _UNITS_MS[part[2]]
-        position = part.end()
-    if not position or unsigned[position:].strip():
-        raise InvalidArgument(f"`{parameter}` must be a duration such as '250ms', '15m' or '1h 30m' (got {text!r})")
-    return total if unsigned == text else -total
+    try:
+        return parse_nanoseconds(text) / 1_000_000
+    except ValueError as error:
+        raise InvalidArgument(f"`{parameter}` {error} (got {text or repr(text)})") from None
 
 
 def epoch_milliseconds(time: datetime, parameter: str) -> int:

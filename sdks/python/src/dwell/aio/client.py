@@ -158,7 +158,8 @@ def connect(
     - `login_without_tls`: allow sending credentials to remote hosts in plain text. This is insecure.
     - `follow_leader`: send calls directly to the leader. Disable this if the nodes are reachable only through a load
       balancer.
-    - `timeout`: how long calls are retried and consumers try to reconnect while no node is available.
+    - `timeout`: how long calls are retried while no node is available. Workers and running consumers reconnect
+      indefinitely.
 
     Raises `InvalidArgument` if an argument is missing or invalid, `OSError` if a file cannot be read, and
     `RuntimeError` under gevent or eventlet.

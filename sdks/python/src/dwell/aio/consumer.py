@@ -21,10 +21,10 @@ class Consumer:
     """An iterator over a queue's messages: `async for message in consumer`.
 
     Messages stay leased for as long as the consumer is alive, however long processing takes. The consumer reconnects
-    automatically if a node fails.
+    after an outage of any length, and logs a warning in the meantime.
 
     Iteration raises `NotFound` if the queue is missing or deleted, `PermissionDenied` if the user cannot read it, and
-    `Unavailable` if no node is reachable within the client's `timeout`.
+    `Unavailable` if it cannot connect for the first time within the client's `timeout`.
     """
 
     def __init__(self, session: Session, subscription: Subscription) -> None:
@@ -32,17 +32,25 @@ class Consumer:
         self._subscription = subscription
         self._settler = _StreamSettler(subscription)
 
+    @property
+    def on_demand(self) -> bool:
+        """True while the queue delivers on demand (see `Queue.consume`), so that nothing is prefetched."""
+        return self._subscription.on_demand
+
     async def next(self, *, timeout: Duration | None = None) -> Message | None:
         """Returns the next message. Returns None if `timeout` elapses or the consumer is stopped or closed.
 
         If the consumer has failed, raises the error that caused the failure.
+
+        If the queue delivers on demand (see `Queue.consume`), a very short `timeout` is extended to allow for a round
+        trip to the server, normally to 100 ms.
         """
         delivery = await self._subscription.next(None if timeout is None else seconds(timeout, "timeout"))
         return Message(self._session, delivery, self._settler) if delivery else None
 
     def next_nowait(self) -> Message | None:
         """Returns the next prefetched message, or None if there is none. Thread-safe."""
-        delivery = self._subscription.next_nowait()
+        delivery = self._subscription.buffer.take()
         return Message(self._session, delivery, self._settler) if delivery else None
 
     def stop(self) -> None:

@@ -100,8 +100,8 @@ class Exchange:
         Raises `Unroutable` if no queue matches, unless `mandatory` is false, in which case the result has no `handles`.
         Raises `QueueFull` if a queue is full, and `NotFound` if the exchange does not exist.
         """
-        result = await self._session.publisher.publish(outgoing(self.name, key, body, **options))
-        return published(result, mandatory=mandatory)
+        message = outgoing(self.name, key, body, **options)
+        return published(message, await self._session.publisher.publish(message), mandatory=mandatory)
 
 
 def _binding(exchange: str, to: str | Named, key: str, headers: Mapping[str, str] | None, match_any: bool) -> Any:

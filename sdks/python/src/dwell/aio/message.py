@@ -4,23 +4,27 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable
 from types import TracebackType
 from typing import Protocol
 
 from typing_extensions import Self, Unpack
 
-from dwell.dispositions import Reject, Retry
+from dwell.dispositions import Disposition, Reject, Retry, Snooze
 from dwell.errors import InvalidArgument, NotFound, OutcomeUnknown
 from dwell.outcomes import published
 from dwell.outgoing import Body, MessageOptions, outgoing
 from dwell.received import Received
-from dwell.times import Duration, milliseconds
+from dwell.times import POSITIVE, Duration, milliseconds, seconds
 from dwell.v1 import message_pb2
+from dwell.wire.leased import LeasedDelivery
 from dwell.wire.session import Session
-from dwell.wire.settlement import ACK, REQUEUE, Completion, Lease, Settlement, lease_of
+from dwell.wire.settlement import ACK, REQUEUE, Completion, Lease, Settlement
 
 _log = logging.getLogger("dwell")
+
+_BACKOFF_INITIAL_MS, _BACKOFF_MAX_MS = 1000, 60_000
+"""The minimum and maximum retry delay for queues without a backoff setting. The delay prevents tight retry loops."""
+_REASON_BYTES_MAX = 255
 
 
 class Settler(Protocol):
@@ -43,14 +47,36 @@ class Message(Received):
     The ack or nack is sent in the background. Closing the consumer or client waits for that request to complete.
     """
 
-    __slots__ = ("_session", "_settler", "settled")
+    __slots__ = ("_leased", "_session", "_settler", "settled")
 
-    def __init__(self, session: Session, delivery: message_pb2.Delivery, settler: Settler) -> None:
-        super().__init__(delivery)
+    def __init__(self, session: Session, leased: LeasedDelivery, settler: Settler) -> None:
+        super().__init__(leased.delivery)
+        self._leased = leased
         self._session = session
         self._settler = settler
         self.settled = False
         """True once this client has acknowledged, requeued or rejected the message."""
+
+    @property
+    def cancelled(self) -> bool:
+        """True if the consumer has lost its lease, so the handler should stop. Settling then raises an error.
+
+        Always False for a message from `Queue.receive`, because only consumers and workers are notified.
+        """
+        return self._leased.cancel_reason is not None
+
+    @property
+    def cancel_reason(self) -> str | None:
+        """The reason that the message is `cancelled`, or None if it is not.
+
+        It is "recalled", "rescheduled" or "expired" after a call with `revoke`, "timed_out" after the queue's
+        `work_timeout`, and "lost" if the session expired, the consumer ended or the queue was deleted.
+        """
+        return self._leased.cancel_reason
+
+    async def wait_cancelled(self, timeout: Duration | None = None) -> bool:
+        """Waits until the message is `cancelled` and returns True, or returns False after `timeout`."""
+        return await self._leased.wait_cancelled(None if timeout is None else seconds(timeout, "timeout"))
 
     async def ack(self) -> None:
         """Acknowledges the message, so that it is not delivered again.
@@ -59,19 +85,27 @@ class Message(Received):
         """
         await self._settle(ACK)
 
-    async def nack(self, *, delay: Duration | None = None) -> None:
+    async def nack(self, *, delay: Duration | None = None, reason: str = "") -> None:
         """Requeues the message, to be retried after `delay`. If `delay` is omitted, the queue's backoff applies.
+
+        `reason` is truncated to 255 bytes and recorded in the message's history. Raises the same errors as `ack`.
+        """
+        delay_ms = None if delay is None else milliseconds(delay, "delay")
+        await self._settle(Settlement(delay_ms=delay_ms, reason=_truncate(reason)))
+
+    async def snooze(self, after: Duration) -> None:
+        """Requeues the message, to be delivered again `after` a delay (1 ms to 10 years), without using an attempt.
 
         Raises the same errors as `ack`.
         """
-        await self._settle(Settlement(delay_ms=None if delay is None else milliseconds(delay, "delay")))
+        await self._settle(Settlement(delay_ms=milliseconds(after, "after", POSITIVE), skip_delivery_count=True))
 
     async def reject(self, reason: str = "") -> None:
         """Dead-letters the message without retrying it. `reason` is truncated to 255 bytes.
 
         Raises the same errors as `ack`.
         """
-        await self._settle(rejection(reason))
+        await self._settle(Settlement(reject=True, reason=_truncate(reason)))
 
     async def requeue(self) -> None:
         """Requeues the message immediately at its original position, without counting a delivery attempt.
@@ -88,7 +122,8 @@ class Message(Received):
         if not self.reply_to:
             raise InvalidArgument("cannot reply to a message that has no `reply_to`")
         options.setdefault("correlation_id", self.correlation_id)
-        published(await self._session.publisher.publish(outgoing("", self.reply_to, body, **options)))
+        message = outgoing("", self.reply_to, body, **options)
+        published(message, await self._session.publisher.publish(message))
 
     async def _settle(self, settlement: Settlement) -> None:
         self.settled = True
@@ -99,7 +134,7 @@ class Message(Received):
             if not answer.cancelled():
                 answer.set_result(error)
 
-        self._settler.settle(lease_of(self._delivery), settlement, completion)
+        self._settler.settle(self._leased.lease, settlement, completion)
         if error := await answer:
             raise error
 
@@ -111,24 +146,28 @@ class Message(Received):
     def mark_settled(self) -> None:
         """Records that a transaction has acknowledged the message."""
         self.settled = True
-        self._settler.mark_settled(lease_of(self._delivery))
+        self._settler.mark_settled(self._leased.lease)
 
-    def auto_settle(self, error: BaseException | None, backoff: Callable[[int], Duration] | None = None) -> None:
+    def auto_settle(self, error: BaseException | None, *, backoff: bool = False) -> None:
         """Acks, nacks or rejects the message in the background, depending on the handler's outcome.
 
         Does nothing if the message is already settled.
 
-        `backoff` maps the attempt number to a retry delay. It is meant for queues with no backoff setting of their own.
+        With `backoff`, an ordinary exception is retried after the same delay as `Retry()`.
         """
         if self.settled:
             return
         self.settled = True
         settlement = ACK if error is None else _settlement_for(error, self.attempt, backoff)
-        self._settler.settle(lease_of(self._delivery), settlement, self._on_auto_settled)
+        self._settler.settle(self._leased.lease, settlement, self._on_auto_settled)
 
     def _on_auto_settled(self, error: Exception | None) -> None:
+        if self.cancel_reason in ("recalled", "rescheduled", "expired"):
+            _log.info("message %d in queue %s was %s during processing", self.sequence, self.queue, self.cancel_reason)
+        elif self.cancel_reason == "timed_out":
+            _log.warning("message %d in queue %s exceeded the queue's `work_timeout`", self.sequence, self.queue)
         # Do not warn about redelivery after `NotFound`, because the message was deleted along with its queue.
-        if error and not isinstance(error, NotFound):
+        elif error and not isinstance(error, NotFound):
             # Log an unknown outcome at a lower level, because it usually means that the request succeeded just before a
             # failover.
             level = logging.INFO if isinstance(error, OutcomeUnknown) else logging.WARNING
@@ -136,7 +175,7 @@ class Message(Received):
 
     def __del__(self) -> None:
         if not self.settled:
-            self._settler.dropped(lease_of(self._delivery))
+            self._settler.dropped(self._leased.lease)
 
     async def __aenter__(self) -> Self:
         return self
@@ -145,22 +184,40 @@ class Message(Received):
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> bool:
         self.auto_settle(error)
-        return error is not None and isinstance(error, Reject | Retry)
+        return isinstance(error, Disposition)
 
 
-def _settlement_for(error: BaseException, attempt: int, backoff: Callable[[int], Duration] | None) -> Settlement:
+def _settlement_for(error: BaseException, attempt: int, backoff: bool) -> Settlement:
     match error:
         case Reject():
-            return rejection(error.reason)
+            return Settlement(reject=True, reason=_truncate(error.reason))
+        case Snooze():
+            return Settlement(delay_ms=error.delay_ms, skip_delivery_count=True)
         case Retry():
-            return Settlement(delay_ms=error.delay_ms)
+            reason = _truncate(error.reason) or _describe(error.__cause__ or error.__context__ or error)
+            if error.delay_ms is None:
+                return _with_backoff(attempt, reason)
+            return Settlement(delay_ms=error.delay_ms, reason=reason)
         case Exception():
-            return Settlement(delay_ms=milliseconds(backoff(attempt), "backoff") if backoff else None)
+            return _with_backoff(attempt, _describe(error)) if backoff else Settlement(reason=_describe(error))
         case _:
             # The program is exiting or the task was cancelled. Neither case should count as a failed delivery attempt.
             return REQUEUE
 
 
-def rejection(reason: str) -> Settlement:
-    """Returns a rejection with `reason` truncated to the server's limit of 255 bytes."""
-    return Settlement(reject=True, reason=reason.encode()[:255].decode(errors="ignore"))
+def _with_backoff(attempt: int, reason: str) -> Settlement:
+    delay_ms = min(_BACKOFF_INITIAL_MS * 2 ** min(attempt - 1, 16), _BACKOFF_MAX_MS)
+    return Settlement(delay_ms=delay_ms, delay_is_fallback=True, reason=reason)
+
+
+def _describe(error: BaseException) -> str:
+    try:
+        text = str(error)
+    except Exception:  # A faulty `__str__` must not leave the message leased.
+        text = ""
+    return _truncate(f"{type(error).__name__}: {text}" if text else type(error).__name__)
+
+
+def _truncate(reason: object) -> str:
+    # File names in error messages can contain lone surrogates, which are not valid UTF-8.
+    return str(reason).encode(errors="backslashreplace")[:_REASON_BYTES_MAX].decode(errors="ignore")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from collections.abc import AsyncIterator, Callable, Iterable
 from dataclasses import dataclass
 from datetime import datetime
@@ -12,17 +13,20 @@ from typing_extensions import Self, Unpack
 
 from dwell.aio.consumer import Consumer
 from dwell.aio.message import Message
-from dwell.errors import InvalidArgument
+from dwell.errors import InvalidArgument, PermissionDenied, ServerError
+from dwell.history import History, history_from_proto
 from dwell.outcomes import Mutation, Progress, Published, mutation, progress, published
 from dwell.outgoing import Body, MessageOptions, Named, chunks, name_of, outgoing
 from dwell.received import Received, StoredMessage
 from dwell.selection import Filter, MessageRef, message_filter, target
-from dwell.settings import QueueInfo, QueueSettings, log_warnings, queue_info, queue_settings
+from dwell.settings import QueueInfo, QueueSettings, log_warnings, queue_info, queue_settings, v0_2_settings
 from dwell.times import POSITIVE, TIMEOUT, UNLIMITED, WAIT, Duration, epoch_milliseconds, milliseconds
 from dwell.v1 import inventory_pb2, messages_pb2, queues_pb2
 from dwell.wire import methods
 from dwell.wire.cluster import Idempotency
+from dwell.wire.leased import LeasedDelivery
 from dwell.wire.session import Session
+from dwell.wire.subscription import ConsumerOptions
 
 _CANCEL_GRACE_S = 1.0
 """Grace period before a cancelled `receive` request is aborted, so that a message in transit can be requeued."""
@@ -59,7 +63,8 @@ class Queue:
     async def declare(self, **settings: Unpack[QueueSettings]) -> Self:
         """Creates the queue if it does not exist. See `QueueSettings` for the options.
 
-        Raises `AlreadyExists` if the queue exists with different settings.
+        Raises `AlreadyExists` if the queue exists with different settings, and `ServerError` if the server is too old
+        to support a setting.
         """
         fields, _ = queue_settings(settings)
         request = queues_pb2.DeclareQueueRequest(queue=self.name, settings=fields)
@@ -67,10 +72,17 @@ class Queue:
             await self._session.cluster.call(methods.DECLARE_QUEUE, request, Idempotency.IDEMPOTENT_CREATE)
         ).response
         log_warnings("queue", self.name, response.warnings)
+        if requested := v0_2_settings(fields):
+            with contextlib.suppress(PermissionDenied):
+                if not v0_2_settings((await self.describe()).settings):
+                    names = ", ".join(f"`{name}`" for name in sorted(requested))
+                    raise ServerError(
+                        f"queue {self.name} was declared, but the server ignored {names}; upgrade all nodes"
+                    )
         return self
 
     async def update(self, **settings: Unpack[QueueSettings]) -> None:
-        """Updates the given settings.
+        """Updates the given settings. None resets a setting to its default.
 
         Raises `NotFound` if the queue does not exist, and `FailedPrecondition` if a setting is immutable.
         """
@@ -103,13 +115,14 @@ class Queue:
         """Publishes a message and waits until a majority of nodes have it on disk.
 
         `bytes` are sent unchanged, `str` as UTF-8, and anything else as JSON. See `MessageOptions` for options such as
-        `delay`, `at`, `ttl`, `priority` and `headers`. Concurrent publishes are batched, and automatic retries never
-        create duplicates.
+        `delay`, `at`, `ttl`, `priority` and `on_conflict`. Concurrent publishes are batched, and automatic retries
+        never create duplicates.
 
         Raises `QueueFull` if the queue is full, `NotFound` if it does not exist, and `InvalidArgument` if the message
         is invalid.
         """
-        return published(await self._session.publisher.publish(outgoing("", self.name, body, **options)))
+        message = outgoing("", self.name, body, **options)
+        return published(message, await self._session.publisher.publish(message))
 
     async def publish_all(self, bodies: Iterable[Body], **options: Unpack[MessageOptions]) -> list[Published]:
         """Publishes one message per body, in order, in batches of up to 1000.
@@ -120,7 +133,7 @@ class Queue:
         stored: list[Published] = []
         for some in chunks(bodies):
             messages = [outgoing("", self.name, body, **options) for body in some]
-            stored += map(published, await self._session.publisher.publish_all(messages))
+            stored += map(published, messages, await self._session.publisher.publish_all(messages))
         return stored
 
     async def call(self, body: Body, *, timeout: Duration = 10, **options: Unpack[MessageOptions]) -> Received:
@@ -137,14 +150,18 @@ class Queue:
 
     # Consuming
 
-    def consume(self, *, prefetch: int = 100, session_timeout: Duration = 0) -> Consumer:
+    def consume(self, *, prefetch: int = 100, session_timeout: Duration = 0, always_prefetch: bool = False) -> Consumer:
         """Starts a consumer that holds up to `prefetch` (1 to 10000) messages at a time.
 
         Prefetching a message does not count as a delivery attempt. If this process dies, its messages are redelivered
         after `session_timeout` (100 ms to 24 hours; 0 means 30 seconds).
+
+        While the queue has a `work_timeout`, a rate limit or a concurrency limit, it delivers on demand: the consumer
+        fetches a message only when a caller is waiting for one. `always_prefetch` disables this for higher throughput,
+        but those limits then apply when a message is prefetched, not when processing starts.
         """
-        session_timeout_ms = milliseconds(session_timeout, "session_timeout", TIMEOUT)
-        return Consumer(self._session, self._session.subscription(self.name, prefetch, session_timeout_ms))
+        options = ConsumerOptions(prefetch, milliseconds(session_timeout, "session_timeout", TIMEOUT), always_prefetch)
+        return Consumer(self._session, self._session.subscription(self.name, options))
 
     async def receive(self, *, wait: Duration = 0) -> Message | None:
         """Returns one message, or None if none is ready within `wait` (at most 60 seconds).
@@ -162,7 +179,7 @@ class Queue:
 
         def received() -> Message | None:
             for delivery in receiving.result().response.deliveries:
-                return Message(self._session, delivery, self._session.settler(self.name))
+                return Message(self._session, LeasedDelivery(delivery), self._session.settler(self.name))
             return None
 
         def requeue(_: object) -> None:
@@ -186,7 +203,8 @@ class Queue:
         """Recalls (cancels) a message, or all messages with the given `id`.
 
         The result is truthy only if the messages will never be delivered; see its `outcome` for details. With `revoke`,
-        leased messages are recalled too.
+        leased messages are removed too, and their consumers see `Message.cancelled`. The outcome is then "revoked",
+        which is falsy because a handler may have started.
 
         Raises `NotFound` if the queue does not exist.
         """
@@ -330,7 +348,8 @@ class Queue:
         """Yields the messages that match the conditions (all by default) without consuming them.
 
         Scheduled messages are yielded first (by due time), followed by ready messages (in delivery order), leased
-        messages and retained dead letters. A message that changes state during iteration may appear twice.
+        messages and retained dead letters. A message that changes state during iteration may appear twice. Reading a
+        body requires `with_bodies`.
 
         Raises `NotFound` if the queue does not exist.
         """
@@ -343,7 +362,7 @@ class Queue:
             while True:
                 page = (await self._session.cluster.call(methods.BROWSE, request, Idempotency.READ_ONLY)).response
                 for stored in page.messages:
-                    yield StoredMessage(stored)
+                    yield StoredMessage(stored, has_body=with_bodies)
                 if not page.next_page_token:
                     break
                 request.page_token = page.next_page_token
@@ -351,7 +370,7 @@ class Queue:
     async def get(self, message: MessageRef | None = None, *, id: str | None = None) -> list[StoredMessage]:
         """Returns a message, or all messages with the given `id` (oldest first). Message bodies are included.
 
-        Raises `NotFound` if no message matches.
+        Raises `NotFound` if no stored message matches. Use `history` for messages that have left the queue.
         """
         wanted = self._target(message, id, False)
         sequence = wanted.sequences.sequences[0] if wanted.HasField("sequences") else 0
@@ -363,6 +382,17 @@ class Queue:
             if not response.has_more:
                 return found
             request.after = found[-1].handle.sequence
+
+    async def history(self, message: MessageRef | None = None, *, id: str | None = None) -> History:
+        """Returns the recorded events of a message, or of all messages with the given `id`, even after their removal.
+
+        See `HistorySettings` for the retention. Raises `NotFound` if the queue does not exist.
+        """
+        wanted = self._target(message, id, False)
+        sequence = wanted.sequences.sequences[0] if wanted.HasField("sequences") else 0
+        request = inventory_pb2.GetHistoryRequest(queue=self.name, sequence=sequence, message_id=wanted.message_id)
+        result = await self._session.cluster.call(methods.HISTORY, request, Idempotency.READ_ONLY)
+        return history_from_proto(result.response)
 
     async def forecast(self, within: Duration) -> Forecast:
         """Counts the messages that become ready `within` the given time.

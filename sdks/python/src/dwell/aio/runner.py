@@ -8,23 +8,21 @@ import inspect
 import logging
 import signal
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from types import FrameType
 
 from dwell.aio.client import Client, connect
+from dwell.aio.consumer import Consumer
 from dwell.aio.message import Message
-from dwell.aio.worker import Handler, Worker, check_workers
-from dwell.dispositions import Reject, Retry
-from dwell.errors import DwellError
-from dwell.times import Duration
+from dwell.aio.worker import Handler, HandlerNotRun, Worker, check_result, check_workers
+from dwell.dispositions import Disposition
 from dwell.tracing import continue_trace
+from dwell.wire.subscription import ConsumerOptions
 
 _log = logging.getLogger("dwell")
 
 _WARN_AFTER_S = 1.0
 """How long shutdown may take before a message is logged, so that the program does not appear to hang after Ctrl-C."""
-_BACKOFF_INITIAL_S, _BACKOFF_MAX_S = 1, 60
-"""The minimum and maximum retry delay for queues without a backoff setting. The delay prevents tight retry loops."""
 
 
 async def run(*workers: Worker[Handler], client: Client | None = None, signals: bool = True) -> None:
@@ -36,16 +34,21 @@ async def run(*workers: Worker[Handler], client: Client | None = None, signals: 
     Without `client`, connects using the `DWELL_*` environment variables. Must be called from the main thread unless
     `signals=False`, which leaves signal handling to the host application, such as a web server.
 
-    If a worker's consumer fails, its error (such as `NotFound`) is propagated to the caller.
+    Workers keep reconnecting during an outage of any length. A permanent error, such as `NotFound`, is logged, stops
+    all workers and is raised. This includes a `TypeError` for a handler whose body cannot run, such as a generator.
     """
-    check_workers(workers)
     stop = asyncio.Event()
-    with shutdown_signals(stop, asyncio.get_running_loop()) if signals else contextlib.nullcontext():
-        if client:
-            await work(client, workers, stop)
-        else:
-            async with connect() as client:
-                await work(client, workers, stop)
+    async with contextlib.AsyncExitStack() as stack:
+        try:
+            check_workers(workers)
+            if signals:
+                stack.enter_context(shutdown_signals(stop, asyncio.get_running_loop()))
+            client = client or await stack.enter_async_context(connect())
+        except Exception as error:
+            # A web server runs this function as a background task, whose exception is not seen until shutdown.
+            _log.error("cannot start the workers: %r", error)
+            raise
+        await work(client, workers, stop)
 
 
 @contextlib.contextmanager
@@ -62,7 +65,7 @@ def shutdown_signals(stop: asyncio.Event, loop: asyncio.AbstractEventLoop) -> It
 
     def warn_if_running() -> None:
         if not ended.is_set():
-            _log.warning("shutting down after the running handlers finish; signal again to exit immediately")
+            _log.warning("finishing running jobs; press Ctrl-C or signal again to exit immediately")
 
     before = {one: signal.signal(one, on_signal) for one in signals}
     try:
@@ -102,30 +105,24 @@ async def _drain(tasks: set[asyncio.Task[None]]) -> None:
 async def _work(client: Client, worker: Worker[Handler], stop: asyncio.Event) -> None:
     free = asyncio.Semaphore(worker.concurrency)
     running: set[asyncio.Task[None]] = set()
-    consumer = client.queue(worker.queue).consume(prefetch=worker.prefetch)
-    backoff = asyncio.create_task(_fallback_backoff(client, worker.queue))
+    errors: list[BaseException] = []
+    options = ConsumerOptions(worker.prefetch, always_prefetch=worker.always_prefetch, wait_for_cluster=True)
+    subscription = client.session.subscription(worker.queue, options)
+    consumer = Consumer(client.session, subscription)
 
-    async def handle(message: Message) -> None:
-        try:
-            with continue_trace(message.headers):
-                await _handle(worker.handler, message, stop)
-        except (Reject, Retry) as verdict:
-            message.auto_settle(verdict)
-        except Exception as error:
-            _log.exception(
-                "handler failed for message %d in queue %s (attempt %d)",
-                message.sequence,
-                message.queue,
-                message.attempt,
-            )
-            message.auto_settle(error, await backoff)
-        except BaseException as error:
-            message.auto_settle(error)
-            raise
-        else:
-            message.auto_settle(None)
-        finally:
-            free.release()
+    def fail(error: BaseException) -> None:
+        if not errors:
+            _log.error("the worker for queue %s is stopping: %r", worker.queue, error)
+        errors.append(error)
+        consumer.stop()
+        stop.set()
+
+    def on_handler_done(task: asyncio.Task[None]) -> None:
+        if not task.cancelled() and (error := task.exception()):
+            fail(error)
+        running.discard(task)
+        subscription.buffer.set_free_slots(worker.concurrency - len(running))
+        free.release()
 
     async def watch() -> None:
         await stop.wait()
@@ -134,46 +131,69 @@ async def _work(client: Client, worker: Worker[Handler], stop: asyncio.Event) ->
     watching = asyncio.create_task(watch())
     try:
         while True:
+            subscription.buffer.set_free_slots(worker.concurrency - len(running))
             # Wait for a free handler slot first, because reading a message from the consumer counts as a delivery
             # attempt.
             await free.acquire()
             message = await consumer.next()
             if message is None:
                 break
-            task = asyncio.create_task(handle(message))
+            task = asyncio.create_task(_handle(worker.handler, message, stop))
             running.add(task)
-            task.add_done_callback(running.discard)
+            task.add_done_callback(on_handler_done)
     except asyncio.CancelledError:
         for task in running:
             task.cancel()
         raise
+    except Exception as error:
+        fail(error)
     finally:
         watching.cancel()
         try:
             await _drain(running)
         finally:
-            backoff.cancel()
             await consumer.close()
+    if errors:
+        raise errors[0]
+    if not stop.is_set():
+        _log.warning("the worker for queue %s stopped because its client was closed", worker.queue)
 
 
 async def _handle(handler: Handler, message: Message, stop: asyncio.Event) -> None:
+    """Runs the handler and settles the message. Raises only if the worker must stop."""
+    if message.cancelled:
+        return
     try:
-        result = handler(message)
-        # Only an async handler needs to be awaited. A synchronous handler has already finished.
-        if inspect.isawaitable(result):
-            await result
+        with continue_trace(message.headers):
+            await _call(handler, message, stop)
+    except Disposition as disposition:
+        message.auto_settle(disposition)
+    except HandlerNotRun:
+        # The message is not at fault, so it is requeued as at a shutdown, without using an attempt.
+        message.auto_settle(asyncio.CancelledError())
+        raise
+    except Exception as error:
+        _log.exception(
+            "handler failed for message %d in queue %s (attempt %d)", message.sequence, message.queue, message.attempt
+        )
+        message.auto_settle(error, backoff=True)
+    except BaseException as error:
+        message.auto_settle(error)
+        raise
+    else:
+        message.auto_settle(None)
+
+
+async def _call(handler: Handler, message: Message, stop: asyncio.Event) -> None:
+    try:
+        result: object = handler(message)
+        # An async decorator may return the coroutine of the function that it wraps without awaiting it.
+        while inspect.isawaitable(result):
+            result = await result
+        check_result(result)
     except (asyncio.CancelledError, SystemExit) as error:
         if stop.is_set() and isinstance(error, asyncio.CancelledError):
             raise
         # The worker is not shutting down, so either the handler awaited a cancelled task or a library called
         # `sys.exit`. Treat both as handler failures, because requeuing the message would redeliver it endlessly.
         raise RuntimeError(f"the handler raised {error!r}") from error
-
-
-async def _fallback_backoff(client: Client, queue: str) -> Callable[[int], Duration] | None:
-    """Returns the default backoff function, or None if the queue has its own backoff."""
-    # Ignore errors, because the worker must still run if it lacks permission to read the queue's settings.
-    with contextlib.suppress(DwellError):
-        if (await client.queue(queue).describe()).settings.HasField("backoff"):
-            return None
-    return lambda attempt: min(_BACKOFF_INITIAL_S * 2 ** min(attempt - 1, 16), _BACKOFF_MAX_S)

@@ -2,16 +2,26 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from datetime import datetime
-from typing import Any
 
 from typing_extensions import Self, Unpack
 
+from dwell.errors import FailedPrecondition
 from dwell.outgoing import Body, MessageOptions, Named, name_of, outgoing
-from dwell.schedules import Firing, Misfire, Recurrence, ScheduleInfo, definition, firing, schedule_info
+from dwell.schedules import (
+    Firing,
+    Misfire,
+    Overlap,
+    Recurrence,
+    ScheduleInfo,
+    SchedulePreview,
+    definition,
+    due_times,
+    firing,
+    schedule_info,
+)
 from dwell.settings import log_warnings
-from dwell.times import Duration, from_epoch_milliseconds
+from dwell.times import Duration
 from dwell.v1 import schedules_pb2
 from dwell.wire import methods
 from dwell.wire.cluster import Idempotency
@@ -27,9 +37,15 @@ class Schedule:
     def __init__(self, session: Session, name: str) -> None:
         self._session = session
         self.name = name
+        self._declared: SchedulePreview | None = None
 
     def __repr__(self) -> str:
         return f"<Schedule {self.name}>"
+
+    @property
+    def declared(self) -> SchedulePreview | None:
+        """The interpretation, warnings and next three due times from the last `declare` on this handle, if any."""
+        return self._declared
 
     async def declare(
         self,
@@ -44,6 +60,8 @@ class Schedule:
         misfire: Misfire = "once",
         misfire_after: Duration = 0,
         misfires_max: int = 0,
+        firings_max: int | None = None,
+        overlap: Overlap = "allow",
         replace: bool = False,
         **options: Unpack[MessageOptions],
     ) -> Self:
@@ -55,7 +73,12 @@ class Schedule:
           deterministic.
         - `misfire`: the policy for due times that are missed by more than `misfire_after` (0 means one minute). With
           "all", the schedule fires once for each missed time, up to `misfires_max` times.
+        - `firings_max`: finish after this many firings, not counting skipped ones and manual triggers. The count
+          restarts only if `when` or `start` is replaced.
+        - `overlap`: with "skip", due times are skipped while the previous run is waiting, running or awaiting a retry.
         - `replace`: overwrite an existing schedule.
+
+        Logs any warnings, and stores the server's interpretation and the next three due times in `declared`.
 
         Raises `AlreadyExists` if the schedule exists with a different definition and `replace` is not set.
         """
@@ -67,13 +90,20 @@ class Schedule:
             misfire=misfire,
             misfire_after=misfire_after,
             misfires_max=misfires_max,
+            firings_max=firings_max,
+            overlap=overlap,
         )
         made.message.CopyFrom(outgoing(name_of(exchange), name_of(to), body, **options))
+        if _newer_option(made):
+            # Detect an old server before it creates a schedule that fires at the wrong times.
+            await self._preview(made, 1)
         request = schedules_pb2.DeclareScheduleRequest(schedule=self.name, definition=made, replace=replace)
         response = (
             await self._session.cluster.call(methods.DECLARE_SCHEDULE, request, Idempotency.IDEMPOTENT_CREATE)
         ).response
+        _check_supported(made, response.description)
         log_warnings("schedule", self.name, response.warnings)
+        self._declared = SchedulePreview(response)
         return self
 
     async def delete(self) -> None:
@@ -116,24 +146,40 @@ class Schedule:
 
         Raises `NotFound` if the schedule does not exist.
         """
-        return _times((await self._describe(count)).next_due)
+        return due_times((await self._describe(count)).next_due)
 
     async def _describe(self, next_max: int) -> schedules_pb2.DescribeScheduleResponse:
         request = schedules_pb2.DescribeScheduleRequest(schedule=self.name, next_max=next_max)
         return (await self._session.cluster.call(methods.DESCRIBE_SCHEDULE, request, Idempotency.READ_ONLY)).response
 
-    async def preview(self, when: Recurrence, count: int = 1) -> list[datetime]:
-        """Returns the next `count` due times of `when` without declaring a schedule.
+    async def preview(self, when: Recurrence, count: int = 1) -> SchedulePreview:
+        """Returns the next `count` due times of `when` and its interpretation, without declaring a schedule.
 
         Raises `InvalidArgument` if the expression is invalid.
         """
-        request = schedules_pb2.PreviewScheduleRequest(definition=definition(when), next_max=count)
-        return _times(
-            (
-                await self._session.cluster.call(methods.PREVIEW_SCHEDULE, request, Idempotency.READ_ONLY)
-            ).response.next_due
+        return await self._preview(definition(when), count)
+
+    async def _preview(self, made: schedules_pb2.ScheduleDefinition, count: int) -> SchedulePreview:
+        request = schedules_pb2.PreviewScheduleRequest(definition=made, next_max=count)
+        response = (await self._session.cluster.call(methods.PREVIEW_SCHEDULE, request, Idempotency.READ_ONLY)).response
+        _check_supported(made, response.description)
+        return SchedulePreview(response)
+
+
+def _newer_option(made: schedules_pb2.ScheduleDefinition) -> str | None:
+    """Returns the name of an option that is set and that Dwell 0.1.0 would ignore."""
+    options = {
+        "dialect": made.cron.dialect > schedules_pb2.CRON_DIALECT_DWELL,
+        "firings_max": made.firings_max > 0,
+        "overlap": made.overlap == schedules_pb2.OVERLAP_SKIP,
+        "on_conflict": made.message.HasField("on_conflict"),
+    }
+    return next((name for name, is_set in options.items() if is_set), None)
+
+
+def _check_supported(made: schedules_pb2.ScheduleDefinition, description: str) -> None:
+    # Only Dwell 0.1.0 responds without a description.
+    if not description and (option := _newer_option(made)):
+        raise FailedPrecondition(
+            f"the server ignores `{option}` in a schedule; upgrade every node to Dwell 0.2.0 or later"
         )
-
-
-def _times(due: Sequence[schedules_pb2.DueTime] | Any) -> list[datetime]:
-    return [from_epoch_milliseconds(time.at_ms, time.utc_offset_s) for time in due]

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from collections import defaultdict
 from types import TracebackType
+from typing import Literal
 
 from typing_extensions import Self, Unpack
 
 from dwell.aio.message import Message
+from dwell.errors import FailedPrecondition
 from dwell.outcomes import Published, published
 from dwell.outgoing import Body, MessageOptions, Named, name_of, outgoing
 from dwell.selection import require_namespace
@@ -24,10 +26,13 @@ class Transaction:
     The commit raises `FailedPrecondition` if a lease was lost or a message is unroutable, `NotFound` if a destination
     does not exist, and `ResourceExhausted` if a queue is full. In these cases, the transaction has no effect. The
     commit raises `OutcomeUnknown` if no response arrives.
+
+    A transaction can be used only once. Calling `ack` or `publish` outside its block raises `FailedPrecondition`.
     """
 
     def __init__(self, session: Session) -> None:
         self._session = session
+        self._state: Literal["new", "open", "ended"] = "new"
         self._acknowledged: list[Message] = []
         self._messages: list[messages_pb2.PublishMessage] = []
         self.published: list[Published] = []
@@ -35,6 +40,7 @@ class Transaction:
 
     def ack(self, message: Message) -> None:
         """Acknowledges `message` on commit. A transaction can acknowledge up to 10000 messages across 100 queues."""
+        self._require_open()
         require_namespace(self._session.cluster.namespace, message.handle)
         self._acknowledged.append(message)
 
@@ -45,16 +51,29 @@ class Transaction:
 
         `to` is the queue, or the routing key if `exchange` is set. The limit is 1000 messages per transaction.
         """
+        self._require_open()
         message = outgoing(name_of(exchange), name_of(to), body, mandatory=True, **options)
         trace(message.message.headers)
         self._messages.append(message)
 
+    def _require_open(self) -> None:
+        if self._state != "open":
+            state = "has not begun" if self._state == "new" else "has ended"
+            raise FailedPrecondition(f"the transaction {state}; call `ack` and `publish` inside its `with` block")
+
+    def _begin(self) -> None:
+        if self._state != "new":
+            raise FailedPrecondition("a transaction can be used only once; call `client.transaction()` again")
+        self._state = "open"
+
     async def __aenter__(self) -> Self:
+        self._begin()
         return self
 
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
+        self._state = "ended"
         if error is None and (self._acknowledged or self._messages):
             await self._commit()
 
@@ -72,4 +91,4 @@ class Transaction:
         response = await self._session.producers.number(call)
         for message in self._acknowledged:
             message.mark_settled()
-        self.published = [published(result) for result in response.results]
+        self.published = list(map(published, self._messages, response.results))

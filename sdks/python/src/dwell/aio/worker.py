@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 from collections.abc import Awaitable, Callable
 from typing import Generic, TypeVar
 
@@ -16,7 +17,9 @@ HandlerType = TypeVar("HandlerType", bound=Callable[..., object])
 class Worker(Generic[HandlerType]):
     """A message handler bound to a queue. Created by the `worker` decorator."""
 
-    def __init__(self, handler: HandlerType, queue: str, prefetch: int, concurrency: int) -> None:
+    def __init__(
+        self, handler: HandlerType, queue: str, prefetch: int, concurrency: int, always_prefetch: bool = False
+    ) -> None:
         if concurrency < 1 or prefetch < concurrency:
             raise InvalidArgument(
                 "`concurrency` must be at least 1 and at most `prefetch` "
@@ -26,6 +29,7 @@ class Worker(Generic[HandlerType]):
         self.queue = queue
         self.prefetch = prefetch
         self.concurrency = concurrency
+        self.always_prefetch = always_prefetch
         self.__doc__ = handler.__doc__
 
     def __call__(self, message: object) -> object:
@@ -34,18 +38,20 @@ class Worker(Generic[HandlerType]):
 
 
 def worker(
-    queue: str | Named, *, concurrency: int = 1, prefetch: int | None = None
+    queue: str | Named, *, concurrency: int = 1, prefetch: int | None = None, always_prefetch: bool = False
 ) -> Callable[[Handler], Worker[Handler]]:
     """Turns a coroutine function into a worker that handles up to `concurrency` messages at a time.
 
     If the handler returns, the message is acknowledged. If the handler raises, the message is retried after the queue's
     backoff. If the queue has no backoff, the delay starts at one second and doubles up to a minute. Raise
-    `Reject(reason)` to dead-letter the message, or `Retry(after)` to choose the delay.
+    `Reject(reason)` to dead-letter the message, `Retry(after)` to choose the delay, or `Snooze(after)` to postpone it
+    without using an attempt. A long-running handler should check `message.cancelled`.
 
     The worker holds up to `prefetch` messages (default: twice `concurrency`). Prefetching a message does not count as
-    a delivery attempt.
+    a delivery attempt. Unless `always_prefetch` is set, the worker does not prefetch from a queue that has a
+    `work_timeout`, a rate limit or a concurrency limit; see `Queue.consume`.
     """
-    return lambda handler: Worker(handler, name_of(queue), prefetch or 2 * concurrency, concurrency)
+    return lambda handler: Worker(handler, name_of(queue), prefetch or 2 * concurrency, concurrency, always_prefetch)
 
 
 def check_workers(workers: tuple[object, ...]) -> None:
@@ -55,3 +61,22 @@ def check_workers(workers: tuple[object, ...]) -> None:
     for worker in workers:
         if not isinstance(worker, Worker):
             raise TypeError(f"{worker!r} is not a worker; decorate it with @worker(queue)")
+
+
+class HandlerNotRun(TypeError):
+    """Calling the handler did not run its body. Every message would fail in the same way, so the worker stops."""
+
+
+def check_result(result: object) -> None:
+    """Raises `HandlerNotRun` if a handler returned an awaitable or a generator instead of doing its work.
+
+    Inspecting the handler itself is not enough, because a decorator can hide the kind of function.
+    """
+    if inspect.isgenerator(result) or inspect.isasyncgen(result):
+        raise HandlerNotRun(f"the handler returned {result!r} without running it; a handler must not use `yield`")
+    if inspect.isawaitable(result):
+        if inspect.iscoroutine(result):
+            result.close()
+        raise HandlerNotRun(
+            f"the handler returned {result!r} without awaiting it; use `dwell.aio.worker` and `dwell.aio.run`"
+        )

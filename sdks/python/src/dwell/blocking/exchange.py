@@ -33,4 +33,5 @@ class Exchange:
         self, body: Body, key: str = "", *, mandatory: bool = True, **options: Unpack[MessageOptions]
     ) -> Published:
         """Publishes a message to all matching queues. See `dwell.aio.Exchange.publish`."""
-        return published(publish(self._inner._session, outgoing(self.name, key, body, **options)), mandatory=mandatory)
+        message = outgoing(self.name, key, body, **options)
+        return published(message, publish(self._inner._session, message), mandatory=mandatory)

@@ -8,7 +8,7 @@ from typing_extensions import Self
 
 from dwell import aio
 from dwell.blocking.loop import LOOP, blocking
-from dwell.dispositions import Reject, Retry
+from dwell.dispositions import Disposition
 from dwell.received import Received
 
 
@@ -25,8 +25,20 @@ class Message(Received):
         super().__init__(inner._delivery)
         self._inner = inner
 
+    @property
+    def cancelled(self) -> bool:
+        """True if the consumer has lost its lease, so the handler should stop. See `dwell.aio.Message.cancelled`."""
+        return self._inner.cancelled
+
+    @property
+    def cancel_reason(self) -> str | None:
+        """The reason that the message is `cancelled`, or None. See `dwell.aio.Message.cancel_reason`."""
+        return self._inner.cancel_reason
+
+    wait_cancelled = blocking(aio.Message.wait_cancelled)
     ack = blocking(aio.Message.ack)
     nack = blocking(aio.Message.nack)
+    snooze = blocking(aio.Message.snooze)
     reject = blocking(aio.Message.reject)
     requeue = blocking(aio.Message.requeue)
     reply = blocking(aio.Message.reply)
@@ -38,4 +50,4 @@ class Message(Received):
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> bool:
         LOOP.call_soon(self._inner.auto_settle, error)
-        return error is not None and isinstance(error, Reject | Retry)
+        return isinstance(error, Disposition)

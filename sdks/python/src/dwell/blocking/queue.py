@@ -39,7 +39,8 @@ class Queue:
     @documented_as(aio.Queue.publish)
     def publish(self, body: Body, **options: Unpack[MessageOptions]) -> Published:
         """Publishes a message. See `dwell.aio.Queue.publish`."""
-        return published(publish(self._inner._session, outgoing("", self.name, body, **options)))
+        message = outgoing("", self.name, body, **options)
+        return published(message, publish(self._inner._session, message))
 
     def publish_all(self, bodies: Iterable[Body], **options: Unpack[MessageOptions]) -> list[Published]:
         """Publishes one message per body, in order, in batches of up to 1000.
@@ -53,15 +54,21 @@ class Queue:
 
     call = blocking(aio.Queue.call)
 
-    def consume(self, *, prefetch: int = 100, session_timeout: Duration = 0) -> Consumer:
+    def consume(self, *, prefetch: int = 100, session_timeout: Duration = 0, always_prefetch: bool = False) -> Consumer:
         """Starts a consumer that holds up to `prefetch` (1 to 10000) messages at a time.
 
         Prefetching a message does not count as a delivery attempt. If this process dies, its messages are redelivered
         after `session_timeout` (100 ms to 24 hours; 0 means 30 seconds).
+
+        While the queue has a `work_timeout`, a rate limit or a concurrency limit, it delivers on demand: the consumer
+        fetches a message only when a caller is waiting for one. `always_prefetch` disables this for higher throughput,
+        but those limits then apply when a message is prefetched, not when processing starts.
         """
 
         async def consume() -> aio.Consumer:
-            return self._inner.consume(prefetch=prefetch, session_timeout=session_timeout)
+            return self._inner.consume(
+                prefetch=prefetch, session_timeout=session_timeout, always_prefetch=always_prefetch
+            )
 
         return Consumer(LOOP.run(consume()))
 
@@ -85,4 +92,5 @@ class Queue:
     redrive = blocking(aio.Queue.redrive)
     browse = blocking_iterator(aio.Queue.browse)
     get = blocking(aio.Queue.get)
+    history = blocking(aio.Queue.history)
     forecast = blocking(aio.Queue.forecast)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dwell import aio
 from dwell.blocking.loop import blocking, blocking_chain
+from dwell.schedules import SchedulePreview
 
 
 class Schedule:
@@ -18,6 +19,11 @@ class Schedule:
 
     def __repr__(self) -> str:
         return f"<Schedule {self.name}>"
+
+    @property
+    def declared(self) -> SchedulePreview | None:
+        """The interpretation, warnings and next three due times from the last `declare` on this handle, if any."""
+        return self._inner.declared
 
     declare = blocking_chain(aio.Schedule.declare)
     delete = blocking(aio.Schedule.delete)

@@ -18,6 +18,8 @@ class Transaction:
     The commit raises `FailedPrecondition` if a lease was lost or a message is unroutable, `NotFound` if a destination
     does not exist, and `ResourceExhausted` if a queue is full. In these cases, the transaction has no effect. The
     commit raises `OutcomeUnknown` if no response arrives.
+
+    A transaction can be used only once. Calling `ack` or `publish` outside its block raises `FailedPrecondition`.
     """
 
     def __init__(self, inner: aio.Transaction) -> None:
@@ -35,6 +37,7 @@ class Transaction:
     publish = thread_safe(aio.Transaction.publish)
 
     def __enter__(self) -> Self:
+        self._inner._begin()
         return self
 
     def __exit__(

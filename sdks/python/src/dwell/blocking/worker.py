@@ -11,7 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 from dwell import aio
 from dwell.aio.runner import shutdown_signals, work
 from dwell.aio.worker import Handler as AsyncHandler
-from dwell.aio.worker import Worker, check_workers
+from dwell.aio.worker import Worker, check_result, check_workers
 from dwell.blocking.client import Client, connect
 from dwell.blocking.loop import LOOP
 from dwell.blocking.message import Message
@@ -23,18 +23,20 @@ Handler = Callable[[Message], object]
 
 
 def worker(
-    queue: str | Named, *, concurrency: int = 1, prefetch: int | None = None
+    queue: str | Named, *, concurrency: int = 1, prefetch: int | None = None, always_prefetch: bool = False
 ) -> Callable[[Handler], Worker[Handler]]:
     """Turns a function into a worker that handles a queue's messages in `concurrency` threads.
 
     If the handler returns, the message is acknowledged. If the handler raises, the message is retried after the queue's
     backoff. If the queue has no backoff, the delay starts at one second and doubles up to a minute. Raise
-    `Reject(reason)` to dead-letter the message, or `Retry(after)` to choose the delay.
+    `Reject(reason)` to dead-letter the message, `Retry(after)` to choose the delay, or `Snooze(after)` to postpone it
+    without using an attempt. A long-running handler should check `message.cancelled`.
 
     The worker holds up to `prefetch` messages (default: twice `concurrency`). Prefetching a message does not count as
-    a delivery attempt.
+    a delivery attempt. Unless `always_prefetch` is set, the worker does not prefetch from a queue that has a
+    `work_timeout`, a rate limit or a concurrency limit; see `Queue.consume`.
     """
-    return lambda handler: Worker(handler, name_of(queue), prefetch or 2 * concurrency, concurrency)
+    return lambda handler: Worker(handler, name_of(queue), prefetch or 2 * concurrency, concurrency, always_prefetch)
 
 
 def run(*workers: Worker[Handler], client: Client | None = None) -> None:
@@ -43,7 +45,8 @@ def run(*workers: Worker[Handler], client: Client | None = None) -> None:
     On shutdown, waits for running handlers and requeues the remaining messages without counting a delivery attempt. A
     second signal terminates the process. Without `client`, connects using the `DWELL_*` environment variables.
 
-    If a worker's consumer fails, its error (such as `NotFound`) is propagated to the caller.
+    Workers keep reconnecting during an outage of any length. A permanent error, such as `NotFound`, is logged, stops
+    all workers and is raised. This includes a `TypeError` for a handler whose body cannot run, such as a generator.
     """
     check_workers(workers)
     for worker in workers:
@@ -63,8 +66,11 @@ def run(*workers: Worker[Handler], client: Client | None = None) -> None:
 
 def _in_threads(worker: Worker[Handler], threads: ThreadPoolExecutor) -> Worker[AsyncHandler]:
     def call(message: Message) -> None:
+        # The lease can be revoked during the handoff to this thread.
+        if message.cancelled:
+            return
         try:
-            worker.handler(message)
+            check_result(worker.handler(message))
         except BaseException as error:
             if isinstance(error, Exception) and not isinstance(error, StopIteration):
                 raise
@@ -76,4 +82,4 @@ def _in_threads(worker: Worker[Handler], threads: ThreadPoolExecutor) -> Worker[
         context = contextvars.copy_context()
         await asyncio.get_running_loop().run_in_executor(threads, context.run, call, Message(message))
 
-    return Worker(handle, worker.queue, worker.prefetch, worker.concurrency)
+    return Worker(handle, worker.queue, worker.prefetch, worker.concurrency, worker.always_prefetch)

@@ -17,6 +17,7 @@ import grpc.aio
 from dwell.errors import (
     RESOURCE_EXHAUSTED,
     DwellError,
+    FailedPrecondition,
     NotFound,
     OutcomeUnknown,
     ResourceExhausted,
@@ -30,7 +31,7 @@ from dwell.options import Options
 from dwell.v1 import cluster_pb2
 from dwell.wire.connections import Connection, ConnectionPool
 from dwell.wire.directory import NodeDirectory
-from dwell.wire.methods import CLUSTER_STATUS, Method, Request, Response
+from dwell.wire.methods import CLUSTER_STATUS, PUBLISH, Method, Request, Response
 
 _log = logging.getLogger("dwell")
 
@@ -40,6 +41,8 @@ _ATTEMPT_MIN_S = 0.1
 """The minimum timeout for one attempt. It applies even if less time remains before the call's deadline."""
 _STATUS_S = 1.0
 """The timeout for a leader discovery request. It is short because a node responds from its local state."""
+_UPGRADE_REQUIRED = "upgrade it first"
+"""The text that identifies the error for a feature that some node does not support yet."""
 _BACKOFF_INITIAL_S, _BACKOFF_MULTIPLIER, _BACKOFF_MAX_S = 0.01, 1.25, 0.1
 _RETRY_AFTER_MAX_S = 5.0
 _WARN_AFTER_S, _WARN_INTERVAL_S = 1.0, 10.0
@@ -110,7 +113,7 @@ class Cluster:
         self.namespace = options.namespace
         self.timeout_s = options.timeout_s
         self.directory = NodeDirectory(options.servers, options.follow_leader, options.accepts)
-        self._connections = ConnectionPool(options)
+        self._connections = ConnectionPool(options, self.directory)
         self._warned_at = -_WARN_INTERVAL_S
 
     @property
@@ -154,6 +157,11 @@ class Cluster:
             except Unavailable:
                 if repeated:
                     raise OutcomeUnknown("the client was closed before the response arrived") from None
+                raise
+            except FailedPrecondition as error:
+                if repeated and method.path == PUBLISH.path and _UPGRADE_REQUIRED in str(error):
+                    # An older leader ignores the feature and stores the batch, which must then not be resent in parts.
+                    raise OutcomeUnknown(f"{error}; an earlier attempt may have succeeded") from None
                 raise
             except NotFound as error:
                 if repeated and idempotency is Idempotency.IDEMPOTENT_DELETE:
@@ -214,8 +222,8 @@ class Cluster:
             self.directory.failed(connection.address)
             raise Failure(_describe(connection, error), sent=False) from None
         members = {member.node_id: member.client_address for member in status.members if member.client_address}
-        if not self.directory.update_members(connection.address, status.cluster_id, members.values()):
-            raise Failure(f"{connection.address} now belongs to a different cluster", sent=False)
+        self.directory.update_cluster(status.cluster_id)
+        self.directory.update_members(members.values())
         if leader := members.get(status.leader_id):
             self.directory.update_leader(leader)
         return self._connections.to(self.directory.choose())
@@ -234,10 +242,11 @@ class Cluster:
         return Failure(_describe(connection, error), sent=sent, hint_s=hint_s, exhausted=exhausted)
 
     def observe(self, metadata: object) -> None:
-        """Updates the known leader from response metadata. Thread-safe."""
-        for key, value in metadata or ():  # type: ignore[attr-defined]
-            if key == "dwell-leader" and value:
-                self.directory.update_leader(value)
+        """Updates the known cluster ID and leader from response metadata. Thread-safe."""
+        values = dict(iter(metadata or ()))  # type: ignore[call-overload]
+        self.directory.update_cluster(values.get("dwell-cluster", ""))
+        if leader := values.get("dwell-leader"):
+            self.directory.update_leader(leader)
 
     async def read(self, method: Method[Request, Response], request: Request) -> AsyncIterator[Response]:
         """Yields the responses of a server-streaming call, retrying only until the first response arrives.

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
 from typing import Any
 
 from dwell.errors import DwellError, Unavailable
@@ -11,26 +10,23 @@ from dwell.options import DEFAULT_NAMESPACE, Options
 from dwell.relay.channel import RelayedChannel
 from dwell.v1.messages_pb2 import PublishRequest, PublishResponse
 from dwell.wire.channels import can_open, open_channel
+from dwell.wire.directory import NodeDirectory
 from dwell.wire.methods import PUBLISH, Method, Request, Response
-
-CHANNELS: dict[str, Callable[[], Any]] = {}
-"""Channel factories for in-process fake servers, by address."""
 
 
 class Connection:
     """A connection to one node."""
 
-    def __init__(self, address: str, options: Options) -> None:
+    def __init__(self, address: str, options: Options, directory: NodeDirectory) -> None:
         self.address = address
+        self._directory = directory
         self._login = options.login
         self._namespace = "" if options.namespace == DEFAULT_NAMESPACE else options.namespace
         self._routing = (("dwell-namespace", self._namespace),) if self._namespace else ()
         self._calls: dict[str, Any] = {}
         self._blocking: Any = None
         self._publish_blocking: Any = None
-        if address in CHANNELS:
-            self._channel = CHANNELS[address]()
-        elif can_open():
+        if can_open():
             self._channel = open_channel(address, options.tls)
             self._blocking = open_channel(address, options.tls, blocking=True)
             self._publish_blocking = _bound(self._blocking.unary_unary, PUBLISH)
@@ -92,7 +88,10 @@ class Connection:
         return made
 
     def _metadata(self) -> tuple[tuple[str, str], ...]:
-        return (*self._routing, ("authorization", self._login())) if self._login else self._routing
+        # Every call names the cluster, because grpcio reconnects transparently to whichever node has the address.
+        cluster_id = self._directory.cluster_at(self.address)
+        routing = (*self._routing, ("dwell-cluster", cluster_id)) if cluster_id else self._routing
+        return (*routing, ("authorization", self._login())) if self._login else routing
 
 
 def _bound(kind: Any, method: Method[Request, Response]) -> Any:
@@ -106,8 +105,9 @@ def _bound(kind: Any, method: Method[Request, Response]) -> Any:
 class ConnectionPool:
     """The open connections of a client, by address."""
 
-    def __init__(self, options: Options) -> None:
+    def __init__(self, options: Options, directory: NodeDirectory) -> None:
         self._options = options
+        self._directory = directory
         self._open: dict[str, Connection] = {}
         self._loop: asyncio.AbstractEventLoop | None = None
         self.closed = False
@@ -129,7 +129,7 @@ class ConnectionPool:
             raise DwellError("this client belongs to another event loop; create a new client in each `asyncio.run`")
         self._loop = loop
         if (connection := self._open.get(address)) is None:
-            connection = self._open[address] = Connection(address, self._options)
+            connection = self._open[address] = Connection(address, self._options, self._directory)
         return connection
 
     async def close(self) -> None:

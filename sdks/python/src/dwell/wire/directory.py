@@ -57,21 +57,31 @@ class NodeDirectory:
         elif self._follows and not self._has_failed(address):
             self.leader = address
 
-    def update_members(self, source: str, cluster_id: str, members: Iterable[str]) -> bool:
-        """Records the member list reported by `source`.
+    def cluster_at(self, address: str) -> str:
+        """Returns the ID of the cluster that the node at `address` must belong to, or an empty string for a seed.
 
-        Returns False if `source` is a discovered node that now belongs to a different cluster. This can happen when
-        nodes lose their data and bootstrap a new cluster at the same address.
+        A former member that lost its data may have bootstrapped a new cluster at a discovered address.
         """
-        if not self._follows:
-            return True
-        if source not in self._seeds and self._cluster_id and cluster_id != self._cluster_id:
-            self._discovered, self._cluster_id, self.leader = (), "", None
-            return False
+        return "" if address in self._seeds else self._cluster_id
+
+    def update_cluster(self, cluster_id: str) -> None:
+        """Records the cluster ID that a node reported, unless it is empty.
+
+        Discovered nodes reject calls for another cluster, so a different ID means that the cluster at a seed address
+        was replaced. The addresses of the previous cluster are then discarded.
+        """
+        if not cluster_id:
+            return
+        if self._cluster_id not in ("", cluster_id):
+            self._discovered, self.leader = (), None
         self._cluster_id = cluster_id
+
+    def update_members(self, members: Iterable[str]) -> None:
+        """Replaces the discovered addresses with those of the cluster's current members."""
+        if not self._follows:
+            return
         others = (member for member in members if member not in self._seeds and self._accepts(member))
         self._discovered = tuple(others)[:_DISCOVERED_MAX]
-        return True
 
     def _has_failed(self, address: str) -> bool:
         at = self._failed_at.get(address)

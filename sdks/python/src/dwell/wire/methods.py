@@ -12,6 +12,7 @@ from dwell.v1 import (
     exchanges_pb2,
     inventory_pb2,
     messages_pb2,
+    namespaces_pb2,
     policies_pb2,
     queues_pb2,
     schedules_pb2,
@@ -60,6 +61,7 @@ REDRIVE_MATCHING = _method(
     "Inventory/RedriveMatching", inventory_pb2.RedriveMatchingRequest, inventory_pb2.MutationProgress
 )
 GET = _method("Inventory/GetMessage", inventory_pb2.GetMessageRequest, inventory_pb2.GetMessageResponse)
+HISTORY = _method("Inventory/GetHistory", inventory_pb2.GetHistoryRequest, inventory_pb2.GetHistoryResponse)
 BROWSE = _method("Inventory/BrowseMessages", inventory_pb2.BrowseMessagesRequest, inventory_pb2.BrowseMessagesResponse)
 FORECAST = _method("Inventory/Forecast", inventory_pb2.ForecastRequest, inventory_pb2.ForecastResponse)
 
@@ -122,4 +124,10 @@ LIST_USERS = _method("Users/ListUsers", users_pb2.ListUsersRequest, users_pb2.Li
 CLUSTER_STATUS = _method(
     "Cluster/GetClusterStatus", cluster_pb2.GetClusterStatusRequest, cluster_pb2.GetClusterStatusResponse
 )
-SET_TIME = _method("Time/SetClusterTime", time_pb2.SetClusterTimeRequest, time_pb2.SetClusterTimeResponse)
+ADVANCE_CLOCK = _method("Time/AdvanceClock", time_pb2.AdvanceClockRequest, time_pb2.AdvanceClockResponse)
+CREATE_NAMESPACE = _method(
+    "Namespaces/CreateNamespace", namespaces_pb2.CreateNamespaceRequest, namespaces_pb2.CreateNamespaceResponse
+)
+DELETE_NAMESPACE = _method(
+    "Namespaces/DeleteNamespace", namespaces_pb2.DeleteNamespaceRequest, namespaces_pb2.DeleteNamespaceResponse
+)

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import time
 from collections import defaultdict
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
-from dwell.errors import RESOURCE_EXHAUSTED, from_failure, is_transient
+from dwell.errors import RESOURCE_EXHAUSTED, OutcomeUnknown, from_failure, is_transient
 from dwell.v1 import message_pb2, messages_pb2
-from dwell.wire.settlement import Completion, Lease, Settlement, lease_lost
+from dwell.wire.settlement import Completion, Lease, Settlement, ignore_result, lease_lost
 
 _LEASES_MAX = 10_000
 """The API's limit on leases per request."""
@@ -23,6 +24,7 @@ class PendingSettlement:
     completion: Completion
     maybe_applied: bool = False
     """True if the request was sent, but the stream disconnected before the response arrived."""
+    queued_at: float = field(default_factory=time.monotonic)
 
 
 class PendingSettlements:
@@ -40,6 +42,24 @@ class PendingSettlements:
     def add(self, one: PendingSettlement) -> None:
         """Queues an ack, nack or reject for the next batch."""
         self._waiting.append(one)
+
+    @property
+    def has_fallback_delays(self) -> bool:
+        """True if `resolve_delays` must be called before `requests`."""
+        return any(one.settlement.delay_is_fallback for one in self._waiting)
+
+    def resolve_delays(self, has_backoff: bool) -> None:
+        """Applies `Settlement.resolve` to the queued nacks."""
+        for one in self._waiting:
+            one.settlement = one.settlement.resolve(has_backoff)
+
+    def time_out(self, timeout_s: float) -> None:
+        """Releases the callers that have waited for `timeout_s`. Their requests are still sent after a reconnect."""
+        queued_before = time.monotonic() - timeout_s
+        for one in self._waiting:
+            if one.queued_at <= queued_before and one.completion is not ignore_result:
+                completion, one.completion = one.completion, ignore_result
+                completion(OutcomeUnknown(f"no response within {timeout_s:g} s; the consumer is still reconnecting"))
 
     def requests(self) -> list[messages_pb2.ConsumeRequest]:
         """Batches the queued acks, nacks and rejects into requests, grouped by action, and marks them as sent."""

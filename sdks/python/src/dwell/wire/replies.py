@@ -13,8 +13,8 @@ from dwell.v1 import message_pb2, messages_pb2, queues_pb2
 from dwell.wire.cluster import Cluster, Idempotency
 from dwell.wire.methods import DECLARE_QUEUE
 from dwell.wire.publisher import Publisher
-from dwell.wire.settlement import ACK, lease_of
-from dwell.wire.subscription import Subscription
+from dwell.wire.settlement import ACK
+from dwell.wire.subscription import ConsumerOptions, Subscription
 
 _PREFETCH = 1000
 _ABANDONED_MS = 60 * 60 * 1000
@@ -39,7 +39,7 @@ class ReplyQueue:
         try:
             request.message.reply_to = await self._open()
             request.message.correlation_id = request_id
-            published(await self._publisher.publish(request))
+            published(request, await self._publisher.publish(request))
             return await asyncio.wait_for(reply, timeout_s)
         except asyncio.TimeoutError:
             raise NoReply(f"no reply from queue {request.routing_key} within {timeout_s:g} s") from None
@@ -59,16 +59,18 @@ class ReplyQueue:
             settings = queues_pb2.QueueSettings(auto_delete=True, idle_ttl_ms=_ABANDONED_MS, idle_discards=True)
             request = queues_pb2.DeclareQueueRequest(queue=queue, settings=settings)
             await self._cluster.call(DECLARE_QUEUE, request, Idempotency.IDEMPOTENT_CREATE)
-            subscription = Subscription(self._cluster, queue, _PREFETCH, 0, lambda _: None)
+            subscription = Subscription(
+                self._cluster, queue, ConsumerOptions(_PREFETCH, always_prefetch=True), lambda _: None
+            )
             try:
                 await subscription.attached()
                 opened.set_result(queue)
-                while delivery := await subscription.next():
-                    subscription.settle_nowait(lease_of(delivery), ACK)
-                    reply = self._waiting.get(delivery.message.correlation_id)
+                while leased := await subscription.next():
+                    subscription.settle_nowait(leased.lease, ACK)
+                    reply = self._waiting.get(leased.delivery.message.correlation_id)
                     # The caller may have timed out or been cancelled.
                     if reply and not reply.done():
-                        reply.set_result(delivery)
+                        reply.set_result(leased.delivery)
             finally:
                 await subscription.close()
         except Exception as error:

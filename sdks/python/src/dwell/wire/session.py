@@ -13,7 +13,7 @@ from dwell.wire.producers import ProducerPool
 from dwell.wire.publisher import Publisher
 from dwell.wire.replies import ReplyQueue
 from dwell.wire.settler import UnarySettler
-from dwell.wire.subscription import Subscription
+from dwell.wire.subscription import ConsumerOptions, Subscription
 
 
 class Session:
@@ -42,9 +42,9 @@ class Session:
         self._settling: set[asyncio.Future[None]] = set()
         self._subscriptions: set[Subscription] = set()
 
-    def subscription(self, queue: str, prefetch: int, session_timeout_ms: int) -> Subscription:
+    def subscription(self, queue: str, options: ConsumerOptions) -> Subscription:
         """Opens the stream for a new consumer."""
-        subscription = Subscription(self.cluster, queue, prefetch, session_timeout_ms, self._subscriptions.discard)
+        subscription = Subscription(self.cluster, queue, options, self._subscriptions.discard)
         self._subscriptions.add(subscription)
         return subscription
 

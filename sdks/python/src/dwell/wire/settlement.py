@@ -27,10 +27,22 @@ class Settlement(NamedTuple):
     reject: bool = False
     reason: str = ""
     skip_delivery_count: bool = False
+    delay_is_fallback: bool = False
+    """True if `delay_ms` applies only to a queue that has no backoff."""
+
+    def resolve(self, has_backoff: bool) -> Settlement:
+        """Returns the settlement to send to a queue with or without a backoff."""
+        if not self.delay_is_fallback:
+            return self
+        return self._replace(delay_ms=None if has_backoff else self.delay_ms, delay_is_fallback=False)
 
 
 ACK = Settlement(ack=True)
 REQUEUE = Settlement(skip_delivery_count=True)
+
+
+def ignore_result(error: Exception | None) -> None:
+    """Does nothing. This is the `Completion` of a request that no caller waits for."""
 
 
 def lease_of(delivery: message_pb2.Delivery) -> Lease:
@@ -45,4 +57,6 @@ def lease_lost(sequence: int, repeated: bool) -> DwellError:
     """
     if repeated:
         return OutcomeUnknown(f"message {sequence} may or may not have been settled because the response was lost")
-    return LeaseLost(f"message {sequence} is no longer leased: its lease expired or it was already settled")
+    return LeaseLost(
+        f"message {sequence} is no longer leased: its lease expired or was revoked, or it was already settled"
+    )

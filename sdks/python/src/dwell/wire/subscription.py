@@ -7,22 +7,26 @@ import contextlib
 import logging
 import time
 import uuid
-from collections import deque
-from collections.abc import Callable
-from queue import Empty, SimpleQueue
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass
 from typing import Any
 
 import grpc
 import grpc.aio
 
+from dwell.enums import word
 from dwell.errors import ABORTED, Displaced, FailedPrecondition, LeaseLost, Unavailable, status_code
 from dwell.forks import leak
 from dwell.v1 import message_pb2, messages_pb2
 from dwell.wire.cluster import Cluster, Failure, RetryBackoff, deadline_error
 from dwell.wire.connections import Connection
+from dwell.wire.delivery_buffer import DeliveryBuffer
+from dwell.wire.flow_control import FlowControl
+from dwell.wire.leased import LeasedDelivery
 from dwell.wire.methods import CONSUME
 from dwell.wire.pending_settlements import PendingSettlement, PendingSettlements
-from dwell.wire.settlement import REQUEUE, Completion, Lease, Settlement, lease_of
+from dwell.wire.settlement import REQUEUE, Completion, Lease, Settlement, ignore_result
+from dwell.wire.settler import has_backoff
 
 _log = logging.getLogger("dwell")
 
@@ -31,6 +35,15 @@ _HEARTBEAT_TIMEOUT_S = 3.0
 
 Servers send a heartbeat every second.
 """
+_HEARTBEAT_LATE_S = 1.5
+"""The longest gap between two responses that is normal on a healthy stream."""
+_PING_TIMEOUT_S = 2.0
+"""The minimum time that a server waits for an unresponsive client before it starts the session timeout."""
+_SESSION_TIMEOUT_DEFAULT_S = 30.0
+_UNCLAIMED_S = 0.05
+"""The time after which an on-demand delivery is returned if no caller has taken it."""
+_WARN_AFTER_S, _WARN_INTERVAL_S = 1.0, 10.0
+"""The length of an outage before the first warning, which allows for an election, and the time between warnings."""
 _BUSY_S = 0.5
 _ATTACH_S = 5.0
 _STRAY_ATTACH_S = 10.0
@@ -45,6 +58,17 @@ The delay prevents a tight redelivery loop, because the application will probabl
 """
 
 
+@dataclass(frozen=True, slots=True)
+class ConsumerOptions:
+    """The options of a consumer stream. See `Queue.consume`."""
+
+    prefetch: int
+    session_timeout_ms: int = 0
+    always_prefetch: bool = False
+    wait_for_cluster: bool = False
+    """If true, the first attach is retried indefinitely, like later ones. Otherwise, the client's timeout applies."""
+
+
 class Subscription:
     """A consumer stream that holds up to `prefetch` messages.
 
@@ -55,28 +79,25 @@ class Subscription:
         self,
         cluster: Cluster,
         queue: str,
-        prefetch: int,
-        session_timeout_ms: int,
+        options: ConsumerOptions,
         ended: Callable[[Subscription], None],
     ) -> None:
         self.queue = queue
         self._cluster = cluster
-        self._prefetch = prefetch
-        self._session_timeout_ms = session_timeout_ms
+        self._options = options
+        self._session_timeout_s = options.session_timeout_ms / 1000 or _SESSION_TIMEOUT_DEFAULT_S
         self._consumer_id = uuid.uuid4().hex
-        self._waiting: deque[message_pb2.Delivery] = deque()
-        # Maps the sequence number of each leased message to its delivery token. Includes prefetched messages.
-        self._held: dict[int, int] = {}
-        self._started = 0
+        self._loop = asyncio.get_running_loop()
+        self.buffer = DeliveryBuffer(self._on_buffer_change)
+        self._flow = FlowControl(options.prefetch)
+        self._unclaimed_timer: asyncio.TimerHandle | None = None
+        # The leased messages by sequence number, including those that are prefetched or have an unconfirmed settlement.
+        self._held: dict[int, LeasedDelivery] = {}
         self._pending_settlements = PendingSettlements(self._forget)
-        self._arrived = asyncio.Event()
-        # Each thread that is waiting for a message has its own wakeup queue. Using a lock instead could cause a
-        # deadlock, because a signal handler may stop the consumer at any time.
-        self._waiters: set[SimpleQueue[None]] = set()
         self._to_send = asyncio.Event()
         self._attached = asyncio.Event()
-        self._stopping = False
-        self._stop_sent = False
+        self._attaches = 0
+        self._outage_logged = False
         self._closing = False
         self._stray_until = 0.0
         self._error: Exception | None = None
@@ -84,80 +105,50 @@ class Subscription:
         self._task = asyncio.create_task(self._run())
         self._task.add_done_callback(lambda _: ended(self))
 
+    @property
+    def on_demand(self) -> bool:
+        """True while the server sends messages only on demand."""
+        return self._flow.on_demand
+
     async def attached(self) -> None:
         """Waits until the server has registered the consumer. Raises the error if attaching fails."""
         await self._attached.wait()
         if self._error:
             raise self._error
 
-    async def next(self, timeout_s: float | None = None) -> message_pb2.Delivery | None:
+    async def next(self, timeout_s: float | None = None) -> LeasedDelivery | None:
         """Returns the next message, or None on timeout or after `stop` or `close`.
 
         Raises the consumer's error if it has failed.
         """
-        deadline = None if timeout_s is None else time.monotonic() + timeout_s
-        while (delivery := self.next_nowait()) is None:
+        deadline = None if timeout_s is None else self.deadline(timeout_s)
+        while (leased := self.buffer.take()) is None:
             if self._error:
                 raise self._error
-            if self.is_finished:
+            if self.buffer.closed:
                 return None
-            self._arrived.clear()
-            # A timeout cancels only the wait, so no message is lost.
-            try:
-                await asyncio.wait_for(self._arrived.wait(), None if deadline is None else deadline - time.monotonic())
-            except asyncio.TimeoutError:
-                return self.next_nowait()
-        return delivery
+            await self.buffer.wait(None if deadline is None else deadline - time.monotonic())
+            if deadline is not None and time.monotonic() >= deadline:
+                return self.buffer.take()
+        return leased
 
-    @property
-    def is_finished(self) -> bool:
-        """True if no more messages will be delivered."""
-        return self._stopping or self._error is not None or self._task.done()
-
-    def wait_blocking(self, timeout_s: float) -> None:
-        """Blocks until a message arrives, the consumer finishes or the timeout expires.
-
-        Must not be called on the event loop thread.
-        """
-        waiter: SimpleQueue[None] = SimpleQueue()
-        self._waiters.add(waiter)
-        try:
-            if timeout_s > 0 and not (self._waiting or self.is_finished):
-                with contextlib.suppress(Empty):
-                    waiter.get(timeout=timeout_s)
-        finally:
-            self._waiters.discard(waiter)
-
-    def _wake(self) -> None:
-        self._arrived.set()
-        for waiter in self._waiters.copy():
-            waiter.put(None)
-
-    def next_nowait(self) -> message_pb2.Delivery | None:
-        """Returns the next prefetched message, or None if there is none. Thread-safe."""
-        while self._waiting:
-            try:
-                delivery = self._waiting.popleft()
-            except IndexError:  # Another thread took the last message.
-                break
-            # Skip messages whose lease has been lost.
-            if self._held.get(delivery.handle.sequence) == delivery.token:
-                self._started = max(self._started, delivery.token)
-                return delivery
-        return None
+    def deadline(self, timeout_s: float) -> float:
+        """Returns the `time.monotonic` value at which a wait for a message should end. Thread-safe."""
+        return time.monotonic() + max(timeout_s, self._flow.wait_min_s)
 
     def settle(self, lease: Lease, settlement: Settlement, completion: Completion) -> None:
         """Queues an ack, nack or reject to be sent on the stream, and calls `completion` with the result."""
-        sequence, token = lease
-        if self._held.get(sequence) != token or self._task.done():
-            completion(self._error or LeaseLost(f"message {sequence} is no longer leased"))
+        leased = self._find(lease)
+        if leased is None or self._task.done():
+            completion(self._error or LeaseLost(f"message {lease[0]} is no longer leased"))
         else:
+            leased.settling = True
             self._pending_settlements.add(PendingSettlement(lease, settlement, completion))
             self._to_send.set()
 
     def settle_nowait(self, lease: Lease, settlement: Settlement) -> None:
         """Sends an ack, nack or reject in the background and ignores the result."""
-        self.settle(lease, settlement, lambda _: None)
+        self.settle(lease, settlement, ignore_result)
 
     def mark_settled(self, lease: Lease) -> None:
         """Records that a transaction has acknowledged the message."""
@@ -168,22 +159,19 @@ class Subscription:
 
         Otherwise, the message would occupy a prefetch slot forever, and the consumer would eventually stall.
         """
-        sequence, token = lease
-        if self._held.get(sequence) == token and not self._closing:
+        if self._find(lease) and not self._closing:
             _log.warning(
                 "message %d in queue %s was neither acknowledged nor returned, and will be retried; process it in a "
                 "`with message:` block, or call `ack`, `nack`, `reject` or `requeue`",
-                sequence,
+                lease[0],
                 self.queue,
             )
             self.settle_nowait(lease, _DROPPED)
 
     def stop(self) -> None:
         """Stops deliveries and immediately requeues prefetched messages without counting a delivery attempt."""
-        self._stopping = True
-        while delivery := self.next_nowait():
-            self._requeue(delivery)
-        self._wake()
+        self._requeue(self.buffer.drain())
+        self.buffer.close()
         self._to_send.set()
 
     async def close(self) -> None:
@@ -209,18 +197,38 @@ class Subscription:
             f"this consumer of queue {self.queue} belongs to the parent process; create a new one after forking"
         )
         self._held.clear()
-        self._waiters.clear()
-        leak(self._arrived, self._to_send, self._attached)
-        self._arrived, self._to_send, self._attached = asyncio.Event(), asyncio.Event(), asyncio.Event()
+        self.buffer.reset_after_fork()
+        leak(self._to_send, self._attached)
+        self._to_send, self._attached = asyncio.Event(), asyncio.Event()
         self._attached.set()
 
-    def _requeue(self, delivery: message_pb2.Delivery) -> None:
-        self.settle_nowait(lease_of(delivery), REQUEUE)
+    def _requeue(self, deliveries: Iterable[LeasedDelivery]) -> None:
+        for leased in deliveries:
+            self.settle_nowait(leased.lease, REQUEUE)
+
+    def _find(self, lease: Lease) -> LeasedDelivery | None:
+        leased = self._held.get(lease[0])
+        return leased if leased and leased.lease == lease else None
 
     def _forget(self, lease: Lease) -> None:
-        sequence, token = lease
-        if self._held.get(sequence) == token:
-            del self._held[sequence]
+        if self._find(lease):
+            del self._held[lease[0]]
+
+    def _on_buffer_change(self) -> None:
+        if self._flow.on_demand and not self.buffer.closed:
+            self._loop.call_soon_threadsafe(self._update_demand)
+
+    def _update_demand(self) -> None:
+        if self._unclaimed_timer:
+            self._unclaimed_timer.cancel()
+        self._unclaimed_timer = self._loop.call_later(_UNCLAIMED_S, self._return_unclaimed)
+        self._to_send.set()
+
+    def _return_unclaimed(self) -> None:
+        if self._flow.on_demand and (surplus := self.buffer.surplus) >= 0:
+            self._requeue(self.buffer.drain(surplus))
+            self._flow.on_idle()
+            self._to_send.set()
 
     async def _run(self) -> None:
         try:
@@ -233,31 +241,47 @@ class Subscription:
             self._pending_settlements.fail(Unavailable("the consumer was cancelled before the response arrived"))
             raise
         finally:
-            self._stopping = True
+            for leased in self._held.values():
+                leased.lose()
+            self._held.clear()
+            self.buffer.drain()
+            self.buffer.close()
             self._attached.set()
-            self._wake()
 
     async def _stay_attached(self) -> None:
         backoff, silent_since = RetryBackoff(), time.monotonic()
+        warn_at = silent_since + _WARN_AFTER_S
         while True:
-            received_before = self._last_response_at
+            attaches_before = self._attaches
             try:
                 if await self._serve():
                     return
                 reason = Failure("the server ended the stream", sent=True)
             except Failure as failure:
                 reason = failure
-            if self._last_response_at != received_before:
+            if self._attaches != attaches_before:
                 backoff.reset()
-                silent_since = self._last_response_at
+                silent_since = time.monotonic()
+                warn_at = silent_since + _WARN_AFTER_S
             self._pending_settlements.on_disconnect()
+            self._pending_settlements.time_out(self._cluster.timeout_s)
             if self._closing and not self._pending_settlements:
                 # The server releases the remaining leases when the session times out.
                 return
             pause_s, now = backoff.next_s(reason.hint_s), time.monotonic()
-            if now + pause_s >= silent_since + self._cluster.timeout_s:
+            persistent = (self._attaches or self._options.wait_for_cluster) and not self._closing
+            if not persistent and now + pause_s >= silent_since + self._cluster.timeout_s:
                 raise deadline_error(reason, False, now - silent_since)
-            _log.debug("reconnecting the consumer of queue %s: %s", self.queue, reason)
+            level = logging.DEBUG
+            if now >= warn_at:
+                level, warn_at, self._outage_logged = logging.WARNING, now + _WARN_INTERVAL_S, True
+            _log.log(
+                level,
+                "the consumer of queue %s is reconnecting after %.0f s: %s",
+                self.queue,
+                now - silent_since,
+                reason,
+            )
             await asyncio.sleep(pause_s)
 
     async def _serve(self) -> bool:
@@ -277,25 +301,37 @@ class Subscription:
                 await call.write(first)
             attached = False
             while (response := await call.read()) is not grpc.aio.EOF:
-                self._last_response_at = time.monotonic()
+                previous_at, self._last_response_at = self._last_response_at, time.monotonic()
+                stalled = attached and self._last_response_at - previous_at > self._session_timeout_s + _PING_TIMEOUT_S
                 match response.WhichOneof("response"):
                     case "deliveries":
-                        self._take(response.deliveries.deliveries)
+                        self._on_deliveries(response.deliveries.deliveries)
+                    case "revoked":
+                        self._on_revoked(response.revoked)
+                    case "flow_changed":
+                        self._set_mode(response.flow_changed.on_demand)
                     case "settled":
                         if reason := self._pending_settlements.settled(response.settled):
                             raise Failure(f"{connection.address}: {reason}", sent=True)
                         if self._closing:
                             self._to_send.set()
                     case "attached":
-                        self._lost(response.attached.lost)
+                        self._on_attached(response.attached)
                         attached = True
-                        self._attached.set()
                         writer = asyncio.create_task(self._write(call))
                     case "ended":
                         if not response.ended.HasField("failure"):
                             return True
                         # Keep reading. The server is about to close the stream with a status code that indicates
                         # whether the failure is transient.
+                        self.buffer.suspend()
+                        continue
+                if stalled:
+                    # The responses that queued up while this process was suspended do not prove that the session is
+                    # still alive. Attaching again reveals the leases that were lost.
+                    raise Failure("the process was stalled for longer than the session timeout", sent=True)
+                if attached:
+                    self.buffer.renew(self._last_response_at + max(self._session_timeout_s, _HEARTBEAT_LATE_S))
             return attached and self._closing
         except grpc.aio.AioRpcError as error:
             raise self._broken(connection, error) from None
@@ -306,6 +342,8 @@ class Subscription:
             self._stray_until = time.monotonic() + _STRAY_ATTACH_S
             raise Failure(f"{connection.address} is not responding", sent=True) from None
         finally:
+            # Without a stream, the client would not learn that a prefetched message was revoked or redelivered.
+            self.buffer.suspend()
             watch.cancel()
             if writer:
                 writer.cancel()
@@ -335,50 +373,82 @@ class Subscription:
         call.cancel()
 
     def _attach(self) -> messages_pb2.ConsumeRequest:
-        holding = [message_pb2.Lease(sequence=sequence, token=token) for sequence, token in self._held.items()]
+        holding = [message_pb2.Lease(sequence=sequence, token=held.lease[1]) for sequence, held in self._held.items()]
         attach = messages_pb2.Attach(
             queue=self.queue,
             consumer_id=self._consumer_id,
-            credit=self._prefetch,
-            session_timeout_ms=self._session_timeout_ms,
+            credit=self._options.prefetch,
+            session_timeout_ms=self._options.session_timeout_ms,
+            supports_demand=not self._options.always_prefetch,
             holding=holding,
         )
-        self._stop_sent = False
-        return messages_pb2.ConsumeRequest(attach=attach, started=self._started)
+        return messages_pb2.ConsumeRequest(attach=attach, started=self.buffer.started)
 
     async def _write(self, call: Any) -> None:
         """Writes the consumer's requests to the stream. Ignores stream errors, because the reader task handles them."""
         with contextlib.suppress(grpc.aio.AioRpcError, asyncio.InvalidStateError):
             while True:
                 self._to_send.clear()
-                if self._stopping and not self._stop_sent:
-                    self._stop_sent = True
-                    pause = messages_pb2.SetCredit(credit=1, pause=True)
-                    await call.write(messages_pb2.ConsumeRequest(credit=pause, started=self._started))
-                for request in self._pending_settlements.requests():
-                    request.started = self._started
+                if self._pending_settlements.has_fallback_delays:
+                    self._pending_settlements.resolve_delays(await has_backoff(self._cluster, self.queue))
+                flow = self._flow.requests(self.buffer.shortfall, stopping=self.buffer.closed)
+                settlements = self._pending_settlements.requests()
+                # A pause precedes the requeues, or the server would deliver the same messages again. Demand follows
+                # them, so that a requeued message keeps its place.
+                for request in flow + settlements if self._flow.paused else settlements + flow:
+                    request.started = self.buffer.started
                     await call.write(request)
                 if self._closing and not self._pending_settlements:
                     await call.write(messages_pb2.ConsumeRequest(close=messages_pb2.CloseConsumer()))
                     return
                 await self._to_send.wait()
 
-    def _take(self, deliveries: Any) -> None:
-        for delivery in deliveries:
-            sequence = delivery.handle.sequence
-            token = self._held.get(sequence)
-            if token == delivery.token:
-                continue
-            # If the message was delivered before, the new lease token replaces the old token.
-            self._held[sequence] = delivery.token
-            if self._stopping:
-                # The message was already in transit when the consumer stopped.
-                self._requeue(delivery)
-            else:
-                self._waiting.append(delivery)
-        self._wake()
+    def _on_attached(self, attached: messages_pb2.Attached) -> None:
+        for lease in attached.lost:
+            if leased := self._find((lease.sequence, lease.token)):
+                leased.lose()
+                self._remove(leased)
+        self._pending_settlements.lost(attached.lost)
+        self._flow.on_attach()
+        self._set_mode(attached.on_demand)
+        self._attaches += 1
+        self._attached.set()
+        if self._outage_logged:
+            self._outage_logged = False
+            _log.warning("the consumer of queue %s has reconnected", self.queue)
 
-    def _lost(self, leases: Any) -> None:
-        for lease in leases:
-            self._forget((lease.sequence, lease.token))
-        self._pending_settlements.lost(leases)
+    def _set_mode(self, on_demand: bool) -> None:
+        self._flow.set_mode(on_demand)
+        if on_demand:
+            self._requeue(self.buffer.drain())
+        self._to_send.set()
+
+    def _on_deliveries(self, deliveries: Any) -> None:
+        self._flow.on_deliveries(len(deliveries), awaited=self.buffer.shortfall > 0)
+        for leased in map(LeasedDelivery, deliveries):
+            sequence, _ = leased.lease
+            if previous := self._held.get(sequence):
+                if previous.lease == leased.lease:
+                    continue
+                previous.lose()
+                self._remove(previous)
+            self._held[sequence] = leased
+            if self.buffer.closed:
+                # The message was already in transit when the consumer stopped.
+                self._requeue([leased])
+            else:
+                self.buffer.put(leased)
+        self._on_buffer_change()
+
+    def _on_revoked(self, revoked: messages_pb2.Revoked) -> None:
+        reason = word(messages_pb2.RevokeReason, revoked.reason)
+        for lease in revoked.leases:
+            if leased := self._find((lease.sequence, lease.token)):
+                leased.cancel(reason)
+                self._remove(leased)
+        self._on_buffer_change()
+
+    def _remove(self, leased: LeasedDelivery) -> None:
+        self._forget(leased.lease)
+        if not leased.settling:
+            self.buffer.discard(leased)
