@@ -5,7 +5,8 @@ import signal
 import subprocess
 import sys
 import tempfile
-from collections.abc import Iterator
+import time
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -19,6 +20,7 @@ if TYPE_CHECKING:
 
 pytest_plugins = ["dwell.testing"]
 
+SOON_S = 60
 HERE = Path(__file__).parent
 
 _results = tempfile.TemporaryDirectory(prefix="dwell-test-")
@@ -71,3 +73,27 @@ def running(client: dwell.Client) -> Iterator[None]:
 
         add.delay(0, 0).get(interval=0.05)
         yield
+
+
+@pytest.fixture
+def records(client: dwell.Client) -> dwell.Queue:
+    client.queue("noted").recall_matching(everything=True)
+    return client.queue("noted")
+
+
+def take(records: dwell.Queue, many: int) -> list[object]:
+    taken = []
+    with records.consume() as consumer:
+        for _ in range(many):
+            message = consumer.next(timeout=SOON_S)
+            assert message
+            with message:
+                taken.append(message.json()[0])
+    return taken
+
+
+def eventually(condition: Callable[[], object]) -> None:
+    deadline = time.monotonic() + SOON_S
+    while not condition():
+        assert time.monotonic() < deadline
+        time.sleep(0.02)

@@ -8,7 +8,6 @@ import time
 from typing import Any
 
 from celery import Celery, Task
-from celery.worker.request import Request
 
 import dwell
 
@@ -47,13 +46,7 @@ def record(what: Any) -> Any:
     return what
 
 
-class Due(Request):
-    """A request that ignores its ETA, so that a test can run a task early by rescheduling it in the broker."""
-
-    eta = None
-
-
-@app.task(Request=Due, ignore_result=True)
+@app.task(ignore_result=True)
 def write_when_delivered(what: int, path: str) -> None:
     with open(path, "a") as file:
         file.write(f"{what}\n")
@@ -79,3 +72,13 @@ def work_long(what: Any) -> Any:
     with dwell.connect() as client, next(client.queue(f"go-on-{what}").declare().consume()):
         pass
     return what
+
+
+@app.task
+def work_long_after_ack(what: Any) -> Any:
+    return work_long(what)
+
+
+@app.task(rate_limit="1/h")
+def hourly() -> None:
+    pass

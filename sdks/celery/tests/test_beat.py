@@ -82,3 +82,14 @@ def test_unsupported_entries_are_reported_without_changes(client: dwell.Client) 
 def test_unnamed_application_is_rejected() -> None:
     with pytest.raises(ImproperlyConfigured, match="a name"):
         start_beat(Celery(broker="dwell://", set_as_current=False))
+
+
+def test_any_entry_name_gets_its_own_stable_schedule(client: dwell.Client) -> None:
+    wordy = Celery("wordy", broker="dwell://", set_as_current=False)
+    wordy.conf.result_expires = None
+    entries = {name: {"task": "report", "schedule": 3600} for name in ("ä" * 300, "ä" * 301, "a\nb", "a b")}
+    start_beat(wordy, **entries)
+    names = set(kept(client, wordy))
+    assert len(names) == len(entries)
+    start_beat(wordy, **entries)
+    assert set(kept(client, wordy)) == names

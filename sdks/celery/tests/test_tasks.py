@@ -5,7 +5,6 @@ from datetime import datetime, timedelta, timezone
 
 import pytest
 from celery import chain, chord, group
-from celery.exceptions import TaskRevokedError
 
 import dwell
 from tasks import add, app, now, record, succeed_on_third_attempt, total
@@ -59,15 +58,10 @@ def test_a_group_and_a_chord_wait_for_all_of_their_tasks() -> None:
     assert chord([add.s(n, n) for n in range(5)], total.s()).apply_async().get(timeout=SOON_S) == 20
 
 
-def test_revoked_task_is_discarded_immediately(client: dwell.Client) -> None:
+def test_rescheduled_task_runs_at_its_new_time(client: dwell.Client) -> None:
     task = add.apply_async((1, 2), countdown=3600)
-    task.revoke()
-    with pytest.raises(TaskRevokedError):
-        task.get(timeout=SOON_S)
-    # Poll for the acknowledgement, because the worker may store the result before the message is acknowledged.
-    until = time.monotonic() + SOON_S
-    while client.queue("celery").describe().scheduled:
-        assert time.monotonic() < until
+    assert client.queue("celery").reschedule(id=task.id, delay=0)
+    assert task.get(timeout=SOON_S) == 3
 
 
 def test_task_expiring_before_eta_never_runs(client: dwell.Client) -> None:

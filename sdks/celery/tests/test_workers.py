@@ -10,27 +10,8 @@ import pytest
 from celery import Celery
 
 import dwell
-from conftest import worker
+from conftest import SOON_S, take, worker
 from tasks import record, work_long, write_when_delivered
-
-SOON_S = 60
-
-
-@pytest.fixture
-def records(client: dwell.Client) -> dwell.Queue:
-    client.queue("noted").recall_matching(everything=True)
-    return client.queue("noted")
-
-
-def take(records: dwell.Queue, many: int) -> list[object]:
-    taken = []
-    with records.consume() as consumer:
-        for _ in range(many):
-            message = consumer.next(timeout=SOON_S)
-            assert message
-            with message:
-                taken.append(message.json()[0])
-    return taken
 
 
 def test_no_pending_task_is_lost_or_run_twice_when_its_worker_is_killed(
@@ -107,13 +88,6 @@ def test_tasks_can_use_client_in_forked_processes(records: dwell.Queue) -> None:
         for number in range(2):
             record.apply_async((number,), queue="forks")
         assert take(records, 2) == [0, 1]
-
-
-def test_task_revoked_without_workers_is_recalled(client: dwell.Client) -> None:
-    *revoked, kept = (record.apply_async((0,), queue="deserted", countdown=wait) for wait in (None, 3600, 3600))
-    for task in revoked:
-        task.revoke()
-    assert [message.id for message in client.queue("deserted").browse()] == [kept.id]
 
 
 def test_greenlet_worker_exits_with_error(client: dwell.Client, capfd: pytest.CaptureFixture[str]) -> None:

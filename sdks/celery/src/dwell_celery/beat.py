@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import copy
+import hashlib
+import unicodedata
 import uuid
 from datetime import timedelta
 from typing import Any
@@ -17,6 +19,7 @@ from dwell_celery.connection import Connection
 from dwell_celery.envelope import OutgoingMessage, ScheduleSpec
 
 _WEEK = 7
+_NAME_BYTES_MAX = 255
 _INTERVAL_MIN = timedelta(milliseconds=100)
 
 
@@ -42,7 +45,7 @@ class Scheduler(beat.Scheduler):
         prefix = f"celery-beat/{self.app.main}/"
         capturing = _CapturingChannel(connection)
         specs = {
-            prefix + entry.name: self._schedule_spec(prefix + entry.name, entry, capturing)
+            _schedule_name(prefix + entry.name): self._schedule_spec(prefix + entry.name, entry, capturing)
             for entry in self.schedule.values()
         }
         connection.broker.sync_schedules(prefix, specs)
@@ -91,6 +94,16 @@ class _CapturingChannel(Channel):
         """Stores the message in `captured` if it is a task."""
         if message.is_task:
             self.captured = exchange or "", routing_key or "", message
+
+
+def _schedule_name(name: str) -> str:
+    """Returns a valid, unique schedule name. Celery names an entry after its arguments, which can be any text."""
+    encoded = name.encode()
+    cleaned = "".join(" " if unicodedata.category(one) == "Cc" else one for one in name).encode()
+    if cleaned == encoded and len(encoded) <= _NAME_BYTES_MAX:
+        return name
+    suffix = "~" + hashlib.sha256(encoded).hexdigest()[:16]
+    return cleaned[: _NAME_BYTES_MAX - len(suffix)].decode(errors="ignore") + suffix
 
 
 def _recurrence(entry: Any) -> Recurrence:

@@ -1,4 +1,4 @@
-"""The transport's interface to Dwell. It uses only picklable values, so that other processes can call it."""
+"""The transport's interface to Dwell. Unless noted, it uses picklable values, so that other processes can call it."""
 
 from __future__ import annotations
 
@@ -9,9 +9,11 @@ from collections.abc import Mapping
 from typing import Any, Literal, TypeAlias
 
 import dwell
+from dwell import aio
 from dwell.blocking.loop import LOOP
 from dwell_celery.address import Address
 from dwell_celery.envelope import Delivery, OutgoingMessage, ScheduleSpec, delivery, options
+from dwell_celery.recall import RecalledTask, Selection, recall_tasks
 
 Disposition: TypeAlias = Literal["ack", "nack", "reject", "requeue"]
 """The action to take on a delivered message. Unlike "nack", "requeue" does not count as a delivery attempt."""
@@ -34,12 +36,13 @@ thread switch interval, which can delay the sending thread anyway.
 class Broker:
     """A thread-safe client, shared within a process by all connections to the same cluster.
 
-    Its methods raise exceptions from the `dwell` package.
+    Its methods raise exceptions from the `dwell` package. A `timeout_s` of None selects the client's `timeout`.
     """
 
     def __init__(self, address: Address) -> None:
         self._address = address
         self._client = dwell.connect(*address.servers, **dict(address.options))
+        self._clients_by_timeout: dict[float, dwell.Client] = {}
         self._numbers = itertools.count(1)
         self._consumers: dict[int, dwell.Consumer] = {}
         # For each queue, the settings it was last declared with and the monotonic time of that declaration.
@@ -50,23 +53,32 @@ class Broker:
 
     def check(self, timeout_s: float) -> None:
         """Checks that a node responds within `timeout_s`."""
-        brief: dict[str, Any] = dict(self._address.options) | {"timeout": timeout_s}
-        with (
-            dwell.connect(*self._address.servers, **brief) as client,
-            contextlib.suppress(dwell.NotFound, dwell.PermissionDenied),
-        ):
+        with self._connect(timeout_s) as client, contextlib.suppress(dwell.NotFound, dwell.PermissionDenied):
             client.queue("celery").describe()
+
+    def _connect(self, timeout_s: float) -> dwell.Client:
+        arguments: dict[str, Any] = dict(self._address.options) | {"timeout": timeout_s}
+        return dwell.connect(*self._address.servers, **arguments)
+
+    def _within(self, timeout_s: float | None) -> dwell.Client:
+        """Returns a client with the given timeout. Abandoning a call instead would let it take effect much later."""
+        if timeout_s is None:
+            return self._client
+        # Rounding bounds the number of clients if the application computes its timeouts.
+        rounded_s = max(round(float(f"{timeout_s:.2g}"), 1), 0.1)
+        clients = self._clients_by_timeout
+        return clients.get(rounded_s) or clients.setdefault(rounded_s, self._connect(rounded_s))
 
     # Queues and exchanges
 
-    def declare_queue(self, name: str, settings: dwell.QueueSettings) -> None:
+    def declare_queue(self, name: str, settings: dwell.QueueSettings, timeout_s: float | None) -> None:
         """Declares a queue. If `settings` is empty, an existing queue is accepted with its current settings."""
         now = time.monotonic()
         declared, declared_at = self._declared.get(name, (None, 0.0))
         if declared == settings and now < declared_at + _DECLARATION_CACHE_S:
             return
         try:
-            self._client.queue(name).declare(**settings)
+            self._within(timeout_s).queue(name).declare(**settings)
         except dwell.AlreadyExists:
             if settings:
                 raise
@@ -88,18 +100,20 @@ class Broker:
         """Recalls all ready and scheduled messages and returns their count."""
         return self._client.queue(queue).recall_matching(everything=True).mutated
 
-    def declare_exchange(self, name: str, kind: Any, alternate: str) -> None:
+    def declare_exchange(self, name: str, kind: Any, alternate: str, timeout_s: float | None) -> None:
         """See `dwell.Exchange.declare`."""
-        self._client.exchange(name).declare(kind, alternate=alternate)
+        self._within(timeout_s).exchange(name).declare(kind, alternate=alternate)
 
     def delete_exchange(self, name: str, if_unused: bool) -> None:
         """Deletes an exchange if it exists."""
         with contextlib.suppress(dwell.NotFound):
             self._client.exchange(name).delete(if_unused=if_unused)
 
-    def bind(self, exchange: str, queue: str, key: str, headers: Mapping[str, str], match_any: bool) -> None:
+    def bind(
+        self, exchange: str, queue: str, key: str, headers: Mapping[str, str], match_any: bool, timeout_s: float | None
+    ) -> None:
         """See `dwell.Exchange.bind`."""
-        self._client.exchange(exchange).bind(queue, key, headers=headers, match_any=match_any)
+        self._within(timeout_s).exchange(exchange).bind(queue, key, headers=headers, match_any=match_any)
 
     def unbind(self, exchange: str, queue: str, key: str, headers: Mapping[str, str], match_any: bool) -> None:
         """See `dwell.Exchange.unbind`."""
@@ -107,17 +121,20 @@ class Broker:
 
     # Messages
 
-    def publish(self, exchange: str, key: str, outgoing: OutgoingMessage, mandatory: bool) -> None:
+    def publish(
+        self, exchange: str, key: str, outgoing: OutgoingMessage, mandatory: bool, timeout_s: float | None
+    ) -> None:
         """Publishes a message and waits until it is stored.
 
         A missing queue is an error only for tasks and mandatory messages. Other messages, such as results for a caller
         that has exited, are dropped.
         """
+        client = self._within(timeout_s)
         if exchange:
-            self._client.exchange(exchange).publish(outgoing.body, key, mandatory=mandatory, **options(outgoing))
+            client.exchange(exchange).publish(outgoing.body, key, mandatory=mandatory, **options(outgoing))
             return
         try:
-            self._client.queue(key).publish(outgoing.body, **options(outgoing))
+            client.queue(key).publish(outgoing.body, **options(outgoing))
         except dwell.NotFound:
             if mandatory or outgoing.is_task:
                 raise
@@ -132,29 +149,27 @@ class Broker:
             if spec.delay_s:
                 more["delay"] = spec.delay_s
             schedule = self._client.schedule(name)
-            schedule.declare(spec.when, spec.key, spec.outgoing.body, exchange=spec.exchange, replace=True, **more)
+            try:
+                schedule.declare(spec.when, spec.key, spec.outgoing.body, exchange=spec.exchange, replace=True, **more)
+            except dwell.InvalidArgument as error:
+                raise dwell.InvalidArgument(f"beat_schedule[{name.removeprefix(prefix)!r}]: {error}") from error
         for info in list(self._client.schedules(prefix)):
             if info.name not in specs:
                 with contextlib.suppress(dwell.NotFound):
                     self._client.schedule(info.name).delete()
 
-    def deliver_now(self, queue: str, id: str) -> None:
-        """Makes a scheduled message ready immediately."""
-        with contextlib.suppress(dwell.NotFound):
-            self._client.queue(queue).reschedule(id=id, delay=0)
+    def nonempty_queues(self) -> list[str]:
+        """Returns the names of the queues that have scheduled, ready or leased messages."""
+        return [info.name for info in self._client.queues() if info.scheduled or info.ready or info.leased]
 
-    def recall_if_no_consumers(self, queue: str, ids: list[str]) -> None:
-        """Recalls messages by ID, unless the queue has consumers or the user lacks the recall permission."""
-        with contextlib.suppress(dwell.NotFound, dwell.PermissionDenied):
-            info = self._client.queue(queue).describe()
-            if not info.consumers and (info.scheduled or info.ready):
-                for task in ids:
-                    self._client.queue(queue).recall(id=task)
+    def recall_tasks(self, queue: str, selection: Selection) -> list[RecalledTask]:
+        """See `dwell_celery.recall.recall_tasks`."""
+        return recall_tasks(self._client.queue(queue), selection)
 
     def fetch(self, queue: str) -> Delivery | None:
         """Returns the next ready message, or None if there is none."""
         message = self._client.queue(queue).receive()
-        return self._track(0, message) if message else None
+        return self.track(0, message) if message else None
 
     def consume(self, queue: str, prefetch: int, session_timeout: Any) -> int:
         """Starts a consumer and returns a number that identifies it in later calls."""
@@ -169,7 +184,11 @@ class Broker:
         Returns None if the consumer was stopped. If the consumer failed, raises the error that caused the failure.
         """
         message = self._consumers[consumer].next()
-        return self._track(consumer, message) if message else None
+        return self.track(consumer, message) if message else None
+
+    def stream(self, consumer: int) -> aio.Consumer:
+        """Returns a consumer for use on the client's event loop. Not available to other processes."""
+        return self._consumers[consumer]._inner
 
     def stop(self, consumer: int) -> None:
         """Stops deliveries to a consumer. Messages already delivered can still be settled."""
@@ -192,13 +211,15 @@ class Broker:
             case "ack":
                 LOOP.call_soon(message._inner.auto_settle, None, _LINGER_S if len(self._held) >= _BACKLOG else 0)
             case "nack":
-                message.__exit__(dwell.Retry, dwell.Retry(), None)
+                # `dwell.Retry` would add a delay that kombu does not expect.
+                message.__exit__(Exception, Exception("requeued by a Celery worker"), None)
             case "reject":
                 message.__exit__(dwell.Reject, dwell.Reject("rejected by a Celery worker"), None)
             case "requeue":
                 message.__exit__(GeneratorExit, GeneratorExit(), None)
 
-    def _track(self, consumer: int, message: dwell.Message) -> Delivery:
+    def track(self, consumer: int, message: dwell.Message) -> Delivery:
+        """Assigns a delivery tag to a message. Not available to other processes."""
         tag = next(self._numbers)
         self._held[tag] = (consumer, message)
         return delivery(tag, message)

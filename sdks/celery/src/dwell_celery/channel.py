@@ -11,9 +11,15 @@ from typing import TYPE_CHECKING, Any
 from amqp.protocol import queue_declare_ok_t
 from kombu.transport import base
 
+import dwell
+from dwell.blocking.loop import LOOP
 from dwell_celery import arguments as queue_arguments
+from dwell_celery.dispatcher import Dispatcher, Feed
 from dwell_celery.envelope import Delivery, OutgoingMessage
-from dwell_celery.revoke_offline import recall_revoked
+from dwell_celery.revoke import recall_revoked
+from dwell_celery.slots import Claim
+from dwell_celery.timeouts import publish_timeout
+from dwell_celery.workers import dispatcher_for
 
 if TYPE_CHECKING:
     from dwell_celery.connection import Connection
@@ -39,6 +45,8 @@ class Channel(base.StdChannel):
         self._inbox = connection.inbox
         self._session_timeout = connection.session_timeout
         self._consumers: dict[str, _Consumer] = {}
+        # The consumers that receive a worker's tasks, by consumer tag.
+        self._feeds: dict[str, tuple[Dispatcher, Feed]] = {}
         self._cancelled: list[int] = []
         self._prefetch = 0
         # The delivery tags of unsettled messages. The dict serves as an ordered set, in delivery order.
@@ -62,7 +70,9 @@ class Channel(base.StdChannel):
         if passive:
             return queue_declare_ok_t(queue, *self._broker.count(queue))
         name = queue or f"celery-{uuid.uuid4()}"
-        self._broker.declare_queue(name, queue_arguments.settings(arguments or {}, auto_delete=auto_delete))
+        settings = queue_arguments.settings(arguments or {}, auto_delete=auto_delete)
+        with publish_timeout() as timeout_s:
+            self._broker.declare_queue(name, settings, timeout_s)
         return queue_declare_ok_t(name, 0, 0)
 
     def queue_delete(self, queue: str, if_unused: bool = False, if_empty: bool = False, **_: Any) -> int:
@@ -77,7 +87,8 @@ class Channel(base.StdChannel):
         self, exchange: str, type: str = "direct", arguments: Mapping[str, Any] | None = None, **_: Any
     ) -> None:
         """Declares an exchange. All exchanges are durable."""
-        self._broker.declare_exchange(exchange, type, (arguments or {}).get("alternate-exchange", ""))
+        with publish_timeout() as timeout_s:
+            self._broker.declare_exchange(exchange, type, (arguments or {}).get("alternate-exchange", ""), timeout_s)
 
     def exchange_delete(self, exchange: str, if_unused: bool = False, **_: Any) -> None:
         """Deletes an exchange and its bindings."""
@@ -93,7 +104,8 @@ class Channel(base.StdChannel):
     ) -> None:
         """Binds a queue to an exchange. Every queue is implicitly bound to the default exchange."""
         if exchange:
-            self._broker.bind(exchange, queue, routing_key or "", *_conditions(arguments))
+            with publish_timeout() as timeout_s:
+                self._broker.bind(exchange, queue, routing_key or "", *_conditions(arguments), timeout_s)
 
     def queue_unbind(
         self,
@@ -132,8 +144,9 @@ class Channel(base.StdChannel):
         self, message: OutgoingMessage, exchange: str = "", routing_key: str = "", mandatory: bool = False, **_: Any
     ) -> None:
         """Publishes a message and waits until it is stored."""
-        self._broker.publish(exchange or "", routing_key or "", message, mandatory)
         recall_revoked(self._broker, exchange or "", message)
+        with publish_timeout() as timeout_s:
+            self._broker.publish(exchange or "", routing_key or "", message, mandatory, timeout_s)
 
     # Consuming
 
@@ -151,13 +164,36 @@ class Channel(base.StdChannel):
     ) -> str:
         """Starts a consumer and returns its tag. `drain_events` passes each message to `callback`."""
         tag = consumer_tag or uuid.uuid4().hex
-        prefetch = min(self._prefetch or _PREFETCH_MAX, _PREFETCH_MAX)
-        number = self._broker.consume(queue, prefetch, self._session_timeout)
+        dispatcher = dispatcher_for(callback)
+        prefetch = max(self._prefetch or _PREFETCH_MAX, dispatcher.slots.capacity() if dispatcher else 1)
+        number = self._broker.consume(queue, min(prefetch, _PREFETCH_MAX), self._session_timeout)
         self._consumers[tag] = _Consumer(number, queue, no_ack, callback)
         if no_ack:
             self.no_ack_consumers.add(tag)
-        threading.Thread(target=self._listen, args=(tag, number), name=f"dwell {queue}", daemon=True).start()
+        if dispatcher:
+            self._feed_worker(dispatcher, tag, number)
+        else:
+            threading.Thread(target=self._listen, args=(tag, number), name=f"dwell {queue}", daemon=True).start()
         return tag
+
+    def _feed_worker(self, dispatcher: Dispatcher, tag: str, number: int) -> None:
+        stream = self._broker.stream(number)
+
+        def fail(error: Exception) -> None:
+            self._inbox.put((self, tag, error))
+
+        def deliver(message: dwell.Message) -> None:
+            try:
+                delivery = self._broker.track(number, message)
+            except Exception as error:
+                fail(error)
+                return
+            dispatcher.slots.claim(delivery.tag, Claim(message, keeps_lease=stream.on_demand or bool(message.group)))
+            self._inbox.put((self, tag, delivery))
+
+        feed = Feed(stream, deliver, fail)
+        self._feeds[tag] = dispatcher, feed
+        LOOP.run(dispatcher.add(feed))
 
     def _listen(self, tag: str, number: int) -> None:
         try:
@@ -175,14 +211,20 @@ class Channel(base.StdChannel):
         if isinstance(message, Exception):
             if consumer:
                 raise message
-        elif consumer is None:
-            self._broker.settle(message.tag, "requeue")
-        elif consumer.no_ack:
-            self._broker.settle(message.tag, "ack")
-            consumer.callback(message)
-        else:
-            self._unsettled[message.tag] = None
-            consumer.callback(message)
+            return
+        dispatcher, _ = self._feeds.get(tag, (None, None))
+        try:
+            if consumer is None:
+                self._broker.settle(message.tag, "requeue")
+            elif consumer.no_ack:
+                self._broker.settle(message.tag, "ack")
+                consumer.callback(message)
+            else:
+                self._unsettled[message.tag] = None
+                consumer.callback(message)
+        finally:
+            if dispatcher:
+                dispatcher.slots.release_claim(message.tag)
 
     def message_to_python(self, message: Delivery) -> base.Message:
         """Converts a delivery to a kombu message."""
@@ -207,11 +249,14 @@ class Channel(base.StdChannel):
         if consumer is None:
             return
         self.no_ack_consumers.discard(consumer_tag)
+        if consumer_tag in self._feeds:
+            dispatcher, feed = self._feeds[consumer_tag]
+            LOOP.run(dispatcher.remove(feed))
         self._broker.stop(consumer.number)
         self._cancelled.append(consumer.number)
         for _channel, _tag, message in self._inbox.remove(lambda item: item[:2] == (self, consumer_tag)):
-            if isinstance(message, Delivery):
-                self._broker.settle(message.tag, "requeue")
+            self.deliver(consumer_tag, message)
+        self._feeds.pop(consumer_tag, None)
         if not self._unsettled:
             self._close_cancelled()
 

@@ -15,8 +15,12 @@ from celery.utils.time import maybe_iso8601
 from kombu.utils.json import dumps, loads
 
 import dwell
+from dwell.received import Content
 from dwell.schedules import Recurrence
 
+STAMPED = {"kombu-stamped": "true"}
+"""The header that marks tasks with stamps, so that the broker can skip all other messages in a search."""
+_GROUP_HEADER = "x-dwell-group"
 _METADATA_HEADER = "kombu"
 """The header that holds the JSON-encoded metadata."""
 _PROPERTIES = {"delivery_mode", "timestamp", "type", "user_id", "app_id"}
@@ -98,36 +102,58 @@ def options(outgoing: OutgoingMessage) -> dwell.MessageOptions:
     # Omit an ETA in the past. It would have no effect, and the server rejects times that are too far in the past.
     if eta and eta > datetime.now(timezone.utc):
         found["at"] = eta
+    if (group := outgoing.headers.get(_GROUP_HEADER)) is not None:
+        found["group"] = str(group)
+    if outgoing.is_task and outgoing.headers.get("stamps"):
+        texts |= STAMPED
     kept = {name: value for name, value in properties.items() if name in _PROPERTIES}
     rest = {"headers": others, "properties": kept, "encoding": outgoing.content_encoding}
     found["headers"] = texts | {_METADATA_HEADER: dumps(rest)}
     return found
 
 
-def delivery(tag: int, message: dwell.Message) -> Delivery:
+def is_from_transport(message: Content) -> bool:
+    """Returns whether this transport published the message, in which case the broker enforces its ETA."""
+    return _METADATA_HEADER in message.headers
+
+
+def as_published(message: Content) -> OutgoingMessage:
     """Converts a Dwell message for kombu. The message need not have been published by kombu."""
-    headers: dict[str, Any] = message.headers
+    headers = {name: value for name, value in message.headers.items() if name not in STAMPED}
     rest = loads(headers.pop(_METADATA_HEADER, "{}"))
-    correlation_id = message.correlation_id
-    if "id" in headers and headers.pop("dwell-schedule", None):
-        # A schedule publishes the same message every time it fires, but each run needs its own task ID. Remove the
-        # schedule headers, so that a retry of the task is not mistaken for a new run.
-        headers.pop("dwell-schedule-due-ms", None)
-        firing = f"{headers['id']} {message.published_at} {message.sequence}"
-        correlation_id = headers["id"] = headers["root_id"] = str(uuid5(NAMESPACE_OID, firing))
     properties = rest.get("properties", {}) | {
-        "correlation_id": correlation_id or None,
+        "correlation_id": message.correlation_id or None,
         "reply_to": message.reply_to or None,
         "message_id": message.id or None,
         "priority": message.priority,
     }
-    return Delivery(
-        tag=tag,
+    return OutgoingMessage(
         body=message.body,
         headers=headers | rest.get("headers", {}),
         properties=properties,
         content_type=message.content_type,
         content_encoding=rest.get("encoding", "utf-8"),
+        priority=message.priority,
+    )
+
+
+def delivery(tag: int, message: dwell.Message) -> Delivery:
+    """Converts a delivered message for kombu."""
+    published = as_published(message)
+    headers, properties = published.headers, published.properties
+    if "id" in headers and headers.pop("dwell-schedule", None):
+        # A schedule publishes the same message every time it fires, but each run needs its own task ID. Remove the
+        # schedule headers, so that a retry of the task is not mistaken for a new run.
+        headers.pop("dwell-schedule-due-ms", None)
+        firing = f"{headers['id']} {message.published_at} {message.sequence}"
+        properties["correlation_id"] = headers["id"] = headers["root_id"] = str(uuid5(NAMESPACE_OID, firing))
+    return Delivery(
+        tag=tag,
+        body=published.body,
+        headers=headers,
+        properties=properties,
+        content_type=published.content_type,
+        content_encoding=published.content_encoding,
         exchange=message.exchange,
         key=message.key,
         redelivered=message.attempt > 1,

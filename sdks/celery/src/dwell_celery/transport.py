@@ -7,12 +7,13 @@ from typing import Any
 from kombu.transport import base
 
 import dwell
-from dwell_celery import address, revoke_scheduled
+from dwell_celery import address, timeouts, workers
 from dwell_celery.channel import Channel
 from dwell_celery.connection import Connection
 from dwell_celery.registry import get_broker
 
-revoke_scheduled.prepare()
+timeouts.install()
+workers.install()
 
 
 class Transport(base.Transport):
@@ -33,7 +34,8 @@ class Transport(base.Transport):
     def establish_connection(self) -> Connection:
         """Connects to the cluster. Raises `dwell.Unavailable` if no node responds within `connect_timeout`."""
         broker = get_broker(address.parse_address(self.client))
-        broker.check(self.client.connect_timeout or 5)
+        with timeouts.publish_timeout() as timeout_s:
+            broker.check(timeout_s or self.client.connect_timeout or 5)
         return Connection(self.client, broker, (self.client.transport_options or {}).get("session_timeout", 0))
 
     def verify_connection(self, connection: Connection) -> bool:
