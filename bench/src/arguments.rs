@@ -100,7 +100,7 @@ pub struct RunArguments {
     /// Backlog sizes for the backlog workload (group `c`), in messages
     #[arg(long, value_delimiter = ',', value_parser = parse_count, default_value = "1m")]
     pub depth: Vec<u64>,
-    /// Backlog sizes for the delayed-message workloads (group `d`), in messages
+    /// Backlog sizes for the delayed-message and job workloads (groups `d` and `g`), in messages
     #[arg(long, value_delimiter = ',', value_parser = parse_count, default_value = "1m")]
     pub pending: Vec<u64>,
     /// Number of messages that become due within one second in the burst workload (group `d`)

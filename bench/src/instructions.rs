@@ -7,6 +7,7 @@ mod entries;
 mod baseline;
 mod hot_path;
 mod machine;
+mod jobs;
 mod table;
 
 use std::path::PathBuf;

@@ -8,7 +8,7 @@ use tempfile::TempDir;
 use crate::arguments::{QuickArguments, RATE, RunArguments};
 use crate::assignment::Kind;
 use crate::results::{self, Line, Outcome, Results};
-use crate::workloads::{Backlog, Contestant, Failover, Fault, Group, Idle, Throughput, Workload, delay_suite};
+use crate::workloads::{Backlog, Contestant, Failover, Fault, Group, Idle, Jobs, Throughput, Workload, delay_suite};
 
 /// The number of connections in the idle-connection workload.
 const IDLE_CONNECTIONS: usize = 5000;
@@ -67,6 +67,7 @@ fn group_workloads(group: Group, arguments: &RunArguments) -> Vec<Workload> {
             [Fault::Kill, Fault::Freeze, Fault::Cut].map(failover).into()
         }
         Group::F => vec![Workload::Idle(Idle { connections: IDLE_CONNECTIONS })],
+        Group::G => Jobs::all(&arguments.pending, arguments.seconds).into_iter().map(Workload::Jobs).collect(),
     }
 }
 

@@ -1,4 +1,4 @@
-//! The benchmark workloads. They are organized into groups `a` to `f`, which `bench/README.md` describes.
+//! The benchmark workloads. They are organized into groups `a` to `g`, which `bench/README.md` describes.
 
 pub mod delay_suite;
 mod contestant;
@@ -8,6 +8,7 @@ mod backlog;
 pub mod delays;
 pub mod failover;
 mod idle;
+mod jobs;
 mod measure;
 mod throughput;
 
@@ -23,6 +24,7 @@ pub use self::backlog::Backlog;
 pub use self::delays::{Lateness, Operations};
 pub use self::failover::{Failover, Fault};
 pub use self::idle::Idle;
+pub use self::jobs::Jobs;
 pub use self::throughput::Throughput;
 
 /// A group of workloads.
@@ -40,6 +42,8 @@ pub enum Group {
     E,
     /// Idle AMQP connections.
     F,
+    /// Jobs: replace by ID and message history.
+    G,
 }
 
 /// A benchmark that runs in isolation on a new cluster.
@@ -57,6 +61,8 @@ pub enum Workload {
     Failover(Failover),
     /// Measures the cost of idle connections (group `f`).
     Idle(Idle),
+    /// Measures the cost of replace by ID or message history (group `g`).
+    Jobs(Jobs),
 }
 
 impl Workload {
@@ -69,6 +75,7 @@ impl Workload {
             Workload::Operations(workload) => workload.name(),
             Workload::Failover(workload) => workload.name(),
             Workload::Idle(workload) => workload.name(),
+            Workload::Jobs(workload) => workload.name(),
         }
     }
 
@@ -79,6 +86,7 @@ impl Workload {
             Workload::Lateness(workload) => workload.supports(kind),
             Workload::Operations(workload) => workload.supports(kind),
             Workload::Idle(_) => Idle::supports(kind),
+            Workload::Jobs(_) => kind == Kind::Dwell,
         }
     }
 
@@ -91,6 +99,7 @@ impl Workload {
             Workload::Operations(workload) => workload.measure(contestant, directory).await,
             Workload::Failover(workload) => workload.measure(contestant, directory).await,
             Workload::Idle(workload) => workload.measure(contestant, directory).await,
+            Workload::Jobs(workload) => workload.measure(contestant, directory).await,
         }
     }
 }

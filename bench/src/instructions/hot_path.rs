@@ -3,7 +3,7 @@
 use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
 
-use super::{broker, entries, machine};
+use super::{broker, entries, jobs, machine};
 
 /// The number of rounds in each of the two runs of a hot path. Subtracting one run's instruction count from the other's
 /// cancels out fixed costs such as startup and shutdown.
@@ -27,6 +27,18 @@ pub enum HotPath {
     DecodeEntry,
     /// Publish, consume and acknowledge messages end to end, with a client and a server.
     PublishAndConsume,
+    /// Store delayed messages without IDs. This is the reference for the replace paths.
+    PublishDelayed,
+    /// Replace the same 64 delayed messages repeatedly.
+    ReplaceHot,
+    /// Publish delayed messages with the replace action and new IDs.
+    ReplaceNew,
+    /// Replace delayed messages that are scattered over a backlog of 32,768.
+    ReplaceBacklog,
+    /// Store, deliver and acknowledge messages with IDs in the state machine, with history disabled.
+    HistoryOff,
+    /// Store, deliver and acknowledge messages with IDs in the state machine, with a history at its size limit.
+    HistoryOn,
 }
 
 impl HotPath {
@@ -55,6 +67,12 @@ impl HotPath {
             HotPath::EncodeEntry => entries::encode(prepared, messages),
             HotPath::DecodeEntry => entries::decode(prepared, messages),
             HotPath::PublishAndConsume => broker::publish_and_consume(messages),
+            HotPath::PublishDelayed => jobs::publish_delayed(prepared, messages),
+            HotPath::ReplaceHot => jobs::replace(prepared, messages, machine::BATCH),
+            HotPath::ReplaceNew => jobs::replace(prepared, messages, 0),
+            HotPath::ReplaceBacklog => jobs::replace(prepared, messages, 512 * machine::BATCH),
+            HotPath::HistoryOff => jobs::history(prepared, messages, false),
+            HotPath::HistoryOn => jobs::history(prepared, messages, true),
         }
     }
 }

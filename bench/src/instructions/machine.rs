@@ -9,36 +9,40 @@ use std::mem::forget;
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
 use dwell_machine::{
-    Ack, Applied, Attach, Command, Content, DeclareQueue, Effect, Lease, Machine, MemoryStore, Publish, PublishMessage,
-    QueueSettings, Release, Reply,
+    Ack, Applied, Attach, Command, Content, DeclareQueue, Effect, HistorySettings, Lease, Machine, MemoryStore,
+    Publish, PublishMessage, QueueSettings, Release, Reply,
 };
 
 /// The number of messages per command. This batch size is typical for a client with many publishes in flight.
 pub const BATCH: u64 = 64;
 const BODY_BYTES: usize = 1024;
-const QUEUE: &str = "orders";
+pub const QUEUE: &str = "orders";
 const START_MS: u64 = 1_800_000_000_000;
 /// The longest delay of any message in a batch.
 const DELAY_MS_MAX: u64 = 1000 + BATCH;
 
 /// A single-queue state machine and its store.
-struct Replica {
-    machine: Machine,
+pub struct Replica {
+    pub machine: Machine,
     store: MemoryStore,
-    now_ms: u64,
+    pub now_ms: u64,
 }
 
 impl Replica {
-    fn new() -> anyhow::Result<Replica> {
+    pub fn new() -> anyhow::Result<Replica> {
+        Replica::with_history(None)
+    }
+
+    pub fn with_history(history: Option<HistorySettings>) -> anyhow::Result<Replica> {
         let store = MemoryStore::default();
         let mut replica = Replica { machine: Machine::open(&store)?, store, now_ms: START_MS };
         replica.apply(Command::adopt_current_format())?;
-        let settings = QueueSettings { lease_timeout_ms: 30_000, ..QueueSettings::default() };
+        let settings = QueueSettings { lease_timeout_ms: 30_000, history, ..QueueSettings::default() };
         replica.apply(Command::DeclareQueue(DeclareQueue { queue: QUEUE.into(), settings, ..Default::default() }))?;
         Ok(replica)
     }
 
-    fn apply(&mut self, command: Command) -> anyhow::Result<Applied> {
+    pub fn apply(&mut self, command: Command) -> anyhow::Result<Applied> {
         let applied = self.machine.apply(&mut self.store, self.now_ms, vec![command])?;
         match applied.replies.first() {
             Some(Reply::Refused(refusal)) => Err(refusal.clone().into()),
@@ -92,7 +96,7 @@ pub fn deliver_and_ack(prepared: u64, messages: u64) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn attach() -> Command {
+pub fn attach() -> Command {
     Command::Attach(Attach {
         queue: QUEUE.into(),
         consumer_id: "consumer".into(),
@@ -105,7 +109,7 @@ fn attach() -> Command {
     })
 }
 
-fn leases(effects: &[Effect]) -> impl Iterator<Item = Lease> {
+pub fn leases(effects: &[Effect]) -> impl Iterator<Item = Lease> {
     effects.iter().filter_map(|effect| match effect {
         Effect::Deliver { delivery, .. } => Some(Lease { sequence: delivery.sequence, token: delivery.token }),
         _ => None,

@@ -62,6 +62,8 @@ pub(super) async fn open(
     options: ConsumeOptions,
 ) -> Option<Consumer> {
     let options = options.consumer_id(consumer_id).session_timeout(Duration::from_millis(session_timeout_ms));
+    // An on-demand consumer requeues unclaimed deliveries by itself, which the history would not record.
+    let options = options.always_prefetch(true);
     let call = Call::OpenConsumer { queue: queue.into(), consumer: consumer_id.into(), session_timeout_ms };
     let opened = actor.perform(call, OPEN_TIMEOUT, actor.client.consume(queue, options), |_| Answer::Done).await;
     if opened.is_none() {

@@ -150,7 +150,8 @@ async fn read_all(client: &Client, queue: &str) -> Result<Vec<Found>, Error> {
     ];
     let mut found = Vec::new();
     for (browsed, state) in states {
-        let mut messages = client.browse(queue, browsed, BrowseOptions::default().page_size(1000)).boxed();
+        let mut messages =
+            client.browse(queue, browsed, BrowseOptions::default().with_bodies(false).page_size(1000)).boxed();
         while let Some(stored) = messages.try_next().await? {
             let message = stored.message.unwrap_or_default();
             found.push(Found {

@@ -10,6 +10,7 @@ pub mod disk;
 pub mod network;
 pub mod node;
 mod amqp;
+pub mod jobs;
 pub mod faults;
 pub mod reconfiguration;
 pub mod epilogue;

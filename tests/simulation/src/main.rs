@@ -97,7 +97,7 @@ fn main() -> anyhow::Result<ExitCode> {
         summary.confirmed,
         summary.delivered,
         summary.redelivered,
-        outcome.report.violations.len(),
+        outcome.violations().len(),
         outcome.failure.is_none(),
         outcome.elapsed.as_secs_f64(),
         outcome.fingerprint(),
@@ -136,5 +136,6 @@ fn write_history(outcome: &Outcome, directory: &std::path::Path) -> anyhow::Resu
     fs::create_dir_all(directory)?;
     outcome.history.write_edn(&mut BufWriter::new(fs::File::create(directory.join("history.edn"))?))?;
     outcome.history.write_json(&mut BufWriter::new(fs::File::create(directory.join("history.jsonl"))?))?;
+    fs::write(directory.join("jobs.txt"), format!("{:#?}\n", outcome.jobs))?;
     Ok(())
 }

@@ -27,6 +27,7 @@ use crate::clock::true_time_of_day_ms;
 use crate::disk::Behaviour;
 use crate::epilogue::Epilogue;
 use crate::faults::{Planned, plan};
+use crate::jobs::{self, Jobs, Observations};
 use crate::node::{connect, host_name};
 use crate::reconfiguration::Changes;
 use crate::testbed::{SimulatedTestbed, draw_scenario};
@@ -95,6 +96,8 @@ pub struct Outcome {
     pub history: History,
     /// The result of checking the history for violations.
     pub report: Report,
+    /// The observations of the jobs workload. Empty if that workload did not finish.
+    pub jobs: Vec<Observations>,
     /// The reason that the run did not finish, or `None` if it finished.
     pub failure: Option<String>,
     /// The duration of the run, in simulated time.
@@ -104,7 +107,12 @@ pub struct Outcome {
 impl Outcome {
     /// Returns true if the run finished, no checks were skipped, and all checks passed.
     pub fn is_valid(&self) -> bool {
-        self.failure.is_none() && self.report.is_valid() && self.report.unchecked.is_empty()
+        self.failure.is_none() && self.violations().is_empty() && self.report.unchecked.is_empty()
+    }
+
+    /// Returns a description of each violation in either workload.
+    pub fn violations(&self) -> Vec<String> {
+        self.report.violations.iter().map(ToString::to_string).chain(self.jobs.iter().flat_map(jobs::check)).collect()
     }
 
     /// Returns a hash of the history, used to check that two runs are identical.
@@ -113,6 +121,7 @@ impl Outcome {
         for event in &self.history.events {
             format!("{event:?}").hash(&mut hasher);
         }
+        format!("{:?}", self.jobs).hash(&mut hasher);
         hasher.finish()
     }
 }
@@ -129,7 +138,7 @@ impl fmt::Display for Outcome {
         if let Some(failure) = &self.failure {
             writeln!(formatter, "UNFINISHED {failure}")?;
         }
-        for violation in &self.report.violations {
+        for violation in self.violations() {
             writeln!(formatter, "VIOLATION {violation}")?;
         }
         for unchecked in &self.report.unchecked {
@@ -181,8 +190,11 @@ impl Trial {
         let workload = Workload::new(random.random(), pace.load, PROCESSES, pace.rate, Arc::new(gateways));
         let epilogue = self.epilogue.or(Epilogue::draw(&mut random).filter(|_| self.faults));
         let scenario = self.scenario.or(draw_scenario(&mut random).filter(|_| self.faults && epilogue.is_none()));
+        let observed_jobs = Arc::new(Mutex::new(Vec::new()));
         let clients = Clients {
             workload,
+            jobs: Jobs::draw(&mut random, pace.load, hosts.clone()),
+            observed_jobs: observed_jobs.clone(),
             epilogue,
             scenario,
             testbed: SimulatedTestbed::new(&world),
@@ -225,13 +237,16 @@ impl Trial {
         let history = recorder.history();
         let report = check_all(&history);
         let failure = failure.lock().take().map(|error| format!("{error:#}"));
-        Ok(Outcome { nodes, plan, changes, history, report, failure, elapsed })
+        let jobs = std::mem::take(&mut *observed_jobs.lock());
+        Ok(Outcome { nodes, plan, changes, history, report, jobs, failure, elapsed })
     }
 }
 
 /// The client side of a run, which executes on its own simulated host.
 struct Clients {
     workload: Workload,
+    jobs: Jobs,
+    observed_jobs: Arc<Mutex<Vec<Observations>>>,
     epilogue: Option<Epilogue>,
     /// The scripted failure scenario to run at the end. If set, it runs instead of `epilogue`.
     scenario: Option<Scenario>,
@@ -292,6 +307,7 @@ impl Clients {
     async fn prepare(&self, client: &Client) -> anyhow::Result<()> {
         let prepared = tokio::time::timeout(TIMEOUT, self.workload.prepare(client, &self.recorder)).await;
         prepared.context("no leader was elected")?.context("cannot prepare the workload")?;
+        self.jobs.prepare(client).await?;
         self.begun.send_replace(true);
         Ok(())
     }
@@ -300,7 +316,7 @@ impl Clients {
         self.is_healed.clone().wait_for(|healed| *healed).await.map(drop).context("the simulation is over")
     }
 
-    /// Runs the workload concurrently with the membership changes and `beside`, then consumes all remaining messages.
+    /// Runs the workloads concurrently with the membership changes and `beside`, then consumes all remaining messages.
     /// Unfinished membership changes are retried after `beside` completes.
     async fn work(
         &self,
@@ -323,8 +339,10 @@ impl Clients {
             }
             anyhow::Ok(())
         };
-        let ((), finished, changed) = tokio::join!(load.clone(), finishing, changing);
+        let jobs = self.jobs.run(administrator.namespace(), &self.is_healed);
+        let ((), finished, changed, observed) = tokio::join!(load.clone(), finishing, changing, jobs);
         changed?;
+        *self.observed_jobs.lock() = observed?;
         let finished = finished?;
         if !finished {
             anyhow::bail!("the queues failed to drain: {}", describe_leases(administrator).await?);
@@ -370,7 +388,8 @@ async fn describe_leases(client: &Client) -> anyhow::Result<String> {
     let mut lines = Vec::new();
     for queue in client.list_queues("").await? {
         let name = queue.name;
-        let mut leased = client.browse(&name, MessageState::Leased, BrowseOptions::default()).boxed();
+        let mut leased =
+            client.browse(&name, MessageState::Leased, BrowseOptions::default().with_bodies(false)).boxed();
         while let Some(stored) = leased.try_next().await? {
             let sequence = stored.handle.map_or(0, |handle| handle.sequence);
             lines.push(format!(

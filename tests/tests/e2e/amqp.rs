@@ -6,6 +6,7 @@ mod closing;
 mod consumers;
 mod dead_letters;
 mod delays;
+mod jobs;
 mod limits;
 mod permissions;
 mod topology;

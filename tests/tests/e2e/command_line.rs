@@ -1,5 +1,6 @@
 //! Tests the CLI's exit codes and error messages.
 
+use std::io::Read as _;
 use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
 
@@ -68,11 +69,9 @@ async fn failed_settlements_set_the_exit_status() {
     // The message body is larger than the pipe buffer, so the command blocks while printing it. The message is
     // therefore not acknowledged until the test reads the output.
     let large = client.publish_one(PublishMessage::new("orders", "x".repeat(1 << 20))).await.unwrap();
-    let consuming = shell.start("consume orders --count 1");
-    until("the command has leased the message", async || {
-        client.describe_queue("orders").await.unwrap().counts.unwrap().leased == 1
-    })
-    .await;
+    let mut consuming = shell.start("consume orders --count 1");
+    // Wait until printing starts, because a delivery that is revoked before then is dropped.
+    tokio::task::block_in_place(|| consuming.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap());
     client.recall(Target::sequences("orders", [large.handle.sequence]).revoke()).await.unwrap();
     let (code, printed, error) =
         decode_output(tokio::task::spawn_blocking(move || consuming.wait_with_output().unwrap()).await.unwrap());

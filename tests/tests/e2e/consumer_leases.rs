@@ -49,22 +49,18 @@ async fn a_healthy_consumer_keeps_prefetched_leases() {
 async fn work_timeout_bounds_consumer_leases() {
     let settings = QueueSettings::default().work_timeout(Duration::from_millis(300));
     let (_cluster, client) = cluster_with(settings, 0).await;
-    // Attach both consumers before publishing, so that each of them receives the message in turn, even on a slow
-    // machine.
-    let (mut one, mut other) = (consume(&client, 1).await, consume(&client, 1).await);
+    let mut slow = consume(&client, 1).await;
     let sequence = client.publish_one(PublishMessage::new(QUEUE, "long work")).await.unwrap().handle.sequence;
-    let mut both = <[_; 2]>::from(tokio::join!(one.next(), other.next())).map(|next| next.unwrap().unwrap());
-    both.sort_by_key(|delivery| delivery.delivery_count);
-    assert_eq!(both.each_ref().map(|it| (it.handle.sequence, it.delivery_count)), [(sequence, 0), (sequence, 1)]);
-    let [held, mut inherited] = both;
-    assert!(held.ack().await.is_err(), "the slow consumer should have lost its lease");
-    // The second lease may also expire before it is acknowledged. Raise the work timeout so that the next lease lasts
-    // long enough.
+    let held = slow.next().await.unwrap().unwrap();
+    held.cancelled().await;
+    assert!(matches!(held.ack().await, Err(dwell_client::Error::LeaseLost)));
+    // Raise the work timeout so that the next lease lasts long enough, even on a slow machine.
     client.update_queue(QUEUE, QueueSettings::default().work_timeout(READY_TIMEOUT)).await.unwrap();
-    while let Err(error) = inherited.ack().await {
-        assert!(matches!(error, dwell_client::Error::LeaseLost), "{error}");
-        inherited = tokio::select! { next = one.next() => next, next = other.next() => next }.unwrap().unwrap();
-    }
+    let mut heir = consume(&client, 1).await;
+    let inherited = heir.next().await.unwrap().unwrap();
+    assert_eq!(inherited.handle.sequence, sequence);
+    assert!(inherited.delivery_count > held.delivery_count);
+    inherited.ack().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -135,6 +135,11 @@ async fn retries_examples_work() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn jobs_examples_work() {
+    check_page("docs/guides/jobs.md").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cron_examples_work() {
     check_page("docs/guides/cron.md").await;
 }

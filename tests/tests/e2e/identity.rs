@@ -257,6 +257,31 @@ async fn a_client_rejects_another_cluster_at_the_same_address() {
     assert_eq!(elsewhere.queue_counts("elsewhere").await.unwrap().ready, 0);
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_client_call_is_served_only_by_the_cluster_that_it_names() {
+    let cluster = TestCluster::start_nodes(1, &[]).await.unwrap();
+    let client = cluster.client();
+    client.declare_queue(QUEUE, QueueSettings::default()).await.unwrap();
+    let own = known_holders(&client).await.cluster_id;
+    let directory = cluster.directory().unwrap();
+    let without_id = StandaloneServer::start(2, directory, &directory.join("second"), &["--join".to_owned()]);
+    until("the new node responds", async || client.cluster_status(&without_id.client).await.is_ok()).await;
+    let describe = async |address: &str, meant_for: &str| {
+        let mut request = tonic::Request::new(DescribeQueueRequest { queue: QUEUE.into(), ..Default::default() });
+        request.metadata_mut().insert(metadata::CLUSTER, meant_for.parse().unwrap());
+        QueuesClient::connect(format!("http://{address}")).await.unwrap().describe_queue(request).await
+    };
+    let member = cluster.node(1).unwrap().client_address();
+    let served = describe(&member, &own).await.unwrap();
+    assert_eq!(served.metadata().get(metadata::CLUSTER).unwrap().to_str().unwrap(), own);
+    for result in [describe(&member, "0123456789abcdef").await, describe(&without_id.client, &own).await] {
+        let refused = result.unwrap_err();
+        assert_eq!(refused.code(), tonic::Code::Unavailable);
+        assert!(refused.message().contains("another cluster"), "{refused}");
+        assert!(!refused.metadata().contains_key(metadata::CLUSTER), "the client would adopt the ID");
+    }
+}
+
 /// Runs `dwell cluster salvage` on the node that kept its disk.
 async fn salvage(cluster: &TestCluster, more: &[&str]) -> Output {
     salvage_as(SURVIVOR, cluster, more).await

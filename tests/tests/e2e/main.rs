@@ -31,6 +31,8 @@ mod identity;
 mod import;
 mod integrity;
 mod invalid_input;
+mod job_commands;
+mod jobs;
 mod keda;
 mod kubernetes;
 mod leader_killed;

@@ -13,7 +13,7 @@ impl Shell {
         printed
     }
 
-    async fn query(&self, line: &str) -> Vec<Value> {
+    pub(crate) async fn query(&self, line: &str) -> Vec<Value> {
         let printed = self.run_ok(&format!("{line} --output json")).await;
         printed.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
     }

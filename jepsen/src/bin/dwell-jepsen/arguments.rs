@@ -77,7 +77,7 @@ pub struct RunArguments {
     pub common: CommonArguments,
 
     /// Duration of the fault injection phase
-    #[arg(long, default_value = "60s", value_parser = humantime::parse_duration)]
+    #[arg(long, default_value = "60s", value_parser = dwell_proto::duration::parse)]
     pub time_limit: Duration,
 
     /// Comma-separated list of faults to inject one at a time. Also accepts `mixed` or `none`

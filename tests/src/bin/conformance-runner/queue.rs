@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use dwell_client::{
-    Backoff, BrowseOptions, BulkMutation, Client, ConsumeOptions, Filter, Handle, MessageState, NewTime, Overflow,
-    PublishMessage, QueueSettings, Selection, Target,
+    Backoff, BrowseOptions, BulkMutation, Client, ConflictAction, ConsumeOptions, Filter, Handle, HistorySettings,
+    MessageState, NewTime, Overflow, PublishMessage, QueueSettings, RateLimit, Selection, Target,
 };
 use futures::TryStreamExt as _;
 use futures::future::try_join_all;
@@ -84,6 +84,14 @@ pub async fn queue(
                 found.extend(client.browse(&queue, state, options.clone()).try_collect::<Vec<_>>().await?);
             }
             found.iter().map(responses::standing).collect()
+        }
+        "history" => {
+            let id = arguments.text("id")?;
+            arguments.end()?;
+            responses::history(&match located {
+                Some(handle) => client.history_by_handle(&handle).await?,
+                None => client.history(queue, id).await?,
+            })
         }
         "forecast" => {
             let within: Duration = arguments.duration("within")?.context("`within` is missing")?;
@@ -190,11 +198,16 @@ fn options(mut message: PublishMessage, arguments: &mut Arguments) -> anyhow::Re
             message = put(message, text);
         }
     }
-    let durations: [(&str, Put<Duration>); 2] = [("delay", PublishMessage::delay), ("ttl", PublishMessage::ttl)];
+    let durations: [(&str, Put<Duration>); 3] =
+        [("delay", PublishMessage::delay), ("ttl", PublishMessage::ttl), ("max_wait", PublishMessage::max_wait)];
     for (name, put) in durations {
         if let Some(duration) = arguments.duration(name)? {
             message = put(message, duration);
         }
+    }
+    if let Some(action) = arguments.find::<String>("on_conflict")? {
+        let action = ConflictAction::from_str_name(&format!("CONFLICT_ACTION_{}", action.to_uppercase()));
+        message = message.on_conflict(action.context("unknown `on_conflict` action")?);
     }
     if let Some(at_ms) = arguments.find("at")? {
         message = message.deliver_at_ms(at_ms);
@@ -234,5 +247,34 @@ fn settings(arguments: &mut Arguments) -> anyhow::Result<QueueSettings> {
         let overflow = Overflow::from_str_name(&format!("OVERFLOW_{}", overflow.to_uppercase()));
         settings = settings.overflow(overflow.context("unknown `overflow` policy")?);
     }
+    if let Some(enabled) = arguments.find::<bool>("history")? {
+        settings = settings.history(HistorySettings { disabled: !enabled, ..Default::default() });
+    }
+    limits(settings, arguments)
+}
+
+fn limits(mut settings: QueueSettings, arguments: &mut Arguments) -> anyhow::Result<QueueSettings> {
+    if let Some(limit) = arguments.find("rate_limit")? {
+        settings = settings.rate_limit(rate_limit(limit)?);
+    }
+    if let Some(limit) = arguments.find("group_rate_limit")? {
+        settings = settings.group_rate_limit(rate_limit(limit)?);
+    }
+    if let Some(messages) = arguments.find("concurrency_max")? {
+        settings = settings.concurrency_max(messages);
+    }
+    if let Some(messages) = arguments.find("group_concurrency_max")? {
+        settings = settings.group_concurrency_max(messages);
+    }
+    if let Some(round_robin) = arguments.find("round_robin")? {
+        settings = settings.round_robin(round_robin);
+    }
     Ok(settings)
+}
+
+fn rate_limit(mut arguments: Arguments) -> anyhow::Result<RateLimit> {
+    let interval = arguments.duration("interval")?.context("`interval` is missing")?;
+    let limit = RateLimit::new(arguments.take("count")?, interval).burst(arguments.find("burst")?.unwrap_or(1));
+    arguments.end()?;
+    Ok(limit)
 }

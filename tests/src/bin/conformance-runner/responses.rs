@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use dwell_client::{Death, Delivery, Error, Message, Mutation, MutationOutcome, Published, StoredMessage};
+use dwell_client::{
+    Death, Delivery, Error, History, HistoryEvent, Message, Mutation, MutationOutcome, Published, StoredMessage,
+};
 use serde_json::{Value, json};
 
 /// Returns the name of an error, as listed in `sdks/README.md`.
@@ -39,6 +41,8 @@ pub fn published(published: &Published) -> Value {
         "queues": handles.map(|handle| &handle.queue).collect::<Vec<_>>(),
         "duplicate": published.original_state.is_some(),
         "original_state": published.original_state.map(|state| word(state.as_str_name(), "ORIGINAL_STATE_")),
+        "conflict": published.conflict.map(|conflict| word(conflict.outcome().as_str_name(), "CONFLICT_OUTCOME_")),
+        "capped": published.conflict.is_some_and(|conflict| conflict.capped),
     })
 }
 
@@ -67,6 +71,16 @@ pub fn standing(stored: &StoredMessage) -> Value {
     answer
 }
 
+/// Encodes the history of a message.
+pub fn history(history: &History) -> Value {
+    let event = |event: &HistoryEvent| {
+        let kind = word(event.kind().as_str_name(), "HISTORY_EVENT_KIND_");
+        json!({ "kind": kind, "attempt": event.attempt, "reason": event.reason })
+    };
+    let events: Vec<Value> = history.events.iter().map(event).collect();
+    json!({ "events": events, "enabled": history.enabled, "complete": history.complete })
+}
+
 fn content(message: &Message, deaths: &[Death]) -> Value {
     let death = |death: &Death| {
         let reason = word(death.reason().as_str_name(), "DEATH_REASON_");
@@ -91,10 +105,9 @@ fn body(bytes: &[u8]) -> String {
 }
 
 /// Encodes the result of recalling, rescheduling or expiring messages. `outcomes` has one entry per message. `outcome`
-/// is the first failure, or `done` if there were no failures.
+/// is the client's summary.
 pub fn mutation(mutation: &Mutation) -> Value {
     let name = |outcome: MutationOutcome| format!("{outcome:?}").to_lowercase();
     let outcomes: Vec<String> = mutation.mutated.iter().map(|mutated| name(mutated.outcome)).collect();
-    let first = outcomes.iter().find(|outcome| *outcome != "done").map_or("done", String::as_str);
-    json!({ "outcome": first, "outcomes": outcomes })
+    json!({ "outcome": name(mutation.outcome()), "outcomes": outcomes })
 }

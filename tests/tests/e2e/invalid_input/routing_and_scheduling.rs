@@ -175,7 +175,11 @@ async fn queries(checks: &mut Checks, client: &mut RawClient) {
 
 async fn schedules(checks: &mut Checks, client: &mut RawClient) {
     let cron = |expression: &str, time_zone: &str| {
-        Some(Recurrence::Cron(Cron { expression: expression.to_owned(), time_zone: time_zone.to_owned() }))
+        Some(Recurrence::Cron(Cron {
+            expression: expression.to_owned(),
+            time_zone: time_zone.to_owned(),
+            ..Default::default()
+        }))
     };
     for (recurrence, names) in [
         (None, "recurrence"),

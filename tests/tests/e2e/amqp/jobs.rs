@@ -1,0 +1,117 @@
+//! Dwell's AMQP extensions for jobs: replacing by ID, delivery limits, snoozing and revocation.
+
+use dwell_client::{NewTime, QueueSettings};
+use lapin::message::Delivery;
+use lapin::options::{BasicNackOptions, BasicRejectOptions};
+
+use super::*;
+
+/// A delay that never elapses during a test.
+const HOUR: AMQPValue = AMQPValue::LongLongInt(3_600_000);
+
+async fn start() -> (TestCluster, Connection, Channel) {
+    let cluster = TestCluster::start_nodes(1, &[]).await.unwrap();
+    let (connection, channel) = channel_of(&cluster.nodes()[0]).await;
+    (cluster, connection, channel)
+}
+
+fn job(id: &str, headers: &[(&str, AMQPValue)]) -> BasicProperties {
+    BasicProperties::default().with_message_id(id.into()).with_headers(table(headers))
+}
+
+async fn next(consumer: &mut lapin::Consumer) -> Delivery {
+    tokio::time::timeout(READY_TIMEOUT, consumer.next()).await.unwrap().unwrap().unwrap()
+}
+
+async fn make_due(client: &Client, id: &str) {
+    client.reschedule(Target::message_id("jobs", id), NewTime::after(Duration::ZERO)).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_header_replaces_by_id_but_republished_headers_do_not() {
+    let (cluster, _connection, channel) = start().await;
+    let client = cluster.client();
+    declare(&channel, "jobs", &[]).await;
+    let headers = [("x-dwell-on-conflict", text("replace")), ("x-dwell-delay", HOUR), ("x-dwell-max-wait", HOUR)];
+    for body in ["first", "second"] {
+        assert!(publish(&channel, "jobs", body, job("a", &headers)).await);
+    }
+    assert_eq!(client.queue_counts("jobs").await.unwrap().scheduled, 1);
+    make_due(&client, "a").await;
+    let running = get_next(&channel, "jobs").await;
+    assert_eq!(running.data, b"second");
+
+    assert!(publish(&channel, "jobs", "third", job("a", &headers)).await);
+    assert!(publish(&channel, "jobs", "second", running.properties.clone()).await);
+    assert_eq!(client.queue_counts("jobs").await.unwrap().scheduled, 1, "the newest message should still wait");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_invalid_header_closes_only_its_own_channel() {
+    let (_cluster, connection, channel) = start().await;
+    declare(&channel, "jobs", &[]).await;
+    let other = connection.create_channel().await.unwrap();
+    other.confirm_select(ConfirmSelectOptions::default()).await.unwrap();
+    let invalid = async {
+        let properties = job("", &[("x-dwell-on-conflict", text("replace"))]);
+        other.basic_publish("".into(), "jobs".into(), BasicPublishOptions::default(), b"", properties).await?.await
+    };
+    let (refused, is_confirmed) = tokio::join!(invalid, publish(&channel, "jobs", "valid", job("a", &[])));
+    assert!(refused.is_err() && is_confirmed);
+    assert_eq!(drain_bodies(&channel, "jobs").await, ["valid"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_rate_limit_applies_per_group_and_is_compared_on_redeclaration() {
+    let (cluster, _connection, channel) = start().await;
+    for rate in ["1/h", "1/60m"] {
+        let arguments =
+            [("x-dwell-group-rate-limit", text(rate)), ("x-dwell-group-concurrency", AMQPValue::LongInt(5))];
+        declare(&channel, "jobs", &arguments).await;
+    }
+    for group in ["a", "a", "b"] {
+        assert!(publish(&channel, "jobs", group, job("", &[("x-dwell-group", text(group))])).await);
+    }
+    let bodies: Vec<_> = take(&channel, "jobs", 2).await.into_iter().map(|delivery| delivery.data).collect();
+    assert_eq!(bodies, [b"a", b"b"]);
+    assert_eq!(cluster.client().queue_counts("jobs").await.unwrap().leased, 2);
+
+    let refused = channel.queue_declare("jobs".into(), QueueDeclareOptions::durable(), table(&[])).await.unwrap_err();
+    assert!(refused.to_string().contains("inequivalent arg 'x-dwell-group-rate-limit'"), "{refused}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_snoozing_consumer_uses_an_attempt_only_when_it_rejects() {
+    let (cluster, _connection, channel) = start().await;
+    let client = cluster.client();
+    declare(&channel, "failed", &[]).await;
+    declare_dead_lettering(&channel, "jobs", "failed", &[("x-delivery-limit", AMQPValue::LongInt(0))]).await;
+    assert!(publish(&channel, "jobs", "work", job("a", &[])).await);
+    let (options, arguments) = (BasicConsumeOptions::default(), table(&[("x-dwell-snooze", HOUR)]));
+    let mut consumer = channel.basic_consume("jobs".into(), "".into(), options, arguments).await.unwrap();
+    for _ in 0..2 {
+        next(&mut consumer).await.nack(BasicNackOptions { multiple: false, requeue: true }).await.unwrap();
+        until("the message is snoozed", async || client.queue_counts("jobs").await.unwrap().scheduled == 1).await;
+        make_due(&client, "a").await;
+    }
+    next(&mut consumer).await.reject(BasicRejectOptions { requeue: true }).await.unwrap();
+    assert_eq!(get_next(&channel, "failed").await.data, b"work");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_consumer_continues_after_a_new_limit_and_a_revocation() {
+    let (cluster, _connection, channel) = start().await;
+    let client = cluster.client();
+    declare(&channel, "jobs", &[]).await;
+    let mut consumer = consume(&channel, "jobs", BasicConsumeOptions::default()).await;
+    client.update_queue("jobs", QueueSettings::default().concurrency_max(1)).await.unwrap();
+    for id in ["a", "b"] {
+        assert!(publish(&channel, "jobs", id, job(id, &[])).await);
+    }
+    assert_eq!(next(&mut consumer).await.data, b"a");
+    client.recall(Target::message_id("jobs", "a").revoke()).await.unwrap();
+    // This acknowledgement also covers the revoked delivery.
+    next(&mut consumer).await.ack(BasicAckOptions { multiple: true }).await.unwrap();
+    until("the other message is acknowledged", async || client.queue_counts("jobs").await.unwrap().leased == 0).await;
+    assert_eq!(ready(&channel, "jobs").await.unwrap(), 0);
+}
