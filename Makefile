@@ -85,8 +85,12 @@ reference: setup ## regenerate the CLI, configuration, metrics and API reference
 # Ignored tests that `make test` runs, because it provides what they need: libfaketime, and loop devices if this user may create them.
 PROVIDED = clock $(if $(shell [ -w /dev/loop-control ] && echo yes),disk)
 
+# A fixed seed makes the result depend on the source alone. `cargo test` tries new cases each time.
+test: export PROPTEST_RNG_SEED ?= 1
+# Doc tests run first, so that their output does not push other failures out of a truncated log.
 test: check setup-faults ## check, then test all crates, the SDKs, and py-amqp and kombu against a node
-	$(TEST) --no-fail-fast -- $(THREADS)
+	$(TEST) --no-fail-fast --doc -- $(THREADS)
+	$(TEST) --no-fail-fast --tests -- $(THREADS)
 	$(TEST) --no-fail-fast --tests -- $(THREADS) --ignored $(PROVIDED)
 	$(MAKE) sdks amqp-suites SUITES="amqp kombu"
 
@@ -124,6 +128,9 @@ amqp-diff: test-build setup-amqp-diff ## compare random AMQP scenarios with Rabb
 
 celery-suites: test-build setup-celery-suites ## run the test suites of kombu and Celery with dwell://: SUITES (all)
 	sdks/celery/suites $(TARGET)/debug/dwell $(SUITES)
+
+cron-vectors: setup-cron-vectors ## record when robfig/cron, Spring and Quartz fire, for the tests of cron dialects
+	tests/cron-dialects/record
 
 fuzz: setup ## fuzz the parsers of untrusted input: SECONDS (60) for each of TARGETS (all)
 	RUSTC_WORKSPACE_WRAPPER="$(CURDIR)/tests/fuzz/rustc-with-counters" $(BUILD) --release --features dwell-fuzz/libfuzzer --bin dwell-fuzz

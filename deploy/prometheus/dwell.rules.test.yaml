@@ -1061,7 +1061,7 @@ tests:
           - labels: ALERTS{alertname="DwellUnroutable", alertstate="firing", cluster="fires", job="dwell", severity="warning"}
             value: 1
 
-  # A single lost firing triggers the alert. Firings skipped by the misfire policy do not.
+  # A single lost firing triggers the alert. Firings skipped by the misfire or overlap policy do not.
   - interval: 15s
     input_series:
       - series: 'dwell_schedule_firings_total{job="dwell", cluster="fires", instance="1", outcome="unroutable"}'
@@ -1069,6 +1069,8 @@ tests:
       - series: 'dwell_schedule_firings_total{job="dwell", cluster="holds", instance="1", outcome="stored"}'
         values: 0+5x120
       - series: 'dwell_schedule_firings_total{job="dwell", cluster="holds", instance="1", outcome="skipped"}'
+        values: 0+1x120
+      - series: 'dwell_schedule_firings_total{job="dwell", cluster="holds", instance="1", outcome="overlapped"}'
         values: 0+1x120
       - series: 'dwell_schedule_firings_total{job="dwell", cluster="holds", instance="1", outcome="duplicate"}'
         values: 3+0x120

@@ -72,7 +72,7 @@ async fn order(client: &Client, name: &str, time_to_pay: Duration) -> anyhow::Re
 /// time.
 async fn pay(client: &Client, name: &str, orders: &mut Orders) -> anyhow::Result<bool> {
     let mutation = client.recall(Target::message_id(QUEUE, name)).await?;
-    let outcome = mutation.mutated.first().map_or(MutationOutcome::Gone, |mutated| mutated.outcome);
+    let outcome = mutation.outcome();
     match outcome {
         MutationOutcome::Done => {
             println!("{name}: paid in time; shipped");
