@@ -88,7 +88,7 @@ PROVIDED = clock $(if $(shell [ -w /dev/loop-control ] && echo yes),disk)
 # A fixed seed makes the result depend on the source alone. `cargo test` tries new cases each time.
 test: export PROPTEST_RNG_SEED ?= 1
 # Doc tests run first, so that their output does not push other failures out of a truncated log.
-test: check setup-faults ## check, then test all crates, the SDKs, and py-amqp and kombu against a node
+test: check setup-faults test-build ## check, then test all crates, the SDKs, and py-amqp and kombu against a node
 	$(TEST) --no-fail-fast --doc -- $(THREADS)
 	$(TEST) --no-fail-fast --tests -- $(THREADS)
 	$(TEST) --no-fail-fast --tests -- $(THREADS) --ignored $(PROVIDED)
