@@ -57,12 +57,15 @@ impl Machine {
         }
         events.retain(|event| field(event) == wanted);
         let enabled = self.state.meta.has_v0_2() && !queue.history_settings().disabled;
+        // The time of the last deleted event would suggest that the history still covers that event.
+        let retained_from_ms = self.now_ms().saturating_sub(queue.history_settings().effective_retention_ms());
+        let since_ms = if row.is_complete { row.since_ms } else { row.since_ms.max(retained_from_ms) };
         Ok(Some(HistoryPage {
             events,
             next: (before > row.first_page).then_some(before),
             enabled,
             complete: enabled && row.is_complete,
-            since_at_ms: if enabled && row.since_ms != 0 { row.since_ms } else { self.now_ms() },
+            since_at_ms: if enabled && row.since_ms != 0 { since_ms } else { self.now_ms() },
         }))
     }
 }

@@ -108,7 +108,8 @@ fn history_is_deleted_by_age() {
         node.reopen();
         node.run_until(effective_ms + effective_ms / 16 + 200);
         let old = page(&node, MessageId("old"), None);
-        assert_eq!((old.events.len(), old.complete, old.since_at_ms), (0, false, 200));
+        assert_eq!((old.events.len(), old.complete), (0, false));
+        assert!((201..effective_ms / 2).contains(&old.since_at_ms), "{old:?}");
         assert_eq!(times(&node, "new").len(), 1);
         node.run_until(2 * effective_ms);
         assert_eq!((node.view().history_bytes, node.rows(Table::History), node.rows(Table::HistoryIndex)), (0, 0, 0));
