@@ -38,7 +38,7 @@ pub enum Command {
     /// Run a throwaway node with a manual clock, for tests
     ///
     /// Listens on free loopback ports, prints its addresses when it is ready, and deletes its data on exit. Each
-    /// namespace has its own clock, which stands still until `dwell cluster time advance` moves it.
+    /// namespace has its own clock, which stays paused until `dwell cluster time advance` moves it.
     TestServer(test_server::TestServerArguments),
     /// Run a standalone AMQP 0-9-1 gateway for RabbitMQ clients
     ///

@@ -1,4 +1,4 @@
-//! A clock for test servers that stands still until it is advanced.
+//! A clock for test servers that stays paused until it is advanced.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

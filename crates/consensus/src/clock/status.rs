@@ -12,7 +12,7 @@ pub enum ClockMode {
     /// Too few clocks are reachable and in agreement to form a majority. Cluster time follows the leader's monotonic
     /// clock instead.
     Holdover,
-    /// The node is a test server. Cluster time stands still until it is advanced.
+    /// The node is a test server. Cluster time stays paused until it is advanced.
     Manual,
 }
 

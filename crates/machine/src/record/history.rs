@@ -107,7 +107,7 @@ pub(crate) struct HistoryRecord {
 pub(crate) struct HistoryPageRecord {
     #[prost(uint64, tag = "1")]
     pub at_ms: u64,
-    /// The same time on the monotonic clock, which determines when the page is deleted.
+    /// The monotonic timestamp from which the retention period is measured.
     #[prost(uint64, tag = "2")]
     pub elapsed_ms: u64,
     /// The low four bytes of the sequence numbers and message ID hashes in `events`.

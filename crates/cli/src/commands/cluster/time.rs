@@ -116,7 +116,7 @@ fn mode_text(clock: &ClockStatus) -> &'static str {
     match clock.mode() {
         Mode::Agreed => "agreed (following a majority of the node clocks)",
         Mode::Holdover => "holdover (no majority of node clocks agrees; following the leader's monotonic clock)",
-        Mode::Manual => "manual (a test server; stands still until advanced)",
+        Mode::Manual => "manual (a test server; stays paused until advanced)",
         Mode::Unset | Mode::Unspecified => "not initialized",
     }
 }

@@ -33,7 +33,7 @@ _ADVANCE_TIMEOUT_S = 600
 
 
 class TestServer:
-    """A context manager that runs `dwell test-server`: a real node whose clock stands still until you `advance` it.
+    """A context manager that runs `dwell test-server`: a real node whose clock stays paused until you `advance` it.
 
     Inside the `with` block, the `DWELL_*` environment variables point to the server, so `dwell.connect()` needs no
     arguments. The clock starts at `now`, which must be in the years 2020 to 9999, or else at the system time.
