@@ -68,7 +68,7 @@ impl Snapshot {
         &self.manifest.applied
     }
 
-    /// Returns the snapshot's files, sorted by name.
+    /// Returns the snapshot's files, in the order in which they are transferred.
     pub fn files(&self) -> &[SnapshotFile] {
         &self.manifest.files
     }

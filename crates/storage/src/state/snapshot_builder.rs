@@ -1,5 +1,6 @@
 //! Builds a snapshot of a state store while the store is in use.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -85,7 +86,10 @@ impl SnapshotBuilder {
         let names = checkpoint_files(path)?;
         let previous = catalog.current().filter(Snapshot::is_verified);
         let known = previous.as_ref().map(known_checksums).unwrap_or_default();
-        let files = names.iter().map(|name| describe(path, name.clone(), &known)).collect::<Result<_, _>>()?;
+        let mut files = names.iter().map(|name| describe(path, name.clone(), &known)).collect::<Result<Vec<_>, _>>()?;
+        // RocksDB numbers the files of an atomic flush in an order that depends on heap addresses. Sorting by size
+        // instead of by name makes a transfer reproducible, which the deterministic simulation relies on.
+        files.sort_by_key(|file| Reverse(file.length));
         let applied = Database::open_read_only(path, resources)?.applied()?.unwrap_or_default();
         remove_others(path, &names)?;
         durable::sync_directory(path).at(path)?;

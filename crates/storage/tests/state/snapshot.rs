@@ -46,6 +46,15 @@ fn names(directory: &Path) -> Vec<String> {
 }
 
 #[test]
+fn the_transfer_order_does_not_depend_on_file_numbers() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut store = open(directory.path());
+    commit_steps(&mut store, 1..=10);
+    let snapshot = store.snapshot_builder().build().unwrap();
+    assert!(snapshot.files().iter().rev().is_sorted_by_key(|file| file.length), "{:?}", snapshot.files());
+}
+
+#[test]
 fn a_transferred_snapshot_equals_its_source() {
     let (from, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let mut source = open(from.path());
