@@ -100,10 +100,11 @@ test-build: setup
 	$(TEST) --no-run
 
 # The release has a target directory of its own, because cargo would mistake its crates for the current ones.
+# Its own cargo configuration is left out, because cargo cannot merge it with local.toml.
 RELEASE_BINARY = $(TOOLS_DIR)/dwell-$(LAST_RELEASE)
 $(RELEASE_BINARY): | setup
 	directory="$$(mktemp -d)" && trap 'rm -rf "$$directory"' EXIT && \
-		git archive $(LAST_RELEASE) | tar -xC "$$directory" && cd "$$directory" && \
+		git archive $(LAST_RELEASE) | tar -xC "$$directory" --exclude .cargo && cd "$$directory" && \
 		$(BUILD) --release --locked --bin dwell --target-dir target --config $(CURDIR)/.cargo/local.toml && \
 		cp target/release/dwell $@
 
