@@ -17,6 +17,8 @@ const BODY_BYTES: usize = 1024;
 /// The limit on in-flight messages. It applies separately to unconfirmed publishes and unacknowledged deliveries.
 const WINDOW: u32 = 256;
 const QUEUE: &str = "orders";
+const WARM_UP_QUEUE: &str = "warm-up";
+const WARM_UP_BYTES: usize = 2 * WINDOW as usize * BODY_BYTES;
 /// A lease timeout longer than any run, so that a slow machine does not cause redeliveries.
 const LEASE_TIMEOUT: Duration = Duration::from_secs(600);
 
@@ -45,6 +47,10 @@ pub fn publish_and_consume(messages: u64) -> anyhow::Result<()> {
 async fn exchange(address: &str, messages: u64) -> anyhow::Result<()> {
     let client = Client::connect([address])?;
     client.declare_queue(QUEUE, QueueSettings::default().lease_timeout(LEASE_TIMEOUT)).await?;
+    // The server parses its API descriptors on the first large request. If that depended on batching, it could happen in
+    // only one of the two runs, and the cost would not cancel out.
+    client.declare_queue(WARM_UP_QUEUE, QueueSettings::default()).await?;
+    client.publish(vec![PublishMessage::new(WARM_UP_QUEUE, Bytes::from(vec![0; WARM_UP_BYTES]))]).await?;
     let ((), ()) = tokio::try_join!(publish(&client, messages), consume(&client, messages))?;
     Ok(())
 }
