@@ -1,6 +1,7 @@
 //! Tests the API for managing the time zone database.
 
-use std::time::{Duration, Instant};
+use std::sync::LazyLock;
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use dwell_machine::{TimeZoneRules, build_tzdb_version, bundled_tzdb_update};
 use dwell_proto::v1;
@@ -12,15 +13,23 @@ use tonic::transport::Channel;
 
 use crate::cluster::{Client, client_of_a_follower, message};
 
-/// 2027-01-04T00:00:00Z. On that date, Vancouver is at UTC-8 in tzdb 2025b and at UTC-7 in tzdb 2026f.
-const MONDAY_MS: i64 = 1_799_020_800_000;
 const HOUR_MS: i64 = 3_600_000;
+const DAY_MS: i64 = 24 * HOUR_MS;
+const MEAN_YEAR_MS: i64 = 31_556_952_000;
+
+/// Midnight UTC on a day in the middle of a future January, because schedules have no due times in the past. Vancouver
+/// is then at UTC-8 in tzdb 2025b and at UTC-7 in tzdb 2026f.
+static WINTER_MS: LazyLock<i64> = LazyLock::new(|| {
+    let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as i64;
+    let new_year_ms = (now_ms / MEAN_YEAR_MS + 1) * MEAN_YEAR_MS;
+    (new_year_ms / DAY_MS + 14) * DAY_MS
+});
 
 fn at_nine() -> v1::ScheduleDefinition {
     let cron = v1::Cron { expression: "0 9 * * *".into(), time_zone: "America/Vancouver".into(), ..Default::default() };
     v1::ScheduleDefinition {
         recurrence: Some(Recurrence::Cron(cron)),
-        start_at_ms: Some(MONDAY_MS),
+        start_at_ms: Some(*WINTER_MS),
         message: Some(message("q", "tick")),
         ..Default::default()
     }
@@ -39,11 +48,11 @@ async fn renewed(zones: &mut TimeZonesClient<Channel>) -> v1::GetTimeZonesRespon
     }
 }
 
-/// Returns the UTC hour that corresponds to 09:00 in Vancouver on the day of `MONDAY_MS`.
+/// Returns the UTC hour that corresponds to 09:00 in Vancouver on the day of `WINTER_MS`.
 async fn nine(client: &mut Client) -> i64 {
     let preview = v1::PreviewScheduleRequest { definition: Some(at_nine()), next_max: 1 };
     let due = client.schedules.preview_schedule(preview).await.unwrap().into_inner();
-    (due.next_due_ms[0] - MONDAY_MS) / HOUR_MS
+    (due.next_due_ms[0] - *WINTER_MS) / HOUR_MS
 }
 
 /// Returns a time zone database in which Vancouver has the same rules as Los Angeles, and therefore switches to
@@ -72,7 +81,7 @@ async fn a_cluster_uses_the_bundled_time_zones_until_an_administrator_loads_othe
     client.schedules.declare_schedule(declare).await.unwrap();
     let load = v1::LoadTimeZonesRequest { tzdb_version: "own".into(), zones: another_vancouver() };
     let loaded = zones.load_time_zones(load.clone()).await.unwrap().into_inner();
-    let at = |hours| MONDAY_MS + hours * HOUR_MS;
+    let at = |hours| *WINTER_MS + hours * HOUR_MS;
     let moved = v1::MovedSchedule { schedule: "s".into(), before_ms: at(16), after_ms: at(17) };
     assert_eq!(
         (loaded.previous_tzdb_version.as_str(), loaded.moved_count, loaded.moved),
