@@ -48,6 +48,27 @@ def test_tasks_are_revoked_by_stamp(client: dwell.Client) -> None:
     assert revoked.state == "REVOKED"
 
 
+@pytest.mark.usefixtures("client")
+def test_revocation_of_an_unpublished_task_reaches_a_worker_that_starts_later() -> None:
+    links = [add.s(3).set(queue="links") for _ in range(3)]
+    links[1].stamp(step="unwanted")
+    by_id, by_stamp, kept = ((add.s(1, 2).set(queue="links") | link).apply_async() for link in links)
+    by_id.revoke()
+    app.control.revoke_by_stamped_headers({"step": "unwanted"})
+    with worker("--pool", "solo", "--hostname", "links@test", queues="links"):
+        eventually(lambda: by_id.ready() and by_stamp.ready() and kept.ready())
+    assert (by_id.state, by_stamp.state, kept.state) == ("REVOKED", "REVOKED", "SUCCESS")
+
+
+def test_stored_revocations_expire(client: dwell.Client, monkeypatch: pytest.MonkeyPatch) -> None:
+    app.control.revoke("lasting")
+    monkeypatch.setattr("celery.worker.state.REVOKE_EXPIRES", 0.01)
+    app.control.revoke("brief")
+    queue = client.queue("celery.revoked")
+    eventually(lambda: {"id": "brief"} not in [stored.json() for stored in queue.browse(with_bodies=True)])
+    assert {"id": "lasting"} in [stored.json() for stored in queue.browse(state="scheduled", with_bodies=True)]
+
+
 def test_revoke_spares_other_messages_and_other_workers(client: dwell.Client) -> None:
     task = add.apply_async((1, 2), queue="spared")
     client.queue("spared").publish("not a task", id="order-7")

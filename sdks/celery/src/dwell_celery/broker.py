@@ -11,6 +11,7 @@ from typing import Any, Literal, TypeAlias
 import dwell
 from dwell import aio
 from dwell.blocking.loop import LOOP
+from dwell_celery import revocation_log
 from dwell_celery.address import Address
 from dwell_celery.envelope import Delivery, OutgoingMessage, ScheduleSpec, delivery, options
 from dwell_celery.recall import RecalledTask, Selection, recall_tasks
@@ -159,12 +160,21 @@ class Broker:
                     self._client.schedule(info.name).delete()
 
     def nonempty_queues(self) -> list[str]:
-        """Returns the names of the queues that have scheduled, ready or leased messages."""
-        return [info.name for info in self._client.queues() if info.scheduled or info.ready or info.leased]
+        """Returns the names of the queues that have scheduled, ready or leased messages, except revocations."""
+        queues = (info for info in self._client.queues() if info.name != revocation_log.QUEUE)
+        return [info.name for info in queues if info.scheduled or info.ready or info.leased]
 
     def recall_tasks(self, queue: str, selection: Selection) -> list[RecalledTask]:
         """See `dwell_celery.recall.recall_tasks`."""
         return recall_tasks(self._client.queue(queue), selection)
+
+    def store_revocation(self, selection: Selection) -> None:
+        """See `dwell_celery.revocation_log.append`."""
+        revocation_log.append(self._client, selection)
+
+    def revocations(self) -> Selection:
+        """See `dwell_celery.revocation_log.read`."""
+        return revocation_log.read(self._client)
 
     def fetch(self, queue: str) -> Delivery | None:
         """Returns the next ready message, or None if there is none."""

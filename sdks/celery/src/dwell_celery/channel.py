@@ -14,6 +14,7 @@ from kombu.transport import base
 import dwell
 from dwell.blocking.loop import LOOP
 from dwell_celery import arguments as queue_arguments
+from dwell_celery import revocation_log
 from dwell_celery.dispatcher import Dispatcher, Feed
 from dwell_celery.envelope import Delivery, OutgoingMessage
 from dwell_celery.revoke import recall_revoked
@@ -165,6 +166,9 @@ class Channel(base.StdChannel):
         """Starts a consumer and returns its tag. `drain_events` passes each message to `callback`."""
         tag = consumer_tag or uuid.uuid4().hex
         dispatcher = dispatcher_for(callback)
+        if dispatcher and not self._feeds:
+            # The worker has already subscribed to broadcasts, which carry any later revocation.
+            revocation_log.restore(self._broker.revocations())
         prefetch = max(self._prefetch or _PREFETCH_MAX, dispatcher.slots.capacity() if dispatcher else 1)
         number = self._broker.consume(queue, min(prefetch, _PREFETCH_MAX), self._session_timeout)
         self._consumers[tag] = _Consumer(number, queue, no_ack, callback)

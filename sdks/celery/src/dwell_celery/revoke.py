@@ -23,7 +23,7 @@ _log = logging.getLogger("dwell")
 
 
 def recall_revoked(broker: Broker, exchange: str, outgoing: OutgoingMessage) -> None:
-    """Recalls the revoked tasks if `outgoing` is a revoke command for all workers."""
+    """Recalls the revoked tasks and stores the revocation if `outgoing` is a revoke command for all workers."""
     if not exchange.endswith(".pidbox") or exchange.startswith("reply."):
         return
     # Any serializer is safe here, because this process has just encoded the body.
@@ -46,6 +46,7 @@ def recall_revoked(broker: Broker, exchange: str, outgoing: OutgoingMessage) -> 
                 _announce(task)
             except Exception:
                 _log.exception("task %s is revoked, but its result may not say so", task.message.headers["id"])
+    broker.store_revocation(selection)
 
 
 def _announce(task: RecalledTask) -> None:
