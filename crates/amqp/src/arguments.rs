@@ -1,4 +1,6 @@
-//! Conversion of AMQP arguments to Dwell settings. Unknown arguments are ignored, as in RabbitMQ.
+//! Conversion of AMQP arguments to Dwell settings.
+//!
+//! Unknown arguments are ignored, as in RabbitMQ, unless they start with `x-dwell-`.
 
 pub mod reader;
 mod extensions;

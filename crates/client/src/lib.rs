@@ -82,6 +82,7 @@ pub use consumer::Consumer;
 pub use consumer::delivery::Delivery;
 pub use dwell_proto::DEFAULT_NAMESPACE;
 pub use dwell_proto::duration;
+pub use dwell_proto::limits;
 pub use dwell_proto::rate;
 pub use dwell_proto::v1::{
     AmqpOverflow, AmqpSettings, AuthMethods, BackoffKind, BackupBegin, BackupChunk,

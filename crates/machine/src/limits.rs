@@ -240,25 +240,11 @@ pub const DRAINING_MAX: usize = 1000;
 /// permissions and their compiled patterns.
 pub const NAMESPACE_PERMISSIONS_MAX: usize = 10_000;
 
-/// Maximum `count` and `burst` of a rate limit.
-pub const RATE_COUNT_MAX: u32 = 1_000_000;
-/// Minimum interval of a rate limit.
-pub const RATE_INTERVAL_MS_MIN: u64 = 100;
-/// Maximum interval of a rate limit: 31 days.
-pub const RATE_INTERVAL_MS_MAX: u64 = 31 * 24 * 3_600_000;
-/// Maximum value of a concurrency limit.
-pub const CONCURRENCY_MAX: u32 = 1_000_000;
 /// Maximum number of messages with one ID that a publish with `on_conflict` examines, oldest first.
 pub const CONFLICTS_MAX: usize = 32;
 
-/// Minimum retention period of a queue's message history.
-pub const HISTORY_RETENTION_MS_MIN: u64 = 1000;
 /// Default retention period of a queue's message history: 7 days.
 pub const HISTORY_RETENTION_MS_DEFAULT: u64 = 7 * 24 * 3_600_000;
-/// Minimum size limit of a queue's message history.
-pub const HISTORY_BYTES_MIN: u64 = 4 * 1024;
-/// Maximum size limit of a queue's message history.
-pub const HISTORY_BYTES_MAX: u64 = 1024 * 1024 * 1024;
 /// Default size limit of a queue's message history.
 pub const HISTORY_BYTES_DEFAULT: u64 = 16 * 1024 * 1024;
 /// Maximum number of history events in one response.

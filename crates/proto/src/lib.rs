@@ -5,6 +5,7 @@
 
 pub mod v1;
 pub mod duration;
+pub mod limits;
 pub mod rate;
 pub mod request;
 pub mod trace_context;

@@ -3,14 +3,11 @@
 use std::time::Duration;
 
 use crate::duration::{self, DurationError};
+use crate::limits::{RATE_COUNT_MAX, RATE_INTERVAL_MS_MAX, RATE_INTERVAL_MS_MIN};
 use crate::v1::RateLimit;
 
-/// The largest count or burst of a rate limit.
-pub const COUNT_MAX: u32 = 1_000_000;
-/// The shortest interval of a rate limit.
-pub const INTERVAL_MIN: Duration = Duration::from_millis(100);
-/// The longest interval of a rate limit.
-pub const INTERVAL_MAX: Duration = Duration::from_secs(31 * 24 * 60 * 60);
+const INTERVAL_MIN: Duration = Duration::from_millis(RATE_INTERVAL_MS_MIN);
+const INTERVAL_MAX: Duration = Duration::from_millis(RATE_INTERVAL_MS_MAX);
 
 /// An error from parsing a rate.
 #[derive(Debug, thiserror::Error)]
@@ -19,7 +16,7 @@ pub enum RateError {
     #[error("expected COUNT/DURATION, such as 100/s or 10/5m (got `{0}`)")]
     Syntax(String),
     /// The count is not a whole number, or is out of range.
-    #[error("the count must be a whole number from 1 to {COUNT_MAX} (got `{0}`)")]
+    #[error("the count must be a whole number from 1 to {RATE_COUNT_MAX} (got `{0}`)")]
     Count(String),
     /// The interval is not a duration.
     #[error("the interval {0}")]
@@ -39,7 +36,7 @@ pub fn parse(text: &str) -> Result<RateLimit, RateError> {
     let Some((count, interval)) = parts.filter(|(_, interval)| !interval.is_empty()) else {
         return Err(RateError::Syntax(text.to_owned()));
     };
-    let Ok(count @ 1..=COUNT_MAX) = count.parse::<u32>() else { return Err(RateError::Count(count.to_owned())) };
+    let Ok(count @ 1..=RATE_COUNT_MAX) = count.parse::<u32>() else { return Err(RateError::Count(count.to_owned())) };
     let implied = if interval.chars().all(char::is_alphabetic) { "1" } else { "" };
     let length = duration::parse(&format!("{implied}{interval}"))?;
     if !(INTERVAL_MIN..=INTERVAL_MAX).contains(&length) || length.subsec_nanos() != length.subsec_millis() * 1_000_000 {
@@ -68,7 +65,7 @@ mod tests {
             ("100/s", 100, 1000),
             ("10/5m", 10, 300_000),
             ("1/100ms", 1, 100),
-            ("1000000/31d", COUNT_MAX, 2_678_400_000),
+            ("1000000/31d", RATE_COUNT_MAX, 2_678_400_000),
         ] {
             let limit = parse(text).unwrap();
             assert_eq!(limit, RateLimit { count, interval_ms, burst: 1 });

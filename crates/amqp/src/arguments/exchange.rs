@@ -38,16 +38,17 @@ pub fn exchange_settings(
     flags: ExchangeFlags,
     arguments: &Table,
 ) -> Result<ExchangeSettings, Failure> {
+    let reader = Arguments { subject: format!("exchange '{exchange}' in vhost '/'"), table: arguments };
+    reader.check_extensions(&[])?;
     let settings = match exchange_kind(kind, arguments)? {
-        ExchangeKind::ConsistentHash => consistent_hash_settings(exchange, arguments)?,
+        ExchangeKind::ConsistentHash => consistent_hash_settings(&reader)?,
         other => ExchangeSettings::new(other),
     };
     let settings = settings.alternate(alternate_exchange(exchange, arguments)?);
     Ok(settings.auto_delete(flags.auto_delete).internal(flags.internal).routes_when_due(kind == DELAYED_MESSAGE))
 }
 
-fn consistent_hash_settings(exchange: &str, arguments: &Table) -> Result<ExchangeSettings, Failure> {
-    let arguments = Arguments { subject: format!("exchange '{exchange}' in vhost '/'"), table: arguments };
+fn consistent_hash_settings(arguments: &Arguments<'_>) -> Result<ExchangeSettings, Failure> {
     let (header, property) = (arguments.text("hash-header")?, arguments.text("hash-property")?);
     let property = match property.as_deref() {
         None => HashProperty::Unspecified,

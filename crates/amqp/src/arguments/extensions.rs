@@ -2,6 +2,9 @@
 //!
 //! Values are normalized as the server stores them, so that a redeclaration can be compared with the existing queue.
 
+use dwell_client::limits::{
+    CONCURRENCY_MAX, HISTORY_BYTES_MAX, HISTORY_BYTES_MIN, HISTORY_RETENTION_MS_MIN, RATE_COUNT_MAX,
+};
 use dwell_client::{DeclaredQueueSettings, DeclaredRateLimit, HistorySettings, QueueSettings, RateLimit, rate};
 
 use super::reader::{Arguments, DURATION_MS_MAX};
@@ -18,18 +21,13 @@ const HISTORY: &str = "x-dwell-history";
 const HISTORY_RETENTION: &str = "x-dwell-history-retention";
 const HISTORY_BYTES: &str = "x-dwell-history-max-bytes";
 
-// The API's limits. The gateway checks them so that an error names the argument instead of a protobuf field.
-const CONCURRENCY_MAX: u32 = 1_000_000;
-const HISTORY_RETENTION_MS_MIN: i64 = 1000;
-const HISTORY_BYTES_MIN: i64 = 4 << 10;
-const HISTORY_BYTES_MAX: i64 = 1 << 30;
-
 /// The values of `x-dwell-history`, each with its `disabled` and `all_messages` settings.
 const HISTORY_SCOPES: [(&str, (bool, bool)); 3] =
     [("with-id", (false, false)), ("all", (false, true)), ("none", (true, false))];
 
-/// Applies the `x-dwell-` arguments to `settings`.
+/// Applies the `x-dwell-` arguments to `settings`, and rejects unknown ones.
 pub fn apply(mut settings: QueueSettings, arguments: &Arguments<'_>) -> Result<QueueSettings, Failure> {
+    arguments.check_extensions(&terms(&DeclaredQueueSettings::default()).map(|(name, _)| name))?;
     if let Some(limit) = rate_limit(arguments, RATE, BURST)? {
         settings = settings.rate_limit(limit);
     }
@@ -75,7 +73,7 @@ fn count(arguments: &Arguments<'_>, name: &str, max: u32) -> Result<Option<u32>,
 }
 
 fn rate_limit(arguments: &Arguments<'_>, name: &str, burst_name: &str) -> Result<Option<RateLimit>, Failure> {
-    match (arguments.text(name)?, count(arguments, burst_name, rate::COUNT_MAX)?) {
+    match (arguments.text(name)?, count(arguments, burst_name, RATE_COUNT_MAX)?) {
         (None, None) => Ok(None),
         (None, Some(_)) => Err(arguments.invalid(burst_name, format!("requires '{name}'"))),
         (Some(text), burst) => {
@@ -87,13 +85,13 @@ fn rate_limit(arguments: &Arguments<'_>, name: &str, burst_name: &str) -> Result
 
 fn history(arguments: &Arguments<'_>) -> Result<HistorySettings, Failure> {
     let (disabled, all_messages) = arguments.choice(HISTORY, &HISTORY_SCOPES)?.unwrap_or_default();
-    let limit = |name: &str, min: i64, max: i64| match arguments.integer(name, min, max)? {
+    let limit = |name: &str, min: u64, max: u64| match arguments.integer(name, min.cast_signed(), max.cast_signed())? {
         Some(_) if disabled => Err(arguments.invalid(name, format!("must be omitted if '{HISTORY}' is none"))),
         limit => Ok(limit.unwrap_or_default()),
     };
     Ok(HistorySettings {
         disabled,
-        retention_ms: limit(HISTORY_RETENTION, HISTORY_RETENTION_MS_MIN, DURATION_MS_MAX)?,
+        retention_ms: limit(HISTORY_RETENTION, HISTORY_RETENTION_MS_MIN, DURATION_MS_MAX.cast_unsigned())?,
         bytes_max: limit(HISTORY_BYTES, HISTORY_BYTES_MIN, HISTORY_BYTES_MAX)?.cast_unsigned(),
         all_messages,
     })
@@ -154,6 +152,9 @@ mod tests {
             (HISTORY, "some"),
             (HISTORY_RETENTION, "999"),
             (HISTORY_BYTES, "4095"),
+            ("x-dwell-rate-limt", "100/s"),
+            ("X_Dwell_Concurrency", "1"),
+            ("x-dwell-delay", "1000"),
         ] {
             let reason = settings(&[(name, value)]).unwrap_err().reason;
             assert!(reason.starts_with(&format!("invalid arg '{name}'")), "{reason}");

@@ -11,6 +11,9 @@ pub const DURATION_MS_MAX: i64 = 315_360_000_000;
 /// The time that a message with a TTL of 0 waits for a subscribed consumer to make room for it.
 pub const ZERO_TTL: Duration = Duration::from_millis(100);
 
+/// The prefix of Dwell's own arguments.
+const EXTENSION_PREFIX: &str = "x-dwell-";
+
 /// Returns the string argument `name`, or `None` if it is missing or has another type.
 pub fn text_argument(arguments: &Table, name: &str) -> Option<String> {
     value_to_text(arguments.get(name))
@@ -65,6 +68,20 @@ impl Arguments<'_> {
     pub fn time(&self, name: &str, min_ms: i64) -> Result<Option<Duration>, Failure> {
         let time_ms = self.integer(name, min_ms, DURATION_MS_MAX)?;
         Ok(time_ms.map(|time_ms| Duration::from_millis(time_ms.cast_unsigned())))
+    }
+
+    /// Rejects any `x-dwell-` argument that is not in `known`, including variants with uppercase or underscores.
+    ///
+    /// Do not apply this check to message headers or binding arguments. A client must be able to republish or match
+    /// any header that it receives.
+    pub fn check_extensions(&self, known: &[&str]) -> Result<(), Failure> {
+        for entry in self.table.entries() {
+            let name = String::from_utf8_lossy(&entry.name);
+            if name.to_ascii_lowercase().replace('_', "-").starts_with(EXTENSION_PREFIX) && !known.contains(&&*name) {
+                return Err(self.invalid(&name, "unknown argument; see \"Job extensions\" in Dwell's AMQP reference"));
+            }
+        }
+        Ok(())
     }
 
     /// Returns the error for an invalid argument.

@@ -119,7 +119,7 @@ fn history_is_deleted_by_age() {
 
 #[test]
 fn history_is_deleted_by_size_and_reports_the_time_it_covers() {
-    for bytes_max in [limits::HISTORY_BYTES_MIN, 16_384] {
+    for bytes_max in [4096, 16_384] {
         let mut node = Node::new(keeping(HistorySettings { bytes_max, ..Default::default() }));
         for at_ms in 1..=400 {
             publish_at(&mut node, "key", [at_ms]);

@@ -3,7 +3,7 @@
 //! Equivalent values are normalized, so that a queue can be redeclared with either of them.
 
 use dwell_machine::RateLimit;
-use dwell_machine::limits::{CONCURRENCY_MAX, RATE_COUNT_MAX, RATE_INTERVAL_MS_MAX, RATE_INTERVAL_MS_MIN};
+use dwell_proto::limits::{CONCURRENCY_MAX, RATE_COUNT_MAX, RATE_INTERVAL_MS_MAX, RATE_INTERVAL_MS_MIN};
 use dwell_proto::v1;
 
 use super::{Checked, under, within};

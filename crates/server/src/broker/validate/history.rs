@@ -1,10 +1,8 @@
 //! Validates history settings and lookups.
 
-use dwell_machine::limits::{
-    HISTORY_BYTES_DEFAULT, HISTORY_BYTES_MAX, HISTORY_BYTES_MIN, HISTORY_RETENTION_MS_DEFAULT,
-    HISTORY_RETENTION_MS_MIN, HORIZON_MS,
-};
+use dwell_machine::limits::{HISTORY_BYTES_DEFAULT, HISTORY_RETENTION_MS_DEFAULT, HORIZON_MS};
 use dwell_machine::{HistorySettings, HistorySubject};
+use dwell_proto::limits::{HISTORY_BYTES_MAX, HISTORY_BYTES_MIN, HISTORY_RETENTION_MS_MIN};
 use dwell_proto::v1;
 
 use super::{Checked, invalid, name, text, within};

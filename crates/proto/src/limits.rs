@@ -1,0 +1,18 @@
+//! The valid ranges of a queue's rate, concurrency and history settings.
+//!
+//! The server enforces them. Clients can also check them, to report an error under their own name for a setting.
+
+/// Maximum `count` and `burst` of a rate limit.
+pub const RATE_COUNT_MAX: u32 = 1_000_000;
+/// Minimum interval of a rate limit.
+pub const RATE_INTERVAL_MS_MIN: u64 = 100;
+/// Maximum interval of a rate limit: 31 days.
+pub const RATE_INTERVAL_MS_MAX: u64 = 31 * 24 * 3_600_000;
+/// Maximum value of a concurrency limit.
+pub const CONCURRENCY_MAX: u32 = 1_000_000;
+/// Minimum retention period of a queue's message history.
+pub const HISTORY_RETENTION_MS_MIN: u64 = 1000;
+/// Minimum size limit of a queue's message history.
+pub const HISTORY_BYTES_MIN: u64 = 4 * 1024;
+/// Maximum size limit of a queue's message history.
+pub const HISTORY_BYTES_MAX: u64 = 1024 * 1024 * 1024;
