@@ -18,16 +18,30 @@ pub(crate) struct Consumer {
     pub holds_alone: bool,
 }
 
+/// Whether a consumer can accept another message.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Availability {
+    Unavailable,
+    Available,
+    /// The consumer holds no leases, so it can also accept a suspected poison message.
+    Idle,
+}
+
 impl Consumer {
     pub fn is_attached(&self) -> bool {
         self.row.session_deadline_ms == 0
     }
 
-    /// Returns whether the consumer can accept another message.
     #[inline]
-    pub fn is_available(&self) -> bool {
+    pub fn availability(&self) -> Availability {
         let has_credit = self.held.len() < self.row.credit as usize && self.row.demand != Some(0);
-        self.is_attached() && has_credit && !self.holds_alone && !self.row.exclusive_owner && !self.row.cancelled
+        if !self.is_attached() || !has_credit || self.holds_alone || self.row.exclusive_owner || self.row.cancelled {
+            Availability::Unavailable
+        } else if self.held.is_empty() {
+            Availability::Idle
+        } else {
+            Availability::Available
+        }
     }
 
     /// Returns whether ending the session while `lease` is still held counts as a delivery attempt.

@@ -65,6 +65,7 @@ impl Consumers {
         let Some(consumer) = self.by_key.get_mut(&lease.consumer) else {
             return quotas.add(&queue.owner, Resource::Leases, 1);
         };
+        let before = consumer.availability();
         consumer.held.insert(sequence, ());
         consumer.holds_alone |= lease.ticket.alone;
         // The consumer's credit already counts against the user's quota, so count only the leases in excess of the
@@ -72,7 +73,9 @@ impl Consumers {
         if consumer.held.len() > consumer.row.credit as usize {
             quotas.add(&consumer.account, Resource::Leases, 1);
         }
-        queue.roster.update_availability(consumer);
+        if consumer.availability() != before {
+            queue.roster.update_availability(consumer);
+        }
     }
 
     /// Removes a lease from its consumer after the lease has ended.
@@ -81,11 +84,14 @@ impl Consumers {
         let Some(consumer) = self.by_key.get_mut(&lease.consumer) else {
             return quotas.remove(&queue.owner, Resource::Leases, 1);
         };
+        let before = consumer.availability();
         if consumer.held.remove(&sequence).is_some() && consumer.held.len() >= consumer.row.credit as usize {
             quotas.remove(&consumer.account, Resource::Leases, 1);
         }
         consumer.holds_alone &= !lease.ticket.alone;
-        queue.roster.update_availability(consumer);
+        if consumer.availability() != before {
+            queue.roster.update_availability(consumer);
+        }
     }
 
     /// Adds a consumer to the indexes and updates the quota counters. The indexes and counters must stay in sync with

@@ -92,7 +92,9 @@ impl Leases {
         if lease.successor != 0 {
             table.successors.remove(&(lease.successor, sequence));
         }
-        self.deadlines.remove(&(lease.deadline_ms, table.queue_id, sequence));
+        if lease.deadline_ms > 0 {
+            self.deadlines.remove(&(lease.deadline_ms, table.queue_id, sequence));
+        }
         store.delete(Table::Leases, &key::message(table.queue_id, sequence));
         Some(lease)
     }

@@ -77,7 +77,9 @@ impl PartialOrd for RowKey {
 impl PartialEq for RowKey {
     #[inline]
     fn eq(&self, other: &RowKey) -> bool {
-        self.cmp(other) == Ordering::Equal
+        // Comparing the arrays as a whole would call `memcmp`.
+        let mut chunks = self.head.as_chunks::<16>().0.iter().zip(other.head.as_chunks::<16>().0);
+        chunks.all(|(one, two)| one == two) && (self.head[SHORT_MAX] != LONG || self.long == other.long)
     }
 }
 

@@ -35,7 +35,12 @@ pub fn admit(
         return deliver(step, queue_id, consumer, position, ticket, message);
     }
     queue.ready.insert(step.store, position, ticket);
-    run_and_wake(step, queue_id)
+    if queue.roster.has_available() || queue.settings().throttles() || queue.settings().trims_front() {
+        return run_and_wake(step, queue_id);
+    }
+    // Fast path: the message joins a backlog that only `Receive` requests can take from.
+    wake(step, queue_id);
+    Ok(())
 }
 
 /// Returns whether a message with a TTL of 0 expires because the queue has no consumer. If the message exceeds the

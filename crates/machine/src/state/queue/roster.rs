@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use crate::record::{QueueRecord, Ticket};
-use crate::state::consumer::Consumer;
+use crate::state::consumer::{Availability, Consumer};
 
 /// A key that sorts consumers by descending priority. Ties are broken by the consumer key.
 type Rank = (Reverse<i32>, u64);
@@ -58,9 +58,9 @@ impl Roster {
     }
 
     pub(in crate::state) fn update_availability(&mut self, consumer: &Consumer) {
-        let is_available = consumer.is_available();
-        set_membership(&mut self.available, rank(consumer), is_available);
-        set_membership(&mut self.idle, rank(consumer), is_available && consumer.held.is_empty());
+        let availability = consumer.availability();
+        set_membership(&mut self.available, rank(consumer), availability != Availability::Unavailable);
+        set_membership(&mut self.idle, rank(consumer), availability == Availability::Idle);
     }
 
     /// In a single-active-consumer queue, activates the first connected consumer if no consumer is active.
@@ -107,7 +107,8 @@ impl Roster {
         }
         let (highest, first) = *candidates.first()?;
         let after_last = (highest, self.last_served.saturating_add(1))..=(highest, u64::MAX);
-        self.last_served = candidates.range(after_last).next().map_or(first, |(_, key)| *key);
+        let next = if candidates.len() > 1 { candidates.range(after_last).next() } else { None };
+        self.last_served = next.map_or(first, |(_, key)| *key);
         Some(self.last_served)
     }
 
