@@ -9,6 +9,7 @@ mod meta;
 mod user_quotas;
 pub(crate) mod shared_bodies;
 mod due_index;
+mod id_index;
 mod leases;
 mod consumer;
 mod queue;
@@ -41,6 +42,7 @@ pub(crate) use consumer::Consumer;
 pub(crate) use consumers::{ConsumerHandler, Consumers};
 pub(crate) use due_index::{DueIndex, due_before};
 pub(crate) use filter_scan::{FilterScan, Phase, Plan, matches_filter, scan_index};
+pub(crate) use id_index::IdIndex;
 pub(crate) use leases::{Leases, NO_CONSUMER};
 pub(crate) use messages::{Located, MessageState};
 pub(crate) use meta::{Counter, Meta, read_meta};
@@ -67,6 +69,7 @@ pub(crate) struct State {
     pub timers: Timers,
     pub quotas: UserQuotas,
     pub due: DueIndex,
+    pub ids: IdIndex,
     pub leases: Leases,
     pub queues: Queues,
     pub consumers: Consumers,
@@ -121,6 +124,7 @@ impl State {
             users: Users::load(store)?,
             write_grants: WriteGrants::load(store)?,
             due: DueIndex::default(),
+            ids: IdIndex::default(),
             producers: Producers::default(),
             quotas,
             leases,

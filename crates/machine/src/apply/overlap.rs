@@ -5,7 +5,6 @@
 
 use super::step::{Departure, Step};
 use crate::command::{Content, HOLDING_QUEUE_SUFFIX};
-use crate::limits::CONFLICTS_MAX;
 use crate::record::RunMessageRecord;
 use crate::reply::PublishResult;
 use crate::state::{MessageState, Queue, messages};
@@ -21,7 +20,7 @@ pub fn is_running(step: &mut Step<'_, impl Store>, id: u64) -> StoreResult<bool>
         // A message that was replaced by ID lives on under another sequence number.
         let same_id = match message.message_id {
             0 => Vec::new(),
-            hash => messages::find_active_by_id(step.store, queue.id, hash, 0, CONFLICTS_MAX)?,
+            hash => step.ids.oldest(step.store, queue.id, hash)?,
         };
         for sequence in std::iter::once(message.sequence).chain(same_id) {
             step.budget.charge_background(0, 1, 0);

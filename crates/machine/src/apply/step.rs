@@ -8,8 +8,9 @@ use super::lease_handler::LeaseHandler;
 use crate::record::{DeathRecord, MessageRecord};
 use crate::reply::{Applied, Effect};
 use crate::state::{
-    ActiveTzdb, Catalog, Clock, ConsumerHandler, Consumers, DueIndex, Leases, Meta, OrderingGroups, OutcomeCache,
-    Policies, Producers, Queues, ScheduleHandler, Schedules, State, Timers, Topology, UserQuotas, Users, WriteGrants,
+    ActiveTzdb, Catalog, Clock, ConsumerHandler, Consumers, DueIndex, IdIndex, Leases, Meta, OrderingGroups,
+    OutcomeCache, Policies, Producers, Queues, ScheduleHandler, Schedules, State, Timers, Topology, UserQuotas, Users,
+    WriteGrants,
 };
 
 /// The context passed to command handlers while one log entry is applied. It holds the state machine's components and
@@ -21,6 +22,7 @@ pub(crate) struct Step<'a, S> {
     pub timers: &'a mut Timers,
     pub quotas: &'a mut UserQuotas,
     pub due: &'a mut DueIndex,
+    pub ids: &'a mut IdIndex,
     pub leases: &'a mut Leases,
     pub queues: &'a mut Queues,
     pub consumers: &'a mut Consumers,
@@ -63,6 +65,7 @@ impl<'a, S> Step<'a, S> {
             timers: &mut state.timers,
             quotas: &mut state.quotas,
             due: &mut state.due,
+            ids: &mut state.ids,
             leases: &mut state.leases,
             queues: &mut state.queues,
             consumers: &mut state.consumers,
@@ -93,6 +96,7 @@ impl<'a, S> Step<'a, S> {
         ConsumerHandler { store, clock, consumers, queue: queues.modify(queue_id), quotas }
     }
 
+    #[inline]
     pub fn lease_handler(&mut self, queue_id: u64) -> LeaseHandler<'_, S> {
         let Step { store, clock, meta, leases, consumers, queues, quotas, .. } = self;
         LeaseHandler { store, clock, meta, leases, consumers, queue: queues.modify(queue_id), quotas }

@@ -2,8 +2,7 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
-
+use super::id_index::{self, IdIndex};
 use super::queue::Queue;
 use super::{ordering_groups, shared_bodies};
 use crate::limits::MUTATE_HANDLES_MAX;
@@ -60,38 +59,14 @@ pub fn read_message(store: &impl StoreRead, queue: u64, sequence: u64) -> StoreR
 /// Looks up messages by the hash of their message ID. Returns one page of sequence numbers greater than `after`, and a
 /// flag that indicates whether there are more pages. Hash collisions can cause false matches.
 pub fn find_by_id(store: &impl StoreRead, queue: &Queue, hash: u64, after: u64) -> StoreResult<(Vec<u64>, bool)> {
-    let mut sequences = find_active_by_id(store, queue.id, hash, after, MUTATE_HANDLES_MAX + 1)?;
+    let mut sequences = id_index::scan(store, queue.id, hash, after, MUTATE_HANDLES_MAX + 1)?;
     if queue.retained > 0 {
-        sequences.extend(find_active_by_id(store, queue.id, !hash, after, MUTATE_HANDLES_MAX + 1)?);
+        sequences.extend(id_index::scan(store, queue.id, !hash, after, MUTATE_HANDLES_MAX + 1)?);
         sequences.sort_unstable();
     }
     let has_more = sequences.len() > MUTATE_HANDLES_MAX;
     sequences.truncate(MUTATE_HANDLES_MAX);
     Ok((sequences, has_more))
-}
-
-/// Like [`find_by_id`], but returns up to `limit` messages and omits retained dead letters.
-pub fn find_active_by_id(
-    store: &impl StoreRead,
-    queue_id: u64,
-    hash: u64,
-    after: u64,
-    limit: usize,
-) -> StoreResult<Vec<u64>> {
-    let from = key::message_id(queue_id, hash, after.saturating_add(1));
-    let rows = store.scan(Table::MessageIds, &from, &key::message_id(queue_id, hash, u64::MAX), limit)?;
-    let parse = |row_key: &[u8]| key::parse_triple(row_key).ok_or_else(|| malformed(Table::MessageIds, row_key));
-    rows.iter().map(|(row_key, _)| Ok(parse(row_key)?.1)).collect()
-}
-
-/// Updates the ID index for a message that enters or leaves the retained state. Retained dead letters are indexed under
-/// the inverted hash, so that no number of them can hide the other messages with their ID.
-pub fn index_as_retained(store: &mut impl Store, queue_id: u64, sequence: u64, hash: u64, is_retained: bool) {
-    if hash != 0 {
-        let old = if is_retained { hash } else { !hash };
-        store.delete(Table::MessageIds, &key::message_id(queue_id, old, sequence));
-        store.put(Table::MessageIds, &key::message_id(queue_id, !old, sequence), Bytes::new());
-    }
 }
 
 /// Locates a leased message. Returns `None` if the message is not leased.
@@ -129,10 +104,16 @@ pub fn locate_unleased(
     sequence: u64,
     message: &MessageRecord,
 ) -> StoreResult<Option<Located>> {
+    let release_timer = |position| store.get_record(Table::Timers, &Timer::release(queue.id, position).key());
+    // Most scheduled messages still have their original due time, which saves the lookup in `Places`.
+    let original = Position { ready_at_ms: message.ready_at_ms, sequence };
+    if let Some(ticket) = release_timer(original)? {
+        return Ok(Some(Located { state: MessageState::Scheduled, position: original, ticket }));
+    }
     let place = store.get_record(Table::Places, &key::message(queue.id, sequence))?;
     let (ready_at_ms, expires_at_ms) = message.current_times(place);
     let position = Position { ready_at_ms, sequence };
-    let mut ticket = store.get_record(Table::Timers, &Timer::release(queue.id, position).key())?;
+    let mut ticket = if position == original { None } else { release_timer(position)? };
     if ticket.is_none() && (1..=ready_at_ms).contains(&expires_at_ms) {
         let timer_key = Timer::expiry(queue.id, sequence, expires_at_ms).key();
         ticket = store.get_record::<ExpiryRecord>(Table::Timers, &timer_key)?.map(|row| row.ticket);
@@ -210,14 +191,18 @@ pub fn relocate(store: &mut impl Store, queue_id: u64, position: Position, ticke
 }
 
 /// Deletes the stored data of a message that has been removed from its queue.
-pub fn erase(store: &mut impl Store, queue_id: u64, sequence: u64, ticket: &Ticket) -> StoreResult<()> {
+pub fn erase(
+    store: &mut impl Store,
+    ids: &mut IdIndex,
+    queue_id: u64,
+    sequence: u64,
+    ticket: &Ticket,
+) -> StoreResult<()> {
     let message_key = key::message(queue_id, sequence);
     store.delete(Table::Messages, &message_key);
     if ticket.moved {
         store.delete(Table::Places, &message_key);
     }
-    if ticket.message_id != 0 {
-        store.delete(Table::MessageIds, &key::message_id(queue_id, ticket.message_id, sequence));
-    }
+    ids.remove(store, queue_id, ticket.message_id, sequence);
     shared_bodies::release(store, ticket.shared_body)
 }

@@ -11,7 +11,6 @@ use super::removal::Removal;
 use super::{enqueue, removal, reschedule};
 use crate::apply::step::Step;
 use crate::command::{ConflictAction, Content, Due, OnConflict};
-use crate::limits::CONFLICTS_MAX;
 use crate::record::{ConflictOutcome, ConflictResult, MessageRecord};
 use crate::state::{Load, Located, MessageState, messages, shared_bodies};
 use crate::store::{Position, Store, StoreResult, key};
@@ -154,7 +153,7 @@ impl Conflicts {
 fn find(step: &mut Step<'_, impl Store>, queue_id: u64, identity: Identity<'_>) -> StoreResult<Conflicts> {
     let queue = &step.queues[queue_id];
     let hash = key::hash(identity.message_id);
-    let mut sequences = messages::find_active_by_id(step.store, queue_id, hash, 0, CONFLICTS_MAX)?;
+    let mut sequences = step.ids.oldest(step.store, queue_id, hash)?;
     // A lease has only one successor, so that message must be found even if it is beyond the limit.
     let leases = sequences.iter().filter_map(|sequence| queue.leases.get(*sequence));
     sequences.extend(leases.map(|lease| lease.successor).filter(|successor| *successor != 0).collect::<Vec<_>>());

@@ -119,13 +119,13 @@ impl Draft {
 
 /// Stores a message and returns its sequence number. The caller decides whether a full queue accepts the message. A
 /// full queue with `reject-publish-dlx` dead-letters it immediately.
-pub fn insert(step: &mut Step<'_, impl Store>, queue_id: u64, draft: Draft) -> StoreResult<u64> {
+pub fn insert(step: &mut Step<'_, impl Store>, queue_id: u64, mut draft: Draft) -> StoreResult<u64> {
     let (now_ms, sequence) = (step.clock.now_ms(), step.meta.next(Counter::Sequence));
     let queue = step.queues.modify(queue_id);
     let overflows = draft.on_conflict.is_none()
         && queue.settings().dead_letters_rejected()
         && overflow::rejects_publish(queue, draft.load());
-    let (priority, mut row) = (draft.row.priority, draft.row);
+    let (priority, row) = (draft.row.priority, &mut draft.row);
     row.priority = queue.clamp_priority(priority).into();
     if let Some(amqp) = queue.settings().amqp {
         row.published_priority = if priority > row.priority { priority } else { 0 };
@@ -165,7 +165,7 @@ pub fn insert(step: &mut Step<'_, impl Store>, queue_id: u64, draft: Draft) -> S
         };
         queue.dedupe.insert(step.store, step.timers, &row.dedupe_id, sequence, until_ms)?;
     }
-    place(step, queue_id, sequence, Arc::new(row), ticket, overflows)?;
+    place(step, queue_id, sequence, Arc::new(draft.row), ticket, overflows)?;
     Ok(sequence)
 }
 
@@ -181,9 +181,7 @@ fn place(
 ) -> StoreResult<()> {
     let now_ms = step.clock.now_ms();
     step.store.put(Table::Messages, &key::message(queue_id, sequence), Arc::clone(&row));
-    if ticket.message_id != 0 {
-        step.store.put(Table::MessageIds, &key::message_id(queue_id, ticket.message_id, sequence), Bytes::new());
-    }
+    step.ids.insert(step.store, queue_id, ticket.message_id, sequence);
     let position = Position { ready_at_ms: row.ready_at_ms, sequence };
     if overflows || ticket.is_expired(now_ms) {
         let reason = if overflows { DeathReason::Overflow } else { DeathReason::Expired };

@@ -81,7 +81,9 @@ fn route(step: &mut Step<'_, impl Store>, departure: &Departure) -> StoreResult<
 /// Deletes, defers or retains the original message after a routing attempt.
 fn record(step: &mut Step<'_, impl Store>, mut departure: Departure, progress: Progress) -> StoreResult<()> {
     match progress {
-        Progress::Done => messages::erase(step.store, departure.queue_id, departure.sequence, &departure.row.ticket)?,
+        Progress::Done => {
+            messages::erase(step.store, step.ids, departure.queue_id, departure.sequence, &departure.row.ticket)?
+        }
         Progress::Reached(queue_id) => {
             departure.row.reached = queue_id;
             defer(step, &departure);

@@ -92,7 +92,7 @@ pub fn end(
             DeathRecord { ticket: *ticket, reason: reason.into(), ..DeathRecord::default() }
         }
         Removal::Routed => DeathRecord { ticket: *ticket, is_routed: true, ..DeathRecord::default() },
-        _ => return messages::erase(step.store, queue_id, sequence, ticket),
+        _ => return messages::erase(step.store, step.ids, queue_id, sequence, ticket),
     };
     step.departures.push_back(Departure { queue_id, sequence, row });
     Ok(())

@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use crate::apply::step::{Departure, Step};
 use crate::record::{DeathRecord, RetryScanRecord, Ticket, encode};
-use crate::state::{Clock, Meta, messages};
+use crate::state::{Clock, Meta};
 use crate::store::{Store, StoreResult, Table, decode, key, malformed};
 
 /// The pause after a batch that routed nothing. It limits the cost of scanning a large backlog while clients keep
@@ -27,7 +27,7 @@ pub fn insert(step: &mut Step<'_, impl Store>, Departure { queue_id, sequence, r
     };
     let row = DeathRecord { ticket, retained_at_ms: step.clock.now_ms(), ..row };
     step.store.put(Table::Retained, &key::message(queue_id, sequence), encode(&row));
-    messages::index_as_retained(step.store, queue_id, sequence, ticket.message_id, true);
+    step.ids.set_retained(step.store, queue_id, ticket.message_id, sequence, true);
     step.meta.retention().messages += 1;
     let queue = step.queues.modify(queue_id);
     queue.retained += 1;
@@ -38,7 +38,7 @@ pub fn insert(step: &mut Step<'_, impl Store>, Departure { queue_id, sequence, r
 /// Takes a message out of the retained state. It still counts toward the queue's size.
 pub fn remove(step: &mut Step<'_, impl Store>, queue_id: u64, sequence: u64, ticket: &Ticket) {
     step.store.delete(Table::Retained, &key::message(queue_id, sequence));
-    messages::index_as_retained(step.store, queue_id, sequence, ticket.message_id, false);
+    step.ids.set_retained(step.store, queue_id, ticket.message_id, sequence, false);
     step.meta.retention().messages -= 1;
     let queue = step.queues.modify(queue_id);
     queue.retained -= 1;

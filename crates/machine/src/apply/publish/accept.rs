@@ -38,22 +38,30 @@ pub fn all(
     messages: Vec<PublishMessage>,
     limits: Limits,
 ) -> ApplyResult<Vec<PublishResult>> {
-    let routes = route::all(step, &messages)?;
+    let (routes, now_ms) = (route::all(step, &messages)?, step.clock.now_ms());
     let mut results = Vec::with_capacity(messages.len());
     for (message, route) in messages.into_iter().zip(routes) {
+        // An earlier message of this request may be leaving a delayed exchange. It must not replace this one on arrival.
+        if message.on_conflict.is_some() && step.departures.iter().any(|departure| departure.row.is_routed) {
+            follow_up::run(step)?;
+        }
         results.push(match route {
             // Fast path: the message goes directly to one queue and needs no special handling.
             Route::Named(queue_id)
                 if message.dedupe_id.is_empty()
-                    && message.on_conflict.is_none()
                     && !message.from_x_delay
                     && !step.queues[queue_id].settings().dead_letters_rejected() =>
             {
-                if overflow::admit(step, queue_id, &message)? || limits == Limits::Checked {
-                    let draft = Draft::published(message, step.clock.now_ms());
-                    PublishResult::Stored { sequence: enqueue::insert(step, queue_id, draft)? }
-                } else {
+                if !admit(step, queue_id, &message)? && limits == Limits::Enforce {
                     reject(step, queue_id)
+                } else if message.on_conflict.is_none() {
+                    PublishResult::Stored {
+                        sequence: enqueue::insert(step, queue_id, Draft::published(message, now_ms))?,
+                    }
+                } else {
+                    let (sequence, conflict) = conflict::store(step, queue_id, Draft::published(message, now_ms))?;
+                    let queue = step.queues[queue_id].name.clone();
+                    PublishResult::Routed(vec![RoutedCopy { queue, sequence, first: None, conflict }])
                 }
             }
             route => store_routed(step, message, route, limits)?,
@@ -68,10 +76,6 @@ fn store_routed(
     route: Route,
     limits: Limits,
 ) -> StoreResult<PublishResult> {
-    // An earlier message of this request may be leaving a delayed exchange. It must not replace this one on arrival.
-    if message.on_conflict.is_some() && step.departures.iter().any(|departure| departure.row.is_routed) {
-        follow_up::run(step)?;
-    }
     let route = held_original(step, &message, &route)?.map_or(route, Route::Held);
     let (mut copies, mut targets) = (Vec::new(), Vec::new());
     for queue_id in route.queues() {
@@ -120,9 +124,10 @@ fn store_routed(
 
 /// Applies a queue's limits to a message, and returns whether it fits. A replacement evicts nothing.
 fn admit(step: &mut Step<'_, impl Store>, queue_id: u64, message: &PublishMessage) -> StoreResult<bool> {
-    if step.queues[queue_id].settings().has_limit()
-        && let Some(growth) = growth(step, queue_id, message)?
-    {
+    if !step.queues[queue_id].settings().has_limit() {
+        return Ok(true);
+    }
+    if let Some(growth) = growth(step, queue_id, message)? {
         let queue = &step.queues[queue_id];
         return Ok(growth.bytes == 0 || queue.settings().trims_front() || queue.fits(growth, Load::default()));
     }

@@ -1,0 +1,119 @@
+//! The index of messages by the hash of their message ID.
+//!
+//! Several messages can have the same ID, so a lookup is a range scan. A publisher that replaces messages tends to use
+//! the same IDs repeatedly, so recent results are cached. The cache affects only performance, never the stored data.
+
+use std::collections::hash_map::Entry;
+
+use bytes::Bytes;
+use rustc_hash::FxHashMap;
+
+use crate::limits::CONFLICTS_MAX;
+use crate::store::{Store, StoreRead, StoreResult, Table, key, malformed};
+
+/// The maximum number of cached IDs. A full cache uses about 0.5 MiB.
+const CACHED_MAX: usize = 14_000;
+
+/// Maintains [`Table::MessageIds`]. A hash of 0 stands for a message without an ID, which is not indexed.
+#[derive(Debug, Default)]
+pub(crate) struct IdIndex {
+    /// The sequence number of the only message with an ID, or `None` if there is no such message. Keyed by queue ID and
+    /// hash. IDs with several messages are not cached.
+    cache: FxHashMap<(u64, u64), Option<u64>>,
+}
+
+impl IdIndex {
+    #[inline]
+    pub fn insert(&mut self, store: &mut impl Store, queue_id: u64, hash: u64, sequence: u64) {
+        if hash == 0 {
+            return;
+        }
+        store.put(Table::MessageIds, &key::message_id(queue_id, hash, sequence), Bytes::new());
+        if self.cache.get_mut(&(queue_id, hash)).is_some_and(|only| only.replace(sequence).is_some()) {
+            self.cache.remove(&(queue_id, hash));
+        }
+    }
+
+    /// Removes a message, which must be in the index.
+    #[inline]
+    pub fn remove(&mut self, store: &mut impl Store, queue_id: u64, hash: u64, sequence: u64) {
+        if hash == 0 {
+            return;
+        }
+        store.delete(Table::MessageIds, &key::message_id(queue_id, hash, sequence));
+        if let Some(only) = self.cache.get_mut(&(queue_id, hash)) {
+            *only = None;
+        }
+    }
+
+    /// Updates the index for a message that enters or leaves the retained state. Retained dead letters are indexed
+    /// under the inverted hash, so that no number of them can hide the other messages with their ID.
+    pub fn set_retained(&mut self, store: &mut impl Store, queue_id: u64, hash: u64, sequence: u64, is_retained: bool) {
+        if hash != 0 {
+            let old = if is_retained { hash } else { !hash };
+            self.remove(store, queue_id, old, sequence);
+            self.insert(store, queue_id, !old, sequence);
+        }
+    }
+
+    /// Returns the sequence numbers of the oldest [`CONFLICTS_MAX`] messages with a hash, except retained dead letters.
+    pub fn oldest(&mut self, store: &impl StoreRead, queue_id: u64, hash: u64) -> StoreResult<Vec<u64>> {
+        if self.cache.len() == CACHED_MAX {
+            self.cache.clear();
+        }
+        match self.cache.entry((queue_id, hash)) {
+            Entry::Occupied(only) => Ok(Vec::from_iter(*only.get())),
+            Entry::Vacant(slot) => {
+                let sequences = scan(store, queue_id, hash, 0, CONFLICTS_MAX)?;
+                if sequences.len() <= 1 {
+                    slot.insert(sequences.first().copied());
+                }
+                Ok(sequences)
+            }
+        }
+    }
+}
+
+/// Returns up to `limit` sequence numbers greater than `after` that are indexed under `hash`, in ascending order.
+pub fn scan(store: &impl StoreRead, queue_id: u64, hash: u64, after: u64, limit: usize) -> StoreResult<Vec<u64>> {
+    let from = key::message_id(queue_id, hash, after.saturating_add(1));
+    let rows = store.scan(Table::MessageIds, &from, &key::message_id(queue_id, hash, u64::MAX), limit)?;
+    let parse = |row_key: &[u8]| key::parse_triple(row_key).ok_or_else(|| malformed(Table::MessageIds, row_key));
+    rows.iter().map(|(row_key, _)| Ok(parse(row_key)?.1)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::store::MemoryStore;
+
+    proptest! {
+        #[test]
+        fn a_cached_lookup_equals_a_scan(
+            steps in prop::collection::vec((1_u64..3, 1_u64..3, 1_u64..4, any::<bool>()), 1..200),
+        ) {
+            let (mut index, mut store) = (IdIndex::default(), MemoryStore::default());
+            for (queue_id, hash, sequence, is_lookup) in steps {
+                let stored = scan(&store, queue_id, hash, 0, CONFLICTS_MAX).unwrap();
+                if is_lookup {
+                    prop_assert_eq!(index.oldest(&store, queue_id, hash).unwrap(), stored);
+                } else if stored.contains(&sequence) {
+                    index.remove(&mut store, queue_id, hash, sequence);
+                } else {
+                    index.insert(&mut store, queue_id, hash, sequence);
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn the_cache_is_bounded() {
+        let (mut index, store) = (IdIndex::default(), MemoryStore::default());
+        for hash in 1..=2 * CACHED_MAX as u64 {
+            index.oldest(&store, 1, hash).unwrap();
+            assert!(index.cache.len() <= CACHED_MAX);
+        }
+    }
+}
