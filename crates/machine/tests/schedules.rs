@@ -208,6 +208,25 @@ fn a_run_that_was_replaced_by_id_is_unfinished() {
 }
 
 #[test]
+fn a_run_that_was_replaced_in_a_delayed_exchange_is_unfinished() {
+    for delay_ms in [0, 500] {
+        let mut message = PublishMessage { exchange: "e".into(), delay_ms: 500, ..Default::default() };
+        message.content.message_id = "report".into();
+        let mut node = Node::new(&ScheduleDefinition { message: message.clone(), ..skipping(1000) });
+        let exchange = DeclareExchange { exchange: "e".into(), routes_when_due: true, ..Default::default() };
+        node.apply(Command::DeclareExchange(exchange));
+        node.apply(Command::Bind(Binding { exchange: "e".into(), destination: "q".into(), ..Default::default() }));
+        node.advance(1000);
+        let on_conflict = Some(OnConflict { action: ConflictAction::Replace.into(), max_wait_ms: 0 });
+        let messages = vec![PublishMessage { on_conflict, delay_ms, ..message }];
+        node.apply(Command::Publish(Publish { messages, producer: None }));
+        assert_eq!(node.advance(1000), [Overlapped]);
+        node.finish_one("q");
+        assert_eq!(node.advance(1000), [Stored]);
+    }
+}
+
+#[test]
 fn a_run_is_followed_through_an_exchange_to_every_queue() {
     for routes_when_due in [false, true] {
         let message = PublishMessage { exchange: "e".into(), delay_ms: 1500, ..Default::default() };

@@ -3,9 +3,11 @@
 //! The schedule stores references to its messages and looks them up at its next due time. Settling a message therefore
 //! costs nothing extra, and every way in which a message can end is covered.
 
+use std::collections::BTreeSet;
+
 use super::step::{Departure, Step};
-use crate::command::{Content, HOLDING_QUEUE_SUFFIX};
-use crate::record::RunMessageRecord;
+use crate::command::HOLDING_QUEUE_SUFFIX;
+use crate::record::{MessageRecord, RunMessageRecord};
 use crate::reply::PublishResult;
 use crate::state::{MessageState, Queue, messages};
 use crate::store::{Store, StoreRead, StoreResult, Table, key};
@@ -69,12 +71,25 @@ pub struct HeldRun {
 }
 
 impl HeldRun {
-    /// Returns the run that a departing message belongs to, if any. Call this before the copies are stored.
-    pub fn find(step: &Step<'_, impl Store>, departure: &Departure, content: &Content) -> Option<HeldRun> {
-        let schedule = *step.schedules.names().get(content.headers.get(SCHEDULE_HEADER)?)?;
+    /// Returns the runs that a departing message belongs to or has replaced. Call this before the copies are stored.
+    pub fn find(step: &mut Step<'_, impl Store>, departure: &Departure, message: &MessageRecord) -> Vec<HeldRun> {
+        let (message_id, can_replace) = (departure.row.ticket.message_id, message.conflict_action.is_some());
         // Any publisher can set the header, so it does not prove that the message is part of the run.
-        let held = step.schedules[schedule].row().last_run.iter().find(|held| held.sequence == departure.sequence)?;
-        Some(HeldRun { schedule, message_id: held.message_id, first_sequence: step.meta.row().last_sequence + 1 })
+        let named = message.content.headers.get(SCHEDULE_HEADER).and_then(|name| step.schedules.names().get(name));
+        let mut schedules: BTreeSet<u64> = named.copied().into_iter().collect();
+        if can_replace {
+            schedules.extend(step.schedules.replaceable_by(message_id));
+            step.budget.charge_background(schedules.len(), 0, 0);
+        }
+        let is_in_run = |id: &u64| {
+            let row = step.schedules[*id].row();
+            let replaces = can_replace && row.definition.message.routing_key == message.routing_key;
+            let mut held = row.last_run.iter().filter(|it| it.queue == departure.queue_id);
+            held.any(|it| it.sequence == departure.sequence || replaces && it.message_id == message_id)
+        };
+        let first_sequence = step.meta.row().last_sequence + 1;
+        let run = |schedule| HeldRun { schedule, message_id, first_sequence };
+        schedules.into_iter().filter(is_in_run).take(CONFLICTS_MAX).map(run).collect()
     }
 
     /// Adds the copies that have just been routed to `queues` to the run.

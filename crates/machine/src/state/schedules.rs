@@ -27,6 +27,8 @@ pub(crate) struct Schedules {
     /// A `(target queue, schedule ID)` pair for each schedule. The queue is `None` if the schedule publishes to an
     /// exchange.
     targets: BTreeSet<(Option<String>, u64)>,
+    /// A `(message ID hash, schedule ID)` pair for each schedule whose run can be replaced in a delayed exchange.
+    replaceable: BTreeSet<(u64, u64)>,
     /// For each user, the schedules that are waiting to fire, as `(waiting since, schedule ID)`.
     pending: BTreeMap<String, BTreeSet<(u64, u64)>>,
 }
@@ -63,6 +65,11 @@ impl Schedules {
     pub fn targeting(&self, queue: Option<&str>) -> impl Iterator<Item = &Schedule> {
         let target = queue.map(str::to_owned);
         self.targets.range((target.clone(), 0)..=(target, u64::MAX)).map(|(_, id)| &self[*id])
+    }
+
+    /// Returns the schedules that skip overlapping runs, and that publish this message ID hash to an exchange.
+    pub fn replaceable_by(&self, hash: u64) -> impl Iterator<Item = u64> {
+        self.replaceable.range((hash, 0)..=(hash, u64::MAX)).map(|(_, id)| *id)
     }
 
     pub fn has_pending(&self) -> bool {
@@ -113,6 +120,7 @@ impl Schedules {
         quotas.add(&owner, Resource::DefinitionBytes, schedule.row.definition.memory_bytes());
         self.by_name.insert(schedule.row.name.clone(), id);
         self.targets.insert(target(&schedule));
+        self.replaceable.extend(replaceable(&schedule));
         self.by_id.insert(id, schedule);
         self.index_pending(id);
     }
@@ -126,6 +134,9 @@ impl Schedules {
         quotas.remove(&owner, Resource::DefinitionBytes, schedule.row.definition.memory_bytes());
         self.by_name.remove(&schedule.row.name);
         self.targets.remove(&target(&schedule));
+        if let Some(entry) = replaceable(&schedule) {
+            self.replaceable.remove(&entry);
+        }
         Some(schedule)
     }
 
@@ -263,6 +274,13 @@ impl<S: Store> ScheduleHandler<'_, S> {
 
 fn schedule_timer(id: u64, at_ms: u64) -> Timer {
     Timer { at_ms, kind: TimerKind::Schedule, queue: id, sequence: 0 }
+}
+
+fn replaceable(schedule: &Schedule) -> Option<(u64, u64)> {
+    let definition = &schedule.row.definition;
+    let message_id = &definition.message.content.message_id;
+    (definition.skip_overlapping && !definition.message.exchange.is_empty() && !message_id.is_empty())
+        .then(|| (key::hash(message_id), schedule.id))
 }
 
 fn target(schedule: &Schedule) -> (Option<String>, u64) {

@@ -30,7 +30,7 @@ pub fn send(
         step.budget.charge_background(0, 1, encoded_len(&message));
         return Ok(Progress::Blocked);
     }
-    let run = HeldRun::find(step, departure, &message.content);
+    let runs = HeldRun::find(step, departure, &message);
     let mut draft = Draft::moved(message, &row.ticket, Due::After(0));
     draft.on_conflict = conflict_action.map(|action| OnConflict { action, max_wait_ms: 0 });
     draft.row.version = version;
@@ -43,7 +43,7 @@ pub fn send(
         *if targets.queues.is_empty() { &mut totals.unroutable } else { &mut totals.routed } += 1;
     }
     let progress = fan_out::store_batch(step, draft, &targets, row.reached)?;
-    if let Some(run) = run {
+    for run in runs {
         let last = if let Progress::Reached(last) = progress { last } else { u64::MAX };
         run.track_routed(step, targets.queues.range(row.reached + 1..=last).copied())?;
     }

@@ -41,10 +41,6 @@ pub fn all(
     let (routes, now_ms) = (route::all(step, &messages)?, step.clock.now_ms());
     let mut results = Vec::with_capacity(messages.len());
     for (message, route) in messages.into_iter().zip(routes) {
-        // An earlier message of this request may be leaving a delayed exchange. It must not replace this one on arrival.
-        if message.on_conflict.is_some() && step.departures.iter().any(|departure| departure.row.is_routed) {
-            follow_up::run(step)?;
-        }
         results.push(match route {
             // Fast path: the message goes directly to one queue and needs no special handling.
             Route::Named(queue_id)
