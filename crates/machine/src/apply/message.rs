@@ -30,6 +30,7 @@ pub(crate) mod targets;
 pub(crate) mod enqueue;
 
 pub(crate) mod conflict;
+pub(crate) mod version;
 mod fan_out;
 mod dead_letter;
 pub(crate) mod delayed_routing;

@@ -5,7 +5,7 @@ use prost::Message;
 
 use super::encoding::encoded_len;
 use super::token_bucket::TokenBucket;
-use crate::command::{ConflictAction, Content};
+use crate::command::{ConflictAction, Content, OnConflict};
 
 /// A row of [`crate::Table::Messages`]: the immutable part of a message.
 #[derive(Clone, PartialEq, Message)]
@@ -73,13 +73,16 @@ pub struct MessageRecord {
     /// The publish time of the first message in the chain that this message replaced, or 0 if there is none.
     #[prost(uint64, tag = "26")]
     pub first_published_at_ms: u64,
-    /// The conflict action to apply in the target queues, if the message waits in a delayed exchange.
+    /// The conflict action that the message was published with.
     #[prost(enumeration = "ConflictAction", optional, tag = "27")]
     pub conflict_action: Option<i32>,
-    /// The sequence number that a message with `on_conflict` received when it was published, and otherwise 0. It is kept
-    /// when the message leaves a delayed exchange, so that it cannot replace a newer message.
+    /// The sequence number that a message with an ID received when it was published. It is 0 until the message moves to
+    /// another queue.
     #[prost(uint64, tag = "28")]
     pub version: u64,
+    /// The ID of the only queue in which `conflict_action` applies, or 0 until the message is dead-lettered or redriven.
+    #[prost(uint64, tag = "29")]
+    pub conflict_queue: u64,
 }
 
 /// An entry in a message's dead-letter history. There is one entry for each combination of queue and reason.
@@ -246,6 +249,9 @@ pub(crate) struct EndingRecord {
     /// The hash of the message ID, or 0 if the message had no ID.
     #[prost(fixed64, tag = "3")]
     pub message_id: u64,
+    /// The [version](MessageRecord::version) of a message with a conflict action that a consumer finished, or else 0.
+    #[prost(uint64, tag = "4")]
+    pub version: u64,
 }
 
 /// A row of [`crate::Table::Endings`]. It lists the outcomes of messages recently removed from a queue, oldest first.
@@ -394,6 +400,25 @@ impl DeathReason {
 }
 
 impl MessageRecord {
+    /// Returns the message's version, given its current sequence number.
+    pub(crate) fn version_or(&self, sequence: u64) -> u64 {
+        if self.version == 0 { sequence } else { self.version }
+    }
+
+    /// Returns the conflict handling that applies to the stored message in a queue.
+    pub(crate) fn on_conflict_in(&self, queue_id: u64) -> Option<OnConflict> {
+        let action = self.conflict_action.filter(|_| self.conflict_queue == 0 || self.conflict_queue == queue_id)?;
+        Some(OnConflict { action, max_wait_ms: 0 })
+    }
+
+    /// Limits the conflict action to the first queue that the message leaves. A dead-letter queue must keep every
+    /// failure, and the publisher was not authorized to replace messages there.
+    pub(crate) fn confine_action(&mut self, queue_id: u64) {
+        if self.on_conflict_in(queue_id).is_some() {
+            self.conflict_queue = queue_id;
+        }
+    }
+
     /// Returns the routing key with which the message reached `queue`.
     pub fn routing_key_in<'a>(&'a self, queue: &'a str) -> &'a str {
         if self.exchange.is_empty() && self.routing_key.is_empty() && self.additional_keys.is_empty() {

@@ -181,6 +181,9 @@ pub(crate) struct QueueRecord {
     /// The part of `counts.bytes` that belongs to retained dead letters.
     #[prost(uint64, tag = "47")]
     pub retained_bytes: u64,
+    /// The highest version of any message that was stored with a conflict action, or 0 if there has been none.
+    #[prost(uint64, tag = "60")]
+    pub newest_version: u64,
     /// The policies that apply to the queue, if any. `settings` includes their effect.
     #[prost(message, optional, boxed, tag = "50")]
     pub policies: Option<Box<AppliedPolicies>>,

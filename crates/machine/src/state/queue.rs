@@ -43,6 +43,8 @@ pub(crate) struct Queue {
     /// The number of retained dead letters.
     pub retained: u64,
     pub retained_bytes: u64,
+    /// The highest version of any message that was stored with a conflict action, or 0 if there has been none.
+    pub newest_version: u64,
     pub ready: ReadyIndex,
     pub leases: LeaseTable,
     pub roster: Roster,
@@ -113,6 +115,7 @@ impl Queue {
             bytes: row.counts.bytes,
             retained: row.counts.retained,
             retained_bytes: row.retained_bytes,
+            newest_version: row.newest_version,
             swept_below: row.swept_below,
             idle_timer_ms: row.idle_timer_ms,
             idle_in_windows: row.idle_in_windows,
@@ -150,6 +153,7 @@ impl Queue {
             declared_with: self.declared_with.clone(),
             ready_bytes: self.ready.bytes(),
             retained_bytes: self.retained_bytes,
+            newest_version: self.newest_version,
             throttle: Some(self.throttle).filter(|row| *row != ThrottleRecord::default()),
             history: Some(*self.history.row()).filter(|row| *row != HistoryRecord::default()),
         }

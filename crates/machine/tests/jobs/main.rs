@@ -10,3 +10,4 @@ mod history;
 mod queue_limits;
 mod replace;
 mod revocation;
+mod versions;

@@ -144,7 +144,7 @@ fn retained_dead_letters_do_not_hide_a_waiting_message() {
     node.assert_deletes_cleanly();
 }
 
-fn with_delayed_exchange() -> Node {
+pub fn with_delayed_exchange() -> Node {
     let mut node = Node::plain();
     let (exchange, kind) = (|| "later".to_owned(), ExchangeKind::Direct.into());
     let declare = DeclareExchange { exchange: exchange(), kind, routes_when_due: true, ..Default::default() };

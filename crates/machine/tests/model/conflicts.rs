@@ -1,7 +1,7 @@
 //! The reference model's implementation of replacement by message ID, and of successors.
 
 use dwell_machine::{
-    ConflictAction, ConflictOutcome, ConflictResult, Content, HistoryEventKind, MessageRecord, OnConflict,
+    ConflictAction, ConflictOutcome, ConflictResult, Content, Death, HistoryEventKind, MessageRecord, OnConflict,
     PublishMessage, Reschedule, limits::CONFLICTS_MAX,
 };
 
@@ -12,6 +12,16 @@ use crate::reference::{Message, Place, Reference};
 pub struct Conflicts {
     pub waiting: Vec<u64>,
     leased: Vec<u64>,
+}
+
+/// Returns the conflict handling of a stored message in a queue.
+pub fn action_in(record: &MessageRecord, queue: u64) -> Option<OnConflict> {
+    let applies = [0, queue].contains(&record.conflict_queue);
+    record.conflict_action.filter(|_| applies).map(|action| OnConflict { action, max_wait_ms: 0 })
+}
+
+fn version(record: &MessageRecord, sequence: u64) -> u64 {
+    if record.version == 0 { sequence } else { record.version }
 }
 
 impl Reference {
@@ -47,14 +57,10 @@ impl Reference {
         queue: u64,
         mut record: MessageRecord,
         on_conflict: Option<OnConflict>,
+        first_death: Option<Death>,
     ) -> (u64, Option<ConflictResult>) {
-        let Some(options) = on_conflict else { return (self.admit(queue, record, None), None) };
+        let Some(options) = on_conflict else { return (self.admit(queue, record, first_death), None) };
         let Conflicts { waiting, leased } = self.conflicts(queue, &record.content, &record.routing_key);
-        let is_newer = |it: &&u64| record.version != 0 && self.messages[*it].record.version > record.version;
-        if let Some(&newer) = waiting.iter().chain(&leased).find(is_newer) {
-            self.totals(queue).deduplicated += 1;
-            return (newer, None);
-        }
         let outcome = if leased.is_empty() { ConflictOutcome::Inserted } else { ConflictOutcome::Successor };
         let mut result = ConflictResult { outcome: outcome.into(), due_at_ms: record.ready_at_ms, capped: false };
         if let Some(&newest) = waiting.last() {
@@ -69,19 +75,74 @@ impl Reference {
             }
             record.first_published_at_ms = self.waiting_since_ms(newest);
         }
-        for sequence in waiting {
-            self.remove_replaced(sequence);
-        }
-        for sequence in leased {
-            self.message(sequence).successor = Some(self.last_sequence + 1);
-        }
-        if record.version == 0 {
-            record.version = self.last_sequence + 1;
-        }
+        self.replace_with(Conflicts { waiting, leased }, self.last_sequence + 1);
         record.ready_at_ms = result.due_at_ms;
         record.expires_at_ms = expiry(result.due_at_ms.max(self.now_ms), record.ttl_ms, record.expire_at_ms);
-        record.conflict_action = self.is_holding(queue).then_some(options.action);
-        (self.admit(queue, record, None), Some(result))
+        record.conflict_action = Some(options.action);
+        (self.admit(queue, record, first_death), Some(result))
+    }
+
+    fn replace_with(&mut self, conflicts: Conflicts, successor: u64) {
+        for sequence in conflicts.waiting.into_iter().filter(|it| *it != successor) {
+            self.remove_replaced(sequence);
+        }
+        for sequence in conflicts.leased {
+            self.message(sequence).successor = Some(successor);
+        }
+    }
+
+    /// Returns a record with only the version and conflict action that a message keeps when it leaves its queue.
+    pub fn lineage(&self, sequence: u64, Message { record, queue, .. }: &Message) -> MessageRecord {
+        let has_version = self.has_v0_2 && !record.content.message_id.is_empty();
+        MessageRecord {
+            version: if has_version { version(record, sequence) } else { 0 },
+            conflict_action: record.conflict_action,
+            conflict_queue: action_in(record, *queue).map_or(record.conflict_queue, |_| *queue),
+            ..MessageRecord::default()
+        }
+    }
+
+    pub fn is_superseded(&self, queue: u64, record: &MessageRecord) -> bool {
+        let Conflicts { waiting, leased } = self.conflicts(queue, &record.content, &record.routing_key);
+        let stored = waiting.into_iter().filter(|it| self.can_still_run(*it)).chain(leased).filter_map(|sequence| {
+            let other = &self.messages[&sequence].record;
+            action_in(record, queue).or(action_in(other, queue)).map(|_| version(other, sequence))
+        });
+        let endings = self.remembered(queue).iter().filter(|(_, id, _)| *id == record.content.message_id);
+        let finished = endings.filter_map(|(sequence, ..)| self.finished_versions.get(sequence).copied());
+        record.version != 0 && stored.chain(finished).any(|other| other > record.version)
+    }
+
+    /// Stores a dead letter or a message from a delayed exchange.
+    pub fn arrive(&mut self, queue: u64, copy: MessageRecord, first_death: Option<Death>) {
+        if self.is_superseded(queue, &copy) {
+            self.totals(queue).deduplicated += 1;
+            return;
+        }
+        let on_conflict = action_in(&copy, queue);
+        if on_conflict.is_none() || self.conflicts(queue, &copy.content, &copy.routing_key).waiting.is_empty() {
+            self.evict_for(queue, &copy.content, copy.priority);
+        }
+        self.admit_or_replace(queue, copy, on_conflict, first_death);
+    }
+
+    /// Resolves the conflicts of a message that can run only once it is rescheduled. Returns whether it remains.
+    pub fn revive(&mut self, sequence: u64, to: Reschedule) -> bool {
+        let message = &self.messages[&sequence];
+        let due_ms = if to.deliver_at_ms == 0 { self.now_ms + to.delay_ms } else { to.deliver_at_ms.max(self.now_ms) };
+        if self.can_still_run(sequence) || (1..=due_ms).contains(&message.record.expire_at_ms) {
+            return true;
+        }
+        let (queue, version) = (message.queue, self.lineage(sequence, message).version);
+        let record = MessageRecord { version, ..message.record.clone() };
+        if self.is_superseded(queue, &record) {
+            self.remove_replaced(sequence);
+            return false;
+        }
+        if action_in(&record, queue).is_some() {
+            self.replace_with(self.conflicts(queue, &record.content, &record.routing_key), sequence);
+        }
+        true
     }
 
     fn resolve(&self, old: u64, options: OnConflict, requested_ms: u64) -> ConflictResult {
@@ -92,7 +153,7 @@ impl Reference {
         let expires_first = (1..=new_ms).contains(&self.messages[&old].record.expire_at_ms);
         let outcome = match options.action() {
             ConflictAction::Keep if self.can_still_run(old) => ConflictOutcome::Kept,
-            ConflictAction::ReplaceDueTime if !self.is_expired(old) && !expires_first => ConflictOutcome::Rescheduled,
+            ConflictAction::ReplaceDueTime if self.can_still_run(old) && !expires_first => ConflictOutcome::Rescheduled,
             _ => ConflictOutcome::Replaced,
         };
         let stays_due = old_ms.max(new_ms) <= self.now_ms;

@@ -2,9 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use dwell_machine::{
-    Content, Death, DeathReason, HistoryEvent, HistoryEventKind, MessageRecord, OnConflict, limits::DEATHS_MAX,
-};
+use dwell_machine::{Content, Death, DeathReason, HistoryEvent, HistoryEventKind, MessageRecord, limits::DEATHS_MAX};
 
 use crate::publish::{earliest, expiry};
 use crate::reference::{Dead, Message, Reference};
@@ -57,7 +55,7 @@ impl Reference {
     }
 
     /// Routes a delayed message that is now due, using the current bindings, and stores it in the target queues.
-    fn route_held(&mut self, message: &Message) {
+    fn route_held(&mut self, sequence: u64, message: &Message) {
         let record = &message.record;
         let targets =
             self.route(&record.exchange, &keys(&record.routing_key, &record.additional_keys), &record.content);
@@ -75,20 +73,16 @@ impl Reference {
                 ttl_ms,
                 dedupe_id: String::new(),
                 first_published_at_ms: 0,
-                conflict_action: None,
+                version: self.lineage(sequence, message).version,
                 ..record.clone()
             };
-            let on_conflict = record.conflict_action.map(|action| OnConflict { action, max_wait_ms: 0 });
-            if on_conflict.is_none() || self.conflicts(queue, &copy.content, &copy.routing_key).waiting.is_empty() {
-                self.evict_for(queue, &copy.content, copy.priority);
-            }
-            self.admit_or_replace(queue, copy, on_conflict);
+            self.arrive(queue, copy, None);
         }
     }
 
     /// Republishes a removed message to its queue's dead-letter target, if there is one.
     pub fn route_dead_letter(&mut self, dead: &Dead) {
-        let Some(reason) = dead.reason else { return self.route_held(&dead.message) };
+        let Some(reason) = dead.reason else { return self.route_held(dead.sequence, &dead.message) };
         let Some(letter) = &dead.settings.dead_letter else { return };
         let record = &dead.message.record;
         let by_name = record.exchange.is_empty() && record.routing_key.is_empty();
@@ -144,10 +138,9 @@ impl Reference {
                 deaths: deaths.clone(),
                 additional_keys: additional_keys.clone(),
                 cascade_copies,
-                ..MessageRecord::default()
+                ..self.lineage(dead.sequence, &dead.message)
             };
-            self.evict_for(queue, &copy.content, copy.priority);
-            self.admit(queue, copy, Some(first.clone()));
+            self.arrive(queue, copy, Some(first.clone()));
         }
         if let Some(queue) = self.queues.iter_mut().find(|queue| queue.id == dead.message.queue) {
             queue.totals.dead_lettered += u64::from(stored > 0);

@@ -63,7 +63,7 @@ struct QueueMonitor {
     ordered: BTreeSet<u64>,
     /// The messages that were stored by a publish with `on_conflict`.
     replacements: BTreeSet<u64>,
-    /// The messages that have been retained dead letters. An operator can revive them despite a replacement.
+    /// The messages that have been retained dead letters. A replacement does not remove them.
     retained: BTreeSet<u64>,
     /// Whether a receive request found nothing and has not been woken since.
     has_blocked_receiver: bool,
@@ -113,9 +113,8 @@ impl QueueMonitor {
             prop_assert!(others < settings.group_concurrency_max.max(1) as usize, "too many leases in a group");
             self.ordered.extend((settings.group_concurrency_max <= 1).then_some(sequence));
         }
-        // An older message that no longer exists cannot run at the same time or later. An expired successor gives way
-        // to a retry, so the guarantee does not cover one that an operator revives.
-        if self.replacements.contains(&sequence) && message.expires_at_ms == 0 {
+        // An older message that no longer exists cannot run at the same time or later.
+        if self.replacements.contains(&sequence) {
             let older = self.older_versions(message).find(|it| !self.retained.contains(&it.sequence));
             prop_assert!(older.is_none(), "replacement {sequence} was delivered despite {older:?}");
         }

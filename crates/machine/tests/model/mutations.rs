@@ -8,6 +8,7 @@ use dwell_machine::{
     limits::{ENDINGS_KEPT_MIN, ENDINGS_PER_ROW, MUTATE_HANDLES_MAX},
 };
 
+use crate::conflicts::action_in;
 use crate::publish::expiry;
 use crate::queues::lane_position;
 use crate::reference::{Message, Place, Reference};
@@ -23,7 +24,7 @@ impl Reference {
 
     /// Returns the recorded outcomes (acknowledged, expired and so on) of a queue's recently removed messages. The
     /// oldest outcomes are evicted in chunks of `ENDINGS_PER_ROW`.
-    fn remembered(&self, queue: u64) -> &[(u64, String, MutationOutcome)] {
+    pub fn remembered(&self, queue: u64) -> &[(u64, String, MutationOutcome)] {
         let endings = self.endings.get(&queue).map_or(&[][..], Vec::as_slice);
         let newest_row = endings.len().saturating_sub(1) as u64 / ENDINGS_PER_ROW;
         let oldest_row = newest_row.saturating_sub(ENDINGS_KEPT_MIN / ENDINGS_PER_ROW);
@@ -56,7 +57,9 @@ impl Reference {
         let with_id = self.messages.iter().filter(|(_, message)| message.queue == queue && named(message));
         let sequences: Vec<u64> = with_id.map(|(sequence, _)| *sequence).filter(|at| *at > mutate.after).collect();
         let mutated = sequences.iter().take(MUTATE_HANDLES_MAX);
-        let outcomes = mutated.map(|&sequence| (sequence, self.mutate_one(sequence, mutation, mutate.revoke)));
+        let outcomes = mutated.filter_map(|&it| {
+            self.messages.contains_key(&it).then(|| (it, self.mutate_one(it, mutation, mutate.revoke)))
+        });
         let mut outcomes: Vec<_> = outcomes.collect();
         if outcomes.is_empty() {
             let remembered = self.remembered(queue).iter();
@@ -85,6 +88,9 @@ impl Reference {
         let mutation = mutate.mutation.ok_or(Refusal::NothingToDo)?;
         let (mut mutated, mut revoked, mut leased, mut unchanged) = (0, 0, 0, 0);
         for sequence in self.matching(queue, &mutate.filter, matches!(mutation, Mutation::Recall(_))) {
+            if !self.messages.contains_key(&sequence) {
+                continue;
+            }
             if self.is_already_due_then(sequence, mutation) {
                 unchanged += 1;
                 continue;
@@ -116,7 +122,7 @@ impl Reference {
         let to = if redrive.to.is_empty() { None } else { Some(self.find(&redrive.to)?) };
         let (mut mutated, mut leased, mut not_redriven) = (0, 0, NotRedriven::default());
         for sequence in self.matching(queue, &redrive.filter, false) {
-            let message = &self.messages[&sequence];
+            let Some(message) = self.messages.get(&sequence) else { continue };
             let origin = message.record.deaths.first().map(|death| self.find(&death.queue).ok());
             let is_retained = message.is_retained();
             match to.or(is_retained.then_some(queue)).map(Some).or(origin) {
@@ -138,6 +144,11 @@ impl Reference {
     fn redrive(&mut self, sequence: u64, target: u64, goes_back: bool) -> bool {
         let Message { record, queue, ready_at_ms, first_death, .. } = self.messages[&sequence].clone();
         let expire_at_ms = if self.messages[&sequence].is_retained() { 0 } else { record.expire_at_ms };
+        let lineage = self.lineage(sequence, &self.messages[&sequence]);
+        if self.is_superseded(target, &MessageRecord { content: record.content.clone(), ..lineage.clone() }) {
+            self.remove_replaced(sequence);
+            return true;
+        }
         let has_room = target == queue || self.fits(target, &record.content);
         if !has_room {
             return false;
@@ -169,9 +180,10 @@ impl Reference {
             deaths,
             dedupe_id: String::new(),
             additional_keys,
-            ..MessageRecord::default()
+            ..lineage
         };
-        self.admit(target, moved, first_death);
+        let on_conflict = action_in(&moved, target);
+        self.admit_or_replace(target, moved, on_conflict, first_death);
         true
     }
 
@@ -221,6 +233,7 @@ impl Reference {
                 self.notify_revoked(sequence, RevokeReason::Expired);
                 self.expire(sequence);
             }
+            Mutation::Reschedule(new) if !is_leased && !self.revive(sequence, new) => return MutationOutcome::Replaced,
             Mutation::Reschedule(new) => {
                 self.notify_revoked(sequence, RevokeReason::Rescheduled);
                 self.reschedule(sequence, new);

@@ -126,10 +126,6 @@ impl Reference {
     }
 
     fn store(&mut self, message: &PublishMessage, targets: &BTreeSet<u64>, admission: Admission) -> PublishResult {
-        // An earlier message of the same request may still be on its way out of a delayed exchange.
-        if message.on_conflict.is_some() && self.deaths.iter().any(|dead| dead.reason.is_none()) {
-            self.process_deaths();
-        }
         let held = self.held_original(message).map(|queue| BTreeSet::from([queue]));
         let targets = held.as_ref().unwrap_or(targets);
         if targets.is_empty() {
@@ -261,7 +257,7 @@ impl Reference {
             let until_ms = (!message.unique).then_some(now_ms + window_ms);
             self.dedupe.insert((queue, message.dedupe_id.clone()), (sequence, until_ms));
         }
-        self.admit_or_replace(queue, record, message.on_conflict)
+        self.admit_or_replace(queue, record, message.on_conflict, None)
     }
 
     /// Adds a message to a queue and returns the message's sequence number.

@@ -203,6 +203,8 @@ pub struct Reference {
     pub dedupe: BTreeMap<(u64, String), (u64, Option<u64>)>,
     /// The messages removed from each queue, oldest first, as (sequence number, message ID, final outcome) tuples.
     pub endings: BTreeMap<u64, Vec<(u64, String, MutationOutcome)>>,
+    /// The versions of the messages with a conflict action that consumers finished, by sequence number.
+    pub finished_versions: BTreeMap<u64, u64>,
     pub last_queue: u64,
     pub last_sequence: u64,
     pub last_token: u64,
@@ -444,6 +446,12 @@ impl Reference {
     /// Removes a message, records its final outcome, and unblocks its ordering group.
     pub fn remove_message(&mut self, sequence: u64, event: HistoryEvent) -> Message {
         let end = final_outcome(event.kind());
+        let Message { record, queue, .. } = &self.messages[&sequence];
+        let by_consumer = [HistoryEventKind::Acknowledged, HistoryEventKind::Rejected, HistoryEventKind::Exhausted];
+        if by_consumer.contains(&event.kind()) && [0, *queue].contains(&record.conflict_queue) {
+            let version = if record.version == 0 { sequence } else { record.version };
+            self.finished_versions.extend(record.conflict_action.map(|_| (sequence, version)));
+        }
         self.record_event(sequence, event);
         self.release_successor(sequence);
         self.release_group(sequence);

@@ -34,7 +34,7 @@ impl<'a> From<&'a MessageRecord> for Identity<'a> {
 
 /// The messages in one queue that conflict with a new message.
 #[derive(Debug, Default)]
-struct Conflicts {
+pub(super) struct Conflicts {
     /// The scheduled and ready messages, oldest first.
     waiting: Vec<Located>,
     leased: Vec<u64>,
@@ -42,8 +42,10 @@ struct Conflicts {
     first_published_at_ms: u64,
     /// The absolute expiry time of the newest waiting message, or 0.
     expire_at_ms: u64,
-    /// The highest [`MessageRecord::version`], and that message's sequence number.
-    newest: (u64, u64),
+    /// The highest [`MessageRecord::version`] of the messages that are leased or can still be delivered.
+    pub newest: u64,
+    /// Like `newest`, but only for messages that have a conflict action.
+    pub newest_with_action: u64,
 }
 
 /// Stores a message in a queue, and applies its conflict action if it has one. Returns the sequence number of the
@@ -54,18 +56,7 @@ pub fn store(
     mut draft: Draft,
 ) -> StoreResult<(u64, Option<ConflictResult>)> {
     let Some(options) = draft.on_conflict else { return Ok((enqueue::insert(step, queue_id, draft)?, None)) };
-    let cost_before = step.budget.publish_cost();
     let (conflicts, now_ms) = (find(step, queue_id, Identity::from(&draft.row))?, step.clock.now_ms());
-    if draft.row.version != 0 {
-        // A message from a delayed exchange has no publisher to charge for the lookup.
-        step.budget.charge_background(step.budget.publish_cost() - cost_before, 0, 0);
-    }
-    if (1..conflicts.newest.0).contains(&draft.row.version) {
-        // A newer message overtook this one while it waited in a delayed exchange.
-        shared_bodies::release(step.store, draft.row.shared_body)?;
-        step.queues.modify(queue_id).totals.deduplicated += 1;
-        return Ok((conflicts.newest.1, None));
-    }
     let requested_ms = draft.due.resolve(now_ms, step.queues[queue_id].settings().default_delay_ms);
     let result = conflicts.resolve(options, requested_ms, now_ms);
     if let (ConflictOutcome::Kept | ConflictOutcome::Rescheduled, Some(kept)) =
@@ -80,21 +71,17 @@ pub fn store(
         step.queues.modify(queue_id).totals.deduplicated += 1;
         return Ok((to.sequence, Some(result)));
     }
-    for old in &conflicts.waiting {
-        reschedule::withdraw(step, queue_id, old)?;
-        removal::end(step, queue_id, old.position.sequence, &old.ticket, Removal::Replaced)?;
-    }
-    // The leases must name their successor before it is inserted, or it could be delivered immediately.
-    let successor = step.meta.row().last_sequence + 1;
-    for leased in conflicts.leased {
-        step.leases.set_successor(step.store, &mut step.queues.modify(queue_id).leases, leased, successor);
-    }
-    if draft.row.version == 0 {
-        draft.row.version = successor;
+    let sequence = step.meta.row().last_sequence + 1;
+    conflicts.replace_with(step, queue_id, sequence)?;
+    let queue = step.queues.modify(queue_id);
+    queue.newest_version = queue.newest_version.max(draft.row.version_or(sequence));
+    if result.outcome() == ConflictOutcome::Inserted && !draft.row.deaths.is_empty() {
+        // Like any other dead letter, this one is subject to `reject-publish-dlx`.
+        draft.on_conflict = None;
     }
     draft.due = Due::Inherited(result.due_at_ms);
     draft.row.first_published_at_ms = conflicts.first_published_at_ms;
-    draft.row.conflict_action = draft.routes_due.then_some(options.action);
+    draft.row.conflict_action = Some(options.action);
     Ok((enqueue::insert(step, queue_id, draft)?, Some(result)))
 }
 
@@ -119,6 +106,19 @@ pub fn growth(
 }
 
 impl Conflicts {
+    /// Removes the other waiting messages, and makes `successor` wait for the leased ones. Call this before that message
+    /// is inserted, or it could be delivered immediately.
+    pub fn replace_with(&self, step: &mut Step<'_, impl Store>, queue_id: u64, successor: u64) -> StoreResult<()> {
+        for old in self.waiting.iter().filter(|old| old.position.sequence != successor) {
+            reschedule::withdraw(step, queue_id, old)?;
+            removal::end(step, queue_id, old.position.sequence, &old.ticket, Removal::Replaced)?;
+        }
+        for leased in &self.leased {
+            step.leases.set_successor(step.store, &mut step.queues.modify(queue_id).leases, *leased, successor);
+        }
+        Ok(())
+    }
+
     fn resolve(&self, options: OnConflict, requested_ms: u64, now_ms: u64) -> ConflictResult {
         let result =
             |outcome: ConflictOutcome, due_at_ms, capped| ConflictResult { outcome: outcome.into(), due_at_ms, capped };
@@ -139,7 +139,7 @@ impl Conflicts {
                 result(ConflictOutcome::Kept, old_ms, false)
             }
             ConflictAction::ReplaceDueTime
-                if !old.ticket.is_expired(now_ms) && !(1..=due_ms).contains(&self.expire_at_ms) =>
+                if !old.ticket.is_expired(old_ms.max(now_ms)) && !(1..=due_ms).contains(&self.expire_at_ms) =>
             {
                 result(ConflictOutcome::Rescheduled, due_ms, capped)
             }
@@ -150,7 +150,7 @@ impl Conflicts {
     }
 }
 
-fn find(step: &mut Step<'_, impl Store>, queue_id: u64, identity: Identity<'_>) -> StoreResult<Conflicts> {
+pub(super) fn find(step: &mut Step<'_, impl Store>, queue_id: u64, identity: Identity<'_>) -> StoreResult<Conflicts> {
     let queue = &step.queues[queue_id];
     let hash = key::hash(identity.message_id);
     let mut sequences = step.ids.oldest(step.store, queue_id, hash)?;
@@ -179,11 +179,18 @@ fn find(step: &mut Step<'_, impl Store>, queue_id: u64, identity: Identity<'_>) 
                 first_ms => first_ms,
             };
             conflicts.expire_at_ms = row.expire_at_ms;
+            let expires_first = found.ticket.is_expired(found.position.ready_at_ms.max(step.clock.now_ms()));
             conflicts.waiting.push(found);
+            if expires_first {
+                continue;
+            }
         } else {
             continue;
         }
-        conflicts.newest = conflicts.newest.max((row.version, sequence));
+        conflicts.newest = conflicts.newest.max(row.version_or(sequence));
+        if row.on_conflict_in(queue_id).is_some() {
+            conflicts.newest_with_action = conflicts.newest_with_action.max(row.version_or(sequence));
+        }
     }
     Ok(conflicts)
 }

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use super::enqueue::Draft;
-use super::fan_out;
 use super::fan_out::Progress;
 use super::targets::Targets;
+use super::{fan_out, version};
 use crate::apply::step::{Departure, Step};
 use crate::command::{DeadLetter, DeadLetterStrategy, Due};
 use crate::limits::{CASCADE_COPIES_MAX, DEATHS_MAX};
@@ -52,6 +52,8 @@ pub fn send(
     let published_at_ms = step.clock.now_ms();
     let letter = MessageRecord { exchange, routing_key, published_at_ms, ttl_ms: 0, expire_at_ms: 0, ..message };
     let mut draft = Draft::moved(letter, &row.ticket, Due::Unset);
+    version::preserve(step.meta, &mut draft.row, departure.sequence);
+    draft.row.confine_action(*queue_id);
     draft.row.cascade_copies = cascade_copies;
     draft.row.at_least_once = retains && !targets.holding.is_empty();
     if !retains {

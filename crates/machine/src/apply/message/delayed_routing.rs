@@ -6,10 +6,10 @@
 
 use super::enqueue::Draft;
 use super::fan_out::Progress;
-use super::{fan_out, targets};
+use super::{fan_out, targets, version};
 use crate::apply::overlap::HeldRun;
 use crate::apply::step::{Departure, Step};
-use crate::command::{Due, HOLDING_QUEUE_SUFFIX, OnConflict};
+use crate::command::{Due, HOLDING_QUEUE_SUFFIX};
 use crate::limits::CASCADE_COPIES_MAX;
 use crate::record::{MessageRecord, encoded_len};
 use crate::store::{Store, StoreResult};
@@ -25,15 +25,14 @@ pub fn send(
     // Routing resumes at the delayed exchange, which is not always the exchange that the message was published to.
     let exchange = step.queues[*queue_id].name.strip_suffix(HOLDING_QUEUE_SUFFIX).unwrap_or_default().to_owned();
     let mut targets = fan_out::targets(step, &exchange, &message.routing_key, &message);
-    let MessageRecord { at_least_once, cascade_copies, conflict_action, version, .. } = message;
+    let MessageRecord { at_least_once, cascade_copies, .. } = message;
     if at_least_once && targets.queues.is_empty() && row.reached == 0 {
         step.budget.charge_background(0, 1, encoded_len(&message));
         return Ok(Progress::Blocked);
     }
     let runs = HeldRun::find(step, departure, &message);
     let mut draft = Draft::moved(message, &row.ticket, Due::After(0));
-    draft.on_conflict = conflict_action.map(|action| OnConflict { action, max_wait_ms: 0 });
-    draft.row.version = version;
+    version::preserve(step.meta, &mut draft.row, departure.sequence);
     draft.row.cascade_copies = cascade_copies.saturating_mul(targets.queues.len() as u32).min(CASCADE_COPIES_MAX);
     if !at_least_once {
         fan_out::skip_full(step, &mut targets, &draft)?;

@@ -64,6 +64,7 @@ impl Draft {
             first_published_at_ms: 0,
             conflict_action: None,
             version: 0,
+            conflict_queue: 0,
         };
         Draft { row, body_bytes, due, dedupe, routes_due: false, on_conflict: message.on_conflict }
     }
@@ -78,8 +79,6 @@ impl Draft {
             at_least_once: false,
             cascade_copies: 0,
             first_published_at_ms: 0,
-            conflict_action: None,
-            version: 0,
             ..row
         };
         Draft { row, body_bytes: ticket.bytes, due, dedupe: DedupeKind::None, routes_due: false, on_conflict: None }

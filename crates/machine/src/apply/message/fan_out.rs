@@ -8,11 +8,12 @@ use std::collections::BTreeSet;
 
 use super::enqueue::Draft;
 use super::targets::{Routes, Targets};
-use super::{conflict, overflow};
+use super::{conflict, overflow, version};
 use crate::apply::step::Step;
 use crate::command::keys_bytes;
 use crate::limits::{FAN_OUT_BATCH_BYTES_MAX, ROUTING_COST_MAX};
 use crate::record::{MessageRecord, encoded_len};
+use crate::state::shared_bodies;
 use crate::store::{Store, StoreResult};
 
 /// The outcome of one attempt to route a message.
@@ -50,7 +51,8 @@ pub fn skip_full(step: &mut Step<'_, impl Store>, targets: &mut Targets, draft: 
     let size = draft.load();
     for id in std::mem::take(&mut targets.queues) {
         let queue = &step.queues[id];
-        let is_dead_lettered = queue.settings().dead_letters_rejected() && draft.on_conflict.is_none();
+        let is_dead_lettered = queue.settings().dead_letters_rejected()
+            && (draft.row.on_conflict_in(id).is_none() || !draft.row.deaths.is_empty());
         if overflow::rejects_publish(queue, size) && !is_dead_lettered && needs_room(step, id, draft)? {
             step.queues.modify(id).totals.refused += 1;
         } else {
@@ -62,7 +64,8 @@ pub fn skip_full(step: &mut Step<'_, impl Store>, targets: &mut Targets, draft: 
 
 /// Returns whether a message adds to a queue's length, instead of keeping or replacing a waiting message.
 fn needs_room(step: &mut Step<'_, impl Store>, queue_id: u64, draft: &Draft) -> StoreResult<bool> {
-    Ok(conflict::growth(step, queue_id, draft.on_conflict, (&draft.row).into(), draft.load())?.is_none())
+    let options = draft.row.on_conflict_in(queue_id);
+    Ok(conflict::growth(step, queue_id, options, (&draft.row).into(), draft.load())?.is_none())
 }
 
 /// Copies a message to the next batch of target queues, skipping queue IDs up to and including `after`.
@@ -84,6 +87,12 @@ pub fn store_batch(
     draft.share_body(step.store, step.meta, batch.len())?;
     let size = draft.load();
     for target in &batch {
+        if version::is_superseded(step, *target, &draft.row, draft.row.version)? {
+            shared_bodies::release(step.store, draft.row.shared_body)?;
+            step.queues.modify(*target).totals.deduplicated += 1;
+            continue;
+        }
+        draft.on_conflict = draft.row.on_conflict_in(*target);
         if needs_room(step, *target, &draft)? {
             overflow::admit_forced(step, *target, size, draft.row.priority)?;
         }

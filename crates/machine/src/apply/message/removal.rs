@@ -40,6 +40,10 @@ impl Removal {
         }
     }
 
+    fn is_by_consumer(self) -> bool {
+        self == Removal::Acknowledged || matches!(self, Removal::Died(reason) if reason.is_verdict())
+    }
+
     fn event(self) -> HistoryEventKind {
         match self {
             Removal::Acknowledged => HistoryEventKind::Acknowledged,
@@ -71,7 +75,15 @@ pub fn end(
     }
     let queue = step.queues.modify(queue_id);
     if let Some(kind) = removal.kind() {
-        let outcome = EndingRecord { sequence, kind: kind.into(), message_id: ticket.message_id };
+        let mut outcome = EndingRecord { sequence, kind: kind.into(), message_id: ticket.message_id, version: 0 };
+        if queue.newest_version != 0
+            && ticket.message_id != 0
+            && removal.is_by_consumer()
+            && let Some(row) = messages::read_row(step.store, queue_id, sequence)?
+            && row.on_conflict_in(queue_id).is_some()
+        {
+            outcome.version = row.version_or(sequence);
+        }
         step.outcomes.append(queue_id, &queue.outcomes, outcome);
         queue.outcomes.append(step.store, queue_id, outcome)?;
     }

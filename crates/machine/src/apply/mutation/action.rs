@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::apply::message::enqueue::Draft;
 use crate::apply::message::removal::Removal;
-use crate::apply::message::{enqueue, lease, removal, reschedule};
+use crate::apply::message::{conflict, lease, removal, reschedule, version};
 use crate::apply::step::Step;
 use crate::command::{Due, Mutation};
 use crate::record::{DeathReason, MutationOutcome};
@@ -43,7 +43,9 @@ pub fn mutate(
         Mutation::Reschedule(to) => {
             let now_ms = step.clock.now_ms();
             let to = Position { ready_at_ms: to.due_ms(now_ms).max(now_ms), sequence };
-            reschedule::reinsert(step, queue_id, to, found.ticket)?;
+            if !version::reinsert(step, queue_id, found, to)? {
+                return Ok(MutationOutcome::Replaced);
+            }
         }
     }
     Ok(if is_revocation { MutationOutcome::Revoked } else { MutationOutcome::Done })
@@ -59,6 +61,13 @@ pub fn redrive(
 ) -> StoreResult<()> {
     let Some((target, message)) = scan.redrive_target(step.store, step.queues, found, to)? else { return Ok(()) };
     let mut row = Arc::unwrap_or_clone(message);
+    version::preserve(step.meta, &mut row, found.position.sequence);
+    row.confine_action(scan.queue_id);
+    if version::is_superseded(step, target, &row, row.version)? {
+        scan.progress.mutated += 1;
+        reschedule::withdraw(step, scan.queue_id, found)?;
+        return removal::end(step, scan.queue_id, found.position.sequence, &found.ticket, Removal::Replaced);
+    }
     // A retained dead letter that is redriven to its own queue keeps its route and needs no additional room.
     let changes_queue = target != scan.queue_id;
     if changes_queue {
@@ -86,7 +95,7 @@ pub fn redrive(
     shared_bodies::retain(step.store, draft.row.shared_body, 1)?;
     reschedule::withdraw(step, scan.queue_id, found)?;
     removal::end(step, scan.queue_id, found.position.sequence, &found.ticket, Removal::Redriven)?;
-    enqueue::insert(step, target, draft)?;
+    conflict::store(step, target, Draft { on_conflict: draft.row.on_conflict_in(target), ..draft })?;
     scan.progress.mutated += 1;
     Ok(())
 }

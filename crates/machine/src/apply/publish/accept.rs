@@ -6,7 +6,7 @@ use crate::apply::error::ApplyResult;
 use crate::apply::message::conflict::Identity;
 use crate::apply::message::enqueue::Draft;
 use crate::apply::message::targets::Targets;
-use crate::apply::message::{conflict, enqueue, follow_up, overflow};
+use crate::apply::message::{conflict, enqueue, overflow};
 use crate::apply::step::Step;
 use crate::command::PublishMessage;
 use crate::limits::DEDUPE_ENTRIES_MAX;
@@ -175,7 +175,7 @@ fn report_ignored_delay(step: &mut Step<'_, impl Store>, queue_id: u64) {
 /// Returns the ID of the exchange's holding queue if it has a message that this one duplicates or conflicts with.
 ///
 /// A publish that is already due bypasses the holding queue. Without this check, a late retry would be stored twice,
-/// and a replacement would be followed by the older message.
+/// and a conflict action could not keep the held message's body or due time.
 fn held_original(step: &mut Step<'_, impl Store>, message: &PublishMessage, route: &Route) -> StoreResult<Option<u64>> {
     let is_delayed = || step.topology.declaration(&message.exchange).is_some_and(|it| it.routes_when_due);
     if message.dedupe_id.is_empty() && message.on_conflict.is_none() || !is_delayed() {

@@ -1,0 +1,127 @@
+//! The order of messages with one ID when they move between queues or are revived.
+
+use dwell_machine::*;
+
+use crate::fixture::{HOUR_MS, Node, QUEUE, job, keyed, named, postpone, replacing};
+use crate::replace::with_delayed_exchange;
+
+fn dead_letters_to(queue: &str) -> QueueSettings {
+    let dead_letter = Some(DeadLetter { exchange: String::new(), routing_key: Some(queue.into()) });
+    QueueSettings { dead_letter, ..Default::default() }
+}
+
+/// Returns a queue with a consumer. Its dead letters return after `message_ttl_ms`, or never if that is 0.
+fn with_retry_queue(message_ttl_ms: u64) -> Node {
+    let mut node = Node::new(dead_letters_to("retry"));
+    let settings = QueueSettings { message_ttl_ms, ..dead_letters_to(QUEUE) };
+    node.apply(Command::DeclareQueue(DeclareQueue { queue: "retry".into(), settings, ..Default::default() }));
+    node.attach(1, 10);
+    node
+}
+
+fn publish_and_reject(node: &mut Node, message: PublishMessage) {
+    node.publish([message]);
+    node.nack(node.runs.len() - 1, Nack { reject: true, ..Nack::default() });
+}
+
+fn redrive(node: &mut Node) {
+    node.apply(Command::RedriveMatching(RedriveMatching { queue: "retry".into(), ..Default::default() }));
+}
+
+fn make_due(node: &mut Node, sequence: u64) {
+    let (sequences, mutation) = (vec![sequence], Some(postpone(0)));
+    node.apply(Command::Mutate(Mutate { queue: QUEUE.into(), sequences, mutation, ..Default::default() }));
+}
+
+#[test]
+fn a_dead_letter_does_not_return_after_a_newer_message() {
+    for older in [replacing("key", 0), named("key")] {
+        for ttl_ms in [0, 1000] {
+            for (delay_ms, is_finished) in [(5000, false), (0, false), (0, true)] {
+                let mut node = with_retry_queue(ttl_ms);
+                publish_and_reject(&mut node, older.clone());
+                node.upsert(replacing("B", delay_ms));
+                if is_finished {
+                    node.ack(1);
+                }
+                node.reopen();
+                node.run_until(1000);
+                redrive(&mut node);
+                node.run_until(HOUR_MS);
+                assert_eq!((node.bodies(), node.rows(Table::Messages)), (vec!["key", "B"], usize::from(!is_finished)));
+            }
+        }
+    }
+}
+
+#[test]
+fn a_dead_letter_queue_keeps_every_version_and_only_the_newest_returns() {
+    let mut node = with_retry_queue(0);
+    publish_and_reject(&mut node, replacing("A", 0));
+    publish_and_reject(&mut node, replacing("B", 0));
+    assert_eq!(node.machine.queue("retry").unwrap().counts.ready, 2);
+    redrive(&mut node);
+    assert_eq!(node.bodies(), ["A", "B", "B"]);
+}
+
+#[test]
+fn a_returning_message_waits_for_an_older_lease() {
+    let mut node = with_retry_queue(0);
+    node.publish([replacing("A", 0), PublishMessage { ttl_ms: 10, ..replacing("B", 0) }]);
+    node.run_until(100);
+    redrive(&mut node);
+    assert_eq!(node.bodies(), ["A"]);
+    node.fail(0, 0);
+    assert_eq!(node.bodies(), ["A", "B"]);
+}
+
+#[test]
+fn messages_without_a_conflict_action_do_not_supersede_each_other() {
+    let mut node = with_retry_queue(0);
+    publish_and_reject(&mut node, named("x"));
+    node.publish([named("x"), replacing("A", 0)]);
+    redrive(&mut node);
+    assert_eq!(node.bodies(), ["x", "x", "A", "x"]);
+}
+
+#[test]
+fn a_finished_message_supersedes_a_held_one_until_its_outcome_is_evicted() {
+    let (kept, per_row) = (limits::ENDINGS_KEPT_MIN as usize, limits::ENDINGS_PER_ROW as usize);
+    for (others, runs) in [(0, false), (kept - 1, false), (kept + per_row, true)] {
+        let mut node = with_delayed_exchange();
+        node.start_worker(100);
+        node.publish([PublishMessage { exchange: "later".into(), ..replacing("A", 1000) }, replacing("B", 0)]);
+        node.publish(vec![job("other"); others]);
+        node.run_until(HOUR_MS);
+        assert_eq!(node.bodies().contains(&"A"), runs);
+    }
+}
+
+#[test]
+fn a_revived_successor_runs_last_and_alone() {
+    for (retry_ms, by_publish) in [(0, false), (0, true), (100, false), (100, true)] {
+        let mut node = Node::plain();
+        node.attach(1, 10);
+        node.publish([replacing("A", 0), PublishMessage { expire_at_ms: 5000, ..replacing("B", 9000) }]);
+        node.fail(0, retry_ms);
+        if by_publish {
+            node.upsert(keyed(ConflictAction::ReplaceDueTime, "B", 0));
+        } else {
+            make_due(&mut node, 2);
+        }
+        node.run_until(1000);
+        assert_eq!(node.view().counts.leased, 1);
+        node.ack(1);
+        assert_eq!(node.bodies().concat(), if retry_ms == 0 { "AAB" } else { "AB" });
+    }
+}
+
+#[test]
+fn a_retained_dead_letter_is_not_revived_beside_a_newer_message() {
+    let mut node = Node::new(dead_letters_to("missing"));
+    node.attach(1, 10);
+    publish_and_reject(&mut node, replacing("A", 0));
+    node.upsert(replacing("B", 0));
+    make_due(&mut node, 1);
+    assert_eq!((node.bodies(), node.view().totals.replaced), (vec!["A", "B"], 1));
+}
