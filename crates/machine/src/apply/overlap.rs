@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use super::step::{Departure, Step};
 use crate::command::HOLDING_QUEUE_SUFFIX;
+use crate::limits::CONFLICTS_MAX;
 use crate::record::{MessageRecord, RunMessageRecord};
 use crate::reply::PublishResult;
 use crate::state::{MessageState, Queue, messages};
