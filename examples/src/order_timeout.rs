@@ -80,7 +80,7 @@ async fn pay(client: &Client, name: &str, orders: &mut Orders) -> anyhow::Result
             Ok(true)
         }
         // The timeout message has already been delivered to a consumer.
-        MutationOutcome::Leased | MutationOutcome::Acknowledged | MutationOutcome::Gone => {
+        MutationOutcome::Leased | MutationOutcome::Revoked | MutationOutcome::Acknowledged | MutationOutcome::Gone => {
             println!("{name}: paid too late ({outcome:?}); refunded");
             Ok(false)
         }

@@ -110,7 +110,7 @@ pub enum Reply {
         examined: u64,
         /// The number of messages mutated or redriven.
         mutated: u64,
-        /// The number of mutated messages whose leases were revoked.
+        /// The number of mutated messages whose leases were revoked, or that were recalled after a lost lease.
         revoked: u64,
         /// The number of matching messages that were skipped because they are leased.
         leased: u64,

@@ -122,8 +122,7 @@ impl Actor {
             }
         };
         let call = Call::Mutate { queue: queue.into(), sequence, mutation, revoke };
-        self.perform(call, max_wait, mutation_call, |answer| Answer::Mutated(to_mutated(answer.outcome(), revoke)))
-            .await;
+        self.perform(call, max_wait, mutation_call, |answer| Answer::Mutated(to_mutated(answer.outcome()))).await;
     }
 
     /// Acknowledges one delivery and publishes `messages` in a transaction. Returns true if the broker confirmed the
@@ -253,14 +252,13 @@ fn stored(outcome: &PublishOutcome) -> Stored {
     }
 }
 
-fn to_mutated(outcome: dwell_client::MutationOutcome, revoke: bool) -> Mutated {
+fn to_mutated(outcome: dwell_client::MutationOutcome) -> Mutated {
     match outcome {
         dwell_client::MutationOutcome::Done => Mutated::Done,
         dwell_client::MutationOutcome::Leased => Mutated::Leased,
-        // The outcome does not say whether this call or an earlier recall revoked the lease.
-        dwell_client::MutationOutcome::Revoked if revoke => Mutated::DoneOrGone,
+        // The outcome does not say whether this call or an earlier recall changed the message.
+        dwell_client::MutationOutcome::Revoked => Mutated::DoneOrGone,
         dwell_client::MutationOutcome::Gone
-        | dwell_client::MutationOutcome::Revoked
         | dwell_client::MutationOutcome::Replaced
         | dwell_client::MutationOutcome::Recalled
         | dwell_client::MutationOutcome::Acknowledged

@@ -62,7 +62,8 @@ pub enum HistoryEventKind {
     Acknowledged = 8,
     /// The message was recalled while it was waiting.
     Recalled = 9,
-    /// The message was recalled while it was leased.
+    /// The message was recalled while a handler may have been running. If `attempt` is set, the event is not final: a
+    /// reschedule or expiry revoked that lease.
     Revoked = 10,
     /// A newer message with the same ID took the message's place.
     Replaced = 11,

@@ -254,7 +254,11 @@ impl<'a> FilterScan<'a> {
                 return Ok(Some(found));
             }
             MessageState::Leased => self.progress.leased += 1,
-            _ if !self.plan.skips(&found, now_ms) => return Ok(Some(found)),
+            _ if !self.plan.skips(&found, now_ms) => {
+                let is_recall = matches!(self.plan, Plan::Mutate(Mutation::Recall(_)));
+                self.progress.revoked += u64::from(is_recall && found.ticket.lease_lost);
+                return Ok(Some(found));
+            }
             _ => self.progress.unchanged += i64::from(matches!(self.plan, Plan::Mutate(_))),
         }
         Ok(None)

@@ -3,7 +3,7 @@
 use dwell_machine::MutationOutcome::{Acknowledged, Gone, Leased, Recalled, Revoked, Unknown};
 use dwell_machine::*;
 
-use crate::fixture::{Node, QUEUE, job, named, postpone, replacing};
+use crate::fixture::{HOUR_MS, Node, QUEUE, job, named, postpone, replacing};
 
 const RECALL: Mutation = Mutation::Recall(Recall {});
 
@@ -11,7 +11,7 @@ const RECALL: Mutation = Mutation::Recall(Recall {});
 fn a_revocation_has_its_own_outcome_and_notifies_the_consumer() {
     for (mutation, expected, afterward) in [
         (RECALL, RevokeReason::Recalled, Revoked),
-        (postpone(1000), RevokeReason::Rescheduled, MutationOutcome::Done),
+        (postpone(1000), RevokeReason::Rescheduled, Revoked),
         (Mutation::ExpireNow(ExpireNow {}), RevokeReason::Expired, MutationOutcome::Expired),
     ] {
         let mut node = Node::plain();
@@ -58,4 +58,42 @@ fn a_forgotten_id_is_gone_instead_of_unknown() {
     node.publish([named("order")]);
     node.publish(vec![job("other"); 1200]);
     assert_eq!(node.recall("order"), [Gone]);
+}
+
+#[test]
+fn a_recall_does_not_succeed_while_an_earlier_handler_may_run() {
+    let time_out: fn(&mut Node) = |node| node.receive(2);
+    let lose_session: fn(&mut Node) = |node| {
+        node.attach(1, 2);
+        node.apply(Command::Detach(Detach { consumer: 1, attachment: 1, ..Default::default() }));
+    };
+    for lose_leases in [time_out, lose_session] {
+        let mut node = Node::plain();
+        node.publish(["A", "B", "C"].map(named));
+        lose_leases(&mut node);
+        node.run_until(2 * HOUR_MS);
+        // The end of a later attempt says nothing about the first handler.
+        node.receive(3);
+        (2..5).for_each(|run| node.fail(run, 1000));
+        node.reopen();
+        assert_eq!(node.mutate("A", postpone(5000), false), [MutationOutcome::Done]);
+        assert_eq!(["A", "A", "C"].map(|id| node.recall(id)[0]), [Revoked, Revoked, MutationOutcome::Done]);
+        let recall = MutateMatching { queue: QUEUE.into(), mutation: Some(RECALL), ..Default::default() };
+        let reply = node.apply(Command::MutateMatching(recall));
+        assert!(matches!(reply, Reply::MutatedMatching { mutated: 1, revoked: 1, .. }), "{reply:?}");
+    }
+}
+
+#[test]
+fn history_records_every_revocation() {
+    use HistoryEventKind as Kind;
+    for (mutation, last) in [(postpone(1000), Kind::Rescheduled), (Mutation::ExpireNow(ExpireNow {}), Kind::Expired)] {
+        let mut node = Node::plain();
+        node.publish([named("A")]);
+        node.receive(1);
+        node.mutate("A", mutation, true);
+        let page = node.machine.history(&node.store, QUEUE, HistorySubject::MessageId("A"), None).unwrap().unwrap();
+        let events: Vec<_> = page.events.iter().rev().map(|event| (event.kind(), event.attempt)).collect();
+        assert_eq!(events, [(Kind::Published, 0), (Kind::Delivered, 1), (Kind::Revoked, 1), (last, 0)]);
+    }
 }

@@ -95,7 +95,10 @@ impl Reference {
                 unchanged += 1;
                 continue;
             }
-            revoked += u64::from(mutate.revoke && matches!(self.messages[&sequence].place, Place::Leased { .. }));
+            revoked += u64::from(match self.messages[&sequence].place {
+                Place::Leased { .. } => mutate.revoke,
+                _ => matches!(mutation, Mutation::Recall(_)) && self.messages[&sequence].lease_lost,
+            });
             match self.mutate_one(sequence, mutation, mutate.revoke) {
                 MutationOutcome::Leased => leased += 1,
                 _ => mutated += 1,
@@ -220,8 +223,14 @@ impl Reference {
         if is_leased && !revoke {
             return MutationOutcome::Leased;
         }
-        let is_revocation = is_leased && self.has_v0_2;
+        let mut is_revocation = is_leased && self.has_v0_2;
         self.totals(queue).revoked += u64::from(is_revocation);
+        self.message(sequence).lease_lost |= is_revocation;
+        if matches!(mutation, Mutation::Recall(_)) {
+            is_revocation = self.messages[&sequence].lease_lost;
+        } else if is_revocation {
+            self.record_event(sequence, self.attempt_event(sequence, HistoryEventKind::Revoked, ""));
+        }
         match mutation {
             Mutation::Recall(_) => {
                 self.notify_revoked(sequence, RevokeReason::Recalled);

@@ -279,6 +279,7 @@ impl Reference {
             delivery_count,
             requeued,
             alone,
+            lease_lost: false,
             place,
             first_death,
             routes_due: self.is_holding(queue),

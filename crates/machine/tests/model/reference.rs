@@ -65,6 +65,8 @@ pub struct Message {
     pub requeued: u32,
     /// Whether the message must be delivered in isolation, because it may have crashed a consumer.
     pub alone: bool,
+    /// Whether an attempt ended without a response from its handler.
+    pub lease_lost: bool,
     pub place: Place,
     /// The newer message with the same ID that waits for this message's lease to end.
     pub successor: Option<u64>,

@@ -33,6 +33,7 @@ impl Reference {
             delivery_count: 0,
             requeued: 0,
             alone: false,
+            lease_lost: false,
             ..dead.message.clone()
         };
         self.messages.insert(dead.sequence, message);

@@ -18,7 +18,8 @@ class HistoryEvent:
     """One of "published", "rescheduled", "delivered", "failed", "timed_out", "consumer_lost", "snoozed" and "returned".
 
     The final event of a message is one of "acknowledged", "recalled", "revoked", "replaced", "expired", "rejected",
-    "exhausted", "evicted", "redriven" and "routed".
+    "exhausted", "evicted", "redriven" and "routed". A reschedule or expiry that ends a lease is preceded by a "revoked"
+    event that has an `attempt`.
     """
     at: datetime
     sequence: int

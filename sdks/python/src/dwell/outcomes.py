@@ -31,6 +31,7 @@ Outcome: TypeAlias = Literal[
 - "done": the operation succeeded.
 - "leased": a consumer holds the message.
 - "revoked": the operation ended a consumer's lease, so a handler may have started or may still be running.
+  A recall also has this outcome if it removed a message whose earlier lease was revoked, timed out or was lost.
 - "unknown": there is no record of the message.
 - "recalled", "replaced", "acknowledged", "expired", "discarded": the message was already removed for this reason.
 - "gone": the message is not in the queue, and any outcome is too old to be listed here. See `Queue.history`.

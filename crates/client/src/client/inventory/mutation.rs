@@ -58,7 +58,8 @@ pub enum MutationOutcome {
     /// The message was recalled, rescheduled or expired. A recalled message is guaranteed not to be delivered.
     Done,
     /// The message was changed while it was leased, by this call or by an earlier recall. Its consumer is notified, but
-    /// may already have processed it. See [`Target::revoke`].
+    /// may already have processed it. See [`Target::revoke`]. A recall also has this outcome if it removed a message
+    /// whose earlier lease was revoked, timed out or was lost.
     Revoked,
     /// The message was already replaced by a newer message with the same ID.
     Replaced,

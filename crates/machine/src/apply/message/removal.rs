@@ -12,7 +12,7 @@ use crate::store::{Store, StoreResult};
 pub(crate) enum Removal {
     Acknowledged,
     Recalled,
-    /// The message was recalled while it was leased.
+    /// The message was recalled while it was leased, or after a handler lost its lease.
     Revoked,
     /// A newer message with the same ID takes its place.
     Replaced,

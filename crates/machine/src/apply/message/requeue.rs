@@ -48,6 +48,7 @@ pub fn requeue(
         event.set_kind(if delay_ms > 0 { HistoryEventKind::Snoozed } else { HistoryEventKind::Returned });
     } else {
         ticket.delivery_count = ticket.attempt();
+        ticket.lease_lost |= event.kind() != HistoryEventKind::Failed && step.meta.has_v0_2();
         let returns_max = queue.settings().returns_max();
         is_exhausted = returns_max.is_some_and(|max| ticket.delivery_count > max);
         ticket.alone |= mode == Requeue::SessionExpired && returns_max.is_some() && !is_exhausted;

@@ -7,7 +7,7 @@ use crate::apply::message::removal::Removal;
 use crate::apply::message::{conflict, lease, removal, reschedule, version};
 use crate::apply::step::Step;
 use crate::command::{Due, Mutation};
-use crate::record::{DeathReason, MutationOutcome};
+use crate::record::{DeathReason, HistoryEventKind, MutationOutcome, Ticket};
 use crate::reply::RevokeReason;
 use crate::state::{FilterScan, Load, Located, MessageState, shared_bodies};
 use crate::store::{Position, Store, StoreResult};
@@ -35,20 +35,26 @@ pub fn mutate(
     } else {
         reschedule::withdraw(step, queue_id, found)?;
     }
+    let is_recall = matches!(mutation, Mutation::Recall(_));
+    if is_revocation && !is_recall {
+        step.queues.modify(queue_id).record_attempt(sequence, &found.ticket, HistoryEventKind::Revoked.into());
+    }
+    let lease_lost = is_revocation || found.ticket.lease_lost;
     let mut end = |removal| removal::end(step, queue_id, sequence, &found.ticket, removal);
     match mutation {
-        Mutation::Recall(_) => end(if is_revocation { Removal::Revoked } else { Removal::Recalled })?,
+        Mutation::Recall(_) => end(if lease_lost { Removal::Revoked } else { Removal::Recalled })?,
         Mutation::ExpireNow(_) => end(Removal::Died(DeathReason::Expired))?,
         Mutation::Reschedule(_) if has_successor => end(Removal::Replaced)?,
         Mutation::Reschedule(to) => {
             let now_ms = step.clock.now_ms();
             let to = Position { ready_at_ms: to.due_ms(now_ms).max(now_ms), sequence };
-            if !version::reinsert(step, queue_id, found, to)? {
+            let found = Located { ticket: Ticket { lease_lost, ..found.ticket }, ..*found };
+            if !version::reinsert(step, queue_id, &found, to)? {
                 return Ok(MutationOutcome::Replaced);
             }
         }
     }
-    Ok(if is_revocation { MutationOutcome::Revoked } else { MutationOutcome::Done })
+    Ok(if is_revocation || is_recall && lease_lost { MutationOutcome::Revoked } else { MutationOutcome::Done })
 }
 
 /// Moves a message to the queue `to`, keeping its due time. If `to` is `None`, the message returns to the queue that
