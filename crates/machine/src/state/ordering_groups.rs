@@ -32,7 +32,7 @@ pub(crate) struct OrderingGroups<'a, S> {
 
 impl<S: Store> OrderingGroups<'_, S> {
     /// Adds a newly ready message to its group. Returns `true` if the message can be delivered. Otherwise, stores it
-    /// with the group's blocked messages and returns `false`.
+    /// until its turn and returns `false`.
     pub fn admit(&mut self, position: Position, ticket: &Ticket) -> StoreResult<bool> {
         let mut group = self.read(ticket.group)?;
         if group.current == position.sequence {
@@ -40,7 +40,12 @@ impl<S: Store> OrderingGroups<'_, S> {
         }
         let new = candidate(position, ticket);
         let is_first = group.candidate.map_or(group.waiting == 0, |old| order(&new) < order(&old));
-        let is_deliverable = is_first && self.may_deliver(&group, false);
+        // If the rounds have outrun the clock, the message's ready time would put it ahead of every group that has been
+        // served. Blocking it lets `update` assign it to the next round.
+        let needs_turn = self.queue.settings().round_robin
+            && self.queue.throttle.last_turn_ms > self.clock.now_ms()
+            && self.queue.ready.has_deliverable();
+        let is_deliverable = is_first && !needs_turn && self.may_deliver(&group, false);
         if is_first && let Some(old) = group.candidate.take() {
             let demoted = self.read_ticket(Table::Ready, &candidate_key(self.queue.id, &old))?;
             self.remove_from_lane(order(&old).1, &demoted);

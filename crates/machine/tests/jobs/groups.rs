@@ -133,3 +133,20 @@ fn startable_excludes_messages_that_their_groups_hold_back() {
         node.assert_deletes_cleanly();
     }
 }
+
+#[test]
+fn new_groups_do_not_starve_old_ones_after_fast_rounds() {
+    let mut node = Node::new(QueueSettings { round_robin: true, ..Default::default() });
+    node.publish([vec![member("A"); 100], vec![member("B"); 100]].concat());
+    for run in 0..120 {
+        if run >= 100 {
+            node.run_until(run as u64 - 99);
+            node.publish([member(&run.to_string())]);
+        }
+        node.receive(1);
+        node.ack(run);
+    }
+    let served = &node.bodies()[102..];
+    assert!(["A", "B", "102"].iter().all(|group| served.contains(group)), "{served:?}");
+    node.assert_deletes_cleanly();
+}
