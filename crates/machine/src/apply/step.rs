@@ -43,6 +43,8 @@ pub(crate) struct Step<'a, S> {
     pub woken: BTreeSet<u64>,
     /// The queues that may have messages to deliver once the current command finishes.
     pub unblocked: BTreeSet<u64>,
+    /// The queues that must not deliver until the current transaction has stored all its messages.
+    pub suspended: BTreeSet<u64>,
     /// The messages to route to other queues after the current command, in order.
     pub departures: VecDeque<Departure>,
 }
@@ -83,6 +85,7 @@ impl<'a, S> Step<'a, S> {
             large_messages: BTreeMap::new(),
             woken: BTreeSet::new(),
             unblocked: BTreeSet::new(),
+            suspended: BTreeSet::new(),
             departures: VecDeque::new(),
         }
     }

@@ -153,3 +153,16 @@ pub fn with_delayed_exchange() -> Node {
     node.apply(Command::Bind(Binding { exchange: exchange(), destination, routing_key, ..Default::default() }));
     node
 }
+
+#[test]
+fn a_transaction_that_acks_and_replaces_stays_within_the_length_limit() {
+    for messages in [vec![job("other"), replacing("C", 0)], vec![replacing("B", 0), replacing("C", 0), job("other")]] {
+        let mut node = Node::new(QueueSettings { messages_max: 2, ..Default::default() });
+        node.attach(1, 1);
+        node.publish([job("first"), replacing("A", 0)]);
+        node.run_until(1);
+        let acks = vec![Ack { queue: QUEUE.into(), leases: vec![node.runs[0].lease] }];
+        node.apply(Command::Transact(Transact { acks, publish: Publish { messages, producer: None } }));
+        assert_eq!((node.bodies(), node.view().counts.ready), (vec!["first", "C"], 1));
+    }
+}

@@ -39,10 +39,19 @@ impl Reference {
             let acknowledged = this.check_acks(transact)?;
             let routes = this.routes(&publish.messages)?;
             this.check_capacity(&publish.messages, &routes, &acknowledged)?;
+            for (message, targets) in publish.messages.iter().zip(&routes) {
+                let conflicts = |queue: &u64| {
+                    this.known(*queue, &message.dedupe_id).is_none() && this.growth(*queue, message).is_some()
+                };
+                let queues: Vec<u64> = targets.iter().copied().filter(conflicts).collect();
+                this.suspended.extend(queues);
+            }
             for ack in &transact.acks {
                 this.ack(ack)?;
             }
-            Ok(this.store_all(&publish.messages, &routes, Admission::InAnyCase))
+            let reply = this.store_all(&publish.messages, &routes, Admission::InAnyCase);
+            this.turns_ended.append(&mut this.suspended);
+            Ok(reply)
         })
     }
 

@@ -338,7 +338,7 @@ impl Reference {
     /// Delivers ready messages for as long as any consumer has credit. A consumer that holds a suspected poison message
     /// receives no other messages.
     pub fn dispatch(&mut self, queue: u64) {
-        while self.next_consumer(queue, false).is_some() {
+        while !self.suspended.contains(&queue) && self.next_consumer(queue, false).is_some() {
             let Some(sequence) = self.first_unexpired(queue) else { break };
             let Some(consumer) = self.next_consumer(queue, self.messages[&sequence].alone) else { break };
             self.queue_mut(queue).last_served = consumer;

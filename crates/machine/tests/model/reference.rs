@@ -225,6 +225,8 @@ pub struct Reference {
     /// The queues in which the current command unblocked an ordering group. The state machine may wake receivers on
     /// these queues, because the group's next message may have become deliverable, even if only briefly.
     pub turns_ended: BTreeSet<u64>,
+    /// The queues that deliver nothing until the current transaction ends.
+    pub suspended: BTreeSet<u64>,
     pub wakes_allowed: BTreeSet<u64>,
 }
 

@@ -30,7 +30,8 @@ pub fn admit(
         return overflow::trim(step, queue_id);
     }
     let queue = step.queues.modify(queue_id);
-    let is_next = !queue.ready.has_deliverable() && queue.may_deliver(step.clock);
+    let is_next =
+        !queue.ready.has_deliverable() && queue.may_deliver(step.clock) && !step.suspended.contains(&queue_id);
     if is_next && let Some(consumer) = queue.roster.pick(&ticket) {
         return deliver(step, queue_id, consumer, position, ticket, message);
     }
@@ -127,7 +128,7 @@ pub fn pop_ready(
     let now_ms = step.clock.now_ms();
     for _ in 0..RELEASE_STEP_MAX {
         let queue = step.queues.modify(queue_id);
-        if !has_demand(queue) || !queue.may_deliver(step.clock) {
+        if !has_demand(queue) || !queue.may_deliver(step.clock) || step.suspended.contains(&queue_id) {
             break;
         }
         let Some((position, ticket)) = queue.ready.pop(step.store, now_ms, queue.settings().aging_ms)? else { break };

@@ -21,10 +21,14 @@ pub fn run(
 ) -> ApplyResult<Vec<PublishResult>> {
     let leaving = check_acks(step.queues, acks)?;
     let mut incoming: BTreeMap<u64, Load> = BTreeMap::new();
+    let mut conflicting = BTreeSet::new();
     for (message, route) in messages.iter().zip(route::all(step, &messages)?) {
         for queue_id in route.queues() {
             if step.queues[queue_id].dedupe.find(step.store, step.clock, &message.dedupe_id)?.is_none() {
                 let size = accept::growth(step, queue_id, message)?.unwrap_or_else(|| Load::from(&message.content));
+                if size.messages == 0 {
+                    conflicting.insert(queue_id);
+                }
                 // A replacement that adds nothing fits even if the queue is already over its limit.
                 if size.messages > 0 || size.bytes > 0 {
                     incoming.entry(queue_id).or_default().add(size);
@@ -40,10 +44,12 @@ pub fn run(
             return Err(Refusal::QueueFull { queue: queue.name.clone() }.into());
         }
     }
-    for ack in acks {
-        settle::ack(step, ack)?;
-    }
-    accept::all(step, messages, Limits::Checked)
+    // If an ack let a waiting message be delivered, its replacement would become a successor and need more room.
+    step.suspended = conflicting;
+    let acked = acks.iter().try_for_each(|ack| settle::ack(step, ack).map(drop));
+    let results = acked.and_then(|()| accept::all(step, messages, Limits::Checked));
+    step.unblocked.append(&mut step.suspended);
+    results
 }
 
 /// Returns the number and total size of the messages that `acks` would remove from each queue.
