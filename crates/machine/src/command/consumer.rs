@@ -117,7 +117,10 @@ pub struct SetCredit {
 }
 
 /// A command that requests messages for a consumer in on-demand mode. Unlike credit, demand is used up by a delivery and
-/// is not restored when the lease ends. The command has no effect on a consumer that prefetches.
+/// is not restored when the lease ends. The count is ignored for a consumer that prefetches.
+///
+/// A count of 0 sets [`Attach::supports_demand`], which is not recorded for a consumer that attaches before
+/// [`crate::FORMAT_V0_2`] is adopted.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Demand {
     /// The consumer's internal ID, from the reply to `Attach`.

@@ -195,6 +195,13 @@ impl<S: Store> ConsumerHandler<'_, S> {
         }
     }
 
+    /// Records that a prefetching consumer supports on-demand mode. Returns whether it has entered that mode.
+    pub fn enable_demand(&mut self, key: u64) -> bool {
+        let on_demand = self.queue.settings().delivers_on_demand();
+        self.update(key, |row| (row.supports_demand, row.demand) = (true, on_demand.then_some(0)));
+        on_demand
+    }
+
     /// Sets a consumer's outstanding demand. `None` lets the consumer prefetch.
     pub fn set_demand(&mut self, key: u64, demand: Option<u32>) {
         self.update(key, |row| row.demand = demand);

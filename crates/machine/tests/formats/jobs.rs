@@ -165,3 +165,20 @@ fn history_demand_and_new_totals_start_only_after_adoption() {
     let page = history(&machine, &store, "a");
     assert_eq!((page.events.len(), page.enabled, page.complete, page.since_at_ms), (1, true, false, START_MS + 1));
 }
+
+#[test]
+fn a_consumer_that_attached_before_adoption_can_enter_on_demand_mode() {
+    let announce = Command::Demand(Demand { consumer: 1, attachment: 7, count: 0 });
+    let fields = vec!["rate_limit".into()];
+    let limit = Command::UpdateQueue(UpdateQueue { queue: orders(), settings: limited(), fields });
+    for commands in [vec![announce.clone(), limit.clone()], vec![limit, announce.clone(), announce]] {
+        let start = [Command::adopt_format(FORMAT_V0_1), declare(QueueSettings::default()), attach(true)];
+        let mut store = apply_all(&[Batch::encode(START_MS, start)]);
+        let mut machine = Machine::open(&store).unwrap();
+        let mut effects = machine.apply(&mut store, START_MS, commands).unwrap().effects;
+        effects.retain(|effect| matches!(effect, Effect::FlowChanged { .. }));
+        assert_eq!(effects, [Effect::FlowChanged { consumer: 1, attachment: 7, on_demand: true }]);
+        machine.apply(&mut store, START_MS, vec![publish(vec![message("a")])]).unwrap();
+        assert_eq!(machine.queue("orders").unwrap().counts.leased, 0);
+    }
+}

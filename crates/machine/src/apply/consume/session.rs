@@ -79,14 +79,15 @@ fn reconcile(
     Ok(command.holding.iter().copied().filter(|lease| claimed.contains(lease)).collect())
 }
 
-/// Adds to the demand of a consumer in on-demand mode.
+/// Adds to the demand of a consumer in on-demand mode, or records that a consumer supports this mode.
 pub fn demand(step: &mut Step<'_, impl Store>, command: &Demand) -> ApplyResult {
-    if let Some(consumer) = step.consumers.attached(command.consumer, command.attachment)
-        && let Some(demand) = consumer.row.demand
-    {
-        let queue_id = consumer.row.queue;
+    let Some(consumer) = step.consumers.attached(command.consumer, command.attachment) else { return Ok(Reply::Done) };
+    let queue_id = consumer.row.queue;
+    if let Some(demand) = consumer.row.demand {
         step.consumer_handler(queue_id).set_demand(command.consumer, Some(demand.saturating_add(command.count)));
         dispatch::run(step, queue_id)?;
+    } else if command.count == 0 && step.consumer_handler(queue_id).enable_demand(command.consumer) {
+        step.emit(Effect::FlowChanged { consumer: command.consumer, attachment: command.attachment, on_demand: true });
     }
     Ok(Reply::Done)
 }

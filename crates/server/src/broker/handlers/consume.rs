@@ -16,7 +16,7 @@ use dwell_broker::MessageStream;
 use dwell_consensus::proposer::FairnessKey;
 use dwell_consensus::raft::leadership::Tenure;
 use dwell_consensus::types::NodeId;
-use dwell_machine::{CloseReason, Reply};
+use dwell_machine::{CloseReason, FORMAT_V0_2, Reply};
 use dwell_proto::v1::consume_request::Request as ConsumerRequest;
 use dwell_proto::v1::consume_response::Response as ConsumerResponse;
 use dwell_proto::{metadata, v1};
@@ -233,22 +233,23 @@ impl ConsumerStream {
             }
             let events_max = if self.throttled.is_some() { 0 } else { YIELD_AFTER };
             let step = tokio::select! {
-                Some(done) = self.pending.next() => self.take_done(done).await,
-                () = stopping.draining(), if !stopping.is_draining() => Ok(()),
-                request = requests.message(), if self.may_read() && self.stopping_node().is_none() && !self.is_half_closed => {
-                    self.take_requests(request, &mut requests).await
-                }
-                is_leader = self.subscription.wait(events_max) => {
-                    if is_leader { self.take_events() } else { Err(StreamEnd::Failed(not_leader())) }
-                }
-                admission = admitted(&mut self.throttled) => Box::pin(self.send_throttled(admission)).await,
-                _ = heartbeats.tick() => {
-                    self.heartbeat();
-                    Box::pin(self.retry_deferred_credit()).await;
-                    Ok(())
-                }
-                () = self.output.chunks.closed() => Err(StreamEnd::Gone),
-            };
+                            Some(done) = self.pending.next() => self.take_done(done).await,
+                            () = stopping.draining(), if !stopping.is_draining() => Ok(()),
+                            request = requests.message(), if self.may_read() && self.stopping_node().is_none() && !self.is_half_closed => {
+                                self.take_requests(request, &mut requests).await
+                            }
+                            is_leader = self.subscription.wait(events_max) => {
+                                if is_leader { self.take_events() } else { Err(StreamEnd::Failed(not_leader())) }
+                            }
+                            admission = admitted(&mut self.throttled) => Box::pin(self.send_throttled(admission)).await,
+                            _ = heartbeats.tick() => {
+                                self.heartbeat();
+                                Box::pin(self.retry_deferred_credit()).await;
+            Box::pin(self.enable_deferred_demand()).await;
+                                Ok(())
+                            }
+                            () = self.output.chunks.closed() => Err(StreamEnd::Gone),
+                        };
             // Flush the batched responses even if the stream is closing.
             let flushed = self.flush().await;
             if let Err(end) = step.and(flushed) {
@@ -422,6 +423,8 @@ impl ConsumerStream {
         let (queue, consumer_id, exclusive) = (attach.queue.clone(), attach.consumer_id.clone(), attach.exclusive);
         let (holding, phase, exclusive_owner) =
             (HeldLeases::new(&attach), Phase::Attaching { early: Vec::new(), credit: None }, attach.exclusive_owner);
+        let is_demand_deferred =
+            attach.supports_demand && !self.handler.executor.group().proposer.supports_format(FORMAT_V0_2);
         let (attachment, outcome) = self.handler.attach(self.call.principal.clone(), attach, exclusive_owner_id);
         let consumer = StreamConsumer {
             queue,
@@ -435,6 +438,7 @@ impl ConsumerStream {
             is_credit_deferred: false,
             deferred_ticks: 0,
             on_demand: false,
+            is_demand_deferred,
             started,
             phase,
         };

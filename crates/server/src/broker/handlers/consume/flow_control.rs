@@ -3,6 +3,8 @@
 //! Credit limits the number of leases that a consumer holds. In on-demand mode, each delivery also uses one unit of
 //! demand. Clients track their outstanding demand and never repeat it, so a lost unit would idle a worker indefinitely.
 
+use std::collections::BTreeSet;
+
 use dwell_consensus::proposer::Batching;
 use dwell_machine::{Command, Demand, FORMAT_V0_2, Reply, SetCredit};
 use dwell_proto::v1;
@@ -83,6 +85,25 @@ impl ConsumerStream {
         deferred.sort_unstable_by_key(|(number, _)| *number);
         for (number, set) in deferred {
             self.set_credit(number, set).await;
+        }
+    }
+
+    /// Enables on-demand mode for consumers that attached during a rolling upgrade, once the upgrade is complete.
+    pub(super) async fn enable_deferred_demand(&mut self) {
+        if !self.handler.executor.group().proposer.supports_format(FORMAT_V0_2) || self.stopping_node().is_some() {
+            return;
+        }
+        let deferred: BTreeSet<(u32, u64, u64)> = self
+            .consumers
+            .iter_mut()
+            .filter_map(|(number, target)| {
+                let Phase::Attached { consumer } = target.phase else { return None };
+                std::mem::take(&mut target.is_demand_deferred).then_some((*number, consumer, target.attachment_id))
+            })
+            .collect();
+        for (number, consumer, attachment) in deferred {
+            let command = Command::Demand(Demand { consumer, attachment, count: 0 });
+            self.submit(command, move |outcome| Done::Demanded { number, attachment, outcome }).await;
         }
     }
 
