@@ -44,31 +44,31 @@ impl<K: Ord, V> SortedMap<K, V> {
     }
 
     /// Returns `Ok` with the key's slot, or `Err` with the slot where the key would be inserted.
+    #[inline]
     pub fn find(&self, key: &K) -> Result<Slot, Slot> {
-        if let Some((first, _)) = self.first()
-            && first == key
-        {
+        if self.first().is_some_and(|(first, _)| first == key) {
             return Ok(Slot { list: 0, index: 0 });
         }
-        let list = self.list_index(key);
-        let Some(entries) = self.lists.get(list) else {
-            // The key is greater than all existing keys.
-            let list = self.lists.len().saturating_sub(1);
-            return Err(Slot { list, index: self.lists.back().map_or(0, VecDeque::len) });
-        };
-        match entries.binary_search_by(|(other, _)| other.cmp(key)) {
+        match self.lists.back() {
+            None => Err(Slot { list: 0, index: 0 }),
+            Some(last) if Self::ends_before(last, key) => Err(Slot { list: self.lists.len() - 1, index: last.len() }),
+            Some(_) => self.binary_search(key),
+        }
+    }
+
+    /// Finds a key that is not greater than the last key. This is separate so that the checks of the two ends inline.
+    #[inline(never)]
+    fn binary_search(&self, key: &K) -> Result<Slot, Slot> {
+        let list = self.lists.partition_point(|entries| Self::ends_before(entries, key));
+        match self.lists[list].binary_search_by(|(other, _)| other.cmp(key)) {
             Ok(index) => Ok(Slot { list, index }),
             Err(index) => Err(Slot { list, index }),
         }
     }
 
-    /// Returns the index of the first list whose last key is at least `key`.
-    fn list_index(&self, key: &K) -> usize {
-        let ends_before = |entries: &VecDeque<(K, V)>| entries.back().is_some_and(|(last, _)| last < key);
-        match self.lists.back() {
-            Some(last) if ends_before(last) => self.lists.len(),
-            _ => self.lists.partition_point(ends_before),
-        }
+    #[inline]
+    fn ends_before(entries: &VecDeque<(K, V)>, key: &K) -> bool {
+        entries.back().is_some_and(|(last, _)| last < key)
     }
 
     /// Returns a mutable reference to the value in an occupied slot.
