@@ -259,3 +259,17 @@ fn limits_overlap_policies_and_calendar_intervals_require_format_v0_2() {
         assert_eq!(declare(&definition).format(), FORMAT_V0_2);
     }
 }
+
+#[test]
+fn a_carried_over_firing_does_not_revive_a_past_date_after_the_clock_is_set_back() {
+    let mut node = Node::new(&every(1000));
+    node.now_ms += 5000;
+    let pattern = Some(Pattern::Dates(Dates { at_ms: vec![START_MS + 4000] }));
+    node.apply(declare(&ScheduleDefinition { recurrence: Recurrence { pattern }, ..every(1000) }));
+    let (at_ms, expected_now_ms) = (START_MS + 2000, node.now_ms);
+    node.apply(Command::SetClusterTime(SetClusterTime { at_ms, expected_now_ms, expected_epoch: 0 }));
+    node.now_ms = at_ms;
+    assert_eq!(node.view().next_due_ms, 0);
+    assert_eq!(node.advance(1), [Stored]);
+    assert_eq!(node.view().next_due_ms, 0);
+}

@@ -209,9 +209,14 @@ impl<S: Store> ScheduleHandler<'_, S> {
     /// Advances a schedule to its first due time after `after_ms`, sets its timer, and writes the schedule to the
     /// store.
     pub fn plan(&mut self, id: u64, after_ms: u64) {
+        let schedule = &self.schedules[id];
+        self.set_next_due(id, if schedule.row.paused { None } else { schedule.next_after(after_ms) });
+    }
+
+    /// Like [`Self::plan`], but takes the next due time instead of computing it.
+    pub fn set_next_due(&mut self, id: u64, due_ms: Option<u64>) {
         let schedule = self.schedules.modify(id);
-        schedule.row.planned_in = self.clock.epoch();
-        schedule.row.next_due_ms = if schedule.row.paused { 0 } else { schedule.next_after(after_ms).unwrap_or(0) };
+        (schedule.row.planned_in, schedule.row.next_due_ms) = (self.clock.epoch(), due_ms.unwrap_or(0));
         if schedule.has_reached_limit() {
             // Set no retention timer. If the schedule were deleted, the next unchanged declaration would restart it.
             schedule.row.held.clear();

@@ -78,10 +78,13 @@ fn fire_due_times(step: &mut Step<'_, impl Store>, id: u64) -> StoreResult<()> {
         let Some((due_ms, is_missed)) = step.schedules.modify(id).pop_due(now_ms) else { break };
         fire_or_skip(step, id, due_ms, is_missed)?;
     }
-    // Set the timer for the next due time. Subtract 1 ms, because `plan` treats the given time as an exclusive lower
-    // bound.
-    let after_ms = step.schedules[id].row().next_due_ms.checked_sub(1).unwrap_or(now_ms);
-    step.schedule_handler().plan(id, after_ms);
+    match step.schedules[id].row().next_due_ms {
+        // If the clock was set back, a new search could find a due time that has already passed once.
+        0 if step.meta.has_v0_2() => step.schedule_handler().set_next_due(id, None),
+        0 => step.schedule_handler().plan(id, now_ms),
+        // `plan` treats the given time as an exclusive lower bound.
+        due_ms => step.schedule_handler().plan(id, due_ms - 1),
+    }
     Ok(())
 }
 
