@@ -233,23 +233,23 @@ impl ConsumerStream {
             }
             let events_max = if self.throttled.is_some() { 0 } else { YIELD_AFTER };
             let step = tokio::select! {
-                            Some(done) = self.pending.next() => self.take_done(done).await,
-                            () = stopping.draining(), if !stopping.is_draining() => Ok(()),
-                            request = requests.message(), if self.may_read() && self.stopping_node().is_none() && !self.is_half_closed => {
-                                self.take_requests(request, &mut requests).await
-                            }
-                            is_leader = self.subscription.wait(events_max) => {
-                                if is_leader { self.take_events() } else { Err(StreamEnd::Failed(not_leader())) }
-                            }
-                            admission = admitted(&mut self.throttled) => Box::pin(self.send_throttled(admission)).await,
-                            _ = heartbeats.tick() => {
-                                self.heartbeat();
-                                Box::pin(self.retry_deferred_credit()).await;
-            Box::pin(self.enable_deferred_demand()).await;
-                                Ok(())
-                            }
-                            () = self.output.chunks.closed() => Err(StreamEnd::Gone),
-                        };
+                Some(done) = self.pending.next() => self.take_done(done).await,
+                () = stopping.draining(), if !stopping.is_draining() => Ok(()),
+                request = requests.message(), if self.may_read() && self.stopping_node().is_none() && !self.is_half_closed => {
+                    self.take_requests(request, &mut requests).await
+                }
+                is_leader = self.subscription.wait(events_max) => {
+                    if is_leader { self.take_events() } else { Err(StreamEnd::Failed(not_leader())) }
+                }
+                admission = admitted(&mut self.throttled) => Box::pin(self.send_throttled(admission)).await,
+                _ = heartbeats.tick() => {
+                    self.heartbeat();
+                    Box::pin(self.retry_deferred_credit()).await;
+                    Box::pin(self.enable_deferred_demand()).await;
+                    Ok(())
+                }
+                () = self.output.chunks.closed() => Err(StreamEnd::Gone),
+            };
             // Flush the batched responses even if the stream is closing.
             let flushed = self.flush().await;
             if let Err(end) = step.and(flushed) {
