@@ -253,7 +253,7 @@ pub(crate) struct EndingRecord {
     /// The hash of the message ID, or 0 if the message had no ID.
     #[prost(fixed64, tag = "3")]
     pub message_id: u64,
-    /// The [version](MessageRecord::version) of a message with a conflict action that a consumer finished, or else 0.
+    /// The [version](MessageRecord::version) of a replacing message that a consumer finished, or else 0.
     #[prost(uint64, tag = "4")]
     pub version: u64,
 }
@@ -413,6 +413,12 @@ impl MessageRecord {
     pub(crate) fn on_conflict_in(&self, queue_id: u64) -> Option<OnConflict> {
         let action = self.conflict_action.filter(|_| self.conflict_queue == 0 || self.conflict_queue == queue_id)?;
         Some(OnConflict { action, max_wait_ms: 0 })
+    }
+
+    /// Returns whether the message's conflict action discards older bodies in a queue.
+    pub(crate) fn replaces_in(&self, queue_id: u64) -> bool {
+        let action = self.on_conflict_in(queue_id).map(|options| options.action());
+        matches!(action, Some(ConflictAction::Replace | ConflictAction::ReplaceBody))
     }
 
     /// Limits the conflict action to the first queue that the message leaves. A dead-letter queue must keep every

@@ -125,3 +125,72 @@ fn a_retained_dead_letter_is_not_revived_beside_a_newer_message() {
     make_due(&mut node, 1);
     assert_eq!((node.bodies(), node.view().totals.replaced), (vec!["A", "B"], 1));
 }
+
+#[test]
+fn an_action_that_keeps_bodies_does_not_supersede_a_dead_letter() {
+    for action in [ConflictAction::Keep, ConflictAction::ReplaceDueTime] {
+        for is_finished in [false, true] {
+            let mut node = with_retry_queue(0);
+            publish_and_reject(&mut node, named("key"));
+            node.upsert(keyed(action, "B", 0));
+            if is_finished {
+                node.ack(1);
+            }
+            redrive(&mut node);
+            assert_eq!(node.bodies(), ["key", "B", "key"]);
+        }
+    }
+}
+
+#[test]
+fn a_revived_message_with_the_keep_action_does_not_replace_a_waiting_one() {
+    let mut node = Node::plain();
+    node.attach(1, 10);
+    node.publish([replacing("A", 0), PublishMessage { expire_at_ms: 5000, ..keyed(ConflictAction::Keep, "B", 9000) }]);
+    node.fail(0, 100);
+    make_due(&mut node, 2);
+    node.run_until(1000);
+    assert_eq!(node.bodies(), ["A", "A"]);
+}
+
+#[test]
+fn a_held_body_survives_two_due_time_changes_in_one_request() {
+    let mut node = with_delayed_exchange();
+    let held = |message| PublishMessage { exchange: "later".into(), ..message };
+    node.publish([held(replacing("A", 1000))]);
+    node.publish(["B", "C"].map(|body| held(keyed(ConflictAction::ReplaceDueTime, body, 0))));
+    node.start_worker(10);
+    node.run_until(HOUR_MS);
+    assert_eq!(node.bodies(), ["A"]);
+}
+
+#[test]
+fn a_newer_message_in_a_dead_letter_queue_does_not_supersede_a_failure() {
+    let mut node = with_retry_queue(0);
+    node.publish([replacing("A", 0), PublishMessage { routing_key: "retry".into(), ..replacing("B", 0) }]);
+    node.nack(0, Nack { reject: true, ..Nack::default() });
+    assert_eq!(node.machine.queue("retry").unwrap().counts.ready, 2);
+}
+
+#[test]
+fn a_fan_out_that_reads_large_conflicts_continues_in_later_entries() {
+    let mut node = with_delayed_exchange();
+    let queues: Vec<String> = (0..64).map(|number| format!("target-{number}")).collect();
+    let large = "x".repeat(1 << 20);
+    for queue in &queues {
+        node.apply(Command::DeclareQueue(DeclareQueue { queue: queue.clone(), ..Default::default() }));
+        let (exchange, destination, routing_key) = ("later".into(), queue.clone(), QUEUE.into());
+        node.apply(Command::Bind(Binding { exchange, destination, routing_key, ..Default::default() }));
+        node.publish([PublishMessage { routing_key: queue.clone(), ..replacing(&large, 0) }]);
+    }
+    let held = |delay_ms| PublishMessage { exchange: "later".into(), ..replacing("B", delay_ms) };
+    let replaced = |node: &Node| queues.iter().map(|it| node.machine.queue(it).unwrap().totals.replaced).sum::<u64>();
+    node.publish([held(1000), held(0)]);
+    assert!((1..64).contains(&replaced(&node)), "{}", replaced(&node));
+    node.run_until(HOUR_MS);
+    assert_eq!(replaced(&node), 64);
+    for queue in queues.iter().map(String::as_str).chain([QUEUE]) {
+        node.publish([PublishMessage { routing_key: queue.into(), ..replacing("C", 0) }]);
+    }
+    assert_eq!(node.rows(Table::Bodies), 0);
+}

@@ -6,7 +6,7 @@ use dwell_machine::{
 };
 
 use crate::publish::{Room, expiry};
-use crate::reference::{Message, Place, Reference};
+use crate::reference::{Message, Place, Reference, replaces_in};
 
 /// The sequence numbers of the messages that have the same ID as a new message, oldest first.
 pub struct Conflicts {
@@ -103,10 +103,14 @@ impl Reference {
     }
 
     pub fn is_superseded(&self, queue: u64, record: &MessageRecord) -> bool {
+        let is_returning = record.deaths.iter().any(|death| self.find(&death.queue).ok() == Some(queue));
+        if action_in(record, queue).is_none() && !record.deaths.is_empty() && !is_returning {
+            return false;
+        }
         let Conflicts { waiting, leased } = self.conflicts(queue, &record.content, &record.routing_key);
         let stored = waiting.into_iter().filter(|it| self.can_still_run(*it)).chain(leased).filter_map(|sequence| {
             let other = &self.messages[&sequence].record;
-            action_in(record, queue).or(action_in(other, queue)).map(|_| version(other, sequence))
+            (action_in(record, queue).is_some() || replaces_in(other, queue)).then(|| version(other, sequence))
         });
         let endings = self.remembered(queue).iter().filter(|(_, id, _)| *id == record.content.message_id);
         let finished = endings.filter_map(|(sequence, ..)| self.finished_versions.get(sequence).copied());
@@ -135,7 +139,9 @@ impl Reference {
         }
         let (queue, version) = (message.queue, self.lineage(sequence, message).version);
         let record = MessageRecord { version, ..message.record.clone() };
-        if self.is_superseded(queue, &record) {
+        let waiting = self.conflicts(queue, &record.content, &record.routing_key).waiting;
+        let keeps = action_in(&record, queue).is_some() && !replaces_in(&record, queue);
+        if self.is_superseded(queue, &record) || keeps && waiting.iter().any(|it| self.can_still_run(*it)) {
             self.remove_replaced(sequence);
             return false;
         }

@@ -56,11 +56,13 @@ impl Reference {
         let named = |message: &Message| message.record.content.message_id == mutate.message_id;
         let with_id = self.messages.iter().filter(|(_, message)| message.queue == queue && named(message));
         let sequences: Vec<u64> = with_id.map(|(sequence, _)| *sequence).filter(|at| *at > mutate.after).collect();
-        let mutated = sequences.iter().take(MUTATE_HANDLES_MAX);
-        let outcomes = mutated.filter_map(|&it| {
-            self.messages.contains_key(&it).then(|| (it, self.mutate_one(it, mutation, mutate.revoke)))
-        });
-        let mut outcomes: Vec<_> = outcomes.collect();
+        let mut outcomes = Vec::new();
+        for &sequence in sequences.iter().take(MUTATE_HANDLES_MAX) {
+            // Reviving an earlier message may have replaced this one.
+            if self.messages.contains_key(&sequence) {
+                outcomes.push((sequence, self.mutate_one(sequence, mutation, mutate.revoke)));
+            }
+        }
         if outcomes.is_empty() {
             let remembered = self.remembered(queue).iter();
             let named = remembered.filter(|(ended, id, _)| *ended > mutate.after && *id == mutate.message_id);
@@ -148,7 +150,10 @@ impl Reference {
         let Message { record, queue, ready_at_ms, first_death, .. } = self.messages[&sequence].clone();
         let expire_at_ms = if self.messages[&sequence].is_retained() { 0 } else { record.expire_at_ms };
         let lineage = self.lineage(sequence, &self.messages[&sequence]);
-        if self.is_superseded(target, &MessageRecord { content: record.content.clone(), ..lineage.clone() }) {
+        if self.is_superseded(
+            target,
+            &MessageRecord { content: record.content.clone(), deaths: record.deaths.clone(), ..lineage.clone() },
+        ) {
             self.remove_replaced(sequence);
             return true;
         }

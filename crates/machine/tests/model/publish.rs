@@ -135,6 +135,10 @@ impl Reference {
     }
 
     fn store(&mut self, message: &PublishMessage, targets: &BTreeSet<u64>, admission: Admission) -> PublishResult {
+        // An earlier message of the same request may still be on its way out of a delayed exchange.
+        if message.on_conflict.is_some() && self.deaths.iter().any(|dead| dead.reason.is_none()) {
+            self.process_deaths();
+        }
         let held = self.held_original(message).map(|queue| BTreeSet::from([queue]));
         let targets = held.as_ref().unwrap_or(targets);
         if targets.is_empty() {

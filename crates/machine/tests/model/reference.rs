@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use dwell_machine::{
-    Binding, Command, Content, Counts, Death, DeathReason, DeclareExchange, Effect, FORMAT_V0_2, FiringOutcome,
-    FiringRecord, HistoryEvent, HistoryEventKind, MessageRecord, MutationOutcome, Overflow, QueueSettings, Refusal,
-    Reply, ScheduleDefinition, Totals, UserRecord,
+    Binding, Command, ConflictAction, Content, Counts, Death, DeathReason, DeclareExchange, Effect, FORMAT_V0_2,
+    FiringOutcome, FiringRecord, HistoryEvent, HistoryEventKind, MessageRecord, MutationOutcome, Overflow,
+    QueueSettings, Refusal, Reply, ScheduleDefinition, Totals, UserRecord,
 };
 
 /// A queue that has not been deleted.
@@ -452,9 +452,9 @@ impl Reference {
         let end = final_outcome(event.kind());
         let Message { record, queue, .. } = &self.messages[&sequence];
         let by_consumer = [HistoryEventKind::Acknowledged, HistoryEventKind::Rejected, HistoryEventKind::Exhausted];
-        if by_consumer.contains(&event.kind()) && [0, *queue].contains(&record.conflict_queue) {
+        if by_consumer.contains(&event.kind()) && replaces_in(record, *queue) {
             let version = if record.version == 0 { sequence } else { record.version };
-            self.finished_versions.extend(record.conflict_action.map(|_| (sequence, version)));
+            self.finished_versions.insert(sequence, version);
         }
         self.record_event(sequence, event);
         self.release_successor(sequence);
@@ -494,4 +494,10 @@ fn final_outcome(event: HistoryEventKind) -> MutationOutcome {
         HistoryEventKind::Redriven | HistoryEventKind::Routed => MutationOutcome::Gone,
         _ => MutationOutcome::Discarded,
     }
+}
+
+/// Returns whether a stored message discards older bodies in a queue.
+pub fn replaces_in(record: &MessageRecord, queue: u64) -> bool {
+    let actions = [ConflictAction::Replace, ConflictAction::ReplaceBody].map(|action| Some(action.into()));
+    actions.contains(&record.conflict_action) && [0, queue].contains(&record.conflict_queue)
 }

@@ -37,6 +37,8 @@ impl<'a> From<&'a MessageRecord> for Identity<'a> {
 pub(super) struct Conflicts {
     /// The scheduled and ready messages, oldest first.
     waiting: Vec<Located>,
+    /// Whether any of `waiting` can be delivered before it expires.
+    pub has_viable_waiting: bool,
     leased: Vec<u64>,
     /// The time from which the maximum wait of the newest waiting message is measured.
     first_published_at_ms: u64,
@@ -44,8 +46,8 @@ pub(super) struct Conflicts {
     expire_at_ms: u64,
     /// The highest [`MessageRecord::version`] of the messages that are leased or can still be delivered.
     pub newest: u64,
-    /// Like `newest`, but only for messages that have a conflict action.
-    pub newest_with_action: u64,
+    /// Like `newest`, but only for messages whose conflict action discards older bodies.
+    pub newest_replacing: u64,
 }
 
 /// Stores a message in a queue, and applies its conflict action if it has one. Returns the sequence number of the
@@ -184,12 +186,13 @@ pub(super) fn find(step: &mut Step<'_, impl Store>, queue_id: u64, identity: Ide
             if expires_first {
                 continue;
             }
+            conflicts.has_viable_waiting = true;
         } else {
             continue;
         }
         conflicts.newest = conflicts.newest.max(row.version_or(sequence));
-        if row.on_conflict_in(queue_id).is_some() {
-            conflicts.newest_with_action = conflicts.newest_with_action.max(row.version_or(sequence));
+        if row.replaces_in(queue_id) {
+            conflicts.newest_replacing = conflicts.newest_replacing.max(row.version_or(sequence));
         }
     }
     Ok(conflicts)

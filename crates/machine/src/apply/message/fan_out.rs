@@ -11,7 +11,7 @@ use super::targets::{Routes, Targets};
 use super::{conflict, overflow, version};
 use crate::apply::step::Step;
 use crate::command::keys_bytes;
-use crate::limits::{FAN_OUT_BATCH_BYTES_MAX, ROUTING_COST_MAX};
+use crate::limits::{BACKGROUND_COST_MAX, FAN_OUT_BATCH_BYTES_MAX, ROUTING_COST_MAX};
 use crate::record::{MessageRecord, encoded_len};
 use crate::state::shared_bodies;
 use crate::store::{Store, StoreResult};
@@ -85,8 +85,13 @@ pub fn store_batch(
     let batch: Vec<u64> = remaining.by_ref().take(batch_max).collect();
     step.budget.charge_background(0, batch.len() + 1, body_bytes + copy_bytes * batch.len().max(1));
     draft.share_body(step.store, step.meta, batch.len())?;
-    let size = draft.load();
-    for target in &batch {
+    let (size, cost_before) = (draft.load(), step.budget.background);
+    for (done, target) in batch.iter().enumerate() {
+        // Only conflict lookups add cost here, and their cost is not known in advance.
+        if step.budget.background - cost_before >= BACKGROUND_COST_MAX {
+            batch[done..].iter().try_for_each(|_| shared_bodies::release(step.store, draft.row.shared_body))?;
+            return Ok(Progress::Reached(batch[done - 1]));
+        }
         if version::is_superseded(step, *target, &draft.row, draft.row.version)? {
             shared_bodies::release(step.store, draft.row.shared_body)?;
             step.queues.modify(*target).totals.deduplicated += 1;

@@ -80,7 +80,7 @@ pub fn end(
             && ticket.message_id != 0
             && removal.is_by_consumer()
             && let Some(row) = messages::read_row(step.store, queue_id, sequence)?
-            && row.on_conflict_in(queue_id).is_some()
+            && row.replaces_in(queue_id)
         {
             outcome.version = row.version_or(sequence);
         }

@@ -1,8 +1,8 @@
 //! Keeps messages with the same ID in publish order when they move between queues or are revived.
 //!
 //! A message keeps its [version](MessageRecord::version) and its conflict action wherever it moves. It is *superseded*
-//! in a queue that has a newer message with its ID, provided that one of the two has a conflict action there. The
-//! queue's bounded outcome log extends this rule to messages that have recently finished.
+//! in a queue that has a newer message with its ID, provided that the newer message replaces bodies there or the
+//! older one has a conflict action. The queue's bounded outcome log extends this rule to recently finished messages.
 
 use super::removal::Removal;
 use super::{conflict, removal, reschedule};
@@ -10,6 +10,9 @@ use crate::apply::step::Step;
 use crate::record::MessageRecord;
 use crate::state::{Located, MessageState, Meta, messages};
 use crate::store::{Position, Store, StoreResult, key};
+
+/// The number of final outcomes that can be searched for one unit of the work budget.
+const OUTCOMES_PER_COST_UNIT: usize = 4;
 
 /// Records the version of a message that is about to get a new sequence number in another queue.
 pub fn preserve(meta: &Meta, row: &mut MessageRecord, sequence: u64) {
@@ -30,16 +33,22 @@ pub fn is_superseded(
     if version == 0 || !has_action && !is_overtaken {
         return Ok(false);
     }
+    let name = &step.queues[queue_id].name;
+    if !has_action && !row.deaths.is_empty() && row.deaths.iter().all(|death| death.queue != *name) {
+        // A dead-letter queue keeps every failure.
+        return Ok(false);
+    }
     let cost_before = step.budget.publish_cost();
     let conflicts = conflict::find(step, queue_id, row.into())?;
     // There is no publisher to charge for the lookups.
     step.budget.charge_background(step.budget.publish_cost() - cost_before, usize::from(is_overtaken), 0);
-    let newest = if has_action { conflicts.newest } else { conflicts.newest_with_action };
+    let newest = if has_action { conflicts.newest } else { conflicts.newest_replacing };
     if version < newest || !is_overtaken {
         return Ok(version < newest);
     }
     let hash = key::hash(&row.content.message_id);
     let endings = step.outcomes.read(step.store, queue_id, &step.queues[queue_id].outcomes)?;
+    step.budget.charge_background(endings.len() / OUTCOMES_PER_COST_UNIT, 0, 0);
     Ok(endings.iter().any(|ending| ending.message_id == hash && version < ending.version))
 }
 
@@ -57,12 +66,15 @@ pub fn reinsert(step: &mut Step<'_, impl Store>, queue_id: u64, found: &Located,
         && let Some(row) = messages::read_row(step.store, queue_id, to.sequence)?
         && !(1..=to.ready_at_ms).contains(&row.expire_at_ms)
     {
-        if is_superseded(step, queue_id, &row, row.version_or(to.sequence))? {
+        let has_action = row.on_conflict_in(queue_id).is_some();
+        let conflicts = has_action.then(|| conflict::find(step, queue_id, row.as_ref().into())).transpose()?;
+        let keeps_other = conflicts.as_ref().is_some_and(|it| it.has_viable_waiting) && !row.replaces_in(queue_id);
+        if keeps_other || is_superseded(step, queue_id, &row, row.version_or(to.sequence))? {
             removal::end(step, queue_id, to.sequence, &found.ticket, Removal::Replaced)?;
             return Ok(false);
         }
-        if row.on_conflict_in(queue_id).is_some() {
-            conflict::find(step, queue_id, row.as_ref().into())?.replace_with(step, queue_id, to.sequence)?;
+        if let Some(conflicts) = conflicts {
+            conflicts.replace_with(step, queue_id, to.sequence)?;
         }
     }
     reschedule::reinsert(step, queue_id, to, found.ticket)?;

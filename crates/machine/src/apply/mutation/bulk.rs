@@ -5,7 +5,7 @@ use super::action;
 use crate::apply::error::ApplyResult;
 use crate::apply::step::Step;
 use crate::command::{MutateMatching, Mutation, RedriveMatching};
-use crate::limits::{MUTATE_BYTES_MAX, MUTATE_STEP_MAX};
+use crate::limits::{BACKGROUND_COST_MAX, MUTATE_BYTES_MAX, MUTATE_STEP_MAX};
 use crate::state::{FilterScan, Phase, Plan, messages};
 use crate::store::{Position, Store, StoreResult, Table, key};
 
@@ -20,6 +20,7 @@ pub fn redrive(step: &mut Step<'_, impl Store>, command: &RedriveMatching) -> Ap
 }
 
 fn run(step: &mut Step<'_, impl Store>, mut scan: FilterScan<'_>) -> ApplyResult {
+    let cost_before = step.budget.background;
     while scan.progress.examined < MUTATE_STEP_MAX as u64 {
         let Some(page) = scan.next_page(step.store, step.queues)? else { return Ok(scan.reply(false)) };
         let page_end = page.last().map(|(row_key, _)| row_key.to_vec()).unwrap_or_default();
@@ -34,7 +35,8 @@ fn run(step: &mut Step<'_, impl Store>, mut scan: FilterScan<'_>) -> ApplyResult
                         i64::from(will_revisit(step, &scan, found.position.sequence, &page_end)?);
                 }
             }
-            if scan.progress.bytes_read >= MUTATE_BYTES_MAX {
+            let lookups_cost = step.budget.background - cost_before;
+            if scan.progress.bytes_read >= MUTATE_BYTES_MAX || lookups_cost >= BACKGROUND_COST_MAX {
                 return Ok(scan.reply(true));
             }
         }

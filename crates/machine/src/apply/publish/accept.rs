@@ -6,7 +6,7 @@ use crate::apply::error::ApplyResult;
 use crate::apply::message::conflict::Identity;
 use crate::apply::message::enqueue::Draft;
 use crate::apply::message::targets::Targets;
-use crate::apply::message::{conflict, enqueue, overflow};
+use crate::apply::message::{conflict, enqueue, follow_up, overflow};
 use crate::apply::step::Step;
 use crate::command::PublishMessage;
 use crate::limits::DEDUPE_ENTRIES_MAX;
@@ -41,6 +41,10 @@ pub fn all(
     let (routes, now_ms) = (route::all(step, &messages)?, step.clock.now_ms());
     let mut results = Vec::with_capacity(messages.len());
     for (message, route) in messages.into_iter().zip(routes) {
+        // An earlier message of this request may be leaving a delayed exchange. This one must find it in its queue.
+        if message.on_conflict.is_some() && step.departures.iter().any(|departure| departure.row.is_routed) {
+            follow_up::run(step)?;
+        }
         results.push(match route {
             // Fast path: the message goes directly to one queue and needs no special handling.
             Route::Named(queue_id)
