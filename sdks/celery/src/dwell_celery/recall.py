@@ -54,11 +54,12 @@ def _values(stamp: Any) -> Any:
 
 
 def _recall(queue: dwell.Queue, id: str) -> RecalledTask | None:
-    message = None
+    message = stored = None
     try:
         # A producer may be allowed to recall from a queue that it cannot read.
         with contextlib.suppress(dwell.PermissionDenied):
-            message = as_published(queue.get(id=id)[-1])
+            stored = queue.get(id=id)[-1]
+            message = as_published(stored)
         if message and not message.is_task:
             return None
         outcomes = {outcome for _, outcome in queue.recall(id=id, revoke=True).outcomes}
@@ -68,6 +69,8 @@ def _recall(queue: dwell.Queue, id: str) -> RecalledTask | None:
         if message:
             _log.warning("task %s stays in queue %s and may run after a worker restart: %s", id, queue.name, error)
         return None
-    if message and outcomes & {"done", "revoked"}:
-        return RecalledTask(message, was_leased="revoked" in outcomes)
+    if stored and message and outcomes & {"done", "revoked"}:
+        # A task that was requeued after its worker died is also "revoked", but no worker will report its result.
+        was_requeued = stored.state != "leased" and stored.attempts > 0
+        return RecalledTask(message, was_leased="revoked" in outcomes and not was_requeued)
     return None
