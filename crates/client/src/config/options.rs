@@ -11,7 +11,7 @@ use crate::config::login::{Login, Token};
 use crate::types::error::Error;
 
 /// The minimum heartbeat timeout: twice the server's heartbeat interval.
-pub(crate) const SILENCE_TIMEOUT_MIN: Duration = Duration::from_secs(2);
+const SILENCE_TIMEOUT_MIN: Duration = Duration::from_secs(2);
 /// The maximum heartbeat timeout. It is effectively infinite, but small enough to add to an `Instant` without overflow.
 const SILENCE_TIMEOUT_MAX: Duration = Duration::from_secs(365 * 86_400);
 

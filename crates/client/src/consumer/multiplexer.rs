@@ -19,7 +19,6 @@ use tonic::{Code, Status};
 use super::leases::CREDIT_MAX;
 use super::settle_queue::REQUESTS_MAX;
 use super::state::ConsumerState;
-use super::watchdog::Watchdog;
 use crate::connection::pool::Connection;
 use crate::connection::retry::Core;
 
@@ -48,7 +47,6 @@ struct SharedStream {
     connection: Connection,
     outbound: mpsc::Sender<v1::ConsumeRequest>,
     routes: Arc<Mutex<Routes>>,
-    watchdog: Arc<Watchdog>,
     _running: DropGuard,
 }
 
@@ -120,11 +118,9 @@ impl SharedStream {
         let (number, responses) = routes.insert(credit);
         let routes = Arc::new(Mutex::new(routes));
         let running = CancellationToken::new();
-        let watchdog = Arc::new(Watchdog::start());
-        let reading = read(core, connection.clone(), requests, routes.clone(), watchdog.clone());
+        let reading = read(core, connection.clone(), requests, routes.clone());
         tokio::spawn(linger(reading, running.clone()));
-        let shared = SharedStream { connection, outbound, routes, watchdog, _running: running.drop_guard() };
-        (Arc::new(shared), number, responses)
+        (Arc::new(SharedStream { connection, outbound, routes, _running: running.drop_guard() }), number, responses)
     }
 }
 
@@ -144,7 +140,6 @@ async fn read(
     connection: Connection,
     requests: mpsc::Receiver<v1::ConsumeRequest>,
     routes: Arc<Mutex<Routes>>,
-    watchdog: Arc<Watchdog>,
 ) {
     // An idle server sends a heartbeat every second, so prolonged silence means that it is hung or unreachable.
     let silence_max = core.options.silence_max();
@@ -173,11 +168,7 @@ async fn read(
             if let Some(Response::Heartbeat(_)) = response.response {
                 max_wait = Some(silence_max);
             }
-            // Keep even a late response. Otherwise a delivery that is slow to transfer would be resent forever.
             routes.lock().route(response);
-            if !watchdog.renew() {
-                return Err(Status::unavailable("no response was read within the session timeout"));
-            }
         }
     };
     let ended: Result<std::convert::Infallible, Status> = reading.await;
@@ -253,13 +244,8 @@ impl Routes {
 
 impl ConsumerStream {
     fn attach(self, attach: v1::Attach) -> ConsumerStream {
-        self.shared.watchdog.watch(attach.session_timeout_ms);
         self.send(Request::Attach(attach));
         self
-    }
-
-    pub(super) fn watchdog(&self) -> Arc<Watchdog> {
-        self.shared.watchdog.clone()
     }
 
     pub(super) fn connection(&self) -> &Connection {
