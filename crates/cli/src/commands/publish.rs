@@ -58,9 +58,17 @@ pub struct PublishArguments {
     #[arg(requires = "message_id", conflicts_with_all = ["dedupe_id", "unique"])]
     on_conflict: Option<ConflictArgument>,
     /// Maximum time after the first publish that replacements can postpone the message (at least --delay)
-    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    #[arg(long, value_name = "DURATION", value_parser = parse_max_wait)]
     #[arg(requires = "on_conflict", conflicts_with = "deliver_at")]
     max_wait: Option<Duration>,
+}
+
+/// Rejects zero, which the API reads as "no limit".
+fn parse_max_wait(text: &str) -> Result<Duration, String> {
+    match parse_duration(text)? {
+        Duration::ZERO => Err("must be greater than zero; omit the option for no limit".to_owned()),
+        max_wait => Ok(max_wait),
+    }
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]

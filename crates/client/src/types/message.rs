@@ -86,10 +86,10 @@ impl PublishMessage {
     /// Delays delivery until `delay` after the publish is committed. Overrides any time set with
     /// [`PublishMessage::deliver_at`].
     ///
-    /// The delay has millisecond resolution and must be at most ten years. Zero makes the message ready immediately,
+    /// The delay is rounded up to a millisecond, and is at most ten years. Zero makes the message ready immediately,
     /// overriding the queue's default delay.
     pub fn delay(self, delay: Duration) -> PublishMessage {
-        self.delay_ms(milliseconds(delay))
+        self.delay_ms(milliseconds_rounded_up(delay))
     }
 
     /// Sets the delay in milliseconds. The client does not validate the value.
@@ -227,7 +227,7 @@ impl PublishMessage {
     /// [`on_conflict`](PublishMessage::on_conflict) action that changes the due time, and conflicts with
     /// [`PublishMessage::deliver_at`].
     pub fn max_wait(mut self, max_wait: Duration) -> PublishMessage {
-        self.metadata.on_conflict.get_or_insert_default().max_wait_ms = milliseconds(max_wait);
+        self.metadata.on_conflict.get_or_insert_default().max_wait_ms = milliseconds_rounded_up(max_wait);
         self
     }
 
@@ -265,6 +265,10 @@ pub(crate) fn milliseconds(duration: Duration) -> i64 {
     i64::try_from(duration.as_millis()).unwrap_or(i64::MAX)
 }
 
+fn milliseconds_rounded_up(duration: Duration) -> i64 {
+    milliseconds(duration.saturating_add(Duration::from_nanos(999_999)))
+}
+
 /// Converts a time to milliseconds since the Unix epoch.
 pub(crate) fn since_epoch_ms(at: SystemTime) -> i64 {
     match at.duration_since(UNIX_EPOCH) {
@@ -283,6 +287,14 @@ mod tests {
         assert_eq!(message.into_proto().timing.and_then(|timing| timing.visible), Some(Visible::DeliverAtMs(7)));
         let message = PublishMessage::new("q", "body").deliver_at_ms(7).delay(Duration::from_millis(5));
         assert_eq!(message.into_proto().timing.and_then(|timing| timing.visible), Some(Visible::DelayMs(5)));
+    }
+
+    #[test]
+    fn a_delay_is_never_shortened() {
+        for (delay_us, delay_ms) in [(0, 0), (1, 1), (1000, 1), (1500, 2)] {
+            let message = PublishMessage::new("q", "body");
+            assert_eq!(message.clone().delay(Duration::from_micros(delay_us)), message.delay_ms(delay_ms));
+        }
     }
 
     #[test]
