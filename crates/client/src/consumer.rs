@@ -6,6 +6,7 @@ mod command;
 mod demand;
 mod driver;
 mod leases;
+mod watchdog;
 mod state;
 mod settle_queue;
 mod multiplexer;
@@ -50,7 +51,8 @@ const COMMANDS: usize = 4096;
 /// If the stream breaks, the consumer reconnects, switching nodes if necessary. By default, it
 /// [never gives up](ConsumeOptions::reconnect_forever), and logs a warning through `tracing` every 30 seconds. It keeps
 /// its consumer ID, and keeps its leases unless the session times out. Buffered deliveries are withheld until the
-/// server has confirmed their leases.
+/// server has confirmed their leases. The same happens if the process was suspended, or its runtime blocked, for the
+/// session timeout (at least 2 seconds).
 ///
 /// # Shutdown
 ///

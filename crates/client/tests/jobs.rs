@@ -137,6 +137,25 @@ async fn buffered_deliveries_are_withheld_until_the_session_is_resumed() {
 }
 
 #[tokio::test]
+async fn a_suspended_process_confirms_its_leases_before_it_starts_a_buffered_delivery() {
+    let mut node = FakeNode::start().await;
+    let (mut consumer, stale) = start(&mut node).await;
+    deliver(&stale, vec![delivery(1, 1), delivery(2, 2)]).await;
+    let running = next(&mut consumer).await;
+    tokio::time::pause();
+    tokio::time::advance(Duration::from_secs(10)).await;
+    tokio::time::resume();
+    assert!(consumer.next().now_or_never().is_none());
+    let (session, attach) = node.consume_session().await;
+    assert_eq!(attach.holding, [lease(1, 1), lease(2, 2)]);
+    assert!(consumer.next().now_or_never().is_none());
+    attached(&session, vec![lease(1, 1), lease(2, 2)]).await;
+    deliver(&session, vec![delivery(3, 3)]).await;
+    assert_eq!(next(&mut consumer).await.handle.sequence, 3);
+    assert!(running.is_cancelled());
+}
+
+#[tokio::test]
 async fn a_retry_backs_off_and_truncates_its_reason() {
     let node = FakeNode::start().await;
     let client = Client::connect_with([&node.address], long_timeouts()).unwrap();

@@ -241,7 +241,7 @@ impl Driver {
         self.credit_changed = self.attachment.credit != credit && !self.attachment.exclusive_owner;
         self.state.lost(&attached.lost);
         self.settlements.lost(&self.state, &attached.lost);
-        self.state.resume(attached.on_demand);
+        self.state.resume(stream.watchdog(), attached.on_demand);
         Ok(stream)
     }
 
@@ -351,7 +351,7 @@ impl Driver {
             Response::Deliveries(deliveries) if self.closing.is_none() => self.state.deliver(deliveries.deliveries),
             Response::Settled(settled) => self.settlements.settled(&self.state, settled)?,
             Response::Revoked(revoked) => self.state.lost(&revoked.leases),
-            Response::FlowChanged(flow) => self.state.resume(flow.on_demand),
+            Response::FlowChanged(flow) => self.state.set_mode(flow.on_demand),
             Response::Deliveries(_) | Response::Attached(_) | Response::Ended(_) | Response::Heartbeat(_) => {}
         }
         Ok(())

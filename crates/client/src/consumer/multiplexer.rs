@@ -19,6 +19,7 @@ use tonic::{Code, Status};
 use super::leases::CREDIT_MAX;
 use super::settle_queue::REQUESTS_MAX;
 use super::state::ConsumerState;
+use super::watchdog::Watchdog;
 use crate::connection::pool::Connection;
 use crate::connection::retry::Core;
 
@@ -47,6 +48,7 @@ struct SharedStream {
     connection: Connection,
     outbound: mpsc::Sender<v1::ConsumeRequest>,
     routes: Arc<Mutex<Routes>>,
+    watchdog: Arc<Watchdog>,
     _running: DropGuard,
 }
 
@@ -118,9 +120,11 @@ impl SharedStream {
         let (number, responses) = routes.insert(credit);
         let routes = Arc::new(Mutex::new(routes));
         let running = CancellationToken::new();
-        let reading = read(core, connection.clone(), requests, routes.clone());
+        let watchdog = Arc::new(Watchdog::start());
+        let reading = read(core, connection.clone(), requests, routes.clone(), watchdog.clone());
         tokio::spawn(linger(reading, running.clone()));
-        (Arc::new(SharedStream { connection, outbound, routes, _running: running.drop_guard() }), number, responses)
+        let shared = SharedStream { connection, outbound, routes, watchdog, _running: running.drop_guard() };
+        (Arc::new(shared), number, responses)
     }
 }
 
@@ -140,6 +144,7 @@ async fn read(
     connection: Connection,
     requests: mpsc::Receiver<v1::ConsumeRequest>,
     routes: Arc<Mutex<Routes>>,
+    watchdog: Arc<Watchdog>,
 ) {
     // An idle server sends a heartbeat every second, so prolonged silence means that it is hung or unreachable.
     let silence_max = core.options.silence_max();
@@ -171,7 +176,11 @@ async fn read(
             routes.lock().route(response);
         }
     };
-    let ended: Result<std::convert::Infallible, Status> = reading.await;
+    let ended: Result<std::convert::Infallible, Status> = tokio::select! {
+        biased;
+        () = watchdog.expired() => Err(Status::unavailable("the process was paused beyond the session timeout")),
+        ended = reading => ended,
+    };
     let Err(status) = ended;
     routes.lock().end(&status);
 }
@@ -244,8 +253,13 @@ impl Routes {
 
 impl ConsumerStream {
     fn attach(self, attach: v1::Attach) -> ConsumerStream {
+        self.shared.watchdog.watch(attach.session_timeout_ms);
         self.send(Request::Attach(attach));
         self
+    }
+
+    pub(super) fn watchdog(&self) -> Arc<Watchdog> {
+        self.shared.watchdog.clone()
     }
 
     pub(super) fn connection(&self) -> &Connection {

@@ -16,6 +16,7 @@ use tokio::time::Instant;
 use super::command::{Command, Settle};
 use super::demand::Demand;
 use super::leases::{Buffered, Leases};
+use super::watchdog::Watchdog;
 use crate::connection::retry::Core;
 use crate::consumer::settlement::{LEASES_MAX, Settlement, UnarySettler};
 use crate::types::error::Error;
@@ -66,8 +67,8 @@ struct State {
     leases: Leases,
     /// Set in on-demand mode.
     demand: Option<Demand>,
-    /// Whether the consumer has a stream. Without one, it would not learn that a buffered delivery has lost its lease.
-    is_attached: bool,
+    /// Set while the consumer has a stream. Without one, it would not learn that a buffered delivery lost its lease.
+    watchdog: Option<Arc<Watchdog>>,
     /// The leases that must be requeued without counting an attempt.
     unclaimed: Vec<v1::Lease>,
     /// The leases that must be nacked because their deliveries were dropped.
@@ -136,10 +137,16 @@ impl ConsumerState {
         self.state.lock().leases.holding()
     }
 
-    /// Resumes delivery in the mode that the server announced. The server has reset the consumer's demand.
-    pub(super) fn resume(&self, on_demand: bool) {
+    /// Resumes delivery on a new stream, until its watchdog expires.
+    pub(super) fn resume(&self, watchdog: Arc<Watchdog>, on_demand: bool) {
+        self.set_mode(on_demand);
+        self.state.lock().watchdog = Some(watchdog);
+        self.reader.wake();
+    }
+
+    /// Switches to the mode that the server announced. The server has reset the consumer's demand.
+    pub(super) fn set_mode(&self, on_demand: bool) {
         let mut state = self.state.lock();
-        state.is_attached = true;
         state.demand = on_demand.then(Demand::default);
         if on_demand {
             let prefetched = state.leases.abandon_buffer();
@@ -152,7 +159,7 @@ impl ConsumerState {
 
     /// Withholds buffered deliveries until [`ConsumerState::resume`].
     pub(super) fn suspend(&self) {
-        self.state.lock().is_attached = false;
+        self.state.lock().watchdog = None;
     }
 
     /// Handles leases that the server ended: discards their buffered deliveries, and cancels the others.
@@ -270,7 +277,8 @@ impl ConsumerState {
     ) -> Poll<Option<Result<(v1::Delivery, SystemTime), Error>>> {
         self.reader.register(context.waker());
         let mut state = self.state.lock();
-        if state.is_attached
+        if state.leases.has_buffered()
+            && state.watchdog.as_deref().is_some_and(Watchdog::is_live)
             && let Some(Buffered { delivery, received_at, .. }) = state.leases.pop()
         {
             if let Some(demand) = &mut state.demand {
