@@ -159,13 +159,8 @@ fn every(field: Field, step: u32, others: &[&str]) -> Result<Item, String> {
     if field == Field::DayOfMonth && has_first_day() {
         return Ok(Item::Every { step });
     }
-    let otherwise = match field {
-        Field::Second => format!(", or an interval schedule to fire every {step} seconds (`--every {step}s`)"),
-        Field::Minute => format!(", or an interval schedule to fire every {step} minutes (`--every {step}m`)"),
-        Field::Hour => format!(", or an interval schedule to fire every {step} hours (`--every {step}h`)"),
-        Field::DayOfMonth | Field::Month | Field::DayOfWeek => String::new(),
-    };
-    Err(format!("has a step larger than {largest}, so it matches only {min}: {}{otherwise}", remedy(field, min)))
+    // An interval schedule is not suggested, because it would ignore the other fields.
+    Err(format!("has a step larger than {largest}, so it matches only {min}: {}", remedy(field, min)))
 }
 
 fn day_of_month(text: &str) -> Option<Result<Item, String>> {
@@ -255,7 +250,7 @@ pub fn value(field: Field, text: &str) -> Result<u32, String> {
                 "is out of range, and a year field is not supported: use {min} to {max}, and restrict the schedule \
                  to {value} with a start and end time (`--start`, `--end`)"
             )),
-            Ok(24) if field == Field::Hour => Err("is out of range: use 0 to 23 (midnight is 0)".into()),
+            Ok(24) if field == Field::Hour => Err("is out of range: use 0 to 23 (24:00 is 0 on the next day)".into()),
             _ => Err(format!("is out of range: use {min} to {max}")),
         };
     }

@@ -52,21 +52,13 @@ fn an_expression_is_shown_in_canonical_form() {
 fn an_error_names_the_field_the_item_and_the_remedy() {
     for (text, message) in [
         ("60 9 * * *", "minute: `60` is out of range: use 0 to 59"),
-        ("0 24 * * *", "hour: `24` is out of range: use 0 to 23 (midnight is 0)"),
+        ("0 24 * * *", "hour: `24` is out of range: use 0 to 23 (24:00 is 0 on the next day)"),
         ("* * 0 * *", "day of month: `0` is out of range: use 1 to 31"),
         ("0 0 1 13 *", "month: `13` is out of range: use 1 to 12"),
         ("0 0 * * 8", "day of week: `8` is out of range: use 0 to 7"),
         ("99999999999999999999 0 * * *", "minute: `99999999999999999999` is out of range: use 0 to 59"),
-        (
-            "*/90 * * * *",
-            "minute: `*/90` has a step larger than 59, so it matches only 0: use `0`, or an interval schedule to fire \
-             every 90 minutes (`--every 90m`)",
-        ),
-        (
-            "0 */36 * * *",
-            "hour: `*/36` has a step larger than 23, so it matches only 0: use `0`, or an interval schedule to fire \
-             every 36 hours (`--every 36h`)",
-        ),
+        ("*/90 * * * MON-FRI", "minute: `*/90` has a step larger than 59, so it matches only 0: use `0`"),
+        ("0 */36 * * *", "hour: `*/36` has a step larger than 23, so it matches only 0: use `0`"),
         ("0 0 * */12 *", "month: `*/12` has a step larger than 11, so it matches only 1: use `1`"),
         ("0 0 1-7 * */7", "day of week: `*/7` has a step larger than 6, so it matches only 0: set `dialect`"),
         ("0 0 */100 * MON", "day of month: `*/100` has a step larger than 30, so it matches only 1: set `dialect`"),
