@@ -12,7 +12,7 @@ mod overlap;
 pub(crate) mod message;
 pub(crate) mod topology;
 mod consume;
-mod publish;
+pub(crate) mod publish;
 mod mutation;
 mod schedule;
 pub(crate) mod admin;

@@ -9,7 +9,7 @@ mod meta;
 mod user_quotas;
 pub(crate) mod shared_bodies;
 mod due_index;
-mod id_index;
+pub(crate) mod id_index;
 mod leases;
 mod consumer;
 mod queue;

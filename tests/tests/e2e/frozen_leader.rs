@@ -66,7 +66,7 @@ async fn a_resumed_leader_sends_no_recalled_messages() {
         others.browse_page(QUEUE, MessageState::Ready, &BrowseOptions::default(), Default::default()).await.unwrap();
     let sequences: Vec<u64> = page.messages.iter().map(|stored| stored.handle.as_ref().unwrap().sequence).collect();
     let recalled = others.recall(Target::sequences(QUEUE, sequences)).await.unwrap();
-    assert!(recalled.mutated.iter().all(|mutated| mutated.outcome == MutationOutcome::Done), "{recalled:?}");
+    assert!(recalled.mutated.iter().all(|mutated| mutated.outcome == MutationOutcome::Revoked), "{recalled:?}");
     assert!(!recalled.mutated.is_empty());
 
     assert!(consumer.deliveries_within(SILENCE).await.is_none(), "no message should fit in the window");

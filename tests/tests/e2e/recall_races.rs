@@ -147,6 +147,8 @@ fn check(plans: &BTreeMap<u64, Recall>, outcomes: &BTreeMap<u64, MutationOutcome
             Some(MutationOutcome::Leased | MutationOutcome::Acknowledged | MutationOutcome::Gone) => {
                 assert!(was_delivered, "message {sequence} was reported as gone or leased but never delivered");
             }
+            // A lease was lost in a failover, before or after the delivery reached the consumer.
+            Some(MutationOutcome::Revoked) => {}
             // No other outcome is possible, because only one task recalls each message and retries are idempotent.
             other => panic!("unexpected recall outcome for message {sequence}: {other:?}"),
         }

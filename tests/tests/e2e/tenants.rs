@@ -154,6 +154,23 @@ async fn a_full_namespace_refuses_new_publishes_but_confirms_retries() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_full_namespace_accepts_a_replacement_that_is_no_larger() {
+    let cluster = TestCluster::start(&STEADY).await.unwrap();
+    let shop = cluster.client().with_namespace(SHOP);
+    shop.create_namespace(SHOP, NamespaceSettings::default().messages_max(1)).await.unwrap();
+    shop.declare_queue(QUEUE, QueueSettings::default()).await.unwrap();
+    let replace = async |queue: &'static str, body: &'static str| {
+        let message = PublishMessage::new(queue, body).message_id("key").on_conflict(v1::ConflictAction::Replace);
+        shop.transact(Transaction::new().publish(message)).await
+    };
+    replace(QUEUE, "old").await.unwrap();
+    let is_full = async || matches!(replace("none", "").await, Err(Error::ResourceExhausted(_)));
+    until("the namespace is full", is_full).await;
+    replace(QUEUE, "new").await.unwrap();
+    assert!(matches!(replace(QUEUE, "larger").await, Err(Error::ResourceExhausted(_))));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn concurrent_declarations_respect_the_queue_quota() {
     let cluster = TestCluster::start(&STEADY).await.unwrap();
     let shop = cluster.client().with_namespace(SHOP);

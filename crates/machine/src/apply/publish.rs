@@ -1,6 +1,6 @@
 //! Handlers for publishes and transactions.
 
-mod route;
+pub(crate) mod route;
 pub(crate) mod accept;
 pub(crate) mod idempotence;
 mod transaction;

@@ -191,8 +191,8 @@ pub(crate) struct Ticket {
     /// group to the back of the queue. It is 0 unless the message is its group's candidate.
     #[prost(uint64, tag = "27")]
     pub turn_offset_ms: u64,
-    /// Whether a handler may still be running because its lease was revoked, timed out or ended with its session. Later
-    /// deliveries do not clear this flag.
+    /// Whether a handler may still be running because a lease ended without an ack or nack. Later deliveries
+    /// do not clear this flag.
     #[prost(bool, tag = "28")]
     pub lease_lost: bool,
 }

@@ -166,3 +166,39 @@ fn a_transaction_that_acks_and_replaces_stays_within_the_length_limit() {
         assert_eq!((node.bodies(), node.view().counts.ready), (vec!["first", "C"], 1));
     }
 }
+
+#[test]
+fn a_transaction_that_replaces_trims_only_after_delivering() {
+    let (amqp, overflow) = (Some(AmqpSettings::default()), Overflow::DropHead.into());
+    let settings = QueueSettings { amqp, overflow, messages_max: 1, limits_ready: true, ..Default::default() };
+    let mut node = Node::new(settings);
+    node.attach(1, 1);
+    node.publish([job("first"), replacing("A", 0)]);
+    node.run_until(1);
+    let acks = vec![Ack { queue: QUEUE.into(), leases: vec![node.runs[0].lease] }];
+    let messages = vec![replacing("B", 0), job("trimmed"), job("last")];
+    node.apply(Command::Transact(Transact { acks, publish: Publish { messages, producer: None } }));
+    assert_eq!((node.bodies(), node.view().counts.ready), (vec!["first", "B"], 1));
+    node.ack(1);
+    assert_eq!(node.bodies(), ["first", "B", "last"]);
+}
+
+#[test]
+fn only_a_replacement_that_needs_no_room_is_exempt_from_quotas() {
+    let is_exempt = |node: &Node, batch: &[PublishMessage]| node.machine.only_replaces(&node.store, batch).unwrap();
+    let mut node = with_delayed_exchange();
+    assert!(!is_exempt(&node, &[replacing("new", 0)]));
+    node.upsert(replacing("old", 0));
+    assert!(is_exempt(&node, &[replacing("new", 1000), keyed(Keep, "x", 0)]));
+    assert!(!is_exempt(&node, &[replacing("larger", 0)]));
+    assert!(!is_exempt(&node, &[replacing("new", 0), named("key")]));
+
+    let held = |key: &str| PublishMessage { exchange: "later".into(), routing_key: key.into(), ..replacing("x", 1000) };
+    assert!(!is_exempt(&node, &[held(QUEUE)]));
+    node.upsert(held(QUEUE));
+    assert!(is_exempt(&node, &[held(QUEUE)]));
+    assert!(!is_exempt(&node, &[held("other")]));
+
+    node.receive(1);
+    assert!(!is_exempt(&node, &[replacing("new", 0)]), "a successor is an additional message");
+}

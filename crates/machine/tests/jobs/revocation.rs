@@ -85,6 +85,33 @@ fn a_recall_does_not_succeed_while_an_earlier_handler_may_run() {
 }
 
 #[test]
+fn a_recall_does_not_succeed_after_a_lost_lease_that_used_no_attempt() {
+    let detach = Detach { consumer: 1, attachment: 1, ..Default::default() };
+    for (disconnect, reattaches) in [
+        (Command::DetachAll(DetachAll {}), false),
+        (Command::DetachAll(DetachAll {}), true),
+        (Command::Detach(Detach { started: Some(0), ..detach.clone() }), false),
+        (Command::Detach(Detach { in_order: true, ..detach.clone() }), false),
+        (Command::Detach(Detach { in_order: true, close: true, ..detach }), false),
+    ] {
+        let mut node = Node::new(QueueSettings { concurrency_max: 10, ..Default::default() });
+        node.publish(["first", "lost", "returned"].map(named));
+        node.attach_on_demand(Vec::new());
+        node.demand(3);
+        node.snooze(2, 0);
+        node.apply(disconnect);
+        if reattaches {
+            node.attach_on_demand(Vec::new());
+        }
+        node.run_until(HOUR_MS);
+        node.reopen();
+        let lost = node.machine.message(&node.store, QUEUE, node.runs[1].lease.sequence).unwrap().unwrap();
+        assert_eq!(lost.delivery_count, 0);
+        assert_eq!(["lost", "returned"].map(|id| node.recall(id)[0]), [Revoked, MutationOutcome::Done]);
+    }
+}
+
+#[test]
 fn history_records_every_revocation() {
     use HistoryEventKind as Kind;
     for (mutation, last) in [(postpone(1000), Kind::Rescheduled), (Mutation::ExpireNow(ExpireNow {}), Kind::Expired)] {

@@ -194,3 +194,32 @@ fn a_fan_out_that_reads_large_conflicts_continues_in_later_entries() {
     }
     assert_eq!(node.rows(Table::Bodies), 0);
 }
+
+#[test]
+fn a_redrive_batch_ends_when_its_lookups_exhaust_the_work_budget() {
+    const COUNT: u32 = 1000;
+    for needs_lookups in [false, true] {
+        let mut node = Node::new(dead_letters_to("retry"));
+        node.apply(Command::DeclareQueue(DeclareQueue { queue: "retry".into(), ..Default::default() }));
+        for number in 0..COUNT {
+            node.publish([named(&number.to_string())]);
+            node.receive(1);
+            node.nack(node.runs.len() - 1, Nack { reject: true, ..Nack::default() });
+        }
+        if needs_lookups {
+            // After a newer replacement, each dead letter must be compared with the queue's final outcomes.
+            node.upsert(replacing("newer", HOUR_MS));
+        }
+        let (mut next_cursor, mut batches) = (Some(bytes::Bytes::new()), Vec::new());
+        while let Some(cursor) = next_cursor {
+            let command = RedriveMatching { queue: "retry".into(), cursor, ..Default::default() };
+            let reply = node.apply(Command::RedriveMatching(command));
+            let Reply::MutatedMatching { mutated, next, .. } = reply else { panic!("{reply:?}") };
+            batches.push(mutated);
+            next_cursor = next;
+        }
+        let count = u64::from(COUNT);
+        assert_eq!(batches[0] < count, needs_lookups, "{batches:?}");
+        assert_eq!((batches.iter().sum::<u64>(), node.view().counts.ready), (count, count));
+    }
+}

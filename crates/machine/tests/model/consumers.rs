@@ -101,6 +101,7 @@ impl Reference {
             }
             if self.consumers[&consumer].demand.is_some() {
                 self.turns_ended.insert(delivery.queue);
+                self.message(lease.sequence).lease_lost |= self.has_v0_2;
                 self.requeue(lease.sequence, Return::InOrder, "");
             } else {
                 self.effects.push(Effect::Deliver { consumer, attachment, delivery });
@@ -229,6 +230,7 @@ impl Reference {
         }
         for (sequence, token) in held.iter().zip(tokens) {
             let has_tried = !gone.left_in_order && gone.tried_through.is_none_or(|last| token <= last);
+            self.message(*sequence).lease_lost |= self.has_v0_2;
             self.requeue(*sequence, if has_tried { how } else { Return::InOrder }, "");
         }
         if gone.exclusive_owner || self.queue(gone.queue).settings.auto_delete && self.consumer_count(gone.queue) == 0 {

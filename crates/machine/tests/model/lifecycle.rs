@@ -138,8 +138,7 @@ impl Reference {
         let delivery_limit = self.queue(queue).settings.delivery_limit;
         let tries_max = if delivery_limit == QueueSettings::TRIED_ONCE { 1 } else { delivery_limit + 1 };
         let is_exhausted = is_try && delivery_limit > 0 && delivery_count >= tries_max;
-        self.message(sequence).lease_lost |=
-            self.has_v0_2 && matches!(how, Return::Timeout | Return::Close | Return::Death);
+        self.message(sequence).lease_lost |= self.has_v0_2 && how == Return::Timeout;
         if how == Return::Death && delivery_limit > 0 {
             self.message(sequence).alone = true;
         }

@@ -40,7 +40,7 @@ impl WriteAdmission {
     /// Rejects a publish if the namespace has reached its quota.
     ///
     /// A retry of a request that was already applied is allowed, because it stores nothing new. The original request
-    /// may even be the one that used up the quota.
+    /// may even be the one that used up the quota. A request that only replaces messages is also allowed.
     pub(super) async fn check_publish(&self, principal: &Principal, publish: &Publish) -> Result<(), RequestError> {
         let Err(reached) = self.namespace.admit_publish() else { return Ok(()) };
         // Allow a transaction that contains only acks, because it frees space.
@@ -51,8 +51,19 @@ impl WriteAdmission {
             // Box this rarely used future, so that it does not enlarge the enclosing future, which every publish
             // creates.
             Some(number) if Box::pin(self.is_used(principal, number)).await? => Ok(()),
+            _ if Box::pin(self.only_replaces(publish)).await? => Ok(()),
             _ => Err(self.over_quota(reached)),
         }
+    }
+
+    /// A waiting message may be delivered before its replacement is applied. That is acceptable for a soft quota.
+    async fn only_replaces(&self, publish: &Publish) -> Result<bool, RequestError> {
+        if publish.messages.iter().any(|message| message.on_conflict.is_none()) {
+            return Ok(false);
+        }
+        let messages = publish.messages.clone();
+        let permit = self.executor.read_permit(Consistency::Stale).await;
+        Ok(permit.read(move |machine, store| machine.only_replaces(store, &messages)).await??)
     }
 
     async fn is_used(&self, principal: &Principal, number: &ProducerSequence) -> Result<bool, RequestError> {

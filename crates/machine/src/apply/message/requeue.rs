@@ -41,6 +41,8 @@ pub fn requeue(
     let queue = step.queues.modify(queue_id);
     queue.totals.returned += 1;
     let (mut event, mut is_exhausted) = (failure, false);
+    // Only a nack shows that no handler has the message. A consumer can start it after its last progress report.
+    ticket.lease_lost |= event.kind() != HistoryEventKind::Failed && step.meta.has_v0_2();
     if let Requeue::Uncounted(delay_ms) = mode {
         queue.totals.requeued += 1;
         queue.totals.snoozed += u64::from(delay_ms > 0 && step.meta.has_v0_2());
@@ -48,7 +50,6 @@ pub fn requeue(
         event.set_kind(if delay_ms > 0 { HistoryEventKind::Snoozed } else { HistoryEventKind::Returned });
     } else {
         ticket.delivery_count = ticket.attempt();
-        ticket.lease_lost |= event.kind() != HistoryEventKind::Failed && step.meta.has_v0_2();
         let returns_max = queue.settings().returns_max();
         is_exhausted = returns_max.is_some_and(|max| ticket.delivery_count > max);
         ticket.alone |= mode == Requeue::SessionExpired && returns_max.is_some() && !is_exhausted;

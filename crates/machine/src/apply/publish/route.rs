@@ -73,13 +73,14 @@ fn are_wide(routes: &[Route]) -> bool {
 }
 
 /// A resolver that maps a message's exchange and routing keys to queues.
-struct Resolver<'a> {
-    state: Routes<'a>,
-    now_ms: u64,
+pub(crate) struct Resolver<'a> {
+    pub state: Routes<'a>,
+    pub now_ms: u64,
 }
 
 impl Resolver<'_> {
-    fn route(&self, message: &PublishMessage, budget: &mut usize) -> Result<Route, Refusal> {
+    /// Returns the message's destination, and subtracts the routing cost from `budget`.
+    pub fn route(&self, message: &PublishMessage, budget: &mut usize) -> Result<Route, Refusal> {
         let route = match message.routing_override.as_deref() {
             None if message.exchange.is_empty() => self.queue_named(message, &message.routing_key)?,
             None => self.route_by(message, &[&message.routing_key], budget)?,
