@@ -13,7 +13,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Sleep;
 use tonic::transport::server::Connected;
 
-use crate::{ConnectionSlot, WriteGate};
+use crate::{ConnectionSlot, NodeCertificate, WriteGate};
 
 /// The length of the HTTP/2 client connection preface, in bytes (RFC 9113, section 3.4).
 pub(crate) const PREFACE_BYTES: usize = 24;
@@ -47,8 +47,10 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Duplex for T {}
 pub struct Remote {
     /// The peer's address, if known.
     pub address: Option<SocketAddr>,
-    /// The identity in the peer's client certificate. Set only if the certificate was verified against a trusted CA.
+    /// The identity in the peer's client certificate. Set only if the certificate is from a CA for clients.
     pub certificate: Option<CertificateName>,
+    /// The peer's client certificate, if it is from the nodes' CA and the listener recognizes nodes.
+    pub node_certificate: Option<NodeCertificate>,
     /// A handle for delaying or failing writes to the peer.
     pub write_gate: WriteGate,
 }
@@ -66,8 +68,8 @@ pub struct CertificateName {
 pub struct Connection {
     stream: Box<dyn Duplex>,
     remote: Remote,
-    /// The permit from the connection limiter, held until the connection closes.
-    _slot: Option<ConnectionSlot>,
+    /// Values that are held until the connection closes, such as the permit from the connection limiter.
+    guards: Vec<Box<dyn Send>>,
     preface: Option<PendingPreface>,
     /// A future that resolves when the connection must be aborted.
     end: Option<BoxFuture<'static, ()>>,
@@ -82,7 +84,7 @@ struct PendingPreface {
 impl Connection {
     /// Wraps a transport-specific stream.
     pub fn new(stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static) -> Connection {
-        Connection { stream: Box::new(stream), remote: Remote::default(), _slot: None, preface: None, end: None }
+        Connection { stream: Box::new(stream), remote: Remote::default(), guards: Vec::new(), preface: None, end: None }
     }
 
     /// Sets the peer information.
@@ -97,7 +99,13 @@ impl Connection {
 
     /// Attaches a permit from the connection limiter. The permit is released when the connection is dropped.
     pub(crate) fn with_slot(self, slot: ConnectionSlot) -> Connection {
-        Connection { _slot: Some(slot), ..self }
+        self.holding(slot)
+    }
+
+    /// Keeps `guard` alive until the connection is dropped.
+    pub fn holding(mut self, guard: impl Send + 'static) -> Connection {
+        self.guards.push(Box::new(guard));
+        self
     }
 
     /// Makes reading fail with [`io::ErrorKind::ConnectionAborted`] when `end` resolves.

@@ -7,6 +7,8 @@
 mod log_throttle;
 mod write_gate;
 mod connection_limiter;
+mod resolver;
+mod node_certificate;
 mod connection;
 mod tcp;
 mod tls;
@@ -18,6 +20,8 @@ pub use checksummed::Checksummed;
 pub use connection::{CertificateName, Connection, Incoming, Remote, Transport};
 pub use connection_limiter::{ConnectionLimiter, ConnectionSlot, OnRefusal, source_network};
 pub use log_throttle::LogThrottle;
+pub use node_certificate::{KnownHosts, NodeCertificate};
+pub use resolver::{discovered_address, set_discovered_addresses};
 pub use tcp::Tcp;
-pub use tls::{HandshakeFailures, KnownHosts, SPEAKS_NO_TLS, Tls, TlsError, TlsFiles, host_of};
+pub use tls::{ClientAuth, HandshakeFailures, SPEAKS_NO_TLS, Tls, TlsError, TlsFiles, host_of};
 pub use write_gate::{WriteGate, WritePolicy};

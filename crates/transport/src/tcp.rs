@@ -54,7 +54,7 @@ impl Transport for Tcp {
 
 /// Connects to `authority`, given as `host:port`.
 pub(crate) async fn connect(authority: &str) -> io::Result<TcpStream> {
-    let stream = TcpStream::connect(authority).await?;
+    let stream = crate::resolver::connect(authority).await?;
     stream.set_nodelay(true)?;
     Ok(stream)
 }

@@ -1,6 +1,7 @@
 //! TLS over TCP. Certificates are loaded from PEM files and can be reloaded at runtime.
 
 mod accept;
+mod client_auth;
 mod files;
 mod trust;
 
@@ -16,16 +17,18 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::pki_types::ServerName;
 
 use accept::Acceptor;
-pub use accept::{HandshakeFailures, KnownHosts};
+pub use accept::HandshakeFailures;
+pub use client_auth::ClientAuth;
 use files::Material;
 pub use files::{TlsError, TlsFiles};
 
-use crate::{Connection, ConnectionLimiter, Incoming, Transport, tcp};
+use crate::{Connection, ConnectionLimiter, Incoming, KnownHosts, Transport, tcp};
 
 /// A transport for HTTP/2 over TLS 1.2 or 1.3. Clones are cheap and share the loaded certificates.
 #[derive(Clone)]
 pub struct Tls {
     files: Arc<TlsFiles>,
+    client_auth: Arc<ClientAuth>,
     /// The name to verify server certificates against, instead of the dialed host.
     server_name: Option<String>,
     acceptor: Acceptor,
@@ -38,15 +41,25 @@ impl Tls {
     ///
     /// Returns a [`TlsError`] that names the unreadable or invalid file.
     pub fn open(files: TlsFiles) -> Result<Tls, TlsError> {
-        let material = files.load()?;
+        Tls::open_with(files, ClientAuth::default())
+    }
+
+    /// Loads the certificates and key from `files`, and verifies client certificates according to `client_auth`.
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`TlsError`] that names the unreadable or invalid file.
+    pub fn open_with(files: TlsFiles, client_auth: ClientAuth) -> Result<Tls, TlsError> {
+        let material = files.build(&client_auth, files.read(&client_auth)?)?;
         let acceptor = Acceptor {
             current: Arc::new(watch::Sender::new(Arc::new(material))),
             handshake_failures: None,
             log_throttle: Arc::default(),
             known_hosts: None,
+            node_hosts: None,
             limiter: ConnectionLimiter::default(),
         };
-        Ok(Tls { files: Arc::new(files), server_name: None, acceptor })
+        Ok(Tls { files: Arc::new(files), client_auth: Arc::new(client_auth), server_name: None, acceptor })
     }
 
     /// Verifies server certificates against `name` instead of the dialed host. Use this when connecting indirectly, for
@@ -61,9 +74,15 @@ impl Tls {
     }
 
     /// Accepts only certificates issued for one of `known_hosts`, because the CA may also issue certificates to
-    /// unrelated hosts.
+    /// unrelated hosts. While the list is empty, any certificate from the CA is accepted.
     pub fn with_known_hosts(self, known_hosts: KnownHosts) -> Tls {
         Tls { acceptor: Acceptor { known_hosts: Some(known_hosts), ..self.acceptor }, ..self }
+    }
+
+    /// Recognizes a client as a node if its certificate is from [`ClientAuth::node_authority`] and is issued for one of
+    /// `node_hosts`.
+    pub fn with_node_hosts(self, node_hosts: KnownHosts) -> Tls {
+        Tls { acceptor: Acceptor { node_hosts: Some(node_hosts), ..self.acceptor }, ..self }
     }
 
     /// Limits incoming connections with `limiter`.
@@ -80,11 +99,11 @@ impl Tls {
     ///
     /// Fails if a file is unreadable or invalid. The previous configuration then stays in use.
     pub fn reload(&self) -> Result<bool, TlsError> {
-        let contents = self.files.read()?;
+        let contents = self.files.read(&self.client_auth)?;
         if contents == self.acceptor.current.borrow().contents {
             return Ok(false);
         }
-        let material = self.files.build(contents)?;
+        let material = self.files.build(&self.client_auth, contents)?;
         self.acceptor.current.send_replace(Arc::new(material));
         Ok(true)
     }

@@ -11,10 +11,13 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio_rustls::TlsAcceptor;
+use tokio_rustls::rustls::pki_types::CertificateDer;
 
-use super::files::{Material, common_name, matches_any_host};
+use super::client_auth::Issuers;
+use super::files::{Material, common_name, expiry, has_alternative_names};
 use super::trust::until_untrusted;
 use crate::connection::PREFACE_BYTES;
+use crate::node_certificate::{KnownHosts, NodeCertificate, matches_any_host};
 use crate::{Connection, ConnectionLimiter, ConnectionSlot, Incoming, LogThrottle, Remote, source_network, tcp};
 
 /// The time allowed for a new connection to send its first byte.
@@ -40,10 +43,6 @@ const HEADERS: u8 = 1;
 /// A callback that is invoked when the TLS handshake fails on an incoming connection.
 pub type HandshakeFailures = Arc<dyn Fn() + Send + Sync>;
 
-/// A callback that returns the allowed hosts. A client certificate must match one of them. If the list is empty, any
-/// certificate from a trusted CA is accepted.
-pub type KnownHosts = Arc<dyn Fn() -> Vec<String> + Send + Sync>;
-
 /// The certificates and settings used to accept incoming TLS connections.
 #[derive(Clone)]
 pub(super) struct Acceptor {
@@ -51,7 +50,36 @@ pub(super) struct Acceptor {
     pub handshake_failures: Option<HandshakeFailures>,
     pub log_throttle: Arc<LogThrottle>,
     pub known_hosts: Option<KnownHosts>,
+    pub node_hosts: Option<KnownHosts>,
     pub limiter: ConnectionLimiter,
+}
+
+impl Acceptor {
+    /// Fails if the listener is restricted to known hosts and the certificate is not valid for any of them.
+    fn check_host(&self, certificate: Option<&CertificateDer<'_>>) -> io::Result<()> {
+        let Some(hosts) = self.known_hosts.as_ref().map(|hosts| hosts()) else { return Ok(()) };
+        // A joining node knows no hosts yet, but can still reject a certificate that names only a user.
+        let is_accepted =
+            |leaf| if hosts.is_empty() { has_alternative_names(leaf) } else { matches_any_host(leaf, &hosts) };
+        if certificate.is_some_and(is_accepted) {
+            return Ok(());
+        }
+        Err(io::Error::new(io::ErrorKind::PermissionDenied, "the peer's certificate does not match any known host"))
+    }
+
+    /// Returns the identities that a client certificate proves. Fails if the listener must not accept the certificate.
+    fn identify(&self, leaf: &CertificateDer<'static>, issuers: Issuers, is_required: bool) -> io::Result<Remote> {
+        let node_certificate = self.node_hosts.clone().filter(|_| issuers.nodes).and_then(|hosts| {
+            Some(NodeCertificate { certificate: Arc::new(leaf.clone()), hosts, until: expiry(leaf)? })
+        });
+        let is_node = node_certificate.as_ref().is_some_and(NodeCertificate::matches_known_host);
+        // Any other certificate from the nodes' CA is equivalent to no certificate.
+        if issuers.clients || is_node || (issuers.nodes && !is_required) {
+            let certificate = common_name(leaf).filter(|_| issuers.clients);
+            return Ok(Remote { certificate, node_certificate, ..Remote::default() });
+        }
+        Err(io::Error::new(io::ErrorKind::PermissionDenied, "the certificate is not valid for a client or a node"))
+    }
 }
 
 /// Returns a stream of connections that have completed the TLS handshake.
@@ -116,26 +144,20 @@ async fn negotiate(mut stream: TcpStream, tls: &Acceptor) -> io::Result<Connecti
     }
     // Subscribe first, so that a certificate reload during the handshake is not missed.
     let current = tls.current.subscribe();
-    let Some(server) = current.borrow().server.clone() else {
+    let material = current.borrow().clone();
+    let Some(server) = material.server.clone() else {
         return Err(io::Error::new(io::ErrorKind::Unsupported, "no server certificate is configured"));
     };
     let address = stream.peer_addr().ok();
     let stream = TlsAcceptor::from(server).accept(stream).await?;
-    let chain = stream.get_ref().1.peer_certificates();
-    let certificate = chain.and_then(|chain| chain.first());
-    if let Some(known_hosts) = &tls.known_hosts
-        && !matches_any_host(certificate, &known_hosts())
-    {
-        let problem = "the peer's certificate does not match any known host";
-        return Err(io::Error::new(io::ErrorKind::PermissionDenied, problem));
-    }
-    let remote = Remote { address, certificate: certificate.and_then(|own| common_name(own)), ..Remote::default() };
-    let chain: Option<Vec<_>> = chain.map(|chain| chain.iter().map(|one| one.clone().into_owned()).collect());
-    let connection = Connection::new(stream).with(remote);
-    Ok(match chain {
-        Some(chain) => connection.until(until_untrusted(chain, current)),
-        None => connection,
-    })
+    let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
+    let chain: Vec<_> = chain.iter().map(|certificate| certificate.clone().into_owned()).collect();
+    tls.check_host(chain.first())?;
+    let connection = Connection::new(stream);
+    let Some(leaf) = chain.first() else { return Ok(connection.with(Remote { address, ..Remote::default() })) };
+    let issuers = material.verifiers.issuers(&chain);
+    let remote = Remote { address, ..tls.identify(leaf, issuers, material.verifiers.is_required)? };
+    Ok(connection.with(remote).until(until_untrusted(chain, issuers, current)))
 }
 
 /// Rejects a plaintext connection with an HTTP/2 error, so that any gRPC client can report the reason.

@@ -5,17 +5,17 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use tokio_rustls::rustls::client::verify_server_name;
 use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
 use tokio_rustls::rustls::pki_types::pem::PemObject;
-use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::server::danger::ClientCertVerifier;
-use tokio_rustls::rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use tokio_rustls::rustls::{self, ClientConfig, RootCertStore, ServerConfig};
 use x509_cert::Certificate;
 use x509_cert::der::Decode;
 use x509_cert::der::oid::db::rfc4519::COMMON_NAME;
+use x509_cert::der::oid::db::rfc5280::ID_CE_SUBJECT_ALT_NAME;
 
+use super::client_auth::{ClientAuth, Verifiers};
 use crate::CertificateName;
 
 /// The ALPN protocol ID that gRPC uses.
@@ -26,8 +26,8 @@ const PROTOCOL: &[u8] = b"h2";
 pub struct TlsFiles {
     /// The local certificate chain (leaf first, then intermediates) and its private key. Required for listening.
     pub identity: Option<(PathBuf, PathBuf)>,
-    /// The CA certificates used to verify peers. If set, a listener requires client certificates. If unset, a listener
-    /// accepts all clients, and a client trusts the operating system's CAs.
+    /// The CA certificates used to verify peers. If set, a listener requires client certificates by default. If unset,
+    /// a listener accepts all clients, and a client trusts the operating system's CAs.
     pub authority: Option<PathBuf>,
 }
 
@@ -58,46 +58,45 @@ pub(super) struct Material {
     pub contents: Vec<Vec<u8>>,
     /// The server configuration, or `None` if there is no local certificate.
     pub server: Option<Arc<ServerConfig>>,
-    /// The verifier for client certificates, or `None` if clients do not have to present a certificate.
-    pub clients: Option<Arc<dyn ClientCertVerifier>>,
+    pub verifiers: Verifiers,
     pub client: Arc<ClientConfig>,
     pub expires_at_unix: Option<i64>,
 }
 
 impl TlsFiles {
-    pub(super) fn load(&self) -> Result<Material, TlsError> {
-        self.build(self.read()?)
-    }
-
     /// Reads all files, in the order of [`Self::paths`].
-    pub(super) fn read(&self) -> Result<Vec<Vec<u8>>, TlsError> {
+    pub(super) fn read(&self, client_auth: &ClientAuth) -> Result<Vec<Vec<u8>>, TlsError> {
         let read = |file: &Path| std::fs::read(file).map_err(|source| TlsError::Read { file: file.to_owned(), source });
-        self.paths().map(read).collect()
+        self.paths(client_auth).map(read).collect()
     }
 
-    fn paths(&self) -> impl Iterator<Item = &Path> {
+    fn paths<'a>(&'a self, client_auth: &'a ClientAuth) -> impl Iterator<Item = &'a Path> {
         let identity = self.identity.iter().flat_map(|(certificate, key)| [certificate.as_path(), key.as_path()]);
-        identity.chain(self.authority.as_deref())
+        identity.chain(self.authority.as_deref()).chain(client_auth.node_authority.as_deref())
     }
 
-    pub(super) fn build(&self, contents: Vec<Vec<u8>>) -> Result<Material, TlsError> {
+    pub(super) fn build(&self, client_auth: &ClientAuth, contents: Vec<Vec<u8>>) -> Result<Material, TlsError> {
         let provider = Arc::new(ring::default_provider());
-        let mut files = self.paths().zip(contents.iter().map(Vec::as_slice));
+        let mut files = self.paths(client_auth).zip(contents.iter().map(Vec::as_slice));
         let identity = match &self.identity {
             Some(_) => {
                 files.next().zip(files.next()).map(|(certificate, key)| Identity::read(certificate, key)).transpose()?
             }
             None => None,
         };
-        let authorities = files.next().map(|(file, content)| authorities(file, content)).transpose()?;
-        let clients = match (&identity, &authorities) {
-            (Some(identity), Some(authorities)) => Some(identity.clients(&provider, authorities.clone())?),
-            _ => None,
+        let mut next_authorities = || files.next().map(|(file, pem)| authorities(file, pem)).transpose();
+        let authorities = if self.authority.is_some() { next_authorities()? } else { None };
+        let node_authorities = next_authorities()?;
+        let verifiers = match &identity {
+            Some(identity) => Verifiers::new(&provider, authorities.clone(), node_authorities, client_auth.optional)
+                .map_err(|error| content(&identity.certificate_file, error.to_string()))?,
+            None => Verifiers::default(),
         };
-        let server = identity.as_ref().map(|identity| identity.server(&provider, clients.clone())).transpose()?;
+        let server =
+            identity.as_ref().map(|identity| identity.server(&provider, verifiers.handshake.clone())).transpose()?;
         let client = client(&provider, identity.as_ref(), authorities)?;
         let expires_at_unix = identity.as_ref().map(|identity| identity.expires_at_unix);
-        Ok(Material { contents, server: server.map(Arc::new), clients, client: Arc::new(client), expires_at_unix })
+        Ok(Material { contents, server: server.map(Arc::new), verifiers, client: Arc::new(client), expires_at_unix })
     }
 }
 
@@ -117,14 +116,12 @@ pub(super) fn expiry(certificate: &CertificateDer<'_>) -> Option<SystemTime> {
     Some(Certificate::from_der(certificate).ok()?.tbs_certificate().validity().not_after.to_system_time())
 }
 
-/// Returns true if the certificate is valid for at least one of `hosts`, or if `hosts` is empty.
-pub(super) fn matches_any_host(certificate: Option<&CertificateDer<'_>>, hosts: &[String]) -> bool {
-    let certificate = certificate.and_then(|certificate| ParsedCertificate::try_from(certificate).ok());
-    let is_named = |host: &String| {
-        let name = ServerName::try_from(host.as_str()).ok();
-        certificate.as_ref().zip(name).is_some_and(|(certificate, name)| verify_server_name(certificate, &name).is_ok())
-    };
-    hosts.is_empty() || hosts.iter().any(is_named)
+/// Returns whether the certificate has subject alternative names, without which it is valid for no host.
+pub(super) fn has_alternative_names(certificate: &CertificateDer<'_>) -> bool {
+    Certificate::from_der(certificate).is_ok_and(|certificate| {
+        let mut extensions = certificate.tbs_certificate().extensions().into_iter().flatten();
+        extensions.any(|extension| extension.extn_id == ID_CE_SUBJECT_ALT_NAME)
+    })
 }
 
 /// The local certificate chain and private key.
@@ -152,16 +149,6 @@ impl Identity {
             key,
             expires_at_unix,
         })
-    }
-
-    /// Builds the verifier for client certificates.
-    fn clients(
-        &self,
-        provider: &Arc<CryptoProvider>,
-        authorities: Arc<RootCertStore>,
-    ) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
-        let verifier = WebPkiClientVerifier::builder_with_provider(authorities, provider.clone()).build();
-        verifier.map_err(|error| content(&self.certificate_file, error.to_string()))
     }
 
     fn server(

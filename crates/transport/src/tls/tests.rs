@@ -1,3 +1,5 @@
+mod client_certificates;
+
 use std::path::Path;
 use std::time::Duration;
 
@@ -24,8 +26,12 @@ impl Authority {
 
     /// Writes `ca.pem`, plus a `cert.pem` and `key.pem` issued for `name`.
     fn sign(&self, name: &str, directory: &Path) -> TlsFiles {
+        self.issue(&CertificateParams::new([name.to_owned()]).unwrap(), directory)
+    }
+
+    fn issue(&self, parameters: &CertificateParams, directory: &Path) -> TlsFiles {
         let key = KeyPair::generate().unwrap();
-        let certificate = CertificateParams::new([name.to_owned()]).unwrap().signed_by(&key, &self.issuer).unwrap();
+        let certificate = parameters.signed_by(&key, &self.issuer).unwrap();
         let path = |file: &str| directory.join(file);
         std::fs::create_dir_all(directory).unwrap();
         std::fs::write(path("ca.pem"), &self.pem).unwrap();
@@ -102,6 +108,8 @@ async fn a_listener_can_require_a_known_host() {
     assert!(ask(&client, &address).await.is_err());
     known.lock().clear();
     assert_eq!(ask(&client, &address).await.unwrap(), b'x', "an empty host list should accept any host");
+    let user = Tls::open(authority.issue(&CertificateParams::default(), &directory.path().join("d"))).unwrap();
+    assert!(ask(&user, &address).await.is_err(), "a certificate for no host cannot be a peer's");
 }
 
 #[tokio::test]
@@ -222,7 +230,8 @@ async fn certificate_expiry_is_detected_without_a_reload() {
         let mut parameters = CertificateParams::default();
         parameters.not_after = rcgen::date_time_ymd(last_year, 12, 31);
         let certificate = parameters.signed_by(&KeyPair::generate().unwrap(), &authority.issuer).unwrap();
-        let until_untrusted = trust::until_untrusted(vec![certificate.der().clone()], tls.acceptor.current.subscribe());
+        let (chain, issuers) = (vec![certificate.der().clone()], client_auth::Issuers { clients: true, nodes: false });
+        let until_untrusted = trust::until_untrusted(chain, issuers, tls.acceptor.current.subscribe());
         assert_eq!(tokio::time::timeout(Duration::from_secs(3600), until_untrusted).await.is_ok(), has_ended);
     }
 }
