@@ -6,6 +6,7 @@
 //! - [`UserDirectory`] caches this node's copy of the users.
 //! - [`Patterns`] caches the compiled permission patterns.
 
+mod node_identity;
 mod audit;
 mod caller;
 mod directory;
@@ -36,6 +37,7 @@ pub use self::caller::Caller;
 pub use self::hashing_limiter::PasswordError;
 pub use self::login::Login;
 pub use self::metrics::AccessMetrics;
+pub use self::node_identity::NODE_USER;
 pub use self::password::{RabbitMqHash, Secret, hash};
 pub use self::patterns::compile;
 pub use self::requirements::Requirement;
@@ -121,7 +123,7 @@ impl Access {
     /// Returns whether `user` exists and meets a requirement. Always true if authentication is disabled.
     pub fn allows(&self, user: &str, need: &Requirement<'_>) -> bool {
         let Some(guard) = &self.guard else { return true };
-        let Some(user) = guard.directory.find(user) else { return false };
+        let Some(user) = guard.directory.find_caller(user) else { return false };
         Permissions::new(&user.record, &self.namespace, &guard.patterns).allow(need)
     }
 
@@ -218,6 +220,13 @@ impl Guard {
     /// Verifies a call's credentials. The `authorization` header takes precedence over the client certificate, because
     /// the certificate may belong to a proxy.
     async fn identify(&self, headers: &HeaderMap, remote: &Remote, address: IpAddr) -> Result<Identified, Status> {
+        if !headers.contains_key(AUTHORIZATION)
+            && let Some(certificate) = &remote.node_certificate
+            && certificate.until >= SystemTime::now()
+            && certificate.matches_known_host()
+        {
+            return Ok(Identified { user: User::node(), until: Some(certificate.until), key: None });
+        }
         if self.directory.is_empty() {
             return Err(crate::status::unavailable("this node has not loaded any users yet"));
         }
@@ -240,6 +249,10 @@ impl Guard {
                 Some(user) => Ok(Identified { user, until: Some(*until), key: None }),
                 None => Err(unauthenticated(format!("user `{name}` (the certificate's common name) does not exist"))),
             },
+            (None, None) if remote.node_certificate.is_some() => Err(unauthenticated(
+                "the client certificate is not valid for the host of any cluster member; use a member's peer \
+                 certificate, a password or a token",
+            )),
             (None, None) => Err(unauthenticated(
                 "authentication required: provide a user name and password, a token, or a client certificate",
             )),

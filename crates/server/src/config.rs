@@ -16,4 +16,6 @@ pub use self::render::example;
 pub use self::settings::Config;
 
 #[cfg(test)]
+mod chart_schema;
+#[cfg(test)]
 mod tests;

@@ -50,7 +50,7 @@ impl Caller {
         let (Some(guard), Some(on)) = (&self.access.guard, self.audited.get()) else { return };
         // If the user no longer exists, assume that this call deleted their own account, which only an administrator
         // can do.
-        let is_administrator = guard.directory.find(&self.user).is_none_or(|user| user.record.administrator);
+        let is_administrator = guard.directory.find_caller(&self.user).is_none_or(|user| user.record.administrator);
         let (user, from, namespace) = (&self.user, &*self.address, self.namespace());
         guard.audit.record(&AuditEvent { user, is_administrator, from, namespace, method, on, outcome });
     }
@@ -66,7 +66,7 @@ impl Caller {
             self.audited.get_or_init(|| names);
         }
         let name = &*self.user;
-        let user = guard.directory.find(name);
+        let user = guard.directory.find_caller(name);
         let user = user.ok_or_else(|| Status::unauthenticated(format!("user `{name}` does not exist")))?;
         let rights = Permissions::new(&user.record, namespace, &guard.patterns);
         let Some(lacking) = needs.iter().find(|need| !rights.allow(need)) else { return Ok(()) };

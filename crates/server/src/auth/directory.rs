@@ -8,6 +8,8 @@ use dwell_machine::limits::USERS_MAX;
 use dwell_machine::{AuthMethods, UserRecord};
 use tokio::sync::{Mutex, watch};
 
+use super::node_identity::{NODE_USER, node_record};
+
 /// A cached user.
 #[derive(Debug)]
 pub struct User {
@@ -15,6 +17,11 @@ pub struct User {
 }
 
 impl User {
+    /// Returns the node identity.
+    pub fn node() -> Arc<User> {
+        Arc::new(User { record: node_record() })
+    }
+
     /// Returns whether the user may log in with a given authentication method. `way` must return the field of
     /// `AuthMethods` that corresponds to that method.
     pub fn allows_method(&self, way: impl Fn(&AuthMethods) -> bool) -> bool {
@@ -61,9 +68,15 @@ impl UserDirectory {
         self.changes.subscribe()
     }
 
-    /// Looks up a user by name.
+    /// Looks up a stored user by name.
     pub fn find(&self, name: &str) -> Option<Arc<User>> {
         self.users.borrow().get(name).cloned()
+    }
+
+    /// Looks up an authenticated caller, which is either a stored user or the node identity. Never pass a name from a
+    /// client's credentials; use [`Self::find`] for that.
+    pub fn find_caller(&self, name: &str) -> Option<Arc<User>> {
+        if name == NODE_USER { Some(User::node()) } else { self.find(name) }
     }
 
     /// Returns all users, by name.
@@ -82,6 +95,7 @@ impl UserDirectory {
             // Compare pointers first, because comparing records with many permissions is slow.
             Some(now) if Arc::ptr_eq(now, user) || now.record == user.record => None,
             Some(now) if is_same_login(&now.record, &user.record) => Some(Revocation::Permission),
+            None if user.record.name == NODE_USER => None,
             _ => Some(Revocation::Login),
         }
     }
@@ -112,4 +126,16 @@ pub enum Revocation {
     Login,
     /// The user is unchanged, but the token or certificate is no longer valid.
     Expired,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_node_identity_is_a_caller_but_not_a_stored_user() {
+        let directory = UserDirectory::default();
+        assert!(directory.find(NODE_USER).is_none(), "a password, token or common name must not select it");
+        assert_eq!(directory.change_of(&directory.find_caller(NODE_USER).unwrap()), None);
+    }
 }

@@ -6,6 +6,7 @@ use dwell_broker::reserved_names::is_reply_queue_of;
 use dwell_machine::{DEFAULT_EXCHANGE_ALIAS, Permission, UserRecord};
 use dwell_proto::DEFAULT_NAMESPACE;
 
+use super::node_identity::{NODE_PERMISSION, NODE_USER};
 use super::patterns::{Pattern, Patterns};
 use super::requirements::Requirement;
 
@@ -27,7 +28,13 @@ impl<'a> Permissions<'a> {
     /// Looks up the permissions of `user` in `namespace`.
     pub fn new(user: &'a UserRecord, namespace: &str, patterns: &'a Patterns) -> Permissions<'a> {
         let is_in_default = namespace == DEFAULT_NAMESPACE;
-        let permission = if is_in_default { Some(&user.permission) } else { user.namespaces.get(namespace) };
+        let permission = if user.name == NODE_USER {
+            Some(&*NODE_PERMISSION)
+        } else if is_in_default {
+            Some(&user.permission)
+        } else {
+            user.namespaces.get(namespace)
+        };
         let (configure, write, read, recall) = Default::default();
         Permissions {
             user: &user.name,

@@ -4,7 +4,7 @@ use figment::value::{Dict, Map};
 use figment::{Metadata, Profile, Provider};
 
 /// The renamed settings, as `(deprecated key, current key)` pairs.
-const RENAMED: [(&str, &str); 2] =
+pub(super) const RENAMED: [(&str, &str); 2] =
     [("amqp_login_by_certificate", "amqp_certificate_auth"), ("stop_timeout_ms", "shutdown_timeout_ms")];
 
 /// Maps a deprecated setting name to its current name. Returns any other name unchanged.

@@ -156,6 +156,11 @@ impl Config {
                 problems.push(Problem::new(field, problem));
             }
         }
+        let is_secured = self.authentication && self.client_tls().is_some() && self.peer_tls().is_some();
+        if self.node_authentication && !is_secured {
+            let problem = "requires `authentication`, `client_tls_certificate_file` and `peer_tls_certificate_file`";
+            problems.push(Problem::new("node_authentication", problem));
+        }
         if self.authentication {
             return;
         }

@@ -118,8 +118,11 @@ settings! {
     /// The PEM file with the private key for `client_tls_certificate_file`.
     client_tls_key_file: Option<PathBuf> = None, example = r#""/etc/dwell/tls/tls.key""#;
     /// The PEM file with the CA certificates that client certificates are verified against. If set, every client must
-    /// present a certificate (mutual TLS).
+    /// present a certificate (mutual TLS), unless `client_tls_certificate_required` is false.
     client_tls_ca_file: Option<PathBuf> = None, example = r#""/etc/dwell/tls/clients-ca.crt""#;
+    /// Whether every client must present a certificate if `client_tls_ca_file` is set. If false, the node verifies the
+    /// certificates that are offered, and clients without one can use a password or a token.
+    client_tls_certificate_required: bool = true;
     /// The PEM file with this node's certificate for mutual TLS between nodes. Requires `peer_tls_key_file` and
     /// `peer_tls_ca_file`.
     peer_tls_certificate_file: Option<PathBuf> = None, example = r#""/etc/dwell/tls/tls.crt""#;
@@ -130,6 +133,9 @@ settings! {
     /// Whether to authenticate clients and enforce their permissions. Must be the same on every node. See
     /// docs/operations/users.md.
     authentication: bool = false;
+    /// Whether a node's peer certificate authenticates a gRPC client as a built-in administrator with all permissions.
+    /// Requires `authentication` and TLS for both clients and peers. See docs/operations/users.md.
+    node_authentication: bool = false;
     /// The name of the initial administrator, who has all permissions. This user is created only if the cluster has no
     /// users and `initial_password_file` is set.
     initial_user: String = "admin".to_owned();

@@ -88,6 +88,28 @@ fn incomplete_tls_settings_are_rejected() {
 }
 
 #[test]
+fn node_authentication_requires_authentication_and_tls_on_both_ports() {
+    let check = |authentication: bool, clients: bool, peers: bool| {
+        let file = |is_set: bool| is_set.then(|| PathBuf::from("x.pem"));
+        let config = Config {
+            node_authentication: true,
+            authentication,
+            client_tls_certificate_file: file(clients),
+            client_tls_key_file: file(clients),
+            peer_tls_certificate_file: file(peers),
+            peer_tls_key_file: file(peers),
+            peer_tls_ca_file: file(peers),
+            ..Config::default()
+        };
+        check::lines(&config.problems())
+    };
+    assert_eq!(check(true, true, true), "");
+    for problems in [check(false, true, true), check(true, false, true), check(true, true, false)] {
+        assert!(problems.starts_with("`node_authentication` requires"), "{problems}");
+    }
+}
+
+#[test]
 fn unknown_keys_are_reported_with_suggestions() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("dwell.toml");

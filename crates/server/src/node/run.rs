@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dwell_consensus::group::Group;
 use dwell_metrics::RegistryExt as _;
-use dwell_transport::Checksummed;
+use dwell_transport::{Checksummed, KnownHosts};
 use futures::future::{BoxFuture, join_all};
 use prometheus::Registry;
 use tokio::net::TcpListener;
@@ -53,7 +53,8 @@ async fn run_inner(config: Config) -> Result<(), ServerError> {
     let tls = TlsPorts::open(&config, &registry)?;
     let hosts = ClusterHosts::new(&config);
     let known = hosts.clone();
-    let mut peer_transport = tls.peers.transport(limits.peers, Some(Arc::new(move || known.all())));
+    let known: KnownHosts = Arc::new(move || known.all());
+    let mut peer_transport = tls.peers.transport(limits.peers, |tls| tls.with_known_hosts(known.clone()));
     let help = "Peer connections without TLS that were closed because data was corrupted in transit.";
     let checksum_failures = registry.counter("dwell_peer_checksum_failures_total", help)?;
     // Add checksums only to plaintext connections, because TLS has its own integrity protection.
@@ -61,8 +62,8 @@ async fn run_inner(config: Config) -> Result<(), ServerError> {
         peer_transport = Arc::new(Checksummed::new(peer_transport, move || checksum_failures.inc()));
     }
     let environment = Environment {
-        client_transport: tls.clients.transport(limits.clients, None),
-        amqp_transport: tls.clients.transport(limits.amqp, None),
+        client_transport: tls.clients.transport(limits.clients, |tls| tls.with_node_hosts(known)),
+        amqp_transport: tls.clients.transport(limits.amqp, |tls| tls),
         peer_transport,
         ..Environment::default()
     };

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dwell_metrics::RegistryExt as _;
-use dwell_transport::{ConnectionLimiter, KnownHosts, Tcp, Tls, TlsFiles, Transport};
+use dwell_transport::{ClientAuth, ConnectionLimiter, Tcp, Tls, TlsFiles, Transport};
 use prometheus::{IntCounterVec, IntGaugeVec, Registry};
 
 use crate::config::Config;
@@ -20,13 +20,11 @@ pub struct Port {
 }
 
 impl Port {
-    /// Returns the port's transport. If TLS is enabled and `known_hosts` is given, the remote side must present a
-    /// certificate for one of those hosts.
-    pub fn transport(&self, limiter: ConnectionLimiter, known_hosts: Option<KnownHosts>) -> Arc<dyn Transport> {
-        match (self.tls.clone(), known_hosts) {
-            (Some(tls), Some(hosts)) => Arc::new(tls.with_limiter(limiter).with_known_hosts(hosts)),
-            (Some(tls), None) => Arc::new(tls.with_limiter(limiter)),
-            (None, _) => Arc::new(Tcp::with_limiter(limiter)),
+    /// Returns the port's transport. If TLS is enabled, `configure` sets the options that are specific to the listener.
+    pub fn transport(&self, limiter: ConnectionLimiter, configure: impl FnOnce(Tls) -> Tls) -> Arc<dyn Transport> {
+        match self.tls.clone() {
+            Some(tls) => Arc::new(configure(tls.with_limiter(limiter))),
+            None => Arc::new(Tcp::with_limiter(limiter)),
         }
     }
 }
@@ -51,15 +49,20 @@ impl TlsPorts {
         let reloads = registry.counter_vec("dwell_tls_reloads_total", help, &["port", "outcome"])?;
         let help = "Failed TLS handshakes, by port: `clients` or `peers`. Exported only for ports with TLS.";
         let failures = registry.counter_vec("dwell_tls_handshake_failures_total", help, &["port"])?;
-        let open = |name, files: Option<TlsFiles>| {
+        let open = |name, files: Option<TlsFiles>, client_auth: ClientAuth| {
             let Some(files) = files else { return Ok(Port { name, tls: None }) };
             let failures = failures.with_label_values(&[name]);
             reloads.with_label_values(&[name, "done"]);
             reloads.with_label_values(&[name, "failed"]);
-            let tls = Tls::open(files)?.on_handshake_failure(Arc::new(move || failures.inc()));
+            let tls = Tls::open_with(files, client_auth)?.on_handshake_failure(Arc::new(move || failures.inc()));
             Ok::<_, ServerError>(Port { name, tls: Some(tls) })
         };
-        let (clients, peers) = (open("clients", config.client_tls())?, open("peers", config.peer_tls())?);
+        let client_auth = ClientAuth {
+            optional: !config.client_tls_certificate_required,
+            node_authority: config.peer_tls_ca_file.clone().filter(|_| config.node_authentication),
+        };
+        let clients = open("clients", config.client_tls(), client_auth)?;
+        let peers = open("peers", config.peer_tls(), ClientAuth::default())?;
         Ok(TlsPorts { clients, peers, expiry, reloads })
     }
 
