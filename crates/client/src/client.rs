@@ -26,7 +26,6 @@ use tonic::metadata::MetadataValue;
 use crate::client::exclusive_owner::QueueOwnership;
 use crate::client::producers::Producers;
 use crate::config::options::{ClientOptions, Consistency, ConsumeOptions, PublisherOptions};
-use crate::connection::directory::Directory;
 use crate::connection::pool::Connections;
 use crate::connection::retry::{Core, Policy};
 use crate::connection::scope::Scope;
@@ -96,8 +95,7 @@ impl Client {
     }
 
     fn new(addresses: Vec<String>, options: ClientOptions, connections: Connections) -> Client {
-        let (scope, directory) = (Scope::new(&options.namespace), Directory::new(addresses, options.follow_leader));
-        let core = Arc::new(Core { options, scope, directory, connections });
+        let core = Arc::new(Core::new(addresses, options, connections));
         Client {
             core,
             streams: Arc::default(),

@@ -2,7 +2,9 @@
 
 pub(crate) mod backoff;
 pub(crate) mod channel;
+pub(crate) mod dialer;
 pub(crate) mod directory;
+mod liveness;
 pub(crate) mod pool;
 pub(crate) mod retry;
 pub(crate) mod scope;

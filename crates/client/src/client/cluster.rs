@@ -177,6 +177,9 @@ impl Client {
 
     /// Returns the cluster status as reported by the node at `address`, without retries or failover.
     ///
+    /// If the client cannot connect to a member's advertised address, another node relays the call. The same applies to
+    /// digests, snapshots, scrubs and backups. Calls to an address passed to [`Client::connect`] are never relayed.
+    ///
     /// # Errors
     ///
     /// Returns [`Error::Unavailable`] if the node does not respond within the attempt timeout (plus five seconds with
@@ -266,7 +269,7 @@ impl Client {
         self.call_node(address, SNAPSHOT_TIMEOUT, |channel| channel.call(v1::CreateSnapshotRequest {})).await
     }
 
-    /// Makes a potentially long-running call to one node, without retries.
+    /// Makes a potentially long-running call to one node, directly or through another node, without retries.
     pub(crate) async fn call_node<T, A: Future<Output = Result<T, Status>>>(
         &self,
         address: &str,
@@ -274,7 +277,7 @@ impl Client {
         ask: impl FnOnce(Channel) -> A,
     ) -> Result<T, Error> {
         let unavailable = |reason| Error::Unavailable { deadline: self.core.options.connect_timeout, reason };
-        let connection = self.core.connections.get(address).await.map_err(unavailable)?;
+        let connection = self.core.connect_to_node(address).await.map_err(unavailable)?;
         match tokio::time::timeout(max_wait, ask(connection.channel.clone())).await {
             Ok(Ok(answer)) => Ok(answer),
             Ok(Err(status)) if is_broken_connection(&status) => {

@@ -35,8 +35,8 @@ pub struct ClientOptions {
     pub heartbeat_timeout: Duration,
     /// Whether to connect directly to the leader. Defaults to `true`.
     ///
-    /// Disable this if the nodes are behind a load balancer and their advertised addresses are unreachable. Whichever
-    /// node receives a request then forwards it to the leader.
+    /// The client connects in the background. If that takes more than a twentieth of `connect_timeout`, or has failed
+    /// recently, calls go through another node until it succeeds. The advertised addresses may thus be unreachable.
     pub follow_leader: bool,
     /// The credentials to authenticate with. Defaults to `None`. No credentials are needed if authentication is
     /// disabled or if the client authenticates with a certificate (see [`ClientOptions::tls`]).

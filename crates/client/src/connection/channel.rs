@@ -16,6 +16,8 @@ pub(crate) struct Channel {
     pub(super) metadata: CallMetadata,
     /// The ID of the cluster that the node must belong to, if any.
     pub(super) cluster: Option<AsciiMetadataValue>,
+    /// The client address of the member to which the node must relay calls, if any.
+    pub(super) relay_to: Option<AsciiMetadataValue>,
 }
 
 impl Channel {
@@ -32,7 +34,14 @@ impl Channel {
         if let Some(cluster) = &self.cluster {
             request.metadata_mut().insert(metadata::CLUSTER, cluster.clone());
         }
-        O::call(&*self.broker, request).await
+        if let Some(member) = &self.relay_to {
+            request.metadata_mut().insert(metadata::NODE, member.clone());
+        }
+        let response = O::call(&*self.broker, request).await?;
+        if self.relay_to.is_some() && response.metadata().get(metadata::NODE) != self.relay_to.as_ref() {
+            return Err(Status::unavailable("this version cannot relay calls to other members; upgrade the node"));
+        }
+        Ok(response)
     }
 
     /// Sends a request once and discards the response metadata.

@@ -28,6 +28,8 @@ struct State {
     /// The ID of the cluster that the discovered addresses belong to. `None` until a node has reported one.
     cluster_id: Option<AsciiMetadataValue>,
     leader: Option<String>,
+    /// The latest leader hint. Unlike `leader`, it is kept if the address is unreachable.
+    reported_leader: Option<String>,
     failed_at: HashMap<String, Instant>,
     /// Position in `addresses` to try next while no leader is known.
     next: usize,
@@ -40,7 +42,7 @@ impl Directory {
         let next = rand::random_range(0..addresses.len().max(1));
         let given = addresses.len();
         let (cluster_id, leader, failed_at) = Default::default();
-        let state = State { addresses, given, cluster_id, leader, failed_at, next };
+        let state = State { addresses, given, cluster_id, leader, reported_leader: None, failed_at, next };
         Directory { follow_leader, state: Mutex::new(state) }
     }
 
@@ -60,6 +62,32 @@ impl Directory {
             }
         }
         state.addresses[state.next % count].clone()
+    }
+
+    /// Returns the address to use while there is no connection to the chosen one: a configured or connected address,
+    /// preferably one that has not failed recently.
+    pub(crate) fn fallback(&self, is_connected: impl Fn(&str) -> bool) -> String {
+        let state = self.state.lock();
+        let count = state.addresses.len();
+        let rank = |position: &usize| {
+            let address = state.addresses[*position].as_str();
+            let must_connect = !is_connected(address);
+            let has_failed = state.failed_at.get(address).is_some_and(|at| at.elapsed() < FAILURE_COOLDOWN);
+            (must_connect && *position >= state.given, has_failed, must_connect)
+        };
+        let best = (0..count).map(|step| (state.next + step) % count).min_by_key(rank);
+        state.addresses[best.unwrap_or_default()].clone()
+    }
+
+    /// Returns `true` if the user configured `address`.
+    pub(crate) fn is_given(&self, address: &str) -> bool {
+        let state = self.state.lock();
+        state.addresses[..state.given].iter().any(|given| given == address)
+    }
+
+    /// Returns the latest leader hint, even if that address is unreachable.
+    pub(crate) fn reported_leader(&self) -> Option<String> {
+        self.state.lock().reported_leader.clone()
     }
 
     /// Returns all known addresses, the configured ones first.
@@ -106,6 +134,9 @@ impl Directory {
             return;
         }
         let mut state = self.state.lock();
+        if state.reported_leader.as_deref() != Some(leader) {
+            state.reported_leader = Some(leader.to_owned());
+        }
         if state.failed_at.get(leader).is_some_and(|at| at.elapsed() < FAILURE_COOLDOWN) {
             return;
         }
@@ -118,9 +149,7 @@ impl Directory {
     /// Returns the ID of the cluster that the node at `address` must belong to, or `None` for an address that the user
     /// configured. A former member that lost its data may have bootstrapped a new cluster at a discovered address.
     pub(crate) fn cluster_at(&self, address: &str) -> Option<AsciiMetadataValue> {
-        let state = self.state.lock();
-        let is_given = state.addresses[..state.given].iter().any(|given| given == address);
-        state.cluster_id.as_ref().filter(|_| !is_given).cloned()
+        if self.is_given(address) { None } else { self.state.lock().cluster_id.clone() }
     }
 
     /// Records the cluster ID that a node reported, unless it is empty.
@@ -136,6 +165,7 @@ impl Directory {
         if state.cluster_id.replace(cluster_id).is_some() {
             state.addresses.truncate(state.given);
             state.leader = None;
+            state.reported_leader = None;
         }
     }
 
@@ -209,6 +239,15 @@ mod tests {
             seen.insert(address);
         }
         assert_eq!(seen.len(), 3);
+    }
+
+    #[test]
+    fn the_fallback_is_a_configured_or_connected_address() {
+        let directory = Directory::new(vec!["seed:1".into()], true);
+        directory.learn_members(["a:1", "b:1"].into_iter());
+        directory.unreachable("seed:1");
+        assert_eq!(directory.fallback(|_| false), "seed:1");
+        assert_eq!(directory.fallback(|address| address == "b:1"), "b:1");
     }
 
     #[test]

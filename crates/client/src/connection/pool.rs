@@ -16,6 +16,7 @@ use tower::ServiceExt as _;
 use crate::config::login::Authorization;
 use crate::config::options::ClientOptions;
 use crate::connection::channel::Channel;
+use crate::connection::liveness::TrackedTransport;
 use crate::connection::scope::{CallMetadata, Scope};
 use crate::types::error::{Error, root_cause};
 
@@ -34,6 +35,7 @@ pub(crate) struct Connection {
     pub(crate) channel: Channel,
     /// An ID that distinguishes successive connections to the same address.
     id: u64,
+    transport: Arc<TrackedTransport>,
 }
 
 impl Connection {
@@ -116,19 +118,32 @@ impl Connections {
         if let Some(connection) = self.open.lock().get(address) {
             return Ok(connection.clone());
         }
-        let channel = Channel { broker: self.connect(address).await?, metadata: self.metadata.clone(), cluster: None };
+        let transport = TrackedTransport::new(self.transport.clone());
+        let broker = self.connect(address, transport.clone()).await?;
+        let channel = Channel { broker, metadata: self.metadata.clone(), cluster: None, relay_to: None };
         let id = self.next_id.fetch_add(1, Ordering::Relaxed);
-        let connection = Connection { address: address.to_owned(), channel, id };
+        let connection = Connection { address: address.to_owned(), channel, id, transport };
         self.open.lock().insert(address.to_owned(), connection.clone());
         Ok(connection)
     }
 
-    async fn connect(&self, address: &str) -> Result<Arc<dyn Broker>, String> {
+    /// Returns the connection to `address` if its socket is open. Removes a closed connection from the pool.
+    pub(crate) fn established(&self, address: &str) -> Option<Connection> {
+        let mut open = self.open.lock();
+        let connection = open.get(address)?;
+        if self.broker.is_some() || connection.transport.is_connected() {
+            return Some(connection.clone());
+        }
+        open.remove(address);
+        None
+    }
+
+    async fn connect(&self, address: &str, transport: Arc<dyn Transport>) -> Result<Arc<dyn Broker>, String> {
         if let Some(broker) = &self.broker {
             return Ok(broker.clone());
         }
         let endpoint = self.endpoint(address).map_err(|error| error.to_string())?;
-        let channel = tokio::time::timeout(self.connect_timeout, dwell_transport::connect(&endpoint, &self.transport))
+        let channel = tokio::time::timeout(self.connect_timeout, dwell_transport::connect(&endpoint, &transport))
             .await
             .map_err(|_| format!("{address}: no connection within {:?}", self.connect_timeout))?;
         let channel = channel.map_err(|error| format!("{address}: {}", root_cause(&error)))?;

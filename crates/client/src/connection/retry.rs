@@ -1,9 +1,11 @@
 //! Retry policies and the retry loop.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use dwell_broker::Operation;
 use dwell_proto::{metadata, v1};
+use futures::FutureExt as _;
 use tokio::time::Instant;
 use tonic::metadata::MetadataMap;
 use tonic::{Code, Request, Status};
@@ -11,6 +13,7 @@ use tonic::{Code, Request, Status};
 use crate::config::login::Login;
 use crate::config::options::ClientOptions;
 use crate::connection::backoff::Backoff;
+use crate::connection::dialer::Dialer;
 use crate::connection::directory::Directory;
 use crate::connection::pool::{Connection, Connections};
 use crate::connection::scope::Scope;
@@ -18,14 +21,19 @@ use crate::types::error::{Error, is_broken_connection, is_refused_without_tls, i
 
 /// The maximum delay that a node adds to a password check after failed login attempts.
 const PASSWORD_WAIT: Duration = Duration::from_secs(5);
+/// The initial interval at which a forwarded stream checks whether it can reach the leader directly.
+const LEADER_CHECK_INTERVAL_MIN: Duration = Duration::from_millis(500);
+/// The limit up to which that interval doubles.
+const LEADER_CHECK_INTERVAL_MAX: Duration = Duration::from_secs(10);
 
 /// The state that all handles and tasks of a client share: options, known nodes and connections.
 #[derive(Debug)]
 pub(crate) struct Core {
     pub(crate) options: ClientOptions,
     pub(crate) scope: Scope,
-    pub(crate) directory: Directory,
-    pub(crate) connections: Connections,
+    pub(crate) directory: Arc<Directory>,
+    pub(crate) connections: Arc<Connections>,
+    dialer: Dialer,
 }
 
 /// The retry policy of a call.
@@ -95,6 +103,13 @@ impl<T> Outcome<T> {
 }
 
 impl Core {
+    pub(crate) fn new(addresses: Vec<String>, options: ClientOptions, connections: Connections) -> Core {
+        let directory = Arc::new(Directory::new(addresses, options.follow_leader));
+        let connections = Arc::new(connections);
+        let dialer = Dialer::new(directory.clone(), connections.clone(), options.connect_timeout);
+        Core { scope: Scope::new(&options.namespace), options, directory, connections, dialer }
+    }
+
     /// Sends `request`, retrying until it succeeds, fails permanently or reaches the retry deadline.
     pub(crate) async fn call<O: Operation + Clone>(&self, policy: Policy, request: O) -> Outcome<O::Response> {
         self.call_with(policy, move || Request::new(request.clone())).await
@@ -130,11 +145,11 @@ impl Core {
     }
 
     async fn attempt<O: Operation>(&self, policy: Policy, request: Request<O>) -> Attempt<O::Response> {
-        let address = self.directory.choose();
-        let connection = match self.connect(&address).await {
+        let connection = match self.dialer.connect().await {
             Ok(connection) => connection,
             Err(reason) => return Attempt::NotSent(reason),
         };
+        let address = connection.address.as_str();
         let max_wait = self.options.attempt_timeout + policy.server_wait;
         match tokio::time::timeout(max_wait, connection.channel.clone().send(request)).await {
             Ok(Ok(response)) => {
@@ -147,15 +162,15 @@ impl Core {
                 if is_transient(&status) || exhausted || aborted {
                     self.failed(&connection, &status);
                     if is_refused_without_tls(&status) {
-                        return Attempt::NotSent(describe(&address, &status));
+                        return Attempt::NotSent(describe(address, &status));
                     }
-                    return Attempt::Failed(describe(&address, &status), retry_after(status.metadata()));
+                    return Attempt::Failed(describe(address, &status), retry_after(status.metadata()));
                 }
                 self.directory.observe(status.metadata());
                 Attempt::Answered(Err(Error::from_status(&status)))
             }
             Err(_) => {
-                self.directory.unreachable(&address);
+                self.directory.unreachable(address);
                 Attempt::Failed(format!("{address}: no response within {max_wait:?}"), None)
             }
         }
@@ -176,39 +191,76 @@ impl Core {
     /// the caller's request was not sent.
     pub(crate) async fn connect_for_stream(&self) -> Result<Connection, String> {
         if self.options.follow_leader && self.directory.leader().is_none() {
-            let address = self.directory.choose();
-            let connection = self.connect(&address).await?;
-            match self.status(&connection).await {
+            let connection = self.dialer.connect().await?;
+            let address = connection.address.as_str();
+            match self.status(&connection, self.options.connect_timeout).await {
                 Ok(status) => {
                     // Query a different node next time. Both this node and the node that it believes to be the leader
                     // may be partitioned from the rest of the cluster.
-                    self.directory.not_ready(&address);
+                    self.directory.not_ready(address);
                     self.learn(&status);
                 }
                 Err(status) if is_broken_connection(&status) => {
                     self.failed(&connection, &status);
-                    return Err(describe(&address, &status));
+                    return Err(describe(address, &status));
                 }
                 // The status request failed, but the node is reachable and may still accept the stream.
                 Err(_) => return Ok(connection),
             }
         }
-        self.connect(&self.directory.choose()).await
+        self.dialer.connect().await
     }
 
-    /// Returns a connection to `address` whose calls name the expected cluster. If this fails, the caller's request has
-    /// definitely not been sent.
-    async fn connect(&self, address: &str) -> Result<Connection, String> {
-        let connection = self.connections.get(address).await;
-        let mut connection = connection.inspect_err(|_| self.directory.unreachable(address))?;
-        connection.channel = connection.channel.expecting(self.directory.cluster_at(address));
-        Ok(connection)
+    /// Returns `true` if a stream that was just opened on `connection` should be reopened on the leader.
+    pub(crate) fn should_move(&self, connection: &Connection) -> bool {
+        let leader = self.directory.leader();
+        leader.is_some_and(|leader| leader != connection.address && !self.dialer.is_pending_or_failed(&leader))
     }
 
-    /// Makes a single attempt to fetch the cluster status, with a short timeout. The caller is responsible for retries.
-    async fn status(&self, connection: &Connection) -> Result<v1::GetClusterStatusResponse, Status> {
+    /// Waits until a stream on `connection` can move to a direct connection to the leader. Never returns if
+    /// `connection` is such a connection already, or if `follow_leader` is disabled.
+    pub(crate) async fn leader_reachable(self: Arc<Self>, connection: &Connection) {
+        let mut interval = LEADER_CHECK_INTERVAL_MIN;
+        loop {
+            tokio::time::sleep(interval).await;
+            interval = (interval * 2).min(LEADER_CHECK_INTERVAL_MAX);
+            let Some(leader) = self.directory.reported_leader().filter(|leader| *leader != connection.address) else {
+                return std::future::pending().await;
+            };
+            // Box the check, so that it takes no memory in streams that never need it.
+            if Box::pin(self.responds_as_leader(&leader)).await {
+                self.directory.learn_leader(&leader);
+                return;
+            }
+        }
+    }
+
+    async fn responds_as_leader(&self, address: &str) -> bool {
+        let Ok(connection) = self.dialer.wait_for(address).await else { return false };
+        let status = self.status(&connection, self.options.attempt_timeout).await;
+        status.is_ok_and(|status| status.leader_id == Some(status.node_id))
+    }
+
+    /// Returns a connection whose calls are executed by the node at `address`. If the client cannot connect to that
+    /// address, another node relays them.
+    pub(crate) async fn connect_to_node(&self, address: &str) -> Result<Connection, String> {
+        self.dialer.direct_or(address, || self.relay_to(address).boxed()).await
+    }
+
+    async fn relay_to(&self, address: &str) -> Result<Connection, String> {
+        let mut connection = self.dialer.fallback().await?;
+        connection.channel.relay_to = Some(address.parse().map_err(|_| format!("invalid address {address:?}"))?);
+        // Test the route with a read, because v0.1.0 would execute the caller's request instead of relaying it.
+        match self.status(&connection, self.options.attempt_timeout).await {
+            Ok(_) => Ok(connection),
+            Err(status) => Err(format!("through {}", describe(&connection.address, &status))),
+        }
+    }
+
+    /// Makes a single attempt to fetch the cluster status. The caller is responsible for retries.
+    async fn status(&self, connection: &Connection, timeout: Duration) -> Result<v1::GetClusterStatusResponse, Status> {
         let answer = connection.channel.clone().call(v1::GetClusterStatusRequest {});
-        let max_wait = self.options.connect_timeout + self.login_wait();
+        let max_wait = timeout + self.login_wait();
         match tokio::time::timeout(max_wait, answer).await {
             Ok(response) => response,
             Err(_) => {

@@ -1,5 +1,6 @@
 //! The background task that attaches a consumer to its queue and reconnects when the stream breaks.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -264,8 +265,7 @@ impl Driver {
 
     async fn serve(&mut self, mut stream: ConsumerStream) -> End {
         let connection = stream.connection().clone();
-        let leader = self.core.directory.leader();
-        if !self.moved && leader.is_some_and(|leader| leader != connection.address) {
+        if !self.moved && self.core.should_move(&connection) {
             self.moved = true;
             return End::Moved;
         }
@@ -273,8 +273,14 @@ impl Driver {
         let mut sent_all = false;
         // Do not preallocate, because many consumers are idle.
         let mut commands = Vec::new();
+        let mut leader_reachable = pin!(self.core.clone().leader_reachable(&connection));
+        let mut moving = false;
         loop {
-            if !sent_all {
+            // Wait for outstanding responses before moving, because the outcome of a resent ack is unknown.
+            if moving && !self.settlements.has_in_flight() {
+                return End::Moved;
+            }
+            if !sent_all && !moving {
                 sent_all = self.send(&stream);
             }
             tokio::select! {
@@ -297,7 +303,8 @@ impl Driver {
                     commands.drain(..).for_each(|command| self.accept(command));
                 }
                 // The next loop iteration sends the requests.
-                () = self.state.wait_for_work(self.recheck_at), if !sent_all => {}
+                () = self.state.wait_for_work(self.recheck_at), if !sent_all && !moving => {}
+                () = &mut leader_reachable, if !sent_all && !moving => moving = true,
             }
         }
     }

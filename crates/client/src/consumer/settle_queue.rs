@@ -69,6 +69,10 @@ impl SettleQueue {
         self.waiting.is_empty() && self.sent.is_empty()
     }
 
+    pub(super) fn has_in_flight(&self) -> bool {
+        !self.sent.is_empty()
+    }
+
     /// Returns the requests to send now. Returns an empty list if too many requests are already in flight.
     pub(super) fn requests(&mut self) -> Vec<Request> {
         let mut requests = Vec::new();

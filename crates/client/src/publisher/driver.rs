@@ -1,6 +1,7 @@
 //! The background task that sends a publisher's requests and reconnects when the stream breaks.
 
 use std::future::ready;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -176,11 +177,18 @@ impl Driver {
         let mut submitted = Vec::with_capacity(BATCH_MAX);
         let mut tick = ticks();
         let mut progress_at = Instant::now();
+        let mut leader_reachable = pin!(self.core.clone().leader_reachable(connection));
+        let mut moving = false;
         loop {
             if !self.window.is_on_wire() {
                 progress_at = Instant::now();
             }
-            self.window.send(&mut self.backlog, &outbound, Instant::now());
+            // Wait for outstanding confirms before moving, so that nothing is sent twice.
+            if !moving {
+                self.window.send(&mut self.backlog, &outbound, Instant::now());
+            } else if !self.window.is_on_wire() {
+                return End::Moved;
+            }
             if !self.accepting && self.is_idle() {
                 return End::Finished;
             }
@@ -196,6 +204,7 @@ impl Driver {
                     self.accepting = count > 0;
                     submitted.drain(..).for_each(|request| self.backlog.push(request));
                 }
+                () = &mut leader_reachable, if !moving => moving = true,
                 _ = tick.tick(), if busy => {
                     if self.is_stalled(connection, progress_at) || self.expire() {
                         return End::Failed(None);
@@ -247,8 +256,7 @@ impl Driver {
         match event {
             Some(Ok(Event::Opened)) => {
                 self.is_accepted = true;
-                let leader = self.core.directory.leader();
-                if !self.moved && leader.is_some_and(|leader| leader != connection.address) {
+                if !self.moved && self.core.should_move(connection) {
                     self.moved = true;
                     return Some(End::Moved);
                 }

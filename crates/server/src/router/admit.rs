@@ -106,8 +106,8 @@ impl Router {
     }
 
     /// Routes a call that another node has authenticated and forwarded.
-    pub async fn admit_forwarded(&self, call: Call) -> Result<Admitted, Status> {
-        let (target, catalog) = self.targets.resolve_forwarded(&call).await?;
+    pub async fn admit_forwarded(&self, mut call: Call) -> Result<Admitted, Status> {
+        let (target, catalog) = self.targets.resolve_forwarded(&mut call).await?;
         let permit = Permit { login: None, catalog: catalog.map(Arc::new), changes_users: false };
         Ok(Admitted { limit: call.request_limit(self.request_bytes_max), call, target, permit, slot: None })
     }
@@ -117,8 +117,11 @@ impl Router {
         self.targets.remote_namespace(name)
     }
 
-    /// Forwards an RPC and its encoded request body to the leader.
+    /// Forwards an RPC and its encoded request body to the leader, or to the member that the call names.
     pub async fn forward(&self, admitted: &Admitted, requests: Body) -> http::Response<Body> {
+        if let Some(member) = &admitted.target.member {
+            return self.forwarder.relay(&admitted.call, member, requests).await;
+        }
         self.forwarder.forward(&admitted.call, Tenure::current(&admitted.target.leadership), requests).await
     }
 }

@@ -3,7 +3,7 @@
 use dwell_broker::Operation as _;
 use dwell_machine::limits::HEADERS_BYTES_MAX;
 use dwell_proto::{DEFAULT_NAMESPACE, metadata, v1};
-use http::{HeaderMap, Method, Request, header};
+use http::{HeaderMap, HeaderValue, Method, Request, header};
 use tonic::Status;
 use tonic::body::Body;
 
@@ -86,6 +86,11 @@ impl Call {
         matches!(self.operation(), None | Some(("Cluster" | "Backups", _)))
     }
 
+    /// Returns the [`metadata::NODE`] header, if the operation is one that a client can address to a member.
+    pub fn named_node(&self) -> Option<&HeaderValue> {
+        self.metadata().get(metadata::NODE).filter(|_| matches!(self.operation(), Some(("Cluster" | "Backups", _))))
+    }
+
     /// Returns whether the call operates on the local files of the node that received it.
     pub fn is_about_own_replica(&self) -> bool {
         use v1::{CreateBackupRequest, CreateSnapshotRequest, GetStateDigestRequest, ScrubRequest};
@@ -161,8 +166,6 @@ impl RequestLimit {
 
 #[cfg(test)]
 mod tests {
-    use http::HeaderValue;
-
     use super::*;
 
     fn call(path: &str) -> Call {

@@ -1,4 +1,4 @@
-//! Forwarding of calls, including streams, to the leader of their namespace.
+//! Forwarding of calls, including streams, to the leader of their namespace or to the member that they name.
 //!
 //! Calls are forwarded at the HTTP/2 level, so a follower never decodes the requests of gRPC clients. A forwarded call
 //! goes to the leader's peer port and is never forwarded a second time.
@@ -15,7 +15,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use dwell_consensus::identity::ClusterId;
-use dwell_consensus::raft::leadership::Tenure;
+use dwell_consensus::raft::leadership::{Leadership, Tenure};
 use dwell_consensus::types::NodeAddress;
 use dwell_pools::{DeliveryMemory, Flow, Share, Shares};
 use dwell_proto::metadata;
@@ -25,6 +25,7 @@ use futures::{Stream, TryStreamExt as _};
 use http::{HeaderMap, HeaderValue, Response};
 use http_body_util::{BodyStream, StreamBody};
 use parking_lot::Mutex;
+use tokio::sync::watch;
 use tonic::body::Body;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Status, TimeoutExpired};
@@ -69,6 +70,8 @@ pub struct Forwarder {
     /// The flow control window of each forwarded RPC. It limits how many bytes the leader can send while the client is
     /// not reading.
     window_bytes: u32,
+    /// A leadership that never changes, for calls that an election must not abort.
+    unchanging: watch::Sender<Leadership>,
 }
 
 impl Forwarder {
@@ -85,6 +88,7 @@ impl Forwarder {
             connections: Mutex::default(),
             calls,
             window_bytes,
+            unchanging: watch::Sender::new(Leadership::default()),
         }
     }
 
@@ -116,9 +120,8 @@ impl Forwarder {
 
     /// Forwards an RPC to the leader. The RPC is aborted if the leader changes, because a frozen or partitioned leader
     /// would never respond.
-    pub async fn forward(&self, call: &Call, mut tenure: Tenure, body: Body) -> Response<Body> {
-        let Forwarder { cluster_view, stopping, in_flight, delivery_memory, .. } = self;
-        let (system, principal, mut request) = (cluster_view.system(), call.principal(), call.to_grpc(body));
+    pub async fn forward(&self, call: &Call, tenure: Tenure, body: Body) -> Response<Body> {
+        let system = self.cluster_view.system();
         let Some((_, address)) = &tenure.leadership().leader.clone() else {
             let of = call.target_namespace().map(|name| format!(" of namespace `{name}`")).unwrap_or_default();
             return unavailable(format!(
@@ -127,6 +130,17 @@ impl Forwarder {
             ))
             .into_http();
         };
+        self.send(call, address, tenure, body).await
+    }
+
+    /// Forwards an RPC to `member`, regardless of which node is the leader.
+    pub async fn relay(&self, call: &Call, member: &NodeAddress, body: Body) -> Response<Body> {
+        self.send(call, member, Tenure::current(&self.unchanging.subscribe()), body).await
+    }
+
+    async fn send(&self, call: &Call, address: &NodeAddress, mut tenure: Tenure, body: Body) -> Response<Body> {
+        let Forwarder { cluster_view, stopping, in_flight, delivery_memory, .. } = self;
+        let (system, principal, mut request) = (cluster_view.system(), call.principal(), call.to_grpc(body));
         let Some(slot) = self.calls.take(principal.clone(), 1) else {
             in_flight.count_refusal("calls");
             let limit = self.calls.capacity();
@@ -161,9 +175,8 @@ impl Forwarder {
             false => accounted(body, request_flow),
         });
         // Only streams are interrupted at shutdown. Other calls run to completion.
-        let is_watch = request.uri().path().ends_with("/StreamIsActive");
-        let mut drain =
-            (is_stream || is_watch).then(|| DrainPolicy { stopping: stopping.clone(), time: Duration::ZERO });
+        let is_long = is_stream || call.is_about_own_replica() || call.path().ends_with("/StreamIsActive");
+        let mut drain = is_long.then(|| DrainPolicy { stopping: stopping.clone(), time: Duration::ZERO });
         if let Some(drain) = drain.as_mut().filter(|_| returns_leases) {
             // Give the leader time to close a consume stream gracefully, so that unacknowledged messages do not count
             // as failed delivery attempts.
@@ -188,11 +201,11 @@ impl Forwarder {
 
 /// Converts the transport error of a forwarded call to a gRPC status. The error may be a timeout, because the
 /// connection to the leader also enforces the client's deadline and may detect the expiry first.
-fn transport_status(leader: &str, error: &(dyn Error + 'static)) -> Status {
+fn transport_status(peer: &str, error: &(dyn Error + 'static)) -> Status {
     if std::iter::successors(Some(error), |error| (*error).source()).any(|cause| cause.is::<TimeoutExpired>()) {
         return crate::status::deadline_exceeded();
     }
-    unavailable(format!("the leader at {leader} did not respond: {error}"))
+    unavailable(format!("the node at {peer} did not respond: {error}"))
 }
 
 /// Wraps a forwarded body so that its data counts against the memory limit until it is written to the socket. Reading
@@ -275,7 +288,7 @@ async fn end_of(mut tenure: Tenure, drain: Option<DrainPolicy>) -> Status {
         () = draining => "this node is stopping",
     };
     let stopping = drain.map(|drain| drain.stopping).unwrap_or_default();
-    redirected(unavailable(reason), &tenure, &stopping).await
+    redirected(unavailable(reason), &tenure, stopping.is_draining()).await
 }
 
 impl http_body::Body for ForwardedResponse {
@@ -295,7 +308,7 @@ impl http_body::Body for ForwardedResponse {
         let Some(body) = &mut self.body else { return Poll::Ready(None) };
         match Pin::new(body).poll_frame(context) {
             Poll::Ready(Some(Err(error))) => {
-                self.end(unavailable(format!("the connection to the leader failed: {}", error.message())))
+                self.end(unavailable(format!("the connection between nodes failed: {}", error.message())))
             }
             Poll::Pending => match self.end.as_mut().poll(context) {
                 Poll::Ready(status) => self.end(status),
@@ -316,10 +329,8 @@ impl http_body::Body for ForwardedResponse {
 
 #[cfg(test)]
 mod tests {
-    use dwell_consensus::raft::leadership::Leadership;
     use http::Request;
     use http_body_util::BodyExt as _;
-    use tokio::sync::watch;
 
     use super::*;
 

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use dwell_consensus::cluster::catalog_lease::LeaseHolder;
 use dwell_consensus::group::Group;
 use dwell_consensus::raft::leadership::Leadership;
-use dwell_consensus::types::GroupId;
+use dwell_consensus::types::{GroupId, NodeAddress};
 use dwell_proto::metadata;
+use http::HeaderValue;
 use tokio::sync::watch;
 use tonic::Status;
 
@@ -27,6 +28,8 @@ pub struct Target {
     /// The broker on this node, or `None` if the call must be forwarded.
     pub local: Option<Arc<LocalBroker>>,
     pub(super) absent_replica: Option<AbsentReplica>,
+    /// The member to forward the call to instead of the leader.
+    pub(super) member: Option<NodeAddress>,
 }
 
 /// The routing target of an RPC. If the RPC depends on the namespace catalog, this includes a permit that is revoked
@@ -43,7 +46,7 @@ pub(super) struct Targets {
 
 impl Target {
     fn local(broker: &Arc<LocalBroker>, group: &Group) -> Target {
-        Target { leadership: group.leadership.clone(), local: Some(broker.clone()), absent_replica: None }
+        Target { leadership: group.leadership.clone(), local: Some(broker.clone()), absent_replica: None, member: None }
     }
 }
 
@@ -53,8 +56,31 @@ impl Targets {
         Targets { system: LocalBroker::new(system), cluster_view, lease, replicas }
     }
 
-    /// Finds the Raft group for a client's call, and records the group ID in the call's metadata.
+    /// Finds the destination of a client's call.
     pub(super) async fn resolve(&self, call: &mut Call) -> Result<Resolved, Status> {
+        let Some(member) = self.other_member(call)? else { return self.resolve_group(call).await };
+        let (target, permit) = self.resolve_group(call).await?;
+        Ok((Target { local: None, member: Some(member), ..target }, permit))
+    }
+
+    /// Returns the member that the call names, unless it is this node, and records its ID in the call's metadata. Only
+    /// members are accepted, so that a client cannot make this node connect to an arbitrary address.
+    fn other_member(&self, call: &mut Call) -> Result<Option<NodeAddress>, Status> {
+        let Some(named) = call.named_node() else { return Ok(None) };
+        let system = self.cluster_view.system();
+        let member = system.status().members.into_iter().find(|(_, address, _)| *named == address.client);
+        let (node_id, address, _) =
+            member.ok_or_else(|| Status::not_found(format!("no member has the client address {named:?}")))?;
+        if node_id == system.node_id {
+            call.head.headers_mut().remove(metadata::NODE);
+            return Ok(None);
+        }
+        call.head.headers_mut().insert(metadata::NODE, node_id.into());
+        Ok(Some(address))
+    }
+
+    /// Finds the Raft group for a call, and records the group ID in the call's metadata.
+    async fn resolve_group(&self, call: &mut Call) -> Result<Resolved, Status> {
         let Some(name) = call.target_namespace() else {
             return Ok((Target::local(&self.system, self.cluster_view.system()), None));
         };
@@ -87,7 +113,10 @@ impl Targets {
     }
 
     /// Finds the local replica for a call that another node has forwarded. Such a call is never forwarded again.
-    pub(super) async fn resolve_forwarded(&self, call: &Call) -> Result<Resolved, Status> {
+    pub(super) async fn resolve_forwarded(&self, call: &mut Call) -> Result<Resolved, Status> {
+        if call.named_node().is_some() {
+            return self.resolve_relayed(call).await;
+        }
         let Some(name) = call.target_namespace() else {
             if call.is_for_any_node() && !call.is_scaler() {
                 return Err(Status::unimplemented("this operation cannot be forwarded between nodes"));
@@ -106,6 +135,24 @@ impl Targets {
         Ok((Target::local(&replica.broker, &replica.resources.group), Some(self.permit(Some(group_id)).await?)))
     }
 
+    /// Finds the local replica for a call that a client addressed to this node through another node.
+    async fn resolve_relayed(&self, call: &mut Call) -> Result<Resolved, Status> {
+        let node_id = self.cluster_view.system().node_id;
+        // A stale DNS record can point to another member.
+        if call.named_node() != Some(&HeaderValue::from(node_id)) {
+            return Err(unavailable(format!("the call was relayed to node {node_id}, but is meant for another node")));
+        }
+        let (target, mut permit) = self.resolve_group(call).await?;
+        if target.local.is_none() {
+            return Err(unavailable(format!("node {node_id} has no up-to-date replica of the namespace")));
+        }
+        // Authorization requires a current user list, except for calls that must work without a quorum.
+        if permit.is_none() && !call.is_diagnostic() && self.system.access().is_on() {
+            permit = Some(self.permit(None).await?);
+        }
+        Ok((target, permit))
+    }
+
     /// Returns the routing target for a namespace that exists but has no replica on this node.
     pub(super) fn remote_namespace(&self, name: &str) -> Option<Target> {
         let group_id = self.cluster_view.catalog().get(name)?.group_id;
@@ -117,6 +164,7 @@ impl Targets {
             leadership: self.cluster_view.system().reports.leadership(group_id),
             local: None,
             absent_replica: None,
+            member: None,
         }
     }
 

@@ -1,0 +1,87 @@
+//! Tests for advertised addresses that the client cannot connect to.
+#![allow(clippy::unwrap_used, reason = "tests panic on failure")]
+
+mod fake;
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use dwell_client::{Client, ConsumeOptions, Error, QueueSettings};
+use dwell_transport::{Connection, Incoming, Tcp, Transport};
+use fake::consume::{attached, deliver, lease, next};
+use fake::{FakeNode, cluster_status, dead_address, delivery, long_timeouts};
+use futures::future::BoxFuture;
+use tokio_util::sync::CancellationToken;
+
+/// A transport on which connection attempts to `blocked` hang until `opened` is cancelled.
+#[derive(Debug, Clone)]
+struct Firewall {
+    blocked: String,
+    opened: CancellationToken,
+}
+
+impl Transport for Firewall {
+    fn connect(&self, authority: String) -> BoxFuture<'static, io::Result<Connection>> {
+        let firewall = self.clone();
+        Box::pin(async move {
+            if authority == firewall.blocked {
+                firewall.opened.cancelled().await;
+            }
+            Tcp::default().connect(authority).await
+        })
+    }
+
+    fn listen(&self, address: SocketAddr) -> BoxFuture<'static, io::Result<Incoming>> {
+        Tcp::default().listen(address)
+    }
+}
+
+/// Returns a client that can only reach `follower`, and a token that makes `leader` reachable too.
+fn behind_firewall(follower: &FakeNode, leader: &FakeNode) -> (Client, CancellationToken) {
+    let mut status = cluster_status(2, &[(1, &follower.address), (2, &leader.address)]);
+    for (node_id, node) in [(1, follower), (2, leader)] {
+        status.node_id = node_id;
+        node.script.lock().status = Some(status.clone());
+        node.script.lock().leader = Some(leader.address.clone());
+    }
+    let opened = CancellationToken::new();
+    // Without retries, a call fails if it waits for the blocked address.
+    let mut options = long_timeouts().retry_deadline(Duration::ZERO);
+    options.transport = Arc::new(Firewall { blocked: leader.address.clone(), opened: opened.clone() });
+    (Client::connect_with([&follower.address], options).unwrap(), opened)
+}
+
+#[tokio::test]
+async fn calls_and_streams_use_the_seed_until_the_leader_is_reachable() {
+    let (mut follower, mut leader) = (FakeNode::start().await, FakeNode::start().await);
+    let (client, opened) = behind_firewall(&follower, &leader);
+    for queue in ["first", "second"] {
+        client.declare_queue(queue, QueueSettings::default()).await.unwrap();
+    }
+    assert_eq!(follower.script.lock().declared, ["first", "second"]);
+    let (consumer, session) = tokio::join!(client.consume("q", ConsumeOptions::default().credit(10)), async {
+        let (session, _) = follower.consume_session().await;
+        attached(&session, vec![]).await;
+        session
+    });
+    let mut consumer = consumer.unwrap();
+    deliver(&session, vec![delivery(1, 1)]).await;
+    let _held = next(&mut consumer).await;
+
+    opened.cancel();
+    let (_session, attach) = leader.consume_session().await;
+    assert_eq!(attach.holding, [lease(1, 1)]);
+    client.declare_queue("third", QueueSettings::default()).await.unwrap();
+    assert_eq!(leader.script.lock().declared, ["third"]);
+}
+
+#[tokio::test]
+async fn a_node_that_cannot_relay_is_not_mistaken_for_the_target() {
+    let (node, target) = (FakeNode::start().await, dead_address());
+    node.script.lock().status = Some(cluster_status(2, &[(1, &node.address), (2, &target)]));
+    let client = Client::connect_with([&node.address], long_timeouts()).unwrap();
+    let error = client.cluster_status(&target).await.unwrap_err();
+    assert!(matches!(&error, Error::Unavailable { reason, .. } if reason.contains("cannot relay")), "{error}");
+}
