@@ -10,11 +10,11 @@ def directory(given: list[str]) -> NodeDirectory:
 def test_leader_is_preferred_until_it_fails() -> None:
     nodes = directory(["a:1", "b:1", "c:1"])
     nodes.update_leader("b:1")
-    assert nodes.choose() == "b:1"
+    assert nodes.candidates()[0] == "b:1"
     nodes.failed("b:1")
-    assert nodes.choose() != "b:1"
+    assert nodes.candidates()[0] != "b:1"
     nodes.update_leader("b:1")
-    assert nodes.needs_leader_discovery, "a recently failed node must not be accepted as the leader"
+    assert nodes.leader is None, "a recently failed node must not be accepted as the leader"
 
 
 def test_failed_nodes_are_retried_round_robin() -> None:
@@ -22,10 +22,10 @@ def test_failed_nodes_are_retried_round_robin() -> None:
     nodes.update_members(["a:1", "b:1", "c:1"])
     seen = set()
     for _ in range(3):
-        seen.add(nodes.choose())
-        nodes.failed(nodes.choose())
+        seen.add(nodes.candidates()[0])
+        nodes.failed(nodes.candidates()[0])
     assert seen == {"a:1", "b:1", "c:1"}
-    assert nodes.choose() in seen
+    assert nodes.candidates()[0] in seen
 
 
 def test_addresses_of_a_replaced_cluster_are_discarded() -> None:
@@ -34,10 +34,10 @@ def test_addresses_of_a_replaced_cluster_are_discarded() -> None:
     nodes.update_members(["b:1"])
     nodes.update_leader("b:1")
     nodes.update_cluster("")
-    assert (nodes.choose(), nodes.cluster_at("a:1"), nodes.cluster_at("b:1")) == ("b:1", "", "one")
+    assert (nodes.candidates()[0], nodes.cluster_at("a:1"), nodes.cluster_at("b:1")) == ("b:1", "", "one")
     nodes.update_cluster("two")
     nodes.failed("a:1")
-    assert (nodes.choose(), nodes.cluster_at("b:1")) == ("a:1", "two")
+    assert (nodes.candidates()[0], nodes.cluster_at("b:1")) == ("a:1", "two")
 
 
 def test_seeds_are_used_when_leader_is_unsafe_for_credentials() -> None:
@@ -45,4 +45,4 @@ def test_seeds_are_used_when_leader_is_unsafe_for_credentials() -> None:
     nodes.update_members(["a:1", "elsewhere:1"])
     nodes.update_leader("elsewhere:1")
     nodes.failed("a:1")
-    assert (nodes.choose(), nodes.needs_leader_discovery) == ("a:1", False)
+    assert nodes.candidates() == ["a:1"]

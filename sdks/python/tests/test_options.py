@@ -69,7 +69,7 @@ def test_plaintext_connection_to_tls_server_gives_hint() -> None:
 @pytest.mark.usefixtures("environment")
 def test_servers_accept_environment_variable_syntax() -> None:
     client = dwell.connect("a:7600, b:7600", "c:7600")
-    assert client._inner.session.cluster.directory._seeds == ("a:7600", "b:7600", "c:7600")
+    assert client._inner.session.cluster.directory.seeds == ("a:7600", "b:7600", "c:7600")
 
 
 @pytest.mark.usefixtures("environment")
@@ -84,7 +84,7 @@ def test_unreachable_cluster_gives_hint(caplog: pytest.LogCaptureFixture) -> Non
 def test_token_file_is_reloaded_when_renewed(tmp_path: Path) -> None:
     token = tmp_path / "token"
     token.write_text("old")
-    login = dwell.aio.connect(token_file=token).session.cluster._connections._options.login
+    login = dwell.aio.connect(token_file=token).session.cluster.connections._options.login
     assert login
     token.unlink()
     assert login() == "Bearer old"

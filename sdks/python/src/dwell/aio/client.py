@@ -156,8 +156,8 @@ def connect(
       instead, prefix a server with `https://`.
     - `tls_certificate`, `tls_key`: the PEM client certificate and key for mutual TLS.
     - `login_without_tls`: allow sending credentials to remote hosts in plain text. This is insecure.
-    - `follow_leader`: send calls directly to the leader. Disable this if the nodes are reachable only through a load
-      balancer.
+    - `follow_leader`: connect to the leader in the background, and send calls directly to it once connected. If false,
+      the client connects only to `servers`. Load balancers and forwarded ports work with either value.
     - `timeout`: how long calls are retried while no node is available. Workers and running consumers reconnect
       indefinitely.
 

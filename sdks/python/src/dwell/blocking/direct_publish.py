@@ -21,9 +21,9 @@ from dwell.wire.session import Session
 def publish(session: Session, message: PublishMessage) -> PublishResult:
     """Publishes from the calling thread if no other publish is in flight. Otherwise, uses the batching `Publisher`."""
     connection = (
-        session.cluster.cached_connection() if session.publisher.is_idle and not LOOP.is_current_thread else None
+        session.cluster.connections.get_nowait() if session.publisher.is_idle and not LOOP.is_current_thread else None
     )
-    if connection and connection.supports_blocking and session.direct_publish_lock.acquire(blocking=False):
+    if connection and connection.prepare_blocking() and session.direct_publish_lock.acquire(blocking=False):
         try:
             return _publish_direct(session, connection, message)
         finally:

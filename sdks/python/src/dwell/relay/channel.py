@@ -12,7 +12,7 @@ import grpc
 import grpc.aio
 
 from dwell.options import Tls
-from dwell.relay.frames import received, send
+from dwell.relay.frames import DISCONNECTED, received, send
 from dwell.relay.process import HELPER
 
 _numbers = itertools.count()
@@ -25,13 +25,10 @@ class RelayedChannel:
     """
 
     def __init__(self, address: str, tls: Tls | None) -> None:
-        self._to = address, tls
-        self._connection = _HelperConnection(*self._to)
+        self._connection = _HelperConnection(address, tls)
 
     def _method(self, kind: str, path: str, request_serializer: Any, response_deserializer: Any) -> Callable[..., Any]:
         def begin(*requests: object, **options: Any) -> _Call:
-            if self._connection.failure:
-                self._connection = _HelperConnection(*self._to)
             call = _Call(self._connection, request_serializer, response_deserializer, options.get("timeout"))
             self._connection.notify(
                 "begin", call.number, kind, path, [request_serializer(one) for one in requests], options
@@ -44,6 +41,11 @@ class RelayedChannel:
     unary_stream = functools.partialmethod(_method, "unary_stream")
     stream_stream = functools.partialmethod(_method, "stream_stream")
 
+    def get_state(self) -> grpc.ChannelConnectivity:
+        """Returns `READY` until the connection to the node or to the helper process is lost."""
+        lost = self._connection.disconnected or self._connection.failure
+        return grpc.ChannelConnectivity.IDLE if lost else grpc.ChannelConnectivity.READY
+
     async def close(self) -> None:
         """Closes the connection and cancels in-flight calls."""
         await self._connection.close()
@@ -54,6 +56,7 @@ class _HelperConnection:
 
     def __init__(self, address: str, tls: Tls | None) -> None:
         self.failure = ""
+        self.disconnected = False
         self._early: list[tuple[object, ...]] = [(address, tls)]
         self._writer: asyncio.StreamWriter | None = None
         self._pending: dict[int, asyncio.Future[Any]] = {}
@@ -100,7 +103,9 @@ class _HelperConnection:
                 self._writer.close()
 
     def _on_response(self, request_number: int, answer: object) -> None:
-        if (waiting := self._pending.get(request_number)) and not waiting.done():
+        if request_number == DISCONNECTED:
+            self.disconnected = True
+        elif (waiting := self._pending.get(request_number)) and not waiting.done():
             waiting.set_result(answer)
 
 

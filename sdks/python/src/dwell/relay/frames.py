@@ -8,6 +8,9 @@ import pickle
 from collections.abc import AsyncIterator
 from typing import Any
 
+DISCONNECTED = -1
+"""The request number with which the helper reports that a channel has lost its connection."""
+
 
 def send(writer: asyncio.StreamWriter, *values: object) -> None:
     """Writes a frame without waiting for the write buffer to drain.

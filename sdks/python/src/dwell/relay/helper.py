@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import os
 import socket
 import threading
@@ -10,7 +11,7 @@ from typing import Any
 
 import grpc.aio
 
-from dwell.relay.frames import received, send
+from dwell.relay.frames import DISCONNECTED, received, send
 from dwell.wire.channels import open_channel
 
 
@@ -34,6 +35,7 @@ async def _serve(connection: socket.socket) -> None:
     answering: set[asyncio.Task[None]] = set()
     try:
         async with open_channel(*await anext(frames)) as channel:
+            answering.add(asyncio.create_task(_report_disconnect(writer, channel)))
             async for frame in frames:
                 match frame:
                     case "begin", call, kind, path, requests, options:
@@ -48,7 +50,16 @@ async def _serve(connection: socket.socket) -> None:
     finally:
         for call in calls.values():
             call.cancel()
+        for task in answering:
+            task.cancel()
         writer.close()
+
+
+async def _report_disconnect(writer: asyncio.StreamWriter, channel: Any) -> None:
+    with contextlib.suppress(grpc.aio.UsageError):
+        await channel.channel_ready()
+        await channel.wait_for_state_change(grpc.ChannelConnectivity.READY)
+        send(writer, DISCONNECTED, None)
 
 
 async def _answer(writer: asyncio.StreamWriter, request_number: int, call: Any, verb: str, request: bytes) -> None:

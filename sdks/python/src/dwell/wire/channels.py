@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import uuid
 from typing import Any
 
 import grpc
@@ -47,14 +48,19 @@ def can_open() -> bool:
     return _opened_by in (None, os.getpid())
 
 
-def open_channel(address: str, tls: Tls | None, *, blocking: bool = False) -> Any:
-    """Opens a channel that connects on first use. Channels to the same address share a connection."""
+def open_channel(address: str, tls: Tls | None, *, key: str = "", blocking: bool = False) -> Any:
+    """Opens a channel that connects on first use.
+
+    Only channels with the same non-empty `key` can share a TCP connection. By default, grpcio shares connections and
+    their backoff across the process, so a new channel to a load balancer would reach the same node as the old one.
+    """
     global _opened_by
     # Disable grpcio's fork support, because it starts threads that can crash the child process.
     os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
     _opened_by = os.getpid()
+    options = [*_CHANNEL_OPTIONS, ("dwell.connection", key or uuid.uuid4().hex)]
     kind = grpc if blocking else grpc.aio
     if tls is None:
-        return kind.insecure_channel(address, _CHANNEL_OPTIONS)
+        return kind.insecure_channel(address, options)
     credentials = grpc.ssl_channel_credentials(tls.authorities, tls.key, tls.certificate)
-    return kind.secure_channel(address, credentials, _CHANNEL_OPTIONS)
+    return kind.secure_channel(address, credentials, options)

@@ -16,11 +16,9 @@ import grpc.aio
 
 from dwell.errors import (
     RESOURCE_EXHAUSTED,
-    DwellError,
     FailedPrecondition,
     NotFound,
     OutcomeUnknown,
-    ResourceExhausted,
     Unavailable,
     from_status,
     is_too_large,
@@ -28,10 +26,11 @@ from dwell.errors import (
     status_code,
 )
 from dwell.options import Options
-from dwell.v1 import cluster_pb2
-from dwell.wire.connections import Connection, ConnectionPool
+from dwell.wire.connections import Connection
 from dwell.wire.directory import NodeDirectory
-from dwell.wire.methods import CLUSTER_STATUS, PUBLISH, Method, Request, Response
+from dwell.wire.failures import Failure, deadline_error, describe
+from dwell.wire.methods import PUBLISH, Method, Request, Response
+from dwell.wire.pool import ConnectionPool
 
 _log = logging.getLogger("dwell")
 
@@ -39,8 +38,11 @@ ATTEMPT_TIMEOUT_S = 5.0
 """The time to wait for one node's response before trying another node."""
 _ATTEMPT_MIN_S = 0.1
 """The minimum timeout for one attempt. It applies even if less time remains before the call's deadline."""
-_STATUS_S = 1.0
-"""The timeout for a leader discovery request. It is short because a node responds from its local state."""
+_RECONNECT_AFTER_S = 1.0
+"""The minimum age at which a working connection is replaced because its node cannot serve calls.
+
+A new connection through a load balancer may reach another node. The limit avoids a handshake for every retry.
+"""
 _UPGRADE_REQUIRED = "upgrade it first"
 """The text that identifies the error for a feature that some node does not support yet."""
 _BACKOFF_INITIAL_S, _BACKOFF_MULTIPLIER, _BACKOFF_MAX_S = 0.01, 1.25, 0.1
@@ -93,19 +95,6 @@ class RetryBackoff:
         return max(chosen, min(hint_s, _RETRY_AFTER_MAX_S) * random.uniform(1.0, 1.25))
 
 
-class Failure(Exception):
-    """Raised when an attempt fails with a retryable error."""
-
-    def __init__(self, reason: str, *, sent: bool, hint_s: float = 0.0, exhausted: bool = False) -> None:
-        super().__init__(reason)
-        self.sent = sent
-        """True if the request may have taken effect."""
-        self.hint_s = hint_s
-        """The retry delay requested by the server."""
-        self.exhausted = exhausted
-        """True if the cluster reached a resource limit."""
-
-
 class Cluster:
     """A client's view of the cluster and its connections to the nodes."""
 
@@ -113,17 +102,17 @@ class Cluster:
         self.namespace = options.namespace
         self.timeout_s = options.timeout_s
         self.directory = NodeDirectory(options.servers, options.follow_leader, options.accepts)
-        self._connections = ConnectionPool(options, self.directory)
+        self.connections = ConnectionPool(options, self.directory)
         self._warned_at = -_WARN_INTERVAL_S
 
     @property
     def closed(self) -> bool:
         """True once the client has been closed."""
-        return self._connections.closed
+        return self.connections.closed
 
     async def close(self) -> None:
         """Closes all connections and cancels in-flight calls."""
-        await self._connections.close()
+        await self.connections.close()
 
     async def call(
         self,
@@ -182,51 +171,21 @@ class Cluster:
     async def _attempt(
         self, method: Method[Request, Response], request: Request, idempotency: Idempotency, timeout_s: float
     ) -> Response:
-        connection = await self.connection()
+        connection = await self.connections.get()
         call = connection.call(method, request, timeout_s)
         try:
-            response: Response = await call
+            with self.connections.using(connection):
+                response: Response = await call
+                self.observe(await call.initial_metadata())
         except grpc.aio.AioRpcError as error:
             raise self.failed(
                 connection, error, wait_for_capacity=idempotency is not Idempotency.IDEMPOTENT_CREATE
             ) from None
         except asyncio.CancelledError:
-            if self._connections.closed:
+            if self.connections.closed:
                 raise OutcomeUnknown("the client was closed before the response arrived") from None
             raise
-        self.observe(await call.initial_metadata())
         return response
-
-    def cached_connection(self) -> Connection | None:
-        """Returns the connection for the next request, if that connection is already open. Thread-safe.
-
-        Returns None if the client must first discover the leader or connect to a node.
-        """
-        return None if self.directory.needs_leader_discovery else self._connections.get_if_open(self.directory.choose())
-
-    async def connection(self) -> Connection:
-        """Returns a connection to the leader, or to another node if the leader is unknown.
-
-        Raises `Failure` with `sent=False` if leader discovery fails.
-        """
-        connection = self._connections.to(self.directory.choose())
-        if not self.directory.needs_leader_discovery:
-            return connection
-        try:
-            status = await connection.call(CLUSTER_STATUS, cluster_pb2.GetClusterStatusRequest(), _STATUS_S)
-        except grpc.aio.AioRpcError as error:
-            if not is_transient(status_code(error), error.details() or ""):
-                # The node rejected the leader discovery request, but it is reachable and may still accept the caller's
-                # request.
-                return connection
-            self.directory.failed(connection.address)
-            raise Failure(_describe(connection, error), sent=False) from None
-        members = {member.node_id: member.client_address for member in status.members if member.client_address}
-        self.directory.update_cluster(status.cluster_id)
-        self.directory.update_members(members.values())
-        if leader := members.get(status.leader_id):
-            self.directory.update_leader(leader)
-        return self._connections.to(self.directory.choose())
 
     def failed(self, connection: Connection, error: grpc.aio.AioRpcError, *, wait_for_capacity: bool) -> Exception:
         """Converts a retryable gRPC error to a `Failure`, and any other gRPC error to the exception to raise."""
@@ -238,8 +197,11 @@ class Cluster:
         metadata = error.trailing_metadata() or ()
         self.observe(metadata)
         hint_s = next((float(value) / 1000 for key, value in metadata if key == "dwell-retry-after-ms"), 0.0)
+        # A retry hint comes from a node, so it shows that the connection works.
+        if not exhausted and (not hint_s or time.monotonic() - connection.opened_at >= _RECONNECT_AFTER_S):
+            self.connections.retire(connection)
         sent = not exhausted and "failed to connect" not in text
-        return Failure(_describe(connection, error), sent=sent, hint_s=hint_s, exhausted=exhausted)
+        return Failure(describe(connection.address, error), sent=sent, hint_s=hint_s, exhausted=exhausted)
 
     def observe(self, metadata: object) -> None:
         """Updates the known cluster ID and leader from response metadata. Thread-safe."""
@@ -258,12 +220,13 @@ class Cluster:
         started, backoff = time.monotonic(), RetryBackoff()
         while True:
             try:
-                connection = await self.connection()
+                connection = await self.connections.get()
                 steps, received_any = connection.read(method, request), False
                 try:
-                    async for step in steps:
-                        received_any = True
-                        yield step
+                    with self.connections.using(connection):
+                        async for step in steps:
+                            received_any = True
+                            yield step
                     return
                 except grpc.aio.AioRpcError as error:
                     failure = self.failed(connection, error, wait_for_capacity=True)
@@ -279,31 +242,3 @@ class Cluster:
                 if now + pause_s >= started + self.timeout_s:
                     raise deadline_error(failure, failure.sent, now - started) from None
             await asyncio.sleep(pause_s)
-
-
-def deadline_error(failure: Failure, sent: bool, tried_s: float) -> DwellError:
-    """Returns the error for a call that has reached its deadline."""
-    if failure.exhausted and not sent:
-        return ResourceExhausted(str(failure))
-    if sent:
-        return OutcomeUnknown(f"no response within {tried_s:.1f} s; the call may have taken effect: {failure}")
-    return Unavailable(f"no node could serve the call within {tried_s:.1f} s: {failure}")
-
-
-def _hint(reason: str) -> str:
-    if "WRONG_VERSION_NUMBER" in reason:
-        return ". The client uses TLS, but the node does not"
-    if "GOAWAY received; Error code: 12" in reason:
-        return ". The node requires TLS; set `tls_ca`"
-    if "CERTIFICATE_VERIFY_FAILED" in reason:
-        return ". The node's certificate is not signed by a trusted CA; check `tls_ca`"
-    if "Connection refused" in reason:
-        return ". Check that a node is running at this address, or set `DWELL_SERVER`"
-    if "Socket closed" in reason:
-        return ". The server closed the connection; check that this is the node's client port"
-    return ""
-
-
-def _describe(connection: Connection, error: grpc.aio.AioRpcError) -> str:
-    details = error.details() or ""
-    return f"{connection.address}: {error.code().name}: {details}{_hint(details)}"

@@ -1,24 +1,38 @@
-"""A connection pool. Each address has one connection, opened on first use and shared by all calls and streams."""
+"""A connection to one address, shared by all calls and streams."""
 
 from __future__ import annotations
 
-import asyncio
+import contextlib
+import time
+import uuid
 from typing import Any
 
-from dwell.errors import DwellError, Unavailable
+import grpc
+import grpc.aio
+
+from dwell.errors import is_transient, status_code
 from dwell.options import DEFAULT_NAMESPACE, Options
 from dwell.relay.channel import RelayedChannel
+from dwell.v1.cluster_pb2 import GetClusterStatusRequest
 from dwell.v1.messages_pb2 import PublishRequest, PublishResponse
 from dwell.wire.channels import can_open, open_channel
 from dwell.wire.directory import NodeDirectory
-from dwell.wire.methods import PUBLISH, Method, Request, Response
+from dwell.wire.methods import CLUSTER_STATUS, PUBLISH, Method, Request, Response
+
+_PROBE_TIMEOUT_S = 15.0
+"""The timeout for a channel's first call. It allows for slow name resolution, and does not delay other addresses."""
 
 
 class Connection:
-    """A connection to one node."""
+    """A connection to one node.
+
+    A lost connection is replaced instead of reused, because grpcio would apply its own backoff, and then reconnect to
+    an IP address that it may have resolved long ago.
+    """
 
     def __init__(self, address: str, options: Options, directory: NodeDirectory) -> None:
         self.address = address
+        self.opened_at = time.monotonic()
         self._directory = directory
         self._login = options.login
         self._namespace = "" if options.namespace == DEFAULT_NAMESPACE else options.namespace
@@ -26,27 +40,70 @@ class Connection:
         self._calls: dict[str, Any] = {}
         self._blocking: Any = None
         self._publish_blocking: Any = None
+        self._blocking_probe: Any = None
+        self._closed = False
         if can_open():
-            self._channel = open_channel(address, options.tls)
-            self._blocking = open_channel(address, options.tls, blocking=True)
+            key = uuid.uuid4().hex
+            self._channel = open_channel(address, options.tls, key=key)
+            self._blocking = open_channel(address, options.tls, key=key, blocking=True)
             self._publish_blocking = _bound(self._blocking.unary_unary, PUBLISH)
         else:
             self._channel = RelayedChannel(address, options.tls)
+
+    async def establish(self) -> None:
+        """Connects, and records the members and leader that the node reports.
+
+        Raises `grpc.aio.AioRpcError` if the node is unreachable or belongs to another cluster.
+        """
+        try:
+            status = await self.call(CLUSTER_STATUS, GetClusterStatusRequest(), _PROBE_TIMEOUT_S)
+        except grpc.aio.AioRpcError as error:
+            if _is_unreachable(error):
+                raise
+            # The node rejected this request, but it may still accept the caller's.
+            return
+        members = {member.node_id: member.client_address for member in status.members if member.client_address}
+        self._directory.update_cluster(status.cluster_id)
+        self._directory.update_members(members.values())
+        if leader := members.get(status.leader_id):
+            self._directory.update_leader(leader)
+
+    @property
+    def is_connected(self) -> bool:
+        """False once an established connection is closed, or its node has announced a shutdown. Thread-safe."""
+        return not self._closed and self._channel.get_state() is grpc.ChannelConnectivity.READY
 
     def call(self, method: Method[Request, Response], request: Request, timeout_s: float) -> Any:
         """Starts a unary call."""
         self.set_namespace(request)
         return self._stub(self._channel.unary_unary, method)(request, timeout=timeout_s, metadata=self._metadata())
 
-    @property
-    def supports_blocking(self) -> bool:
-        """True if `publish_blocking` is available on this connection."""
-        return self._blocking is not None
+    def prepare_blocking(self) -> bool:
+        """Returns whether `publish_blocking` is available, and otherwise connects for it in the background.
+
+        The blocking channel resolves the address separately, so it may get a stale IP address for an advertised name.
+        """
+        if self._blocking is None:
+            return False
+        if self.address in self._directory.seeds:
+            return True
+        if probe := self._blocking_probe:
+            if not probe.done():
+                return False
+            if not _is_unreachable(probe):
+                return True
+        # grpcio raises `ValueError` if another thread has closed the channel.
+        with contextlib.suppress(ValueError):
+            status = _bound(self._blocking.unary_unary, CLUSTER_STATUS)
+            self._blocking_probe = status.future(
+                GetClusterStatusRequest(), _PROBE_TIMEOUT_S, self._metadata(), wait_for_ready=True
+            )
+        return False
 
     def publish_blocking(self, request: PublishRequest, timeout_s: float) -> tuple[PublishResponse, Any]:
         """Publishes synchronously and returns the response and its metadata.
 
-        Raises `grpc.RpcError` if the call fails, and `Unavailable` if the client is closed.
+        Raises `grpc.RpcError` if the call fails or the connection is closed.
         """
         self.set_namespace(request)
         metadata = self._metadata()
@@ -54,7 +111,8 @@ class Connection:
             response, call = self._publish_blocking.with_call(request, timeout_s, metadata)
         except ValueError as error:
             if "Channel closed" in str(error) or "closed channel" in str(error):
-                raise Unavailable("the client is closed") from None
+                empty, text = grpc.aio.Metadata(), "failed to connect: the connection is closed"
+                raise grpc.aio.AioRpcError(grpc.StatusCode.UNAVAILABLE, empty, empty, text) from None
             raise
         return response, call.initial_metadata()
 
@@ -78,6 +136,7 @@ class Connection:
 
     async def close(self) -> None:
         """Closes the connection and cancels in-flight calls."""
+        self._closed = True
         if self._blocking:
             self._blocking.close()
         await self._channel.close()
@@ -94,46 +153,13 @@ class Connection:
         return (*routing, ("authorization", self._login())) if self._login else routing
 
 
+def _is_unreachable(outcome: Any) -> bool:
+    return is_transient(status_code(outcome), outcome.details() or "")
+
+
 def _bound(kind: Any, method: Method[Request, Response]) -> Any:
     return kind(
         method.path,
         request_serializer=method.request.SerializeToString,
         response_deserializer=method.response.FromString,
     )
-
-
-class ConnectionPool:
-    """The open connections of a client, by address."""
-
-    def __init__(self, options: Options, directory: NodeDirectory) -> None:
-        self._options = options
-        self._directory = directory
-        self._open: dict[str, Connection] = {}
-        self._loop: asyncio.AbstractEventLoop | None = None
-        self.closed = False
-
-    def get_if_open(self, address: str) -> Connection | None:
-        """Returns the open connection to `address`, if any. Thread-safe."""
-        return self._open.get(address)
-
-    def to(self, address: str) -> Connection:
-        """Returns the connection to `address`, creating it if necessary. Does not check that the node is reachable.
-
-        Raises `Unavailable` if the pool is closed. Raises `DwellError` if called from a different event loop than
-        before, because grpcio channels are bound to one loop.
-        """
-        if self.closed:
-            raise Unavailable("the client is closed")
-        loop = asyncio.get_running_loop()
-        if self._loop not in (None, loop):
-            raise DwellError("this client belongs to another event loop; create a new client in each `asyncio.run`")
-        self._loop = loop
-        if (connection := self._open.get(address)) is None:
-            connection = self._open[address] = Connection(address, self._options, self._directory)
-        return connection
-
-    async def close(self) -> None:
-        """Closes all connections and cancels in-flight calls."""
-        self.closed = True
-        while self._open:
-            await self._open.popitem()[1].close()

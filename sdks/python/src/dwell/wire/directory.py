@@ -18,28 +18,22 @@ class NodeDirectory:
     """The node addresses known to a client."""
 
     def __init__(self, given: Sequence[str], follow_leader: bool, accepts: Callable[[str], bool]) -> None:
-        self._seeds = tuple(given)
+        self.seeds = tuple(given)
         self._discovered: tuple[str, ...] = ()
         self._cluster_id = ""
         self._follows = follow_leader
         self._accepts = accepts
         self._failed_at: dict[str, float] = {}
         # Start at a random node, so that clients with the same seed list spread their load.
-        self._next = random.randrange(len(self._seeds))
+        self._next = random.randrange(len(self.seeds))
         self.leader: str | None = None
 
-    @property
-    def needs_leader_discovery(self) -> bool:
-        """True if the client is configured to connect to the leader but does not have the leader's address."""
-        return self._follows and self.leader is None
-
-    def choose(self) -> str:
-        """Returns the address to try next: the leader if known, and otherwise a node that has not failed recently."""
-        if leader := self.leader:
-            return leader
-        addresses = self._seeds + self._discovered
-        candidates = [addresses[(self._next + step) % len(addresses)] for step in range(len(addresses))]
-        return next((address for address in candidates if not self._has_failed(address)), candidates[0])
+    def candidates(self) -> list[str]:
+        """Returns all addresses in order of preference: the leader first, and nodes that failed recently last."""
+        addresses, leader = self.seeds + self._discovered, self.leader
+        start = self._next % len(addresses)
+        others = sorted(addresses[start:] + addresses[:start], key=self.has_failed)
+        return [leader, *(address for address in others if address != leader)] if leader else others
 
     def failed(self, address: str) -> None:
         """Records that the node at `address` is unreachable or unavailable."""
@@ -47,14 +41,14 @@ class NodeDirectory:
         if self.leader == address:
             self.leader = None
         self._next += 1
-        self._failed_at = {address: at for address, at in self._failed_at.items() if self._has_failed(address)}
+        self._failed_at = {address: at for address, at in self._failed_at.items() if self.has_failed(address)}
 
     def update_leader(self, address: str) -> None:
         """Records a leader address reported by a node."""
         if not self._accepts(address):
             # It is unsafe to send credentials to the leader's address, so rely on the seed nodes to forward calls.
             self._follows = False
-        elif self._follows and not self._has_failed(address):
+        elif self._follows and not self.has_failed(address):
             self.leader = address
 
     def cluster_at(self, address: str) -> str:
@@ -62,7 +56,7 @@ class NodeDirectory:
 
         A former member that lost its data may have bootstrapped a new cluster at a discovered address.
         """
-        return "" if address in self._seeds else self._cluster_id
+        return "" if address in self.seeds else self._cluster_id
 
     def update_cluster(self, cluster_id: str) -> None:
         """Records the cluster ID that a node reported, unless it is empty.
@@ -80,9 +74,10 @@ class NodeDirectory:
         """Replaces the discovered addresses with those of the cluster's current members."""
         if not self._follows:
             return
-        others = (member for member in members if member not in self._seeds and self._accepts(member))
+        others = (member for member in members if member not in self.seeds and self._accepts(member))
         self._discovered = tuple(others)[:_DISCOVERED_MAX]
 
-    def _has_failed(self, address: str) -> bool:
+    def has_failed(self, address: str) -> bool:
+        """Returns whether a call to `address` failed recently."""
         at = self._failed_at.get(address)
         return at is not None and time.monotonic() - at < _FAILURE_COOLDOWN_S

@@ -18,9 +18,10 @@ from dwell.enums import word
 from dwell.errors import ABORTED, Displaced, FailedPrecondition, LeaseLost, Unavailable, status_code
 from dwell.forks import leak
 from dwell.v1 import message_pb2, messages_pb2
-from dwell.wire.cluster import Cluster, Failure, RetryBackoff, deadline_error
+from dwell.wire.cluster import Cluster, RetryBackoff
 from dwell.wire.connections import Connection
 from dwell.wire.delivery_buffer import DeliveryBuffer
+from dwell.wire.failures import Failure, deadline_error
 from dwell.wire.flow_control import FlowControl
 from dwell.wire.leased import LeasedDelivery
 from dwell.wire.methods import CONSUME
@@ -254,8 +255,10 @@ class Subscription:
         while True:
             attaches_before = self._attaches
             try:
-                if await self._serve():
-                    return
+                connection = await self._cluster.connections.get(long_lived=True)
+                with self._cluster.connections.using(connection):
+                    if await self._serve(connection):
+                        return
                 reason = Failure("the server ended the stream", sent=True)
             except Failure as failure:
                 reason = failure
@@ -284,12 +287,11 @@ class Subscription:
             )
             await asyncio.sleep(pause_s)
 
-    async def _serve(self) -> bool:
+    async def _serve(self, connection: Connection) -> bool:
         """Opens a stream and processes its responses until the stream closes.
 
         Returns True if the consumer is closed, and raises `Failure` if it should reconnect.
         """
-        connection = await self._cluster.connection()
         call = connection.stream(CONSUME)
         watch = asyncio.create_task(self._watch(call))
         writer = None
@@ -339,6 +341,7 @@ class Subscription:
             if not watch.done():
                 raise
             self._cluster.directory.failed(connection.address)
+            self._cluster.connections.retire(connection)
             self._stray_until = time.monotonic() + _STRAY_ATTACH_S
             raise Failure(f"{connection.address} is not responding", sent=True) from None
         finally:

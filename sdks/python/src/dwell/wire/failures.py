@@ -1,0 +1,49 @@
+"""Retryable failures and the errors that they become at a call's deadline."""
+
+from __future__ import annotations
+
+import grpc.aio
+
+from dwell.errors import DwellError, OutcomeUnknown, ResourceExhausted, Unavailable
+
+
+class Failure(Exception):
+    """Raised when an attempt fails with a retryable error."""
+
+    def __init__(self, reason: str, *, sent: bool, hint_s: float = 0.0, exhausted: bool = False) -> None:
+        super().__init__(reason)
+        self.sent = sent
+        """True if the request may have taken effect."""
+        self.hint_s = hint_s
+        """The retry delay requested by the server."""
+        self.exhausted = exhausted
+        """True if the cluster reached a resource limit."""
+
+
+def deadline_error(failure: Failure, sent: bool, tried_s: float) -> DwellError:
+    """Returns the error for a call that has reached its deadline."""
+    if failure.exhausted and not sent:
+        return ResourceExhausted(str(failure))
+    if sent:
+        return OutcomeUnknown(f"no response within {tried_s:.1f} s; the call may have taken effect: {failure}")
+    return Unavailable(f"no node could serve the call within {tried_s:.1f} s: {failure}")
+
+
+def _hint(reason: str) -> str:
+    if "WRONG_VERSION_NUMBER" in reason:
+        return ". The client uses TLS, but the node does not"
+    if "GOAWAY received; Error code: 12" in reason:
+        return ". The node requires TLS; set `tls_ca`"
+    if "CERTIFICATE_VERIFY_FAILED" in reason:
+        return ". The node's certificate is not signed by a trusted CA; check `tls_ca`"
+    if "Connection refused" in reason:
+        return ". Check that a node is running at this address, or set `DWELL_SERVER`"
+    if "Socket closed" in reason:
+        return ". The server closed the connection; check that this is the node's client port"
+    return ""
+
+
+def describe(address: str, error: grpc.aio.AioRpcError) -> str:
+    """Formats the error of a call to `address`, with a remedy if one is known."""
+    details = error.details() or ""
+    return f"{address}: {error.code().name}: {details}{_hint(details)}"
