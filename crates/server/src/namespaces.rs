@@ -2,6 +2,7 @@
 
 pub mod cluster_view;
 pub mod namespace;
+pub mod readiness;
 pub mod recovery;
 pub mod replica_health;
 pub mod restore;

@@ -24,6 +24,9 @@ const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(30);
 pub enum ClusterCommand {
     /// Show the role, log position and disk usage of each node
     ///
+    /// If nodes are missing, lists the namespaces that have lost their majority or have no redundancy left, and the
+    /// steps that restore them. Exits with status 1 if a majority is lost.
+    ///
     /// With --namespace, shows the replicas of that namespace.
     Status,
     /// Add a node to the cluster (idempotent)

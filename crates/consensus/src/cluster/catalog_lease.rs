@@ -28,7 +28,7 @@ use std::time::Duration;
 
 use dwell_machine::FORMAT_V0_2;
 use dwell_proto::peer as wire;
-use futures::future::{BoxFuture, try_join_all};
+use futures::future::{BoxFuture, join_all, try_join_all};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::{Instant as _, ReadPolicy};
 use parking_lot::Mutex;
@@ -51,6 +51,10 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// The timeout for each of the two stages of a lease renewal. The node first waits for the leader to respond with a
 /// catalog version, and then applies the log up to that version.
 const STEP_TIMEOUT: Duration = Duration::from_secs(3);
+/// The time that peers have to say whether this node was removed. It is short because a readiness probe is waiting.
+const REMOVAL_TIMEOUT: Duration = Duration::from_millis(250);
+/// The message with which a former member is refused a lease. Peers compare it, so it must not change.
+const REMOVED: &str = "this node was removed from the cluster";
 
 /// The error returned when a committed change may not be in effect on every node.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -123,6 +127,21 @@ impl CatalogLease {
     /// Returns the commit index last reported by the system group's leader, or 0 if the leader has not responded yet.
     pub fn leader_commit(&self) -> u64 {
         self.0.leader_commit.load(Ordering::Relaxed)
+    }
+
+    /// Asks the last known members whether this node was removed from the cluster. Returns `false` if none confirms it
+    /// within 250 ms.
+    ///
+    /// The local log cannot tell, because the leader does not send a node the entry that removes it.
+    pub async fn is_removed(&self) -> bool {
+        let mut requests = Vec::new();
+        for (node_id, address) in members(&self.0.raft) {
+            if node_id != *self.0.raft.node_id() {
+                requests.push(timeout(REMOVAL_TIMEOUT, async move { self.request(node_id, &address).await }));
+            }
+        }
+        let answers = join_all(requests).await;
+        answers.iter().any(|answer| matches!(answer, Ok(Err(status)) if status.message() == REMOVED))
     }
 
     /// Renews the lease until the system group stops.
@@ -283,7 +302,13 @@ impl CatalogLease {
 #[tonic::async_trait]
 impl LeaseService for CatalogLease {
     async fn grant(&self, holder: NodeId, committed: Option<LogId>) -> Result<wire::RenewLeaseResponse, Status> {
-        if members(&self.0.raft).iter().all(|(member, _)| *member != holder) {
+        let is_member = |node_id: NodeId| members(&self.0.raft).iter().any(|(member, _)| *member == node_id);
+        if !is_member(holder) {
+            // Only members are recorded as holding data. This distinguishes a former member from one that this node has
+            // not learned of yet.
+            if is_member(*self.0.raft.node_id()) && self.0.network.identity().holds_data(holder) {
+                return Err(Status::failed_precondition(REMOVED));
+            }
             return Err(Status::failed_precondition(format!("node {holder} is not a member of the cluster")));
         }
         self.0.grants.lock().record(holder);

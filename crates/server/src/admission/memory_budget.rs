@@ -69,12 +69,10 @@ struct LimitTooSmall {
 }
 
 impl MemorySettings {
-    fn new(config: &Config) -> MemorySettings {
+    fn new(config: &Config, system_bytes: Option<u64>) -> MemorySettings {
         let explicit = |bytes: u64| (bytes > 0).then(|| usize::try_from(bytes).unwrap_or(usize::MAX));
         MemorySettings {
-            limit: explicit(config.memory_limit_bytes)
-                .or_else(|| explicit(system_limit_bytes()?))
-                .unwrap_or(usize::MAX),
+            limit: explicit(config.memory_limit_bytes).or_else(|| explicit(system_bytes?)).unwrap_or(usize::MAX),
             state: explicit(config.state_memory_bytes as u64),
             publishes: explicit(config.publish_bytes_in_flight_max),
             body_max: config.body_bytes_max,
@@ -127,21 +125,29 @@ impl MemorySettings {
 
 /// Checks that the memory settings fit into the memory that this process may use.
 pub fn check(config: &Config) -> Result<(), Problem> {
-    let at_most = |key: &str, value: u64, limit: u64, name: &str| match value <= limit {
-        true => Ok(()),
-        false => Err(Problem::new(key, format!("must not exceed {name} of {limit} bytes (got {value})"))),
-    };
-    let (settings, system_limit) = (MemorySettings::new(config), system_limit_bytes().unwrap_or(u64::MAX));
-    at_most("memory_limit_bytes", config.memory_limit_bytes, system_limit, "the cgroup limit or physical memory")?;
-    at_most("memory_watermark_bytes", config.memory_watermark_bytes, settings.limit as u64, "the memory limit")?;
-    let origin = if config.memory_limit_bytes == 0 { "(detected from the cgroup or machine) " } else { "" };
-    settings.check().map_err(|error| Problem::new("memory_limit_bytes", format!("{origin}is too small: {error}")))
+    MemoryBudget::check_limit(config, system_limit_bytes())
 }
 
 impl MemoryBudget {
+    /// Checks the memory settings for a container or machine with `system_bytes` of memory. `None` means no limit.
+    ///
+    /// # Errors
+    /// Fails if a setting exceeds the limit, or if the caches and buffers do not fit into it.
+    pub fn check_limit(config: &Config, system_bytes: Option<u64>) -> Result<(), Problem> {
+        let at_most = |key: &str, value: u64, limit: u64, name: &str| match value <= limit {
+            true => Ok(()),
+            false => Err(Problem::new(key, format!("must not exceed {name} of {limit} bytes (got {value})"))),
+        };
+        let (settings, system_limit) = (MemorySettings::new(config, system_bytes), system_bytes.unwrap_or(u64::MAX));
+        at_most("memory_limit_bytes", config.memory_limit_bytes, system_limit, "the cgroup limit or physical memory")?;
+        at_most("memory_watermark_bytes", config.memory_watermark_bytes, settings.limit as u64, "the memory limit")?;
+        let origin = if config.memory_limit_bytes == 0 { "(detected from the cgroup or machine) " } else { "" };
+        settings.check().map_err(|error| Problem::new("memory_limit_bytes", format!("{origin}is too small: {error}")))
+    }
+
     /// Creates a budget from the configured or detected memory limit.
     pub fn new(config: &Config) -> MemoryBudget {
-        MemorySettings::new(config).budget()
+        MemorySettings::new(config, system_limit_bytes()).budget()
     }
 
     /// Creates the memory pools for deliveries. They are shared across all namespaces and protocols.

@@ -14,7 +14,7 @@ use tonic::metadata::MetadataMap;
 
 use super::validate;
 use crate::admission::principal::Principal;
-use crate::auth::Caller;
+use crate::auth::{Caller, NODE_USER};
 use crate::broker::error::RequestError;
 use crate::broker::output::Encoding;
 
@@ -77,7 +77,12 @@ impl CallContext {
 /// Tags a command with the calling user. IDs in the command are then scoped to that user, and the command counts
 /// against that user's quotas.
 pub fn scoped_to(principal: &Principal, command: Command) -> Command {
+    let is_declaration =
+        matches!(command, Command::DeclareQueue(_) | Command::DeclareExchange(_) | Command::DeclareSchedule(_));
     match principal {
+        // The node identity owns nothing. The state machine would treat it as a removed user, and would stop its
+        // schedules and dead letters.
+        Principal::User(user) if is_declaration && &**user == NODE_USER => command,
         Principal::User(user) => command.scoped_to_user(user),
         _ => command,
     }

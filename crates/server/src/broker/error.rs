@@ -18,7 +18,6 @@ use tonic::{Code, Status};
 
 use crate::admission::watermarks::Exhausted;
 use crate::auth::PasswordError;
-use crate::lifecycle::shutdown::Shutdown;
 use crate::namespaces::namespace::{Quota, QuotaReached};
 use crate::namespaces::restore::NamespaceRestoreError;
 use crate::status::{RETRY_AFTER_MS, exhausted_with_hint, retryable, truncate, unavailable};
@@ -399,11 +398,12 @@ fn exhausted(reached: &Exhausted) -> Status {
 ///
 /// Waits briefly for a new leader to be elected. The wait is skipped during shutdown, when this node can no longer
 /// expect any leadership updates.
-pub async fn redirected(mut status: Status, tenure: &Tenure, stopping: &Shutdown) -> Status {
+pub async fn redirected(mut status: Status, tenure: &Tenure, is_stopping: bool) -> Status {
     if status.code() != Code::Unavailable {
         return status;
     }
-    let max_wait = if stopping.is_draining() { Duration::ZERO } else { SUCCESSOR_TIMEOUT };
+    // Leadership will not change because of a draining node, whether it serves the stream or forwards it.
+    let max_wait = if is_stopping { Duration::ZERO } else { SUCCESSOR_TIMEOUT };
     let leader = match tenure.successor(max_wait).await {
         None if !tenure.leadership().is_local => tenure.leadership().leader.clone().map(|(_, address)| address),
         leader => leader,

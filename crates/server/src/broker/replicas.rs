@@ -1,7 +1,6 @@
 //! The namespace replicas running on this node.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
@@ -15,10 +14,7 @@ use tokio::time::Instant;
 use crate::broker::local::LocalBroker;
 use crate::broker::resources::Resources;
 use crate::namespaces::cluster_view::ClusterView;
-
-/// How long a node waits for its namespaces at startup before it reports itself as ready anyway. Without this timeout,
-/// one namespace that has lost its quorum would block access to all other namespaces.
-const START_TIMEOUT: Duration = Duration::from_secs(60);
+use crate::namespaces::readiness::{CatchUp, Position, ReplicaState};
 
 /// This node's replica of one namespace.
 pub struct Replica {
@@ -41,8 +37,9 @@ pub struct Replicas {
     /// The replicas that are assigned to this node but cannot run, with an error message for each.
     offline: Arc<Mutex<BTreeMap<GroupId, String>>>,
     started: Instant,
-    /// Whether startup is complete. Set the first time that every replica on this node has a leader.
-    have_begun: Arc<AtomicBool>,
+    /// The progress of the replicas that this node had at its first readiness check. Namespaces that are created later
+    /// have nothing to catch up on, and replicas that move here catch up before they vote.
+    catch_up: Arc<Mutex<Option<BTreeMap<GroupId, CatchUp>>>>,
     elected: Arc<Notify>,
 }
 
@@ -54,7 +51,7 @@ impl Replicas {
             running: Arc::default(),
             offline: Arc::default(),
             started: Instant::now(),
-            have_begun: Arc::default(),
+            catch_up: Arc::default(),
             elected: Arc::default(),
         }
     }
@@ -120,36 +117,45 @@ impl Replicas {
         std::iter::once(self.cluster_view.system()).chain(others).cloned().collect()
     }
 
-    /// Returns the namespaces whose local replica is still starting or recovering. Includes only replicas that count
-    /// toward a quorum.
+    /// Returns the namespaces whose local replica counts toward a quorum, but cannot vote or is still catching up.
+    /// The node must hold a catalog lease, because a stale catalog may omit namespaces.
     pub fn awaited(&self) -> Vec<String> {
-        let (system, catalog) = (self.cluster_view.system(), self.cluster_view.catalog());
-        let is_starting = !self.have_begun.load(Ordering::Relaxed) && self.uptime() < START_TIMEOUT;
-        let node_id = system.node_id;
-        let own = catalog.namespaces().filter(|it| it.nodes.contains(&node_id) && !it.joining.contains(&node_id));
-        let awaited = own.filter(|record| match self.get(record.group_id) {
-            Some(replica) if replica.resources.group.recovery().gate().is_recovering() => {
-                is_starting || system.reports.leadership(record.group_id).borrow().leader.is_some()
+        let (catalog, leads) = (self.cluster_view.catalog(), self.cluster_view.leads());
+        let node_id = self.cluster_view.system().node_id;
+        // A replica that is moving away keeps its vote until the move completes.
+        let own: Vec<_> =
+            catalog.namespaces().filter(|it| it.is_on(node_id) && !it.joining.contains(&node_id)).collect();
+        let mut catch_up = self.catch_up.lock();
+        let catch_up =
+            catch_up.get_or_insert_with(|| own.iter().map(|it| (it.group_id, CatchUp::AwaitingLeader)).collect());
+        let mut awaited = Vec::new();
+        for record in own {
+            let group_id = record.group_id;
+            // An only replica that needs manual repair cannot get a leader, so waiting would not help.
+            if record.nodes.len() == 1 && self.offline.lock().contains_key(&group_id) {
+                continue;
             }
-            Some(replica) => is_starting && !has_joined(&replica.resources.group),
-            // Do not wait for a replica that needs manual repair if it is the namespace's only replica. Waiting would
-            // block access to the other namespaces.
-            None if self.offline.lock().contains_key(&record.group_id) => record.nodes.len() > 1,
-            None => is_starting,
-        });
-        let awaited: Vec<_> = awaited.map(|record| record.name.clone()).collect();
-        self.have_begun.fetch_or(awaited.is_empty(), Ordering::Relaxed);
+            // Use the leader's own report, because a follower's view may be stale after a restart.
+            let leader =
+                leads.get(&group_id).map(|(_, lead)| Position { term: lead.term, index: lead.committed_index });
+            let mut done = CatchUp::Done;
+            if catch_up.get_mut(&group_id).unwrap_or(&mut done).must_wait(self.state(group_id), leader, self.uptime()) {
+                awaited.push(record.name.clone());
+            }
+        }
         awaited
     }
-}
 
-/// Returns whether a replica has applied a log entry written by the current leader. If so, the replica's log matches
-/// the leader's.
-fn has_joined(group: &Group) -> bool {
-    let own = group.leadership.borrow().clone();
-    // On a follower, rely on other nodes' reports to identify the leader. The follower's own view may be stale after a
-    // restart.
-    let current = if own.is_local { own } else { group.reports.leadership(group.group_id).borrow().clone() };
-    current.leader.is_some()
-        && group.progress().last_applied().is_some_and(|applied| applied.leader_id.term >= current.term)
+    fn state(&self, group_id: GroupId) -> ReplicaState {
+        match self.get(group_id) {
+            Some(replica) if replica.resources.group.recovery().gate().is_recovering() => ReplicaState::Damaged,
+            Some(replica) => {
+                let applied = replica.resources.group.progress().last_applied();
+                let applied = applied.map(|entry| Position { term: entry.leader_id.term, index: entry.index });
+                ReplicaState::Applied(applied.unwrap_or_default())
+            }
+            None if self.offline.lock().contains_key(&group_id) => ReplicaState::Damaged,
+            None => ReplicaState::Opening,
+        }
+    }
 }

@@ -32,6 +32,9 @@ use crate::telemetry::metrics::{QueueLatency, Replica, Scraper};
 /// nodes' agreed wall-clock time.
 const CLOCK_WARNING_US: i64 = 500_000;
 
+/// The response of `/readyz` on a node that is no longer a member.
+const REMOVED: &str = "this node was removed from the cluster; stop it, and never reuse its ID\n";
+
 /// The HTTP path at which a node reports its progress in bootstrapping or joining a cluster. Used by `dwell pod run`.
 pub const ENROLMENT_PATH: &str = "/enrolment";
 /// The response at [`ENROLMENT_PATH`] once the node has started.
@@ -137,19 +140,8 @@ async fn readiness(node: &Node) -> Result<String, String> {
     if !faults.is_empty() {
         return Err(faults.join("\n") + "\n");
     }
-    let Some(leader_id) = status.leader_id else {
-        let detail = node.group.bootstrap().blocker().map(|obstacle| format!(": {obstacle}")).unwrap_or_default();
-        return Err(format!("there is no leader{detail}\n"));
-    };
-    if !node.group.health().has_leader_contact().await {
-        let detail = match leader_id == node.group.node_id {
-            true => "this node was the leader but has lost contact with the majority\n".to_owned(),
-            false => format!("there is no leader: lost contact with the previous leader, node {leader_id}\n"),
-        };
-        return Err(detail);
-    }
-    if !status.members.iter().any(|(node_id, _, votes)| *node_id == node.group.node_id && *votes) {
-        return Err("this node is not a voter: it is still catching up or was removed\n".into());
+    if let Err(reason) = check_membership(node).await {
+        return Err(if node.lease.is_removed().await { REMOVED.into() } else { reason });
     }
     if let Err(error) = node.lease.holder().try_acquire() {
         return Err(format!("{error}\n"));
@@ -164,6 +156,26 @@ async fn readiness(node: &Node) -> Result<String, String> {
         return Err(format!("these namespaces are catching up: {}\n{offline}", awaited.join(", ")));
     }
     Ok(format!("ready\n{offline}{}", clock_detail(&node.group.clock.status(), node.group.node_id)))
+}
+
+/// Checks that this node is a voter of the system group and is in contact with its leader.
+async fn check_membership(node: &Node) -> Result<(), String> {
+    let status = node.group.status();
+    let Some(leader_id) = status.leader_id else {
+        let detail = node.group.bootstrap().blocker().map(|obstacle| format!(": {obstacle}")).unwrap_or_default();
+        return Err(format!("there is no leader{detail}\n"));
+    };
+    if !node.group.health().has_leader_contact().await {
+        let detail = match leader_id == node.group.node_id {
+            true => "this node was the leader but has lost contact with the majority\n".to_owned(),
+            false => format!("there is no leader: lost contact with the previous leader, node {leader_id}\n"),
+        };
+        return Err(detail);
+    }
+    if !status.members.iter().any(|(node_id, _, votes)| *node_id == node.group.node_id && *votes) {
+        return Err("this node is not a voter: it is still catching up or is being removed\n".into());
+    }
+    Ok(())
 }
 
 /// Describes any clock problems, one per line. Clock problems do not affect readiness, because cluster time continues

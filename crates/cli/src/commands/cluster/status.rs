@@ -1,5 +1,7 @@
 //! `dwell cluster status`: shows the status that each node reports.
 
+mod quorum;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use comfy_table::Table;
@@ -7,6 +9,7 @@ use dwell_client::{ClusterStatus, DiskSpace, Error};
 use futures::future::join_all;
 use serde_json::{Value, json};
 
+use self::quorum::{Assessment, AtRisk};
 use crate::arguments::GlobalArguments;
 use crate::output::{self, OutputFormat, add_fields, bytes_text, json_fields};
 
@@ -35,10 +38,62 @@ pub async fn run(global: &GlobalArguments) -> anyhow::Result<()> {
     .await
     .into_iter()
     .collect();
+    // The first node to respond may be lagging, cut off or removed.
+    let responses = nodes.values().flat_map(|node| &node.status).filter(|status| status.cluster_id == first.cluster_id);
+    let newest = responses.max_by_key(|status| (status.applied_index, status.leader_id == Some(status.node_id)));
+    let newest = newest.unwrap_or(&first);
+    let members = newest.members.iter().map(|member| member.node_id);
+    let down: BTreeSet<u64> =
+        members.filter(|id| *id != first.node_id && nodes.get(id).is_some_and(|node| is_down(*id, node))).collect();
+    let assessment = quorum::assess(global.namespace(), newest, &down);
     match global.output {
-        OutputFormat::Json => nodes.iter().try_for_each(|(id, node)| output::line(to_json(*id, node))),
-        OutputFormat::Table => print(&nodes),
+        OutputFormat::Json => print_json(&nodes, &newest.draining_node_ids, &assessment)?,
+        OutputFormat::Table => {
+            print(&nodes)?;
+            print_warnings(&newest.draining_node_ids, &assessment)?;
+        }
     }
+    let lost = assessment.at_risk.iter().filter(|group| group.is_majority_lost);
+    let lost: Vec<_> = lost.map(|group| format!("`{}`", group.namespace)).collect();
+    anyhow::ensure!(lost.is_empty(), "these namespaces have lost their majority: {}", lost.join(", "));
+    Ok(())
+}
+
+/// Returns whether a member is not running at its address. A node that refuses the call is running.
+fn is_down(id: u64, node: &Node) -> bool {
+    match &node.status {
+        // A pod that has lost its volume returns at the same address with a new ID.
+        Ok(status) => status.node_id != id,
+        Err(error) => {
+            !matches!(error, Error::Unauthenticated(_) | Error::PermissionDenied(_) | Error::ResourceExhausted(_))
+        }
+    }
+}
+
+/// Prints one line per node, which includes the affected namespaces that the node votes in.
+fn print_json(nodes: &BTreeMap<u64, Node>, draining: &[u64], assessment: &Assessment) -> anyhow::Result<()> {
+    for (id, node) in nodes {
+        let at_risk = assessment.at_risk.iter().filter(|group| group.voter_ids.contains(id));
+        let mut value = to_json(*id, node);
+        value["draining"] = json!(draining.contains(id));
+        value["at_risk"] = at_risk.map(AtRisk::to_json).collect();
+        value["remedy"] = json!(assessment.remedy);
+        output::line(value)?;
+    }
+    Ok(())
+}
+
+fn print_warnings(draining: &[u64], assessment: &Assessment) -> anyhow::Result<()> {
+    let draining = draining.iter().map(|id| {
+        format!("node {id} is draining; see `dwell cluster moves`, or keep it with `dwell cluster drain {id} --cancel`")
+    });
+    let warnings: Vec<String> = draining.chain(assessment.at_risk.iter().map(ToString::to_string)).collect();
+    for lines in [&warnings, &assessment.remedy] {
+        if !lines.is_empty() {
+            output::line(format!("\n{}", lines.join("\n")))?;
+        }
+    }
+    Ok(())
 }
 
 fn print(nodes: &BTreeMap<u64, Node>) -> anyhow::Result<()> {

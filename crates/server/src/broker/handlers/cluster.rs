@@ -19,6 +19,7 @@ use crate::broker::error::{NamespaceError, RequestError};
 use crate::broker::executor::Executor;
 use crate::broker::resources::Resources;
 use crate::lifecycle::shutdown::Shutdown;
+use crate::namespaces::cluster_view::ClusterView;
 use crate::namespaces::replica_health::ReplicaHealth;
 use crate::namespaces::scrubber::Scrubber;
 
@@ -38,6 +39,7 @@ pub struct ClusterHandler {
     executor: Executor,
     announcer: Announcer,
     clock: ClusterClock,
+    cluster_view: ClusterView,
     replica_health: ReplicaHealth,
     watermarks: Watermarks,
     scrubber: Scrubber,
@@ -50,6 +52,7 @@ impl ClusterHandler {
             executor: Executor::new(resources),
             announcer: resources.announcer.clone(),
             clock: resources.clock.clone(),
+            cluster_view: resources.cluster_view.clone(),
             replica_health: resources.replica_health.clone(),
             watermarks: resources.watermarks.clone(),
             scrubber: resources.scrubber.clone(),
@@ -95,6 +98,8 @@ impl ClusterHandler {
                 .fault(self.executor.group())
                 .map(|fault| fault.to_string())
                 .unwrap_or_default(),
+            degraded_namespaces: self.degraded_namespaces(call),
+            draining_node_ids: self.cluster_view.catalog().draining().collect(),
             disk: Some(disk_space(self.watermarks.disk())),
             user: match &call.principal {
                 Principal::User(user) => user.to_string(),
@@ -159,6 +164,33 @@ impl ClusterHandler {
         let made = self.executor.group().snapshots().create(SNAPSHOT_TIMEOUT).await;
         let snapshot_index = made?;
         Ok(v1::CreateSnapshotResponse { node_id: self.executor.group().node_id, snapshot_index })
+    }
+
+    fn degraded_namespaces(&self, call: &CallContext) -> Vec<v1::DegradedNamespace> {
+        let (group, catalog) = (self.executor.group(), self.cluster_view.catalog());
+        let records: Vec<_> = match &call.absent_replica {
+            Some(absent) => vec![&absent.record],
+            None if group.is_system() => catalog.namespaces().collect(),
+            None => catalog.by_group_id(group.group_id).into_iter().collect(),
+        };
+        let heard = self.cluster_view.system().reports.subscribe().borrow().clone();
+        let is_up = |node_id: u64| node_id == group.node_id || heard.contains_key(&node_id);
+        let count_up = |voters: &[u64]| voters.iter().filter(|voter| is_up(**voter)).count();
+        let degraded = records.into_iter().filter_map(|record| {
+            let staying = record.nodes.iter().filter(|node_id| !record.joining.contains(node_id));
+            let mut voter_ids: Vec<u64> = staying.chain(&record.leaving).copied().collect();
+            // During a move, the new voters may already be in effect, which would explain why there is no leader.
+            if record.is_moving()
+                && count_up(&record.nodes) * 2 <= record.nodes.len()
+                && !self.cluster_view.leads().contains_key(&record.group_id)
+            {
+                voter_ids.clone_from(&record.nodes);
+            }
+            voter_ids.sort_unstable();
+            let is_degraded = count_up(&voter_ids) < voter_ids.len();
+            is_degraded.then(|| v1::DegradedNamespace { name: record.name.clone(), voter_ids })
+        });
+        degraded.collect()
     }
 
     fn require_replica(&self, call: &CallContext) -> Result<(), RequestError> {

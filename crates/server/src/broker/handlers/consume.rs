@@ -194,7 +194,8 @@ impl ConsumerStream {
         self.subscription.release_messages();
         let result = match end {
             StreamEnd::Failed(status) | StreamEnd::Refused(status) => {
-                Some(Err(redirected(status, &tenure, &self.handler.stopping).await))
+                let is_stopping = self.stopping_node().is_some();
+                Some(Err(redirected(status, &tenure, is_stopping).await))
             }
             StreamEnd::Done => Some(Ok(())),
             StreamEnd::Gone => None,

@@ -51,7 +51,7 @@ impl PublishHandler {
         self.executor.group().spawn_serving(self.in_flight.work(fairness_key(), async move {
             let tenure = Tenure::current(&handler.executor.group().leadership);
             if let Err(status) = handler.serve_publish_stream(&call, requests, &responses, tenure.clone()).await {
-                let status = redirected(status, &tenure, &handler.stopping).await;
+                let status = redirected(status, &tenure, handler.stopping.is_draining()).await;
                 // Sending fails only if the client has disconnected.
                 let _ = responses.send(Err(status)).await;
             }
