@@ -31,7 +31,10 @@ pub async fn run(arguments: TestServerArguments) -> anyhow::Result<()> {
     let directory = directory.with_context(|| format!("cannot create a directory in {}", parent.display()))?;
     let server = TestServer::start(directory.path().join("data"), arguments.start_at).await?;
     output::line(format!("# AMQP: {}\nexport DWELL_SERVER={}", server.amqp_address, server.client_address))?;
-    server.serve(stop).await.context("the test server has stopped")
+    let served = server.serve(stop).await.context("the test server has stopped");
+    // RocksDB may still be flushing. After a rename, it cannot create files that would make the deletion fail.
+    let _ = std::fs::rename(directory.path().join("data"), directory.path().join("stopped"));
+    served
 }
 
 /// Chooses the parent of the data directory. Prefers memory, where fsync is free, unless `TMPDIR` is set.
