@@ -10,9 +10,18 @@
 mod topology;
 mod bootstrap;
 mod status_server;
+mod restore;
 mod node_id;
+mod api;
+mod addresses;
+mod quorum;
 mod membership;
+mod termination;
 
-pub use membership::{Removed, ensure_member, prune, transfer_leadership};
-pub use node_id::enrol;
+pub use addresses::discover_addresses;
+pub use api::StatefulSetApi;
+pub use membership::{Removed, ensure_member, prune};
+pub use node_id::{bootstrap_node, enrol};
+pub use restore::Restore;
+pub use termination::Termination;
 pub use topology::{HostTemplate, Ports, Topology};

@@ -72,13 +72,10 @@ fn deployment_files_use_only_known_variables() {
 #[test]
 fn settings_that_the_chart_writes_are_known() {
     let known = settings();
-    let template = read("helm/dwell/templates/configmap.yaml");
-    let written: BTreeSet<&str> = template
-        .lines()
-        .filter_map(|line| line.trim().split_once(" = "))
-        .map(|(key, _)| key)
-        .filter(|key| key.chars().all(|c| c.is_ascii_lowercase() || c == '_'))
-        .collect();
+    let template = read("helm/dwell/templates/_config.tpl");
+    let written: BTreeSet<&str> =
+        template.split("set $settings \"").skip(1).filter_map(|rest| rest.split('"').next()).collect();
+    assert!(written.contains("node_authentication"), "{written:?}");
     let unknown: BTreeSet<&str> = written.into_iter().filter(|key| !known.contains(*key)).collect();
     assert_eq!(unknown, BTreeSet::new());
 }
@@ -124,17 +121,20 @@ fn deployment_command_lines_parse() {
     assert_eq!(nodes.len(), 3);
     let pods = lists(&manifests, "args:");
     assert_eq!(pods.len(), 1);
-    let hooks: Vec<Vec<String>> = inline_lists(&compose).chain(inline_lists(&manifests)).collect();
+    let pre_stop = lists(&manifests, "command:").into_iter().map(|command| command[1..].to_vec());
+    let hooks: Vec<Vec<String>> = inline_lists(&compose).chain(pre_stop).collect();
     assert_eq!(hooks.len(), 2, "expected a health check and a preStop hook: {hooks:?}");
     nodes.iter().chain(&pods).chain(&hooks).for_each(|line| check_line(line));
-    // The prune Job is not in the rendered manifests, so read its template and fill in the values.
-    let prune = read("helm/dwell/templates/prune-job.yaml");
-    let [prune] = &lists(&prune, "args:")[..] else { panic!("expected exactly one command") };
-    let prune: Vec<String> = prune
-        .iter()
-        .map(|word| {
-            word.replace("{{ .Values.replicaCount }}", "3").replace(r#"{{ include "dwell.host" . }}"#, "d-{ordinal}.p")
-        })
-        .collect();
-    check_line(&prune);
+}
+
+#[test]
+fn the_charts_jobs_use_only_known_options() {
+    let root = Arguments::command();
+    for (template, name) in [("prepare-job", "prepare"), ("backup-cronjob", "backup")] {
+        let command = root.find_subcommand("pod").unwrap().find_subcommand(name).unwrap();
+        let known: BTreeSet<&str> = command.get_arguments().filter_map(clap::Arg::get_long).collect();
+        let text = read(&format!("helm/dwell/templates/{template}.yaml"));
+        let used: BTreeSet<&str> = text.split(" --").skip(1).filter_map(|rest| rest.split('=').next()).collect();
+        assert!(!used.is_empty() && used.is_subset(&known), "{template}: {used:?}");
+    }
 }

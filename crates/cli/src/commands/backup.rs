@@ -13,7 +13,7 @@ use dwell_server::offline::backup::{self, Restored};
 use dwell_storage::backup::Backup;
 use serde_json::{Value, json};
 
-use self::create::create;
+pub(super) use self::create::create;
 pub(super) use self::signature::Key;
 use crate::arguments::{GlobalArguments, NodeArguments};
 use crate::output::{self, OutputFormat, json_fields};

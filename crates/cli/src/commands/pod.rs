@@ -1,5 +1,9 @@
 //! `dwell pod`: runs and manages a node in a Kubernetes StatefulSet.
 
+mod backup;
+mod prepare;
+mod smoke_test;
+
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -7,18 +11,16 @@ use anyhow::Context;
 use clap::{Args, Subcommand};
 use dwell_client::Client;
 use dwell_server::{Config, ConfigOverrides, Member};
-use dwell_storage::data_directory::enrolment::Enrolment;
+use dwell_storage::data_directory::enrolment::{Enrolment, Phase};
+use futures::future::OptionFuture;
 use serde_json::json;
 
 use crate::arguments::GlobalArguments;
 use crate::output;
-use crate::pod::{self, HostTemplate, Ports, Topology};
+use crate::pod::{self, HostTemplate, Ports, StatefulSetApi, Termination, Topology};
 use crate::process::logging::{self, LogFormat};
 use crate::process::signals::shutdown_signal;
 use crate::time::parse_duration;
-
-/// The timeout for a leadership transfer. It is shorter than the Helm chart's termination grace period.
-const TRANSFER_TIMEOUT: Duration = Duration::from_secs(15);
 
 #[derive(Debug, Subcommand)]
 pub enum PodCommand {
@@ -27,13 +29,12 @@ pub enum PodCommand {
     /// Reads the same configuration file and `DWELL_*` variables as `dwell server`. The node ID and member list are set
     /// automatically.
     Run(RunArguments),
-    /// Transfer leadership and wait for traffic to move away from this pod (preStop hook)
-    Stop {
-        /// Time to wait for Kubernetes to stop routing clients to this pod
-        #[arg(long, value_name = "DURATION", value_parser = parse_duration, default_value = "5s")]
-        wait: Duration,
-    },
-    /// Drain and remove nodes before scaling down the StatefulSet (idempotent)
+    /// Wait until the cluster can do without this pod (preStop hook)
+    ///
+    /// A pod that will be recreated waits until every namespace has a majority without it. A pod that a scale-down
+    /// removes is first drained and removed from the cluster. Delays are reported as `TerminationDelayed` events.
+    Stop(StopArguments),
+    /// Drain and remove the members that a forced scale-down left behind (idempotent)
     Prune {
         /// Number of pods to keep (ordinals 0 to COUNT-1)
         #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
@@ -42,6 +43,17 @@ pub enum PodCommand {
         #[arg(long, value_name = "HOST")]
         host: HostTemplate,
     },
+    /// Validate a release, create its missing Secrets and expand its volumes (Helm hook, idempotent)
+    ///
+    /// Changes nothing if a check fails. Never replaces an existing password or certificate authority.
+    Prepare(Box<prepare::PrepareArguments>),
+    /// Back up the cluster to a timestamped subdirectory and delete old backups
+    ///
+    /// Deletes only backups that this command took of the same cluster, and only after the new one is complete. To keep
+    /// a backup indefinitely, rename it.
+    Backup(backup::BackupArguments),
+    /// Send a delayed message through a temporary queue (Helm test)
+    Test,
 }
 
 /// Options for `dwell pod run`.
@@ -59,18 +71,43 @@ pub struct RunArguments {
     /// Template for pod host names, with {ordinal} as a placeholder
     #[arg(long, value_name = "HOST")]
     host: HostTemplate,
+    /// Backup to bootstrap a new cluster from, or a directory of backups to use the newest of
+    ///
+    /// Ignored if this pod has data or joins an existing cluster. The data directory must not be a mount point.
+    #[arg(long, value_name = "DIRECTORY")]
+    restore_from: Option<PathBuf>,
     /// Log format (set the log level with RUST_LOG)
     #[arg(long, value_enum, default_value = "json")]
     log_format: LogFormat,
 }
 
+/// Options for `dwell pod stop`.
+#[derive(Debug, Args)]
+pub struct StopArguments {
+    /// Pod name, which must end in the pod's StatefulSet ordinal
+    #[arg(long, value_name = "NAME", env = "POD_NAME")]
+    pod_name: String,
+    /// Template for pod host names, with {ordinal} as a placeholder
+    #[arg(long, value_name = "HOST")]
+    host: HostTemplate,
+    /// Client port of the pods
+    #[arg(long, value_name = "PORT", default_value_t = 7600)]
+    client_port: u16,
+    /// HTTP port of the pods
+    #[arg(long, value_name = "PORT", default_value_t = 7602)]
+    http_port: u16,
+    /// Time to wait for Kubernetes to stop routing clients to this pod (at least 1s is used)
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration, default_value = "5s")]
+    wait: Duration,
+}
+
 pub async fn run(global: &GlobalArguments, command: PodCommand) -> anyhow::Result<()> {
     match command {
         PodCommand::Run(arguments) => serve(global, arguments).await,
-        PodCommand::Stop { wait } => {
-            logging::start(LogFormat::Text, "warn");
-            stop(global, wait).await
-        }
+        PodCommand::Stop(arguments) => stop(global, arguments).await,
+        PodCommand::Prepare(arguments) => prepare::run(global, *arguments).await,
+        PodCommand::Backup(arguments) => backup::run(global, arguments).await,
+        PodCommand::Test => smoke_test::run(global).await,
         PodCommand::Prune { replicas, host } => {
             logging::start(LogFormat::Text, "warn");
             let client = global.streaming_client()?;
@@ -98,9 +135,19 @@ async fn serve(global: &GlobalArguments, arguments: RunArguments) -> anyhow::Res
             http: config.http_address.port(),
         },
     };
+    let api = StatefulSetApi::in_cluster(&arguments.pod_name);
+    match &api {
+        Ok(api) => drop(tokio::spawn(pod::discover_addresses(api.clone(), topology.hosts.clone()))),
+        Err(error) => tracing::warn!(%error, "no access to the Kubernetes API; resolving peers through DNS only"),
+    }
     let options = global.streaming_options()?;
+    let restore = arguments.restore_from.map(|source| {
+        let mut config = config.clone();
+        apply_enrolment(&mut config, &topology, &pod::bootstrap_node(&topology, Phase::Bootstrap));
+        pod::Restore { source, config }
+    });
     let enrolment = tokio::select! {
-        enrolled = pod::enrol(&topology, &config.data_dir, config.http_address, &options) => enrolled?,
+        enrolled = pod::enrol(&topology, &config.data_dir, config.http_address, &options, restore) => enrolled?,
         // Handle shutdown signals explicitly, because PID 1 in a container ignores signals that have no handler.
         signal = shutdown_signal() => return Ok(signal?),
     };
@@ -108,7 +155,12 @@ async fn serve(global: &GlobalArguments, arguments: RunArguments) -> anyhow::Res
     let seeds = topology.others().chain([topology.ordinal]).map(|ordinal| topology.client_address(ordinal));
     let client = Client::connect_with(seeds, options)?;
     let joining = async {
-        pod::ensure_member(&client, &topology, enrolment.node_id).await;
+        let departing = OptionFuture::from(api.as_ref().ok().map(|api| api.scaled_below(topology.ordinal)));
+        tokio::select! {
+            () = pod::ensure_member(&client, &topology, enrolment.node_id) => {}
+            // Further attempts would add the member again after the preStop hook has removed it.
+            Some(()) = departing => {}
+        }
         std::future::pending().await
     };
     tokio::select! {
@@ -130,26 +182,17 @@ fn apply_enrolment(config: &mut Config, topology: &Topology, enrolment: &Enrolme
     config.members = (0..bootstrap_nodes).map(member).collect();
 }
 
-/// Runs the preStop hook. A failed leadership transfer is not an error, because the pod stops regardless.
-async fn stop(global: &GlobalArguments, wait: Duration) -> anyhow::Result<()> {
-    let withdrawn = tokio::time::Instant::now() + wait;
-    let address = global.server.first().context("no server address specified; use --server")?;
-    let client = global.client()?;
-    let text = match tokio::time::timeout(TRANSFER_TIMEOUT, pod::transfer_leadership(&client, address)).await {
-        Ok(Ok(Some(leader_id))) => format!("leadership transferred to node {leader_id}"),
-        Ok(Ok(None)) => "this node is not the leader".to_owned(),
-        Ok(Err(error)) => format!("leadership transfer failed: {error}"),
-        Err(_) => format!("leadership transfer timed out after {TRANSFER_TIMEOUT:?}"),
-    };
-    output::print(global.output, &text, json!({ "outcome": text }))?;
-    tokio::time::sleep_until(withdrawn).await;
+async fn stop(global: &GlobalArguments, arguments: StopArguments) -> anyhow::Result<()> {
+    let StopArguments { pod_name, host: hosts, client_port, http_port, wait } = arguments;
+    let ordinal = Topology::parse_ordinal(&pod_name)?;
+    let api = StatefulSetApi::in_cluster(&pod_name).context("the pod needs a service account token")?;
+    Termination { api, ordinal, hosts, client_port, http_port, global }.wait(wait).await;
     Ok(())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use dwell_storage::data_directory::enrolment::Phase;
 
     #[test]
     fn only_bootstrap_nodes_get_initial_members() {

@@ -126,8 +126,15 @@ pub const EXAMPLES: &[Example] = &[
         "Run the first of three pods",
         "dwell pod run --pod-name dwell-0 --bootstrap-nodes 3 --host 'dwell-{ordinal}.dwell-peers'",
     ),
-    ("Prepare this pod for shutdown", "dwell pod stop --wait 10s"),
-    ("Prepare to scale down to three pods", "dwell pod prune --replicas 3 --host 'dwell-{ordinal}.dwell-peers'"),
+    ("Wait until this pod can stop", "dwell pod stop --pod-name dwell-2 --host 'dwell-{ordinal}.dwell-peers'"),
+    ("Remove members beyond three pods", "dwell pod prune --replicas 3 --host 'dwell-{ordinal}.dwell-peers'"),
+    (
+        "Validate a release and create its password",
+        "dwell pod prepare --config dwell.toml --stateful-set dwell --replicas 3 --bootstrap-nodes 3 \
+         --password-secret dwell-admin",
+    ),
+    ("Create a backup and keep the latest seven", "dwell pod backup --directory /backups --keep 7"),
+    ("Test the cluster through its Service", "dwell pod test --server dwell:7600"),
     ("Show the status of all nodes", "dwell status"),
     ("Show the status of all nodes", "dwell cluster status"),
     ("Show the replicas of one namespace", "dwell cluster status --namespace shop"),

@@ -30,6 +30,8 @@ pub enum PeerPhase {
     Empty,
     /// The pod will be an initial member of the cluster, but has not participated in Raft yet.
     Bootstrap,
+    /// The pod is in the bootstrap phase, and has restored the backup with this ID.
+    Restored(u64),
     /// The pod's node has started and may have voted.
     Started,
 }
@@ -73,9 +75,27 @@ pub fn decide(own: Option<Phase>, ordinal: u32, bootstrap_nodes: u32, others: &B
     }
 }
 
+/// Returns the ID of a backup that another bootstrap node has restored.
+pub fn backup_of_peers(others: &BTreeMap<u32, PeerPhase>) -> Option<u64> {
+    others.values().find_map(|answer| if let PeerPhase::Restored(id) = answer { Some(*id) } else { None })
+}
+
+/// Prevents the first node from starting unless all bootstrap nodes restored the same backup, or all restored none.
+pub fn require_same_backup(decision: Decision, own: Option<u64>, others: &BTreeMap<u32, PeerPhase>) -> Decision {
+    let has_cluster = others.values().any(|answer| *answer == PeerPhase::Started);
+    let compatible = [PeerPhase::Empty, own.map_or(PeerPhase::Bootstrap, PeerPhase::Restored)];
+    match others.iter().find(|(_, answer)| !compatible.contains(answer)) {
+        Some((ordinal, _)) if decision == Decision::Start && !has_cluster => Decision::Wait(format!(
+            "this pod and pod {ordinal} did not restore the same backup; set `restore.backup`, then delete the pods \
+             and their data volume claims"
+        )),
+        _ => decision,
+    }
+}
+
 #[cfg(test)]
 mod tests {
-    use super::PeerPhase::{Bootstrap, Empty, Started};
+    use super::PeerPhase::{Bootstrap, Empty, Restored, Started};
     use super::*;
 
     fn of(own: Option<Phase>, ordinal: u32, others: &[(u32, PeerPhase)]) -> Decision {
@@ -120,6 +140,21 @@ mod tests {
         assert!(waits(None, 3, &[(0, Empty), (1, Empty), (2, Empty)]));
         assert!(waits(None, 3, &[(0, Bootstrap), (1, Bootstrap), (2, Bootstrap)]));
         assert_eq!(of(None, 3, &[(1, Started)]), Decision::Join);
+    }
+
+    #[test]
+    fn bootstrap_nodes_start_only_from_the_same_backup() {
+        let starts = |own: Option<u64>, first: PeerPhase, second: PeerPhase| {
+            let others = BTreeMap::from([(1, first), (2, second), (3, Empty)]);
+            require_same_backup(decide(Some(Phase::Bootstrap), 0, 3, &others), own, &others) == Decision::Start
+        };
+        assert!(starts(None, Bootstrap, Bootstrap));
+        assert!(starts(Some(7), Restored(7), Restored(7)));
+        assert!(starts(Some(7), Restored(7), Started));
+        assert!(!starts(None, Restored(7), Restored(7)));
+        for other in [Empty, Bootstrap, Restored(8)] {
+            assert!(!starts(Some(7), Restored(7), other), "{other:?}");
+        }
     }
 
     #[test]

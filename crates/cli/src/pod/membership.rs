@@ -1,9 +1,11 @@
-//! Updates cluster membership when a pod starts, stops or is removed by a scale-down.
+//! Updates cluster membership when a pod starts, or is removed by a scale-down.
 
 use std::time::Duration;
 
-use dwell_client::{Client, ClusterStatus, Error};
+use dwell_client::{Client, Error, Member};
+use futures::future::join_all;
 
+use super::quorum::Layout;
 use super::topology::{HostTemplate, Topology};
 use crate::arguments::GlobalArguments;
 use crate::replica_moves::drain;
@@ -39,16 +41,6 @@ async fn try_ensure_member(client: &Client, topology: &Topology, node_id: u64) -
     Ok(())
 }
 
-/// Transfers leadership away from the node at `address`. Returns the new leader's ID, or `None` if that node was not
-/// the leader.
-pub async fn transfer_leadership(client: &Client, address: &str) -> Result<Option<u64>, Error> {
-    let status = client.cluster_status(address).await?;
-    if status.leader_id != Some(status.node_id) {
-        return Ok(None);
-    }
-    client.transfer_leader_from(status.node_id).await.map(Some)
-}
-
 /// A member that was removed.
 #[derive(Debug)]
 pub struct Removed {
@@ -60,6 +52,8 @@ pub struct Removed {
 
 /// Drains and removes the members whose pod ordinal is `replicas` or higher, starting with the highest ordinal. Members
 /// that do not belong to the StatefulSet are left unchanged.
+///
+/// Fails without changing anything if a namespace has no majority or would have too few nodes.
 pub async fn prune(
     client: &Client,
     hosts: &HostTemplate,
@@ -67,8 +61,15 @@ pub async fn prune(
     global: &GlobalArguments,
     mut on_removed: impl FnMut(Removed) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
-    let leaving = leaving(&client.leader_status().await?, hosts, replicas);
+    let layout = Layout::read(client).await?;
+    let leaving = leaving(&layout.members, hosts, replicas);
+    if leaving.is_empty() {
+        return Ok(());
+    }
     let node_ids: Vec<u64> = leaving.iter().map(|(_, node_id)| *node_id).collect();
+    let probes = layout.members.iter().map(|member| client.cluster_status(&member.client_address));
+    let responsive = join_all(probes).await.into_iter().flatten().map(|status| status.node_id).collect();
+    layout.check_removal(&node_ids.iter().copied().collect(), &responsive)?;
     drain(client, &node_ids, global).await?;
     for (ordinal, node_id) in leaving {
         client.remove_member(node_id).await?;
@@ -112,8 +113,8 @@ async fn drain(client: &Client, node_ids: &[u64], global: &GlobalArguments) -> a
     Ok(())
 }
 
-fn leaving(status: &ClusterStatus, hosts: &HostTemplate, replicas: u32) -> Vec<(u32, u64)> {
-    let pods = status.members.iter().filter_map(|member| Some((hosts.ordinal(&member.peer_address)?, member.node_id)));
+fn leaving(members: &[Member], hosts: &HostTemplate, replicas: u32) -> Vec<(u32, u64)> {
+    let pods = members.iter().filter_map(|member| Some((hosts.ordinal(&member.peer_address)?, member.node_id)));
     let mut leaving: Vec<(u32, u64)> = pods.filter(|(ordinal, _)| *ordinal >= replicas).collect();
     leaving.sort_unstable_by(|a, b| b.cmp(a));
     leaving
@@ -125,15 +126,15 @@ mod tests {
 
     #[test]
     fn highest_ordinals_leave_first_and_external_members_stay() {
-        let mut status = ClusterStatus::default();
+        let mut members = Vec::new();
         for (node_id, peer_address) in
             [(1, "d-0.p:7601"), (2, "d-1.p:7601"), (9_003, "d-2.p:7601"), (5_004, "d-3.p:7601"), (7, "10.0.0.1:7601")]
         {
-            let member = dwell_client::Member { node_id, peer_address: peer_address.into(), ..Default::default() };
-            status.members.push(member);
+            let member = Member { node_id, peer_address: peer_address.into(), ..Default::default() };
+            members.push(member);
         }
         let hosts = "d-{ordinal}.p".parse().unwrap();
-        assert_eq!(leaving(&status, &hosts, 2), [(3, 5_004), (2, 9_003)]);
-        assert_eq!(leaving(&status, &hosts, 4), []);
+        assert_eq!(leaving(&members, &hosts, 2), [(3, 5_004), (2, 9_003)]);
+        assert_eq!(leaving(&members, &hosts, 4), []);
     }
 }

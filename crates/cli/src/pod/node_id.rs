@@ -9,7 +9,8 @@ use dwell_client::{Client, ClientOptions, Error};
 use dwell_storage::data_directory::enrolment::{Enrolment, EnrolmentError, Phase};
 use futures::future::join_all;
 
-use super::bootstrap::{Decision, PeerPhase, decide};
+use super::bootstrap::{Decision, PeerPhase, backup_of_peers, decide, require_same_backup};
+use super::restore::{Restore, restored_backup};
 use super::status_server::{StatusServer, probe};
 use super::topology::Topology;
 
@@ -27,6 +28,9 @@ pub enum EnrolError {
     /// The ID could not be read from or written to the data directory.
     #[error(transparent)]
     Enrolment(#[from] EnrolmentError),
+    /// The backup could not be restored.
+    #[error(transparent)]
+    Restore(#[from] anyhow::Error),
     /// Failed to bind the HTTP port on which this pod reports its status to other pods.
     #[error("cannot listen for HTTP connections on {address}: {source}")]
     Listen {
@@ -38,12 +42,13 @@ pub enum EnrolError {
 }
 
 /// Determines and persists this pod's node ID. Polls the other pods until this pod can safely bootstrap or join a
-/// cluster.
+/// cluster. `restore` applies only if this pod bootstraps one.
 pub async fn enrol(
     topology: &Topology,
     data_directory: &Path,
     http_address: SocketAddr,
     options: &ClientOptions,
+    restore: Option<Restore>,
 ) -> Result<Enrolment, EnrolError> {
     let mut own = Enrolment::read(data_directory)?;
     if let Some(started) = own.filter(|own| own.phase == Phase::Started) {
@@ -53,14 +58,23 @@ pub async fn enrol(
         .await
         .map_err(|source| EnrolError::Listen { address: http_address, source })?;
     loop {
-        let phase = own.map(|own| own.phase);
+        let (phase, backup_id) = (own.map(|own| own.phase), restored_backup(data_directory)?);
         let answers = probe_peers(topology).await;
-        match decide(phase, topology.ordinal, topology.bootstrap_nodes, &answers) {
+        let decision = decide(phase, topology.ordinal, topology.bootstrap_nodes, &answers);
+        match require_same_backup(decision, backup_id, &answers) {
             Decision::Bootstrap => {
                 let bootstrap_node = bootstrap_node(topology, Phase::Bootstrap);
-                bootstrap_node.write(data_directory)?;
+                if let Some(restore) = restore.clone() {
+                    server.set_status(None, None, "restoring a backup");
+                    let required = backup_of_peers(&answers);
+                    let restoring = tokio::task::spawn_blocking(move || restore.run(bootstrap_node, required));
+                    restoring.await.map_err(anyhow::Error::from)??;
+                } else {
+                    bootstrap_node.write(data_directory)?;
+                }
                 own = Some(bootstrap_node);
-                server.set_status(Some(Phase::Bootstrap), "ready to bootstrap a cluster");
+                let backup_id = restored_backup(data_directory)?;
+                server.set_status(Some(Phase::Bootstrap), backup_id, "ready to bootstrap a cluster");
                 continue;
             }
             Decision::Start => {
@@ -80,15 +94,16 @@ pub async fn enrol(
                     server.stop().await;
                     return Ok(joiner);
                 }
-                Err(error) => server.set_status(phase, &format!("waiting to join the cluster: {error}")),
+                Err(error) => server.set_status(phase, backup_id, &format!("waiting to join the cluster: {error}")),
             },
-            Decision::Wait(reason) => server.set_status(phase, &reason),
+            Decision::Wait(reason) => server.set_status(phase, backup_id, &reason),
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-fn bootstrap_node(topology: &Topology, phase: Phase) -> Enrolment {
+/// Returns the identity that this pod has if it is an initial member of the cluster.
+pub fn bootstrap_node(topology: &Topology, phase: Phase) -> Enrolment {
     Enrolment { node_id: u64::from(topology.ordinal) + 1, is_bootstrap_node: true, phase }
 }
 

@@ -19,11 +19,14 @@ use super::bootstrap::PeerPhase;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 const EMPTY: &str = "empty\n";
 const BOOTSTRAP: &str = "founding\n";
+/// The prefix of the backup ID that a restored pod reports in the bootstrap phase.
+const RESTORED: &str = "restored ";
 
 /// The bootstrap phase, and the reason why the pod is not ready.
 #[derive(Debug, Clone, Default)]
 struct Status {
     phase: Option<Phase>,
+    backup_id: Option<u64>,
     reason: String,
 }
 
@@ -46,7 +49,7 @@ impl StatusServer {
                 "/readyz",
                 get(async move || (StatusCode::SERVICE_UNAVAILABLE, format!("{}\n", ready.borrow().reason))),
             )
-            .route(ENROLMENT_PATH, get(async move || phase_text(enrolment.borrow().phase)));
+            .route(ENROLMENT_PATH, get(async move || phase_text(&enrolment.borrow())));
         let server = tokio::spawn(async move {
             if let Err(error) = axum::serve(listener, routes).await {
                 tracing::error!(%error, "the HTTP status server failed");
@@ -55,9 +58,9 @@ impl StatusServer {
         Ok(StatusServer { status, server })
     }
 
-    /// Sets the bootstrap phase that is reported to other pods. The caller must persist the phase first.
-    pub fn set_status(&self, phase: Option<Phase>, reason: &str) {
-        let status = Status { phase, reason: reason.to_owned() };
+    /// Sets the bootstrap phase and restored backup that are reported to other pods. Both must be durable first.
+    pub fn set_status(&self, phase: Option<Phase>, backup_id: Option<u64>, reason: &str) {
+        let status = Status { phase, backup_id, reason: reason.to_owned() };
         let before = self.status.send_replace(status);
         if before.reason != reason {
             tracing::info!("{reason}");
@@ -77,20 +80,24 @@ impl Drop for StatusServer {
     }
 }
 
-fn phase_text(phase: Option<Phase>) -> &'static str {
-    match phase {
-        None => EMPTY,
-        Some(Phase::Bootstrap) => BOOTSTRAP,
-        Some(Phase::Started) => ENROLMENT_STARTED,
+fn phase_text(status: &Status) -> String {
+    match (status.phase, status.backup_id) {
+        (None, _) => EMPTY.to_owned(),
+        (Some(Phase::Bootstrap), None) => BOOTSTRAP.to_owned(),
+        (Some(Phase::Bootstrap), Some(id)) => format!("{RESTORED}{id}\n"),
+        (Some(Phase::Started), _) => ENROLMENT_STARTED.to_owned(),
     }
 }
 
 /// Queries another pod's bootstrap phase. Returns `None` if the pod does not send a valid response.
 pub async fn probe(http_address: &str) -> Option<PeerPhase> {
-    match dwell_local_cluster::http_get(http_address, ENROLMENT_PATH, ANSWER_TIMEOUT).await {
+    match http_get(http_address, ENROLMENT_PATH).await {
         Ok((200, body)) if body == EMPTY => Some(PeerPhase::Empty),
         Ok((200, body)) if body == BOOTSTRAP => Some(PeerPhase::Bootstrap),
         Ok((200, body)) if body == ENROLMENT_STARTED => Some(PeerPhase::Started),
+        Ok((200, body)) if body.starts_with(RESTORED) => {
+            body[RESTORED.len()..].trim().parse().ok().map(PeerPhase::Restored)
+        }
         Ok((code, body)) => {
             tracing::debug!(http_address, code, body, "unexpected response to a pod probe");
             None
@@ -100,6 +107,16 @@ pub async fn probe(http_address: &str) -> Option<PeerPhase> {
             None
         }
     }
+}
+
+/// Returns whether a pod passes its readiness check.
+pub async fn is_ready(http_address: &str) -> bool {
+    matches!(http_get(http_address, "/readyz").await, Ok((200, _)))
+}
+
+async fn http_get(http_address: &str, path: &str) -> Result<(u16, String), String> {
+    let discovered = dwell_transport::discovered_address(http_address).map(|address| address.to_string());
+    dwell_local_cluster::http_get(discovered.as_deref().unwrap_or(http_address), path, ANSWER_TIMEOUT).await
 }
 
 #[cfg(test)]
@@ -113,12 +130,13 @@ mod tests {
         let free = (std::net::Ipv4Addr::LOCALHOST, dwell_local_cluster::free_ports(1).unwrap()[0]).into();
         let server = StatusServer::listen(free).await.unwrap();
         let address = free.to_string();
-        for (phase, answer) in [
-            (None, PeerPhase::Empty),
-            (Some(Phase::Bootstrap), PeerPhase::Bootstrap),
-            (Some(Phase::Started), PeerPhase::Started),
+        for (phase, backup_id, answer) in [
+            (None, None, PeerPhase::Empty),
+            (Some(Phase::Bootstrap), None, PeerPhase::Bootstrap),
+            (Some(Phase::Bootstrap), Some(7), PeerPhase::Restored(7)),
+            (Some(Phase::Started), None, PeerPhase::Started),
         ] {
-            server.set_status(phase, "waiting for the pods [1]");
+            server.set_status(phase, backup_id, "waiting for the pods [1]");
             assert_eq!(probe(&address).await, Some(answer));
         }
         assert_eq!(dwell_local_cluster::http_get(&address, "/healthz", TIMEOUT).await.unwrap().0, 200);

@@ -25,7 +25,7 @@ const ATTEMPTS: u32 = 5;
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// Backs up all namespaces, or only the one selected with `--namespace`.
-pub(super) async fn create(global: &GlobalArguments, to: &Path, node: Option<u64>) -> anyhow::Result<Backup> {
+pub async fn create(global: &GlobalArguments, to: &Path, node: Option<u64>) -> anyhow::Result<Backup> {
     let (client, folder) = (global.client()?, BackupFolder::create(to)?);
     if let Some(name) = global.named_namespace() {
         let writer = receive(&client, &folder, node).await?;

@@ -6,7 +6,8 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
-use rcgen::{BasicConstraints, CertificateParams, DistinguishedName, DnType, IsCa, Issuer, KeyPair};
+
+use crate::credentials::{Authority, generate_password};
 
 /// The host names and addresses that the node certificate is valid for.
 const HOSTS: [&str; 3] = ["127.0.0.1", "::1", "localhost"];
@@ -35,17 +36,12 @@ impl Certificates {
         if files.authority.exists() {
             return Ok(files);
         }
-        let mut parameters = named("dwell dev authority", &[])?;
-        parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        let authority_key = KeyPair::generate()?;
-        let authority = parameters.self_signed(&authority_key)?;
-        let key = KeyPair::generate()?;
-        let node = named("dwell dev", &HOSTS)?;
-        let certificate = node.signed_by(&key, &Issuer::new(parameters, authority_key))?;
+        let authority = Authority::generate("dwell dev authority")?;
+        let node = authority.issue_node("dwell dev", HOSTS.map(str::to_owned).into())?;
         std::fs::create_dir_all(&directory).with_context(|| directory.display().to_string())?;
-        write_private(&files.key, &key.serialize_pem())?;
-        write_private(&files.certificate, &certificate.pem())?;
-        write_private(&files.authority, &authority.pem())?;
+        write_private(&files.key, &node.key)?;
+        write_private(&files.certificate, &node.certificate)?;
+        write_private(&files.authority, &authority.0.certificate)?;
         Ok(files)
     }
 
@@ -62,18 +58,11 @@ impl Certificates {
     }
 }
 
-fn named(name: &str, hosts: &[&str]) -> anyhow::Result<CertificateParams> {
-    let mut parameters = CertificateParams::new(hosts.iter().map(|host| (*host).to_owned()).collect::<Vec<_>>())?;
-    parameters.distinguished_name = DistinguishedName::new();
-    parameters.distinguished_name.push(DnType::CommonName, name);
-    Ok(parameters)
-}
-
 /// Returns the path of the administrator's password file in `directory`. Generates the file if it does not exist.
 pub(super) fn password_file(directory: &Path) -> anyhow::Result<PathBuf> {
     let file = directory.join("admin-password");
     if !file.exists() {
-        write_private(&file, &format!("{:032x}\n", rand::random::<u128>()))?;
+        write_private(&file, &format!("{}\n", generate_password()))?;
     }
     Ok(file)
 }

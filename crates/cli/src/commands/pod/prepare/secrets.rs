@@ -1,0 +1,279 @@
+//! Creates the Secrets for the administrator's password and the certificates.
+//!
+//! # Correctness
+//!
+//! Several Jobs may run at once. Every write is conditional on the state that was read, and the CA is written before
+//! the certificates that it signed. A Job that loses a race discards the rest of its plan and reads the Secrets again.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anyhow::{Context as _, bail, ensure};
+use clap::Args;
+use k8s_openapi::ByteString;
+use k8s_openapi::api::core::v1::Secret;
+use kube::ResourceExt as _;
+use kube::api::{Api, PostParams};
+
+use super::certificate::{Summary, inspect, normalize_host};
+use crate::credentials::{Authority, Identity, generate_password};
+
+const AUTHORITY: &str = "ca.crt";
+const CERTIFICATE: &str = "tls.crt";
+const KEY: &str = "tls.key";
+const NODE_COMMON_NAME: &str = "dwell-node";
+const MANAGER_LABEL: &str = "app.kubernetes.io/managed-by";
+const MANAGER: &str = "dwell";
+const ATTEMPTS: u32 = 20;
+
+/// The Secrets that `dwell pod prepare` generates.
+#[derive(Debug, Args)]
+pub struct SecretArguments {
+    /// Secret to create with a random password, unless it exists
+    #[arg(long, value_name = "NAME")]
+    password_secret: Option<String>,
+    /// Key of the password in --password-secret
+    #[arg(long, value_name = "KEY", default_value = "password")]
+    password_key: String,
+    /// Secret to create with a certificate authority, unless it exists
+    #[arg(long, value_name = "NAME", requires = "tls_secret")]
+    ca_secret: Option<String>,
+    /// Secret for the node certificate, which is reissued if it lacks a name
+    #[arg(long, value_name = "NAME", requires = "ca_secret", requires = "tls_names")]
+    tls_secret: Option<String>,
+    /// DNS name or IP address for the node certificate (repeatable)
+    #[arg(long = "tls-name", value_name = "HOST", requires = "tls_secret")]
+    tls_names: Vec<String>,
+    /// User to issue a client certificate for, and the Secret to store it in (repeatable)
+    #[arg(long = "client-certificate", value_name = "USER=SECRET", value_parser = parse_client, requires = "ca_secret")]
+    clients: Vec<(String, String)>,
+}
+
+fn parse_client(text: &str) -> Result<(String, String), &'static str> {
+    let parts = text.rsplit_once('=').filter(|(user, secret)| !user.is_empty() && !secret.is_empty());
+    parts.map(|(user, secret)| (user.to_owned(), secret.to_owned())).ok_or("expected USER=SECRET")
+}
+
+type Secrets = BTreeMap<String, Secret>;
+
+/// Creates or updates the Secrets, and returns the names of those that it wrote.
+pub async fn reconcile(client: &kube::Client, wanted: &SecretArguments) -> anyhow::Result<Vec<String>> {
+    let api: Api<Secret> = Api::default_namespaced(client.clone());
+    let (parameters, mut written) = (PostParams::default(), Vec::new());
+    'attempt: for _ in 0..ATTEMPTS {
+        for secret in plan(wanted, &read(&api, wanted).await?)? {
+            let name = secret.name_any();
+            let outcome = match secret.metadata.resource_version {
+                Some(_) => api.replace(&name, &parameters, &secret).await,
+                None => api.create(&parameters, &secret).await,
+            };
+            match outcome {
+                Ok(_) => written.push(name),
+                Err(kube::Error::Api(status)) if status.is_conflict() || status.is_already_exists() => {
+                    continue 'attempt;
+                }
+                Err(error) => return Err(error).context(format!("cannot write Secret {name}")),
+            }
+        }
+        return Ok(written);
+    }
+    bail!("another process changed the Secrets during each of {ATTEMPTS} attempts; try again")
+}
+
+/// Reads the Secrets in the reverse order of their creation, so that a new certificate is never seen without its CA.
+async fn read(api: &Api<Secret>, wanted: &SecretArguments) -> anyhow::Result<Secrets> {
+    let mut names: Vec<&String> = wanted.clients.iter().map(|(_, secret)| secret).collect();
+    names.extend([&wanted.tls_secret, &wanted.ca_secret, &wanted.password_secret].into_iter().flatten());
+    let mut found = Secrets::new();
+    for name in names {
+        let secret = api.get_opt(name).await.with_context(|| format!("cannot read Secret {name}"))?;
+        found.extend(secret.map(|secret| (name.clone(), secret)));
+    }
+    Ok(found)
+}
+
+/// Returns the Secrets to write, in order.
+fn plan(wanted: &SecretArguments, existing: &Secrets) -> anyhow::Result<Vec<Secret>> {
+    let mut plan = Plan { existing, writes: Vec::new() };
+    if let Some(name) = &wanted.password_secret {
+        plan.password(name, &wanted.password_key)?;
+    }
+    if let (Some(ca_secret), Some(tls_secret)) = (&wanted.ca_secret, &wanted.tls_secret) {
+        let authority = plan.authority(ca_secret)?;
+        let trusted = plan.node(tls_secret, &wanted.tls_names, &authority)?;
+        for (user, name) in &wanted.clients {
+            plan.client(name, user, &authority, &trusted)?;
+        }
+    }
+    Ok(plan.writes)
+}
+
+struct Plan<'a> {
+    existing: &'a Secrets,
+    writes: Vec<Secret>,
+}
+
+impl Plan<'_> {
+    fn password(&mut self, name: &str, key: &str) -> anyhow::Result<()> {
+        if let Some(secret) = self.existing.get(name) {
+            return field(secret, key).map(drop);
+        }
+        self.write(name, "Opaque", vec![(key, generate_password())]);
+        Ok(())
+    }
+
+    fn authority(&mut self, name: &str) -> anyhow::Result<Authority> {
+        if let Some(secret) = self.existing.get(name) {
+            return Ok(Authority(Identity { certificate: field(secret, CERTIFICATE)?, key: field(secret, KEY)? }));
+        }
+        let authority = Authority::generate(name)?;
+        self.write_identity(name, &authority.0, None);
+        Ok(authority)
+    }
+
+    /// Plans the node certificate, and returns the CA certificates that clients need to verify it.
+    fn node(&mut self, name: &str, hosts: &[String], authority: &Authority) -> anyhow::Result<String> {
+        let mut hosts: BTreeSet<String> = hosts.iter().map(|host| normalize_host(host)).collect();
+        let mut trusted = authority.0.certificate.clone();
+        if let Some(secret) = self.existing.get(name) {
+            trusted = field(secret, AUTHORITY)?;
+            let current = summarize(secret, authority)?;
+            let missing: Vec<String> = hosts.difference(&current.hosts).cloned().collect();
+            if missing.is_empty() {
+                return Ok(trusted);
+            }
+            ensure!(
+                current.is_signed_by_authority,
+                "cannot add {} to the certificate in Secret {name}, because the key of its CA is not available \
+                 (v0.1.0 did not store it). Remove the names from `tls.extraNames`, or switch to a new CA: delete the \
+                 Secret, upgrade again, and give clients the new {AUTHORITY}",
+                missing.join(", ")
+            );
+            // Clients may still use the names of an earlier revision.
+            hosts.extend(current.hosts);
+        }
+        let identity = authority.issue_node(NODE_COMMON_NAME, hosts.into_iter().collect())?;
+        self.write_identity(name, &identity, Some(&trusted));
+        Ok(trusted)
+    }
+
+    fn client(&mut self, name: &str, user: &str, authority: &Authority, trusted: &str) -> anyhow::Result<()> {
+        if let Some(secret) = self.existing.get(name) {
+            let current = summarize(secret, authority)?;
+            let is_valid = current.is_signed_by_authority && current.common_name.as_deref() == Some(user);
+            if is_valid && field(secret, AUTHORITY)? == trusted {
+                return Ok(());
+            }
+            ensure!(
+                secret.labels().get(MANAGER_LABEL).is_some_and(|manager| manager == MANAGER),
+                "Secret {name} was not created by Dwell; delete it, or remove `{user}` from `tls.clientUsers`"
+            );
+        }
+        self.write_identity(name, &authority.issue_client(user)?, Some(trusted));
+        Ok(())
+    }
+
+    fn write_identity(&mut self, name: &str, identity: &Identity, trusted: Option<&str>) {
+        let mut fields = vec![(CERTIFICATE, identity.certificate.clone()), (KEY, identity.key.clone())];
+        fields.extend(trusted.map(|trusted| (AUTHORITY, trusted.to_owned())));
+        self.write(name, "kubernetes.io/tls", fields);
+    }
+
+    fn write(&mut self, name: &str, kind: &str, fields: Vec<(&str, String)>) {
+        let mut secret = self.existing.get(name).cloned().unwrap_or_else(|| empty_secret(name, kind));
+        let fields = fields.into_iter().map(|(key, value)| (key.to_owned(), ByteString(value.into_bytes())));
+        secret.data.get_or_insert_default().extend(fields);
+        self.writes.push(secret);
+    }
+}
+
+fn empty_secret(name: &str, kind: &str) -> Secret {
+    let mut secret = Secret { type_: Some(kind.to_owned()), ..Secret::default() };
+    secret.metadata.name = Some(name.to_owned());
+    secret.labels_mut().insert(MANAGER_LABEL.to_owned(), MANAGER.to_owned());
+    // An upgrade from v0.1.0 would otherwise delete a Secret that has the name of one in the old release.
+    secret.annotations_mut().insert("helm.sh/resource-policy".to_owned(), "keep".to_owned());
+    secret
+}
+
+fn field(secret: &Secret, key: &str) -> anyhow::Result<String> {
+    let value = secret.data.as_ref().and_then(|data| data.get(key));
+    let value = value.with_context(|| format!("Secret {} has no key `{key}`; add the key", secret.name_any()))?;
+    Ok(String::from_utf8_lossy(&value.0).into_owned())
+}
+
+fn summarize(secret: &Secret, authority: &Authority) -> anyhow::Result<Summary> {
+    inspect(&field(secret, CERTIFICATE)?, &authority.0.certificate).with_context(|| {
+        format!("{CERTIFICATE} in Secret {} or in the CA's Secret is not a PEM certificate", secret.name_any())
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Applies at most `limit` planned writes, and returns the names of the written Secrets.
+    fn apply(stored: &mut Secrets, hosts: &[&str], limit: usize) -> anyhow::Result<Vec<String>> {
+        let wanted = SecretArguments {
+            password_secret: Some("admin".into()),
+            password_key: "password".into(),
+            ca_secret: Some("ca".into()),
+            tls_secret: Some("tls".into()),
+            tls_names: hosts.iter().map(|host| (*host).to_owned()).collect(),
+            clients: vec![("keda".into(), "client".into())],
+        };
+        let mut writes = plan(&wanted, stored)?;
+        writes.truncate(limit);
+        stored.extend(writes.iter().map(|secret| (secret.name_any(), secret.clone())));
+        Ok(writes.iter().map(Secret::name_any).collect())
+    }
+
+    fn prepare(stored: &mut Secrets, hosts: &[&str]) -> Vec<String> {
+        apply(stored, hosts, usize::MAX).unwrap()
+    }
+
+    fn summary(stored: &Secrets, name: &str) -> Summary {
+        inspect(&field(&stored[name], CERTIFICATE).unwrap(), &field(&stored["ca"], CERTIFICATE).unwrap()).unwrap()
+    }
+
+    #[test]
+    fn a_job_completes_the_work_of_another_without_changing_it() {
+        let hosts = ["Dwell", "*.peers", "127.0.0.1", "0::1"];
+        for done in 0..=4 {
+            let mut stored = Secrets::new();
+            let mut written = apply(&mut stored, &hosts, done).unwrap();
+            written.extend(prepare(&mut stored, &hosts));
+            assert_eq!(written, ["admin", "ca", "tls", "client"]);
+            assert!(summary(&stored, "tls").is_signed_by_authority);
+            let client = summary(&stored, "client");
+            assert!(client.is_signed_by_authority && client.hosts.is_empty());
+            assert_eq!(client.common_name.as_deref(), Some("keda"));
+        }
+    }
+
+    #[test]
+    fn a_new_name_reissues_only_the_node_certificate() {
+        let mut stored = Secrets::new();
+        prepare(&mut stored, &["a"]);
+        assert_eq!(prepare(&mut stored, &["b"]), ["tls"]);
+        assert!(prepare(&mut stored, &["a", "b"]).is_empty());
+        assert!(summary(&stored, "tls").is_signed_by_authority);
+    }
+
+    #[test]
+    fn a_node_certificate_without_its_ca_key_is_kept_until_it_is_deleted() {
+        let mut stored = Secrets::new();
+        prepare(&mut stored, &["a"]);
+        stored.remove("ca");
+        assert_eq!(prepare(&mut stored, &["a"]), ["ca", "client"]);
+        assert_eq!(field(&stored["client"], AUTHORITY).unwrap(), field(&stored["tls"], AUTHORITY).unwrap());
+        assert!(apply(&mut stored, &["a", "b"], 0).unwrap_err().to_string().starts_with("cannot add b to"));
+        stored.remove("tls");
+        assert_eq!(prepare(&mut stored, &["a", "b"]), ["tls", "client"]);
+    }
+
+    #[test]
+    fn a_password_secret_without_the_key_is_an_error() {
+        let mut stored = Secrets::from([("admin".to_owned(), empty_secret("admin", "Opaque"))]);
+        assert!(apply(&mut stored, &["a"], 0).is_err());
+    }
+}

@@ -1,0 +1,317 @@
+//! Delays the termination of a pod until the cluster can do without it.
+//!
+//! Kubernetes runs the preStop hook whichever tool deletes a pod, and keeps the node running until the hook returns. One
+//! check therefore covers rollouts, rollbacks, scale-downs and manual deletions.
+//!
+//! # Concurrent deletions
+//!
+//! Terminating pods are ordered by the time of their deletion, and each treats its predecessors as already stopped. Two
+//! pods therefore never both stop in reliance on each other.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+use dwell_client::{Client, Member};
+use futures::future::join_all;
+use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::jiff::Timestamp;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::api::{StatefulSetApi, StatefulSetState, ordinal_of};
+use super::quorum::{Layout, NodeIds};
+use super::topology::HostTemplate;
+use super::{addresses, membership, status_server};
+use crate::arguments::GlobalArguments;
+
+/// The resolution of deletion timestamps. After this time, all of a pod's predecessors are visible in the API.
+const TIMESTAMP_RESOLUTION: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// The duration of an outage after which a pod restarts anyway. The restart may be the repair.
+const OUTAGE_TIMEOUT: Duration = Duration::from_secs(30);
+/// The time for which a hook waits for its first response from the Kubernetes API.
+const API_TIMEOUT: Duration = Duration::from_secs(30);
+/// The longest wait for other pods without access to the API. They may have been uninstalled.
+const WITHOUT_API_TIMEOUT: Duration = Duration::from_secs(300);
+/// The interval at which an unchanged event is repeated, because Kubernetes discards events after an hour.
+const EVENT_REPEAT_INTERVAL: Duration = Duration::from_secs(600);
+const EVENT_INTERVAL_MIN: Duration = Duration::from_secs(5);
+
+/// The reason why a pod's container is being stopped.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Cause {
+    /// The whole cluster is shutting down, the grace period is over, or the kubelet is restarting the container.
+    Unconditional,
+    /// The pod will be recreated.
+    Restart,
+    /// The StatefulSet is shrinking, and the pod will not be recreated.
+    ScaleDown,
+}
+
+/// The reason why the StatefulSet cannot be read.
+enum NoState {
+    /// The StatefulSet or the service account was deleted.
+    Uninstalled,
+    /// The pod has lost access to the API, as in a rollback to v0.1.0, whose chart has no Role.
+    NoAccess,
+}
+
+/// The observations that carry over from one check to the next.
+struct History {
+    /// The last time at which this pod was ready.
+    ready_at: Instant,
+    /// The last time at which the cluster had a leader.
+    leader_at: Instant,
+    /// The lowest ordinal whose drain this hook may have started.
+    drained_from: Option<u32>,
+}
+
+/// The preStop hook of one pod.
+pub struct Termination<'a> {
+    /// The client for the pod's StatefulSet.
+    pub api: StatefulSetApi,
+    /// The pod's ordinal.
+    pub ordinal: u32,
+    /// The template for pod host names.
+    pub hosts: HostTemplate,
+    /// The client port of every pod.
+    pub client_port: u16,
+    /// The HTTP port of every pod.
+    pub http_port: u16,
+    /// The credentials for the cluster.
+    pub global: &'a GlobalArguments,
+}
+
+impl Termination<'_> {
+    /// Returns once the node may stop, but not before `withdrawal` has passed.
+    ///
+    /// Every error is retried, because Kubernetes stops the node if the hook fails.
+    pub async fn wait(&self, withdrawal: Duration) {
+        sleep(withdrawal.max(TIMESTAMP_RESOLUTION)).await;
+        let state = timeout(API_TIMEOUT, self.state()).await.unwrap_or(Err(NoState::NoAccess));
+        if let Err(NoState::NoAccess) = self.wait_with_api(state).await {
+            let _ = timeout(WITHOUT_API_TIMEOUT, self.wait_without_api()).await;
+        }
+    }
+
+    async fn wait_with_api(&self, first: Result<StatefulSetState, NoState>) -> Result<(), NoState> {
+        let mut history = History { ready_at: Instant::now(), leader_at: Instant::now(), drained_from: None };
+        let (mut state, mut last_event) = (first?, None);
+        loop {
+            let outcome = match cause(&state, self.ordinal, Timestamp::now()) {
+                Cause::Unconditional => Ok(()),
+                Cause::Restart => self.check_restart(&state, &mut history).await,
+                Cause::ScaleDown => {
+                    let outcome = self.leave(&state).await;
+                    let drained_from = history.drained_from.into_iter().chain([state.replicas]).min();
+                    history = History { ready_at: Instant::now(), leader_at: Instant::now(), drained_from };
+                    outcome
+                }
+            };
+            let Err(reason) = outcome else { return Ok(()) };
+            self.report(&state, format!("{reason:#}"), &mut last_event).await;
+            sleep(POLL_INTERVAL).await;
+            state = self.state().await?;
+        }
+    }
+
+    /// Waits until all other pods are ready, or until the release turns out to be uninstalled.
+    async fn wait_without_api(&self) {
+        addresses::register([], &self.hosts);
+        while !self.are_others_ready().await.unwrap_or(false) {
+            if let Ok(Err(NoState::Uninstalled)) = timeout(POLL_INTERVAL, self.state()).await {
+                return;
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    async fn are_others_ready(&self) -> Result<bool, dwell_client::Error> {
+        let members = self.global.client()?.discover().await?.members;
+        let ordinals = members.iter().filter_map(|member| self.hosts.ordinal(&member.peer_address));
+        let others: Vec<u32> = ordinals.filter(|ordinal| *ordinal != self.ordinal).collect();
+        Ok(others.len() == self.ready_pods(others).await.len())
+    }
+
+    /// Reads the StatefulSet, and retries while the API is unavailable.
+    async fn state(&self) -> Result<StatefulSetState, NoState> {
+        loop {
+            match timeout(REQUEST_TIMEOUT, self.api.state()).await {
+                Ok(Ok(state)) => {
+                    addresses::register(&state.pods, &self.hosts);
+                    return Ok(state);
+                }
+                Ok(Err(kube::Error::Api(status))) if matches!(status.code, 401 | 404) => {
+                    return Err(NoState::Uninstalled);
+                }
+                Ok(Err(kube::Error::Api(status))) if status.code == 403 => return Err(NoState::NoAccess),
+                Ok(Err(_)) | Err(_) => sleep(POLL_INTERVAL).await,
+            }
+        }
+    }
+
+    /// Connects to the pods that stay, because a removed node serves no requests.
+    fn client(&self, state: &StatefulSetState) -> Result<Client, dwell_client::Error> {
+        let others = (0..state.replicas).filter(|ordinal| *ordinal != self.ordinal);
+        let ordinals = (self.ordinal < state.replicas).then_some(self.ordinal).into_iter().chain(others);
+        let seeds = ordinals.map(|ordinal| format!("{}:{}", self.hosts.host(ordinal), self.client_port));
+        Client::connect_with(seeds, self.global.streaming_options()?.retry_deadline(REQUEST_TIMEOUT))
+    }
+
+    async fn check_restart(&self, state: &StatefulSetState, history: &mut History) -> anyhow::Result<()> {
+        let client = self.client(state)?;
+        let layout = Layout::read(&client).await;
+        let mut ready = self.ready_pods(outlasting(state, self.ordinal)).await;
+        if ready.contains(&self.ordinal) {
+            history.ready_at = Instant::now();
+        }
+        let has_failed = history.ready_at.elapsed() >= OUTAGE_TIMEOUT;
+        if has_failed {
+            // No predecessor relies on a failed pod, and one may be waiting for its repair.
+            ready = self.ready_pods(state.pods.iter().filter_map(ordinal_of).collect()).await;
+        }
+        let layout = match layout {
+            Ok(layout) => layout,
+            // A v0.1.0 leader does not accept the node identity.
+            Err(dwell_client::Error::Unauthenticated(_)) if ready.len() >= state.replicas as usize => return Ok(()),
+            Err(_) if has_failed && history.leader_at.elapsed() >= OUTAGE_TIMEOUT => return Ok(()),
+            Err(error) => return Err(error).context("cannot read the cluster's membership"),
+        };
+        history.leader_at = Instant::now();
+        let returning = history.drained_from.unwrap_or(state.replicas)..state.replicas;
+        for member in returning.filter_map(|ordinal| self.member(&layout, ordinal)) {
+            client.cancel_drain(member.node_id).await.context("cannot cancel the drain of an undone scale-down")?;
+        }
+        history.drained_from = None;
+        let Some(own) = self.member(&layout, self.ordinal) else { return Ok(()) };
+        let available = self.available(&client, &layout, &ready).await;
+        layout.check_stop(own.node_id, &available).with_context(|| {
+            let missing = layout.members.iter().filter(|member| !available.contains(&member.node_id));
+            let missing: Vec<_> = missing.map(|member| dwell_transport::host_of(&member.peer_address)).collect();
+            format!("waiting for {} to be ready", missing.join(", "))
+        })
+    }
+
+    /// Drains and removes all departing members, including those whose pods are down and so run no hook.
+    async fn leave(&self, state: &StatefulSetState) -> anyhow::Result<()> {
+        let client = self.client(state)?;
+        let prune = membership::prune(&client, &self.hosts, state.replicas, self.global, |_| Ok(()));
+        let outcome = tokio::select! {
+            pruned = prune => pruned,
+            Err(changed) = self.watch_scale_down(state.replicas) => Err(changed),
+        };
+        outcome.with_context(|| format!("cannot scale down to {} pods yet", state.replicas))
+    }
+
+    /// Fails as soon as the desired number of pods differs from `replicas`, or the pod must stop regardless.
+    async fn watch_scale_down(&self, replicas: u32) -> anyhow::Result<std::convert::Infallible> {
+        loop {
+            sleep(POLL_INTERVAL).await;
+            let state = self.state().await.ok().filter(|state| state.replicas == replicas);
+            let cause = state.map(|state| cause(&state, self.ordinal, Timestamp::now()));
+            ensure!(cause == Some(Cause::ScaleDown), "the scale-down was changed or forced");
+        }
+    }
+
+    fn member<'a>(&self, layout: &'a Layout, ordinal: u32) -> Option<&'a Member> {
+        layout.members.iter().find(|member| self.hosts.ordinal(&member.peer_address) == Some(ordinal))
+    }
+
+    /// Probes the pods directly, because their Ready conditions lag by seconds, or by a minute if a machine has died.
+    async fn ready_pods(&self, ordinals: Vec<u32>) -> BTreeSet<u32> {
+        let probes = ordinals.into_iter().map(async |ordinal| {
+            let address = format!("{}:{}", self.hosts.host(ordinal), self.http_port);
+            status_server::is_ready(&address).await.then_some(ordinal)
+        });
+        join_all(probes).await.into_iter().flatten().collect()
+    }
+
+    /// Returns the members in `ready` pods, and the responsive members outside the StatefulSet.
+    async fn available(&self, client: &Client, layout: &Layout, ready: &BTreeSet<u32>) -> NodeIds {
+        let checks = layout.members.iter().map(async |member| {
+            let is_available = match self.hosts.ordinal(&member.peer_address) {
+                Some(ordinal) => ready.contains(&ordinal),
+                None => client.cluster_status(&member.client_address).await.is_ok(),
+            };
+            is_available.then_some(member.node_id)
+        });
+        join_all(checks).await.into_iter().flatten().collect()
+    }
+
+    /// Records `reason` as an event, because Kubernetes does not show the output of a running hook.
+    async fn report(&self, state: &StatefulSetState, reason: String, last: &mut Option<(String, Instant)>) {
+        let is_due = last.as_ref().is_none_or(|(reported, at)| {
+            at.elapsed() >= if *reported == reason { EVENT_REPEAT_INTERVAL } else { EVENT_INTERVAL_MIN }
+        });
+        if is_due
+            && let Some(pod) = state.pod(self.ordinal)
+            && let Ok(Ok(())) = timeout(REQUEST_TIMEOUT, self.api.warn(pod, "TerminationDelayed", &reason)).await
+        {
+            *last = Some((reason, Instant::now()));
+        }
+    }
+}
+
+fn cause(state: &StatefulSetState, ordinal: u32, now: Timestamp) -> Cause {
+    // The kubelet does not interrupt a running hook when a second deletion shortens the grace period.
+    let deadline = state.pod(ordinal).and_then(|pod| pod.metadata.deletion_timestamp.as_ref());
+    if state.replicas == 0 || deadline.is_none_or(|deadline| deadline.0 <= now) {
+        Cause::Unconditional
+    } else if ordinal < state.replicas {
+        Cause::Restart
+    } else {
+        Cause::ScaleDown
+    }
+}
+
+/// Returns a terminating pod's sort key. Higher ordinals win a tie, so that a scale-down precedes a rollout.
+fn deletion_order(pod: &Pod) -> Option<(i64, Reverse<u32>)> {
+    // The deletion timestamp is the end of the grace period.
+    let deadline = pod.metadata.deletion_timestamp.as_ref()?.0.as_second();
+    Some((deadline - pod.metadata.deletion_grace_period_seconds.unwrap_or(0), Reverse(ordinal_of(pod)?)))
+}
+
+/// Returns the ordinals of the pods that do not precede the pod `ordinal`, including that pod itself.
+fn outlasting(state: &StatefulSetState, ordinal: u32) -> Vec<u32> {
+    let own = state.pod(ordinal).and_then(deletion_order);
+    let outlasts = |pod: &&Pod| deletion_order(pod).is_none_or(|order| Some(order) >= own);
+    state.pods.iter().filter(outlasts).filter_map(ordinal_of).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+
+    use super::*;
+
+    /// Builds a state with one pod per deletion time. The pods have different grace periods.
+    fn state(replicas: u32, deleted_at: &[Option<i64>]) -> StatefulSetState {
+        let pods = (0..).zip(deleted_at).map(|(ordinal, deleted_at): (i64, _)| {
+            let (mut pod, grace) = (Pod::default(), 60 * ordinal);
+            pod.metadata.name = Some(format!("dwell-{ordinal}"));
+            pod.metadata.deletion_grace_period_seconds = Some(grace);
+            pod.metadata.deletion_timestamp = deleted_at.map(|at| Time(Timestamp::from_second(at + grace).unwrap()));
+            pod
+        });
+        StatefulSetState { replicas, selector: Default::default(), pods: pods.collect() }
+    }
+
+    #[test]
+    fn only_a_deleted_pod_of_a_running_cluster_waits() {
+        let pods = [None, Some(1), Some(1)];
+        let causes = [0, 1, 2, 3].map(|ordinal| cause(&state(2, &pods), ordinal, Timestamp::UNIX_EPOCH));
+        assert_eq!(causes, [Cause::Unconditional, Cause::Restart, Cause::ScaleDown, Cause::Unconditional]);
+        assert_eq!(cause(&state(0, &pods), 2, Timestamp::UNIX_EPOCH), Cause::Unconditional);
+        assert_eq!(cause(&state(2, &pods), 2, Timestamp::MAX), Cause::Unconditional);
+    }
+
+    #[test]
+    fn no_two_terminating_pods_rely_on_each_other() {
+        let state = state(4, &[Some(7), Some(7), Some(8), None]);
+        assert_eq!(outlasting(&state, 1), [0, 1, 2, 3]);
+        assert_eq!(outlasting(&state, 0), [0, 2, 3]);
+        assert_eq!(outlasting(&state, 2), [2, 3]);
+    }
+}
