@@ -1,6 +1,5 @@
 """Render and validate the Helm chart offline. Used by the `make kube-*` targets.
 
-  check.py render OUT     write the chart's output for each values file to the directory OUT, as JSON
   check.py manifests      regenerate deploy/kubernetes/dwell.yaml
   check.py check          run all checks, including that the manifests are up to date
 
@@ -15,6 +14,7 @@ import re
 import subprocess
 import sys
 import tempfile
+import tomllib
 
 import jsonschema
 import kubernetes_validate
@@ -33,13 +33,21 @@ VERSIONS = ["1.27", "1.33", "1.37"]
 # Hand-written schemas for third-party custom resources. They cover only the fields that the chart uses.
 RESOURCES = json.loads((HERE / "resources.json").read_text())
 
+# Template functions and objects whose result depends on the cluster, the operation, the time or chance.
+NONDETERMINISTIC = re.compile(
+    r"\b(lookup|rand[A-Z]\w*|gen[A-Z]\w*|uuidv4|shuffle|now|bcrypt|htpasswd|encryptAES|getHostByName)\b"
+    r"|\.Release\.(IsInstall|IsUpgrade|Revision)|\.Capabilities"
+)
+# The volume types that the restricted Pod Security Standard allows.
+RESTRICTED_VOLUMES = {
+    "configMap", "csi", "downwardAPI", "emptyDir", "ephemeral", "persistentVolumeClaim", "projected", "secret",
+}
+
 MANIFESTS_HEAD = """\
 # A three-node cluster without Helm, generated from the chart by `make kube-manifests`.
 # Set your image, create the two referenced Secrets (see docs/operations/kubernetes.md), then run:
 #   kubectl apply --filename dwell.yaml
-# To scale up, raise `replicas`. Never change `--bootstrap-nodes`. Before scaling down, remove the surplus members:
-#   kubectl --namespace dwell exec dwell-0 -- /usr/local/bin/dwell pod prune --replicas COUNT \\
-#     --host 'dwell-{ordinal}.dwell-peers.dwell.svc.cluster.local'
+# To scale, change `replicas`. Never change `--bootstrap-nodes`.
 ---
 apiVersion: v1
 kind: Namespace
@@ -54,12 +62,11 @@ REFUSED = [
     ({"replicaCount": 0}, "replicaCount"),
     ({"replicas": 3}, "replicas"),
     ({"bootstrapNodes": 1}, "bootstrapNodes"),
-    ({"replicaCount": 1}, "bootstrapNodes"),
     ({"config": {"node_id": 7}}, "config.node_id"),
     ({"config": {"amqp_address": "0.0.0.0:5672"}}, "config.amqp_address"),
     ({"lifecycle": {"terminationGracePeriodSeconds": 20}}, "terminationGracePeriodSeconds"),
-    ({"config": {"stop_timeout_ms": 120000}}, "terminationGracePeriodSeconds"),
-    ({"config": {"shutdown_timeout_ms": 120000}}, "terminationGracePeriodSeconds"),
+    ({"config": {"stop_timeout_ms": 120000}, "lifecycle": {"terminationGracePeriodSeconds": 60}}, "at least 145"),
+    ({"config": {"shutdown_timeout_ms": 120000}, "lifecycle": {"terminationGracePeriodSeconds": 60}}, "at least 145"),
     ({"tls": {"enabled": False}}, "insecure: true"),
     ({"authentication": {"enabled": False}}, "insecure: true"),
     ({"insecure": True, "tls": {"enabled": False}}, "tls.enabled"),
@@ -80,8 +87,16 @@ REFUSED = [
         "issuer and audience are required",
     ),
     ({"config": {"authentication": True}}, "config.authentication"),
-    ({"clientEnv": [{"name": "DWELL_USER", "value": "x"}]}, "DWELL_PASSWORD"),
-    ({"clientEnv": [{"name": "DWELL_SERVER", "value": "x"}]}, "DWELL_SERVER"),
+    ({"config": {"peer_tls_ca_file": "/ca.crt"}}, "config.peer_tls_ca_file"),
+    ({"config": {"snapshot_log_entrys": 50}}, "snapshot_log_entrys"),
+    ({"config": {"snapshot_log_entries": "many"}}, "snapshot_log_entries"),
+    ({"config": {"snapshot_log_entries": 5}}, "snapshot_log_entries"),
+    ({"tls": {"existingSecret": "x", "extraNames": ["dwell.example.com"]}}, "tls.extraNames"),
+    ({"tls": {"clientUsers": ["Not a name"]}}, "clientUsers"),
+    ({"backup": {"keep": 0}}, "keep"),
+    ({"restore": {"backup": "x"}}, "restore.claim"),
+    # `helm upgrade --reuse-values` omits the defaults that v0.1.0 did not have.
+    ({"backup": None, "restore": None, "jobResources": None}, "--reset-then-reuse-values"),
     ({"probes": {"liveness": {"periodSeconds": 0}}}, "periodSeconds"),
     ({"persistence": {"size": "plenty"}}, "persistence"),
     ({"antiAffinity": "always"}, "antiAffinity"),
@@ -110,7 +125,7 @@ def rendered():
 
 def manifests():
     kept = []
-    # Reference existing Secrets, because generated ones would differ on every run.
+    # Reference existing Secrets, because the manifests omit the prepare Job.
     secrets = ["--set=tls.existingSecret=dwell-tls", "--set=tls.clientCertificates=false",
                "--set=authentication.passwordSecret.name=dwell-admin"]
     for line in template("--no-hooks", *secrets, namespace="dwell").splitlines():
@@ -147,8 +162,26 @@ def validate(document, findings, case):
 
 
 def pods(document):
-    if document["kind"] in ("StatefulSet", "Job"):
-        yield document["spec"]["template"]
+    match document["kind"]:
+        case "Pod":
+            yield document
+        case "StatefulSet" | "Job":
+            yield document["spec"]["template"]
+        case "CronJob":
+            yield document["spec"]["jobTemplate"]["spec"]["template"]
+
+
+def component(document):
+    return document["metadata"]["labels"].get("app.kubernetes.io/component")
+
+
+def settings(workload):
+    return tomllib.loads(workload["spec"]["template"]["metadata"]["annotations"]["dwell.toml"])
+
+
+def stateful_set(documents_of_case):
+    [server] = [document for document in documents_of_case if document["kind"] == "StatefulSet"]
+    return server
 
 
 def check_pod(pod, findings, where):
@@ -158,8 +191,16 @@ def check_pod(pod, findings, where):
     findings.expect(security.get("runAsNonRoot") is True and security.get("runAsUser", 0) > 0, f"{where} runs as root")
     findings.expect(security.get("seccompProfile") == {"type": "RuntimeDefault"}, f"{where} has no seccomp profile")
     findings.expect(spec.get("enableServiceLinks") is False, f"{where} must disable service links")
-    findings.expect(spec.get("automountServiceAccountToken") is False, f"{where} mounts a service account token")
-    for container in spec["containers"]:
+    uses_api = component(pod) in ("server", "prepare")
+    findings.expect(spec.get("automountServiceAccountToken") is uses_api, f"{where}: token mount must be {uses_api}")
+    findings.expect(not spec.keys() & {"hostNetwork", "hostPID", "hostIPC"}, f"{where} shares a host namespace")
+    for volume in spec.get("volumes", []):
+        findings.expect(volume.keys() & RESTRICTED_VOLUMES, f"{where}: volume {volume['name']} has a forbidden type")
+        if volume.get("secret", {}).get("secretName") == "dwell-ca":
+            keys = [item["key"] for item in volume["secret"].get("items", [])]
+            findings.expect(keys == ["tls.crt"], f"{where} mounts the CA's key")
+    for container in spec.get("initContainers", []) + spec["containers"]:
+        findings.expect(not any("hostPort" in port for port in container.get("ports", [])), f"{where} has a host port")
         security = container.get("securityContext", {})
         findings.expect(security.get("readOnlyRootFilesystem") is True, f"{where} has a writable root file system")
         findings.expect(security.get("allowPrivilegeEscalation") is False, f"{where} allows privilege escalation")
@@ -174,8 +215,7 @@ def check_pod(pod, findings, where):
         names = [variable["name"] for variable in container.get("env", [])]
         # Server-side apply rejects duplicate variables.
         findings.expect(len(names) == len(set(names)), f"{where} has duplicate environment variables: {names}")
-        # If both variables are set, the CLI uses the password file, even if it holds another user's password.
-        findings.expect(not {"DWELL_PASSWORD", "DWELL_PASSWORD_FILE"} <= set(names), f"{where} has two passwords")
+        findings.expect(not {"DWELL_PASSWORD", "DWELL_PASSWORD_FILE"} & set(names), f"{where} depends on a password")
 
 
 def seconds(duration):
@@ -183,7 +223,7 @@ def seconds(duration):
 
 
 def check_server(documents_of_case, findings, case):
-    [server] = [document for document in documents_of_case if document["kind"] == "StatefulSet"]
+    server = stateful_set(documents_of_case)
     spec = server["spec"]["template"]["spec"]
     [container] = spec["containers"]
     for probe in ("startupProbe", "readinessProbe", "livenessProbe"):
@@ -196,11 +236,14 @@ def check_server(documents_of_case, findings, case):
     grace = spec["terminationGracePeriodSeconds"]
     findings.expect(grace >= withdrawal + 30, f"{case}: grace period is {grace} s, need {withdrawal + 30} s")
     findings.expect(server["spec"]["podManagementPolicy"] == "Parallel", f"{case}: bootstrap nodes would wait for each other")
+    findings.expect("rollingUpdate" not in server["spec"]["updateStrategy"], f"{case}: old pods lose their revision")
+    for probe in ("startupProbe", "livenessProbe"):
+        findings.expect("terminationGracePeriodSeconds" in container[probe], f"{case}: {probe} has no grace period")
     labels = server["spec"]["template"]["metadata"]["labels"].items()
     names = {document["metadata"]["name"] for document in documents_of_case if document["kind"] == "Service"}
     findings.expect(server["spec"]["serviceName"] in names, f"{case}: missing Service {server['spec']['serviceName']}")
     job_labels = [pod["metadata"]["labels"] for document in documents_of_case for pod in pods(document)
-                  if document["kind"] == "Job"]
+                  if document is not server]
     for document in documents_of_case:
         selector = None
         if document["kind"] == "Service":
@@ -221,6 +264,65 @@ def check_server(documents_of_case, findings, case):
             findings.expect(selector.items() <= labels, f"{case}: {place(document)} does not select the pods")
             findings.expect(not any(selector.items() <= other.items() for other in job_labels),
                             f"{case}: {place(document)} selects the pods of a job")
+
+
+def check_prepare(documents_of_case, findings, case):
+    """Check that the prepare Job validates the servers' settings, and can run before anything else exists."""
+    hooks = {document["kind"]: document for document in documents_of_case if component(document) == "prepare"}
+    findings.expect(hooks.keys() == {"ServiceAccount", "Role", "RoleBinding", "Job"}, f"{case}: hooks: {list(hooks)}")
+    events = {hook["metadata"]["annotations"]["helm.sh/hook"] for hook in hooks.values()}
+    findings.expect(events == {"pre-install,pre-upgrade,pre-rollback"}, f"{case}: unexpected hook events: {events}")
+    spec = hooks["Job"]["spec"]["template"]["spec"]
+    findings.expect(spec["serviceAccountName"] == hooks["ServiceAccount"]["metadata"]["name"],
+                    f"{case}: the prepare Job does not use its own ServiceAccount")
+    findings.expect(all("downwardAPI" in volume for volume in spec["volumes"]),
+                    f"{case}: the prepare Job mounts an object that may not exist yet")
+    findings.expect(settings(hooks["Job"]) == settings(stateful_set(documents_of_case)),
+                    f"{case}: the prepare Job and the servers have different settings")
+    for rule in hooks["Role"]["rules"]:
+        if "secrets" in rule["resources"] and rule["verbs"] != ["create"]:
+            findings.expect(rule.get("resourceNames"), f"{case}: the prepare Job can access every Secret")
+    # A rollback would overwrite a Secret, and a change to a ConfigMap would reach old pods.
+    shared = [place(document) for document in documents_of_case if document["kind"] in ("Secret", "ConfigMap")]
+    findings.expect(not shared, f"{case}: the release must not own {shared}")
+
+
+def check_deterministic(findings):
+    """Check that the output depends only on the values, so that Helm, Argo CD and Flux apply the same objects."""
+    for path in CHART.rglob("*"):
+        findings.expect(not path.is_symlink(), f"{path.name} is a symbolic link, which makes Helm print a warning")
+    for path in (CHART / "templates").rglob("*.*"):
+        for action in re.findall(r"\{\{.*?\}\}", path.read_text(), re.DOTALL):
+            code = re.sub(r'"[^"]*"|/\*.*?\*/', "", action, flags=re.DOTALL)
+            findings.expect(not NONDETERMINISTIC.search(code), f"{path.name}: {action} is not deterministic")
+    for path in VALUES:
+        first = template("--values", path)
+        findings.expect(template("--values", path) == first, f"{path.name}: two renderings differ")
+        findings.expect(template("--values", path, "--is-upgrade") == first, f"{path.name}: install and upgrade differ")
+
+
+def check_reapply(findings):
+    """Check that no immutable spec changes under the same name, and that scaling does not restart the servers."""
+    before = {place(document): document for document in documents(template("--set=backup.enabled=true"))}
+    for change in ("replicaCount=5", "image.tag=next", "config.connections_max=50", "nodeSelector.pool=messaging"):
+        for document in documents(template(f"--set=backup.enabled=true,{change}")):
+            if document["kind"] in ("Job", "Pod") or change.startswith("replicaCount"):
+                old = before.get(place(document), document)
+                findings.expect(list(pods(old)) == list(pods(document)), f"{change} changes {place(document)}")
+
+
+def check_deprecated(findings):
+    """Check that the values of v0.1.0 are still accepted."""
+    values = "replicaCount=5,founders=5,prune.enabled=true,clientEnv[0].name=DWELL_USER,config.stop_timeout_ms=5000"
+    findings.expect("--bootstrap-nodes=5" in template("--set", values), "the deprecated value `founders` is ignored")
+
+
+def check_settings(findings):
+    """Check that settings keep their types in dwell.toml, and that null unsets one."""
+    config = {"snapshot_log_bytes": 2**32, "balance_leaders": False, "scrub_interval_ms": "1h", "otlp_endpoint": None}
+    found = settings(stateful_set(documents(template("--set-json", f"config={json.dumps(config)}"))))
+    for key, value in config.items():
+        findings.expect(repr(found.get(key)) == repr(value), f"config.{key} is rendered as {found.get(key)!r}")
 
 
 def check_rules(documents_of_case, findings, case):
@@ -333,6 +435,8 @@ def check():
     findings = Findings()
     cases = rendered()
     findings.expect(len(cases) >= 4, f"expected at least 4 values files, found {len(cases)}")
+    for case, documents_of_case in cases.items():
+        check_prepare(documents_of_case, findings, case)
     cases["manifests"] = documents(MANIFESTS.read_text())
     for path in VALUES:
         done = helm("lint", "--strict", CHART, "--values", path)
@@ -347,12 +451,14 @@ def check():
         check_rules(documents_of_case, findings, case)
         kinds = sorted(document["kind"] for document in documents_of_case)
         print(f"{case}: {len(kinds)} objects: {', '.join(kinds)}")
-    server = next(one for one in cases["default"] if one["kind"] == "StatefulSet")
+    server = stateful_set(cases["default"])
     check_itself(findings, server)
     check_container(findings, server)
     check_refusals(findings)
-    legacy = template("--set=replicaCount=5,founders=5")
-    findings.expect("--bootstrap-nodes=5" in legacy, "the deprecated value `founders` is ignored")
+    check_deterministic(findings)
+    check_reapply(findings)
+    check_deprecated(findings)
+    check_settings(findings)
     check_closed(findings)
     check_readme(findings)
     check_compose(findings)
@@ -364,11 +470,6 @@ def check():
 
 def main(arguments):
     match arguments:
-        case ["render", out]:
-            directory = pathlib.Path(out)
-            directory.mkdir(parents=True, exist_ok=True)
-            for name, documents_of_case in rendered().items():
-                (directory / f"{name}.json").write_text(json.dumps(documents_of_case, indent=1))
         case ["manifests"]:
             MANIFESTS.write_text(manifests())
         case ["check"]:

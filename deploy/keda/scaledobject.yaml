@@ -26,20 +26,19 @@ spec:
         leadTime: 3m
         activationMessages: "0"
         countLeased: "true"
-        # For TLS, uncomment these lines and the TriggerAuthentication below.
-        # enableTLS: "true"
-      # authenticationRef:
-      #   name: dwell
-# With TLS and authentication, create a kubernetes.io/tls Secret whose certificate has the common name `keda`, and add
-# the matching user:
-#   dwell user add keda --no-password --read 'renderings'
-# ---
-# apiVersion: keda.sh/v1alpha1
-# kind: TriggerAuthentication
-# metadata:
-#   name: dwell
-# spec:
-#   secretTargetRef:
-#     - { parameter: caCert, name: keda-certificate, key: ca.crt }
-#     - { parameter: tlsClientCert, name: keda-certificate, key: tls.crt }
-#     - { parameter: tlsClientKey, name: keda-certificate, key: tls.key }
+        # Without TLS, remove enableTLS, authenticationRef and the TriggerAuthentication.
+        enableTLS: "true"
+      authenticationRef:
+        name: dwell
+---
+# The Helm chart creates this Secret. Copy it if the workers run in another Kubernetes namespace, and add its user:
+#   dwell user add keda --no-password --read renderings
+apiVersion: keda.sh/v1alpha1
+kind: TriggerAuthentication
+metadata:
+  name: dwell
+spec:
+  secretTargetRef:
+    - { parameter: caCert, name: dwell-client-keda, key: ca.crt }
+    - { parameter: tlsClientCert, name: dwell-client-keda, key: tls.crt }
+    - { parameter: tlsClientKey, name: dwell-client-keda, key: tls.key }

@@ -1,9 +1,7 @@
 # A three-node cluster without Helm, generated from the chart by `make kube-manifests`.
 # Set your image, create the two referenced Secrets (see docs/operations/kubernetes.md), then run:
 #   kubectl apply --filename dwell.yaml
-# To scale up, raise `replicas`. Never change `--bootstrap-nodes`. Before scaling down, remove the surplus members:
-#   kubectl --namespace dwell exec dwell-0 -- /usr/local/bin/dwell pod prune --replicas COUNT \
-#     --host 'dwell-{ordinal}.dwell-peers.dwell.svc.cluster.local'
+# To scale, change `replicas`. Never change `--bootstrap-nodes`.
 ---
 apiVersion: v1
 kind: Namespace
@@ -43,6 +41,12 @@ spec:
         - port: client
       from:
         - podSelector: {}
+        - namespaceSelector:
+            matchLabels:
+              kubernetes.io/metadata.name: keda
+          podSelector:
+            matchLabels:
+              app: keda-operator
   egress:
     - to:
         - podSelector:
@@ -56,6 +60,14 @@ spec:
           protocol: UDP
         - port: 53
           protocol: TCP
+    # Allow access to the Kubernetes API server.
+    - ports:
+        - port: 443
+          protocol: TCP
+        - port: 6443
+          protocol: TCP
+        - port: 8443
+          protocol: TCP
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -68,6 +80,8 @@ metadata:
     app.kubernetes.io/version: "0.1.0"
 spec:
   maxUnavailable: 1
+  # Otherwise, two unready pods would block each other's eviction.
+  unhealthyPodEvictionPolicy: AlwaysAllow
   selector:
     matchLabels:
       app.kubernetes.io/name: dwell
@@ -85,8 +99,8 @@ metadata:
     app.kubernetes.io/version: "0.1.0"
 automountServiceAccountToken: false
 ---
-apiVersion: v1
-kind: ConfigMap
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
 metadata:
   name: dwell
   namespace: dwell
@@ -94,16 +108,38 @@ metadata:
     app.kubernetes.io/name: dwell
     app.kubernetes.io/instance: dwell
     app.kubernetes.io/version: "0.1.0"
-data:
-  dwell.toml: |
-    client_tls_certificate_file = "/etc/dwell/tls/tls.crt"
-    client_tls_key_file = "/etc/dwell/tls/tls.key"
-    peer_tls_certificate_file = "/etc/dwell/tls/tls.crt"
-    peer_tls_key_file = "/etc/dwell/tls/tls.key"
-    peer_tls_ca_file = "/etc/dwell/tls/ca.crt"
-    authentication = true
-    initial_user = "admin"
-    initial_password_file = "/etc/dwell/credentials/password"
+rules:
+  # A terminating pod reads the replica count to distinguish a scale-down from a restart.
+  - apiGroups: [apps]
+    resources: [statefulsets]
+    resourceNames: [dwell]
+    verbs: [get]
+  # Nodes read their peers' IP addresses from the API, because DNS caches return stale ones.
+  - apiGroups: [""]
+    resources: [pods]
+    verbs: [get, list, watch]
+  # A pod reports why its termination is delayed.
+  - apiGroups: [""]
+    resources: [events]
+    verbs: [create]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: dwell
+  namespace: dwell
+  labels:
+    app.kubernetes.io/name: dwell
+    app.kubernetes.io/instance: dwell
+    app.kubernetes.io/version: "0.1.0"
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: Role
+  name: dwell
+subjects:
+  - kind: ServiceAccount
+    name: dwell
+    namespace: dwell
 ---
 apiVersion: v1
 kind: Service
@@ -170,6 +206,7 @@ spec:
   # Pods must start together, because they wait for each other at bootstrap and after a full outage. Updates still
   # replace one pod at a time.
   podManagementPolicy: Parallel
+  # Leave `rollingUpdate` unset, so that a pod that is recreated during a stalled rollout keeps its old revision.
   updateStrategy:
     type: RollingUpdate
   # Keep the volumes, so that a returning pod reuses its data instead of copying everything from its peers.
@@ -184,17 +221,27 @@ spec:
   template:
     metadata:
       annotations:
-        checksum/config: 7add17f38824a98c0f3246947481dd7916c1f4b69e47a5c64fd97aac13abd7ea
+        dwell.toml: |
+          authentication = true
+          client_tls_certificate_file = "/etc/dwell/tls/tls.crt"
+          client_tls_key_file = "/etc/dwell/tls/tls.key"
+          initial_password_file = "/etc/dwell/credentials/password"
+          initial_user = "admin"
+          node_authentication = true
+          peer_tls_ca_file = "/etc/dwell/tls/ca.crt"
+          peer_tls_certificate_file = "/etc/dwell/tls/tls.crt"
+          peer_tls_key_file = "/etc/dwell/tls/tls.key"
       labels:
         app.kubernetes.io/name: dwell
         app.kubernetes.io/instance: dwell
         app.kubernetes.io/component: server
     spec:
       serviceAccountName: dwell
-      automountServiceAccountToken: false
+      automountServiceAccountToken: true
+      # The preStop hook delays termination for as long as the cluster depends on the pod.
+      terminationGracePeriodSeconds: 604800
       # Service links would inject DWELL_* variables, the prefix that Dwell uses for its settings.
       enableServiceLinks: false
-      terminationGracePeriodSeconds: 60
       securityContext:
         runAsNonRoot: true
         runAsUser: 65532
@@ -229,13 +276,18 @@ spec:
         - name: dwell
           image: "dwell:0.1.0"
           imagePullPolicy: IfNotPresent
-          # A node that fails prints the reason at the end of its log.
+          # A command that fails prints the reason at the end of its log.
           terminationMessagePolicy: FallbackToLogsOnError
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities:
+              drop: [ALL]
           command: [/usr/local/bin/dwell]
           args:
             - pod
             - run
-            - --config=/etc/dwell/dwell.toml
+            - --config=/etc/dwell/config/dwell.toml
             - --pod-name=$(POD_NAME)
             - --bootstrap-nodes=3
             - --host=dwell-{ordinal}.dwell-peers.dwell.svc.cluster.local
@@ -268,10 +320,6 @@ spec:
               value: /etc/dwell/tls/tls.crt
             - name: DWELL_TLS_KEY
               value: /etc/dwell/tls/tls.key
-            - name: DWELL_USER
-              value: "admin"
-            - name: DWELL_PASSWORD_FILE
-              value: /etc/dwell/credentials/password
           ports:
             - name: client
               containerPort: 7600
@@ -288,6 +336,7 @@ spec:
             periodSeconds: 2
             timeoutSeconds: 2
             failureThreshold: 900
+            terminationGracePeriodSeconds: 60
           # A node is ready for clients when it has a leader and has nearly caught up.
           readinessProbe:
             httpGet:
@@ -304,15 +353,16 @@ spec:
             periodSeconds: 15
             timeoutSeconds: 5
             failureThreshold: 3
+            terminationGracePeriodSeconds: 60
           lifecycle:
             preStop:
               exec:
-                command: [/usr/local/bin/dwell, pod, stop, "--wait=5s"]
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities:
-              drop: [ALL]
+                command:
+                  - /usr/local/bin/dwell
+                  - pod
+                  - stop
+                  - --host=dwell-{ordinal}.dwell-peers.dwell.svc.cluster.local
+                  - --wait=5s
           resources:
             limits:
               memory: 1536Mi
@@ -323,8 +373,7 @@ spec:
             - name: data
               mountPath: /var/lib/dwell
             - name: config
-              mountPath: /etc/dwell/dwell.toml
-              subPath: dwell.toml
+              mountPath: /etc/dwell/config
               readOnly: true
             - name: tls
               mountPath: /etc/dwell/tls
@@ -334,8 +383,11 @@ spec:
               readOnly: true
       volumes:
         - name: config
-          configMap:
-            name: dwell
+          downwardAPI:
+            items:
+              - path: dwell.toml
+                fieldRef:
+                  fieldPath: metadata.annotations['dwell.toml']
         - name: tls
           secret:
             secretName: dwell-tls

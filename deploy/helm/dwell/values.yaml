@@ -41,8 +41,29 @@ persistence:
   # The StorageClass for the data volumes. If empty, the cluster's default is used. Choose local disks or fast network
   # storage, because every publish waits for an fsync before it is confirmed.
   storageClass: ""
+  # An upgrade can raise the size if the StorageClass allows volume expansion.
   size: 20Gi
   annotations: {}
+
+backup:
+  # Create a CronJob that writes backups to a volume.
+  enabled: false
+  schedule: "17 2 * * *"
+  # Number of complete backups to keep.
+  keep: 7
+  # The PersistentVolumeClaim to write to. If empty, the chart creates NAME-backups and keeps it on uninstall.
+  existingClaim: ""
+  size: 50Gi
+  storageClass: ""
+  # Prefer ReadWriteMany if the StorageClass supports it, because a restore mounts the claim in all pods.
+  accessMode: ReadWriteOnce
+
+# Bootstrap a new cluster from a backup. An existing cluster is not affected.
+restore:
+  # The PersistentVolumeClaim that holds the backups. All pods mount it read-only.
+  claim: ""
+  # The backup's directory on the claim. If empty, the newest backup is used.
+  backup: ""
 
 resources:
   requests:
@@ -51,6 +72,14 @@ resources:
   limits:
     # A node sizes its caches and buffers from this limit. The default settings need at least 375Mi.
     memory: 1536Mi
+
+# Resources of the prepare, backup and test pods.
+jobResources:
+  requests:
+    cpu: 50m
+    memory: 64Mi
+  limits:
+    memory: 512Mi
 
 podDisruptionBudget:
   enabled: true
@@ -82,6 +111,11 @@ tls:
   # Name of a Secret with tls.crt, tls.key and ca.crt. If this is empty and cert-manager is disabled, the chart
   # generates a Secret with a CA certificate and one certificate for all pods, valid for ten years.
   existingSecret: ""
+  # Additional DNS names and IP addresses for a generated or cert-manager certificate, such as a load balancer's.
+  extraNames: []
+  # Users that get a client certificate in the Secret NAME-client-USER, if the chart generates the certificates. A
+  # certificate grants nothing until you add its user.
+  clientUsers: [keda]
   # Require client certificates signed by the same CA. Ignored if the chart generates the certificate.
   clientCertificates: true
   certManager:
@@ -96,10 +130,10 @@ tls:
 authentication:
   # Enable authentication and permissions. Requires tls.enabled.
   enabled: true
-  # Administrator to create if no users exist. The pods also authenticate as this user.
+  # Administrator to create if no users exist.
   initialUser: admin
   # The Secret that holds the initial user's password. If no Secret name is given, the chart generates a Secret with a
-  # random password. Update the Secret whenever you change the password.
+  # random password. The password is used only to create the user.
   passwordSecret:
     name: ""
     key: password
@@ -110,22 +144,28 @@ authentication:
     issuer: ""
     audience: ""
 
-# Additional environment variables for the commands that the pods run to join the cluster, transfer leadership and
-# remove members. Set DWELL_USER and DWELL_PASSWORD to run these commands as an existing administrator instead of the
-# initial user.
-clientEnv: []
-
 networkPolicy:
   enabled: true
-  # NetworkPolicy peers allowed to reach the client ports. Defaults to all pods in the release's namespace. An empty
-  # list allows no clients.
+  # NetworkPolicy peers allowed to reach the client ports. Defaults to all pods in the release's namespace and the
+  # KEDA operator. An empty list allows no clients.
   clients:
     - podSelector: {}
+    - namespaceSelector:
+        matchLabels:
+          kubernetes.io/metadata.name: keda
+      podSelector:
+        matchLabels:
+          app: keda-operator
   # NetworkPolicy peers allowed to scrape metrics. An empty list allows none.
   monitoring: []
   # NetworkPolicy peers that nodes may send traces to. They must include the collector at `config.otlp_endpoint`. An
   # empty list blocks trace export.
   collectors: []
+  # The Kubernetes API server, as listed by `kubectl --namespace default get endpointslice kubernetes`.
+  apiServer:
+    ports: [443, 6443, 8443]
+    # NetworkPolicy peers, usually an ipBlock. An empty list allows any destination on these ports.
+    peers: []
 
 metrics:
   serviceMonitor:
@@ -139,8 +179,9 @@ metrics:
 lifecycle:
   # How long a terminating pod keeps serving, to give Kubernetes time to remove it from the Service's endpoints.
   withdrawalSeconds: 5
-  # Must be at least the sum of withdrawalSeconds, the node's shutdown_timeout_ms, and 20 s for transferring leadership.
-  terminationGracePeriodSeconds: 60
+  # The longest time that a terminating pod keeps running while a majority depends on it or it is being drained (one
+  # week). A pod normally stops within seconds.
+  terminationGracePeriodSeconds: 604800
 
 probes:
   # Opening storage can be slow. A node has periodSeconds * failureThreshold (30 minutes) to start.
@@ -156,7 +197,3 @@ probes:
     periodSeconds: 15
     timeoutSeconds: 5
     failureThreshold: 3
-
-prune:
-  # When replicaCount decreases, run a Job before and after the upgrade to remove the surplus members.
-  enabled: true

@@ -1,6 +1,7 @@
 # Certificates from cert-manager, and monitoring with the Prometheus Operator.
 tls:
   enabled: true
+  extraNames: [dwell.example.com, 192.0.2.10]
   certManager:
     enabled: true
     issuerRef:

@@ -57,10 +57,21 @@ networkPolicy:
     - podSelector:
         matchLabels:
           uses-dwell: "true"
+  apiServer:
+    ports: [443]
+    peers:
+      - ipBlock:
+          cidr: 10.0.0.0/28
   collectors:
     - namespaceSelector:
         matchLabels:
           kubernetes.io/metadata.name: observability
 lifecycle:
   withdrawalSeconds: 10
-  terminationGracePeriodSeconds: 90
+tls:
+  extraNames: [dwell.example.com, 192.0.2.10]
+backup:
+  enabled: true
+  size: 1Ti
+  storageClass: shared
+  accessMode: ReadWriteMany

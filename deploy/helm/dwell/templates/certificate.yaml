@@ -19,6 +19,17 @@ spec:
     - {{ printf "%s.%s.svc" $service .Release.Namespace }}
     - {{ printf "%s.%s.svc.%s" $service .Release.Namespace .Values.clusterDomain }}
     - {{ printf "*.%s.%s.svc.%s" $peers .Release.Namespace .Values.clusterDomain | quote }}
+    {{- $addresses := list }}
+    {{- range .Values.tls.extraNames }}
+    {{- if regexMatch "^[0-9.]+$|:" . }}
+    {{- $addresses = append $addresses . }}
+    {{- else }}
+    - {{ quote . }}
+    {{- end }}
+    {{- end }}
+  {{- with $addresses }}
+  ipAddresses: {{ toJson . }}
+  {{- end }}
   # Each node acts as both a TLS server and a TLS client for its peers.
   usages: [server auth, client auth, digital signature]
   privateKey:

@@ -49,6 +49,16 @@ spec:
           protocol: UDP
         - port: 53
           protocol: TCP
+    # Allow access to the Kubernetes API server.
+    - ports:
+        {{- range .Values.networkPolicy.apiServer.ports }}
+        - port: {{ . }}
+          protocol: TCP
+        {{- end }}
+      {{- with .Values.networkPolicy.apiServer.peers }}
+      to:
+        {{- toYaml . | nindent 8 }}
+      {{- end }}
     {{- with .Values.networkPolicy.collectors }}
     # Allow trace export to the collector on any port.
     - to:

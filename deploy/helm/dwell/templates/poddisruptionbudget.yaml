@@ -8,6 +8,8 @@ metadata:
     {{- include "dwell.labels" . | nindent 4 }}
 spec:
   maxUnavailable: {{ .Values.podDisruptionBudget.maxUnavailable }}
+  # Otherwise, two unready pods would block each other's eviction.
+  unhealthyPodEvictionPolicy: AlwaysAllow
   selector:
     matchLabels:
       {{- include "dwell.selector" . | nindent 6 }}

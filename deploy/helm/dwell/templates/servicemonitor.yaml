@@ -24,6 +24,9 @@ spec:
       honorLabels: true
       interval: {{ .Values.metrics.serviceMonitor.interval }}
       relabelings:
+        # The default is the pod's IP address, which would start new series whenever a pod is replaced.
+        - sourceLabels: [__meta_kubernetes_pod_name]
+          targetLabel: instance
         # The alerts expect this job name, and group nodes by the `cluster` label.
         - targetLabel: job
           replacement: dwell

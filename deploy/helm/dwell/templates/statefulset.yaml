@@ -1,4 +1,6 @@
 {{- include "dwell.check" . -}}
+{{- /* A container that fails a probe may be hung, so it must not get the pod's long grace period. */ -}}
+{{- $restartSeconds := max 60 (include "dwell.shutdownSeconds" .) -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -12,6 +14,7 @@ spec:
   # Pods must start together, because they wait for each other at bootstrap and after a full outage. Updates still
   # replace one pod at a time.
   podManagementPolicy: Parallel
+  # Leave `rollingUpdate` unset, so that a pod that is recreated during a stalled rollout keeps its old revision.
   updateStrategy:
     type: RollingUpdate
   # Keep the volumes, so that a returning pod reuses its data instead of copying everything from its peers.
@@ -25,7 +28,7 @@ spec:
   template:
     metadata:
       annotations:
-        checksum/config: {{ include (print $.Template.BasePath "/configmap.yaml") . | sha256sum }}
+        {{- include "dwell.configAnnotation" . | nindent 8 }}
         {{- with .Values.podAnnotations }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
@@ -37,19 +40,13 @@ spec:
         {{- end }}
     spec:
       serviceAccountName: {{ include "dwell.serviceAccount" . }}
-      automountServiceAccountToken: false
-      # Service links would inject DWELL_* variables, the prefix that Dwell uses for its settings.
-      enableServiceLinks: false
-      terminationGracePeriodSeconds: {{ .Values.lifecycle.terminationGracePeriodSeconds }}
+      automountServiceAccountToken: true
+      # The preStop hook delays termination for as long as the cluster depends on the pod.
+      terminationGracePeriodSeconds: {{ int64 .Values.lifecycle.terminationGracePeriodSeconds }}
       {{- with .Values.priorityClassName }}
       priorityClassName: {{ . }}
       {{- end }}
-      {{- with .Values.imagePullSecrets }}
-      imagePullSecrets:
-        {{- toYaml . | nindent 8 }}
-      {{- end }}
-      securityContext:
-        {{- include "dwell.podSecurity" . | nindent 8 }}
+      {{- include "dwell.pod" . | nindent 6 }}
       {{- if ne .Values.antiAffinity "none" }}
       affinity:
         podAntiAffinity:
@@ -81,57 +78,25 @@ spec:
               app.kubernetes.io/component: server
         {{- end }}
       {{- end }}
-      {{- with .Values.nodeSelector }}
-      nodeSelector:
-        {{- toYaml . | nindent 8 }}
-      {{- end }}
-      {{- with .Values.tolerations }}
-      tolerations:
-        {{- toYaml . | nindent 8 }}
-      {{- end }}
       containers:
         - name: dwell
-          image: {{ include "dwell.image" . | quote }}
-          imagePullPolicy: {{ .Values.image.pullPolicy }}
-          # A node that fails prints the reason at the end of its log.
-          terminationMessagePolicy: FallbackToLogsOnError
-          command: [/usr/local/bin/dwell]
+          {{- include "dwell.container" . | nindent 10 }}
           args:
             - pod
             - run
-            - --config=/etc/dwell/dwell.toml
+            - --config=/etc/dwell/config/dwell.toml
             - --pod-name=$(POD_NAME)
             - --bootstrap-nodes={{ include "dwell.bootstrapNodes" . }}
             - --host={{ include "dwell.host" . }}
-          env:
-            - name: POD_NAME
-              valueFrom:
-                fieldRef:
-                  fieldPath: metadata.name
-            # The zone is empty unless Kubernetes copies the node's zone label to its pods.
-            - name: DWELL_ZONE
-              valueFrom:
-                fieldRef:
-                  fieldPath: metadata.labels['topology.kubernetes.io/zone']
-            - name: DWELL_DATA_DIR
-              value: /var/lib/dwell/data
-            - name: DWELL_CLIENT_ADDRESS
-              value: {{ printf "%s:7600" .Values.listenAddress | quote }}
-            {{- if .Values.amqp.enabled }}
-            - name: DWELL_AMQP_ADDRESS
-              value: {{ printf "%s:5672" .Values.listenAddress | quote }}
-            {{- else }}
-            - name: DWELL_AMQP_ENABLED
-              value: "false"
+            {{- if (.Values.restore).claim }}
+            - --restore-from=/backups{{ with (.Values.restore).backup }}/{{ . }}{{ end }}
             {{- end }}
-            - name: DWELL_PEER_ADDRESS
-              value: {{ printf "%s:7601" .Values.listenAddress | quote }}
-            - name: DWELL_HTTP_ADDRESS
-              value: {{ printf "%s:7602" .Values.listenAddress | quote }}
+          env:
+            {{- include "dwell.serverEnv" . | nindent 12 }}
             # Point CLI commands in this pod, including the preStop hook, at the local node.
             - name: DWELL_SERVER
               value: $(POD_NAME).{{ include "dwell.peers" . }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}:7600
-            {{- with include "dwell.clientEnv" . | trim }}
+            {{- with include "dwell.tlsEnv" . | trim }}
             {{- . | nindent 12 }}
             {{- end }}
             {{- with .Values.extraEnv }}
@@ -157,6 +122,7 @@ spec:
             periodSeconds: {{ .Values.probes.startup.periodSeconds }}
             timeoutSeconds: 2
             failureThreshold: {{ .Values.probes.startup.failureThreshold }}
+            terminationGracePeriodSeconds: {{ $restartSeconds }}
           # A node is ready for clients when it has a leader and has nearly caught up.
           readinessProbe:
             httpGet:
@@ -173,23 +139,41 @@ spec:
             periodSeconds: {{ .Values.probes.liveness.periodSeconds }}
             timeoutSeconds: {{ .Values.probes.liveness.timeoutSeconds }}
             failureThreshold: {{ .Values.probes.liveness.failureThreshold }}
+            terminationGracePeriodSeconds: {{ $restartSeconds }}
           lifecycle:
             preStop:
               exec:
-                command: [/usr/local/bin/dwell, pod, stop, "--wait={{ .Values.lifecycle.withdrawalSeconds }}s"]
-          securityContext:
-            {{- include "dwell.containerSecurity" . | nindent 12 }}
+                command:
+                  - /usr/local/bin/dwell
+                  - pod
+                  - stop
+                  - --host={{ include "dwell.host" . }}
+                  - --wait={{ .Values.lifecycle.withdrawalSeconds }}s
           resources:
             {{- toYaml .Values.resources | nindent 12 }}
           volumeMounts:
             - name: data
               mountPath: /var/lib/dwell
             - name: config
-              mountPath: /etc/dwell/dwell.toml
-              subPath: dwell.toml
+              mountPath: /etc/dwell/config
               readOnly: true
-            {{- with include "dwell.clientMounts" . | trim }}
+            {{- with include "dwell.tlsMount" . | trim }}
             {{- . | nindent 12 }}
+            {{- end }}
+            {{- if include "dwell.usesGeneratedClientCa" . }}
+            - name: generated-ca
+              mountPath: /etc/dwell/generated-ca
+              readOnly: true
+            {{- end }}
+            {{- if .Values.authentication.enabled }}
+            - name: credentials
+              mountPath: /etc/dwell/credentials
+              readOnly: true
+            {{- end }}
+            {{- if (.Values.restore).claim }}
+            - name: restore
+              mountPath: /backups
+              readOnly: true
             {{- end }}
             {{- if .Values.authentication.jwks.configMap }}
             - name: jwks
@@ -203,11 +187,33 @@ spec:
         {{- with .Values.extraVolumes }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
-        - name: config
-          configMap:
-            name: {{ include "dwell.fullname" . }}
-        {{- with include "dwell.clientVolumes" . | trim }}
+        {{- include "dwell.configVolume" . | nindent 8 }}
+        {{- with include "dwell.tlsVolume" . | trim }}
         {{- . | nindent 8 }}
+        {{- end }}
+        {{- if include "dwell.usesGeneratedClientCa" . }}
+        - name: generated-ca
+          secret:
+            secretName: {{ include "dwell.caSecret" . }}
+            # The servers must not get the CA's key.
+            items:
+              - key: tls.crt
+                path: ca.crt
+        {{- end }}
+        {{- if .Values.authentication.enabled }}
+        - name: credentials
+          secret:
+            secretName: {{ include "dwell.passwordSecret" . }}
+            defaultMode: 0440
+            items:
+              - key: {{ .Values.authentication.passwordSecret.key }}
+                path: password
+        {{- end }}
+        {{- with (.Values.restore).claim }}
+        - name: restore
+          persistentVolumeClaim:
+            claimName: {{ . | quote }}
+            readOnly: true
         {{- end }}
         {{- with .Values.authentication.jwks }}
         {{- if .configMap }}

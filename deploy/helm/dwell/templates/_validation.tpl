@@ -1,0 +1,41 @@
+{{/* Rejects invalid combinations of values at render time. The prepare Job runs the checks that need the cluster. */}}
+{{- define "dwell.check" -}}
+{{- if not .Values.backup -}}
+{{- fail "the chart's default values are missing; upgrade with --reset-then-reuse-values instead of --reuse-values" -}}
+{{- end -}}
+{{- if and (gt (int .Values.replicaCount) 1) (eq (int (include "dwell.bootstrapNodes" .)) 1) -}}
+{{- fail "bootstrapNodes is 1, but a cluster of several pods needs at least 3; a single bootstrap node that loses its data could form a second cluster while the others are unreachable" -}}
+{{- end -}}
+{{- $needed := include "dwell.shutdownSeconds" . -}}
+{{- if lt (int .Values.lifecycle.terminationGracePeriodSeconds) (int $needed) -}}
+{{- fail (printf "lifecycle.terminationGracePeriodSeconds must be at least %v to cover the leadership transfer (20 s), lifecycle.withdrawalSeconds and config.shutdown_timeout_ms" $needed) -}}
+{{- end -}}
+{{- if and (not .Values.insecure) (not (and .Values.tls.enabled .Values.authentication.enabled)) -}}
+{{- fail "disabling tls.enabled or authentication.enabled gives full access to anyone who can reach the ports; set `insecure: true` if the network is trusted" -}}
+{{- end -}}
+{{- if and .Values.tls.extraNames (not (or (include "dwell.makesCertificate" .) (and .Values.tls.enabled .Values.tls.certManager.enabled))) -}}
+{{- fail "tls.extraNames requires a generated or cert-manager certificate; with tls.existingSecret, add the names to that certificate" -}}
+{{- end -}}
+{{- if and (.Values.restore).backup (not (.Values.restore).claim) -}}
+{{- fail "restore.backup requires restore.claim" -}}
+{{- end -}}
+{{- if and .Values.authentication.enabled (not .Values.tls.enabled) -}}
+{{- fail "authentication.enabled requires tls.enabled, because passwords would otherwise be sent in plaintext" -}}
+{{- end -}}
+{{- with .Values.authentication.jwks -}}
+{{- if and .configMap (not $.Values.authentication.enabled) -}}
+{{- fail "authentication.jwks requires authentication.enabled" -}}
+{{- end -}}
+{{- if and (or .issuer .audience) (not .configMap) -}}
+{{- fail "authentication.jwks: issuer and audience require configMap" -}}
+{{- end -}}
+{{- if and .configMap (not (and .issuer .audience)) -}}
+{{- fail "authentication.jwks: issuer and audience are required when configMap is set" -}}
+{{- end -}}
+{{- end -}}
+{{- range $key := list "node_id" "data_dir" "client_address" "amqp_enabled" "amqp_address" "peer_address" "http_address" "members" "join" "authentication" "node_authentication" "initial_user" "initial_password_file" "jwks_file" "jwt_issuer" "jwt_audience" -}}
+{{- if hasKey $.Values.config $key -}}
+{{- fail (printf "config.%s is managed by the chart; remove it from your values" $key) -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}

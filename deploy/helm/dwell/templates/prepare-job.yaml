@@ -1,0 +1,82 @@
+{{- define "dwell.prepareSpec" -}}
+{{- $name := include "dwell.fullname" . -}}
+backoffLimit: 1
+activeDeadlineSeconds: 600
+ttlSecondsAfterFinished: 600
+template:
+  metadata:
+    annotations:
+      {{- include "dwell.configAnnotation" . | nindent 6 }}
+    labels:
+      {{- include "dwell.selector" . | nindent 6 }}
+      app.kubernetes.io/component: prepare
+  spec:
+    restartPolicy: Never
+    serviceAccountName: {{ $name }}-prepare
+    automountServiceAccountToken: true
+    {{- include "dwell.pod" . | nindent 4 }}
+    containers:
+      - name: prepare
+        {{- include "dwell.taskContainer" . | nindent 8 }}
+        args:
+          - pod
+          - prepare
+          - --config=/etc/dwell/config/dwell.toml
+          - --stateful-set={{ $name }}
+          - --replicas={{ .Values.replicaCount }}
+          - --bootstrap-nodes={{ include "dwell.bootstrapNodes" . }}
+          {{- with ((.Values.resources).limits).memory }}
+          - --memory-limit={{ kindIs "float64" . | ternary (int64 .) . }}
+          {{- end }}
+          {{- if .Values.persistence.enabled }}
+          - --volume-size={{ .Values.persistence.size }}
+          {{- end }}
+          {{- if include "dwell.makesPassword" . }}
+          - --password-secret={{ include "dwell.passwordSecret" . }}
+          - --password-key={{ .Values.authentication.passwordSecret.key }}
+          {{- end }}
+          {{- if include "dwell.makesCertificate" . }}
+          - --ca-secret={{ include "dwell.caSecret" . }}
+          - --tls-secret={{ include "dwell.tlsSecret" . }}
+          - --tls-name=localhost
+          - --tls-name=127.0.0.1
+          - --tls-name={{ $name }}
+          - --tls-name={{ $name }}.{{ .Release.Namespace }}.svc
+          - --tls-name={{ include "dwell.serviceHost" . }}
+          - --tls-name=*.{{ include "dwell.peers" . }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
+          {{- range .Values.tls.extraNames }}
+          - {{ printf "--tls-name=%s" . | quote }}
+          {{- end }}
+          {{- range .Values.tls.clientUsers }}
+          - --client-certificate={{ . }}={{ $name }}-client-{{ . }}
+          {{- end }}
+          {{- end }}
+        env:
+          {{- include "dwell.serverEnv" . | nindent 10 }}
+          {{- with .Values.extraEnv }}
+          {{- toYaml . | nindent 10 }}
+          {{- end }}
+        volumeMounts:
+          - name: config
+            mountPath: /etc/dwell/config
+            readOnly: true
+    volumes:
+      {{- include "dwell.configVolume" . | nindent 6 }}
+{{- end -}}
+
+{{- /* `kubectl apply` treats a hook as an ordinary Job, whose spec is immutable. Each spec therefore has its own name. */ -}}
+{{- $spec := include "dwell.prepareSpec" . -}}
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: {{ include "dwell.fullname" . }}-prepare-{{ sha256sum $spec | trunc 8 }}
+  namespace: {{ .Release.Namespace }}
+  labels:
+    {{- include "dwell.labels" . | nindent 4 }}
+    app.kubernetes.io/component: prepare
+  annotations:
+    helm.sh/hook: pre-install,pre-upgrade,pre-rollback
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+    helm.sh/hook-output-log-policy: hook-failed
+spec:
+  {{- $spec | nindent 2 }}

@@ -1,0 +1,37 @@
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: {{ include "dwell.fullname" . }}
+  namespace: {{ .Release.Namespace }}
+  labels:
+    {{- include "dwell.labels" . | nindent 4 }}
+rules:
+  # A terminating pod reads the replica count to distinguish a scale-down from a restart.
+  - apiGroups: [apps]
+    resources: [statefulsets]
+    resourceNames: [{{ include "dwell.fullname" . }}]
+    verbs: [get]
+  # Nodes read their peers' IP addresses from the API, because DNS caches return stale ones.
+  - apiGroups: [""]
+    resources: [pods]
+    verbs: [get, list, watch]
+  # A pod reports why its termination is delayed.
+  - apiGroups: [""]
+    resources: [events]
+    verbs: [create]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: {{ include "dwell.fullname" . }}
+  namespace: {{ .Release.Namespace }}
+  labels:
+    {{- include "dwell.labels" . | nindent 4 }}
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: Role
+  name: {{ include "dwell.fullname" . }}
+subjects:
+  - kind: ServiceAccount
+    name: {{ include "dwell.serviceAccount" . }}
+    namespace: {{ .Release.Namespace }}
