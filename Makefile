@@ -204,16 +204,20 @@ instructions: bench-build setup-instructions ## compare instruction counts with 
 
 CHART = $(TOOLS_DIR)/chart/bin/python deploy/check/check.py
 
-deploy-check: kube-check kube-render test-build ## test the alerts and the chart, and run its pods as local processes
+deploy-check: kube-check test-build ## test the alerts, the dashboard queries and the chart
 	promtool check rules deploy/prometheus/dwell.rules.yaml
 	promtool test rules deploy/prometheus/dwell.rules.test.yaml
-	$(E2E) --include-ignored deploy:: kubernetes::
+	$(E2E) deploy::
 
 kube-check: setup-chart setup-alerts ## lint the chart, validate it against the Kubernetes schemas, and compare deploy/kubernetes
 	$(CHART) check
 
-kube-render: setup-chart
-	$(CHART) render $(TARGET)/kubernetes
+# The built-in cluster and image builds need root. tests/kubernetes/README.md describes the variables.
+kube-test: $(or $(BEFORE),$(RELEASE_BINARY)) setup-kube-test $(if $(KUBE_CONTEXT),,setup-kube-cluster setup-keda) ## run the chart on Kubernetes under load: KUBE_CONTEXT (a temporary cluster), DWELL, BEFORE, ARGS
+	cd tests/kubernetes && $(SUDO) env PATH="$$PATH" TOOLS_DIR=$(TOOLS_DIR) KUBECONFIG="$${KUBECONFIG:-$$HOME/.kube/config}" \
+		KUBE_CONTEXT='$(KUBE_CONTEXT)' KUBE_LOAD='$(KUBE_LOAD)' CLUSTER_DIR=$(abspath $(CLUSTER_DIR)) OLD_SDK=$(OLD_SDK) \
+		DWELL=$(abspath $(DWELL)) BEFORE=$(abspath $<) LAST_RELEASE=$(LAST_RELEASE) \
+		$(TOOLS_DIR)/kube-test/bin/python -B -m pytest $(ARGS)
 
 kube-manifests: setup-chart ## regenerate deploy/kubernetes from the chart
 	$(CHART) manifests

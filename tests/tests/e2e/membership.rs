@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use dwell_client::{Client, QueueSettings};
 use dwell_tests::environment::{
-    READY_TIMEOUT, STEADY, STEADY_SILENCE_MAX, TestCluster, assert_equal_digests, leader_status,
+    READY_TIMEOUT, STEADY, STEADY_SILENCE_MAX, TestCluster, assert_equal_digests, leader_status, until,
 };
 use dwell_tests::history::Recorder;
 use dwell_tests::workload::{ConsumerSpec, ProducerSpec, wait_until_drained};
@@ -126,6 +126,26 @@ async fn a_cluster_grows_and_shrinks_under_load_and_loses_nothing() {
     assert_eq!(verdict.violations, [], "messages were lost, delivered early or unexpectedly redelivered");
     assert_eq!(verdict.confirmed as u64, MESSAGES);
     assert_equal_digests(&client, 3).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_removed_node_says_so_even_if_it_was_down_at_the_time() {
+    let cluster = TestCluster::start(&STEADY).await.unwrap();
+    let client = cluster.client();
+    let is_recorded = async || leader_status(&client).await.members.iter().all(|member| member.holds_data);
+    until("every member is known to hold data", is_recorded).await;
+    let stopped = settled(&client, &[1, 2, 3]).await % 3 + 1;
+    let running = stopped % 3 + 1;
+    cluster.node(stopped).unwrap().kill().await.unwrap();
+    for id in [stopped, running] {
+        until("the member is removed", async || client.remove_member(id).await.is_ok()).await;
+    }
+    cluster.node(stopped).unwrap().start().unwrap();
+    for id in [stopped, running] {
+        let node = cluster.node(id).unwrap();
+        let says_so = |(code, text): (u16, String)| code == 503 && text.starts_with("this node was removed");
+        until("/readyz reports the removal", async || node.http_get("/readyz").await.is_ok_and(says_so)).await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -111,12 +111,29 @@ async fn the_node_with_the_only_replica_is_not_removed_unless_the_loss_is_accept
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn status_names_the_namespaces_that_lost_their_majority_even_without_a_leader() {
+    let (cluster, shell, node) = without_the_only_replica().await;
+    let shop = format!("`shop` has lost its majority (voters: {node}; missing: {node})");
+    let reports = async |default: &str| {
+        let (code, printed, _) = shell.run("cluster status").await;
+        code == Some(1) && [shop.as_str(), default, "Start the missing"].iter().all(|text| printed.contains(*text))
+    };
+    until("one missing node is reported", async || reports("`default` has no redundancy left").await).await;
+    cluster.node(node % 3 + 1).unwrap().kill().await.unwrap();
+    until("two missing nodes are reported", async || reports("`default` has lost its majority").await).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_unavailable_namespace_is_shown_as_leaderless_not_empty() {
     let (cluster, shell, node) = without_the_only_replica().await;
     let dead_last = [node % 3 + 1, node].map(|id| cluster.node(id).unwrap().client_address());
     let dead_last = Shell { servers: dead_last.into() };
     dead_last.run_failing("cluster status --namespace shpo", "there is no namespace `shpo`").await;
-    assert_eq!(dead_last.query("cluster status --namespace shop").await[0]["role"], "unreachable");
+    let (code, printed, _) = dead_last.run("cluster status --namespace shop --output json").await;
+    let row: Value = serde_json::from_str(&printed).unwrap();
+    assert_eq!((code, &row["role"]), (Some(1), &json!("unreachable")));
+    let lost = json!({ "namespace": "shop", "state": "majority_lost", "voter_ids": [node], "missing_ids": [node] });
+    assert_eq!(row["at_risk"], json!([lost]));
     assert_eq!(shell.query("namespace describe shop").await[0]["messages"], Value::Null);
     assert!(shell.run_ok("namespace list").await.contains("unknown"));
     let counts = async |leaderless| {

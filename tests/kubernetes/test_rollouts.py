@@ -1,0 +1,130 @@
+"""Rolling updates with failed pods, invalid configuration, and from the last release."""
+
+import json
+import os
+from contextlib import contextmanager
+
+import pytest
+
+from support import images
+from support.commands import export, wait_for
+from support.namespace import is_ready
+from support.release import CHART
+
+TYPO = {"config": {"snapshot_log_entrys": 5}}
+
+
+def assert_keeps_running(release, traffic, pod):
+    before = release.containers()[pod]
+    release.wait_delayed(pod)
+    # This outlasts the withdrawal period, after which the pod would otherwise stop.
+    traffic.wait_for_progress(messages=50)
+    assert release.containers().get(pod) == before
+
+
+def set_partition(namespace, ordinal):
+    patch = {"spec": {"updateStrategy": {"rollingUpdate": {"partition": ordinal}}}}
+    namespace.kubectl("patch", "statefulset/dwell", "--patch", json.dumps(patch))
+
+
+@contextmanager
+def only_the_last_pod_updated(release):
+    set_partition(release.namespace, 2)
+    before = release.containers()["dwell-2"]
+    yield
+    wait_for("a new dwell-2", lambda: release.containers().get("dwell-2") not in (before, None))
+    wait_for("dwell-2 to be ready", lambda: is_ready(release.pods()["dwell-2"]))
+
+
+@pytest.fixture
+def last_release(cluster, release, traffic, tmp_path):
+    """Installs `release` with the chart and the binary of the last release. Upgrades use the current chart."""
+    release.chart = export(os.environ["LAST_RELEASE"], tmp_path, "deploy") / "deploy/helm/dwell"
+    release.install({"image": {"tag": images.dwell_image(cluster, os.environ["BEFORE"])}})
+    release.chart = CHART
+    # v0.1.0 has no namespaces.
+    traffic.clients.remove("python/second")
+    # A v0.1.0 node can keep an AMQP consumer connected but idle until its shutdown timeout.
+    traffic.extra_pause_seconds["pika/default"] = 10
+
+
+def test_an_upgrade_waits_while_another_pod_is_down(release, traffic):
+    release.install()
+    with traffic, traffic.step("upgrade with a pod down"):
+        with release.pod_down("dwell-0"):
+            release.roll(wait=False)
+            assert_keeps_running(release, traffic, "dwell-2")
+        release.wait_ready()
+
+
+def test_a_failed_pod_can_be_updated_first(namespace, release, traffic):
+    release.install()
+    with traffic, traffic.step("update the failed pod first"), release.pod_down("dwell-0"):
+        release.roll(wait=False)
+        release.wait_delayed("dwell-2")
+        set_partition(namespace, 0)
+        namespace.kubectl("delete", "pod/dwell-0", "--grace-period=1")
+        release.wait_ready()
+
+
+def test_a_restart_waits_if_a_pod_fails_midway(namespace, release, traffic):
+    release.install()
+    with traffic, traffic.step("rollout restart with a failure"):
+        # The partition makes the failure occur exactly between the first and the second replacement.
+        with only_the_last_pod_updated(release):
+            namespace.kubectl("rollout", "restart", "statefulset/dwell")
+        with release.pod_down("dwell-0"):
+            set_partition(namespace, 0)
+            assert_keeps_running(release, traffic, "dwell-1")
+        release.wait_ready()
+
+
+def test_invalid_values_are_refused_before_any_pod_changes(release, traffic):
+    release.install()
+    before = release.containers()
+    with traffic, traffic.step("refused upgrades"):
+        for values, reason in (
+            (TYPO, "snapshot_log_entrys"),
+            ({"extraEnv": [{"name": "DWELL_SNAPSHOT_LOG_ENTRIES", "value": "many"}]}, "snapshot_log_entries"),
+            ({"resources": {"limits": {"memory": "256Mi"}}}, "memory"),
+            ({"replicaCount": 5, "bootstrapNodes": 5}, "bootstrap"),
+        ):
+            assert reason in release.refused(values).lower()
+        release.upgrade()
+    assert release.containers() == before
+
+
+def test_old_pods_keep_their_configuration_when_validation_is_bypassed(node, release, traffic):
+    def has_restarted(name):
+        statuses = release.pods().get(name, {}).get("status", {}).get("containerStatuses", [])
+        return any(status["restartCount"] for status in statuses)
+
+    release.install()
+    with traffic:
+        with traffic.step("upgrade with a mistyped setting"):
+            release.upgrade(TYPO, "--no-hooks", "--skip-schema-validation", wait=False)
+            wait_for("dwell-2 to crash", lambda: has_restarted("dwell-2"))
+        with traffic.step("kill an old pod as well", outage=True):
+            node.signal(release.pods()["dwell-0"], "KILL")
+            wait_for("dwell-0 to recover", lambda: has_restarted("dwell-0") and is_ready(release.pods()["dwell-0"]), 60)
+        with traffic.step("roll back"):
+            release.rollback()
+
+
+def test_an_unfinished_upgrade_from_the_last_release_can_be_rolled_back(last_release, release, traffic, dwell_tag):
+    with traffic, traffic.step("upgrade one pod and roll back"):
+        with only_the_last_pod_updated(release):
+            release.upgrade({"image": {"tag": dwell_tag}}, wait=False)
+        release.rollback()
+
+
+def test_the_last_release_can_be_upgraded(last_release, namespace, release, traffic, dwell_tag):
+    before = namespace.secret("dwell-tls"), namespace.secret("dwell-admin")
+    with traffic:
+        with traffic.step("upgrade the chart and the image"):
+            release.upgrade({"image": {"tag": dwell_tag}})
+        assert (namespace.secret("dwell-tls"), namespace.secret("dwell-admin")) == before
+        wait_for("the new format to be adopted", lambda: release.dwell("namespace", "create", "second"))
+        release.wait_healthy(3)
+        release.as_client("user", "list")
+        namespace.helm("test", "dwell", "--timeout=60s")

@@ -1,0 +1,55 @@
+"""Timing targets. Each compares two measurements of the same run, so that it holds on slow machines."""
+
+import os
+import statistics
+import time
+
+import pytest
+
+from support import images
+from support.commands import export
+from support.release import Release
+from support.traffic import Traffic
+
+DNS_RATIO_MAX = 1.3
+PAUSE_RATIO_MAX = 0.25
+
+
+def seconds(action):
+    start = time.monotonic()
+    action()
+    return time.monotonic() - start
+
+
+def test_a_dns_cache_does_not_slow_installs_or_rollouts(node, new_namespace, dwell_tag, client_image, record_property):
+    def measure(label):
+        # An install lasts only a few probe periods, so a single sample is too coarse.
+        installs, release = [], None
+        for _ in range(3):
+            if release:
+                release.namespace.delete()
+            release = Release(new_namespace(), dwell_tag)
+            installs.append(seconds(release.install))
+        with Traffic(release, client_image, record_property) as traffic, traffic.step(f"rolling update, {label}"):
+            rollout = seconds(release.roll)
+        release.namespace.delete()
+        return {"install": statistics.median(installs), "rolling update": rollout}
+
+    with node.without_dns_cache():
+        uncached = measure("no DNS cache")
+    cached = measure("30 s DNS cache")
+    ratios = {name: cached[name] / uncached[name] for name in cached}
+    for name, ratio in ratios.items():
+        record_property(name, f"{cached[name]:.1f} s cached, {uncached[name]:.1f} s uncached, ratio {ratio:.2f}")
+    assert max(ratios.values()) <= DNS_RATIO_MAX
+
+
+@pytest.mark.skipif(not os.environ.get("OLD_SDK"), reason="set OLD_SDK to the Git revision to compare with")
+def test_the_python_client_pauses_less_than_an_older_one(cluster, release, traffic, record_property, tmp_path):
+    source = export(os.environ["OLD_SDK"], tmp_path, "sdks/python", "proto", "LICENSE")
+    old = Traffic(release, images.client_image(cluster, source / "sdks/python"), record_property, pod="old-traffic")
+    old.clients = traffic.clients = ["python/default", "python/second"]
+    release.install()
+    with old, traffic, old.step("old SDK", outage=True) as old_pauses, traffic.step("current SDK") as pauses:
+        release.roll()
+    assert max(pauses.values()) <= PAUSE_RATIO_MAX * max(old_pauses.values())
