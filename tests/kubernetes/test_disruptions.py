@@ -57,11 +57,11 @@ def test_pods_on_a_dead_machine_are_replaced_once_it_is_out_of_service(node, rel
             # The node controller would take almost a minute to set this condition.
             status = {"status": {"conditions": [{"type": "Ready", "status": "Unknown"}]}}
             node.kubectl("patch", "node/node", "--subresource=status", "--patch", json.dumps(status))
-            node.kubectl("taint", "node/node", taint)
+            node.kubectl("taint", "nodes", "node", taint)
             try:
                 wait_for("replacement pods", lambda: len(uids() - before) == 3)
             finally:
-                node.kubectl("taint", "node/node", f"{taint}-")
+                node.kubectl("taint", "nodes", "node", f"{taint}-")
         release.wait_ready()
         release.wait_healthy(3)
 
