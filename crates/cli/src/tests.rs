@@ -121,7 +121,10 @@ fn deployment_command_lines_parse() {
     assert_eq!(nodes.len(), 3);
     let pods = lists(&manifests, "args:");
     assert_eq!(pods.len(), 1);
-    let pre_stop = lists(&manifests, "command:").into_iter().map(|command| command[1..].to_vec());
+    // The hook reads its pod's name from the container's environment, which this process lacks.
+    assert!(manifests.contains("- name: POD_NAME"));
+    let pod_name = ["--pod-name=dwell-0".to_owned()];
+    let pre_stop = lists(&manifests, "command:").into_iter().map(|command| [&command[1..], &pod_name].concat());
     let hooks: Vec<Vec<String>> = inline_lists(&compose).chain(pre_stop).collect();
     assert_eq!(hooks.len(), 2, "expected a health check and a preStop hook: {hooks:?}");
     nodes.iter().chain(&pods).chain(&hooks).for_each(|line| check_line(line));
