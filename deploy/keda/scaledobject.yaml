@@ -1,5 +1,19 @@
 # Scales the workers of the `renderings` queue from 0 to 50, with one worker per 10 messages that are ready, leased or
 # due within three minutes. See docs/guides/autoscaling.md.
+#
+# The TriggerAuthentication must come first, because KEDA 2.20 ignores one that is created after the ScaledObject.
+# The Helm chart creates its Secret. Copy it if the workers run in another Kubernetes namespace, and add the user:
+#   dwell user add keda --no-password --read renderings
+apiVersion: keda.sh/v1alpha1
+kind: TriggerAuthentication
+metadata:
+  name: dwell
+spec:
+  secretTargetRef:
+    - { parameter: caCert, name: dwell-client-keda, key: ca.crt }
+    - { parameter: tlsClientCert, name: dwell-client-keda, key: tls.crt }
+    - { parameter: tlsClientKey, name: dwell-client-keda, key: tls.key }
+---
 apiVersion: keda.sh/v1alpha1
 kind: ScaledObject
 metadata:
@@ -30,15 +44,3 @@ spec:
         enableTLS: "true"
       authenticationRef:
         name: dwell
----
-# The Helm chart creates this Secret. Copy it if the workers run in another Kubernetes namespace, and add its user:
-#   dwell user add keda --no-password --read renderings
-apiVersion: keda.sh/v1alpha1
-kind: TriggerAuthentication
-metadata:
-  name: dwell
-spec:
-  secretTargetRef:
-    - { parameter: caCert, name: dwell-client-keda, key: ca.crt }
-    - { parameter: tlsClientCert, name: dwell-client-keda, key: tls.crt }
-    - { parameter: tlsClientKey, name: dwell-client-keda, key: tls.key }
