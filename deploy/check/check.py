@@ -275,15 +275,16 @@ def check_prepare(documents_of_case, findings, case):
     spec = hooks["Job"]["spec"]["template"]["spec"]
     findings.expect(spec["serviceAccountName"] == hooks["ServiceAccount"]["metadata"]["name"],
                     f"{case}: the prepare Job does not use its own ServiceAccount")
-    findings.expect(all("downwardAPI" in volume for volume in spec["volumes"]),
+    findings.expect(all("downwardAPI" in volume or volume["name"] == "restore" for volume in spec["volumes"]),
                     f"{case}: the prepare Job mounts an object that may not exist yet")
     findings.expect(settings(hooks["Job"]) == settings(stateful_set(documents_of_case)),
                     f"{case}: the prepare Job and the servers have different settings")
     for rule in hooks["Role"]["rules"]:
         if "secrets" in rule["resources"] and rule["verbs"] != ["create"]:
             findings.expect(rule.get("resourceNames"), f"{case}: the prepare Job can access every Secret")
-    # A rollback would overwrite a Secret, and a change to a ConfigMap would reach old pods.
-    shared = [place(document) for document in documents_of_case if document["kind"] in ("Secret", "ConfigMap")]
+    # A rollback would overwrite a Secret or shrink a claim, and a change to a ConfigMap would reach old pods.
+    unsafe = ("Secret", "PersistentVolumeClaim", "ConfigMap")
+    shared = [place(document) for document in documents_of_case if document["kind"] in unsafe]
     findings.expect(not shared, f"{case}: the release must not own {shared}")
 
 

@@ -114,6 +114,10 @@ rules:
     resources: [statefulsets]
     resourceNames: [dwell]
     verbs: [get]
+  # It does not wait for the other pods if the namespace is being deleted. A Role covers only its own namespace.
+  - apiGroups: [""]
+    resources: [namespaces]
+    verbs: [get]
   # Nodes read their peers' IP addresses from the API, because DNS caches return stale ones.
   - apiGroups: [""]
     resources: [pods]
@@ -375,6 +379,9 @@ spec:
             - name: config
               mountPath: /etc/dwell/config
               readOnly: true
+            - name: api-token
+              mountPath: /etc/dwell/api
+              readOnly: true
             - name: tls
               mountPath: /etc/dwell/tls
               readOnly: true
@@ -388,6 +395,13 @@ spec:
               - path: dwell.toml
                 fieldRef:
                   fieldPath: metadata.annotations['dwell.toml']
+        # The kubelet refreshes this token daily, but not while the pod is terminating.
+        - name: api-token
+          projected:
+            sources:
+              - serviceAccountToken:
+                  path: token
+                  expirationSeconds: 691200
         - name: tls
           secret:
             secretName: dwell-tls
@@ -411,4 +425,4 @@ spec:
         accessModes: [ReadWriteOnce]
         resources:
           requests:
-            storage: 20Gi
+            storage: "20Gi"

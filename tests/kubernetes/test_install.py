@@ -3,7 +3,9 @@
 import re
 import shlex
 
-from support.commands import ROOT, run
+import pytest
+
+from support.commands import ROOT, run, wait_for
 
 
 def credentials(namespace):
@@ -34,6 +36,15 @@ def test_a_default_install_passes_helm_test_and_survives_a_reinstall(namespace, 
         with traffic.step("helm test"):
             assert re.search(r"Phase:\s+Succeeded", namespace.helm("test", "dwell", "--timeout=60s"))
     assert not [path for path in release.chart.rglob("*") if path.is_symlink()], "Helm warns about symbolic links"
+
+
+@pytest.mark.parametrize(
+    "arguments", ["namespace/{}", "statefulset/dwell --cascade=foreground", "all --all"], ids=["namespace", "owner", "all"]
+)
+def test_pods_do_not_wait_for_replacements_that_cannot_be_created(namespace, release, arguments):
+    release.install()
+    namespace.kubectl("delete", "--wait=false", *arguments.format(namespace.name).split())
+    wait_for("all pods to stop", lambda: not release.pods(), timeout=60)
 
 
 def test_rendered_templates_can_be_applied_repeatedly(namespace, release, traffic):

@@ -57,6 +57,18 @@ def test_an_upgrade_waits_while_another_pod_is_down(release, traffic):
         release.wait_ready()
 
 
+def test_a_waiting_pod_uses_the_api_again_when_access_returns(namespace, release, traffic):
+    release.install()
+    with traffic, traffic.step("delete a pod that has no permissions"):
+        with release.pod_down("dwell-0"):
+            namespace.kubectl("delete", "rolebinding/dwell")
+            namespace.kubectl("delete", "pod/dwell-2", "--wait=false")
+            traffic.wait_for_progress(messages=50)
+            release.upgrade(wait=False)
+            assert_keeps_running(release, traffic, "dwell-2")
+        release.wait_ready()
+
+
 def test_a_failed_pod_can_be_updated_first(namespace, release, traffic):
     release.install()
     with traffic, traffic.step("update the failed pod first"), release.pod_down("dwell-0"):

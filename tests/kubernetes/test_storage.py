@@ -1,12 +1,22 @@
 """Lost volumes, larger volumes, backup and restore."""
 
 import json
+import re
 
 import pytest
 
-from support.commands import wait_for
+from support.commands import failure, wait_for
 
 CLAIMS = [f"data-dwell-{ordinal}" for ordinal in range(3)]
+# The scenarios start the Jobs themselves, so the schedule is one that rarely fires.
+BACKUPS = {"backup": {"enabled": True, "keep": 2, "schedule": "0 0 29 2 *"}}
+
+
+def back_up(namespace, job):
+    """Takes a backup and returns its name."""
+    namespace.kubectl("create", "job", job, "--from=cronjob/dwell-backup")
+    pods = wait_for("the backup pod", lambda: namespace.get("pods", f"--selector=job-name={job}"))
+    return re.search(r"wrote /backups/(\S+)", namespace.wait_finished(pods[0]["metadata"]["name"]))[1]
 
 
 @pytest.fixture
@@ -43,22 +53,34 @@ def test_volumes_grow_without_a_restart(expandable_volumes, namespace, release, 
         assert sizes() == ["30Gi"] * 4
 
 
-def test_a_scheduled_backup_restores_all_pending_messages(namespace, release, traffic, client_image):
-    def back_up(job):
-        namespace.kubectl("create", "job", job, "--from=cronjob/dwell-backup")
-        pods = wait_for("the backup pod", lambda: namespace.get("pods", f"--selector=job-name={job}"))
-        namespace.wait_finished(pods[0]["metadata"]["name"])
+def test_volume_settings_can_be_changed_and_rolled_back(expandable_volumes, namespace, release, traffic):
+    release.install(BACKUPS)
+    assert "delete the claim" in release.refused({"backup": {"accessMode": "ReadWriteMany"}})
+    back_up(namespace, "bind")
+    before = release.containers()
+    with traffic, traffic.step("change the volume settings and roll back"):
+        annotations = {"example.com/note": "it's $(POD_NAME): #1"}
+        release.upgrade({"backup": {"size": "60Gi"}, "persistence": {"annotations": annotations, "storageClass": "new"}})
+        release.rollback()
+    assert namespace.get("persistentvolumeclaim/dwell-backups")["spec"]["resources"]["requests"]["storage"] == "60Gi"
+    assert release.containers() == before
 
-    # The scenario starts the Jobs itself, so the schedule is one that rarely fires.
-    release.install({"backup": {"enabled": True, "keep": 2, "schedule": "0 0 29 2 *"}})
+
+def test_a_scheduled_backup_restores_all_pending_messages(namespace, release, traffic, client_image):
+    release.install(BACKUPS)
     with traffic:
         with traffic.step("back up under load"):
-            back_up("first")
-            back_up("second")
+            back_up(namespace, "first")
+            back_up(namespace, "second")
         with traffic.step("back up, delete all data and restore", outage=True), traffic.paused():
-            back_up("third")
+            newest = back_up(namespace, "third")
+            release.uninstall()
+            assert "never overwrites" in failure(release.install, {"restore": {"claim": "dwell-backups"}})
             release.uninstall()
             namespace.kubectl("delete", "persistentvolumeclaims", *CLAIMS)
+            assert newest in failure(release.install, {"restore": {"claim": "dwell-backups", "backup": "mistyped"}})
+            assert not release.pods()
+            release.uninstall()
             release.install({"restore": {"claim": "dwell-backups"}})
             release.wait_healthy(3)
         with traffic.step("restart a restored pod"):

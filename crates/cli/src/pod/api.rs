@@ -3,13 +3,14 @@
 use std::time::Duration;
 
 use k8s_openapi::api::apps::v1::StatefulSet;
-use k8s_openapi::api::core::v1::{Event, EventSource, Pod};
+use k8s_openapi::api::core::v1::{Event, EventSource, Namespace, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::Timestamp;
 use kube::api::{ListParams, ObjectMeta, PostParams};
 use kube::core::Selector;
 use kube::{Api, Resource as _, ResourceExt as _};
 
+use super::token::{GRACE_PERIOD_TOKEN, longest_lived};
 use super::topology::Topology;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -23,7 +24,7 @@ pub struct StatefulSetApi {
 
 /// The state of a StatefulSet at one point in time.
 pub(super) struct StatefulSetState {
-    /// The desired number of pods. It is 0 while the StatefulSet is being deleted.
+    /// The desired number of pods. It is 0 while the StatefulSet or its namespace is being deleted.
     pub replicas: u32,
     pub selector: Selector,
     pub pods: Vec<Pod>,
@@ -33,7 +34,10 @@ impl StatefulSetApi {
     /// Creates a client with the pod's service account. Fails if no service account token is mounted.
     pub fn in_cluster(pod_name: &str) -> anyhow::Result<StatefulSetApi> {
         let name = pod_name.rsplit_once('-').map_or(pod_name, |(name, _ordinal)| name).to_owned();
-        Ok(StatefulSetApi { client: kube::Config::incluster()?.try_into()?, name })
+        let mut config = kube::Config::incluster()?;
+        let tokens = std::iter::once(GRACE_PERIOD_TOKEN.to_owned()).chain(config.auth_info.token_file);
+        config.auth_info.token_file = longest_lived(tokens);
+        Ok(StatefulSetApi { client: config.try_into()?, name })
     }
 
     pub(super) fn pods(&self) -> Api<Pod> {
@@ -43,7 +47,10 @@ impl StatefulSetApi {
     pub(super) async fn state(&self) -> kube::Result<StatefulSetState> {
         let StatefulSet { metadata, spec, .. } = Api::default_namespaced(self.client.clone()).get(&self.name).await?;
         let spec = spec.unwrap_or_default();
-        let replicas = spec.replicas.filter(|_| metadata.deletion_timestamp.is_none()).map_or(0, i32::unsigned_abs);
+        // Kubernetes deletes the other objects in a namespace only after its pods are gone.
+        let namespace = Api::<Namespace>::all(self.client.clone()).get(self.client.default_namespace()).await?;
+        let is_deleted = metadata.deletion_timestamp.or(namespace.metadata.deletion_timestamp).is_some();
+        let replicas = spec.replicas.filter(|_| !is_deleted).map_or(0, i32::unsigned_abs);
         let selector = spec.selector.match_labels.into_iter().flatten().collect();
         let pods = self.pods().list(&ListParams::default().labels_from(&selector)).await?.items;
         Ok(StatefulSetState { replicas, selector, pods })

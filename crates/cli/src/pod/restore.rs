@@ -31,8 +31,7 @@ pub struct Restore {
 impl Restore {
     /// Restores the backup with the ID `required`, or else the newest one, and persists `enrolment` with it.
     pub(super) fn run(self, enrolment: Enrolment, required: Option<u64>) -> anyhow::Result<()> {
-        let backup = list(&self.source).and_then(|found| choose(&found, required));
-        let backup = backup.with_context(|| format!("cannot restore from {}", self.source.display()))?;
+        let backup = select_backup(&self.source, required)?;
         tracing::info!(backup = %backup.display(), "selected a backup");
         let built = build_atomically(&self.config.data_dir, |staging| {
             let config = Config { data_dir: staging.to_owned(), ..self.config.clone() };
@@ -46,6 +45,16 @@ impl Restore {
         });
         built.with_context(|| format!("cannot restore {} to {}", backup.display(), self.config.data_dir.display()))
     }
+}
+
+/// Returns the path of the backup in `source` that has the ID `required`, or else of the newest one. An error lists the
+/// available backups.
+pub fn select_backup(source: &Path, required: Option<u64>) -> anyhow::Result<PathBuf> {
+    list(source).and_then(|found| choose(&found, required)).with_context(|| {
+        let available = source.ancestors().take(2).find_map(|directory| list(directory).ok()).unwrap_or_default();
+        let names: BTreeSet<_> = available.iter().filter_map(|(path, _)| path.file_name()).collect();
+        format!("cannot restore from {} (backups found: {:?})", source.display(), Vec::from_iter(names))
+    })
 }
 
 /// Returns the ID of the backup that a data directory was restored from, if any.
@@ -159,5 +168,14 @@ mod tests {
         assert!(!data.join("half").exists());
         assert!(restore("8").is_err());
         assert_eq!(restored_backup(&data).unwrap(), Some(7));
+    }
+
+    #[test]
+    fn a_mistyped_name_is_reported_with_the_existing_ones() {
+        let root = tempfile::tempdir().unwrap();
+        fs::create_dir(root.path().join("monday")).unwrap();
+        fs::write(root.path().join("monday/BACKUP"), "").unwrap();
+        let error = select_backup(&root.path().join("mnday"), None).unwrap_err().to_string();
+        assert!(error.ends_with(r#"mnday (backups found: ["monday"])"#), "{error}");
     }
 }

@@ -90,9 +90,11 @@ impl Termination<'_> {
     /// Every error is retried, because Kubernetes stops the node if the hook fails.
     pub async fn wait(&self, withdrawal: Duration) {
         sleep(withdrawal.max(TIMESTAMP_RESOLUTION)).await;
-        let state = timeout(API_TIMEOUT, self.state()).await.unwrap_or(Err(NoState::NoAccess));
-        if let Err(NoState::NoAccess) = self.wait_with_api(state).await {
-            let _ = timeout(WITHOUT_API_TIMEOUT, self.wait_without_api()).await;
+        let mut state = timeout(API_TIMEOUT, self.state()).await.unwrap_or(Err(NoState::NoAccess));
+        while let Err(NoState::NoAccess) = self.wait_with_api(state).await
+            && let Ok(Some(current)) = timeout(WITHOUT_API_TIMEOUT, self.wait_without_api()).await
+        {
+            state = Ok(current);
         }
     }
 
@@ -117,15 +119,18 @@ impl Termination<'_> {
         }
     }
 
-    /// Waits until all other pods are ready, or until the release turns out to be uninstalled.
-    async fn wait_without_api(&self) {
+    /// Waits until all other pods are ready, or until the release turns out to be uninstalled. Returns the current
+    /// state instead if the API becomes accessible.
+    async fn wait_without_api(&self) -> Option<StatefulSetState> {
         addresses::register([], &self.hosts);
         while !self.are_others_ready().await.unwrap_or(false) {
-            if let Ok(Err(NoState::Uninstalled)) = timeout(POLL_INTERVAL, self.state()).await {
-                return;
+            match timeout(REQUEST_TIMEOUT, self.state()).await {
+                Ok(Ok(state)) => return Some(state),
+                Ok(Err(NoState::Uninstalled)) => break,
+                Ok(Err(NoState::NoAccess)) | Err(_) => sleep(POLL_INTERVAL).await,
             }
-            sleep(POLL_INTERVAL).await;
         }
+        None
     }
 
     async fn are_others_ready(&self) -> Result<bool, dwell_client::Error> {

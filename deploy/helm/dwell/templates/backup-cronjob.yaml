@@ -13,6 +13,8 @@ spec:
   jobTemplate:
     spec:
       backoffLimit: 2
+      # A Job that cannot start must fail eventually, or it would silently block all later backups.
+      activeDeadlineSeconds: 86400
       template:
         metadata:
           labels:

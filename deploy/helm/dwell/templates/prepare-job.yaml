@@ -29,7 +29,15 @@ template:
           - --memory-limit={{ kindIs "float64" . | ternary (int64 .) . }}
           {{- end }}
           {{- if .Values.persistence.enabled }}
-          - --volume-size={{ .Values.persistence.size }}
+          - >-
+            --data-claim={{ include "dwell.dataClaimObject" . | include "dwell.jsonArgument" }}
+          {{- end }}
+          {{- if and .Values.backup.enabled (not .Values.backup.existingClaim) }}
+          - >-
+            --backup-claim={{ include "dwell.backupClaimObject" . | include "dwell.jsonArgument" }}
+          {{- end }}
+          {{- if .Values.restore.claim }}
+          - --restore-from={{ include "dwell.restoreSource" . }}
           {{- end }}
           {{- if include "dwell.makesPassword" . }}
           - --password-secret={{ include "dwell.passwordSecret" . }}
@@ -60,8 +68,24 @@ template:
           - name: config
             mountPath: /etc/dwell/config
             readOnly: true
+          {{- if .Values.restore.claim }}
+          {{- include "dwell.restoreMount" . | nindent 10 }}
+          {{- end }}
     volumes:
       {{- include "dwell.configVolume" . | nindent 6 }}
+    {{- if .Values.restore.claim }}
+      {{- include "dwell.restoreVolume" . | nindent 6 }}
+    # A ReadWriteOnce claim that the servers use can be mounted only on their machine.
+    affinity:
+      podAffinity:
+        preferredDuringSchedulingIgnoredDuringExecution:
+          - weight: 100
+            podAffinityTerm:
+              topologyKey: kubernetes.io/hostname
+              labelSelector:
+                matchLabels:
+                  {{- include "dwell.selector" . | nindent 18 }}
+    {{- end }}
 {{- end -}}
 
 {{- /* `kubectl apply` treats a hook as an ordinary Job, whose spec is immutable. Each spec therefore has its own name. */ -}}

@@ -54,7 +54,7 @@ rules:
     verbs: [get, patch, delete]
   - apiGroups: [""]
     resources: [persistentvolumeclaims]
-    verbs: [list, patch]
+    verbs: [create, get, list, patch]
   - apiGroups: [""]
     resources: [pods]
     verbs: [list]

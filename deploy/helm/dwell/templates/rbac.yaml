@@ -11,6 +11,10 @@ rules:
     resources: [statefulsets]
     resourceNames: [{{ include "dwell.fullname" . }}]
     verbs: [get]
+  # It does not wait for the other pods if the namespace is being deleted. A Role covers only its own namespace.
+  - apiGroups: [""]
+    resources: [namespaces]
+    verbs: [get]
   # Nodes read their peers' IP addresses from the API, because DNS caches return stale ones.
   - apiGroups: [""]
     resources: [pods]

@@ -89,7 +89,7 @@ spec:
             - --bootstrap-nodes={{ include "dwell.bootstrapNodes" . }}
             - --host={{ include "dwell.host" . }}
             {{- if (.Values.restore).claim }}
-            - --restore-from=/backups{{ with (.Values.restore).backup }}/{{ . }}{{ end }}
+            - --restore-from={{ include "dwell.restoreSource" . }}
             {{- end }}
           env:
             {{- include "dwell.serverEnv" . | nindent 12 }}
@@ -157,6 +157,9 @@ spec:
             - name: config
               mountPath: /etc/dwell/config
               readOnly: true
+            - name: api-token
+              mountPath: /etc/dwell/api
+              readOnly: true
             {{- with include "dwell.tlsMount" . | trim }}
             {{- . | nindent 12 }}
             {{- end }}
@@ -171,9 +174,7 @@ spec:
               readOnly: true
             {{- end }}
             {{- if (.Values.restore).claim }}
-            - name: restore
-              mountPath: /backups
-              readOnly: true
+            {{- include "dwell.restoreMount" . | nindent 12 }}
             {{- end }}
             {{- if .Values.authentication.jwks.configMap }}
             - name: jwks
@@ -188,6 +189,13 @@ spec:
         {{- toYaml . | nindent 8 }}
         {{- end }}
         {{- include "dwell.configVolume" . | nindent 8 }}
+        # The kubelet refreshes this token daily, but not while the pod is terminating.
+        - name: api-token
+          projected:
+            sources:
+              - serviceAccountToken:
+                  path: token
+                  expirationSeconds: {{ add .Values.lifecycle.terminationGracePeriodSeconds 86400 }}
         {{- with include "dwell.tlsVolume" . | trim }}
         {{- . | nindent 8 }}
         {{- end }}
@@ -209,11 +217,8 @@ spec:
               - key: {{ .Values.authentication.passwordSecret.key }}
                 path: password
         {{- end }}
-        {{- with (.Values.restore).claim }}
-        - name: restore
-          persistentVolumeClaim:
-            claimName: {{ . | quote }}
-            readOnly: true
+        {{- if (.Values.restore).claim }}
+        {{- include "dwell.restoreVolume" . | nindent 8 }}
         {{- end }}
         {{- with .Values.authentication.jwks }}
         {{- if .configMap }}
@@ -231,22 +236,5 @@ spec:
         {{- end }}
   {{- if .Values.persistence.enabled }}
   volumeClaimTemplates:
-    - apiVersion: v1
-      kind: PersistentVolumeClaim
-      metadata:
-        name: data
-        labels:
-          {{- include "dwell.selector" . | nindent 10 }}
-        {{- with .Values.persistence.annotations }}
-        annotations:
-          {{- toYaml . | nindent 10 }}
-        {{- end }}
-      spec:
-        accessModes: [ReadWriteOnce]
-        {{- with .Values.persistence.storageClass }}
-        storageClassName: {{ . | quote }}
-        {{- end }}
-        resources:
-          requests:
-            storage: {{ .Values.persistence.size }}
+    - {{ include "dwell.dataClaimObject" . | indent 6 | trim }}
   {{- end }}

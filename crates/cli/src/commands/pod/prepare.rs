@@ -5,25 +5,27 @@
 
 mod quantity;
 mod certificate;
+mod claims;
 mod installation;
 mod secrets;
 mod volumes;
 
 use std::path::PathBuf;
 
-use anyhow::Context as _;
+use anyhow::{Context as _, ensure};
 use clap::Args;
 use dwell_server::{Config, ConfigOverrides, MemoryBudget};
-use k8s_openapi::api::core::v1::ConfigMap;
+use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim};
 use kube::api::{Api, Patch, PatchParams};
 use serde_json::json;
 
 use self::installation::{Installation, Security};
 use self::quantity::Quantity;
 use self::secrets::SecretArguments;
-use self::volumes::Resize;
+use self::volumes::TemplateChange;
 use crate::arguments::GlobalArguments;
 use crate::output;
+use crate::pod::select_backup;
 
 /// Options for `dwell pod prepare`.
 #[derive(Debug, Args)]
@@ -43,9 +45,15 @@ pub struct PrepareArguments {
     /// Memory limit of each server pod, such as 1536Mi
     #[arg(long, value_name = "QUANTITY")]
     memory_limit: Option<Quantity>,
-    /// Size of each data volume, such as 20Gi; smaller volumes are expanded
-    #[arg(long, value_name = "QUANTITY")]
-    volume_size: Option<Quantity>,
+    /// Claim template of the data volumes; smaller volumes are expanded
+    #[arg(long, value_name = "JSON", value_parser = claims::parse)]
+    data_claim: Option<Box<PersistentVolumeClaim>>,
+    /// Claim for backups, which is created or expanded
+    #[arg(long, value_name = "JSON", value_parser = claims::parse)]
+    backup_claim: Option<Box<PersistentVolumeClaim>>,
+    /// Backup, or directory of backups, from which a new cluster will be restored
+    #[arg(long, value_name = "DIRECTORY")]
+    restore_from: Option<PathBuf>,
     #[command(flatten)]
     secrets: SecretArguments,
 }
@@ -57,18 +65,36 @@ pub async fn run(global: &GlobalArguments, arguments: PrepareArguments) -> anyho
     let installed = Installation::read(&client, name).await.context("cannot read the current installation")?;
     installed.check_security(Security::of(&config))?;
     installed.check_bootstrap(arguments.replicas, arguments.bootstrap_nodes)?;
-    let resize = Resize::plan(&installed, arguments.volume_size.as_ref())?;
-    if let Some(resize) = &resize {
-        resize.dry_run(&client).await?;
+    // An existing cluster does not need the backup, which may have expired by now.
+    if let Some(source) = &arguments.restore_from
+        && installed.stateful_set.is_none()
+        && installed.pods.is_empty()
+    {
+        ensure!(
+            installed.claims.is_empty(),
+            "the claims data-{name}-N remain from an earlier release, and a restore never overwrites data; delete them \
+             to restore the backup, or unset `restore.claim` to resume that cluster"
+        );
+        select_backup(source, None)?;
+    }
+    let template_change = TemplateChange::plan(&installed, arguments.data_claim.as_deref())?;
+    if let Some(change) = &template_change {
+        change.dry_run(&client).await?;
+    }
+    if let Some(claim) = &arguments.backup_claim {
+        claims::reconcile(&client, claim, true).await?;
     }
 
     let report = |text: String| output::print(global.output, &text, json!({ "outcome": text }));
     for secret in secrets::reconcile(&client, &arguments.secrets).await? {
         report(format!("wrote Secret {secret}"))?;
     }
-    if let Some(resize) = &resize {
-        resize.apply(&client).await?;
-        report(format!("changed the volume size of StatefulSet {name}"))?;
+    if let Some(claim) = &arguments.backup_claim {
+        claims::reconcile(&client, claim, false).await?;
+    }
+    if let Some(change) = &template_change {
+        change.apply(&client).await?;
+        report(format!("changed the claim template of StatefulSet {name}"))?;
     }
     if installed.legacy_config.is_some() {
         keep_config_map(client, name).await.with_context(|| format!("cannot annotate ConfigMap {name}"))?;

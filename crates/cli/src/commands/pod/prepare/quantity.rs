@@ -5,8 +5,6 @@ use std::str::FromStr;
 /// An amount of memory or storage.
 #[derive(Debug, Clone)]
 pub struct Quantity {
-    /// The original notation, such as `1.5Gi`.
-    pub text: String,
     /// The amount, rounded to whole bytes.
     pub bytes: u64,
 }
@@ -23,7 +21,7 @@ impl FromStr for Quantity {
         let number = text.trim_end_matches(char::is_alphabetic);
         match (number.parse::<f64>(), factor(&text[number.len()..])) {
             (Ok(number), Some(factor)) if number * factor >= 1.0 => {
-                Ok(Quantity { text: text.to_owned(), bytes: (number * factor).round() as u64 })
+                Ok(Quantity { bytes: (number * factor).round() as u64 })
             }
             _ => Err(InvalidQuantity(text.to_owned())),
         }
