@@ -2,6 +2,7 @@
 
 from collections.abc import Callable
 from typing import Any
+from unittest import mock
 
 import grpc
 import pytest
@@ -19,6 +20,17 @@ def drop_responses(monkeypatch: pytest.MonkeyPatch, meanwhile: Callable[[], None
         raise grpc.aio.AioRpcError(grpc.StatusCode.UNAVAILABLE, (), (), "Socket closed")
 
     monkeypatch.setattr(Connection, "publish_blocking", losing)
+    monkeypatch.setattr(Connection, "prepare_blocking", lambda _: True)
+
+
+def test_publishes_are_direct_only_once_connected(queue: dwell.Queue) -> None:
+    spy = mock.patch.object(Connection, "publish_blocking", autospec=True, side_effect=Connection.publish_blocking)
+    with spy as direct, dwell.connect(follow_leader=False) as client:
+        declared = client.queue(queue.name).declare()
+        declared.publish(b"")
+        direct.assert_not_called()
+        while not direct.called:
+            declared.publish(b"")
 
 
 def test_retry_after_lost_response_is_idempotent(queue: dwell.Queue, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -48,17 +48,17 @@ def can_open() -> bool:
     return _opened_by in (None, os.getpid())
 
 
-def open_channel(address: str, tls: Tls | None, *, key: str = "", blocking: bool = False) -> Any:
+def open_channel(address: str, tls: Tls | None, *, blocking: bool = False) -> Any:
     """Opens a channel that connects on first use.
 
-    Only channels with the same non-empty `key` can share a TCP connection. By default, grpcio shares connections and
-    their backoff across the process, so a new channel to a load balancer would reach the same node as the old one.
+    Each channel has its own TCP connection. By default, grpcio shares connections and their backoff across the
+    process, so a new channel to a load balancer would reach the same node as the old one.
     """
     global _opened_by
     # Disable grpcio's fork support, because it starts threads that can crash the child process.
     os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
     _opened_by = os.getpid()
-    options = [*_CHANNEL_OPTIONS, ("dwell.connection", key or uuid.uuid4().hex)]
+    options = [*_CHANNEL_OPTIONS, ("dwell.connection", uuid.uuid4().hex)]
     kind = grpc if blocking else grpc.aio
     if tls is None:
         return kind.insecure_channel(address, options)

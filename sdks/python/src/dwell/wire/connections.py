@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import time
-import uuid
 from typing import Any
 
 import grpc
@@ -43,9 +42,8 @@ class Connection:
         self._blocking_probe: Any = None
         self._closed = False
         if can_open():
-            key = uuid.uuid4().hex
-            self._channel = open_channel(address, options.tls, key=key)
-            self._blocking = open_channel(address, options.tls, key=key, blocking=True)
+            self._channel = open_channel(address, options.tls)
+            self._blocking = open_channel(address, options.tls, blocking=True)
             self._publish_blocking = _bound(self._blocking.unary_unary, PUBLISH)
         else:
             self._channel = RelayedChannel(address, options.tls)
@@ -81,12 +79,10 @@ class Connection:
     def prepare_blocking(self) -> bool:
         """Returns whether `publish_blocking` is available, and otherwise connects for it in the background.
 
-        The blocking channel resolves the address separately, so it may get a stale IP address for an advertised name.
+        The blocking channel needs its own TCP connection, which may be slow to open or go to a stale IP address.
         """
         if self._blocking is None:
             return False
-        if self.address in self._directory.seeds:
-            return True
         if probe := self._blocking_probe:
             if not probe.done():
                 return False
