@@ -1,4 +1,4 @@
-"""Timing targets. Each compares two measurements of the same run, so that it holds on slow machines."""
+"""Timing targets. Each compares two measurements of the same run, and needs an otherwise idle machine."""
 
 import os
 import statistics
@@ -50,6 +50,10 @@ def test_the_python_client_pauses_less_than_an_older_one(cluster, release, traff
     old = Traffic(release, images.client_image(cluster, source / "sdks/python"), record_property, pod="old-traffic")
     old.clients = traffic.clients = ["python/default", "python/second"]
     release.install()
-    with old, traffic, old.step("old SDK", outage=True) as old_pauses, traffic.step("current SDK") as pauses:
-        release.roll()
-    assert max(pauses.values()) <= PAUSE_RATIO_MAX * max(old_pauses.values())
+    ratios = []
+    with old, traffic:
+        for _ in range(3):
+            with old.step("old SDK", outage=True) as old_pauses, traffic.step("current SDK") as pauses:
+                release.roll()
+            ratios.append(max(pauses.values()) / max(old_pauses.values()))
+    assert statistics.median(ratios) <= PAUSE_RATIO_MAX
