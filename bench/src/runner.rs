@@ -47,7 +47,7 @@ fn quick_workloads() -> Vec<Workload> {
     let mut workloads: Vec<Workload> =
         Throughput::matrix(QUICK_SECONDS, false).into_iter().map(Workload::Throughput).collect();
     workloads.push(Workload::Throughput(Throughput::at_rate(RATE, QUICK_SECONDS)));
-    workloads.push(Workload::Backlog(Backlog { depth: QUICK_MESSAGES }));
+    workloads.push(Workload::Backlog(Backlog::immediate(QUICK_MESSAGES)));
     workloads.extend(delay_suite::quick(QUICK_MESSAGES, QUICK_SECONDS));
     workloads.push(Workload::Failover(Failover { fault: Fault::Kill, times: QUICK_FAULTS }));
     workloads
@@ -60,7 +60,7 @@ fn group_workloads(group: Group, arguments: &RunArguments) -> Vec<Workload> {
             matrix.into_iter().map(Workload::Throughput).collect()
         }
         Group::B => vec![Workload::Throughput(Throughput::at_rate(arguments.rate, arguments.seconds))],
-        Group::C => arguments.depth.iter().map(|depth| Workload::Backlog(Backlog { depth: *depth })).collect(),
+        Group::C => arguments.depth.iter().copied().flat_map(Backlog::variants).map(Workload::Backlog).collect(),
         Group::D => delay_suite::workloads(&arguments.pending, arguments.burst, arguments.seconds),
         Group::E => {
             let failover = |fault| Workload::Failover(Failover { fault, times: arguments.faults });

@@ -22,6 +22,8 @@ pub struct Usage {
     /// The number of bytes written to storage. This is `write_bytes` minus `cancelled_write_bytes`, so it excludes data
     /// that was deleted before it reached the disk.
     pub written_bytes: u64,
+    /// The number of bytes returned by `read` system calls (`rchar`), including those served from the page cache.
+    pub read_bytes: u64,
     /// The number of thread wake-ups (`voluntary_ctxt_switches` of the live threads).
     pub wake_ups: u64,
 }
@@ -51,6 +53,7 @@ impl Usage {
             anonymous_bytes: field(&status, "RssAnon") * 1024,
             peak_bytes: field(&status, "VmHWM") * 1024,
             written_bytes: written.saturating_sub(cancelled),
+            read_bytes: field(&io, "rchar"),
             wake_ups: wake_ups(process)?,
         })
     }
@@ -62,6 +65,7 @@ impl Usage {
         self.anonymous_bytes += other.anonymous_bytes;
         self.peak_bytes += other.peak_bytes;
         self.written_bytes += other.written_bytes;
+        self.read_bytes += other.read_bytes;
         self.wake_ups += other.wake_ups;
     }
 }

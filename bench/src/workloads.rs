@@ -82,7 +82,8 @@ impl Workload {
     /// Returns whether the workload can run on the given system.
     pub fn supports(&self, kind: Kind) -> bool {
         match self {
-            Workload::Throughput(_) | Workload::Backlog(_) | Workload::Failover(_) => true,
+            Workload::Throughput(_) | Workload::Failover(_) => true,
+            Workload::Backlog(workload) => workload.supports(kind),
             Workload::Lateness(workload) => workload.supports(kind),
             Workload::Operations(workload) => workload.supports(kind),
             Workload::Idle(_) => Idle::supports(kind),

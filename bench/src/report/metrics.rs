@@ -1,7 +1,7 @@
 //! The display order of metrics: rates, latencies, then resource usage.
 
 /// Metric name prefixes, in display order. The longest matching prefix determines a metric's position.
-const PREFIXES: [&str; 36] = [
+const PREFIXES: [&str; 38] = [
     "messages_per_second",
     "fill_messages",
     "drain_messages",
@@ -26,6 +26,7 @@ const PREFIXES: [&str; 36] = [
     "cluster_restart_ready",
     "cluster_restart_confirm",
     "server_cpu",
+    "drain_server_cpu",
     "server_wake_ups",
     "client_cpu",
     "memory_idle",
@@ -35,6 +36,7 @@ const PREFIXES: [&str; 36] = [
     "memory_restarted",
     "memory_peak",
     "memory_per_connection",
+    "drain_read",
     "written",
     "publishes_failed",
     "received_again",

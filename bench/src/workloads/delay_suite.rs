@@ -24,7 +24,7 @@ pub fn workloads(pending: &[u64], burst: u64, seconds: f64) -> Vec<Workload> {
     };
     let mut timings: Vec<Timing> = DELAYS_SECONDS.map(|bounds| delays(bounds, false)).into();
     timings.push(delays(DELAYS_SECONDS[0], true));
-    timings.push(Timing::Burst { messages: burst });
+    timings.extend([false, true].map(|shuffled| Timing::Burst { messages: burst, shuffled }));
     let alone = timings.into_iter().map(|timing| Lateness { timing, pending: Pending::NONE });
     let mut workloads: Vec<Workload> = alone.map(Workload::Lateness).collect();
     for messages in pending {
@@ -54,6 +54,6 @@ mod tests {
     fn workload_names_are_unique() {
         let names: std::collections::BTreeSet<String> =
             workloads(&[1_000_000, 10_000_000], 1_000_000, 8.0).iter().map(Workload::name).collect();
-        assert_eq!(names.len(), 4 + 2 * 3, "{names:?}");
+        assert_eq!(names.len(), 5 + 2 * 3, "{names:?}");
     }
 }

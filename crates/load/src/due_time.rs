@@ -16,11 +16,12 @@ pub fn due_ms(produce: &Produce, producer: u32, number: u64, began_us: u64) -> O
     let random = |span_ms: u64| rand::random_range(0..=span_ms);
     Some(match produce.due? {
         Due::After { ms_min, ms_max } => now_us() / 1000 + ms_min + random(ms_max.saturating_sub(ms_min)),
-        Due::Within { from_ms, span_ms } => {
+        Due::Within { from_ms, span_ms, shuffled } => {
             let position = number * u64::from(produce.producers) + u64::from(producer);
-            // Space the due times evenly when possible, because random ones would cluster.
-            let offset =
-                produce.messages().map_or_else(|| random(span_ms), |messages| share(span_ms, position, messages));
+            let offset = match produce.messages() {
+                Some(messages) if !shuffled => share(span_ms, position, messages),
+                _ => random(span_ms),
+            };
             began_us / 1000 + from_ms + offset
         }
     })
@@ -40,8 +41,15 @@ mod tests {
     }
 
     #[test]
+    fn shuffled_due_times_stay_within_the_span() {
+        let produce = produce(Some(Due::Within { from_ms: 1000, span_ms: 100, shuffled: true }));
+        let due: Vec<u64> = (0..100).map(|number| due_ms(&produce, 0, number, 0).unwrap()).collect();
+        assert!(!due.is_sorted() && due.iter().all(|due| (1000..=1100).contains(due)), "{due:?}");
+    }
+
+    #[test]
     fn due_times_are_spread_evenly_over_the_span() {
-        let produce = produce(Some(Due::Within { from_ms: 1000, span_ms: 100 }));
+        let produce = produce(Some(Due::Within { from_ms: 1000, span_ms: 100, shuffled: false }));
         let mut due: Vec<u64> = (0..5)
             .flat_map(|number| [0, 1].map(|producer| due_ms(&produce, producer, number, 5_000_000).unwrap()))
             .collect();

@@ -53,12 +53,15 @@ pub enum Due {
         /// The maximum delay.
         ms_max: u64,
     },
-    /// Due times are spaced evenly across a time window, in message order. Requires [`Until::Messages`].
+    /// Due times are spread across a time window.
     Within {
         /// The start of the time window, in milliseconds after the start of the run.
         from_ms: u64,
         /// The duration of the time window, in milliseconds.
         span_ms: u64,
+        /// Whether due times are random. Otherwise, they are evenly spaced in publish order, which requires
+        /// [`Until::Messages`].
+        shuffled: bool,
     },
 }
 

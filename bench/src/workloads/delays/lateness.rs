@@ -39,6 +39,8 @@ pub enum Timing {
     Burst {
         /// The number of messages.
         messages: u64,
+        /// Whether the messages become due in random order instead of publish order.
+        shuffled: bool,
     },
     /// Messages are published at a constant rate with random delays, so publishing and delivery overlap.
     Delays {
@@ -71,7 +73,9 @@ impl Lateness {
     pub fn name(&self) -> String {
         let timing = match self.timing {
             Timing::Rate { per_second, .. } => format!("{} due/s", short(per_second)),
-            Timing::Burst { messages } => format!("{} due in one second", short(messages)),
+            Timing::Burst { messages, shuffled } => {
+                format!("{} due in one second{}", short(messages), if shuffled { ", shuffled" } else { "" })
+            }
             Timing::Delays { per_second, seconds_min, seconds_max, by_header, .. } => {
                 let how = if by_header { " by x-delay" } else { "" };
                 let longest = if seconds_min == seconds_max { String::new() } else { format!("-{seconds_max}") };
@@ -116,7 +120,7 @@ impl Timing {
 
     /// Measures the confirm latency on an unrelated queue while a burst of due messages is being delivered.
     async fn bystander(self, cluster: &Cluster) -> anyhow::Result<Option<Percentiles>> {
-        let (Timing::Burst { messages }, Some(first_due_ms)) = (self, self.first_due_ms()) else { return Ok(None) };
+        let (Timing::Burst { messages, .. }, Some(first_due_ms)) = (self, self.first_due_ms()) else { return Ok(None) };
         let until = Until::Seconds(messages as f64 / BURST_PER_SECOND_MAX);
         let produce = Produce { until, rate: Some(BYSTANDER_PER_SECOND), due: None, ..self.produce() };
         let mut other = load(cluster, 1, produce, None);
@@ -151,8 +155,10 @@ impl Timing {
 
     fn produce(self) -> Produce {
         match self {
-            Timing::Rate { per_second, seconds } => before_due((per_second as f64 * seconds).round() as u64, seconds),
-            Timing::Burst { messages } => before_due(messages, 1.0),
+            Timing::Rate { per_second, seconds } => {
+                before_due((per_second as f64 * seconds).round() as u64, seconds, false)
+            }
+            Timing::Burst { messages, shuffled } => before_due(messages, 1.0, shuffled),
             Timing::Delays { per_second, seconds, seconds_min, seconds_max, .. } => {
                 let due = Due::After { ms_min: seconds_min * 1000, ms_max: seconds_max * 1000 };
                 produce(Until::Seconds(seconds), Some(per_second as f64), due)
@@ -172,10 +178,10 @@ impl Timing {
 
 /// Returns the settings for a producer that finishes publishing before any message is due. The due times are spread
 /// over the given number of seconds.
-fn before_due(messages: u64, seconds: f64) -> Produce {
+fn before_due(messages: u64, seconds: f64, shuffled: bool) -> Produce {
     let from_ms = messages * 1000 / PUBLISHED_PER_SECOND_MIN + MARGIN_MS;
     let span_ms = (seconds * 1000.0).round() as u64;
-    produce(Until::Messages(messages), None, Due::Within { from_ms, span_ms })
+    produce(Until::Messages(messages), None, Due::Within { from_ms, span_ms, shuffled })
 }
 
 #[cfg(test)]
@@ -195,7 +201,10 @@ mod tests {
         let pending = Pending { messages: 1_000_000, spread: Spread::Uniform };
         let beside = Lateness { timing: Timing::Rate { per_second: 10_000, seconds: 8.0 }, pending };
         assert_eq!(beside.name(), "d: 10k due/s, 1m pending, uniform, 100 B");
-        assert_eq!(lateness(Timing::Burst { messages: 1_000_000 }).name(), "d: 1m due in one second, 100 B");
+        assert_eq!(
+            lateness(Timing::Burst { messages: 1_000_000, shuffled: false }).name(),
+            "d: 1m due in one second, 100 B"
+        );
         assert_eq!(lateness(DELAYS).name(), "d: 5-15 s delays at 1000/s, 100 B");
         let equal =
             Timing::Delays { per_second: 1000, seconds: 8.0, seconds_min: 10, seconds_max: 10, by_header: false };
@@ -206,7 +215,7 @@ mod tests {
     fn systems_without_delays_are_skipped() {
         let kinds = [Kind::Dwell, Kind::RabbitMq, Kind::Nats];
         assert_eq!(kinds.map(|kind| lateness(DELAYS).supports(kind)), [true, true, false]);
-        let burst = lateness(Timing::Burst { messages: 1 });
+        let burst = lateness(Timing::Burst { messages: 1, shuffled: true });
         assert_eq!(kinds.map(|kind| burst.supports(kind)), [true, false, false]);
     }
 
@@ -214,7 +223,7 @@ mod tests {
     fn paced_messages_are_published_before_they_are_due() {
         let rate = Timing::Rate { per_second: 10_000, seconds: 8.0 };
         assert_eq!((rate.produce().messages(), rate.first_due_ms()), (Some(80_000), Some(6000)));
-        assert_eq!(rate.produce().due, Some(Due::Within { from_ms: 6000, span_ms: 8000 }));
+        assert_eq!(rate.produce().due, Some(Due::Within { from_ms: 6000, span_ms: 8000, shuffled: false }));
         assert_eq!(DELAYS.produce().due, Some(Due::After { ms_min: 5000, ms_max: 15_000 }));
         assert_eq!(DELAYS.first_due_ms(), None);
     }

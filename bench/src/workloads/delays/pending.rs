@@ -56,7 +56,7 @@ impl Pending {
         match self.spread {
             // With random due times, new messages are inserted between existing messages instead of being appended.
             Spread::Uniform => Due::After { ms_min: PENDING_FROM_MS, ms_max: PENDING_FROM_MS + UNIFORM_SPAN_MS },
-            Spread::Bunched => Due::Within { from_ms: PENDING_FROM_MS, span_ms: BUNCHED_SPAN_MS },
+            Spread::Bunched => Due::Within { from_ms: PENDING_FROM_MS, span_ms: BUNCHED_SPAN_MS, shuffled: false },
         }
     }
 
