@@ -85,6 +85,22 @@ async fn pending_acknowledgements_are_batched() {
 }
 
 #[tokio::test]
+async fn an_acknowledgement_is_sent_even_if_its_task_has_no_cooperative_budget() {
+    let mut node = FakeNode::start().await;
+    let (mut consumer, mut session) = start(&mut node).await;
+    deliver(&session, vec![delivery(1, 1), delivery(2, 2)]).await;
+    let (first, second) = (next(&mut consumer).await, next(&mut consumer).await);
+    for _ in 0..=u8::MAX {
+        let _ = tokio::task::coop::consume_budget().now_or_never();
+    }
+    let mut acking = Box::pin(first.ack());
+    assert!(acking.as_mut().now_or_never().is_none());
+    // The second ack would arrive first if the first one needed another poll.
+    tokio::spawn(async move { second.ack().await });
+    assert_eq!(ack(session.request().await).leases[0], lease(1, 1));
+}
+
+#[tokio::test]
 async fn nacks_and_extensions_carry_their_durations() {
     let mut node = FakeNode::start().await;
     let (mut consumer, mut session) = start(&mut node).await;

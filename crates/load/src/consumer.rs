@@ -1,5 +1,6 @@
 //! The consumer task, which receives, checks and acknowledges messages.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -17,10 +18,12 @@ use crate::state::Run;
 pub async fn run<C: Consumer>(run: Arc<Run>, mut consumer: C) -> anyhow::Result<Latencies> {
     let mut latencies = Latencies::new()?;
     let mut acknowledging = FuturesUnordered::new();
+    // Polling the shared token would make all consumers contend for its lock on every message.
+    let mut drained = pin!(run.drained.child_token().cancelled_owned());
     loop {
         tokio::select! {
             biased;
-            () = run.drained.cancelled() => break,
+            () = &mut drained => break,
             delivery = consumer.next() => {
                 let Some(delivery) = delivery else { break };
                 let delivery = delivery?;

@@ -11,6 +11,7 @@ use dwell_proto::v1;
 use futures::task::AtomicWaker;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc, oneshot};
+use tokio::task::coop::unconstrained;
 use tokio::time::Instant;
 
 use super::command::{Command, Settle};
@@ -305,7 +306,10 @@ impl ConsumerState {
     pub(crate) async fn settle(&self, lease: v1::Lease, settlement: Settlement) -> Result<(), Error> {
         let deadline = self.core.options.retry_deadline;
         let settlements = tokio::time::timeout(deadline, self.settle_by_stream(lease, settlement.clone()));
-        match settlements.await {
+        // Tokio's cooperative budget would limit a task to 64 acks per turn, and have it poll all the others in vain.
+        // On a busy runtime, the delayed acks use up the consumer's credit. Opting out cannot starve other tasks,
+        // because each settlement waits for the server.
+        match unconstrained(settlements).await {
             Ok(ByStream::Answered(result)) => result,
             // Box this rare path to keep the future small.
             Ok(ByStream::Gone { maybe_sent }) => Box::pin(self.unary.settle(&[lease], &settlement, maybe_sent)).await,
@@ -335,7 +339,7 @@ impl ConsumerState {
             }
             (first_error, unanswered)
         };
-        let answers = tokio::time::timeout(deadline, answers).await;
+        let answers = tokio::time::timeout(deadline, unconstrained(answers)).await;
         let (mut first_error, unanswered) =
             answers.map_err(|_| Error::Timeout { deadline, reason: "settling leases".into() })?;
         // Leases go unanswered if the consumer has terminated, so fall back to unary RPCs.
