@@ -1,5 +1,4 @@
 //! Process-wide setup.
 
 pub mod logging;
-pub mod malloc;
 pub mod signals;
