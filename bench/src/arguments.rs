@@ -3,13 +3,14 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
+use clap::builder::RangedU64ValueParser;
 use clap::{Args, Parser, Subcommand};
 
 use crate::assignment::Kind;
 use crate::attacks::AttackArguments;
 use crate::instructions::{InstructedArguments, InstructionsArguments};
 use crate::namespaces::NamespaceArguments;
-use crate::systems::Programs;
+use crate::systems::{NODES, Programs};
 use crate::workloads::{Contestant, Group, parse_count};
 
 /// The default publish rate of the latency workload (group `b`), in messages per second.
@@ -28,7 +29,7 @@ pub struct Arguments {
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// Benchmark several systems in alternating rounds
-    Run(RunArguments),
+    Run(Box<RunArguments>),
     /// Run a three-minute benchmark of Dwell: throughput, fixed-rate latency, backlog, delays and failover
     Quick(QuickArguments),
     /// Measure how a malicious user affects the publish latency of other users
@@ -82,9 +83,13 @@ pub struct RunArguments {
     /// Workload groups to run
     #[arg(long, value_delimiter = ',', default_value = "a,b,c,d,e")]
     pub workloads: Vec<Group>,
-    /// Run only workloads whose name contains this text
-    #[arg(long)]
-    pub only: Option<String>,
+    /// Run only workloads whose name contains one of these texts
+    // Names contain commas, so each text is a separate argument.
+    #[arg(long, num_args = 1..)]
+    pub only: Vec<String>,
+    /// Number of nodes. Fewer than three requires `--systems dwell`, and skips the failover workload (group `e`)
+    #[arg(long, default_value_t = NODES, value_parser = RangedU64ValueParser::<usize>::new().range(1..=NODES as u64))]
+    pub nodes: usize,
     /// Number of rounds. Each round runs every workload once on every system
     #[arg(long, default_value_t = 5)]
     pub rounds: usize,
@@ -100,12 +105,18 @@ pub struct RunArguments {
     /// Backlog sizes for the backlog workload (group `c`), in messages
     #[arg(long, value_delimiter = ',', value_parser = parse_count, default_value = "1m")]
     pub depth: Vec<u64>,
+    /// Evict the servers' files from the page cache every second while a backlog drains (group `c`)
+    #[arg(long)]
+    pub cold_cache: bool,
     /// Backlog sizes for the delayed-message and job workloads (groups `d` and `g`), in messages
     #[arg(long, value_delimiter = ',', value_parser = parse_count, default_value = "1m")]
     pub pending: Vec<u64>,
     /// Number of messages that become due within one second in the burst workload (group `d`)
     #[arg(long, value_parser = parse_count, default_value = "1m")]
     pub burst: u64,
+    /// Lowest expected publish rate of the burst workload, in messages per second. It determines when the burst is due
+    #[arg(long, default_value_t = 30_000, value_parser = clap::value_parser!(u64).range(1..))]
+    pub burst_publish_rate: u64,
     /// Number of times to inject each fault per round in the failover workload (group `e`)
     #[arg(long, default_value_t = 20)]
     pub faults: usize,
@@ -130,12 +141,14 @@ pub struct ReportArguments {
 impl RunArguments {
     /// Returns the systems to benchmark, including the `--before` build.
     pub fn contestants(&self) -> anyhow::Result<Vec<Contestant>> {
-        let mut contestants = self.places.contestants(&self.systems)?;
+        let nodes = self.nodes;
+        anyhow::ensure!(nodes == NODES || self.systems == [Kind::Dwell], "`--nodes {nodes}` needs `--systems dwell`");
+        let mut contestants = self.places.contestants(&self.systems, nodes)?;
         if let Some(before) = &self.before {
             for (label, kind) in [("before", Kind::Dwell), ("before-amqp", Kind::DwellAmqp)] {
                 if self.systems.contains(&kind) {
                     let programs = Programs { dwell: existing(before)?, ..self.places.programs()? };
-                    contestants.push(Contestant { label: label.to_owned(), kind, programs });
+                    contestants.push(Contestant { label: label.to_owned(), kind, programs, nodes });
                 }
             }
         }
@@ -150,14 +163,15 @@ impl Paths {
     }
 
     /// Returns the systems to benchmark for `kinds`. If `kinds` includes NATS, the `--nats-synced` server is added too.
-    pub fn contestants(&self, kinds: &[Kind]) -> anyhow::Result<Vec<Contestant>> {
+    pub fn contestants(&self, kinds: &[Kind], nodes: usize) -> anyhow::Result<Vec<Contestant>> {
         let programs = self.programs()?;
         let mut contestants = Vec::new();
         for kind in kinds {
-            contestants.push(Contestant { label: kind.name().to_owned(), kind: *kind, programs: programs.clone() });
+            let label = kind.name().to_owned();
+            contestants.push(Contestant { label, kind: *kind, programs: programs.clone(), nodes });
             if let (Kind::Nats, Some(nats)) = (kind, &self.nats_synced) {
                 let programs = Programs { nats: nats.clone(), ..programs.clone() };
-                contestants.push(Contestant { label: "nats-synced".to_owned(), kind: *kind, programs });
+                contestants.push(Contestant { label: "nats-synced".to_owned(), kind: *kind, programs, nodes });
             }
         }
         Ok(contestants)

@@ -8,6 +8,7 @@ use tempfile::TempDir;
 use crate::arguments::{QuickArguments, RATE, RunArguments};
 use crate::assignment::Kind;
 use crate::results::{self, Line, Outcome, Results};
+use crate::systems::NODES;
 use crate::workloads::{Backlog, Contestant, Failover, Fault, Group, Idle, Jobs, Throughput, Workload, delay_suite};
 
 /// The number of connections in the idle-connection workload.
@@ -26,8 +27,8 @@ pub async fn run(arguments: &RunArguments) -> anyhow::Result<()> {
     for group in &arguments.workloads {
         workloads.extend(group_workloads(*group, arguments));
     }
-    if let Some(only) = &arguments.only {
-        workloads.retain(|workload| workload.name().contains(only));
+    if !arguments.only.is_empty() {
+        workloads.retain(|workload| arguments.only.iter().any(|text| workload.name().contains(text)));
     }
     anyhow::ensure!(!workloads.is_empty(), "no workload name matches `--only`");
     let plan = Plan { contestants, workloads, rounds: arguments.rounds, output: arguments.places.output.clone() };
@@ -36,7 +37,7 @@ pub async fn run(arguments: &RunArguments) -> anyhow::Result<()> {
 
 /// Runs `dwell-bench quick`.
 pub async fn quick(arguments: &QuickArguments) -> anyhow::Result<()> {
-    let contestants = arguments.places.contestants(&[Kind::Dwell])?;
+    let contestants = arguments.places.contestants(&[Kind::Dwell], NODES)?;
     let plan = Plan { contestants, workloads: quick_workloads(), rounds: 1, output: arguments.places.output.clone() };
     plan.run().await
 }
@@ -60,8 +61,13 @@ fn group_workloads(group: Group, arguments: &RunArguments) -> Vec<Workload> {
             matrix.into_iter().map(Workload::Throughput).collect()
         }
         Group::B => vec![Workload::Throughput(Throughput::at_rate(arguments.rate, arguments.seconds))],
-        Group::C => arguments.depth.iter().copied().flat_map(Backlog::variants).map(Workload::Backlog).collect(),
-        Group::D => delay_suite::workloads(&arguments.pending, arguments.burst, arguments.seconds),
+        Group::C => {
+            let variants = |depth| Backlog::variants(depth, arguments.cold_cache);
+            arguments.depth.iter().copied().flat_map(variants).map(Workload::Backlog).collect()
+        }
+        Group::D => {
+            delay_suite::workloads(&arguments.pending, arguments.burst, arguments.burst_publish_rate, arguments.seconds)
+        }
         Group::E => {
             let failover = |fault| Workload::Failover(Failover { fault, times: arguments.faults });
             [Fault::Kill, Fault::Freeze, Fault::Cut].map(failover).into()
@@ -111,7 +117,7 @@ impl Plan {
     }
 
     fn participants(&self, workload: &Workload) -> Vec<&Contestant> {
-        self.contestants.iter().filter(|contestant| workload.supports(contestant.kind)).collect()
+        self.contestants.iter().filter(|contestant| workload.supports(contestant)).collect()
     }
 }
 
@@ -131,7 +137,12 @@ async fn measure(
         results.write(&Line::Settings { system: contestant.label.clone(), settings })?;
         known.push(contestant.label.clone());
     }
-    let (workload_name, system) = (workload.name(), contestant.label.clone());
+    // The suffix keeps the results for different cluster sizes apart in the report.
+    let workload_name = match contestant.nodes {
+        NODES => workload.name(),
+        nodes => format!("{}, {nodes}-node cluster", workload.name()),
+    };
+    let system = contestant.label.clone();
     Ok(match workload.measure(contestant, directory.path()).await {
         Ok(outcome) => Line::Result { workload: workload_name, system, round, outcome },
         // Record the failure and continue, because the remaining measurements are still useful.

@@ -1,4 +1,4 @@
-//! The systems under test. Each runs as three local servers in temporary directories.
+//! The systems under test. Each runs as local servers in temporary directories.
 
 mod interface;
 mod dwell;
@@ -18,7 +18,7 @@ use self::interface::{POLL_INTERVAL, until};
 use self::network::Network;
 use self::process::Server;
 use crate::assignment::Kind;
-use crate::usage::Usage;
+use crate::usage::{Usage, reset_peak};
 
 /// The paths to the broker executables.
 #[derive(Debug, Clone)]
@@ -31,7 +31,7 @@ pub struct Programs {
     pub nats: PathBuf,
 }
 
-/// A running cluster of three servers. The servers are killed on drop.
+/// A running cluster. The servers are killed on drop.
 pub struct Cluster {
     /// The broker that the cluster runs.
     pub kind: Kind,
@@ -42,17 +42,25 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Starts three servers and waits until they are ready.
-    pub async fn start(kind: Kind, programs: &Programs, directory: &Path, network: Network) -> anyhow::Result<Cluster> {
+    /// Starts the servers and waits until they are ready. `nodes` must be [`NODES`] for systems other than Dwell.
+    pub async fn start(
+        kind: Kind,
+        nodes: usize,
+        programs: &Programs,
+        directory: &Path,
+        network: Network,
+    ) -> anyhow::Result<Cluster> {
         let directory = directory.to_owned();
         std::fs::create_dir_all(&directory).with_context(|| format!("cannot create {}", directory.display()))?;
         let system: Box<dyn System> = match kind {
-            Kind::Dwell => Box::new(dwell::Dwell::new(&programs.dwell, &directory, &network, Protocol::Grpc)?),
-            Kind::DwellAmqp => Box::new(dwell::Dwell::new(&programs.dwell, &directory, &network, Protocol::Amqp)?),
+            Kind::Dwell => Box::new(dwell::Dwell::new(&programs.dwell, nodes, &directory, &network, Protocol::Grpc)?),
+            Kind::DwellAmqp => {
+                Box::new(dwell::Dwell::new(&programs.dwell, nodes, &directory, &network, Protocol::Amqp)?)
+            }
             Kind::RabbitMq => Box::new(rabbitmq::RabbitMq::new(&programs.rabbitmq, &directory, &network)?),
             Kind::Nats => Box::new(nats::Nats::new(&programs.nats, &directory, &network)?),
         };
-        let servers = (0..NODES).map(|_| None).collect();
+        let servers = (0..nodes).map(|_| None).collect();
         let mut cluster = Cluster { kind, servers, system, directory, network };
         let formed = cluster.form().await;
         let logs = cluster.directory.display();
@@ -61,7 +69,7 @@ impl Cluster {
     }
 
     async fn form(&mut self) -> anyhow::Result<()> {
-        for node in 0..NODES {
+        for node in 0..self.nodes() {
             self.start_node(node)?;
             if self.system.starts_sequentially() {
                 self.wait_node_serving(node, READY_TIMEOUT).await?;
@@ -78,6 +86,21 @@ impl Cluster {
         Ok(())
     }
 
+    /// Returns the number of servers, including those that are not running.
+    pub fn nodes(&self) -> usize {
+        self.servers.len()
+    }
+
+    /// Returns the directory that contains the files of all servers.
+    pub fn directory(&self) -> &Path {
+        &self.directory
+    }
+
+    /// Returns the address of every node's Prometheus endpoint, or none for systems other than Dwell.
+    pub fn metrics_addresses(&self) -> Vec<String> {
+        self.system.metrics_addresses()
+    }
+
     /// Returns the system's version and settings, for the report.
     pub fn settings(&self) -> Vec<(String, String)> {
         self.system.settings().into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
@@ -85,12 +108,12 @@ impl Cluster {
 
     /// Returns the client address of every node, as `host:port`.
     pub fn addresses(&self) -> Vec<String> {
-        (0..NODES).map(|node| self.system.address(node)).collect()
+        (0..self.nodes()).map(|node| self.system.address(node)).collect()
     }
 
     /// Returns the client addresses of all nodes except the node at index `without`.
     pub fn addresses_without(&self, without: usize) -> Vec<String> {
-        (0..NODES).filter(|node| *node != without).map(|node| self.system.address(node)).collect()
+        (0..self.nodes()).filter(|node| *node != without).map(|node| self.system.address(node)).collect()
     }
 
     /// Returns the index of the node that leads `queue`, waiting for a leader if necessary.
@@ -117,6 +140,13 @@ impl Cluster {
         Ok(total)
     }
 
+    /// Returns the highest peak memory of any server, in bytes, and resets each server's peak to its current usage.
+    pub fn take_peak_bytes(&self) -> anyhow::Result<u64> {
+        let peak_bytes = self.usages()?.iter().map(|usage| usage.peak_bytes).max().unwrap_or(0);
+        self.servers.iter().flatten().try_for_each(|server| reset_peak(server.process_id()))?;
+        Ok(peak_bytes)
+    }
+
     /// Kills a server to simulate a crash.
     pub fn kill(&mut self, node: usize) {
         drop(self.servers[node].take());
@@ -125,12 +155,12 @@ impl Cluster {
     /// Kills all servers simultaneously.
     pub fn kill_all(&mut self) {
         self.servers.iter().flatten().for_each(Server::send_kill);
-        (0..NODES).for_each(|node| self.kill(node));
+        (0..self.nodes()).for_each(|node| self.kill(node));
     }
 
     /// Starts the servers that are not running, without waiting for them to become ready.
     pub fn start_missing(&mut self) -> anyhow::Result<()> {
-        for node in 0..NODES {
+        for node in 0..self.nodes() {
             if self.servers[node].is_none() {
                 self.start_node(node)?;
             }
@@ -140,7 +170,7 @@ impl Cluster {
 
     /// Waits until all servers are ready.
     pub async fn wait_serving(&self, timeout: Duration) -> anyhow::Result<()> {
-        for node in 0..NODES {
+        for node in 0..self.nodes() {
             self.wait_node_serving(node, timeout).await?;
         }
         Ok(())

@@ -70,6 +70,19 @@ impl Usage {
     }
 }
 
+/// Resets the peak resident memory of a process and its descendants to their current usage.
+pub fn reset_peak(root: u32) -> anyhow::Result<()> {
+    for process in tree(root)? {
+        // See proc_pid_clear_refs(5).
+        let reset = fs::write(format!("/proc/{process}/clear_refs"), "5");
+        // A helper process may have exited since it was listed.
+        if process == root {
+            reset.context("cannot reset the peak memory of a server")?;
+        }
+    }
+    Ok(())
+}
+
 /// Returns the CPU time that this process has used, in seconds.
 pub fn own_cpu_seconds() -> anyhow::Result<f64> {
     cpu_seconds(&fs::read_to_string("/proc/self/stat")?)

@@ -10,6 +10,7 @@ pub mod failover;
 mod idle;
 mod jobs;
 mod measure;
+mod page_cache;
 mod throughput;
 
 use clap::ValueEnum;
@@ -19,9 +20,10 @@ pub use self::defaults::{BODIES, BODY, CREDIT, TIMEOUT_SECONDS, WINDOW};
 pub use self::units::parse_count;
 use crate::assignment::Kind;
 use crate::results::Outcome;
+use crate::systems::NODES;
 
 pub use self::backlog::Backlog;
-pub use self::delays::{Lateness, Operations};
+pub use self::delays::{Lateness, Operations, Scheduling};
 pub use self::failover::{Failover, Fault};
 pub use self::idle::Idle;
 pub use self::jobs::Jobs;
@@ -55,6 +57,8 @@ pub enum Workload {
     Backlog(Backlog),
     /// Measures how late delayed messages are delivered (group `d`).
     Lateness(Lateness),
+    /// Measures stalls while messages are scheduled at full speed (group `d`).
+    Scheduling(Scheduling),
     /// Measures operations on scheduled messages (group `d`).
     Operations(Operations),
     /// Measures leader failover (group `e`).
@@ -72,6 +76,7 @@ impl Workload {
             Workload::Throughput(workload) => workload.name(),
             Workload::Backlog(workload) => workload.name(),
             Workload::Lateness(workload) => workload.name(),
+            Workload::Scheduling(workload) => workload.name(),
             Workload::Operations(workload) => workload.name(),
             Workload::Failover(workload) => workload.name(),
             Workload::Idle(workload) => workload.name(),
@@ -80,14 +85,16 @@ impl Workload {
     }
 
     /// Returns whether the workload can run on the given system.
-    pub fn supports(&self, kind: Kind) -> bool {
+    pub fn supports(&self, contestant: &Contestant) -> bool {
+        let kind = contestant.kind;
         match self {
-            Workload::Throughput(_) | Workload::Failover(_) => true,
+            Workload::Throughput(_) => true,
+            Workload::Failover(_) => contestant.nodes == NODES,
             Workload::Backlog(workload) => workload.supports(kind),
             Workload::Lateness(workload) => workload.supports(kind),
             Workload::Operations(workload) => workload.supports(kind),
             Workload::Idle(_) => Idle::supports(kind),
-            Workload::Jobs(_) => kind == Kind::Dwell,
+            Workload::Scheduling(_) | Workload::Jobs(_) => kind == Kind::Dwell,
         }
     }
 
@@ -97,6 +104,7 @@ impl Workload {
             Workload::Throughput(workload) => workload.measure(contestant, directory).await,
             Workload::Backlog(workload) => workload.measure(contestant, directory).await,
             Workload::Lateness(workload) => workload.measure(contestant, directory).await,
+            Workload::Scheduling(workload) => workload.measure(contestant, directory).await,
             Workload::Operations(workload) => workload.measure(contestant, directory).await,
             Workload::Failover(workload) => workload.measure(contestant, directory).await,
             Workload::Idle(workload) => workload.measure(contestant, directory).await,

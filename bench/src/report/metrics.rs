@@ -1,7 +1,7 @@
 //! The display order of metrics: rates, latencies, then resource usage.
 
 /// Metric name prefixes, in display order. The longest matching prefix determines a metric's position.
-const PREFIXES: [&str; 38] = [
+const PREFIXES: [&str; 40] = [
     "messages_per_second",
     "fill_messages",
     "drain_messages",
@@ -16,6 +16,7 @@ const PREFIXES: [&str; 38] = [
     "end_to_end",
     "fill_confirm",
     "schedule_confirm",
+    "apply",
     "lateness",
     "other_queue_confirm",
     "browse_page",
@@ -35,6 +36,7 @@ const PREFIXES: [&str; 38] = [
     "memory_after",
     "memory_restarted",
     "memory_peak",
+    "drain_memory_peak",
     "memory_per_connection",
     "drain_read",
     "written",

@@ -10,7 +10,7 @@ use dwell_client::{Client, ClientOptions, ClusterStatus};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 
-use super::interface::{NODES, System};
+use super::interface::System;
 use super::network::Network;
 
 /// The timeout for status and readiness checks.
@@ -42,8 +42,14 @@ struct Node {
 
 impl Dwell {
     /// Creates the configuration, allocating ports for every node.
-    pub fn new(binary: &Path, directory: &Path, network: &Network, protocol: Protocol) -> anyhow::Result<Dwell> {
-        let ports = network.ports(4 * NODES)?;
+    pub fn new(
+        binary: &Path,
+        nodes: usize,
+        directory: &Path,
+        network: &Network,
+        protocol: Protocol,
+    ) -> anyhow::Result<Dwell> {
+        let ports = network.ports(4 * nodes)?;
         let node = |(node, ports): (usize, &[u16])| {
             let at = |port: u16| format!("{}:{port}", network.address(node));
             Node { client: at(ports[0]), peer: at(ports[1]), http: at(ports[2]), amqp: at(ports[3]) }
@@ -79,7 +85,7 @@ impl System for Dwell {
         [
             ("version", version.unwrap_or_default()),
             ("settings", "defaults of `dwell server`: state_memory_bytes 256 MiB, heartbeat 100 ms".to_owned()),
-            ("replication", "one Raft group of three nodes; confirms after fsync on a majority".to_owned()),
+            ("replication", "one Raft group of all nodes; confirms after fsync on a majority".to_owned()),
             ("acknowledgement", "per message, confirmed once a majority has it on disk".to_owned()),
             ("clients", clients.to_owned()),
         ]
@@ -91,6 +97,10 @@ impl System for Dwell {
             Protocol::Grpc => self.nodes[node].client.clone(),
             Protocol::Amqp => self.nodes[node].amqp.clone(),
         }
+    }
+
+    fn metrics_addresses(&self) -> Vec<String> {
+        self.nodes.iter().map(|node| node.http.clone()).collect()
     }
 
     fn command(&self, node: usize) -> anyhow::Result<Command> {
@@ -137,7 +147,7 @@ impl System for Dwell {
 
     fn leader<'a>(&'a self, _queue: &'a str) -> BoxFuture<'a, anyhow::Result<usize>> {
         async move {
-            let statuses = futures::future::try_join_all((0..NODES).map(|node| self.status(node))).await?;
+            let statuses = futures::future::try_join_all((0..self.nodes.len()).map(|node| self.status(node))).await?;
             // After a freeze or partition, the old leader briefly still reports itself as the leader.
             let leaders: BTreeSet<_> = statuses.iter().map(|status| status.leader_id).collect();
             anyhow::ensure!(leaders.len() == 1, "the nodes do not agree on the leader: {leaders:?}");

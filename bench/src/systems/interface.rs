@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 
-/// The number of servers in a cluster.
+/// The default number of servers in a cluster.
 pub const NODES: usize = 3;
 
 /// The maximum time to wait for a server to become ready.
@@ -21,6 +21,11 @@ pub trait System: Send + Sync {
 
     /// Returns a node's client address, as `host:port`.
     fn address(&self, node: usize) -> String;
+
+    /// Returns the `host:port` address of every node's Prometheus endpoint. Only Dwell's metrics are read.
+    fn metrics_addresses(&self) -> Vec<String> {
+        Vec::new()
+    }
 
     /// Returns the command that runs a node.
     fn command(&self, node: usize) -> anyhow::Result<std::process::Command>;

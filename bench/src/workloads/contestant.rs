@@ -15,6 +15,8 @@ pub struct Contestant {
     pub kind: Kind,
     /// The paths of the broker executables.
     pub programs: Programs,
+    /// The number of servers. Only Dwell supports fewer than three.
+    pub nodes: usize,
 }
 
 impl Contestant {
@@ -26,6 +28,6 @@ impl Contestant {
     /// Starts a cluster on the given network.
     pub async fn start_in(&self, directory: &std::path::Path, network: Network) -> anyhow::Result<Cluster> {
         let directory: PathBuf = directory.join(&self.label);
-        Cluster::start(self.kind, &self.programs, &directory, network).await
+        Cluster::start(self.kind, self.nodes, &self.programs, &directory, network).await
     }
 }

@@ -1,7 +1,7 @@
 //! The list of delayed-message workloads.
 
 use super::Workload;
-use super::delays::{Lateness, Operations, Pending, Spread, Timing};
+use super::delays::{Lateness, Operations, Pending, Scheduling, Spread, Timing};
 
 /// The number of messages that become due per second. The [`Operations`] workload measures lateness at a tenth of this
 /// rate.
@@ -15,8 +15,9 @@ const DELAYED_PER_SECOND: u64 = 1000;
 const DELAYS_SECONDS: [(u64, u64); 2] = [(5, 15), (10, 10)];
 
 /// Returns all delayed-message workloads. `pending` lists the backlog sizes, `burst` is the number of messages due
-/// within one second, and `seconds` is the duration of the fixed-rate workloads.
-pub fn workloads(pending: &[u64], burst: u64, seconds: f64) -> Vec<Workload> {
+/// within one second, `publish_rate` is the lowest rate at which those are expected to be published, and `seconds` is
+/// the duration of the fixed-rate workloads.
+pub fn workloads(pending: &[u64], burst: u64, publish_rate: u64, seconds: f64) -> Vec<Workload> {
     let delays = |(seconds_min, seconds_max), by_header| {
         // Extend the run by the longest delay, so that publishing and delivery overlap for the requested duration.
         let seconds = seconds + seconds_max as f64;
@@ -24,13 +25,14 @@ pub fn workloads(pending: &[u64], burst: u64, seconds: f64) -> Vec<Workload> {
     };
     let mut timings: Vec<Timing> = DELAYS_SECONDS.map(|bounds| delays(bounds, false)).into();
     timings.push(delays(DELAYS_SECONDS[0], true));
-    timings.extend([false, true].map(|shuffled| Timing::Burst { messages: burst, shuffled }));
+    timings.extend([false, true].map(|shuffled| Timing::Burst { messages: burst, publish_rate, shuffled }));
     let alone = timings.into_iter().map(|timing| Lateness { timing, pending: Pending::NONE });
     let mut workloads: Vec<Workload> = alone.map(Workload::Lateness).collect();
     for messages in pending {
         let pending = |spread| Pending { messages: *messages, spread };
         let timing = Timing::Rate { per_second: DUE_PER_SECOND, seconds };
         workloads.push(Workload::Lateness(Lateness { timing, pending: pending(Spread::Uniform) }));
+        workloads.push(Workload::Scheduling(Scheduling { pending: pending(Spread::Uniform) }));
         for spread in [Spread::Uniform, Spread::Bunched] {
             workloads.push(Workload::Operations(Operations { pending: pending(spread) }));
         }
@@ -53,7 +55,7 @@ mod tests {
     #[test]
     fn workload_names_are_unique() {
         let names: std::collections::BTreeSet<String> =
-            workloads(&[1_000_000, 10_000_000], 1_000_000, 8.0).iter().map(Workload::name).collect();
-        assert_eq!(names.len(), 5 + 2 * 3, "{names:?}");
+            workloads(&[1_000_000, 10_000_000], 1_000_000, 30_000, 8.0).iter().map(Workload::name).collect();
+        assert_eq!(names.len(), 5 + 2 * 4, "{names:?}");
     }
 }

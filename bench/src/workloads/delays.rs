@@ -5,9 +5,12 @@ mod pending;
 mod calls;
 mod inventory;
 mod lateness;
+mod apply_time;
+mod scheduling;
 mod operations;
 
 pub use self::pending::{Pending, Spread};
 
 pub use self::lateness::{Lateness, Timing};
 pub use self::operations::Operations;
+pub use self::scheduling::Scheduling;

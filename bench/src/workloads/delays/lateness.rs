@@ -3,9 +3,10 @@
 use std::path::Path;
 use std::time::Duration;
 
-use dwell_load::{Due, Percentiles, Produce, Until};
+use dwell_client::ClientOptions;
+use dwell_load::{Driver as _, Due, DwellDriver, LoadSpec, Percentiles, Produce, Until};
 
-use super::super::measure::{Measurement, latency, measure};
+use super::super::measure::{LoadEnded, Measurement, latency, measure_with};
 use super::pending::{BODY_BYTES, Pending, has_delays, produce};
 use crate::assignment::Kind;
 use crate::results::Outcome;
@@ -21,9 +22,8 @@ const PUBLISHED_PER_SECOND_MIN: u64 = 20_000;
 const MARGIN_MS: u64 = 2000;
 /// The publish rate on a second queue, used to measure how a burst of due messages affects other queues.
 const BYSTANDER_PER_SECOND: f64 = 500.0;
-/// The highest expected delivery rate during a burst, used to estimate how soon the burst can end. The benchmark must
-/// finish measuring latency on an unrelated queue before then.
-const BURST_PER_SECOND_MAX: f64 = 200_000.0;
+/// The time between the first publish on the second queue and the burst, in which the producers connect.
+const BYSTANDER_LEAD_MS: u64 = 100;
 
 /// The pattern of publish times and due times.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -39,6 +39,8 @@ pub enum Timing {
     Burst {
         /// The number of messages.
         messages: u64,
+        /// The lowest expected publish rate, in messages per second. It determines the first due time.
+        publish_rate: u64,
         /// Whether the messages become due in random order instead of publish order.
         shuffled: bool,
     },
@@ -73,7 +75,7 @@ impl Lateness {
     pub fn name(&self) -> String {
         let timing = match self.timing {
             Timing::Rate { per_second, .. } => format!("{} due/s", short(per_second)),
-            Timing::Burst { messages, shuffled } => {
+            Timing::Burst { messages, shuffled, .. } => {
                 format!("{} due in one second{}", short(messages), if shuffled { ", shuffled" } else { "" })
             }
             Timing::Delays { per_second, seconds_min, seconds_max, by_header, .. } => {
@@ -112,21 +114,33 @@ impl Timing {
     pub(super) async fn measure(self, cluster: &Cluster) -> anyhow::Result<Outcome> {
         let mut due = load(cluster, 1, self.produce(), Some(consume()));
         due.by_header = matches!(self, Timing::Delays { by_header: true, .. });
-        let (measured, bystander) = futures::try_join!(measure(cluster, &due), self.bystander(cluster))?;
+        let (measured, bystander) = measure_with(cluster, &due, |ended| self.bystander(cluster, ended)).await?;
         let mut outcome = self.outcome(&measured)?;
         latency(&mut outcome, "other_queue_confirm", bystander);
         Ok(outcome)
     }
 
     /// Measures the confirm latency on an unrelated queue while a burst of due messages is being delivered.
-    async fn bystander(self, cluster: &Cluster) -> anyhow::Result<Option<Percentiles>> {
-        let (Timing::Burst { messages, .. }, Some(first_due_ms)) = (self, self.first_due_ms()) else { return Ok(None) };
-        let until = Until::Seconds(messages as f64 / BURST_PER_SECOND_MAX);
-        let produce = Produce { until, rate: Some(BYSTANDER_PER_SECOND), due: None, ..self.produce() };
-        let mut other = load(cluster, 1, produce, None);
-        other.spec.queues = vec!["bystander".to_owned()];
-        tokio::time::sleep(Duration::from_millis(first_due_ms)).await;
-        Ok(measure(cluster, &other).await?.report.confirm_latency)
+    async fn bystander(self, cluster: &Cluster, ended: LoadEnded) -> anyhow::Result<Option<Percentiles>> {
+        let (Timing::Burst { .. }, Some(first_due_ms)) = (self, self.first_due_ms()) else { return Ok(None) };
+        let start = tokio::time::Instant::now() + Duration::from_millis(first_due_ms - BYSTANDER_LEAD_MS);
+        let until = Until::Messages(u64::MAX);
+        let produce = Some(Produce { until, rate: Some(BYSTANDER_PER_SECOND), due: None, ..self.produce() });
+        let spec = LoadSpec { run: rand::random(), queues: vec!["bystander".to_owned()], produce, consume: None };
+        let driver = DwellDriver::new(cluster.addresses(), ClientOptions::default())?;
+        driver.declare(&spec.queues).await?;
+        let prepared = driver.prepare(spec).await?;
+        let run = prepared.run();
+        let stop = async {
+            ended.await?;
+            run.stop();
+            anyhow::Ok(())
+        };
+        tokio::time::sleep_until(start).await;
+        let (finished, ()) = futures::try_join!(prepared.execute(), stop)?;
+        let report = finished.close().await?;
+        anyhow::ensure!(report.failed == 0, "{} publishes to the other queue failed", report.failed);
+        Ok(report.confirm_latency)
     }
 
     fn outcome(self, measured: &Measurement) -> anyhow::Result<Outcome> {
@@ -156,9 +170,9 @@ impl Timing {
     fn produce(self) -> Produce {
         match self {
             Timing::Rate { per_second, seconds } => {
-                before_due((per_second as f64 * seconds).round() as u64, seconds, false)
+                before_due((per_second as f64 * seconds).round() as u64, PUBLISHED_PER_SECOND_MIN, seconds, false)
             }
-            Timing::Burst { messages, shuffled } => before_due(messages, 1.0, shuffled),
+            Timing::Burst { messages, publish_rate, shuffled } => before_due(messages, publish_rate, 1.0, shuffled),
             Timing::Delays { per_second, seconds, seconds_min, seconds_max, .. } => {
                 let due = Due::After { ms_min: seconds_min * 1000, ms_max: seconds_max * 1000 };
                 produce(Until::Seconds(seconds), Some(per_second as f64), due)
@@ -178,8 +192,8 @@ impl Timing {
 
 /// Returns the settings for a producer that finishes publishing before any message is due. The due times are spread
 /// over the given number of seconds.
-fn before_due(messages: u64, seconds: f64, shuffled: bool) -> Produce {
-    let from_ms = messages * 1000 / PUBLISHED_PER_SECOND_MIN + MARGIN_MS;
+fn before_due(messages: u64, publish_rate: u64, seconds: f64, shuffled: bool) -> Produce {
+    let from_ms = messages * 1000 / publish_rate + MARGIN_MS;
     let span_ms = (seconds * 1000.0).round() as u64;
     produce(Until::Messages(messages), None, Due::Within { from_ms, span_ms, shuffled })
 }
@@ -202,7 +216,7 @@ mod tests {
         let beside = Lateness { timing: Timing::Rate { per_second: 10_000, seconds: 8.0 }, pending };
         assert_eq!(beside.name(), "d: 10k due/s, 1m pending, uniform, 100 B");
         assert_eq!(
-            lateness(Timing::Burst { messages: 1_000_000, shuffled: false }).name(),
+            lateness(Timing::Burst { messages: 1_000_000, publish_rate: 1, shuffled: false }).name(),
             "d: 1m due in one second, 100 B"
         );
         assert_eq!(lateness(DELAYS).name(), "d: 5-15 s delays at 1000/s, 100 B");
@@ -215,7 +229,7 @@ mod tests {
     fn systems_without_delays_are_skipped() {
         let kinds = [Kind::Dwell, Kind::RabbitMq, Kind::Nats];
         assert_eq!(kinds.map(|kind| lateness(DELAYS).supports(kind)), [true, true, false]);
-        let burst = lateness(Timing::Burst { messages: 1, shuffled: true });
+        let burst = lateness(Timing::Burst { messages: 1, publish_rate: 1, shuffled: true });
         assert_eq!(kinds.map(|kind| burst.supports(kind)), [true, false, false]);
     }
 

@@ -5,14 +5,14 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 
-use super::super::measure::{MIB, Measurement, latency};
+use super::super::measure::MIB;
 use super::Timing;
 use super::inventory::Inventory;
 use super::pending::{BODY_BYTES, Pending};
+use super::scheduling;
 use crate::assignment::Kind;
 use crate::results::Outcome;
-use crate::systems::{Cluster, NODES};
-use crate::usage::Usage;
+use crate::systems::Cluster;
 use crate::workloads::contestant::Contestant;
 use crate::workloads::defaults::queue_names;
 use crate::workloads::units::bytes;
@@ -50,8 +50,7 @@ impl Operations {
     /// Runs the workload on a new cluster.
     pub async fn measure(&self, contestant: &Contestant, directory: &Path) -> anyhow::Result<Outcome> {
         let mut cluster = contestant.start(directory).await?;
-        let mut outcome = Outcome::default();
-        self.scheduled(&mut outcome, &self.pending.schedule(&cluster).await?);
+        let mut outcome = scheduling::outcome(&self.pending.schedule(&cluster).await?);
         let mut inventory = Inventory::new(cluster.addresses(), &queue_names(1)[0], self.pending.messages)?;
         inventory.count().await.context("after scheduling")?;
         lateness(&cluster, &mut outcome).await?;
@@ -63,17 +62,6 @@ impl Operations {
         inventory.count().await.context("after the restarts")?;
         cluster.stop().await?;
         Ok(outcome)
-    }
-
-    fn scheduled(&self, outcome: &mut Outcome, scheduled: &Measurement) {
-        let report = &scheduled.report;
-        outcome.set("schedule_messages_per_second", report.publish_rate);
-        latency(outcome, "schedule_confirm", report.confirm_latency);
-        scheduled.costs(outcome, report.confirmed, BODY_BYTES);
-        scheduled.memory(outcome);
-        outcome.set("memory_full_mib", mean_mib(scheduled.after));
-        outcome.curves.insert("schedule rate (messages/s) by depth".to_owned(), scheduled.rate_by_depth(0));
-        outcome.curves.insert("memory of a node (MiB) by depth, scheduling".to_owned(), scheduled.memory_by_depth(0));
     }
 
     /// Measures the operations sequentially, so that they do not affect each other.
@@ -95,9 +83,9 @@ async fn lateness(cluster: &Cluster, outcome: &mut Outcome) -> anyhow::Result<()
     Ok(())
 }
 
-/// Kills a follower and measures its restart time.
+/// Kills a follower, or the only node, and measures its restart time.
 async fn restart_node(cluster: &mut Cluster, outcome: &mut Outcome) -> anyhow::Result<()> {
-    let node = (cluster.leader(&queue_names(1)[0]).await? + 1) % NODES;
+    let node = (cluster.leader(&queue_names(1)[0]).await? + 1) % cluster.nodes();
     cluster.kill(node);
     let began = Instant::now();
     cluster.start_missing()?;
@@ -122,7 +110,7 @@ async fn restart_all(cluster: &mut Cluster, inventory: &mut Inventory, outcome: 
     let (ready, confirmed) = futures::try_join!(ready, confirmed)?;
     outcome.set("cluster_restart_ready_s", ready);
     outcome.set("cluster_restart_confirm_s", confirmed);
-    outcome.set("memory_restarted_mib", mean_mib(cluster.usage()?));
+    outcome.set("memory_restarted_mib", mean_mib(cluster)?);
     Ok(())
 }
 
@@ -130,13 +118,13 @@ async fn restart_all(cluster: &mut Cluster, inventory: &mut Inventory, outcome: 
 fn memory(cluster: &Cluster, outcome: &mut Outcome) -> anyhow::Result<()> {
     let peaks = cluster.usages()?.into_iter().map(|usage| usage.peak_bytes);
     outcome.set("memory_peak_mib", peaks.max().unwrap_or_default() as f64 / MIB);
-    outcome.set("memory_after_mib", mean_mib(cluster.usage()?));
+    outcome.set("memory_after_mib", mean_mib(cluster)?);
     Ok(())
 }
 
-/// Returns the mean resident memory per node, given the total usage of all nodes.
-fn mean_mib(all: Usage) -> f64 {
-    all.resident_bytes as f64 / NODES as f64 / MIB
+/// Returns the mean resident memory per node.
+fn mean_mib(cluster: &Cluster) -> anyhow::Result<f64> {
+    Ok(cluster.usage()?.resident_bytes as f64 / cluster.nodes() as f64 / MIB)
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use dwell_load::{Due, Produce, Until};
 
-use crate::assignment::Kind;
+use crate::assignment::{Assignment, Kind};
 use crate::systems::Cluster;
 use crate::workloads::defaults::{BODIES, WINDOW, load};
 use crate::workloads::measure::{Measurement, measure};
@@ -60,10 +60,13 @@ impl Pending {
         }
     }
 
+    pub(super) fn assignment(self, cluster: &Cluster) -> Assignment {
+        load(cluster, 1, produce(Until::Messages(self.messages), None, self.due()), None)
+    }
+
     /// Schedules the messages as fast as the cluster confirms them.
     pub(super) async fn schedule(self, cluster: &Cluster) -> anyhow::Result<Measurement> {
-        let produce = produce(Until::Messages(self.messages), None, self.due());
-        let scheduled = measure(cluster, &load(cluster, 1, produce, None)).await?;
+        let scheduled = measure(cluster, &self.assignment(cluster)).await?;
         anyhow::ensure!(scheduled.report.failed == 0, "{} publishes failed", scheduled.report.failed);
         Ok(scheduled)
     }
