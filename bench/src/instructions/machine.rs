@@ -123,7 +123,7 @@ pub fn delay_and_release(prepared: u64, messages: u64) -> anyhow::Result<()> {
     for command in commands.by_ref().take((messages / BATCH) as usize) {
         replica.apply(command)?;
         replica.now_ms += DELAY_MS_MAX;
-        let released = replica.apply(Command::Release(Release {}))?.released.len() as u64;
+        let released = replica.apply(Command::Release(Release::default()))?.released.len() as u64;
         ensure!(released == BATCH, "expected {BATCH} released messages, got {released}");
     }
     forget((replica, commands));

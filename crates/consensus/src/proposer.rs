@@ -9,12 +9,13 @@
 mod batch;
 mod pending;
 mod fair_queue;
+mod tick_limit;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dwell_machine::{Batch, Command, DetachAll, FORMAT_V0_1, Reply};
+use dwell_machine::{Batch, Command, DetachAll, FORMAT_V0_1, FORMAT_V0_2, Reply};
 use dwell_metrics::RegistryExt;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesOrdered, FuturesUnordered};
@@ -25,11 +26,13 @@ use openraft::impls::ProgressResponder;
 use openraft::raft::ClientWriteResult;
 use prometheus::{Histogram, IntGauge, Registry, exponential_buckets};
 use tokio::sync::{RwLock, RwLockWriteGuard, oneshot};
+use tokio::time::Instant;
 
 use self::batch::{BatchItem, Batcher, Queues};
 use self::fair_queue::Ticket;
 pub use self::pending::{Batching, FairnessKey, ProposeError};
 use self::pending::{ITEM_WEIGHT, Pending, ReplySender};
+use self::tick_limit::TickLimit;
 use crate::clock::ClusterClock;
 use crate::peer::announcements::{Announcements, UnsupportedCommand};
 use crate::raft::handle::{Raft, members};
@@ -86,6 +89,7 @@ impl Proposer {
             announcements: announcements.clone(),
             metrics,
             batches,
+            tick_limit: TickLimit::default(),
             cooldowns: FuturesUnordered::new(),
             introduced: None,
             introducing: false,
@@ -174,6 +178,7 @@ struct Worker {
     announcements: Announcements,
     metrics: Metrics,
     batches: Batcher,
+    tick_limit: TickLimit,
     /// Cooldown timers for expensive commands. When a timer expires, it yields the command's [`Ticket`] and cost, which
     /// are then passed back to the fair queue.
     cooldowns: FuturesUnordered<BoxFuture<'static, (Ticket, Option<usize>)>>,
@@ -192,6 +197,7 @@ struct Waiting {
     introduces: Option<LeaderId>,
     /// The command format that the group switches to when the entry is applied, if any.
     adopts: Option<u32>,
+    proposed_at: Instant,
 }
 
 impl Worker {
@@ -213,12 +219,16 @@ impl Worker {
                             self.announcements.record_applied(format);
                         }
                         let replies = into_replies(outcome, entry.callers.len());
+                        if replies.is_ok() {
+                            self.tick_limit.record_round(entry.proposed_at.elapsed());
+                        }
                         self.answer(entry.callers, replies);
                     }
                 }
                 Some((ticket, cost)) = self.cooldowns.next(), if !self.cooldowns.is_empty() => self.batches.fair_queue.end(ticket, cost),
                 batch = self.batches.next(), if may_propose => {
-                    let Some(batch) = batch else { return };
+                    let Some(mut batch) = batch else { return };
+                    self.limit_ticks(&mut batch);
                     self.metrics.waiting.set(self.batches.waiting() as i64);
                     if let Some((write, entry)) = self.propose(batch).await {
                         in_flight.push_back(write);
@@ -252,6 +262,20 @@ impl Worker {
         }
     }
 
+    /// Sets the limit of the ticks in `batch`. Dwell 0.1.0 would ignore the limit and diverge from the other replicas,
+    /// so ticks keep their full size until the group has adopted format v0.2.
+    fn limit_ticks(&mut self, batch: &mut [BatchItem]) {
+        self.tick_limit.record_entry(batch.iter().map(|(pending, _)| pending));
+        for (pending, _) in batch {
+            if let Command::Release(release) = &mut pending.command
+                && self.announcements.has_applied(FORMAT_V0_2)
+                && let Some(limit) = self.tick_limit.current()
+            {
+                release.limit = limit;
+            }
+        }
+    }
+
     async fn propose(
         &mut self,
         batch: Vec<BatchItem>,
@@ -281,7 +305,7 @@ impl Worker {
         self.metrics.bytes.observe(payload.len() as f64);
 
         let (responder, complete) = ProgressResponder::complete_only();
-        let raft = self.raft.clone();
+        let (raft, proposed_at) = (self.raft.clone(), Instant::now());
         let write =
             raft.write(Proposal::new(payload)).with_leader(leader.to_committed_leader_id()).responder(responder).await;
         let outcome = async move {
@@ -292,7 +316,7 @@ impl Worker {
             }
             Ok(result)
         };
-        Some((outcome, Waiting { callers, introduces, adopts }))
+        Some((outcome, Waiting { callers, introduces, adopts, proposed_at }))
     }
 
     /// Renews a namespace's leader lease if it has expired or will expire soon. This is needed because openraft rejects

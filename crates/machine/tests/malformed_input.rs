@@ -254,7 +254,7 @@ fn cluster_time_can_be_set_back_from_the_maximum_timestamp() {
                 SetClusterTime { at_ms: START_MS, expected_now_ms: u64::MAX, expected_epoch: machine.time_changes() };
             machine.apply(&mut store, u64::MAX, vec![Command::SetClusterTime(set)]).unwrap();
             machine.apply(&mut store, START_MS, commands).unwrap();
-            machine.apply(&mut store, at_ms, vec![Command::Release(Release {})]).unwrap();
+            machine.apply(&mut store, at_ms, vec![Command::Release(Release::default())]).unwrap();
             run_all_queries(&machine, &store).unwrap();
         }
         assert!(machine.now_ms() < u64::MAX);

@@ -34,7 +34,7 @@ impl Replicas {
     fn advance(&mut self, by_ms: u64) {
         self.at_ms += by_ms;
         while self.machine.next_wake_ms().is_some_and(|wake_ms| wake_ms <= self.at_ms) {
-            self.run(Command::Release(Release {}));
+            self.run(Command::Release(Release::default()));
         }
     }
 

@@ -84,10 +84,10 @@ fn a_short_ttl_expires_on_time_behind_a_million_long_ttls() {
     let mut node = Node::with_queues(&["q"], &settings());
     node.fill(1_000_000, |_, message| message.ttl_ms = HOUR_MS);
     node.fill(1, |_, message| message.ttl_ms = 3_000);
-    node.apply(START_MS + 2_999, Command::Release(Release {}));
+    node.apply(START_MS + 2_999, Command::Release(Release::default()));
     assert_eq!(node.counts().ready, 1_000_001);
     assert_eq!(node.machine.next_wake_ms(), Some(START_MS + 3_000));
-    node.apply(START_MS + 3_000, Command::Release(Release {}));
+    node.apply(START_MS + 3_000, Command::Release(Release::default()));
     assert_eq!(node.counts().ready, 1_000_000);
     assert_eq!(node.machine.queue("q").unwrap().totals.expired, 1);
 }
@@ -97,8 +97,22 @@ fn a_short_delay_ends_on_time_regardless_of_publish_order() {
     for delays_ms in [[3_000, 5_000], [5_000, 3_000]] {
         let mut node = Node::with_queues(&["q"], &settings());
         node.fill(2, |number, message| message.delay_ms = delays_ms[number as usize]);
-        node.apply(START_MS + 3_000, Command::Release(Release {}));
+        node.apply(START_MS + 3_000, Command::Release(Release::default()));
         assert_eq!((node.counts().ready, node.counts().scheduled), (1, 1));
+    }
+}
+
+#[test]
+fn a_tick_releases_no_more_than_its_limit() {
+    let full = limits::RELEASE_STEP_MAX as u64;
+    for (limit, released, format) in [(0, full, FORMAT_V0_1), (7, 7, FORMAT_V0_2), (u32::MAX, full, FORMAT_V0_2)] {
+        let mut node = Node::with_queues(&["q"], &settings());
+        node.fill(full + 1, |_, message| message.delay_ms = 3_000);
+        let tick = Command::Release(Release { limit });
+        assert_eq!(tick.format(), format);
+        node.apply(START_MS + 3_000, tick);
+        assert_eq!(node.counts().ready, released);
+        assert!(node.machine.next_wake_ms().is_some_and(|at_ms| at_ms <= START_MS + 3_000));
     }
 }
 
@@ -409,7 +423,7 @@ fn a_time_correction_proceeds_in_bounded_steps() {
     while node.machine.is_setting_time() {
         let before = windows(&node);
         assert_eq!(node.machine.next_wake_ms(), Some(0), "the next step must be due immediately");
-        node.apply(START_MS + 1, Command::Release(Release {}));
+        node.apply(START_MS + 1, Command::Release(Release::default()));
         assert!(windows(&node) - before <= limits::MOVE_STEP_MAX);
         // Deduplication must work whether or not the ID's expiry timer has been migrated to `Table::Windows`.
         let again = PublishMessage { dedupe_id: (ticks * 97 % IDS).to_string(), ..message("q", b"x") };

@@ -40,7 +40,7 @@ impl Node {
     /// Advances the time, and returns the outcomes of the firings that this causes.
     fn advance(&mut self, by_ms: u64) -> Vec<FiringOutcome> {
         self.now_ms += by_ms;
-        self.apply(Command::Release(Release {}));
+        self.apply(Command::Release(Release::default()));
         self.view().history.iter().filter(|firing| firing.fired_ms == self.now_ms).map(FiringRecord::outcome).collect()
     }
 

@@ -56,7 +56,7 @@ impl Node {
     }
 
     fn release(&mut self, at_ms: u64) {
-        self.apply(at_ms, Command::Release(Release {}));
+        self.apply(at_ms, Command::Release(Release::default()));
     }
 
     fn next(&self, schedule: &str) -> u64 {

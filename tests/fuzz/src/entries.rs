@@ -39,8 +39,8 @@ fn read(input: &[u8]) {
         let mut other = Machine::open(&other_store).unwrap();
         run_all_queries(&other, &other_store).unwrap();
         let at_ms = machine.now_ms().saturating_add(later_ms);
-        let applied = machine.apply(&mut store, at_ms, vec![Command::Release(Release {})]).unwrap();
-        let applied_there = other.apply(&mut other_store, at_ms, vec![Command::Release(Release {})]).unwrap();
+        let applied = machine.apply(&mut store, at_ms, vec![Command::Release(Release::default())]).unwrap();
+        let applied_there = other.apply(&mut other_store, at_ms, vec![Command::Release(Release::default())]).unwrap();
         assert_same(&applied, &applied_there);
         assert!(store.rows().eq(other_store.rows()), "the reopened state machine's rows differ {later_ms} ms later");
     }

@@ -73,7 +73,7 @@ pub(crate) async fn run(
         if let Some(gate) = &gate {
             gate.opened().await;
         }
-        match proposer.propose(Command::Release(Release {})).await {
+        match proposer.propose(Command::Release(Release::default())).await {
             Ok(_) => ticked_in = Some(era),
             Err(error) => {
                 tracing::debug!(%error, "failed to propose a release tick");

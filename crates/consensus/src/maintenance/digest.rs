@@ -61,7 +61,7 @@ async fn tick(group: &Group) {
         if !leads || ticks < TICKS_PACED {
             tokio::time::sleep(TICK_INTERVAL).await;
         }
-        if leads && group.proposer.propose(Command::Release(Release {})).await.is_err() {
+        if leads && group.proposer.propose(Command::Release(Release::default())).await.is_err() {
             tokio::time::sleep(TICK_INTERVAL).await;
         }
         ticks += u32::from(leads && ticks < TICKS_PACED);

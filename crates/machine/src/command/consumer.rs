@@ -212,7 +212,12 @@ pub struct Extend {
 /// The command is only a hint. The state machine uses cluster time to determine which work is due, performs a limited
 /// amount of that work, and reports when it needs the next tick.
 #[derive(Clone, PartialEq, prost::Message)]
-pub struct Release {}
+pub struct Release {
+    /// The maximum number of timers, expirations and cleanup steps to process. Both 0 and values above
+    /// [`crate::limits::RELEASE_STEP_MAX`] select that maximum. A nonzero value requires [`crate::FORMAT_V0_2`].
+    #[prost(uint32, tag = "1")]
+    pub limit: u32,
+}
 
 /// A command that detaches all consumers after a leader change and starts their session timeouts. The consumers are not
 /// at fault, so their unacknowledged deliveries do not count toward the delivery limit.

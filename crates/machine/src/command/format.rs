@@ -98,6 +98,7 @@ impl Command {
                 "declaring a calendar interval"
             }
             Command::Demand(_) => "on-demand delivery",
+            Command::Release(release) if release.limit > 0 => "limiting the size of a tick",
             Command::Publish(publish) | Command::Transact(Transact { publish, .. })
                 if publish.messages.iter().any(|message| message.on_conflict.is_some()) =>
             {

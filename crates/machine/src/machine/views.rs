@@ -331,7 +331,7 @@ mod tests {
             machine.apply(&mut store, now_ms, vec![Command::Publish(publish)]).unwrap();
         }
         assert_eq!(machine.ready_since(&store, 10).unwrap()[0].1, 100);
-        machine.apply(&mut store, 200, vec![Command::Release(Release {})]).unwrap();
+        machine.apply(&mut store, 200, vec![Command::Release(Release::default())]).unwrap();
         assert_eq!(machine.ready_since(&store, 10).unwrap()[0].1, 105);
         let mut machine = Machine::open(&store).unwrap();
         assert_eq!(machine.ready_since(&store, 10).unwrap()[0].1, 105, "the time must survive a restart");

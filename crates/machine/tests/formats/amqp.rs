@@ -59,7 +59,7 @@ fn new_fields_have_no_effect_before_adoption() {
     let [old, new] = [false, true].map(|has_new_fields| {
         let (mut machine, mut store) = before_adoption(commands(has_new_fields));
         let rows = [0, 500, 600].map(|after_ms: u64| {
-            machine.apply(&mut store, START_MS + after_ms, vec![Command::Release(Release {})]).unwrap();
+            machine.apply(&mut store, START_MS + after_ms, vec![Command::Release(Release::default())]).unwrap();
             rows_of(&store)
         });
         assert_eq!(machine.command_format_applied(), FORMAT_V0_1);

@@ -56,7 +56,7 @@ fn clock_ahead_log() -> Vec<(u64, Vec<Command>)> {
             ],
         ),
         (START_MS, vec![publish(PublishMessage { delay_ms: 60_000, ..message("early") }, 1)]),
-        (START_MS + AHEAD_MS, vec![Command::Release(Release {})]),
+        (START_MS + AHEAD_MS, vec![Command::Release(Release::default())]),
         (START_MS + 1_000, vec![declare("spare", idle), Command::Receive(receive), Command::Attach(attach)]),
         (START_MS + 1_000, vec![publish(PublishMessage { dedupe_id: "once".into(), ..message("first") }, 1)]),
         (START_MS + 1_000, vec![publish(PublishMessage { delay_ms: 5_000, ..message("late") }, 2)]),
@@ -70,7 +70,7 @@ fn clock_ahead_log() -> Vec<(u64, Vec<Command>)> {
 /// Applies timer ticks at `at_ms` and checks that nothing remains due.
 fn settle(machine: &mut Machine, store: &mut MemoryStore, at_ms: u64) {
     for _ in 0..10 {
-        machine.apply(store, at_ms, vec![Command::Release(Release {})]).unwrap();
+        machine.apply(store, at_ms, vec![Command::Release(Release::default())]).unwrap();
     }
     assert!(machine.next_wake_ms().is_none_or(|wake_ms| wake_ms > at_ms), "{:?}", machine.next_wake_ms());
 }
@@ -144,7 +144,7 @@ fn clock_corrected_log() -> Vec<(u64, Vec<Command>)> {
     log.extend([
         (START_MS + 2_000, vec![set(START_MS + 2_000, START_MS + AHEAD_MS, 0)]),
         (START_MS + 2_000, vec![Command::Publish(Publish { messages: vec![dedupe], producer: None })]),
-        (START_MS + 2_000, vec![Command::Release(Release {})]),
+        (START_MS + 2_000, vec![Command::Release(Release::default())]),
         (START_MS + 2_000, vec![set(START_MS + 1_500, START_MS + 2_000, 1)]),
     ]);
     log

@@ -81,7 +81,7 @@ fn delivery_counts_log() -> Vec<(u64, Vec<Command>)> {
         (START_MS + 2, vec![Command::Detach(detach.clone())]),
         // The first two messages have each used one delivery attempt. The first is a suspected poison message, so it is
         // the only message delivered to consumer `bob`.
-        (START_MS + 1_002, vec![Command::Release(Release {}), attach("bob", 8)]),
+        (START_MS + 1_002, vec![Command::Release(Release::default()), attach("bob", 8)]),
         (START_MS + 1_003, vec![attach("cid", 9)]),
         (START_MS + 1_004, vec![Command::Detach(Detach { consumer: 3, attachment: 9, started: Some(0), ..detach })]),
     ]
@@ -97,7 +97,7 @@ fn delivery_counts_are_compatible() {
     // When consumer `cid`'s session expires, its leased message is requeued. A receive request then returns only that
     // message.
     let later = START_MS + 3_000;
-    machine.apply(&mut store, later, vec![Command::Release(Release {})]).unwrap();
+    machine.apply(&mut store, later, vec![Command::Release(Release::default())]).unwrap();
     let receive = Receive { queue: orders(), messages_max: 10, lease_timeout_ms: 0, bytes_max: 0 };
     let replies = machine.apply(&mut store, later, vec![Command::Receive(receive)]).unwrap().replies;
     let Reply::Received { deliveries, .. } = &replies[0] else { panic!("{replies:?}") };

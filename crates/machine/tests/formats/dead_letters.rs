@@ -59,7 +59,7 @@ fn a_partially_routed_dead_letter_is_compatible() {
     let mut store = MemoryStore::default();
     let mut machine = Machine::open(&store).unwrap();
     machine.apply(&mut store, START_MS, commands).unwrap();
-    machine.apply(&mut store, START_MS + 10, vec![Command::Release(Release {})]).unwrap();
+    machine.apply(&mut store, START_MS + 10, vec![Command::Release(Release::default())]).unwrap();
 
     // The dead letter's copies take up megabytes, so compare only the records that track the fan-out's progress: the
     // source queue and the timer for the remaining copies.

@@ -111,7 +111,9 @@ fn a_restored_namespace_drops_users_and_follows_the_new_cluster_time() {
     for expected_epoch in 0..2 {
         let now_ms = machine.now_ms();
         let set = SetClusterTime { at_ms: now_ms + 10, expected_now_ms: now_ms, expected_epoch };
-        machine.apply(&mut store, now_ms, vec![Command::SetClusterTime(set), Command::Release(Release {})]).unwrap();
+        machine
+            .apply(&mut store, now_ms, vec![Command::SetClusterTime(set), Command::Release(Release::default())])
+            .unwrap();
     }
     assert_eq!(machine.time_changes(), 2);
 

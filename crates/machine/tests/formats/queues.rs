@@ -74,7 +74,7 @@ fn basic_log() -> Vec<(u64, Vec<Command>)> {
         (
             START_MS + 5_500,
             vec![
-                Command::Release(Release {}),
+                Command::Release(Release::default()),
                 Command::Publish(Publish { messages: vec![message("x")], producer: None }),
             ],
         ),
@@ -107,7 +107,7 @@ fn the_basic_lifecycle_is_compatible() {
     assert!(counts.ready > 0);
     assert!(!tables_of(&store).contains(&Table::Due), "no scheduled messages must remain");
     // The producer's state expires after a day.
-    machine.apply(&mut store, START_MS + 2 * 86_400_000, vec![Command::Release(Release {})]).unwrap();
+    machine.apply(&mut store, START_MS + 2 * 86_400_000, vec![Command::Release(Release::default())]).unwrap();
     assert!(!tables_of(&store).contains(&Table::Producers));
 }
 

@@ -302,7 +302,7 @@ fn delayed_exchange_log() -> Vec<(u64, Vec<Command>)> {
             declarations.into_iter().chain([Command::Bind(binding), Command::Attach(exclusive_owner)]).collect(),
         ),
         (START_MS + 1, vec![publish("later", 10, 1), publish("later", 5000, 2), publish("inner", 0, 3)]),
-        (START_MS + 20, vec![Command::Release(Release {})]),
+        (START_MS + 20, vec![Command::Release(Release::default())]),
     ]
 }
 
@@ -314,7 +314,7 @@ fn delayed_exchanges_are_compatible() {
     let queue = machine.queue(&orders()).unwrap();
     assert_eq!((queue.counts.ready, queue.consumers, queue.exclusive_owner), (1, 0, Some(ExclusiveOwner::Attached)));
     assert!(machine.exchange("inner").unwrap().internal);
-    machine.apply(&mut store, START_MS + 6000, vec![Command::Release(Release {})]).unwrap();
+    machine.apply(&mut store, START_MS + 6000, vec![Command::Release(Release::default())]).unwrap();
     assert_eq!(machine.queue(&orders()).unwrap().counts.ready, 2);
     assert_eq!(machine.queue("later@delayed").unwrap().totals.routed, 2);
 }

@@ -57,7 +57,7 @@ pub fn tables_of(store: &MemoryStore) -> Vec<Table> {
 /// message expirations.
 pub fn let_two_minutes_pass(machine: &mut Machine, store: &mut MemoryStore) {
     for _ in 0..4 {
-        machine.apply(store, START_MS + 120_000, vec![Command::Release(Release {})]).unwrap();
+        machine.apply(store, START_MS + 120_000, vec![Command::Release(Release::default())]).unwrap();
     }
 }
 

@@ -102,7 +102,7 @@ fn pending_firings_log() -> Vec<(u64, Vec<Command>)> {
     };
     vec![
         (START_MS, vec![queue, schedule("first"), schedule("second"), schedule("third")]),
-        (START_MS + 10_000, vec![Command::Release(Release {})]),
+        (START_MS + 10_000, vec![Command::Release(Release::default())]),
         (START_MS + 10_001, vec![Command::FireSchedules(FireSchedules { turn: 1 })]),
     ]
 }

@@ -67,7 +67,7 @@ fn an_entry_of_an_unsupported_format_is_refused() {
 #[test]
 fn only_format_independent_commands_may_precede_adoption() {
     let mut store =
-        apply_all(&[Batch::encode(START_MS, [Command::DetachAll(DetachAll {}), Command::Release(Release {})])]);
+        apply_all(&[Batch::encode(START_MS, [Command::DetachAll(DetachAll {}), Command::Release(Release::default())])]);
     let before = store.clone();
     let mut machine = Machine::open(&store).unwrap();
     assert_eq!(machine.command_format_applied(), 0, "the format must match that of a 0.1.0 replica");
@@ -78,7 +78,7 @@ fn only_format_independent_commands_may_precede_adoption() {
 
 #[test]
 fn an_entry_of_a_newer_version_is_refused() {
-    let mut entry = Batch::encode(START_MS, [Command::Release(Release {})]).to_vec();
+    let mut entry = Batch::encode(START_MS, [Command::Release(Release::default())]).to_vec();
     entry[0] = 2;
     assert!(matches!(Batch::decode(entry.into()), Err(BatchError::Version(2))));
 }

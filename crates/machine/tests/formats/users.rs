@@ -100,7 +100,7 @@ fn owned_resources_are_compatible() {
     let remove = Command::RemoveUser(RemoveUser { user: "ann".into() });
     let removed = machine.apply(&mut store, START_MS + 3, vec![remove]).unwrap().replies;
     assert_eq!(removed, [Reply::UserRemoved { queues: 1, exchanges: 1, schedules: 1 }]);
-    let release = || vec![Command::Release(Release {})];
+    let release = || vec![Command::Release(Release::default())];
     machine.apply(&mut store, START_MS + 4, release()).unwrap();
     assert_eq!(machine.queue("orders").unwrap().counts.leased, 0, "the removed user's leases must be requeued");
     machine.apply(&mut store, START_MS + 1000, release()).unwrap();

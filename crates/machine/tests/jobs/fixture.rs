@@ -79,7 +79,7 @@ impl Node {
         {
             self.ticks += 1;
             assert!(self.ticks < 1_000_000, "the timer service is spinning at {at_ms}");
-            self.apply_at(at_ms, Command::Release(Release {}));
+            self.apply_at(at_ms, Command::Release(Release::default()));
         }
         self.machine.apply(&mut self.store, until_ms, Vec::new()).unwrap();
     }

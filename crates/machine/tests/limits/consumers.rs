@@ -28,11 +28,11 @@ fn a_cancelled_consumer_does_not_keep_an_amqp_queue_alive() {
         fixture.run(attach("q", 1));
         fixture.publish(published("", "q"), 1);
         fixture.at_ms += 2000;
-        fixture.run(Command::Release(Release {}));
+        fixture.run(Command::Release(Release::default()));
         assert!(fixture.machine.queue("q").is_some());
         fixture.run(Command::SetCredit(SetCredit { consumer: 1, attachment: 1, credit: 0, cancel: true }));
         fixture.at_ms += 2000;
-        fixture.run(Command::Release(Release {}));
+        fixture.run(Command::Release(Release::default()));
         assert_eq!(fixture.machine.queue("q").is_some(), survives);
     }
 }

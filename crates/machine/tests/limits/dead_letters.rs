@@ -25,7 +25,7 @@ fn a_long_ring_of_full_amqp_queues_stops_passing_messages_around() {
     fixture.publish(published("", "0"), 1);
     for _ in 0..10 {
         fixture.at_ms += 1;
-        fixture.run(Command::Release(Release {}));
+        fixture.run(Command::Release(Release::default()));
     }
     assert_eq!((fixture.machine.next_wake_ms(), fixture.machine.usage().messages), (None, QUEUES as u64));
 }
@@ -50,7 +50,7 @@ fn trimming_a_backlog_does_not_delay_timers() {
     let fields = vec!["messages_max".into()];
     fixture.run(Command::UpdateQueue(UpdateQueue { queue: "q".into(), settings: drop_head(1, "dead"), fields }));
     fixture.at_ms += 5;
-    fixture.run(Command::Release(Release {}));
+    fixture.run(Command::Release(Release::default()));
     assert!(fixture.ready("other") == 1 && fixture.ready("q") > 1);
     fixture.release_all("dead");
     assert_eq!((fixture.ready("q"), fixture.ready("dead")), (1, 5999));
@@ -64,7 +64,7 @@ fn retained_dead_letters_are_retried_in_batches() {
     fixture.release_all("q");
     assert_eq!((fixture.machine.queue("q").unwrap().counts.retained, fixture.machine.next_wake_ms()), (3000, None));
     fixture.declare("dead", QueueSettings::default());
-    fixture.run(Command::Release(Release {}));
+    fixture.run(Command::Release(Release::default()));
     assert!((1..=limits::RELEASE_STEP_MAX as u64).contains(&fixture.ready("dead")));
     fixture.machine = Machine::open(&fixture.store).unwrap();
     fixture.release_all("dead");
@@ -94,7 +94,7 @@ fn queues_that_dead_letter_to_each_other_make_a_bounded_number_of_copies() {
         fixture.publish(published("", "0"), 1);
         for _ in 0..200 {
             fixture.at_ms += 1;
-            fixture.run(Command::Release(Release {}));
+            fixture.run(Command::Release(Release::default()));
         }
         assert_eq!((fixture.machine.next_wake_ms(), fixture.machine.usage().messages), (None, 11 * 10 * 9 * 8));
     }

@@ -65,7 +65,7 @@ impl Fixture {
         loop {
             self.at_ms += 1;
             let command = match self.machine.next_wake_ms() {
-                Some(wake_ms) if wake_ms <= self.at_ms => Command::Release(Release {}),
+                Some(wake_ms) if wake_ms <= self.at_ms => Command::Release(Release::default()),
                 _ if self.machine.has_schedules_pending() => Command::FireSchedules(FireSchedules { turn: self.at_ms }),
                 _ => return most,
             };

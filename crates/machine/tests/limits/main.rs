@@ -1,6 +1,7 @@
 //! Tests the limits on the state machine's memory use and on the work done per log entry.
 #![allow(clippy::unwrap_used, reason = "tests and their helpers report failures by panicking")]
 
+mod backlog;
 mod consumers;
 mod dead_letters;
 mod fixture;
@@ -237,7 +238,7 @@ fn overloaded_schedules_delay_only_their_own_user() {
     // the cluster could handle only a sixth of the load.
     for turn in 1..=26 {
         fixture.at_ms = 200 * turn;
-        fixture.run(Command::Release(Release {}));
+        fixture.run(Command::Release(Release::default()));
         fixture.run(Command::FireSchedules(FireSchedules { turn }));
         fixture.machine = Machine::open(&fixture.store).unwrap();
     }
@@ -252,7 +253,7 @@ fn a_pending_schedule_can_be_changed_and_otherwise_fires_once() {
     fixture.schedules("eve", SCHEDULES, &once_at(1_000));
     fixture.schedules("zoe", 0, &once_at(1_000));
     fixture.at_ms = 1_000;
-    fixture.run(Command::Release(Release {}));
+    fixture.run(Command::Release(Release::default()));
     assert_eq!(fixture.machine.schedule("eve-196", 0).unwrap().fired, 0);
     let pause = ControlSchedule { schedule: "eve-196".into(), control: ScheduleControl::Pause.into() };
     fixture.run(Command::ControlSchedule(pause));
@@ -299,7 +300,7 @@ fn an_entry_grants_a_bounded_number_of_leases() {
     fixture.machine.apply(&mut fixture.store, 1, vec![attach("long", 1), attach("short", 2)]).unwrap();
     assert_eq!((leased(&fixture), fixture.machine.queues_pending_dispatch()), ([most, 0], 2));
     fixture.machine = Machine::open(&fixture.store).unwrap();
-    fixture.run(Command::Release(Release {}));
+    fixture.run(Command::Release(Release::default()));
     assert_eq!(leased(&fixture), [most + most / 2, 1000], "both queues must make progress");
     fixture.release_all("long");
     assert_eq!((leased(&fixture), fixture.machine.queues_pending_dispatch()), ([MESSAGES, 1000], 0));
@@ -317,7 +318,7 @@ fn producers_with_many_outcomes_expire_incrementally() {
     }
     let known = |fixture: &Fixture| fixture.store.rows().filter(|(table, ..)| *table == Table::Producers).count();
     fixture.at_ms += limits::PRODUCER_IDLE_MS;
-    fixture.run(Command::Release(Release {}));
+    fixture.run(Command::Release(Release::default()));
     assert!((PRODUCERS / 2..PRODUCERS).contains(&known(&fixture)), "{}", known(&fixture));
     fixture.declare("q", QueueSettings::default());
     fixture.release_all("q");

@@ -51,7 +51,7 @@ fn a_dead_letter_with_large_headers_fans_out_in_batches_without_duplicates() {
     let copies =
         |fixture: &Fixture| (0..QUEUES).map(|number| fixture.ready(&format!("all-{number}"))).collect::<Vec<_>>();
     fixture.at_ms += 10;
-    fixture.run(Command::Release(Release {}));
+    fixture.run(Command::Release(Release::default()));
     assert!(copies(&fixture).contains(&0));
     fixture.machine = Machine::open(&fixture.store).unwrap();
     fixture.release_all("q");
@@ -79,7 +79,7 @@ fn deferred_dead_letters_survive_the_deletion_of_their_queue() {
     let content = Content { body: "body".into(), headers: headers(1, &"x".repeat(60_000)), ..Content::default() };
     fixture.publish(PublishMessage { content, ..published("both", "") }, 5);
     fixture.at_ms += 10;
-    fixture.run(Command::Release(Release {}));
+    fixture.run(Command::Release(Release::default()));
     let delete = |queue: &str| Command::DeleteQueue(DeleteQueue { queue: queue.into(), ..Default::default() });
     assert_eq!(fixture.run(delete("q")), Reply::QueueDeleted { messages: 0 }, "all messages must have expired");
     fixture.machine = Machine::open(&fixture.store).unwrap();

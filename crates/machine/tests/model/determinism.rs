@@ -56,7 +56,7 @@ impl Leader {
             }
             Step::Settle { clock } => {
                 self.clock_ms = clock.after(self.clock_ms);
-                self.entry(vec![Command::Release(Release {})])
+                self.entry(vec![Command::Release(Release::default())])
             }
             Step::SetTime { clock, is_stale } => {
                 self.clock_ms = clock.after(self.clock_ms);
@@ -152,7 +152,7 @@ proptest! {
 #[test]
 fn a_restart_preserves_rows_and_cluster_time() -> Result<(), TestCaseError> {
     let mut replica = Replica::new()?;
-    replica.apply(Batch::encode(START_MS, [Command::Release(Release {})]))?;
+    replica.apply(Batch::encode(START_MS, [Command::Release(Release::default())]))?;
     let before = replica.store.clone();
     replica.restart()?;
     assert!(replica.store == before);

@@ -73,7 +73,7 @@ impl<I: Invariants> Replicas<I> {
     fn settle(&mut self, at_ms: u64) -> Checked {
         self.clock_ms = at_ms;
         for _ in 0..TICKS_MAX {
-            self.entry(vec![Command::Release(Release {})])?;
+            self.entry(vec![Command::Release(Release::default())])?;
             // Deferred dead letters are due after one millisecond.
             self.clock_ms = self.machine.now_ms() + 1;
             if self.machine.next_wake_ms().is_none_or(|wake_ms| wake_ms > self.clock_ms) {

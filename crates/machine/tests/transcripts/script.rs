@@ -201,7 +201,7 @@ pub fn parse(line: &str, names: &mut Names) -> Result<Command, String> {
             leases: words.leases()?,
             lease_timeout_ms: words.number("lease_timeout", 0)?,
         }),
-        "release" => Command::Release(Release {}),
+        "release" => Command::Release(Release::default()),
         "set-time" => Command::SetClusterTime(SetClusterTime {
             at_ms: number(words.next("time")?)?,
             expected_now_ms: words.number("seen", names.now_ms)?,

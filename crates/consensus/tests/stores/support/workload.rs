@@ -135,7 +135,7 @@ impl Writer {
             60 => Command::DetachAll(DetachAll {}),
             61..66 => Command::Receive(Receive { queue, messages_max: 3, lease_timeout_ms: 0, bytes_max: 0 }),
             66..88 => self.settle(),
-            _ => Command::Release(Release {}),
+            _ => Command::Release(Release::default()),
         }
     }
 
@@ -186,7 +186,7 @@ impl Writer {
     fn detach_or_credit(&mut self) -> Command {
         let position = self.random.below(self.consumers.len().max(1) as u64) as usize;
         let Some((consumer, attachment)) = self.consumers.iter().nth(position).map(|(key, last)| (*key, *last)) else {
-            return Command::Release(Release {});
+            return Command::Release(Release::default());
         };
         match self.random.below(2) {
             0 => Command::Detach(Detach {
@@ -207,7 +207,7 @@ impl Writer {
 
     fn settle(&mut self) -> Command {
         if self.leases.is_empty() {
-            return Command::Release(Release {});
+            return Command::Release(Release::default());
         }
         let position = self.random.below(self.leases.len() as u64) as usize;
         let (queue, lease) = self.leases.swap_remove(position);

@@ -143,8 +143,8 @@ mod tests {
         let set = SetClusterTime { at_ms: 5000, expected_now_ms: 900_000, expected_epoch: 0 };
         assert_eq!(apply(900_001, 0, Command::SetClusterTime(set)), 5000);
         // This entry's timestamp comes from a leader that had not applied the time change yet, so it is ignored.
-        assert_eq!(apply(900_002, 0, Command::Release(Release {})), 5000);
-        assert_eq!(apply(5001, 1, Command::Release(Release {})), 5001);
-        assert_eq!(apply(4000, 1, Command::Release(Release {})), 5001, "cluster time must not go backward");
+        assert_eq!(apply(900_002, 0, Command::Release(Release::default())), 5000);
+        assert_eq!(apply(5001, 1, Command::Release(Release::default())), 5001);
+        assert_eq!(apply(4000, 1, Command::Release(Release::default())), 5001, "cluster time must not go backward");
     }
 }

@@ -137,7 +137,7 @@ impl Client {
                 let (queue, leases) = self.leases(leases);
                 Command::Extend(Extend { queue, leases, lease_timeout_ms: *lease_timeout_ms })
             }
-            Op::Release => Command::Release(Release {}),
+            Op::Release => Command::Release(Release::default()),
             Op::DetachAll => Command::DetachAll(DetachAll {}),
             Op::Adopt(format) => Command::adopt_format(*format),
             op => self.plan(op, clock_ms),

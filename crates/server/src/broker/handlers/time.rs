@@ -94,5 +94,5 @@ fn next_step(machine: &Machine, target_ms: u64) -> Option<(u64, Command)> {
     let until_ms = target_ms.max(machine.now_ms() + u64::from(machine.has_deferred_routing()));
     let due_ms = machine.next_wake_ms().filter(|at_ms| *at_ms <= until_ms);
     let at_ms = due_ms.or((machine.now_ms() < target_ms).then_some(target_ms))?;
-    Some((at_ms, Command::Release(Release {})))
+    Some((at_ms, Command::Release(Release::default())))
 }

@@ -480,8 +480,8 @@ pub fn follow(command: Command) {
     let (mut machine, mut store) = with_a_queue();
     for (at_ms, command) in [
         (NOW_MS, command),
-        (NOW_MS + 2000, Command::Release(dwell_machine::Release {})),
-        (NOW_MS + 100_000_000, Command::Release(dwell_machine::Release {})),
+        (NOW_MS + 2000, Command::Release(dwell_machine::Release::default())),
+        (NOW_MS + 100_000_000, Command::Release(dwell_machine::Release::default())),
     ] {
         machine.apply(&mut store, at_ms, vec![command]).unwrap();
     }
