@@ -70,7 +70,7 @@ fn handle(step: &mut Step<'_, impl Store>, command: Command) -> ApplyResult {
         Command::Ack(command) => settle::ack(step, &command),
         Command::Nack(command) => settle::nack(step, &command),
         Command::Extend(command) => settle::extend(step, &command),
-        Command::Release(_) => tick::run(step),
+        Command::Release(release) => tick::run(step, release.limit as usize),
         Command::DeclareQueue(command) => declare_queue::declare(step, command),
         Command::UpdateQueue(command) => declare_queue::update(step, &command),
         Command::DeleteQueue(command) => delete_queue::delete(step, command),

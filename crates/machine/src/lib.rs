@@ -63,7 +63,8 @@ pub use reply::{
     RevokeReason, RoutedCopy, TimeSet,
 };
 pub use state::catalog::{Catalog, read_catalog};
-pub use state::messages::{MessageState, read_message};
+pub use state::message_records::{read_delivered, read_message};
+pub use state::messages::MessageState;
 pub use store::digest::{DigestBuilder, StateDigest};
 pub use store::error::StoreError;
 pub use store::memory::MemoryStore;

@@ -500,6 +500,8 @@ pub struct Delivery {
     pub deadline_ms: u64,
     /// The approximate size of the message. Used to reserve memory before the message is read from the store.
     pub bytes: u64,
+    /// The due time in the key of the stored message, or 0 if there is none. See [`crate::read_delivered`].
+    pub key_due_ms: u64,
     /// The message record, if the same log entry both stored and delivered the message. Otherwise, this is `None` and
     /// the leader loads the record from the store later, so that followers never have to read it.
     pub message: Option<Arc<MessageRecord>>,

@@ -8,6 +8,7 @@ mod timers;
 mod meta;
 mod user_quotas;
 pub(crate) mod shared_bodies;
+mod index_head;
 mod due_index;
 pub(crate) mod id_index;
 mod leases;
@@ -16,6 +17,7 @@ mod queue;
 mod queues;
 
 pub(crate) mod ordering_groups;
+pub(crate) mod message_records;
 pub(crate) mod messages;
 mod consumers;
 mod producers;
@@ -123,7 +125,7 @@ impl State {
             catalog: read_catalog(store)?,
             users: Users::load(store)?,
             write_grants: WriteGrants::load(store)?,
-            due: DueIndex::default(),
+            due: DueIndex::load(store, queues.unordered().filter(|it| it.scheduled > 0).map(|it| it.id))?,
             ids: IdIndex::default(),
             producers: Producers::default(),
             quotas,

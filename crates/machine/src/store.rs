@@ -12,7 +12,7 @@ pub(crate) mod digest;
 pub(crate) mod memory;
 
 pub(crate) use error::{StoreError, StoreResult, corrupt, malformed};
-pub(crate) use key::{Position, Timer, TimerKind};
+pub(crate) use key::{Position, RecordKey, Timer, TimerKind};
 pub(crate) use memory::MemoryStore;
 pub(crate) use row_key::RowKey;
 pub(crate) use sorted_map::SortedMap;

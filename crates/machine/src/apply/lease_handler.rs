@@ -96,6 +96,7 @@ impl<S: Store> LeaseHandler<'_, S> {
             ready_at_ms: lease.ready_at_ms,
             deadline_ms: self.clock.deadline_in_cluster_time(lease.deadline_ms),
             bytes: lease.ticket.bytes.saturating_add(lease.ticket.metadata_bytes),
+            key_due_ms: lease.ticket.key_due_ms,
             message: None,
         }
     }

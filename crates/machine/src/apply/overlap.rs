@@ -10,8 +10,8 @@ use crate::command::HOLDING_QUEUE_SUFFIX;
 use crate::limits::CONFLICTS_MAX;
 use crate::record::{MessageRecord, RunMessageRecord};
 use crate::reply::PublishResult;
-use crate::state::{MessageState, Queue, messages};
-use crate::store::{Store, StoreRead, StoreResult, Table, key};
+use crate::state::{MessageState, Queue, message_records, messages};
+use crate::store::{Store, StoreRead, StoreResult, key};
 
 /// The header that carries the name of the schedule that published a message.
 pub const SCHEDULE_HEADER: &str = "dwell-schedule";
@@ -39,7 +39,9 @@ fn is_unfinished(store: &impl StoreRead, queue: &Queue, sequence: u64) -> StoreR
     Ok(match messages::locate(store, queue, sequence)? {
         Some(found) => found.state != MessageState::Retained,
         // A message that has left a holding queue has no state, but its record remains until it has been routed.
-        None => queue.name.ends_with(HOLDING_QUEUE_SUFFIX) && messages::read_row(store, queue.id, sequence)?.is_some(),
+        None => {
+            queue.name.ends_with(HOLDING_QUEUE_SUFFIX) && message_records::find(store, queue.id, sequence)?.is_some()
+        }
     })
 }
 
@@ -97,10 +99,9 @@ impl HeldRun {
     pub fn track_routed(self, step: &mut Step<'_, impl Store>, queues: impl Iterator<Item = u64>) -> StoreResult<()> {
         let mut routed = Vec::new();
         for queue in queues {
-            let (from, until) = (key::message(queue, self.first_sequence), key::message(queue, u64::MAX));
-            let rows = step.store.scan(Table::Messages, &from, &until, 1)?;
+            let new = self.first_sequence..step.meta.row().last_sequence + 1;
             // There is no new copy if the queue kept an older message with the same ID.
-            let (_, sequence) = rows.first().and_then(|(row_key, _)| key::parse_message(row_key)).unwrap_or_default();
+            let sequence = message_records::first_in(step.store, queue, new)?.unwrap_or_default();
             routed.push(RunMessageRecord { queue, sequence, message_id: self.message_id });
         }
         step.schedules.modify(self.schedule).extend_run(routed);

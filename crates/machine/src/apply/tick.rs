@@ -9,21 +9,24 @@ use super::schedule::firing;
 use super::step::Step;
 use super::topology::{delete_queue, policy, sweep};
 use crate::limits::RELEASE_STEP_MAX;
-use crate::record::ForgetRecord;
+use crate::record::{ForgetRecord, Ticket};
 use crate::reply::Reply;
 use crate::state::{DedupeIndex, State, TimerRow};
-use crate::store::{Store, StoreResult, Table, TimerKind, decode};
+use crate::store::{Position, Store, StoreResult, Table, Timer, TimerKind, decode};
 
 /// The cost of deleting one cached reply for an idempotent producer, in bytes. It is charged to the work budget.
 const OUTCOME_BYTES: usize = 256;
 
 /// Fires due timers, expires messages and runs cleanup until the log entry's work budget is used up. Use
-/// [`next_due_ms`] to find out whether work remains.
-pub fn run(step: &mut Step<'_, impl Store>) -> ApplyResult {
+/// [`next_due_ms`] to find out whether work remains. `requested_limit` is [`crate::Release::limit`].
+pub fn run(step: &mut Step<'_, impl Store>, requested_limit: usize) -> ApplyResult {
     dispatch::catch_up(step)?;
     policy::resume(step);
     let mut limit = RELEASE_STEP_MAX;
     limit -= cluster_time::resume(step)?;
+    if requested_limit > 0 {
+        limit = limit.min(requested_limit);
+    }
     limit -= fire_timers(step, limit)?;
     limit -= lease_expiry::run(step, limit)?;
     limit -= session::expire(step, limit)?;
@@ -38,7 +41,7 @@ pub fn run(step: &mut Step<'_, impl Store>) -> ApplyResult {
 /// Returns the earliest cluster time at which a timer, expiration or cleanup may be due, or `None` if no work is
 /// pending.
 pub fn next_due_ms(state: &State) -> Option<u64> {
-    let State { clock, timers, queues, leases, consumers, .. } = state;
+    let State { clock, timers, due, queues, leases, consumers, .. } = state;
     if cluster_time::is_in_progress(clock, timers) {
         return Some(0);
     }
@@ -47,16 +50,18 @@ pub fn next_due_ms(state: &State) -> Option<u64> {
     let lease = leases.next_expiry().map(|(deadline_ms, ..)| clock.to_cluster_time(deadline_ms));
     let session = consumers.next_expiry().map(|consumer| clock.to_cluster_time(consumer.row.session_deadline_ms));
     let retained = retention::next_due_ms(&state.meta, clock);
-    [retained, backlog, policies, lease, session, timers.next_due_ms(clock)].into_iter().flatten().min()
+    [retained, backlog, policies, lease, session, timers.next_due_ms(clock), due.next_due_ms()]
+        .into_iter()
+        .flatten()
+        .min()
 }
 
+/// Fires up to `limit` timers and releases in the order of their deadlines, and returns their number.
 fn fire_timers(step: &mut Step<'_, impl Store>, limit: usize) -> StoreResult<usize> {
-    if !step.timers.may_be_due(step.clock) {
-        return Ok(0);
-    }
-    let mut fired = 0;
+    let (mut fired, may_be_due) = (0, step.timers.may_be_due(step.clock));
     for row in step.timers.due(step.store, step.clock, limit)? {
-        if step.budget.is_exhausted() {
+        fired += release_before(step, Some(row.in_cluster_time(step.clock)), limit - fired)?;
+        if fired == limit || step.budget.is_exhausted() {
             break;
         }
         fired += 1;
@@ -72,19 +77,43 @@ fn fire_timers(step: &mut Step<'_, impl Store>, limit: usize) -> StoreResult<usi
             fire(step, row)?;
         }
     }
-    step.timers.refresh(step.store)?;
+    fired += release_before(step, None, limit - fired)?;
+    if may_be_due {
+        step.timers.refresh(step.store)?;
+    }
     Ok(fired)
+}
+
+/// Releases up to `limit` messages from the due index that are due and precede `next_timer`. Returns their number.
+fn release_before(step: &mut Step<'_, impl Store>, next_timer: Option<Timer>, limit: usize) -> StoreResult<usize> {
+    let now = Timer::release(u64::MAX, Position { ready_at_ms: step.clock.now_ms(), sequence: u64::MAX });
+    let (until, mut released) = (next_timer.map_or(now, |next| next.min(now)), 0);
+    while released < limit
+        && !step.budget.is_exhausted()
+        && let Some((timer, ticket)) = step.due.next_release(step.store, until)?
+    {
+        if step.queues.live(timer.queue).is_some() {
+            release(step, timer, ticket)?;
+            released += 1;
+        } else {
+            step.due.cancel_releases(timer.queue);
+        }
+    }
+    Ok(released)
+}
+
+fn release(step: &mut Step<'_, impl Store>, timer: Timer, ticket: Ticket) -> StoreResult<()> {
+    if delay::release(step, timer, ticket)? {
+        // Route the message immediately. If routing were deferred because the work budget ran out, messages with later
+        // due times could overtake this message.
+        follow_up::run(step)?;
+    }
+    Ok(())
 }
 
 fn fire(step: &mut Step<'_, impl Store>, TimerRow { timer, table, value }: TimerRow) -> StoreResult<()> {
     match timer.kind {
-        TimerKind::Release => {
-            if delay::release(step, timer, decode(table, value)?)? {
-                // Route the message immediately. If routing were deferred because the work budget ran out, messages
-                // with later due times could overtake this message.
-                follow_up::run(step)?;
-            }
-        }
+        TimerKind::Release => release(step, timer, decode(table, value)?)?,
         TimerKind::Expire => ttl_expiry::on_timer(step, timer, decode(table, value)?)?,
         TimerKind::Dedupe => {
             let index = step.queues.try_modify(timer.queue).map(|queue| &mut queue.dedupe);

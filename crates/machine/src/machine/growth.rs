@@ -5,7 +5,7 @@ use crate::apply::message::targets::Routes;
 use crate::apply::publish::route::Resolver;
 use crate::command::PublishMessage;
 use crate::limits::{CONFLICTS_MAX, QUERY_READ_BYTES_MAX, ROUTING_COST_MAX};
-use crate::state::{Load, MessageState, Queue, State, id_index, messages};
+use crate::state::{Load, MessageState, Queue, State, id_index, message_records, messages};
 use crate::store::{StoreRead, StoreResult, key};
 
 /// The minimum charge for reading one message, in bytes. It bounds the number of lookups for small messages.
@@ -35,7 +35,7 @@ fn replaces(store: &impl StoreRead, queue: &Queue, new: &PublishMessage, bytes_r
         if *bytes_read >= QUERY_READ_BYTES_MAX {
             break;
         }
-        let Some(row) = messages::read_row(store, queue.id, sequence)? else { continue };
+        let Some(row) = message_records::find(store, queue.id, sequence)? else { continue };
         *bytes_read += LOOKUP_BYTES.max(row.content.size() as u64);
         if row.content.message_id == new.content.message_id
             && queue.leases.get(sequence).is_none()

@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::core::Machine;
 use crate::record::{DeathRecord, MessageRecord};
-use crate::state::{Located, MessageState, Queue, messages};
+use crate::state::{Located, MessageState, Queue, message_records, messages};
 use crate::store::{ReadExt, StoreRead, StoreResult, Table, key};
 
 /// The size limit for a page of results, counting message bodies and headers. Many clients reject responses larger than
@@ -89,8 +89,11 @@ impl Machine {
         Located { state, position, ticket }: Located,
         with_body: bool,
     ) -> StoreResult<Option<MessageView>> {
-        let read = if with_body { messages::read_message } else { messages::read_row };
-        let Some(mut record) = read(store, queue.id, position.sequence)?.map(Arc::unwrap_or_clone) else {
+        let mut record = message_records::read(store, queue.id, position.sequence, &ticket)?;
+        if with_body {
+            record = message_records::with_body(store, record)?;
+        }
+        let Some(mut record) = record.map(Arc::unwrap_or_clone) else {
             return Ok(None);
         };
         if !with_body {

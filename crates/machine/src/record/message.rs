@@ -195,9 +195,21 @@ pub(crate) struct Ticket {
     /// do not clear this flag.
     #[prost(bool, tag = "28")]
     pub lease_lost: bool,
+    /// Whether the message's release timer is its row in [`crate::Table::Due`], instead of a row in
+    /// [`crate::Table::Timers`]. It is meaningful only while the message is scheduled.
+    #[prost(bool, tag = "10")]
+    pub released_by_index: bool,
+    /// The due time in the key of the message's record, or 0 if the record is stored in publish order.
+    #[prost(uint64, tag = "9")]
+    pub key_due_ms: u64,
 }
 
 impl Ticket {
+    /// Returns whether the message has a row in [`crate::Table::Places`].
+    pub fn has_place(&self) -> bool {
+        self.moved || self.key_due_ms != 0
+    }
+
     /// Returns whether the message has expired at `now_ms`.
     pub fn is_expired(&self, now_ms: u64) -> bool {
         self.expires_at_ms != 0 && self.expires_at_ms <= now_ms
@@ -266,7 +278,7 @@ pub(crate) struct EndingsRecord {
 }
 
 /// A row of [`crate::Table::Places`], which holds a message's current due time and expiry time. It is used for messages
-/// whose due time has changed since they were published.
+/// whose due time has changed since they were published, and for messages that are keyed by due time.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub(crate) struct PlaceRecord {
     #[prost(uint64, tag = "1")]
@@ -274,6 +286,9 @@ pub(crate) struct PlaceRecord {
     /// The updated expiry time, or `None` if the message's original expiry time still applies.
     #[prost(uint64, optional, tag = "2")]
     pub expires_at_ms: Option<u64>,
+    /// See [`Ticket::key_due_ms`].
+    #[prost(uint64, tag = "3")]
+    pub key_due_ms: u64,
 }
 
 /// The value stored for an expiry timer in [`crate::Table::Timers`]. It holds the message's summary and queue position.

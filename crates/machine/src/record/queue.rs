@@ -138,6 +138,9 @@ pub(crate) struct QueueRecord {
     /// The sequence number that the cleanup of a deleted queue has reached. All earlier messages have been removed.
     #[prost(uint64, tag = "9")]
     pub swept_below: u64,
+    /// The due time that the cleanup has reached, or 0 while it removes the messages that are stored in publish order.
+    #[prost(uint64, tag = "61")]
+    pub swept_due_ms: u64,
     /// The key of the single active consumer, or 0 if there is none.
     #[prost(uint64, tag = "10")]
     pub active_consumer: u64,
@@ -161,9 +164,10 @@ pub(crate) struct QueueRecord {
     /// The user who declared the queue. Empty if authentication was disabled.
     #[prost(string, tag = "41")]
     pub owner: String,
-    /// The originally declared settings, if the queue has since been updated.
-    #[prost(message, optional, tag = "42")]
-    pub declared: Option<QueueSettings>,
+    /// The originally declared settings, if the queue has since been updated. They are boxed because they are rare, and
+    /// every log entry that touches the queue copies this record.
+    #[prost(message, optional, boxed, tag = "42")]
+    pub declared: Option<Box<QueueSettings>>,
     /// Whether deliveries were deferred to the next timer tick, even though the queue has ready messages and consumers
     /// that can accept them.
     #[prost(bool, tag = "43")]

@@ -1,19 +1,24 @@
 //! The index of scheduled messages by due time. It also keeps counts per time bucket to speed up forecasts.
 //!
+//! An index row that holds a ticket also serves as the message's release timer. The row is empty if the message expires
+//! before it is due, or if it was scheduled in format v0.1, which stores release timers in [`Table::Timers`].
+//!
 //! There are three levels of buckets, and the buckets at each level are 256 times as wide as those at the level below.
 //! A count is stored for each of a queue's non-empty buckets. The number of messages due before a given time is
 //! computed by adding up a few hundred buckets, using the widest ones that fit. Messages in the final, partial bucket
 //! are counted by scanning the index.
 
 mod count_cache;
+mod release_order;
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use crate::record::{CountRecord, encode};
-use crate::store::{Position, ReadExt, Store, StoreRead, StoreResult, Table, decode, key};
+use crate::record::{CountRecord, Ticket, encode};
+use crate::store::{Position, ReadExt, Store, StoreRead, StoreResult, Table, Timer, Value, decode, key};
 use count_cache::{Bucket, CountCache};
+use release_order::ReleaseOrder;
 
 /// The bucket width at each level, where a value of `n` means 2^n milliseconds. The widths are about 4 seconds, 17
 /// minutes and 3 days.
@@ -30,18 +35,46 @@ pub(crate) struct DueIndex {
     /// are written after the current log entry has been applied.
     changes: BTreeMap<(u64, u64), i64>,
     cache: CountCache,
+    releases: ReleaseOrder,
 }
 
 impl DueIndex {
-    pub fn insert(&mut self, store: &mut impl Store, queue_id: u64, position: Position) {
-        store.put(Table::Due, &key::due(queue_id, position), Bytes::new());
+    /// Loads the index. `queue_ids` are the live queues that have scheduled messages, in any order.
+    pub(super) fn load(store: &impl StoreRead, mut queue_ids: impl Iterator<Item = u64>) -> StoreResult<DueIndex> {
+        let mut releases = ReleaseOrder::default();
+        queue_ids.try_for_each(|queue_id| releases.load(store, queue_id))?;
+        Ok(DueIndex { releases, ..DueIndex::default() })
+    }
+
+    /// Adds a message. [`Self::next_release`] returns it only if it has a `ticket`.
+    pub fn insert(&mut self, store: &mut impl Store, queue_id: u64, position: Position, ticket: Option<Ticket>) {
+        store.put(Table::Due, &key::due(queue_id, position), ticket.map_or_else(|| Bytes::new().into(), Value::from));
+        if let Some(ticket) = ticket {
+            self.releases.insert(queue_id, position, ticket);
+        }
         self.adjust(queue_id, position.ready_at_ms, 1);
     }
 
     /// Removes a message, which must be in the index.
     pub fn remove(&mut self, store: &mut impl Store, queue_id: u64, position: Position) {
         store.delete(Table::Due, &key::due(queue_id, position));
+        self.releases.remove(queue_id, position);
         self.adjust(queue_id, position.ready_at_ms, -1);
+    }
+
+    /// Stops releasing the messages of a deleted queue. Their rows remain until the queue is cleaned up.
+    pub fn cancel_releases(&mut self, queue_id: u64) {
+        self.releases.forget(queue_id);
+    }
+
+    /// Returns a lower bound on the due time of the next release.
+    pub fn next_due_ms(&self) -> Option<u64> {
+        self.releases.lower_bound().map(|timer| timer.at_ms)
+    }
+
+    /// Returns the next message to release, provided that its timer precedes `until`. Does not remove the message.
+    pub fn next_release(&mut self, store: &impl StoreRead, until: Timer) -> StoreResult<Option<(Timer, Ticket)>> {
+        self.releases.first_before(store, until)
     }
 
     fn adjust(&mut self, queue_id: u64, due_ms: u64, by: i64) {

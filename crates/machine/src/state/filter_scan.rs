@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
+use super::message_records;
 use super::messages;
 use super::messages::{Located, MessageState};
 use super::meta::Meta;
@@ -278,7 +279,7 @@ impl<'a> FilterScan<'a> {
     ) -> StoreResult<Option<(u64, Arc<MessageRecord>)>> {
         let (queue_id, sequence) = (self.queue_id, found.position.sequence);
         self.progress.bytes_read = self.progress.bytes_read.saturating_add(found.ticket.bytes);
-        let Some(message) = messages::read_row(store, queue_id, sequence)? else {
+        let Some(message) = message_records::read(store, queue_id, sequence, &found.ticket)? else {
             return Err(corrupt(Table::Messages, format!("indexed message {sequence} of queue {queue_id} is missing")));
         };
         if found.state == MessageState::Retained && !found.ticket.routes_due {
@@ -337,6 +338,10 @@ pub fn matches_filter(
         return Ok(is_in_range);
     }
     *bytes_read = bytes_read.saturating_add(found.ticket.size());
-    let message = if is_in_range { messages::read_row(store, queue_id, found.position.sequence)? } else { None };
+    let message = if is_in_range {
+        message_records::read(store, queue_id, found.position.sequence, &found.ticket)?
+    } else {
+        None
+    };
     Ok(message.is_some_and(|it| filter.headers.iter().all(|(name, value)| it.content.headers.get(name) == Some(value))))
 }

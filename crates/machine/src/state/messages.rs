@@ -1,15 +1,10 @@
-//! Functions that read, locate and delete stored messages.
+//! Finds the current state and position of stored messages.
 
-use std::sync::Arc;
-
-use super::id_index::{self, IdIndex};
 use super::queue::Queue;
-use super::{ordering_groups, shared_bodies};
+use super::{id_index, message_records, ordering_groups};
 use crate::limits::MUTATE_HANDLES_MAX;
-use crate::record::{
-    BodyRecord, DeathRecord, ExpiryRecord, GroupRecord, LeaseRecord, MessageRecord, PlaceRecord, Ticket, encode,
-};
-use crate::store::{Position, ReadExt, Store, StoreRead, StoreResult, Table, Timer, Value, decode, key, malformed};
+use crate::record::{DeathRecord, ExpiryRecord, GroupRecord, LeaseRecord, MessageRecord, PlaceRecord, Ticket};
+use crate::store::{Position, ReadExt, StoreRead, StoreResult, Table, Timer, Value, decode, key, malformed};
 
 /// The state of a stored message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,30 +25,6 @@ pub(crate) struct Located {
     pub state: MessageState,
     pub position: Position,
     pub ticket: Ticket,
-}
-
-/// Reads a message's record, or returns `None` if the message no longer exists. Does not load the body if it is shared
-/// with other queues.
-pub(crate) fn read_row(store: &impl StoreRead, queue: u64, sequence: u64) -> StoreResult<Option<Arc<MessageRecord>>> {
-    let Some(value) = store.get(Table::Messages, &key::message(queue, sequence))? else { return Ok(None) };
-    match value.shared_record() {
-        Some(message) => Ok(Some(message)),
-        None => decode(Table::Messages, value).map(|message| Some(Arc::new(message))),
-    }
-}
-
-/// Reads a stored message, including its body. Returns `None` if the message no longer exists.
-pub fn read_message(store: &impl StoreRead, queue: u64, sequence: u64) -> StoreResult<Option<Arc<MessageRecord>>> {
-    let Some(mut message) = read_row(store, queue, sequence)? else { return Ok(None) };
-    if message.shared_body == 0 {
-        return Ok(Some(message));
-    }
-    // The body may be missing if the message was deleted concurrently, after its record was read.
-    let Some(value) = store.get(Table::Bodies, &key::id(message.shared_body))? else { return Ok(None) };
-    let whole = Arc::make_mut(&mut message);
-    whole.content.body = decode::<BodyRecord>(Table::Bodies, value)?.body;
-    whole.shared_body = 0;
-    Ok(Some(message))
 }
 
 /// Looks up messages by the hash of their message ID. Returns one page of sequence numbers greater than `after`, and a
@@ -93,8 +64,19 @@ pub fn locate(store: &impl StoreRead, queue: &Queue, sequence: u64) -> StoreResu
     if let Some(leased) = locate_leased(queue, sequence) {
         return Ok(Some(leased));
     }
-    let Some(message) = read_row(store, queue.id, sequence)? else { return Ok(None) };
-    locate_unleased(store, queue, sequence, &message)
+    let place = message_records::place(store, queue.id, sequence)?;
+    // Most scheduled messages have a place, and are found without reading their record.
+    if let Some(found) = locate_scheduled_at(store, queue, sequence, place)? {
+        return Ok(Some(found));
+    }
+    let Some(message) = message_records::read_at(store, queue.id, sequence, place)? else { return Ok(None) };
+    let original = Position { ready_at_ms: message.ready_at_ms, sequence };
+    if place.is_none()
+        && let Some(found) = locate_scheduled(store, queue, original)?
+    {
+        return Ok(Some(found));
+    }
+    locate_without_release(store, queue, sequence, &message, place)
 }
 
 /// Locates a message that is not leased and whose record has already been read.
@@ -104,21 +86,50 @@ pub fn locate_unleased(
     sequence: u64,
     message: &MessageRecord,
 ) -> StoreResult<Option<Located>> {
-    let release_timer = |position| store.get_record(Table::Timers, &Timer::release(queue.id, position).key());
     // Most scheduled messages still have their original due time, which saves the lookup in `Places`.
-    let original = Position { ready_at_ms: message.ready_at_ms, sequence };
-    if let Some(ticket) = release_timer(original)? {
-        return Ok(Some(Located { state: MessageState::Scheduled, position: original, ticket }));
+    if let Some(found) = locate_scheduled(store, queue, Position { ready_at_ms: message.ready_at_ms, sequence })? {
+        return Ok(Some(found));
     }
-    let place = store.get_record(Table::Places, &key::message(queue.id, sequence))?;
+    let place = message_records::place(store, queue.id, sequence)?;
+    match locate_scheduled_at(store, queue, sequence, place.filter(|it| it.ready_at_ms != message.ready_at_ms))? {
+        None => locate_without_release(store, queue, sequence, message, place),
+        found => Ok(found),
+    }
+}
+
+/// Locates a message that will be released at `position`.
+fn locate_scheduled(store: &impl StoreRead, queue: &Queue, position: Position) -> StoreResult<Option<Located>> {
+    let ticket = match store.get(Table::Due, &key::due(queue.id, position))? {
+        Some(value) if value.is_empty() => {
+            store.get_record(Table::Timers, &Timer::release(queue.id, position).key())?
+        }
+        value => value.map(|value| decode(Table::Due, value)).transpose()?,
+    };
+    Ok(ticket.map(|ticket| Located { state: MessageState::Scheduled, position, ticket }))
+}
+
+fn locate_scheduled_at(
+    store: &impl StoreRead,
+    queue: &Queue,
+    sequence: u64,
+    place: Option<PlaceRecord>,
+) -> StoreResult<Option<Located>> {
+    place.map_or(Ok(None), |it| locate_scheduled(store, queue, Position { ready_at_ms: it.ready_at_ms, sequence }))
+}
+
+/// Locates a message that is ready, is retained, or will expire before it is due.
+fn locate_without_release(
+    store: &impl StoreRead,
+    queue: &Queue,
+    sequence: u64,
+    message: &MessageRecord,
+    place: Option<PlaceRecord>,
+) -> StoreResult<Option<Located>> {
     let (ready_at_ms, expires_at_ms) = message.current_times(place);
-    let position = Position { ready_at_ms, sequence };
-    let mut ticket = if position == original { None } else { release_timer(position)? };
-    if ticket.is_none() && (1..=ready_at_ms).contains(&expires_at_ms) {
-        let timer_key = Timer::expiry(queue.id, sequence, expires_at_ms).key();
-        ticket = store.get_record::<ExpiryRecord>(Table::Timers, &timer_key)?.map(|row| row.ticket);
-    }
-    if let Some(ticket) = ticket {
+    let (position, expiry) = (Position { ready_at_ms, sequence }, Timer::expiry(queue.id, sequence, expires_at_ms));
+    if (1..=ready_at_ms).contains(&expires_at_ms)
+        && let Some(ExpiryRecord { ticket, .. }) = store.get_record(Table::Timers, &expiry.key())?
+    {
         return Ok(Some(Located { state: MessageState::Scheduled, position, ticket }));
     }
     match ready_ticket(store, queue.id, position, message)? {
@@ -171,38 +182,10 @@ pub fn locate_by_index(
         let position = position.without_offset(ticket.turn_offset_ms);
         return Ok(Some(Located { state: MessageState::Ready, position, ticket }));
     }
-    match store.get_record(Table::Timers, &Timer::release(queue.id, position).key())? {
-        Some(ticket) => Ok(Some(Located { state: MessageState::Scheduled, position, ticket })),
+    // The row is read again, because the caller may have changed the message since its scan.
+    match locate_scheduled(store, queue, position)? {
         // A message that will expire before it is due has no release timer, so fall back to a full lookup.
         None => locate(store, queue, position.sequence),
+        found => Ok(found),
     }
-}
-
-/// Stores a new due time and expiry time for a message. They override the times in the message's record, which is
-/// immutable.
-pub fn relocate(store: &mut impl Store, queue_id: u64, position: Position, ticket: &mut Ticket) {
-    let place_key = key::message(queue_id, position.sequence);
-    if ticket.moved {
-        store.delete(Table::Places, &place_key);
-    }
-    ticket.moved = true;
-    let place = PlaceRecord { ready_at_ms: position.ready_at_ms, expires_at_ms: Some(ticket.expires_at_ms) };
-    store.put(Table::Places, &place_key, encode(&place));
-}
-
-/// Deletes the stored data of a message that has been removed from its queue.
-pub fn erase(
-    store: &mut impl Store,
-    ids: &mut IdIndex,
-    queue_id: u64,
-    sequence: u64,
-    ticket: &Ticket,
-) -> StoreResult<()> {
-    let message_key = key::message(queue_id, sequence);
-    store.delete(Table::Messages, &message_key);
-    if ticket.moved {
-        store.delete(Table::Places, &message_key);
-    }
-    ids.remove(store, queue_id, ticket.message_id, sequence);
-    shared_bodies::release(store, ticket.shared_body)
 }

@@ -33,7 +33,7 @@ pub(crate) struct Queue {
     pub created_at_ms: u64,
     pub declared_with: String,
     settings: QueueSettings,
-    declared: Option<QueueSettings>,
+    declared: Option<Box<QueueSettings>>,
     policies: Option<Box<AppliedPolicies>>,
     pub totals: Totals,
     /// The number of scheduled messages.
@@ -53,6 +53,7 @@ pub(crate) struct Queue {
     pub history: History,
     pub throttle: ThrottleRecord,
     pub swept_below: u64,
+    pub swept_due_ms: u64,
     idle_timer_ms: u64,
     idle_in_windows: bool,
     last_activity_ms: u64,
@@ -117,6 +118,7 @@ impl Queue {
             retained_bytes: row.retained_bytes,
             newest_version: row.newest_version,
             swept_below: row.swept_below,
+            swept_due_ms: row.swept_due_ms,
             idle_timer_ms: row.idle_timer_ms,
             idle_in_windows: row.idle_in_windows,
             last_activity_ms: row.last_activity_ms,
@@ -139,6 +141,7 @@ impl Queue {
             last_served,
             deleted: self.deleted,
             swept_below: self.swept_below,
+            swept_due_ms: self.swept_due_ms,
             active_consumer,
             dedupe_entries: self.dedupe.count(),
             idle_timer_ms: self.idle_timer_ms,
@@ -175,7 +178,7 @@ impl Queue {
 
     /// Returns the settings of the original declaration, if the queue has since been updated.
     pub fn original_settings(&self) -> Option<&QueueSettings> {
-        self.declared.as_ref()
+        self.declared.as_deref()
     }
 
     /// Returns the name of the first conflicting setting when a queue is redeclared. The settings from the original
@@ -188,7 +191,8 @@ impl Queue {
 
     pub(super) fn update_settings(&mut self, settings: QueueSettings) {
         let own = self.policies.as_mut().map_or(&mut self.settings, |policies| &mut policies.own_settings);
-        self.declared.get_or_insert(std::mem::replace(own, settings));
+        let previous = std::mem::replace(own, settings);
+        self.declared.get_or_insert_with(|| Box::new(previous));
         self.ready.track_bytes(self.settings.tracks_ready_bytes());
     }
 

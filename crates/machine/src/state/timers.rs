@@ -34,6 +34,16 @@ pub(crate) struct TimerRow {
     pub value: Value,
 }
 
+impl TimerRow {
+    /// Returns the timer with its deadline in cluster time. Timers fire in the order of this value.
+    pub fn in_cluster_time(&self, clock: &Clock) -> Timer {
+        match self.table {
+            Table::Windows => Timer { at_ms: clock.to_cluster_time(self.timer.at_ms), ..self.timer },
+            _ => self.timer,
+        }
+    }
+}
+
 #[derive(Debug)]
 struct TimerTable {
     table: Table,
@@ -204,10 +214,7 @@ impl Timers {
         let mut due = self.main.due(store, clock.now_ms(), limit)?;
         if let Some(windows) = &self.windows {
             due.extend(windows.due(store, clock.elapsed_ms(), limit)?);
-            due.sort_by_key(|row| match row.table {
-                Table::Windows => Timer { at_ms: clock.to_cluster_time(row.timer.at_ms), ..row.timer },
-                _ => row.timer,
-            });
+            due.sort_by_key(|row| row.in_cluster_time(clock));
             due.truncate(limit);
         }
         Ok(due)

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use siphasher::sip::SipHasher13;
 
 use super::error::{StoreResult, malformed};
+use super::row_key::RowKey;
 use super::table::Table;
 
 /// The key of the only row in the `Meta` table.
@@ -19,7 +20,7 @@ pub(crate) fn id(id: u64) -> [u8; 8] {
     id.to_be_bytes()
 }
 
-/// Returns a key for the `Messages`, `Leases`, `Places` or `Endings` table. For `Endings`, pass the chunk number as
+/// Returns a key for the `Leases`, `Places` or `Endings` table. For `Endings`, pass the chunk number as
 /// `sequence`.
 pub(crate) fn message(queue: u64, sequence: u64) -> [u8; 16] {
     let mut key = [0; 16];
@@ -34,6 +35,41 @@ pub(crate) fn parse_message(key: &[u8]) -> Option<(u64, u64)> {
     Some((u64::from_be_bytes(queue.try_into().ok()?), u64::from_be_bytes(sequence.try_into().ok()?)))
 }
 
+/// The key of a `Messages` row. Within a queue, the keys without a due time sort first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct RecordKey {
+    pub queue: u64,
+    /// The message's original due time, or 0 if the message is stored in publish order.
+    pub due_ms: u64,
+    pub sequence: u64,
+}
+
+impl RecordKey {
+    /// The byte that precedes a due time. No sequence number is large enough to start with it.
+    const DUE_MARKER: u8 = 0xff;
+
+    #[inline]
+    pub fn encode(self) -> RowKey {
+        if self.due_ms == 0 {
+            return message(self.queue, self.sequence)[..].into();
+        }
+        let mut key = [Self::DUE_MARKER; 25];
+        key[..8].copy_from_slice(&id(self.queue));
+        key[9..].copy_from_slice(&message(self.due_ms, self.sequence));
+        key[..].into()
+    }
+
+    pub fn parse(key: &[u8]) -> StoreResult<RecordKey> {
+        let parsed =
+            match key.split_first_chunk() {
+                Some((queue, [Self::DUE_MARKER, rest @ ..])) => parse_message(rest)
+                    .map(|(due_ms, sequence)| RecordKey { queue: u64::from_be_bytes(*queue), due_ms, sequence }),
+                _ => parse_message(key).map(|(queue, sequence)| RecordKey { queue, due_ms: 0, sequence }),
+            };
+        parsed.ok_or_else(|| malformed(Table::Messages, key))
+    }
+}
+
 /// A message's position in the queue. Within a priority level, messages are ordered by ready time and then by arrival.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Position {
@@ -42,6 +78,9 @@ pub(crate) struct Position {
 }
 
 impl Position {
+    pub const MIN: Position = Position { ready_at_ms: 0, sequence: 0 };
+    pub const MAX: Position = Position { ready_at_ms: u64::MAX, sequence: u64::MAX };
+
     /// Returns the key position of a message in the ready index, given its round-robin offset.
     #[inline]
     pub fn with_offset(self, offset_ms: u64) -> Position {
@@ -60,6 +99,12 @@ impl Position {
     }
 }
 
+/// Parses the position at the end of a key. Returns `None` if the key is too short.
+pub(crate) fn parse_position(key: &[u8]) -> Option<Position> {
+    let (ready_at_ms, sequence) = parse_message(key.last_chunk::<16>()?)?;
+    Some(Position { ready_at_ms, sequence })
+}
+
 /// Returns the key of a `Ready` row. Higher priorities sort first.
 pub(crate) fn ready(queue: u64, priority: u8, position: Position) -> [u8; 25] {
     let mut key = [0; 25];
@@ -72,12 +117,7 @@ pub(crate) fn ready(queue: u64, priority: u8, position: Position) -> [u8; 25] {
 
 /// Parses the position from a [`ready`] key. Returns `None` if the key is malformed.
 pub(crate) fn parse_ready(key: &[u8]) -> Option<Position> {
-    let rest = key.get(9..)?;
-    let (ready_at, sequence) = rest.split_at_checked(8)?;
-    Some(Position {
-        ready_at_ms: u64::from_be_bytes(ready_at.try_into().ok()?),
-        sequence: u64::from_be_bytes(sequence.try_into().ok()?),
-    })
+    parse_position(key).filter(|_| key.len() == 25)
 }
 
 /// Hashes a message ID or an ordering group name using SipHash-1-3 with an all-zero key. The result is never 0 and does
@@ -143,8 +183,7 @@ pub(crate) fn waiting(queue: u64, group: u64, priority: u8, position: Position) 
 
 /// Parses the position from a [`waiting`] key. Returns `None` if the key is malformed.
 pub(crate) fn parse_waiting(key: &[u8]) -> Option<Position> {
-    let (ready_at_ms, sequence) = parse_message(key.get(17..)?)?;
-    Some(Position { ready_at_ms, sequence })
+    parse_position(key).filter(|_| key.len() == 33)
 }
 
 /// Returns the key of a `Dedupe` row. The dedupe ID comes last, so it needs no terminator.
@@ -159,7 +198,7 @@ pub(crate) fn dedupe(queue: u64, dedupe_id: &str) -> Vec<u8> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub(crate) enum TimerKind {
-    /// Makes a scheduled message ready for delivery.
+    /// Makes a scheduled message ready for delivery. Since format v0.2, the message's `Due` row serves as this timer.
     Release = 1,
     /// Expires a message that is not leased.
     Expire = 2,
@@ -303,6 +342,15 @@ mod tests {
     }
 
     proptest! {
+        #[test]
+        fn record_keys_round_trip_and_preserve_order(
+            parts in prop::array::uniform2((0..2_u64, prop_oneof![0..3_u64, any::<u64>()], 0..1_u64 << 63)),
+        ) {
+            let [one, two] = parts.map(|(queue, due_ms, sequence)| RecordKey { queue, due_ms, sequence });
+            prop_assert_eq!(RecordKey::parse(&one.encode()).unwrap(), one);
+            prop_assert_eq!(one.encode().cmp(&two.encode()), one.cmp(&two));
+        }
+
         #[test]
         fn timer_keys_preserve_order_and_round_trip(a in timer(), b in timer()) {
             prop_assert_eq!(a.key().cmp(&b.key()), a.cmp(&b));

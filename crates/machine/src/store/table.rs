@@ -15,7 +15,8 @@ pub enum Table {
     Producers = 4,
     /// Stored replies, keyed by producer ID and sequence number.
     Outcomes = 5,
-    /// Messages, keyed by queue and sequence number.
+    /// Messages, keyed by queue and sequence number. Small delayed messages are keyed by queue, original due time and
+    /// sequence number instead.
     Messages = 6,
     /// An index of deliverable messages by queue, priority, ready time and sequence number. The values are message
     /// summaries.
@@ -24,8 +25,8 @@ pub enum Table {
     Timers = 8,
     /// Leases, keyed by queue and sequence number.
     Leases = 9,
-    /// Overrides for the due time and expiry time of rescheduled or requeued messages, keyed by queue and sequence
-    /// number.
+    /// The current due time and expiry time of messages that were rescheduled, requeued or keyed by due time. Keyed by
+    /// queue and sequence number.
     Places = 10,
     /// Exchange declarations, keyed by exchange ID.
     Exchanges = 11,
@@ -35,7 +36,8 @@ pub enum Table {
     Bodies = 13,
     /// The reference counts of shared bodies, keyed by body ID.
     BodyShares = 14,
-    /// An index of scheduled messages by queue, due time and sequence number. The values are empty.
+    /// An index of scheduled messages by queue, due time and sequence number. The value is the message's summary, or
+    /// is empty if a row in `Timers` releases or expires the message.
     Due = 15,
     /// The number of messages due in each time bucket, keyed by queue, level and bucket.
     DueCounts = 16,

@@ -18,6 +18,11 @@ pub trait StoreRead {
     /// Returns the value for a key, if it exists.
     fn get(&self, table: Table, key: &[u8]) -> StoreResult<Option<Value>>;
 
+    /// Returns the value for each key. A store on disk can share the work of reading neighboring keys.
+    fn get_many(&self, table: Table, keys: &[RowKey]) -> StoreResult<Vec<Option<Value>>> {
+        keys.iter().map(|key| self.get(table, key)).collect()
+    }
+
     /// Returns up to `limit` rows with `from <= key < to`, in order.
     fn scan(&self, table: Table, from: &[u8], to: &[u8], limit: usize) -> StoreResult<Vec<(RowKey, Value)>>;
 }

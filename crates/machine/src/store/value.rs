@@ -9,7 +9,9 @@ use prost::Message;
 
 use super::error::{StoreResult, corrupt};
 use super::table::Table;
-use crate::record::{EndingsRecord, LeaseRecord, MessageRecord, QueueRecord, RECORD_VERSION, Ticket, encode};
+use crate::record::{
+    EndingsRecord, LeaseRecord, MessageRecord, PlaceRecord, QueueRecord, RECORD_VERSION, Ticket, encode,
+};
 
 /// A value in the state store.
 ///
@@ -52,6 +54,8 @@ impl LazilyEncoded for Ticket {}
 
 impl LazilyEncoded for LeaseRecord {}
 
+impl LazilyEncoded for PlaceRecord {}
+
 impl LazilyEncoded for EndingsRecord {
     fn heap_bytes(&self) -> usize {
         size_of_val(&self.endings[..])
@@ -85,6 +89,11 @@ impl Value {
             Form::Encoded(bytes) => bytes.len(),
             Form::Record(record) => record.size(),
         }
+    }
+
+    /// Returns whether the row consists of only its key. An encoded record is never empty.
+    pub(crate) fn is_empty(&self) -> bool {
+        matches!(&self.0, Form::Encoded(bytes) if bytes.is_empty())
     }
 
     /// Returns the record if the value holds an unencoded `R`.

@@ -166,7 +166,7 @@ impl Pair {
         let expected = self.reference.apply(self.clock_ms, &[]);
         let mut actual = self.apply(Vec::new())?;
         self.compare_outcomes(&expected, &actual)?;
-        let mut expected = self.reference.apply(self.clock_ms, &[Command::Release(Release {})]);
+        let mut expected = self.reference.apply(self.clock_ms, &[Command::Release(Release::default())]);
         expected.replies.clear();
         for _ in 0..TICKS_MAX {
             if self.machine.next_wake_ms().is_none_or(|wake_ms| wake_ms > self.machine.now_ms()) {
@@ -174,7 +174,7 @@ impl Pair {
                 self.compare_views()?;
                 return self.compare_rows();
             }
-            let applied = self.apply(vec![Command::Release(Release {})])?;
+            let applied = self.apply(vec![Command::Release(Release::default())])?;
             actual.effects.extend(unknown(applied.effects, &actual.effects));
             actual.released.extend(applied.released);
         }
@@ -302,7 +302,9 @@ impl Pair {
             let carried = plain(MessageRecord::clone(carried));
             prop_assert_eq!(&carried, &message.record, "message {} in its delivery", delivery.sequence);
         }
-        Ok(dwell_machine::Delivery { message: None, bytes: 0, ..delivery.clone() })
+        let by_handle = dwell_machine::read_message(&self.store, delivery.queue, delivery.sequence).map_err(fault)?;
+        prop_assert_eq!(dwell_machine::read_delivered(&self.store, [delivery]).map_err(fault)?, [by_handle]);
+        Ok(dwell_machine::Delivery { message: None, bytes: 0, key_due_ms: 0, ..delivery.clone() })
     }
 }
 

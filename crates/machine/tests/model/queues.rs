@@ -331,6 +331,7 @@ impl Reference {
             ready_at_ms: message.ready_at_ms,
             deadline_ms,
             bytes: 0,
+            key_due_ms: 0,
             message: None,
         }
     }

@@ -12,7 +12,7 @@ use super::{enqueue, removal, reschedule};
 use crate::apply::step::Step;
 use crate::command::{ConflictAction, Content, Due, OnConflict};
 use crate::record::{ConflictOutcome, ConflictResult, MessageRecord};
-use crate::state::{Load, Located, MessageState, messages, shared_bodies};
+use crate::state::{Load, Located, MessageState, message_records, messages, shared_bodies};
 use crate::store::{Position, Store, StoreResult, key};
 
 /// The size above which a conflicting message is read only once per log entry.
@@ -68,7 +68,7 @@ pub fn store(
         let to = Position { ready_at_ms: result.due_at_ms, ..kept.position };
         if to != kept.position {
             reschedule::withdraw(step, queue_id, kept)?;
-            reschedule::reinsert(step, queue_id, to, kept.ticket)?;
+            reschedule::reinsert(step, queue_id, kept, to)?;
         }
         step.queues.modify(queue_id).totals.deduplicated += 1;
         return Ok((to.sequence, Some(result)));
@@ -208,7 +208,7 @@ fn read_metadata(
     if let Some(row) = step.large_messages.get(&sequence) {
         return Ok(Some(Arc::clone(row)));
     }
-    let row = messages::read_row(step.store, queue_id, sequence)?;
+    let row = message_records::find(step.store, queue_id, sequence)?;
     if let Some(row) = row.as_deref().filter(|row| row.content.size() > LARGE_BYTES) {
         step.budget.charge_copies(0, row.content.size());
 

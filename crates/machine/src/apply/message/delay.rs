@@ -8,11 +8,13 @@ use crate::reply::Released;
 use crate::store::{Position, Store, StoreResult, Timer};
 
 /// Schedules a message for a time in the future.
-pub fn schedule(step: &mut Step<'_, impl Store>, queue_id: u64, position: Position, ticket: Ticket) {
+pub fn schedule(step: &mut Step<'_, impl Store>, queue_id: u64, position: Position, mut ticket: Ticket) {
+    let becomes_ready = !ticket.is_expired(position.ready_at_ms);
+    ticket.released_by_index = becomes_ready && step.meta.has_v0_2();
     step.queues.modify(queue_id).scheduled += 1;
-    step.due.insert(step.store, queue_id, position);
+    step.due.insert(step.store, queue_id, position, ticket.released_by_index.then_some(ticket));
     step.timers.arm_expiry(step.store, queue_id, position, ticket);
-    if !ticket.is_expired(position.ready_at_ms) {
+    if becomes_ready && !ticket.released_by_index {
         step.timers.put(step.store, Timer::release(queue_id, position), ticket);
     }
 }
@@ -21,7 +23,7 @@ pub fn schedule(step: &mut Step<'_, impl Store>, queue_id: u64, position: Positi
 pub fn unschedule(step: &mut Step<'_, impl Store>, queue_id: u64, position: Position, ticket: &Ticket) {
     step.queues.modify(queue_id).scheduled -= 1;
     step.due.remove(step.store, queue_id, position);
-    if !ticket.is_expired(position.ready_at_ms) {
+    if !ticket.is_expired(position.ready_at_ms) && !ticket.released_by_index {
         step.timers.cancel_release(step.store, queue_id, position);
     }
 }

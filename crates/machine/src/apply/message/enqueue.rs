@@ -11,8 +11,8 @@ use crate::apply::step::Step;
 use crate::command::{Due, OnConflict, PublishMessage};
 use crate::limits::DEDUPE_WINDOW_MS_DEFAULT;
 use crate::record::{DeathReason, DedupeKind, HistoryEvent, HistoryEventKind, MessageRecord, Ticket, min_nonzero};
-use crate::state::{Counter, Load, Meta, shared_bodies};
-use crate::store::{Position, Store, StoreResult, Table, key};
+use crate::state::{Counter, Load, Meta, message_records, shared_bodies};
+use crate::store::{Position, Store, StoreResult, key};
 
 /// A message that is about to be stored.
 #[derive(Debug, Clone)]
@@ -148,6 +148,7 @@ pub fn insert(step: &mut Step<'_, impl Store>, queue_id: u64, mut draft: Draft) 
         headers_bytes: row.content.headers_bytes() as u64,
         routes_due: draft.routes_due,
         zero_ttl: row.zero_ttl,
+        key_due_ms: message_records::key_due_ms(step.meta, row, now_ms),
         ..Ticket::default()
     };
     queue.record_activity(step.clock);
@@ -179,7 +180,7 @@ fn place(
     overflows: bool,
 ) -> StoreResult<()> {
     let now_ms = step.clock.now_ms();
-    step.store.put(Table::Messages, &key::message(queue_id, sequence), Arc::clone(&row));
+    message_records::insert(step.store, queue_id, sequence, &ticket, Arc::clone(&row));
     step.ids.insert(step.store, queue_id, ticket.message_id, sequence);
     let position = Position { ready_at_ms: row.ready_at_ms, sequence };
     if overflows || ticket.is_expired(now_ms) {

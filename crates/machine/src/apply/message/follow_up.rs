@@ -8,7 +8,7 @@ use super::{dead_letter, delayed_routing, dispatch, retention};
 use crate::apply::step::{Departure, Step};
 use crate::limits::RELEASE_STEP_MAX;
 use crate::record::{DeathRecord, encode};
-use crate::state::messages;
+use crate::state::message_records;
 use crate::store::{Store, StoreResult, Timer, TimerKind};
 
 /// Runs all work that the last command queued. Routing that exceeds the log entry's work budget is deferred to a later
@@ -71,7 +71,9 @@ fn send(step: &mut Step<'_, impl Store>, departure: Departure) -> StoreResult<()
 }
 
 fn route(step: &mut Step<'_, impl Store>, departure: &Departure) -> StoreResult<Progress> {
-    match messages::read_row(step.store, departure.queue_id, departure.sequence)?.map(Arc::unwrap_or_clone) {
+    match message_records::read(step.store, departure.queue_id, departure.sequence, &departure.row.ticket)?
+        .map(Arc::unwrap_or_clone)
+    {
         Some(message) if departure.row.is_routed => delayed_routing::send(step, departure, message),
         Some(message) => dead_letter::send(step, departure, message),
         None => Ok(Progress::Done),
@@ -82,7 +84,7 @@ fn route(step: &mut Step<'_, impl Store>, departure: &Departure) -> StoreResult<
 fn record(step: &mut Step<'_, impl Store>, mut departure: Departure, progress: Progress) -> StoreResult<()> {
     match progress {
         Progress::Done => {
-            messages::erase(step.store, step.ids, departure.queue_id, departure.sequence, &departure.row.ticket)?
+            message_records::erase(step.store, step.ids, departure.queue_id, departure.sequence, &departure.row.ticket)?
         }
         Progress::Reached(queue_id) => {
             departure.row.reached = queue_id;

@@ -4,7 +4,7 @@ use crate::apply::step::{Departure, Step};
 use crate::record::{
     DeathReason, DeathRecord, DedupeKind, EndingKind, EndingRecord, HistoryEvent, HistoryEventKind, Ticket, Totals,
 };
-use crate::state::messages;
+use crate::state::message_records;
 use crate::store::{Store, StoreResult};
 
 /// The reason that a message is removed from its queue.
@@ -79,7 +79,7 @@ pub fn end(
         if queue.newest_version != 0
             && ticket.message_id != 0
             && removal.is_by_consumer()
-            && let Some(row) = messages::read_row(step.store, queue_id, sequence)?
+            && let Some(row) = message_records::read(step.store, queue_id, sequence, ticket)?
             && row.replaces_in(queue_id)
         {
             outcome.version = row.version_or(sequence);
@@ -91,7 +91,7 @@ pub fn end(
         (ticket.dedupe(), removal),
         (DedupeKind::Unique, _) | (DedupeKind::Window, Removal::Recalled | Removal::Revoked)
     );
-    if frees_id && let Some(message) = messages::read_row(step.store, queue_id, sequence)? {
+    if frees_id && let Some(message) = message_records::read(step.store, queue_id, sequence, ticket)? {
         queue.dedupe.remove(step.store, &message.dedupe_id, sequence)?;
     }
     queue.record_activity(step.clock);
@@ -104,7 +104,7 @@ pub fn end(
             DeathRecord { ticket: *ticket, reason: reason.into(), ..DeathRecord::default() }
         }
         Removal::Routed => DeathRecord { ticket: *ticket, is_routed: true, ..DeathRecord::default() },
-        _ => return messages::erase(step.store, step.ids, queue_id, sequence, ticket),
+        _ => return message_records::erase(step.store, step.ids, queue_id, sequence, ticket),
     };
     step.departures.push_back(Departure { queue_id, sequence, row });
     Ok(())

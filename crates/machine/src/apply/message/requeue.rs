@@ -4,7 +4,7 @@ use super::removal::Removal;
 use super::{delay, overflow, ready, removal};
 use crate::apply::step::Step;
 use crate::record::{DeathReason, HistoryEvent, HistoryEventKind, LeaseRecord, Ticket};
-use crate::state::messages;
+use crate::state::message_records;
 use crate::store::{Position, Store, StoreResult, Timer};
 
 /// The way in which a message is requeued. With a delay of 0, the message returns to its previous position in the
@@ -88,7 +88,7 @@ fn put_back(
     if delay_ms > 0 || mode == Requeue::ToBack {
         position.ready_at_ms = now_ms.saturating_add(delay_ms);
         step.timers.disarm_expiry(step.store, queue_id, sequence, ticket.expires_at_ms)?;
-        messages::relocate(step.store, queue_id, position, &mut ticket);
+        message_records::relocate(step.store, queue_id, position, &mut ticket);
     }
     if delay_ms > 0 {
         delay::schedule(step, queue_id, position, ticket);

@@ -4,7 +4,7 @@ use super::removal::Removal;
 use super::{delay, ready, removal, retention};
 use crate::apply::step::Step;
 use crate::record::{HistoryEvent, HistoryEventKind, Ticket};
-use crate::state::{Located, MessageState, messages};
+use crate::state::{Located, MessageState, message_records};
 use crate::store::{Position, Store, StoreResult};
 
 /// Takes a message out of the scheduled, ready or retained state. The caller must then reinsert or remove it. For a
@@ -20,7 +20,8 @@ pub fn withdraw(step: &mut Step<'_, impl Store>, queue_id: u64, found: &Located)
 }
 
 /// Returns a withdrawn message to its queue with a new due time, which must not be in the past.
-pub fn reinsert(step: &mut Step<'_, impl Store>, queue_id: u64, to: Position, mut ticket: Ticket) -> StoreResult<()> {
+pub fn reinsert(step: &mut Step<'_, impl Store>, queue_id: u64, found: &Located, to: Position) -> StoreResult<()> {
+    let mut ticket = found.ticket;
     let event = || HistoryEvent { due_at_ms: to.ready_at_ms, ..HistoryEventKind::Rescheduled.into() };
     step.queues.modify(queue_id).record_event(to.sequence, &ticket, event);
     if ticket.group != 0 {
@@ -28,10 +29,13 @@ pub fn reinsert(step: &mut Step<'_, impl Store>, queue_id: u64, to: Position, mu
         ticket.turn_offset_ms = 0;
     }
     step.timers.disarm_expiry(step.store, queue_id, to.sequence, ticket.expires_at_ms)?;
-    if let Some(message) = messages::read_row(step.store, queue_id, to.sequence)? {
+    // Retention clears the expiry time. In any other state, a message without one has no TTL.
+    if (ticket.expires_at_ms != 0 || found.state == MessageState::Retained)
+        && let Some(message) = message_records::read(step.store, queue_id, to.sequence, &ticket)?
+    {
         ticket.expires_at_ms = message.expiry_if_ready_at(to.ready_at_ms);
     }
-    messages::relocate(step.store, queue_id, to, &mut ticket);
+    message_records::relocate(step.store, queue_id, to, &mut ticket);
     let disarmed = Ticket { expires_at_ms: 0, ..ticket };
     if ticket.is_expired(step.clock.now_ms()) {
         removal::expire(step, queue_id, to.sequence, &disarmed)?;

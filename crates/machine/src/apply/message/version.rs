@@ -8,7 +8,7 @@ use super::removal::Removal;
 use super::{conflict, removal, reschedule};
 use crate::apply::step::Step;
 use crate::record::MessageRecord;
-use crate::state::{Located, MessageState, Meta, messages};
+use crate::state::{Located, MessageState, Meta, message_records};
 use crate::store::{Position, Store, StoreResult, key};
 
 /// The number of final outcomes that can be searched for one unit of the work budget.
@@ -63,7 +63,7 @@ pub fn reinsert(step: &mut Step<'_, impl Store>, queue_id: u64, found: &Located,
     };
     if !could_run
         && step.queues[queue_id].newest_version != 0
-        && let Some(row) = messages::read_row(step.store, queue_id, to.sequence)?
+        && let Some(row) = message_records::read(step.store, queue_id, to.sequence, &found.ticket)?
         && !(1..=to.ready_at_ms).contains(&row.expire_at_ms)
     {
         let has_action = row.on_conflict_in(queue_id).is_some();
@@ -77,6 +77,6 @@ pub fn reinsert(step: &mut Step<'_, impl Store>, queue_id: u64, found: &Located,
             conflicts.replace_with(step, queue_id, to.sequence)?;
         }
     }
-    reschedule::reinsert(step, queue_id, to, found.ticket)?;
+    reschedule::reinsert(step, queue_id, found, to)?;
     Ok(true)
 }

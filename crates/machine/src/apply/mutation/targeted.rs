@@ -10,7 +10,7 @@ use crate::command::{Mutate, MutateById, Mutation};
 use crate::limits::MUTATE_HANDLES_MAX;
 use crate::record::{EndingKind, EndingRecord, MutationOutcome};
 use crate::reply::{Refusal, Reply};
-use crate::state::{MessageState, messages};
+use crate::state::{MessageState, message_records, messages};
 use crate::store::{Store, StoreResult, key};
 
 /// Recalls, reschedules or expires the messages with the given sequence numbers.
@@ -35,7 +35,7 @@ pub fn by_id(step: &mut Step<'_, impl Store>, command: MutateById) -> ApplyResul
         let (sequences, has_more) = messages::find_by_id(step.store, &step.queues[queue_id], hash, command.after)?;
         let mut outcomes = Vec::with_capacity(sequences.len());
         for sequence in sequences {
-            let message = messages::read_row(step.store, queue_id, sequence)?;
+            let message = message_records::find(step.store, queue_id, sequence)?;
             if message.is_some_and(|message| message.content.message_id == command.message_id) {
                 outcomes.push((sequence, mutate_one(step, queue_id, sequence, mutation, command.revoke)?));
             }

@@ -4,8 +4,8 @@ use crate::apply::message::retention;
 use crate::apply::step::Step;
 use crate::command::HistorySettings;
 use crate::record::{MessageRecord, encoded_len};
-use crate::state::{Timers, messages, ordering_groups, shared_bodies};
-use crate::store::{Position, ReadExt, Store, StoreResult, Table, Timer, WriteExt, decode, key, malformed};
+use crate::state::{Queue, Timers, messages, ordering_groups, shared_bodies};
+use crate::store::{Position, ReadExt, RecordKey, Store, StoreResult, Table, Timer, WriteExt, decode, key};
 
 /// The approximate maximum number of bytes to read in one pass when cleaning up deleted queues.
 ///
@@ -23,8 +23,9 @@ pub fn run(step: &mut Step<'_, impl Store>, mut limit: usize) -> StoreResult<()>
         && bytes < SWEEP_BYTES_MAX
         && let Some(queue_id) = step.queues.next_sweepable()
     {
-        let from = key::message(queue_id, step.queues[queue_id].swept_below);
-        let rows = step.store.scan(Table::Messages, &from, &key::message(queue_id, u64::MAX), limit.min(SWEEP_PAGE))?;
+        let Queue { swept_due_ms, swept_below, .. } = step.queues[queue_id];
+        let from = RecordKey { queue: queue_id, due_ms: swept_due_ms, sequence: swept_below }.encode();
+        let rows = step.store.scan(Table::Messages, &from, &key::id(queue_id + 1), limit.min(SWEEP_PAGE))?;
         limit -= rows.len().max(1);
         if rows.is_empty() {
             limit = limit.saturating_sub(sweep_queue(step, queue_id)?);
@@ -32,9 +33,11 @@ pub fn run(step: &mut Step<'_, impl Store>, mut limit: usize) -> StoreResult<()>
         for (row_key, value) in rows {
             let message = decode(Table::Messages, value)?;
             bytes += encoded_len(&message);
-            let (_, sequence) = key::parse_message(&row_key).ok_or_else(|| malformed(Table::Messages, &row_key))?;
+            let RecordKey { due_ms, sequence, .. } = RecordKey::parse(&row_key)?;
+            step.store.delete(Table::Messages, &row_key);
             sweep_message(step, queue_id, sequence, &message)?;
-            step.queues.modify(queue_id).swept_below = sequence + 1;
+            let queue = step.queues.modify(queue_id);
+            (queue.swept_due_ms, queue.swept_below) = (due_ms, sequence + 1);
         }
     }
     Ok(())
@@ -47,12 +50,13 @@ fn sweep_queue(step: &mut Step<'_, impl Store>, queue_id: u64) -> StoreResult<us
     let deleted = queue.history.trim(step.store, step.timers, step.clock, disabled)?;
     if queue.history.row().bytes == 0 {
         Timers::cancel_window(step.store, queue.throttle_timer())?;
+        step.due.cancel_releases(queue_id);
         step.queues.remove(step.store, step.quotas, queue_id);
     }
     Ok(deleted)
 }
 
-/// Deletes all stored data for a message in any state.
+/// Deletes all rows that refer to a message in any state.
 fn sweep_message(
     step: &mut Step<'_, impl Store>,
     queue_id: u64,
@@ -65,7 +69,6 @@ fn sweep_message(
         retention::remove(step, queue_id, sequence, &retained.ticket);
     }
     let (store, message_key) = (&mut *step.store, key::message(queue_id, sequence));
-    store.delete(Table::Messages, &message_key);
     let place = store.get_record(Table::Places, &message_key)?;
     if place.is_some() {
         store.delete(Table::Places, &message_key);

@@ -1,24 +1,8 @@
 //! Priority lanes. Each lane holds a queue's ready messages at one priority level, in delivery order.
-//!
-//! A lane's index entries are kept in the store. The first few are also held in a small cache, the *window*, to avoid
-//! opening a store iterator for every delivery. The cache never affects the results.
 
 use crate::record::{LaneRecord, Ticket};
-use crate::store::{Position, SortedMap, Store, StoreError, StoreResult, Table, decode, key};
-
-/// The maximum number of index entries to cache. This is also the batch size for refilling the cache.
-const WINDOW_MAX: usize = 64;
-
-/// The portion of the stored index that is cached in memory.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Coverage {
-    /// All index entries are cached.
-    All,
-    /// All index entries up to and including this position are cached.
-    Through(Position),
-    /// The cache has not been loaded yet.
-    Nothing,
-}
+use crate::state::index_head::IndexHead;
+use crate::store::{Position, Store, StoreError, StoreResult, Table, key};
 
 /// A queue's ready messages at one priority level, in delivery order.
 #[derive(Debug)]
@@ -29,25 +13,13 @@ pub(crate) struct Lane {
     /// A lower bound on the position of the first message. Only inserts and removals change this value, so it is the
     /// same on every replica regardless of what is cached.
     head: Position,
-    /// A replica-local lower bound on the position of the first message. Each scan advances this bound past the
-    /// tombstones of expired messages, so that later scans do not read them again.
-    scanned_to: Position,
-    window: SortedMap<Position, Ticket>,
-    coverage: Coverage,
+    cache: IndexHead,
 }
 
 impl Lane {
     /// Creates an empty index for one priority level of a queue. The first message will be inserted at `head`.
     pub fn new(queue: u64, priority: u8, head: Position) -> Lane {
-        Lane {
-            queue,
-            priority,
-            count: 0,
-            head,
-            scanned_to: head,
-            window: SortedMap::default(),
-            coverage: Coverage::All,
-        }
+        Lane { queue, priority, count: 0, head, cache: IndexHead::default() }
     }
 
     /// Restores the index for one priority level from its stored record.
@@ -58,9 +30,7 @@ impl Lane {
             priority: key::priority(record.priority),
             count: record.count,
             head,
-            scanned_to: head,
-            window: SortedMap::default(),
-            coverage: Coverage::Nothing,
+            cache: IndexHead::starting_at(head),
         }
     }
 
@@ -86,38 +56,24 @@ impl Lane {
         store.put(Table::Ready, &key::ready(self.queue, self.priority, position), ticket);
         self.count += 1;
         self.head = self.head.min(position);
-        self.scanned_to = self.scanned_to.min(position);
-        let covered = match self.coverage {
-            Coverage::All => true,
-            Coverage::Through(end) => position <= end,
-            Coverage::Nothing => false,
-        };
-        if covered {
-            self.window.insert(position, ticket);
-            if self.window.len() > WINDOW_MAX {
-                self.window.pop_last();
-                self.coverage = self.window.last().map_or(Coverage::Nothing, |(last, _)| Coverage::Through(*last));
-            }
-        }
+        self.cache.insert(position, ticket);
     }
 
     /// Returns the position of the first message, or `None` if the lane is empty.
     pub fn first(&mut self, store: &impl Store) -> StoreResult<Option<Position>> {
-        if self.count > 0 && self.window.is_empty() {
-            self.fill(store)?;
-        }
-        Ok(self.window.first().map(|(position, _)| *position))
+        self.fill(store)?;
+        Ok(self.cache.first().map(|(position, _)| *position))
     }
 
     /// Returns the first message's position without its round-robin offset, or `None` if the lane is empty.
     pub fn first_without_offset(&mut self, store: &impl Store) -> StoreResult<Option<Position>> {
         self.first(store)?;
-        Ok(self.window.first().map(|(position, ticket)| position.without_offset(ticket.turn_offset_ms)))
+        Ok(self.cache.first().map(|(position, ticket)| position.without_offset(ticket.turn_offset_ms)))
     }
 
     /// Returns `true` if [`Lane::first`] does not need to read from the store.
     pub fn is_cached(&self) -> bool {
-        self.count == 0 || !self.window.is_empty()
+        self.count == 0 || self.cache.first().is_some()
     }
 
     /// Returns a lower bound on the first message's position, for use as the start of a scan.
@@ -130,10 +86,8 @@ impl Lane {
         if self.count == 0 {
             return Ok(None);
         }
-        if self.window.is_empty() {
-            self.fill(store)?;
-        }
-        let Some((position, ticket)) = self.window.pop_first() else {
+        self.fill(store)?;
+        let Some((position, ticket)) = self.cache.pop_first() else {
             return Err(StoreError::Corrupt {
                 table: Table::Ready,
                 reason: format!("queue {} should have {} rows of priority {}", self.queue, self.count, self.priority),
@@ -146,7 +100,7 @@ impl Lane {
 
     /// Removes the message at `position`.
     pub fn remove(&mut self, store: &mut impl Store, position: Position) {
-        self.window.remove(&position);
+        self.cache.remove(position);
         self.removed(store, position);
     }
 
@@ -154,32 +108,16 @@ impl Lane {
         store.delete(Table::Ready, &key::ready(self.queue, self.priority, position));
         self.count -= 1;
         if self.count == 0 {
-            self.coverage = Coverage::All;
+            self.cache = IndexHead::default();
         }
     }
 
     fn fill(&mut self, store: &impl Store) -> StoreResult<()> {
-        let end = Position { ready_at_ms: u64::MAX, sequence: u64::MAX };
-        let from = key::ready(self.queue, self.priority, self.head.max(self.scanned_to));
-        let to = key::ready(self.queue, self.priority, end);
-        let rows = store.scan(Table::Ready, &from, &to, WINDOW_MAX)?;
-        self.coverage = Coverage::All;
-        if rows.len() == WINDOW_MAX
-            && let Some((last, _)) = rows.last()
-        {
-            self.coverage = Coverage::Through(parse_position(last)?);
+        if self.is_cached() {
+            return Ok(());
         }
-        for (row_key, value) in rows {
-            self.window.insert(parse_position(&row_key)?, decode(Table::Ready, value)?);
-        }
-        self.scanned_to = self.window.first().map_or(self.scanned_to, |(first, _)| *first);
-        Ok(())
+        self.cache.refill(store, Table::Ready, |position| key::ready(self.queue, self.priority, position))
     }
-}
-
-fn parse_position(row_key: &[u8]) -> StoreResult<Position> {
-    key::parse_ready(row_key)
-        .ok_or_else(|| StoreError::Corrupt { table: Table::Ready, reason: format!("key {row_key:02x?} is malformed") })
 }
 
 #[cfg(test)]

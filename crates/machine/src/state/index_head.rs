@@ -1,0 +1,76 @@
+//! A cache of the first entries of a stored message index.
+
+use crate::record::Ticket;
+use crate::store::{Position, RowKey, SortedMap, StoreRead, StoreResult, Table, decode, key, malformed};
+
+/// The maximum number of cached entries. This is also the number of rows that a refill reads.
+const ENTRIES_MAX: usize = 64;
+
+/// The first entries of an index that maps positions to tickets. The cache avoids opening a store iterator for every
+/// message, and never affects results. Its owner must report every change to the index.
+///
+/// The default value describes an empty index.
+#[derive(Debug, Default)]
+pub(crate) struct IndexHead {
+    entries: SortedMap<Position, Ticket>,
+    /// The position from which entries are not cached, or `None` if all are. Refills start here, so they do not read
+    /// the same tombstones twice.
+    uncached_from: Option<Position>,
+}
+
+impl IndexHead {
+    /// Creates an unfilled cache for an index that has no entries before `start`.
+    pub fn starting_at(start: Position) -> IndexHead {
+        IndexHead { entries: SortedMap::default(), uncached_from: Some(start) }
+    }
+
+    /// Returns the first entry, or `None` if the index is empty or the cache needs a [refill](Self::refill).
+    pub fn first(&self) -> Option<&(Position, Ticket)> {
+        self.entries.first()
+    }
+
+    /// Removes and returns the [first](Self::first) entry.
+    pub fn pop_first(&mut self) -> Option<(Position, Ticket)> {
+        self.entries.pop_first()
+    }
+
+    /// Returns a lower bound on the first entry's position, or `None` if the index is known to be empty.
+    pub fn lower_bound(&self) -> Option<Position> {
+        self.first().map(|(position, _)| *position).or(self.uncached_from)
+    }
+
+    #[inline]
+    pub fn insert(&mut self, position: Position, ticket: Ticket) {
+        if self.uncached_from.is_none_or(|from| position < from) {
+            self.entries.insert(position, ticket);
+            if self.entries.len() > ENTRIES_MAX {
+                self.uncached_from = self.entries.pop_last().map(|(last, _)| last);
+            }
+        }
+    }
+
+    pub fn remove(&mut self, position: Position) {
+        self.entries.remove(&position);
+    }
+
+    /// Reads the next rows if the cache is empty. `key_of` returns the key of a position, and must end with that
+    /// position. Rows without a ticket are skipped, so the cache can remain empty although its lower bound advances.
+    pub fn refill<const N: usize>(
+        &mut self,
+        store: &impl StoreRead,
+        table: Table,
+        key_of: impl Fn(Position) -> [u8; N],
+    ) -> StoreResult<()> {
+        let Some(from) = self.uncached_from.filter(|_| self.entries.is_empty()) else { return Ok(()) };
+        let rows = store.scan(table, &key_of(from), &key_of(Position::MAX), ENTRIES_MAX)?;
+        let position_of = |row_key: &RowKey| {
+            key::parse_position(row_key).filter(|_| row_key.len() == N).ok_or_else(|| malformed(table, row_key))
+        };
+        let last = rows.get(ENTRIES_MAX - 1).map(|(row_key, _)| position_of(row_key)).transpose()?;
+        for (row_key, value) in rows.into_iter().filter(|(_, value)| !value.is_empty()) {
+            self.entries.insert(position_of(&row_key)?, decode(table, value)?);
+        }
+        self.uncached_from = last.map(Position::successor);
+        Ok(())
+    }
+}
