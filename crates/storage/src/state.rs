@@ -8,8 +8,10 @@
 //! atomically, so a crash rolls the store back to an earlier commit. That commit's applied record determines where log
 //! replay starts.
 
+mod batch_read;
 mod column_family;
 mod committed;
+mod compaction_debt;
 mod database;
 mod digest;
 mod error;
@@ -24,6 +26,7 @@ mod snapshot_builder;
 mod store;
 mod writer;
 
+pub use compaction_debt::CompactionDebt;
 pub use digest::Digester;
 pub use error::StateError;
 pub use options::{StateMemory, StateOptions, StateResources};

@@ -350,6 +350,14 @@ impl Subscription {
         self.backlog.pop_front()
     }
 
+    /// Returns the consecutive deliveries at the front of the backlog.
+    pub fn next_deliveries(&mut self) -> impl Iterator<Item = &mut Delivery> {
+        self.backlog.iter_mut().map_while(|(_, event)| match event {
+            StreamEvent::Deliver(delivery) => Some(delivery),
+            _ => None,
+        })
+    }
+
     /// Puts `event` at the front of the backlog.
     pub fn push_front(&mut self, attachment: u64, event: StreamEvent) {
         self.backlog.push_front((attachment, event));
@@ -457,6 +465,7 @@ mod tests {
             let (token, delivery_count, requeued, ready_at_ms, deadline_ms, bytes) = Default::default();
             let delivery = Delivery {
                 queue: 1,
+                key_due_ms: 0,
                 sequence,
                 token,
                 delivery_count,

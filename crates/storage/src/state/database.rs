@@ -1,6 +1,7 @@
 //! The RocksDB database that backs a Raft group's state store.
 
 use std::path::{Path, PathBuf};
+use std::time::Instant;
 
 use bytes::Bytes;
 use dwell_machine::Table;
@@ -12,6 +13,7 @@ use rocksdb::{
 };
 
 use super::column_family::{APPLIED_TAG, Family, tagged, with_tagged};
+use super::compaction_debt::{CompactionDebt, DebtCache};
 use super::error::StateError;
 use super::options::StateResources;
 use super::overlay::Overlay;
@@ -23,6 +25,9 @@ use crate::verify::manifest_framing;
 /// The readahead size for full scans.
 const VIEW_READAHEAD_BYTES: usize = 1 << 20;
 
+/// The number of consecutive tombstones and deleted values at which [`Database::dense_rows`] ends.
+const DENSE_TOMBSTONES_MAX: u64 = 64;
+
 /// The threshold for manual compaction. A column family is compacted if at least `1 / ENTRIES_PER_DELETION` of its
 /// entries are tombstones.
 const ENTRIES_PER_DELETION: u64 = 32;
@@ -32,6 +37,7 @@ pub(crate) struct Database {
     // Fields are dropped in declaration order, so the database is closed before its directory can be removed.
     db: DB,
     writes: WriteOptions,
+    debt: DebtCache,
     directory: DirectoryGuard,
     /// A handle that prevents [`CorruptionSignal::released`] from completing until the database files are closed.
     _in_use: CorruptionSignal,
@@ -60,7 +66,7 @@ impl Database {
         // RocksDB needs no write-ahead log, because the Raft log serves that purpose.
         writes.disable_wal(true);
         let directory = DirectoryGuard::kept(path);
-        Database { db, writes, directory, _in_use: resources.corruption().clone() }
+        Database { db, writes, debt: DebtCache::default(), directory, _in_use: resources.corruption().clone() }
     }
 
     /// Returns the encoded position of the last applied log entry, or `None` if no commit has been written to the
@@ -76,9 +82,30 @@ impl Database {
         Ok(value.map(|value| Bytes::copy_from_slice(&value)))
     }
 
+    /// Returns the value for each key. RocksDB visits each file and block once for all keys that it may contain.
+    pub(super) fn get_many<'a>(
+        &self,
+        table: Table,
+        keys: impl Iterator<Item = &'a [u8]>,
+    ) -> Result<Vec<Option<Bytes>>, rocksdb::Error> {
+        let keys: Vec<_> = keys.map(|key| tagged(table as u8, key)).collect();
+        let values = self.db.batched_multi_get_cf(self.family(Family::of(table)), &keys, false);
+        values.into_iter().map(|value| Ok(value?.map(|value| Bytes::copy_from_slice(&value)))).collect()
+    }
+
     /// Returns a cursor over the rows with `from <= key < to`, positioned at the first one.
     pub(super) fn rows(&self, table: Table, from: &[u8], to: &[u8]) -> Rows<'_> {
+        self.seek(table, from, to, ReadOptions::default())
+    }
+
+    /// Returns a cursor over the rows with `first <= key <= last` that ends early at a long run of tombstones.
+    pub(super) fn dense_rows(&self, table: Table, first: &[u8], last: &[u8]) -> Rows<'_> {
         let mut options = ReadOptions::default();
+        options.set_max_skippable_internal_keys(DENSE_TOMBSTONES_MAX);
+        self.seek(table, first, &[last, &[0]].concat(), options)
+    }
+
+    fn seek(&self, table: Table, from: &[u8], to: &[u8], mut options: ReadOptions) -> Rows<'_> {
         // The upper bound keeps the iterator from scanning tombstones past the requested range.
         options.set_iterate_upper_bound(tagged(table as u8, to));
         let mut iterator = self.db.raw_iterator_cf_opt(self.family(Family::of(table)), options);
@@ -133,6 +160,12 @@ impl Database {
     pub fn memtable_bytes(&self) -> usize {
         let bytes = |family| self.db.property_int_value_cf(self.family(family), CUR_SIZE_ACTIVE_MEM_TABLE).ok()?;
         Family::ALL.into_iter().filter_map(bytes).sum::<u64>() as usize
+    }
+
+    /// Returns the compaction debt. May block on the database mutex.
+    pub fn compaction_debt(&self) -> CompactionDebt {
+        let read = || CompactionDebt::read(&self.db, &Family::ALL.map(|family| self.family(family)));
+        self.debt.get(self.db.latest_sequence_number(), Instant::now(), read)
     }
 
     /// Reclaims the disk space of deleted rows in every column family that has enough tombstones.

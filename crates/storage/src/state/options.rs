@@ -9,6 +9,7 @@ use rocksdb::{
 };
 
 use super::column_family::Family;
+use super::compaction_debt::{LEVEL0_COMPACTION_FILES, LEVEL0_SLOWDOWN_FILES, LEVEL0_STOP_FILES};
 use super::writer::Writer;
 use crate::corruption::CorruptionSignal;
 
@@ -168,6 +169,8 @@ impl StateResources {
         // Delete obsolete files on a background thread, so that the last reader to release a file does not block on the
         // deletion.
         options.set_avoid_unnecessary_blocking_io(true);
+        // Let the kernel read ahead, because a backlog is consumed in key order.
+        options.set_advise_random_on_open(false);
         options.set_skip_stats_update_on_db_open(true);
         options.set_stats_dump_period_sec(0);
         options.set_stats_persist_period_sec(0);
@@ -193,12 +196,28 @@ impl StateResources {
         options.set_arena_block_size(MEMTABLE_BLOCK_BYTES);
         options.set_disable_auto_compactions(!self.options.compacts);
         options.set_target_file_size_base(32 << 20);
-        options.set_max_bytes_for_level_base(128 << 20);
+        // Keys that arrive in random order make every compaction of level 0 rewrite the whole base level, so the two
+        // should be of similar size. All column families are flushed together, which leaves small rows in small files.
+        options.set_max_bytes_for_level_base(match family {
+            Family::Messages => 512 << 20,
+            Family::Index => 32 << 20,
+            Family::Default => 16 << 20,
+        });
+        options.set_level_zero_file_num_compaction_trigger(LEVEL0_COMPACTION_FILES);
+        options.set_level_zero_slowdown_writes_trigger(LEVEL0_SLOWDOWN_FILES);
+        options.set_level_zero_stop_writes_trigger(LEVEL0_STOP_FILES);
         // LZ4 is fast enough for a two-core node, and shrinks keys with common prefixes to a third of their size.
         options.set_compression_type(DBCompressionType::Lz4);
         // Consumed messages leave tombstones that every later read must skip. If a file has 8,192 consecutive entries
         // of which at least half are tombstones, compact the file without waiting for its level to fill up.
-        options.add_compact_on_deletion_collector_factory(8192, 4096, 0.5);
+        // The default column family is exempt. Its rows are rarely scanned, and are deleted in random order, so every
+        // flush would cause a rewrite of all its files.
+        if family != Family::Default {
+            options.add_compact_on_deletion_collector_factory(8192, 4096, 0.5);
+        }
+        // Lookups of messages and index entries are mostly for keys that exist. The last level, which holds 90% of the
+        // data, therefore needs no Bloom filter.
+        options.set_optimize_filters_for_hits(family != Family::Default);
         if family == Family::Messages {
             self.set_blob_options(&mut options);
         }
@@ -218,9 +237,6 @@ impl StateResources {
         options.set_enable_blob_gc(true);
         options.set_blob_gc_age_cutoff(0.5);
         options.set_blob_gc_force_threshold(0.5);
-        // Message lookups are always for keys that exist. The last level, which holds 90% of the data, therefore needs
-        // no Bloom filter.
-        options.set_optimize_filters_for_hits(true);
     }
 
     fn block_options(&self, family: Family) -> BlockBasedOptions {
@@ -242,13 +258,9 @@ impl StateResources {
         options.set_checksum_type(ChecksumType::XXH3);
         options.set_index_block_restart_interval(1);
         options.set_block_size(if family == Family::Messages { 16 << 10 } else { 8 << 10 });
-        // The index column family has no Bloom filter, because it is mostly read by range scans. A filter would help
-        // only the rare point lookup for a retried publish.
-        if family != Family::Index {
-            options.set_bloom_filter(10.0, false);
-            options.set_partition_filters(true);
-            options.set_optimize_filters_for_memory(true);
-        }
+        options.set_bloom_filter(10.0, false);
+        options.set_partition_filters(true);
+        options.set_optimize_filters_for_memory(true);
         options
     }
 }

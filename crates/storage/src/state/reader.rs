@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
-use dwell_machine::{MessageRecord, RowKey, StoreError, StoreRead, Table, Value};
+use dwell_machine::{RowKey, StoreError, StoreRead, Table, Value};
 
 use super::committed::Committed;
+use super::compaction_debt::CompactionDebt;
 use super::error::StateError;
-use super::scan;
+use super::{batch_read, scan};
 use crate::corruption::CorruptionSignal;
 
 /// The memtables of an idle Raft group are flushed only if they exceed this size, which allows for one memory block per
@@ -26,11 +27,6 @@ pub struct StateReader {
 }
 
 impl StateReader {
-    /// Returns the message with this sequence number in a queue, or `None` if it no longer exists.
-    pub fn message(&self, queue: u64, sequence: u64) -> Result<Option<Arc<MessageRecord>>, StoreError> {
-        dwell_machine::read_message(self, queue, sequence)
-    }
-
     /// Reclaims the disk space of deleted rows without waiting for further writes to trigger a compaction.
     ///
     /// Blocks the caller, but not commits. Snapshots may still retain the old files.
@@ -39,6 +35,15 @@ impl StateReader {
             return Ok(());
         }
         self.reported(self.committed.write_out().and_then(|database| database.compact()))
+    }
+
+    /// Returns the database's compaction debt, which is zero if compaction is disabled. May block the calling thread.
+    pub fn compaction_debt(&self) -> CompactionDebt {
+        if !self.compacts {
+            return CompactionDebt::default();
+        }
+        let database = self.committed.read().database().clone();
+        database.compaction_debt()
     }
 
     /// Frees the memory used by an idle group. Writes the buffered commits to the database, then flushes the memtables
@@ -69,6 +74,23 @@ impl StoreRead for StateReader {
         };
         let read = database.get(table, key).map_err(scan::read_error(table));
         Ok(scan::reported(read, &self.corruption)?.map(Value::from))
+    }
+
+    fn get_many(&self, table: Table, keys: &[RowKey]) -> Result<Vec<Option<Value>>, StoreError> {
+        let (mut values, mut unbuffered) = (vec![None; keys.len()], Vec::new());
+        let database = {
+            let committed = self.committed.read();
+            for (key, value) in keys.iter().zip(&mut values) {
+                match committed.pending(table, key) {
+                    Some(pending) => value.clone_from(&pending.value),
+                    None => unbuffered.push((key, value)),
+                }
+            }
+            committed.database().clone()
+        };
+        let read = batch_read::read(&database, table, unbuffered).map_err(scan::read_error(table));
+        scan::reported(read, &self.corruption)?;
+        Ok(values)
     }
 
     fn scan(&self, table: Table, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<(RowKey, Value)>, StoreError> {

@@ -8,7 +8,7 @@ use dwell_machine::{Store, StoreRead, Table};
 use dwell_storage::state::{StateError, StateOptions, StateResources, StateStore};
 use dwell_test_support::stores::copy_directory;
 
-use crate::support::{open, resources};
+use crate::support::{incompressible, open, resources};
 
 fn reopen(directory: &Path) -> Result<StateStore, StateError> {
     StateStore::open(directory, resources())
@@ -222,18 +222,6 @@ fn memory_is_bounded_over_all_groups() {
         assert_eq!(store.scan(Table::Messages, &[], &[0xff; 9], usize::MAX).unwrap().len() / 1000, 6);
     }
     assert!(resources.memory().block_cache_bytes < 2 * MEMORY_BYTES, "{:?}", resources.memory());
-}
-
-/// Generates incompressible bytes, so that sizes on disk are predictable.
-fn incompressible(seed: u64, length: usize) -> Vec<u8> {
-    let mut state = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
-    let mut next = || {
-        state ^= state << 13;
-        state ^= state >> 7;
-        state ^= state << 17;
-        state as u8
-    };
-    (0..length).map(|_| next()).collect()
 }
 
 fn files(directory: &Path, extension: &str) -> Vec<std::path::PathBuf> {

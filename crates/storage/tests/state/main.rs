@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod backup;
+mod batch_read;
 mod digest;
 mod directory;
 mod groups;
@@ -9,6 +10,7 @@ mod idle_cost;
 mod integrity;
 mod kill;
 mod model;
+mod shuffled_backlog;
 mod snapshot;
 mod space;
 mod support;

@@ -37,3 +37,15 @@ pub fn ship(
     }
     receiver.finish()
 }
+
+/// Generates incompressible bytes, so that sizes on disk are predictable.
+pub fn incompressible(seed: u64, length: usize) -> Vec<u8> {
+    let mut state = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
+    let mut next = || {
+        state ^= state << 13;
+        state ^= state >> 7;
+        state ^= state << 17;
+        state as u8
+    };
+    (0..length).map(|_| next()).collect()
+}

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use dwell_consensus::group::Group;
-use dwell_machine::{Death, DeathReason, Delivery, MessageRecord, MessageState, MessageView};
+use dwell_machine::{Death, DeathReason, Delivery, MessageRecord, MessageState, MessageView, read_delivered};
 use dwell_pools::{DeliveryMemory, Flow};
 use dwell_proto::v1;
 
@@ -39,6 +39,22 @@ impl DeliveryLoader {
         self.delivery_memory.flow((self.namespace.name(), principal))
     }
 
+    /// Reads the messages that the deliveries do not carry yet in one batch, which is faster than letting
+    /// [`Self::delivery`] read each one. The caller must have reserved memory for them.
+    pub(super) fn prefetch<'a>(
+        &self,
+        deliveries: impl IntoIterator<Item = &'a mut Delivery>,
+        limit: MessageLimit,
+    ) -> Result<(), RequestError> {
+        let unread: Vec<_> = deliveries.into_iter().filter(|it| it.message.is_none() && !limit.omits(it)).collect();
+        if unread.is_empty() {
+            return Ok(());
+        }
+        let messages = read_delivered(&self.group.reader, unread.iter().map(|it| &**it))?;
+        unread.into_iter().zip(messages).for_each(|(delivery, message)| delivery.message = message);
+        Ok(())
+    }
+
     /// Converts a delivery to its API representation and records the delivery in the message's trace.
     ///
     /// Returns `None` if the message no longer exists. In that case, the lease has timed out or was revoked, so the
@@ -63,10 +79,8 @@ impl DeliveryLoader {
 
     fn load_delivery(&self, queue: &str, mut delivery: Delivery) -> Result<Option<v1::Delivery>, RequestError> {
         let record = match delivery.message.take() {
-            // A recently stored message is still cached in the `Delivery`, so it does not need to be read from the
-            // store.
             Some(record) => record,
-            None => match self.group.reader.message(delivery.queue, delivery.sequence)? {
+            None => match read_delivered(&self.group.reader, [&delivery])?.pop().flatten() {
                 Some(record) => record,
                 None => return Ok(None),
             },
@@ -205,6 +219,7 @@ mod tests {
             token: 3,
             delivery_count: 2,
             requeued: 0,
+            key_due_ms: 0,
             ready_at_ms: 5,
             deadline_ms: 6,
             bytes: 0,

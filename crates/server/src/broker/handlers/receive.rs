@@ -79,8 +79,10 @@ impl ReceiveHandler {
         let expires_at_ms = leased.first().map_or(0, |delivery| delivery.deadline_ms);
         let wait_max = Duration::from_millis(expires_at_ms.saturating_sub(self.clock.now_ms()) / 2);
         let load = move |handler: &ReceiveHandler| {
+            let mut leased = leased.clone();
+            handler.loader.prefetch(&mut leased, limit)?;
             let loaded =
-                leased.iter().filter_map(|it| handler.loader.delivery(&command.queue, it.clone(), limit).transpose());
+                leased.into_iter().filter_map(|it| handler.loader.delivery(&command.queue, it, limit).transpose());
             loaded.collect::<Result<_, _>>().map(|deliveries| v1::ReceiveResponse { deliveries })
         };
         if bytes <= ALLOWANCE_BYTES {

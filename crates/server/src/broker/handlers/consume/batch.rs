@@ -73,6 +73,11 @@ impl Batch {
         self.bytes >= BYTES_MAX || self.deliveries + self.revocations >= LEASES_MAX
     }
 
+    /// Returns whether the batch has room for `bytes` more bytes.
+    pub(super) fn fits(&self, bytes: usize) -> bool {
+        self.bytes + bytes <= BYTES_MAX
+    }
+
     /// Removes and returns the batched responses, or `None` if the batch is empty.
     pub(super) fn take(&mut self, encoding: Encoding) -> Option<Chunk<v1::ConsumeResponse>> {
         let Batch { responses, reservation, deliveries, .. } = std::mem::take(self);

@@ -11,6 +11,9 @@ use super::{ConsumerStream, StreamEnd, closed};
 use crate::broker::dispatcher::StreamEvent;
 use crate::broker::error::failure_of;
 
+/// The maximum number of messages to read at once.
+const PREFETCH_MAX: usize = 256;
+
 /// A delivery that is waiting for memory. Later events on the stream wait behind it, but acks, nacks and heartbeats are
 /// still processed.
 pub(super) struct Throttled {
@@ -30,13 +33,31 @@ pub(super) async fn admitted(throttled: &mut Option<Throttled>) -> Admission {
 impl ConsumerStream {
     /// Handles events until the batch is full or a delivery has to wait for memory.
     pub(super) fn take_events(&mut self) -> Result<(), StreamEnd> {
-        while self.throttled.is_none()
-            && !self.batch.is_full()
-            && let Some((attachment, event)) = self.subscription.pop()
-        {
+        let mut prefetched = 0;
+        while self.throttled.is_none() && !self.batch.is_full() {
+            if prefetched == 0 {
+                prefetched = self.prefetch()?;
+            }
+            let Some((attachment, event)) = self.subscription.pop() else { break };
+            prefetched = prefetched.saturating_sub(1);
             self.event(attachment, event)?;
         }
+        // Prefetched messages must not outlive the batch's memory reservation.
+        self.subscription.next_deliveries().take(prefetched).for_each(|delivery| delivery.message = None);
         Ok(())
+    }
+
+    /// Reads the messages of the next deliveries that fit into the batch, and returns the number of those deliveries.
+    fn prefetch(&mut self) -> Result<usize, StreamEnd> {
+        let (limit, mut bytes) = (self.message_limit, 0);
+        let deliveries = self.subscription.next_deliveries().take(PREFETCH_MAX).take_while(|delivery| {
+            bytes += limit.size_of(delivery);
+            delivery.message.is_none() && self.batch.fits(bytes) && self.batch.try_reserve(&self.output.flow, bytes)
+        });
+        let deliveries: Vec<_> = deliveries.collect();
+        let count = deliveries.len();
+        self.handler.loader.prefetch(deliveries, limit).map_err(|error| StreamEnd::Failed(error.into()))?;
+        Ok(count)
     }
 
     fn event(&mut self, attachment: u64, mut event: StreamEvent) -> Result<(), StreamEnd> {

@@ -1,0 +1,36 @@
+//! Compares batched reads with individual reads.
+
+use bytes::Bytes;
+use dwell_machine::{RowKey, Store, StoreRead, Table};
+
+use crate::support::open;
+
+const ROWS: u64 = 1000;
+
+fn key(number: u64) -> RowKey {
+    let queue = number / 800;
+    [queue.to_be_bytes(), number.to_be_bytes()].concat()[..].into()
+}
+
+#[test]
+fn a_batch_returns_the_same_values_as_individual_reads() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut store = open(directory.path());
+    let value = |number: u64| Bytes::from(number.to_be_bytes().repeat(if number == 601 { 1000 } else { 1 }));
+    (0..ROWS).for_each(|number| store.put(Table::Messages, &key(number), value(number)));
+    // The first two rounds leave tombstones in files, and the last one leaves them in the commit buffer.
+    for deleted in [20..23, 200..400, 50..55] {
+        store.commit(b"applied").unwrap();
+        store.flush().unwrap();
+        deleted.for_each(|number| store.delete(Table::Messages, &key(number)));
+    }
+    store.put(Table::Messages, &key(ROWS), value(ROWS));
+    store.commit(b"applied").unwrap();
+
+    let reader = store.reader();
+    for (first, stride) in [0, 21, 250, 500, 995].into_iter().flat_map(|first| [1, 4, 40].map(|it| (first, it))) {
+        let keys: Vec<_> = (first..ROWS + 10).rev().step_by(stride).chain([first, first]).map(key).collect();
+        let expected: Vec<_> = keys.iter().map(|key| reader.get(Table::Messages, key).unwrap()).collect();
+        assert_eq!(reader.get_many(Table::Messages, &keys).unwrap(), expected, "from {first} in steps of {stride}");
+    }
+}

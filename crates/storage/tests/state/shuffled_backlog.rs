@@ -1,0 +1,127 @@
+//! Counts the storage work for a backlog that becomes due in random order. Nothing is timed.
+
+use dwell_machine::*;
+use dwell_storage::state::{StateOptions, StateResources, StateStore};
+use rocksdb::perf::{PerfContext, PerfMetric, PerfStatsLevel, set_perf_stats};
+
+use crate::support::incompressible;
+
+const MESSAGES: u64 = 40_000;
+const BATCH: u64 = 250;
+const BODY_BYTES: usize = 1024;
+/// The memory limit, which holds a fifth of the backlog.
+const MEMORY_BYTES: usize = 8 << 20;
+
+/// A store that counts puts and deletes.
+struct CountingStore {
+    store: StateStore,
+    writes: u64,
+}
+
+impl StoreRead for CountingStore {
+    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Value>, StoreError> {
+        self.store.get(table, key)
+    }
+
+    fn scan(&self, table: Table, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<(RowKey, Value)>, StoreError> {
+        self.store.scan(table, from, to, limit)
+    }
+}
+
+impl Store for CountingStore {
+    fn put(&mut self, table: Table, key: &[u8], value: impl Into<Value>) {
+        self.writes += 1;
+        self.store.put(table, key, value);
+    }
+
+    fn insert(&mut self, table: Table, key: &[u8], value: impl Into<Value>) {
+        self.writes += 1;
+        self.store.insert(table, key, value);
+    }
+
+    fn delete(&mut self, table: Table, key: &[u8]) {
+        self.writes += 1;
+        self.store.delete(table, key);
+    }
+}
+
+impl CountingStore {
+    fn apply(&mut self, machine: &mut Machine, at_ms: u64, command: Command) -> Applied {
+        let applied = machine.apply(self, at_ms, vec![command]).unwrap();
+        self.store.commit(b"applied").unwrap();
+        applied
+    }
+}
+
+/// The average cost of a message.
+#[derive(Debug)]
+struct Cost {
+    /// Puts and deletes from publish to ack.
+    rows_written: f64,
+    /// Bytes read from files to deliver the message, excluding compaction.
+    bytes_read: f64,
+}
+
+fn publish(batch: u64) -> Command {
+    let message = |number| PublishMessage {
+        routing_key: "q".into(),
+        content: Content { body: incompressible(number, BODY_BYTES).into(), ..Content::default() },
+        deliver_at_ms: 2 + number * 24_733 % MESSAGES,
+        ..PublishMessage::default()
+    };
+    Command::Publish(Publish { messages: (batch * BATCH..(batch + 1) * BATCH).map(message).collect(), producer: None })
+}
+
+fn measure(format: u32) -> Cost {
+    let directory = tempfile::tempdir().unwrap();
+    // Compaction is disabled, because its progress would make the result depend on timing.
+    let options = StateOptions { memory_bytes: MEMORY_BYTES, compacts: false, ..StateOptions::default() };
+    let store = StateStore::open(directory.path(), &StateResources::new(options).unwrap()).unwrap();
+    let (machine, reader) = (&mut Machine::open(&store).unwrap(), store.reader());
+    let mut store = CountingStore { store, writes: 0 };
+    store.apply(machine, 1, Command::adopt_format(format));
+    store.apply(machine, 1, Command::DeclareQueue(DeclareQueue { queue: "q".into(), ..DeclareQueue::default() }));
+    for batch in 0..MESSAGES / BATCH {
+        store.apply(machine, 1, publish(batch));
+        // Flush before the memory limit does so in the background, for the same reason.
+        if batch % 8 == 7 {
+            store.store.flush().unwrap();
+        }
+    }
+    let now_ms = 2 + MESSAGES;
+    while !store.apply(machine, now_ms, Command::Release(Release::default())).released.is_empty() {}
+    store.store.flush().unwrap();
+
+    set_perf_stats(PerfStatsLevel::EnableCount);
+    let mut counters = PerfContext::default();
+    counters.reset();
+    for batch in 0..MESSAGES / BATCH {
+        let receive = Receive { queue: "q".into(), messages_max: BATCH as u32, lease_timeout_ms: 1000, bytes_max: 0 };
+        let reply = store.apply(machine, now_ms, Command::Receive(receive)).replies.remove(0);
+        let Reply::Received { deliveries, .. } = reply else { panic!("unexpected reply: {reply:?}") };
+        assert_eq!(read_delivered(&reader, &deliveries).unwrap().iter().flatten().count() as u64, BATCH);
+        let leases = deliveries.iter().map(|it| Lease { sequence: it.sequence, token: it.token }).collect();
+        store.apply(machine, now_ms, Command::Ack(Ack { queue: "q".into(), leases }));
+        if batch % 32 == 31 {
+            store.store.flush().unwrap();
+        }
+    }
+    let per_message = |total: u64| total as f64 / MESSAGES as f64;
+    Cost {
+        rows_written: per_message(store.writes),
+        bytes_read: per_message(counters.metric(PerfMetric::BlockReadByte)),
+    }
+}
+
+#[test]
+fn a_shuffled_message_is_read_once_and_writes_ten_rows() {
+    let cost = measure(FORMAT_V0_2);
+    assert!(cost.bytes_read < 1.5 * BODY_BYTES as f64, "{cost:?}");
+    // There is a put and a delete in `Messages`, `Places`, `Due`, `Ready` and `Leases`. The rest is shared by a batch.
+    assert!(cost.rows_written < 10.25, "{cost:?}");
+
+    // Publish order must cost more. Otherwise, the backlog is too small or too orderly to detect a regression.
+    let unsorted = measure(FORMAT_V0_1);
+    println!("due order: {cost:?}; publish order: {unsorted:?}");
+    assert!(unsorted.bytes_read > 5.0 * cost.bytes_read);
+}
