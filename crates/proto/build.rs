@@ -38,6 +38,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .btree_map(".dwell.v1.Binding.header_types")
         .btree_map(".dwell.v1.Filter.headers")
         .btree_map(".dwell.v1.User.namespaces")
+        .btree_map(".dwell.peer.v1.AnnounceResponse.compaction_pressure")
         .btree_map(".externalscaler.ScaledObjectRef.scalerMetadata")
         .skip_protoc_run()
         .compile_fds_with_config(descriptors, types)?;

@@ -708,6 +708,22 @@ tests:
 
   - interval: 15s
     input_series:
+      - series: 'dwell_state_compaction_pressure{job="dwell", cluster="fires", instance="1"}'
+        values: 0.9+0x40
+      - series: 'dwell_state_compaction_pressure{job="dwell", cluster="holds", instance="1"}'
+        values: 0.5+0x40
+    promql_expr_test:
+      - expr: ALERTS{alertname="DwellCompactionBehind", alertstate="firing"}
+        eval_time: 4m
+        exp_samples: []
+      - expr: ALERTS{alertname="DwellCompactionBehind", alertstate="firing"}
+        eval_time: 6m
+        exp_samples:
+          - labels: ALERTS{alertname="DwellCompactionBehind", alertstate="firing", cluster="fires", job="dwell", instance="1", severity="warning"}
+            value: 1
+
+  - interval: 15s
+    input_series:
       - series: 'dwell_publishes_refused_total{job="dwell", cluster="fires", instance="1", watermark="memory"}'
         values: 0+5x40
       - series: 'dwell_publishes_refused_total{job="dwell", cluster="holds", instance="1", watermark="memory"}'

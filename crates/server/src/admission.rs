@@ -5,6 +5,7 @@ pub mod cpu_scheduler;
 pub mod memory_budget;
 pub mod per_user_limits;
 pub mod principal;
+pub mod publish_throttle;
 pub mod resource_usage;
 pub mod units;
 pub mod watermarks;

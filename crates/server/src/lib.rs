@@ -7,7 +7,7 @@
 //! | `config` | defining, loading and validating settings |
 //! | `status` | gRPC statuses that several layers return |
 //! | `lifecycle` | graceful shutdown and pause detection |
-//! | `admission` | per-user limits, connection limits, the memory budget and watermarks |
+//! | `admission` | per-user limits, connection limits, the memory budget, watermarks and publish throttling |
 //! | `namespaces` | quotas, the cluster view, replica health, restore and scrubbing |
 //! | `telemetry` | metrics and traces |
 //! | `auth` | authentication, permissions and the audit log |

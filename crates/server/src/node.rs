@@ -32,6 +32,7 @@ use tonic_health::ServingStatus;
 
 use crate::admission::memory_budget::{self, MemoryBudget};
 use crate::admission::per_user_limits::PerUserLimits;
+use crate::admission::publish_throttle::PublishThrottle;
 use crate::admission::resource_usage::ResourceMeter;
 use crate::admission::watermarks::{WatermarkLimits, Watermarks};
 use crate::auth::{Access, AccessMetrics, TokenSettings, Tokens};
@@ -148,6 +149,7 @@ impl Node {
             stopping,
             announcer,
             watermarks,
+            throttle: PublishThrottle::new(&registry)?,
             access,
             in_flight,
             delivery_memory,
@@ -203,11 +205,12 @@ impl Node {
     }
 
     /// Starts monitoring memory and disk usage. The monitor enforces the configured watermarks and reclaims space when
-    /// the disk is nearly full.
+    /// the disk is nearly full. Also starts throttling publishes according to compaction debt.
     pub fn monitor_resources(&self, meter: ResourceMeter) {
-        let Resources { watermarks, announcer, group, .. } = self.resources.clone();
+        let Resources { watermarks, throttle, announcer, group, .. } = self.resources.clone();
         let replicas = self.host.replicas.clone();
         let groups = move || replicas.groups();
+        tokio::spawn(throttle.watch(groups.clone(), group.node_id, announcer.clone(), group.announcements.clone()));
         tokio::spawn(watermarks.clone().manage_disk(meter.clone(), self.config.data_dir.clone(), groups));
         tokio::spawn(watermarks.watch(meter, group.node_id, announcer, group.announcements.clone()));
     }

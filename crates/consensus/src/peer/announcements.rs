@@ -21,7 +21,7 @@ use super::links::PeerLinks;
 use crate::clock::{ClusterClock, GroupView, Reading, Round};
 use crate::raft::handle::{Raft, members};
 use crate::raft::leadership::since_quorum_ack;
-use crate::types::{NodeAddress, NodeId};
+use crate::types::{GroupId, NodeAddress, NodeId};
 
 /// The timeout for an announcement request.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
@@ -44,6 +44,8 @@ pub struct Announcement {
     pub bootstrap: Option<u64>,
     /// The member's zone (failure domain), or empty if it reports none.
     pub zone: String,
+    /// The compaction pressure, from 1 to 100, of each of the member's replicas that has any.
+    pub compaction_pressure: BTreeMap<GroupId, u32>,
 }
 
 impl From<wire::AnnounceResponse> for Announcement {
@@ -55,6 +57,7 @@ impl From<wire::AnnounceResponse> for Announcement {
             exhausted: Some(response.exhausted).filter(|reason| !reason.is_empty()),
             bootstrap: Some(response.bootstrap).filter(|number| *number != 0),
             zone: response.zone,
+            compaction_pressure: response.compaction_pressure,
         }
     }
 }
@@ -135,9 +138,26 @@ impl Announcements {
         others.filter_map(|(node_id, announced)| Some((*node_id, announced.exhausted.clone()?))).next()
     }
 
+    /// Returns the highest compaction pressure that a responsive peer has announced for each group. The node `own_id`
+    /// is excluded.
+    pub fn peer_compaction_pressure(&self, own_id: NodeId) -> BTreeMap<GroupId, u32> {
+        let excluded: BTreeSet<NodeId> = self.failures.lock().keys().copied().chain([own_id]).collect();
+        let latest = self.latest.lock();
+        let peers = latest.iter().filter(|(node_id, _)| !excluded.contains(*node_id));
+        let mut highest = BTreeMap::new();
+        for (&group, &pressure) in peers.flat_map(|(_, announced)| &announced.compaction_pressure) {
+            let known = highest.entry(group).or_insert(pressure);
+            *known = pressure.max(*known);
+        }
+        highest
+    }
+
     /// Records a member's announcement.
     pub fn record(&self, node_id: NodeId, announcement: Announcement) {
         let before = self.latest.lock().insert(node_id, announcement.clone());
+        // Compaction pressure changes too often to be logged.
+        let compaction_pressure = announcement.compaction_pressure.clone();
+        let before = before.map(|before| Announcement { compaction_pressure, ..before });
         if before.as_ref() != Some(&announcement) {
             tracing::info!(node_id, ?announcement, "member announcement changed");
         }
@@ -313,6 +333,18 @@ mod tests {
 
     fn announcement(command_format: u32) -> Announcement {
         wire::AnnounceResponse { version: "1.2.3".into(), command_format, ..Default::default() }.into()
+    }
+
+    #[test]
+    fn compaction_pressure_is_the_highest_among_responsive_peers() {
+        let announcements = Announcements::default();
+        for (node_id, pressure) in [(1, 90), (2, 50), (3, 10)] {
+            let response = wire::AnnounceResponse { compaction_pressure: [(7, pressure)].into(), ..Default::default() };
+            announcements.record(node_id, response.into());
+        }
+        assert_eq!(announcements.peer_compaction_pressure(1), BTreeMap::from([(7, 50)]));
+        announcements.record_failure(2, &Status::unavailable("down"));
+        assert_eq!(announcements.peer_compaction_pressure(1), BTreeMap::from([(7, 10)]));
     }
 
     #[test]

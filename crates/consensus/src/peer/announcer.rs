@@ -1,5 +1,6 @@
 //! Builds the [announcement](super::announcements) in which this node reports its status to peers.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use dwell_machine::COMMAND_FORMAT;
@@ -7,6 +8,7 @@ use dwell_proto::peer as wire;
 use parking_lot::Mutex;
 
 use crate::clock::ClusterClock;
+use crate::types::GroupId;
 
 /// The source of the status announcements that this node sends to its peers. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -17,6 +19,7 @@ pub struct Announcer {
     pub command_format: u32,
     zone: String,
     exhausted: Arc<Mutex<Option<String>>>,
+    compaction_pressure: Arc<Mutex<BTreeMap<GroupId, u32>>>,
     clock: Option<ClusterClock>,
 }
 
@@ -29,6 +32,7 @@ impl Announcer {
             command_format,
             zone: String::new(),
             exhausted: Arc::default(),
+            compaction_pressure: Arc::default(),
             clock: None,
         }
     }
@@ -53,6 +57,11 @@ impl Announcer {
         self.exhausted.lock().clone()
     }
 
+    /// Announces the compaction pressure, from 1 to 100, of each local replica that has any.
+    pub fn set_compaction_pressure(&self, pressures: BTreeMap<GroupId, u32>) {
+        *self.compaction_pressure.lock() = pressures;
+    }
+
     /// Builds this node's announcement. `bootstrap` is the random nonce used to form a new cluster, and is `None` if
     /// the node already has data.
     pub(crate) fn announce(&self, cluster_id: Option<u64>, bootstrap: Option<u64>) -> wire::AnnounceResponse {
@@ -65,6 +74,7 @@ impl Announcer {
             bootstrap: bootstrap.unwrap_or(0),
             zone: self.zone.clone(),
             recovers: false,
+            compaction_pressure: self.compaction_pressure.lock().clone(),
         }
     }
 }

@@ -53,6 +53,8 @@ struct Inner {
 /// The capacity reserved for an in-flight publish. Hold this guard until the publish is committed.
 #[must_use]
 pub struct InFlight {
+    /// The total size of the messages, in bytes.
+    pub bytes: usize,
     _call: Share<FairnessKey>,
     _bytes: Share<FairnessKey>,
 }
@@ -97,7 +99,7 @@ impl Watermarks {
             .in_flight
             .take(fairness_key, 1)
             .ok_or_else(|| inner.refuse(Exhausted::InFlight { limit: inner.limits.in_flight }))?;
-        Ok(InFlight { _call, _bytes })
+        Ok(InFlight { bytes, _call, _bytes })
     }
 
     /// Returns the cached disk usage, which may be up to 30 seconds old.

@@ -1,10 +1,13 @@
 //! Checks writes against namespace quotas and resource watermarks. The leader runs these checks before proposing a
 //! write, because the state machine has no access to the limits.
 
+use std::time::Duration;
+
 use dwell_consensus::group::Consistency;
 use dwell_machine::{Command, Machine, ProducerSequence, Publish, Reply, scoped_to_user};
 
 use crate::admission::principal::{Principal, fairness_key, on_behalf_of};
+use crate::admission::publish_throttle::PublishThrottle;
 use crate::admission::watermarks::{Exhausted, InFlight, Watermarks};
 use crate::broker::error::RequestError;
 use crate::broker::executor::Executor;
@@ -17,6 +20,7 @@ use crate::telemetry::metrics::PublishMetrics;
 pub struct WriteAdmission {
     executor: Executor,
     watermarks: Watermarks,
+    throttle: PublishThrottle,
     namespace: Namespace,
     published: PublishMetrics,
 }
@@ -26,6 +30,7 @@ impl WriteAdmission {
         Self {
             executor: Executor::new(resources),
             watermarks: resources.watermarks.clone(),
+            throttle: resources.throttle.clone(),
             namespace: resources.namespace.clone(),
             published: resources.published.clone(),
         }
@@ -35,6 +40,12 @@ impl WriteAdmission {
     /// is low on memory or disk space.
     pub fn admit_bytes(&self, bytes: usize) -> Result<InFlight, Exhausted> {
         self.watermarks.admit(fairness_key(), bytes, || self.executor.group().health().has_exhausted_member())
+    }
+
+    /// Charges a publish of `bytes` to the current client. Returns the time for which the client must wait if the
+    /// namespace's compaction is behind.
+    pub(super) fn throttle_delay(&self, bytes: usize) -> Option<Duration> {
+        self.throttle.charge(self.executor.group().group_id, fairness_key(), bytes)
     }
 
     /// Rejects a publish if the namespace has reached its quota.

@@ -9,6 +9,7 @@ use dwell_consensus::peer::announcer::Announcer;
 use dwell_pools::DeliveryMemory;
 
 use crate::admission::per_user_limits::PerUserLimits;
+use crate::admission::publish_throttle::PublishThrottle;
 use crate::admission::watermarks::Watermarks;
 use crate::auth::Access;
 use crate::broker::backup_limiter::BackupLimiter;
@@ -44,6 +45,8 @@ pub struct Resources {
     pub announcer: Announcer,
     /// The resource thresholds at which publishes are rejected.
     pub watermarks: Watermarks,
+    /// The flow control that slows publishes while compaction is behind.
+    pub throttle: PublishThrottle,
     /// The access control checks, scoped to this namespace. See [`Access::within`].
     pub access: Access,
     /// The per-user limits on calls, requests and responses.

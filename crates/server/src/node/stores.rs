@@ -232,11 +232,18 @@ fn log_options(
     options.on_disk(disk_bytes(&config.data_dir))
 }
 
+/// Returns the number of RocksDB background threads. RocksDB uses a quarter of them, and at least one, for flushes. The
+/// minimum leaves two for compactions, so that a long compaction does not block level 0 of another column family.
+fn background_jobs() -> i32 {
+    std::thread::available_parallelism().map_or(1, usize::from).clamp(3, 8) as i32
+}
+
 fn state_options(config: &Config, compacts: bool) -> StateOptions {
     let defaults = StateOptions::default();
     StateOptions {
         memory_bytes: MemoryBudget::new(config).state_bytes,
         compacts,
+        background_jobs: if compacts { background_jobs() } else { defaults.background_jobs },
         open_files_max: defaults.open_files_max.min(connection_limits::state_files_max()),
         shared_open_files: defaults.shared_open_files.min(connection_limits::state_files_max()),
         ..defaults

@@ -406,6 +406,16 @@ groups:
             when the buffer (at most 48 MiB) is full.
           runbook_url: docs/operations/runbooks.md#dwellstatediskslow
 
+      - alert: DwellCompactionBehind
+        expr: avg_over_time(dwell_state_compaction_pressure[5m]) > 0.75
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Compaction on Dwell node {{ $labels.instance }} cannot keep up with writes
+          description: Compaction pressure averages {{ $value | humanizePercentage }}, so publishes are throttled.
+          runbook_url: docs/operations/runbooks.md#dwellcompactionbehind
+
       - alert: DwellWatermarkReached
         expr: dwell_watermark_reached{watermark=~"memory|disk"} == 1
         for: 1m

@@ -107,7 +107,8 @@ impl PublishHandler {
         principal: &Principal,
         request: v1::PublishRequest,
     ) -> Result<Vec<v1::PublishResult>, RequestError> {
-        let (command, routing_keys, _in_flight) = self.publish_command(principal, request).await?;
+        let (command, routing_keys, in_flight) = self.publish_command(principal, request).await?;
+        self.throttle(in_flight.bytes).await;
         let reply = self.executor.commit(command).await?;
         publish_results(&self.namespace, &routing_keys, reply, &self.published)
     }
@@ -125,6 +126,8 @@ impl PublishHandler {
         let command = scoped_to(principal, Command::Transact(command).with_digest());
         let settling = self.traces.start_settlement(self.executor.group().group_id, &command);
         let reply = self.executor.commit(command).await;
+        // Delay the response instead of the transaction, whose leases could expire in the meantime.
+        self.throttle(in_flight.bytes).await;
         drop(in_flight);
         let results = reply.and_then(|reply| publish_results(&self.namespace, &routing_keys, reply, &self.published));
         let results = results.map_err(Status::from);
@@ -133,6 +136,14 @@ impl PublishHandler {
             settling.answered(results.as_ref().map(|_| &[][..]));
         }
         results
+    }
+
+    /// Delays a unary call while compaction is behind. The caller must hold its [`InFlight`] reservation, which bounds
+    /// the memory of waiting calls.
+    async fn throttle(&self, bytes: usize) {
+        if let Some(delay) = self.admission.throttle_delay(bytes) {
+            tokio::time::sleep(delay).await;
+        }
     }
 
     /// Validates a publish request and checks it against the resource limits. Returns the command, the routing keys

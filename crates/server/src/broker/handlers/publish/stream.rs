@@ -70,7 +70,8 @@ impl PublishHandler {
         let mut open = true;
         let mut stopping = false;
         let mut since_yield = 0;
-        // This timer pauses reading after a flood of rejected requests.
+        // This timer pauses reading after a flood of rejected requests, and while publishes are throttled. Confirms
+        // are still sent during the pause.
         let mut rest = pin!(Fuse::terminated());
         while open || !unconfirmed.is_empty() {
             tokio::select! {
@@ -101,15 +102,17 @@ impl PublishHandler {
                     let messages = request.publish.as_ref().map_or(&[][..], |publish| &publish.messages);
                     let took = estimated_cost(messages);
                     since_yield += messages.len().max(1);
-                    unconfirmed.push_back(match self.begin_publish(call, request).await {
-                        Ok(confirm) => Either::Left(confirm),
+                    let (confirm, pause) = match self.begin_publish(call, request).await {
+                        Ok((confirm, bytes)) => (Either::Left(confirm), self.admission.throttle_delay(bytes)),
                         Err(status) => {
-                            if let Some(wait) = self.in_flight.cpu_scheduler().refused(fairness_key(), took) {
-                                rest.set(tokio::time::sleep(wait).fuse());
-                            }
-                            Either::Right(std::future::ready(Ok(refused(request_id, status))))
+                            let pause = self.in_flight.cpu_scheduler().refused(fairness_key(), took);
+                            (Either::Right(std::future::ready(Ok(refused(request_id, status)))), pause)
                         }
-                    });
+                    };
+                    unconfirmed.push_back(confirm);
+                    if let Some(pause) = pause {
+                        rest.set(tokio::time::sleep(pause).fuse());
+                    }
                     if since_yield >= YIELD_AFTER {
                         since_yield = 0;
                         tokio::task::yield_now().await;
@@ -120,7 +123,7 @@ impl PublishHandler {
         if stopping { Err(unavailable("this node is stopping")) } else { Ok(()) }
     }
 
-    /// Proposes one publish request to Raft, and returns a future that resolves to the response.
+    /// Proposes one publish request to Raft. Returns a future for the response, and the size of the messages in bytes.
     ///
     /// # Errors
     /// Fails if the request is unauthorized, invalid or over a limit.
@@ -128,7 +131,7 @@ impl PublishHandler {
         &self,
         call: &CallContext,
         request: v1::PublishStreamRequest,
-    ) -> Result<impl Future<Output = Result<v1::PublishStreamResponse, Status>> + use<>, Status> {
+    ) -> Result<(impl Future<Output = Result<v1::PublishStreamResponse, Status>> + use<>, usize), Status> {
         let request_id = request.request_id;
         call.authorize(&request)?;
         let publish = request.publish.unwrap_or_default();
@@ -145,7 +148,8 @@ impl PublishHandler {
         };
         let pending = self.executor.group().proposer.submit_for(fairness_key(), command, Batching::Immediate).await;
         let (namespace, metrics) = (self.namespace.clone(), self.published.clone());
-        Ok(async move {
+        let bytes = in_flight.bytes;
+        let confirm = async move {
             let reply: Result<Reply, ProposeError> = pending.wait().await;
             drop(in_flight);
             let results = publish_results(&namespace, &routing_keys, reply.map_err(RequestError::from)?, &metrics);
@@ -160,7 +164,8 @@ impl PublishHandler {
                 }
                 Err(status) => Ok(refused(request_id, status)),
             }
-        })
+        };
+        Ok((confirm, bytes))
     }
 }
 
