@@ -1,4 +1,5 @@
 //! Process-wide setup.
 
 pub mod logging;
+pub mod malloc;
 pub mod signals;

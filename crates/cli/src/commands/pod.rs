@@ -124,6 +124,7 @@ async fn serve(global: &GlobalArguments, arguments: RunArguments) -> anyhow::Res
     logging::start(arguments.log_format, logging::SERVER_LEVELS);
     let mut config =
         Config::load(arguments.config.as_deref(), ConfigOverrides::default()).context("the node cannot start")?;
+    crate::process::malloc::fit_to_memory_limit(&config);
     let topology = Topology {
         ordinal: Topology::parse_ordinal(&arguments.pod_name)?,
         bootstrap_nodes: arguments.bootstrap_nodes,
