@@ -136,8 +136,11 @@ impl Replicas {
                 continue;
             }
             // Use the leader's own report, because a follower's view may be stale after a restart.
-            let leader =
-                leads.get(&group_id).map(|(_, lead)| Position { term: lead.term, index: lead.committed_index });
+            let leader = leads.get(&group_id).map(|&(leader_id, lead)| Position {
+                term: lead.term,
+                leader_id,
+                index: lead.committed_index,
+            });
             let mut done = CatchUp::Done;
             if catch_up.get_mut(&group_id).unwrap_or(&mut done).must_wait(self.state(group_id), leader, self.uptime()) {
                 awaited.push(record.name.clone());
@@ -151,7 +154,11 @@ impl Replicas {
             Some(replica) if replica.resources.group.recovery().gate().is_recovering() => ReplicaState::Damaged,
             Some(replica) => {
                 let applied = replica.resources.group.progress().last_applied();
-                let applied = applied.map(|entry| Position { term: entry.leader_id.term, index: entry.index });
+                let applied = applied.map(|entry| Position {
+                    term: entry.leader_id.term,
+                    leader_id: entry.leader_id.node_id,
+                    index: entry.index,
+                });
                 ReplicaState::Applied(applied.unwrap_or_default())
             }
             None if self.offline.lock().contains_key(&group_id) => ReplicaState::Damaged,

@@ -5,6 +5,8 @@
 
 use std::time::Duration;
 
+use dwell_consensus::types::NodeId;
+
 use crate::namespaces::replica_health::LAG_MAX;
 
 /// The time after startup for which a node waits for namespaces that have no leader. Without this limit, one namespace
@@ -16,6 +18,8 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(60);
 pub struct Position {
     /// The Raft term.
     pub term: u64,
+    /// The leader that wrote the entry. openraft allows several successive leaders in one term.
+    pub leader_id: NodeId,
     /// The log index.
     pub index: u64,
 }
@@ -43,8 +47,8 @@ pub enum CatchUp {
 }
 
 impl CatchUp {
-    /// Records a replica's state, and returns whether the node must wait for it. `leader` is the leader's term and
-    /// commit index, or `None` if the namespace has no leader.
+    /// Records a replica's state, and returns whether the node must wait for it. `leader` is the leader's commit
+    /// position, or `None` if the namespace has no leader.
     pub fn must_wait(&mut self, state: ReplicaState, leader: Option<Position>, uptime: Duration) -> bool {
         let target = match (*self, leader) {
             (CatchUp::Done, _) => return leader.is_some() && matches!(state, ReplicaState::Damaged),
@@ -52,9 +56,11 @@ impl CatchUp {
             (CatchUp::AwaitingLeader, Some(leader)) => leader.index,
             (CatchUp::Until(target), Some(_)) => target,
         };
-        // An applied entry of the current term shows that the replica's log matches the leader's.
+        // Only an applied entry of the current leader shows that the logs match. A diverged replica can have entries
+        // with the same or a higher term.
         let is_done = matches!((state, leader), (ReplicaState::Applied(own), Some(leader))
-            if own.term >= leader.term && own.index >= target.max(leader.index.saturating_sub(LAG_MAX)));
+            if (own.term, own.leader_id) == (leader.term, leader.leader_id)
+                && own.index >= target.max(leader.index.saturating_sub(LAG_MAX)));
         *self = if is_done { CatchUp::Done } else { CatchUp::Until(target) };
         !is_done
     }
@@ -66,7 +72,7 @@ mod tests {
     use super::*;
 
     fn at(term: u64, index: u64) -> Position {
-        Position { term, index }
+        Position { term, leader_id: 1, index }
     }
 
     #[test]
@@ -80,6 +86,13 @@ mod tests {
         assert!(!waits(Applied(at(3, 60)), at(3, 52 + LAG_MAX)));
         assert!(!waits(Applied(at(3, 60)), at(4, 9 * LAG_MAX)), "the node stays ready");
         assert!(waits(Damaged, at(4, 9 * LAG_MAX)));
+    }
+
+    #[test]
+    fn entries_of_another_leader_do_not_count_as_caught_up() {
+        for own in [Position { leader_id: 2, ..at(3, 90) }, at(4, 90)] {
+            assert!(CatchUp::AwaitingLeader.must_wait(Applied(own), Some(at(3, 50)), Duration::ZERO), "{own:?}");
+        }
     }
 
     #[test]
