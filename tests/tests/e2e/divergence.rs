@@ -4,7 +4,7 @@
 use std::process::Command;
 
 use dwell_client::{Client, Consistency, NamespaceSettings, PublishMessage, QueueSettings};
-use dwell_tests::environment::{TestCluster, leader_status, patient, until};
+use dwell_tests::environment::{STEADY, TestCluster, leader_status, patient, until};
 
 use crate::command_line::Shell;
 
@@ -22,7 +22,7 @@ async fn fill(client: &Client, queue: &str, entries: usize) {
 /// rolled back, and nodes 2 and 3 elect a leader before node 1 restarts.
 async fn check_divergence(namespace: &str, new_entries: usize, purge: bool) {
     let settings = [("DWELL_SNAPSHOT_LOG_ENTRIES_KEPT", "0"), ("DWELL_BALANCE_LEADERS", "false")];
-    let cluster = TestCluster::start(&settings).await.unwrap();
+    let cluster = TestCluster::start(&[settings, STEADY].concat()).await.unwrap();
     let [diverged, rolled_back, absent] = cluster.nodes() else { panic!("expected three nodes") };
     cluster.client().create_namespace("shop", NamespaceSettings::default()).await.unwrap();
     let client = cluster.client().with_namespace(namespace);
@@ -33,8 +33,13 @@ async fn check_divergence(namespace: &str, new_entries: usize, purge: bool) {
     let (data, copy) = (rolled_back.data_directory(), rolled_back.data_directory().with_extension("copy"));
     rolled_back.stop().await.unwrap();
     assert!(Command::new("cp").arg("-a").args([&data, &copy]).status().unwrap().success());
-    absent.stop().await.unwrap();
     rolled_back.start().unwrap();
+    // Node 1 must keep its majority throughout. An election without node 3 would commit an entry in every namespace,
+    // and all of them would diverge.
+    for client in [cluster.client(), client.with_namespace("shop")] {
+        until("node 2 has rejoined", async || client.digest().await.is_ok_and(|it| it.is_equal())).await;
+    }
+    absent.stop().await.unwrap();
     fill(&client, LOST, 20).await;
     cluster.kill_all().await.unwrap();
 
