@@ -315,8 +315,8 @@ impl GroupLogs for Log {
     fn read(&self, group: u64, range: Range<u64>, bytes_max: usize) -> BoxFuture<'_, Result<Vec<LogEntry>, LogError>> {
         Box::pin(async move {
             self.read_unreported(group, range, bytes_max).await.inspect_err(|error| {
-                if matches!(error, LogError::Corrupt(_)) {
-                    self.options.corruption.report(CorruptPart::Log, error);
+                if let LogError::Corrupt(reason) = error {
+                    self.options.corruption.report(CorruptPart::Log, reason);
                 }
             })
         })
