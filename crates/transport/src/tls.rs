@@ -58,6 +58,7 @@ impl Tls {
             known_hosts: None,
             node_hosts: None,
             limiter: ConnectionLimiter::default(),
+            is_http1: false,
         };
         Ok(Tls { files: Arc::new(files), client_auth: Arc::new(client_auth), server_name: None, acceptor })
     }
@@ -83,6 +84,12 @@ impl Tls {
     /// `node_hosts`.
     pub fn with_node_hosts(self, node_hosts: KnownHosts) -> Tls {
         Tls { acceptor: Acceptor { node_hosts: Some(node_hosts), ..self.acceptor }, ..self }
+    }
+
+    /// Accepts HTTP/1.1 clients instead of HTTP/2 clients.
+    pub fn with_http1(mut self) -> Tls {
+        self.acceptor.is_http1 = true;
+        self
     }
 
     /// Limits incoming connections with `limiter`.

@@ -39,6 +39,8 @@ const INADEQUATE_SECURITY: [u8; 17] = [0, 0, 8, 7, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0,
 const FRAME_HEADER_BYTES: usize = 9;
 /// The type code of the HTTP/2 HEADERS frame, which starts a request.
 const HEADERS: u8 = 1;
+/// The response to a plaintext HTTP/1.1 request.
+const USE_HTTPS: &[u8] = b"HTTP/1.1 400 Bad Request\r\nconnection: close\r\n\r\nThis port requires TLS; use https://\n";
 
 /// A callback that is invoked when the TLS handshake fails on an incoming connection.
 pub type HandshakeFailures = Arc<dyn Fn() + Send + Sync>;
@@ -52,6 +54,7 @@ pub(super) struct Acceptor {
     pub known_hosts: Option<KnownHosts>,
     pub node_hosts: Option<KnownHosts>,
     pub limiter: ConnectionLimiter,
+    pub is_http1: bool,
 }
 
 impl Acceptor {
@@ -139,15 +142,18 @@ async fn handshake(
 async fn negotiate(mut stream: TcpStream, tls: &Acceptor) -> io::Result<Connection> {
     let mut first = [0];
     if stream.peek(&mut first).await? == 1 && first[0] != HANDSHAKE {
-        refuse_plain(&mut stream).await?;
+        refuse_plain(&mut stream, tls.is_http1).await?;
         return Err(io::Error::new(io::ErrorKind::InvalidData, "the client does not speak TLS"));
     }
     // Subscribe first, so that a certificate reload during the handshake is not missed.
     let current = tls.current.subscribe();
     let material = current.borrow().clone();
-    let Some(server) = material.server.clone() else {
+    let Some(mut server) = material.server.clone() else {
         return Err(io::Error::new(io::ErrorKind::Unsupported, "no server certificate is configured"));
     };
+    if tls.is_http1 {
+        Arc::make_mut(&mut server).alpn_protocols = vec![b"http/1.1".to_vec()];
+    }
     let address = stream.peer_addr().ok();
     let stream = TlsAcceptor::from(server).accept(stream).await?;
     let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
@@ -160,13 +166,17 @@ async fn negotiate(mut stream: TcpStream, tls: &Acceptor) -> io::Result<Connecti
     Ok(connection.with(remote).until(until_untrusted(chain, issuers, current)))
 }
 
-/// Rejects a plaintext connection with an HTTP/2 error, so that any gRPC client can report the reason.
-async fn refuse_plain(stream: &mut TcpStream) -> io::Result<()> {
-    stream.write_all(&EMPTY_SETTINGS).await?;
-    // Wait briefly for the client's first RPC. Without a pending RPC, the client would report a closed connection
-    // instead of the actual error.
-    let _ = tokio::time::timeout(REFUSAL_TIMEOUT, read_until_first_call(stream)).await;
-    stream.write_all(&INADEQUATE_SECURITY).await?;
+/// Rejects a plaintext connection with an HTTP error, so that the client can report the reason.
+async fn refuse_plain(stream: &mut TcpStream, is_http1: bool) -> io::Result<()> {
+    if is_http1 {
+        stream.write_all(USE_HTTPS).await?;
+    } else {
+        stream.write_all(&EMPTY_SETTINGS).await?;
+        // Wait briefly for the client's first RPC. Without a pending RPC, the client would report a closed connection
+        // instead of the actual error.
+        let _ = tokio::time::timeout(REFUSAL_TIMEOUT, read_until_first_call(stream)).await;
+        stream.write_all(&INADEQUATE_SECURITY).await?;
+    }
     stream.shutdown().await?;
     // Drain the input, because closing with unread data resets the connection and discards the response.
     let _ = tokio::time::timeout(REFUSAL_TIMEOUT, tokio::io::copy(stream, &mut tokio::io::sink())).await;
