@@ -49,6 +49,7 @@ pub use machine::history::{HistoryPage, HistorySubject};
 pub use machine::message_lookup::{Found, MessageView};
 pub use machine::restore::{bootstrap_namespace, rebootstrap};
 pub use machine::status::{TimeZonesView, Usage};
+pub use machine::timeline::{Timeline, TimelineBucket, TimelineScan};
 pub use machine::views::{ExchangeView, ExclusiveOwner, ProducerView, QueueView, ScheduleView};
 pub use name_pattern::{NamePattern, PatternError};
 pub use record::{

@@ -11,5 +11,6 @@ mod dry_run;
 mod growth;
 mod authorization;
 pub(crate) mod forecast;
+pub(crate) mod timeline;
 pub(crate) mod diagnostics;
 pub(crate) mod restore;

@@ -42,7 +42,7 @@ pub(crate) use catalog::{Catalog, read_catalog};
 pub(crate) use clock::Clock;
 pub(crate) use consumer::Consumer;
 pub(crate) use consumers::{ConsumerHandler, Consumers};
-pub(crate) use due_index::{DueIndex, due_before};
+pub(crate) use due_index::{DueIndex, Resolution, due_before};
 pub(crate) use filter_scan::{FilterScan, Phase, Plan, matches_filter, scan_index};
 pub(crate) use id_index::IdIndex;
 pub(crate) use leases::{Leases, NO_CONSUMER};

@@ -73,7 +73,7 @@ impl Machine {
 }
 
 /// Returns the running schedules that publish to a queue, and whether the list is complete.
-fn schedules_reaching<'a>(state: &'a State, queue: &'a Queue) -> (Vec<&'a Schedule>, bool) {
+pub(super) fn schedules_reaching<'a>(state: &'a State, queue: &'a Queue) -> (Vec<&'a Schedule>, bool) {
     let State { schedules, topology, .. } = state;
     let mut candidates = schedules.targeting(Some(&queue.name)).chain(schedules.targeting(None));
     let mut budget = ROUTING_COST_MAX;
@@ -94,7 +94,6 @@ fn count_firings(
     queue: &Queue,
     clock: &Clock,
     now_ms: u64,
-
     steps: usize,
     counts: &mut [DueCount],
 ) {

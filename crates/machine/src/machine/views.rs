@@ -196,8 +196,28 @@ impl Machine {
     /// Returns up to `limit` queues whose names start with `prefix`. If `after` is set, the list resumes after that
     /// name.
     pub fn queues(&self, prefix: &str, after: Option<&str>, limit: usize) -> Vec<QueueView> {
+        self.queues_where(prefix, after, limit, |_| true)
+    }
+
+    /// Like [`Self::queues`], but returns only the queues whose names pass `filter`.
+    pub fn queues_where(
+        &self,
+        prefix: &str,
+        after: Option<&str>,
+        limit: usize,
+        filter: impl Fn(&str) -> bool,
+    ) -> Vec<QueueView> {
         let queues = &self.state.queues;
-        ids_by_prefix(queues.names(), prefix, after).take(limit).map(|id| self.queue_view(&queues[id])).collect()
+        ids_by_prefix(queues.names(), prefix, after, filter)
+            .take(limit)
+            .map(|id| self.queue_view(&queues[id]))
+            .collect()
+    }
+
+    /// Returns the time at which the oldest deliverable message of the queue with this ID became ready. `reads` is the
+    /// remaining budget of store reads. If it runs out, the result is only a lower bound.
+    pub fn oldest_ready_ms(&self, store: &impl StoreRead, id: u64, reads: &mut usize) -> StoreResult<Option<u64>> {
+        self.state.queues.live(id).map_or(Ok(None), |queue| queue.ready.peek_ready_since_ms(store, reads))
     }
 
     /// Returns the consumer ID of a queue's exclusive owner.
@@ -243,7 +263,18 @@ impl Machine {
 
     /// Returns up to `limit` exchanges whose names start with `prefix` and sort after `after`.
     pub fn exchanges(&self, prefix: &str, after: Option<&str>, limit: usize) -> Vec<ExchangeView> {
-        let ids = ids_by_prefix(self.state.topology.names(), prefix, after);
+        self.exchanges_where(prefix, after, limit, |_| true)
+    }
+
+    /// Like [`Self::exchanges`], but returns only the exchanges whose names pass `filter`.
+    pub fn exchanges_where(
+        &self,
+        prefix: &str,
+        after: Option<&str>,
+        limit: usize,
+        filter: impl Fn(&str) -> bool,
+    ) -> Vec<ExchangeView> {
+        let ids = ids_by_prefix(self.state.topology.names(), prefix, after, filter);
         ids.filter_map(|id| self.state.topology.exchange(id).map(ExchangeView::new)).take(limit).collect()
     }
 
@@ -276,8 +307,19 @@ impl Machine {
     /// Returns up to `limit` schedules whose names start with `prefix` and sort after `after`. The results omit the
     /// firing history and upcoming due times.
     pub fn schedules(&self, prefix: &str, after: Option<&str>, limit: usize) -> Vec<ScheduleView> {
+        self.schedules_where(prefix, after, limit, |_| true)
+    }
+
+    /// Like [`Self::schedules`], but returns only the schedules whose names pass `filter`.
+    pub fn schedules_where(
+        &self,
+        prefix: &str,
+        after: Option<&str>,
+        limit: usize,
+        filter: impl Fn(&str) -> bool,
+    ) -> Vec<ScheduleView> {
         let State { schedules, clock, .. } = &self.state;
-        ids_by_prefix(schedules.names(), prefix, after)
+        ids_by_prefix(schedules.names(), prefix, after, filter)
             .take(limit)
             .map(|id| ScheduleView::new(&schedules[id], clock))
             .collect()
@@ -297,17 +339,19 @@ impl Machine {
     }
 }
 
-/// Finds the names that start with `prefix` and sort after `after`, and returns their IDs in name order.
+/// Finds the names that start with `prefix`, sort after `after` and pass `filter`. Returns their IDs in name order.
 fn ids_by_prefix<'a>(
     names: &'a BTreeMap<String, u64>,
     prefix: &'a str,
     after: Option<&'a str>,
+    filter: impl Fn(&str) -> bool + 'a,
 ) -> impl Iterator<Item = u64> + 'a {
     let from = after.map_or(prefix, |after| after.max(prefix));
     names
         .range::<str, _>((Bound::Included(from), Bound::Unbounded))
         .filter(move |(name, _)| after.is_none_or(|after| name.as_str() > after))
         .take_while(move |(name, _)| name.starts_with(prefix))
+        .filter(move |(name, _)| filter(name))
         .map(|(_, id)| *id)
 }
 

@@ -12,6 +12,7 @@ mod count_cache;
 mod release_order;
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use bytes::Bytes;
 
@@ -104,12 +105,45 @@ impl DueIndex {
     }
 }
 
+/// One level of stored counts.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Resolution(u8);
+
+impl Resolution {
+    /// Returns the coarsest level whose buckets are at most `width_ms` wide, or else the finest level.
+    pub fn at_most(width_ms: u64) -> Resolution {
+        Resolution(LEVEL_BITS.iter().rposition(|bits| 1 << bits <= width_ms).unwrap_or(0) as u8)
+    }
+
+    pub fn width_ms(self) -> u64 {
+        1 << LEVEL_BITS[usize::from(self.0)]
+    }
+
+    /// Calls `visit` with the start time and count of each non-empty bucket. Both ends of `range_ms` are rounded down
+    /// to the start of a bucket.
+    pub fn for_each(
+        self,
+        store: &impl StoreRead,
+        queue_id: u64,
+        range_ms: Range<u64>,
+        mut visit: impl FnMut(u64, u64),
+    ) -> StoreResult<()> {
+        let key_at = |at_ms| key::due_count(queue_id, self.0, at_ms / self.width_ms());
+        store.for_each_in(Table::DueCounts, &key_at(range_ms.start), &key_at(range_ms.end), |row_key, value| {
+            let start_ms = key::parse_due_count(row_key)?.saturating_mul(self.width_ms());
+            visit(start_ms, decode::<CountRecord>(Table::DueCounts, value)?.count);
+            Ok(())
+        })
+    }
+}
+
 /// Returns the number of messages in a queue that are due before `before_ms`, and whether that number is exact.
 pub fn due_before(store: &impl StoreRead, queue_id: u64, before_ms: u64) -> StoreResult<(u64, bool)> {
-    let mut total = 0;
+    let mut total = 0_u64;
     let mut from_ms = 0;
     for (level, bits) in LEVEL_BITS.iter().enumerate().rev() {
-        total = u64::saturating_add(total, sum(store, queue_id, level as u8, from_ms >> bits, before_ms >> bits)?);
+        let add = |_, count| total = total.saturating_add(count);
+        Resolution(level as u8).for_each(store, queue_id, from_ms..before_ms, add)?;
         from_ms = before_ms >> bits << bits;
     }
     if from_ms == before_ms {
@@ -123,17 +157,6 @@ pub fn due_before(store: &impl StoreRead, queue_id: u64, before_ms: u64) -> Stor
     let at = |ready_at_ms| key::due(queue_id, Position { ready_at_ms, sequence: 0 });
     let edge = store.scan(Table::Due, &at(from_ms), &at(before_ms), EDGE_ROWS_MAX)?;
     Ok((total.saturating_add(edge.len() as u64), true))
-}
-
-/// Returns the total number of messages that are due in a range of time buckets.
-fn sum(store: &impl StoreRead, queue_id: u64, level: u8, from: u64, until: u64) -> StoreResult<u64> {
-    let (from, until) = (key::due_count(queue_id, level, from), key::due_count(queue_id, level, until));
-    let mut total = 0_u64;
-    store.for_each_in(Table::DueCounts, &from, &until, |_, value| {
-        total = total.saturating_add(decode::<CountRecord>(Table::DueCounts, value)?.count);
-        Ok(())
-    })?;
-    Ok(total)
 }
 
 fn count(store: &impl StoreRead, row_key: &[u8]) -> StoreResult<u64> {

@@ -162,6 +162,11 @@ pub(crate) fn due_count(queue: u64, level: u8, bucket: u64) -> [u8; 17] {
     key
 }
 
+/// Returns the bucket number in the key of a `DueCounts` row.
+pub(crate) fn parse_due_count(row_key: &[u8]) -> StoreResult<u64> {
+    parse_id(Table::DueCounts, row_key.get(9..).unwrap_or_default())
+}
+
 /// Returns the key of a `Groups` row.
 pub(crate) fn group(queue: u64, group: u64) -> [u8; 16] {
     message(queue, group)

@@ -2,7 +2,7 @@
 
 use crate::record::{LaneRecord, Ticket};
 use crate::state::index_head::IndexHead;
-use crate::store::{Position, Store, StoreError, StoreResult, Table, key};
+use crate::store::{Position, Store, StoreError, StoreRead, StoreResult, Table, decode, key};
 
 /// A queue's ready messages at one priority level, in delivery order.
 #[derive(Debug)]
@@ -69,6 +69,17 @@ impl Lane {
     pub fn first_without_offset(&mut self, store: &impl Store) -> StoreResult<Option<Position>> {
         self.first(store)?;
         Ok(self.cache.first().map(|(position, ticket)| position.without_offset(ticket.turn_offset_ms)))
+    }
+
+    /// Like [`Self::first_without_offset`], but leaves the cache unchanged.
+    pub fn peek(&self, store: &impl StoreRead) -> StoreResult<Option<Position>> {
+        if self.is_cached() {
+            return Ok(self.cache.first().map(|(position, ticket)| position.without_offset(ticket.turn_offset_ms)));
+        }
+        let [from, until] = [self.head, Position::MAX].map(|position| key::ready(self.queue, self.priority, position));
+        let Some((row_key, value)) = store.scan(Table::Ready, &from, &until, 1)?.pop() else { return Ok(None) };
+        let ticket: Ticket = decode(Table::Ready, value)?;
+        Ok(key::parse_position(&row_key).map(|position| position.without_offset(ticket.turn_offset_ms)))
     }
 
     /// Returns `true` if [`Lane::first`] does not need to read from the store.

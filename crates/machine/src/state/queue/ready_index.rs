@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::lane::Lane;
 use crate::record::{LaneRecord, QueueRecord, Ticket};
-use crate::store::{Position, Store, StoreResult, Table, key};
+use crate::store::{Position, Store, StoreRead, StoreResult, Table, key};
 
 /// A queue's ready messages: one non-empty [`Lane`] per priority, highest first.
 #[derive(Debug)]
@@ -78,6 +78,17 @@ impl ReadyIndex {
             since = since.into_iter().chain(first.map(|first| first.ready_at_ms)).min();
         }
         Ok(since)
+    }
+
+    /// Like [`Self::ready_since_ms`], but leaves the caches unchanged.
+    pub fn peek_ready_since_ms(&self, store: &impl StoreRead, reads: &mut usize) -> StoreResult<Option<u64>> {
+        let mut times = Vec::new();
+        for lane in self.lanes.values() {
+            let first = if lane.is_cached() || *reads > 0 { lane.peek(store)? } else { Some(lane.head()) };
+            *reads = reads.saturating_sub(usize::from(!lane.is_cached()));
+            times.extend(first.map(|first| first.ready_at_ms));
+        }
+        Ok(times.into_iter().min())
     }
 
     pub fn insert(&mut self, store: &mut impl Store, position: Position, ticket: Ticket) {
