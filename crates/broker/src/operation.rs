@@ -79,6 +79,7 @@ operations! {
     Inventory.GetHistory(v1::GetHistoryRequest) -> v1::GetHistoryResponse;
     Inventory.BrowseMessages(v1::BrowseMessagesRequest) -> v1::BrowseMessagesResponse;
     Inventory.Forecast(v1::ForecastRequest) -> v1::ForecastResponse;
+    Inventory.GetTimeline(v1::GetTimelineRequest) -> v1::GetTimelineResponse;
     Messages.Publish(v1::PublishRequest) -> v1::PublishResponse;
     Messages.PublishStream(MessageStream<v1::PublishStreamRequest>) -> MessageStream<v1::PublishStreamResponse>;
     Messages.Consume(MessageStream<v1::ConsumeRequest>) -> MessageStream<v1::ConsumeResponse>;

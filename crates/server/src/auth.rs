@@ -122,9 +122,15 @@ impl Access {
 
     /// Returns whether `user` exists and meets a requirement. Always true if authentication is disabled.
     pub fn allows(&self, user: &str, need: &Requirement<'_>) -> bool {
-        let Some(guard) = &self.guard else { return true };
-        let Some(user) = guard.directory.find_caller(user) else { return false };
-        Permissions::new(&user.record, &self.namespace, &guard.patterns).allow(need)
+        self.with_permissions(user, |meets| meets(need))
+    }
+
+    /// Calls `run` with a check that is equivalent to [`Self::allows`], but looks up the user and patterns only once.
+    fn with_permissions<T>(&self, user: &str, run: impl FnOnce(&dyn Fn(&Requirement<'_>) -> bool) -> T) -> T {
+        let Some(guard) = &self.guard else { return run(&|_| true) };
+        let Some(user) = guard.directory.find_caller(user) else { return run(&|_| false) };
+        let permissions = Permissions::new(&user.record, &self.namespace, &guard.patterns);
+        run(&|need| permissions.allow(need))
     }
 
     /// Returns the non-empty write patterns in this namespace by user name, or `None` if authentication is disabled.

@@ -447,6 +447,13 @@ impl Inventory for Service {
         Err(Status::unimplemented("not implemented by the fake node"))
     }
 
+    async fn get_timeline(
+        &self,
+        _: Request<v1::GetTimelineRequest>,
+    ) -> Result<Response<v1::GetTimelineResponse>, Status> {
+        Err(Status::unimplemented("not implemented by the fake node"))
+    }
+
     async fn forecast(&self, _: Request<v1::ForecastRequest>) -> Result<Response<v1::ForecastResponse>, Status> {
         Err(Status::unimplemented("not implemented by the fake node"))
     }

@@ -78,6 +78,11 @@ impl Caller {
         self.access.allows(&self.user, need)
     }
 
+    /// Calls `run` with a check that is equivalent to [`Self::meets`], but fast enough to filter long lists.
+    pub fn with_permissions<T>(&self, run: impl FnOnce(&dyn Fn(&Requirement<'_>) -> bool) -> T) -> T {
+        self.access.with_permissions(&self.user, run)
+    }
+
     /// Counts a denied request and returns its error.
     pub fn deny(&self, lacking: &Requirement<'_>) -> Status {
         let (name, namespace) = (&*self.user, self.namespace());
@@ -103,6 +108,8 @@ fn administered(needs: &[Requirement<'_>]) -> Option<Vec<String>> {
         | Requirement::AnyPermission
         | Requirement::DeclareReplyQueue(_)
         | Requirement::Enqueue(_)
+        | Requirement::List(_)
+        | Requirement::ListAll
         | Requirement::Purge(_)
         | Requirement::Write(_)
         | Requirement::Read(_)

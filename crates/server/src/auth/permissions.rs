@@ -2,7 +2,7 @@
 
 use std::cell::OnceCell;
 
-use dwell_broker::reserved_names::is_reply_queue_of;
+use dwell_broker::reserved_names::{REPLY_QUEUE_PREFIX, is_reply_queue_of};
 use dwell_machine::{DEFAULT_EXCHANGE_ALIAS, Permission, UserRecord};
 use dwell_proto::DEFAULT_NAMESPACE;
 
@@ -62,7 +62,15 @@ impl<'a> Permissions<'a> {
             (Requirement::Admitted, given) => {
                 return self.is_in_default || self.is_administrator || given.is_some_and(is_any);
             }
+            (Requirement::List(_) | Requirement::ListAll, _) if self.is_administrator => return true,
             (_, None) => return false,
+            (Requirement::ListAll, Some(given)) => return matches!(&*given.read, ".*" | "^.*$"),
+            // Knowing the name of a reply queue allows forging replies.
+            (Requirement::List(name), _) if name.starts_with(REPLY_QUEUE_PREFIX) => return false,
+            (Requirement::List(name), _) => {
+                let kinds = [Requirement::Read, Requirement::Write, Requirement::Configure, Requirement::Recall];
+                return kinds.iter().any(|kind| self.allow(&kind(name)));
+            }
             (Requirement::AnyPermission, Some(given)) => return is_any(given),
             (Requirement::Enqueue(name), _) => {
                 return self.allow(&Requirement::Write(name))

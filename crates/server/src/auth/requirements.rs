@@ -1,4 +1,6 @@
 //! The permissions required by each request type. Request types that are not listed here are denied.
+//!
+//! The handlers of list requests also filter their results by [`Requirement::List`].
 
 use std::any::{Any, TypeId};
 use std::collections::HashMap;
@@ -12,7 +14,8 @@ use dwell_proto::v1::binding::Destination;
 use dwell_proto::{externalscaler, v1};
 
 use self::Requirement::{
-    Administrator, Admitted, AnyPermission, Configure, DeclareReplyQueue, Enqueue, Purge, Read, Recall, User, Write,
+    Administrator, Admitted, AnyPermission, Configure, DeclareReplyQueue, Enqueue, List, Purge, Read, Recall, User,
+    Write,
 };
 use crate::status::truncate;
 
@@ -45,6 +48,10 @@ pub enum Requirement<'a> {
     Purge(&'a str),
     /// Ownership of a direct reply-to queue, or permission to configure it.
     DeclareReplyQueue(&'a str),
+    /// Any permission on a queue, an exchange or a schedule, or the administrator role.
+    List(&'a str),
+    /// The read pattern `.*` or the administrator role. Totals require this, because they describe every queue.
+    ListAll,
 }
 
 impl<'a> Requirement<'a> {
@@ -66,6 +73,8 @@ impl fmt::Display for Requirement<'_> {
             Requirement::Write(name) | Requirement::Enqueue(name) => {
                 write!(formatter, "the permission to write to `{}`", shown(name))
             }
+            Requirement::List(name) => write!(formatter, "any permission on `{}`", shown(name)),
+            Requirement::ListAll => write!(formatter, "the permission to read from all queues"),
             Requirement::Read(name) => write!(formatter, "the permission to read from `{}`", shown(name)),
             Requirement::Purge(name) => write!(formatter, "the permission to read or recall from `{}`", shown(name)),
             Requirement::Recall(name) => write!(formatter, "the permission to recall from `{}`", shown(name)),
@@ -158,6 +167,7 @@ static TABLE: LazyLock<HashMap<TypeId, Row>> = LazyLock::new(|| {
         row::<v1::GetHistoryRequest>(|it| vec![Read(&it.queue)]),
         row::<v1::BrowseMessagesRequest>(|it| vec![Read(&it.queue)]),
         row::<v1::ForecastRequest>(|it| vec![Read(&it.queue)]),
+        row::<v1::GetTimelineRequest>(|it| vec![if it.queue.is_empty() { Admitted } else { List(&it.queue) }]),
         // Schedules. A schedule publishes messages, so declaring one also requires permission to publish.
         row::<v1::DeclareScheduleRequest>(|it| {
             let message = it.definition.as_ref().and_then(|it| it.message.as_ref());
@@ -168,8 +178,7 @@ static TABLE: LazyLock<HashMap<TypeId, Row>> = LazyLock::new(|| {
         row::<v1::ResumeScheduleRequest>(|it| vec![Configure(&it.schedule)]),
         row::<v1::TriggerScheduleRequest>(|it| vec![Write(&it.schedule)]),
         row::<v1::DescribeScheduleRequest>(|it| vec![Read(&it.schedule)]),
-        // Only administrators may list schedules, because the list reveals the message that each schedule publishes.
-        row::<v1::ListSchedulesRequest>(|_| vec![Administrator("")]),
+        row::<v1::ListSchedulesRequest>(|_| vec![Admitted]),
         row::<v1::PreviewScheduleRequest>(|_| vec![User]),
         // Cluster operations. Any user may read the cluster status, because clients need it to find the leader.
         // Computing a state digest is restricted, because it reads all of a replica's data.
@@ -187,7 +196,7 @@ static TABLE: LazyLock<HashMap<TypeId, Row>> = LazyLock::new(|| {
         row::<v1::TransferLeaderRequest>(|_| vec![Administrator("")]),
         row::<v1::SetClusterTimeRequest>(|_| vec![Administrator("cluster time")]),
         row::<v1::AdvanceClockRequest>(|_| vec![Administrator("cluster time")]),
-        // Namespace operations. Any user may see the names and statistics of namespaces.
+        // Namespace operations. The handlers withhold the names and totals that the user may not see.
         row::<v1::CreateNamespaceRequest>(|it| vec![Administrator(&it.name)]),
         row::<v1::RestoreNamespaceRequest>(restored),
         row::<v1::UpdateNamespaceRequest>(|it| vec![Administrator(&it.name)]),

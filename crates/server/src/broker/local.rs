@@ -185,6 +185,7 @@ handlers! {
     v1::GetHistoryRequest => inventory.get_history,
     v1::BrowseMessagesRequest => inventory.browse_messages,
     v1::ForecastRequest => inventory.forecast,
+    v1::GetTimelineRequest => inventory.get_timeline,
     v1::AckRequest => leases.ack,
     v1::NackRequest => leases.nack,
     v1::ExtendRequest => leases.extend,

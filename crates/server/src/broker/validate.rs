@@ -28,7 +28,9 @@ mod time_zones;
 pub use consume::{attach, demand, receive, set_credit};
 pub use exchanges::{binding, declare_exchange};
 pub use history::history_subject;
-pub use inventory::{Named, Selected, Wanted, browse, forecast, new_time, redrive, selection, target, wanted};
+pub use inventory::{
+    Named, Selected, Wanted, browse, forecast, new_time, redrive, selection, target, timeline, wanted,
+};
 pub use membership::{add_member, node_id};
 pub use namespaces::{create_namespace, namespace_field, namespace_name, update_namespace};
 pub use policies::{set_default_queue_type, set_policy};

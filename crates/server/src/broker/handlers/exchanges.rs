@@ -10,6 +10,7 @@ use dwell_proto::v1::binding::Destination;
 use prost::Message as _;
 
 use crate::admission::principal::Principal;
+use crate::auth::Requirement;
 use crate::broker::context::{CallContext, scoped_to};
 use crate::broker::convert::signed;
 use crate::broker::error::RequestError;
@@ -102,14 +103,17 @@ impl ExchangesHandler {
         request: v1::ListExchangesRequest,
     ) -> Result<v1::ListExchangesResponse, RequestError> {
         let page_size = validate::page_size(request.page_size)?;
-        let after = after(request.page_token);
+        let (after, caller) = (after(request.page_token), call.caller.clone());
         let exchanges = self
             .executor
             .read_permit(call.consistency())
             .await
             .read(move |machine, _| {
                 let mut inspector = Inspector::new(machine);
-                let exchanges = machine.exchanges(&request.prefix, after.as_deref(), page_size + 1);
+                let exchanges = caller.with_permissions(|meets| {
+                    let is_listed = |name: &str| name == request.prefix || meets(&Requirement::List(name));
+                    machine.exchanges_where(&request.prefix, after.as_deref(), page_size + 1, is_listed)
+                });
                 inspected(exchanges, |exchange| inspector.exchange(exchange))
             })
             .await?;
@@ -153,12 +157,21 @@ impl ExchangesHandler {
         let exchange = (!request.exchange.is_empty()).then_some(request.exchange);
         if let Some(exchange) = &exchange {
             validate::name("exchange", exchange)?;
+            if !call.caller.meets(&Requirement::List(exchange)) {
+                return Ok(v1::ListBindingsResponse::default());
+            }
         }
-        let name = exchange.clone();
+        let (name, caller) = (exchange.clone(), call.caller.clone());
         let page = self.executor.read_permit(call.consistency()).await.read(move |machine, _| {
             let bindings = machine.bindings(name.as_deref(), request.page_token)?;
-            let bindings = bindings.map(|(id, binding)| (id, binding.clone()));
-            Some(Page::limited_by_size(bindings, page_size, |(_, binding)| binding.encoded_len()))
+            caller.with_permissions(|meets| {
+                let is_listed = |it: &Binding| {
+                    meets(&Requirement::List(&it.exchange)) && meets(&Requirement::List(&it.destination))
+                };
+                let bindings =
+                    bindings.filter(|(_, binding)| is_listed(binding)).map(|(id, binding)| (id, binding.clone()));
+                Some(Page::limited_by_size(bindings, page_size, |(_, binding)| binding.encoded_len()))
+            })
         });
         let page = page.await?.ok_or_else(|| Refusal::ExchangeNotFound { exchange: exchange.unwrap_or_default() })?;
         Ok(v1::ListBindingsResponse {

@@ -1,6 +1,7 @@
 //! Operations that inspect and mutate stored messages.
 
 mod history;
+mod timeline;
 
 use dwell_broker::MessageStream;
 use dwell_consensus::clock::ClusterClock;
@@ -204,6 +205,15 @@ impl InventoryHandler {
             due: due.collect(),
             now_ms: signed(now_ms),
         })
+    }
+
+    #[tracing::instrument(skip_all, fields(namespace = self.namespace.name(), queue = %request.queue))]
+    pub async fn get_timeline(
+        &self,
+        call: &CallContext,
+        request: v1::GetTimelineRequest,
+    ) -> Result<v1::GetTimelineResponse, RequestError> {
+        timeline::read(&self.executor, call, request, self.clock.now_ms()).await
     }
 
     async fn message_by_sequence(

@@ -14,6 +14,7 @@ use dwell_proto::v1::restore_namespace_request::Part;
 use dwell_proto::{DEFAULT_NAMESPACE, v1};
 use tokio::time::Instant;
 
+use crate::auth::Requirement;
 use crate::broker::context::CallContext;
 use crate::broker::convert::signed;
 use crate::broker::error::{NamespaceError, RequestError};
@@ -143,7 +144,7 @@ impl NamespacesHandler {
             None if name == DEFAULT_NAMESPACE => self.describe_default().await?,
             None => return Err(RequestError::no_namespace(name)),
         };
-        Ok(v1::DescribeNamespaceResponse { namespace: Some(namespace) })
+        Ok(v1::DescribeNamespaceResponse { namespace: Some(redact(call, namespace)) })
     }
 
     #[tracing::instrument(skip_all)]
@@ -157,11 +158,12 @@ impl NamespacesHandler {
         let (catalog, leads) = (self.catalog(call.consistency()).await?, self.cluster_view.leads());
         let mut all: Vec<_> = catalog.namespaces().map(|record| namespace_of(record, &leads)).collect();
         all.push(self.describe_default().await?);
-        all.retain(|namespace| namespace.name > *page_token);
+        all.retain(|it| it.name > *page_token && call.caller.clone().within(&it.name).meets(&Requirement::Admitted));
         all.sort_by(|one, other| one.name.cmp(&other.name));
         let page = Page::new(all, page_size);
         let next_page_token = page.last().map(|last| last.name.clone()).unwrap_or_default();
-        Ok(v1::ListNamespacesResponse { namespaces: page.items, next_page_token })
+        let namespaces = page.items.into_iter().map(|namespace| redact(call, namespace)).collect();
+        Ok(v1::ListNamespacesResponse { namespaces, next_page_token })
     }
 
     #[tracing::instrument(skip_all, fields(node_id = request.node_id))]
@@ -329,6 +331,15 @@ pub(super) fn keeps_majority(record: &NamespaceRecord, stays: impl Fn(&NodeId) -
     is_enough(before.collect()) && is_enough(record.nodes.iter().collect())
 }
 
+/// Removes a namespace's totals unless the caller may see all of its queues.
+fn redact(call: &CallContext, namespace: v1::Namespace) -> v1::Namespace {
+    if call.caller.clone().within(&namespace.name).meets(&Requirement::ListAll) {
+        return namespace;
+    }
+    let r#move = namespace.r#move.map(|it| v1::Move { bytes: None, ..it });
+    v1::Namespace { queues: 0, messages: 0, bytes: 0, r#move, usage_hidden: true, ..namespace }
+}
+
 fn namespace_of(record: &NamespaceRecord, leads: &Leads) -> v1::Namespace {
     let led = leads.get(&record.group_id);
     let lead = led.map(|(_, lead)| *lead).unwrap_or_default();
@@ -345,6 +356,7 @@ fn namespace_of(record: &NamespaceRecord, leads: &Leads) -> v1::Namespace {
         messages: lead.messages,
         bytes: lead.bytes,
         r#move: move_to_proto(record, leads),
+        usage_hidden: false,
     }
 }
 

@@ -5,10 +5,11 @@ mod settings;
 use dwell_broker::reserved_names::REPLY_QUEUE_PREFIX;
 use dwell_consensus::group::Consistency;
 use dwell_machine::{
-    Command, Counts, DeclareQueue, DeleteQueue, ExclusiveOwner, Inspector, Machine, QueueView, Refusal, Reply, Totals,
-    UpdateQueue,
+    Command, Counts, DeclareQueue, DeleteQueue, ExclusiveOwner, Inspector, Machine, QueueView, Refusal, Reply,
+    StoreError, Totals, UpdateQueue,
 };
 use dwell_proto::v1;
+use dwell_storage::state::StateStore;
 
 use self::settings::settings_of;
 use crate::auth::Requirement;
@@ -22,6 +23,9 @@ use crate::broker::redeclaration::{self, Permitted};
 use crate::broker::resources::Resources;
 use crate::broker::validate;
 use crate::namespaces::namespace::Namespace;
+
+/// The maximum number of store reads that one request uses to find the oldest ready messages.
+const OLDEST_READY_READS_MAX: usize = 256;
 
 /// Handles requests that manage queues.
 #[derive(Clone)]
@@ -102,21 +106,20 @@ impl QueuesHandler {
     ) -> Result<v1::ListQueuesResponse, RequestError> {
         let page_size = validate::page_size(request.page_size)?;
         let after = after(request.page_token);
-        let list = if call.caller.meets(&Requirement::Administrator("")) { Machine::queues } else { public_queues };
-        let queues = self
-            .executor
-            .read_permit(call.consistency())
-            .await
-            .read(move |machine, _| {
-                let mut inspector = Inspector::new(machine);
-                let queues = list(machine, &request.prefix, after.as_deref(), page_size + 1);
-                inspected(queues, |queue| inspector.queue(queue))
-            })
-            .await?;
-        let page = Page::new(queues, page_size);
+        let (caller, prefix) = (call.caller.clone(), request.prefix);
+        let queues = self.executor.read_permit(call.consistency()).await.read(move |machine, store| {
+            let queues = caller.with_permissions(|meets| {
+                machine.queues_where(&prefix, after.as_deref(), page_size + 1, |name| {
+                    let is_lookup = name == prefix && !name.starts_with(REPLY_QUEUE_PREFIX);
+                    name.contains(&request.name_contains) && (is_lookup || meets(&Requirement::List(name)))
+                })
+            });
+            report(machine, store, queues)
+        });
+        let page = Page::new(queues.await??, page_size);
         Ok(v1::ListQueuesResponse {
-            next_page_token: page.last().map(|(queue, _)| queue.name.clone()).unwrap_or_default(),
-            queues: page.items.into_iter().map(queue_of).collect(),
+            next_page_token: page.last().map(|queue| queue.name.clone()).unwrap_or_default(),
+            queues: page.items,
         })
     }
 
@@ -130,8 +133,9 @@ impl QueuesHandler {
         if request.renew {
             self.renew(&queue).await?;
         }
-        let problems = self.queue_warnings(queue.name.clone()).await?;
-        Ok(v1::DescribeQueueResponse { queue: Some(queue_of((queue, problems))) })
+        let permit = self.executor.read_permit(Consistency::Stale).await;
+        let mut queues = permit.read(move |machine, store| report(machine, store, vec![queue])).await??;
+        Ok(v1::DescribeQueueResponse { queue: queues.pop() })
     }
 
     #[tracing::instrument(skip_all, fields(namespace = self.namespace.name(), queue = %request.queue))]
@@ -166,18 +170,17 @@ impl QueuesHandler {
     }
 }
 
-/// Like [`Machine::queues`], but omits direct reply-to queues, because knowing their names allows forging replies.
-fn public_queues(machine: &Machine, prefix: &str, after: Option<&str>, limit: usize) -> Vec<QueueView> {
-    let mut queues = machine.queues(prefix, after, limit);
-    let end = format!("{REPLY_QUEUE_PREFIX}{}", char::MAX);
-    if let Some(first) = queues.iter().position(|queue| (REPLY_QUEUE_PREFIX..=&*end).contains(&queue.name.as_str())) {
-        queues.truncate(first);
-        queues.extend(machine.queues(prefix, Some(end.as_str()), limit - first));
-    }
-    queues
+/// Converts queues to their API form, with their configuration problems and the age of their oldest message.
+fn report(machine: &Machine, store: &StateStore, queues: Vec<QueueView>) -> Result<Vec<v1::Queue>, StoreError> {
+    let (mut inspector, mut reads) = (Inspector::new(machine), OLDEST_READY_READS_MAX);
+    let convert = |(queue, problems): (QueueView, _)| {
+        let oldest_ready_ms = machine.oldest_ready_ms(store, queue.id, &mut reads)?;
+        Ok(queue_of(queue, problems, oldest_ready_ms))
+    };
+    inspected(queues, |queue| inspector.queue(queue)).into_iter().map(convert).collect()
 }
 
-fn queue_of((queue, problems): (QueueView, Vec<String>)) -> v1::Queue {
+fn queue_of(queue: QueueView, problems: Vec<String>, oldest_ready_ms: Option<u64>) -> v1::Queue {
     let exclusive_owner = match queue.exclusive_owner {
         None => v1::ExclusiveOwner::Unspecified,
         Some(ExclusiveOwner::Attached) => v1::ExclusiveOwner::Attached,
@@ -201,6 +204,7 @@ fn queue_of((queue, problems): (QueueView, Vec<String>)) -> v1::Queue {
         exclusive_owner: exclusive_owner.into(),
         startable: queue.startable,
         history_bytes: queue.history_bytes,
+        oldest_ready_at_ms: oldest_ready_ms.map_or(0, signed),
     }
 }
 

@@ -17,6 +17,7 @@ use prost::Message as _;
 use self::convert::{firing_to_proto, schedule_to_proto};
 use crate::admission::per_user_limits::PerUserLimits;
 use crate::admission::principal::fairness_key;
+use crate::auth::Requirement;
 use crate::broker::context::{CallContext, scoped_to};
 use crate::broker::convert::signed;
 use crate::broker::error::RequestError;
@@ -180,14 +181,19 @@ impl SchedulesHandler {
         request: v1::ListSchedulesRequest,
     ) -> Result<v1::ListSchedulesResponse, RequestError> {
         let page_size = validate::page_size(request.page_size)?;
-        let after = after(request.page_token);
+        let (after, caller) = (after(request.page_token), call.caller.clone());
         let schedules = self
             .executor
             .read_permit(call.consistency())
             .await
             .read(move |machine, _| {
                 let mut inspector = Inspector::new(machine);
-                let schedules = machine.schedules(&request.prefix, after.as_deref(), page_size + 1);
+                let schedules = caller.with_permissions(|meets| {
+                    // Other permissions are not sufficient, because the list includes each schedule's message.
+                    let is_listed =
+                        |name: &str| meets(&Requirement::Administrator(name)) || meets(&Requirement::Read(name));
+                    machine.schedules_where(&request.prefix, after.as_deref(), page_size + 1, is_listed)
+                });
                 inspected(schedules, |schedule| inspector.schedule(schedule))
             })
             .await?;

@@ -122,6 +122,7 @@ static FIELDS: LazyLock<FxHashMap<TypeId, FieldOf>> = LazyLock::new(|| {
         GetHistoryRequest,
         BrowseMessagesRequest,
         ForecastRequest,
+        GetTimelineRequest,
         PublishRequest,
         ReceiveRequest,
         AckRequest,
